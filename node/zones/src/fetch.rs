@@ -138,6 +138,9 @@ impl Fetch {
 
     /// Compresses a new response and stores it, or leaves it as it is for its client.
     async fn store_or_pass(&self, mut reply: Reply) -> Result<FetchOutcome, Failure> {
+        if let Some(refusal) = reply.refusal {
+            return Ok(self.pass(reply, refusal));
+        }
         let request = &self.request;
         let status = if reply.status == StatusCode::PARTIAL_CONTENT { StatusCode::OK } else { reply.status };
         let is_admitted = |reply: &Reply| self.admit(status, &reply.headers, reply).is_ok();
@@ -158,10 +161,11 @@ impl Fetch {
 
     /// Sends the request with the conditions of an entry, and with a range whose response can be stored.
     async fn send(&self, stale: Option<&Entry>) -> Result<Reply, Failure> {
-        if self.purpose == FetchPurpose::Own {
-            return self.cache.upstream.read_own(&self.request).await;
-        }
         let conditions = &self.request.conditions;
+        if self.purpose == FetchPurpose::Own {
+            let reply = self.cache.upstream.read_own(&self.request).await?;
+            return self.check_part(reply, conditions.contains_key(header::RANGE));
+        }
         let is_awaited = self.purpose == FetchPurpose::Shared;
         let mut extra = stale.map(|stale| validation::conditions(&stale.headers())).unwrap_or_default();
         if self.stale.is_none() && is_awaited && self.cache.flights.expects_refusal(&self.request) {
@@ -173,16 +177,24 @@ impl Fetch {
         }
         let has_range = extra.contains_key(header::RANGE);
         let reply = self.cache.upstream.read(&self.request, Method::GET, extra).await?;
-        // Some APIs send pages of a list with this status, and with a unit of their own.
+        self.check_part(reply, has_range)
+    }
+
+    /// Keeps a 206 to a request without `Range` from being stored as a part of a file. S3 answers `?partNumber=2` in this way,
+    /// and some APIs the request for a page of a list.
+    fn check_part(&self, reply: Reply, has_range: bool) -> Result<Reply, Failure> {
+        if reply.status != StatusCode::PARTIAL_CONTENT || has_range {
+            return Ok(reply);
+        }
         let is_bytes = reply
             .headers
             .get(header::CONTENT_RANGE)
             .is_some_and(|sent| sent.as_bytes().starts_with(b"bytes"));
-        if reply.status == StatusCode::PARTIAL_CONTENT && is_bytes && !has_range {
-            Err(Failure::WrongRange)
-        } else {
-            Ok(reply)
+        // The client of a mirror or a bucket would take the part for the whole file.
+        if is_bytes && !self.request.zone.behaviour.is_proxy {
+            return Err(Failure::WrongRange);
         }
+        Ok(Reply { refusal: Some(Refusal::UnrequestedPart), ..reply })
     }
 
     /// Replaces a validated entry by one with these headers.

@@ -124,6 +124,10 @@ const fn cause_of_refusal(refusal: Refusal, has_cookie: bool) -> MissCause {
         Refusal::Authorization => MissCause::Authorization,
         Refusal::TooLarge | Refusal::NoSpace => MissCause::Space,
         Refusal::VaryStar => MissCause::Vary,
-        Refusal::Request | Refusal::Status(_) | Refusal::TimedOut | Refusal::Withheld => MissCause::Other,
+        Refusal::Request
+        | Refusal::Status(_)
+        | Refusal::UnrequestedPart
+        | Refusal::TimedOut
+        | Refusal::Withheld => MissCause::Other,
     }
 }

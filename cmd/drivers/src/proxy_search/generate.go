@@ -12,7 +12,7 @@ import (
 
 var (
 	otherMethods = []string{"POST", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "PROPFIND", "QUERY", "PURGE", "TRACE"}
-	statuses     = []int{201, 202, 203, 204, 299, 300, 301, 302, 303, 307, 308, 400, 401, 403, 404, 405, 410, 418, 429, 500, 502, 503, 504, 599}
+	statuses     = []int{201, 202, 203, 204, 206, 299, 300, 301, 302, 303, 307, 308, 400, 401, 403, 404, 405, 410, 418, 429, 500, 502, 503, 504, 599}
 	oddSuffixes  = []string{
 		"/", "?", "?a=1&a=2", "?q=a+b%20c", "?q=%zz", "?a[]=1", "?a=b?c/d", "?q=é", `?where={"a":1}`, "?a=<b>", "?a=|^`",
 		"/a%2Fb", "/a%2fb%41", "//a", "/é", "/%C3%A9", "/%FF", ";a=1", "/a:b@c", "/[a]", "/a|b", "/{a}", "/./a", "/a/../b", "/a/%2e%2e/b",
@@ -100,6 +100,13 @@ func generate(seed, number uint64, zones []*zone) *testCase {
 			c.visits = append(c.visits, read)
 		}
 		g.Shuffle(len(c.visits), reflect.Swapper(c.visits))
+	}
+	// The URL names the part, as ?partNumber does for S3, which takes no range beside it.
+	if c.resource.status == 206 {
+		for index := range c.visits {
+			v := &c.visits[index]
+			v.fields = slices.DeleteFunc(v.fields, func(line field) bool { return line.name == "Range" })
+		}
 	}
 	return c
 }

@@ -97,6 +97,9 @@ func (r *resource) answer(request *message, user, origin string, date time.Time)
 	if r.status/100 == 2 {
 		applyConditions(request, response)
 	}
+	if size := len(response.body); r.status == 206 && response.status == 206 && size > 0 {
+		response.header.Set("Content-Range", fmt.Sprintf("bytes 0-%d/%d", size-1, 2*size))
+	}
 	if r.interim != 0 {
 		response.interim = []int{r.interim}
 	}

@@ -74,6 +74,8 @@ pub(crate) enum Refusal {
     Request,
     #[error("the response has the status {0}, and no lifetime that applies to it")]
     Status(u16),
+    #[error("the response has the status 206, and the request had no `Range`")]
+    UnrequestedPart,
     #[error("the response has no lifetime, and neither `ETag` nor `Last-Modified`")]
     NoLifetime,
     #[error("the body is too large for the space in the store")]

@@ -107,6 +107,14 @@ async fn an_index_and_an_empty_file_obey_a_range_too() {
 }
 
 #[tokio::test]
+async fn a_part_in_place_of_a_whole_file_is_an_error() {
+    let (origin, node) = start("pypi").await;
+    let request = node.begin("/p/a.whl", OURS);
+    origin.answer(206, "content-range: bytes 0-4/9", "short").await;
+    assert_eq!(finish(request).await.status, 502);
+}
+
+#[tokio::test]
 async fn a_relayed_range_begins_at_the_wanted_byte_or_fails() {
     let pointer = format!("x-repo-commit: {COMMIT} | etag: \"1\"");
     for (status, headers, body, expected) in [

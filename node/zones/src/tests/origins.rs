@@ -54,14 +54,11 @@ async fn a_small_body_that_is_cut_off_or_malformed_gives_502_or_a_stale_response
     let origin = Origin::new().await;
     let node = Node::with(&origin, Limits { hold_back: DEADLINE, ..limits() }, Options::default());
     node.fill(&origin, "/stale", STALE, "old").await;
-    for (status, headers, body) in [
-        (200, "content-length: 9", "short"),
-        (200, "transfer-encoding: chunked", "5\r\nshort\r\n"),
-        (206, "content-length: 5 | content-range: bytes 0-4/9", "short"),
-    ] {
+    for (headers, body) in [("content-length: 9", "short"), ("transfer-encoding: chunked", "5\r\nshort\r\n")]
+    {
         for (target, expected) in [("/new", 502), ("/stale", 200)] {
             let (request, mut exchange) = (node.begin(target, ""), origin.next().await);
-            exchange.send_head(status, &format!("{FRESH} | {headers}")).await;
+            exchange.send_head(200, &format!("{FRESH} | {headers}")).await;
             exchange.send(body.as_bytes()).await;
             drop(exchange);
             let answer = finish(request).await;

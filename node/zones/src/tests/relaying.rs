@@ -1,5 +1,6 @@
 //! Requests and responses that the cache does not store or understand.
 
+use super::holders::Pair;
 use super::*;
 
 #[tokio::test]
@@ -17,6 +18,41 @@ async fn a_range_that_cannot_be_made_from_a_wider_one_is_requested_as_it_is() {
         let answer = finish(request).await;
         assert!(answer.is(206, b"567") && answer.headers["content-range"] == exact, "{wider}");
     }
+}
+
+#[tokio::test]
+async fn a_part_that_no_range_has_asked_for_is_relayed_and_not_stored() {
+    // The second part is all of its object.
+    for sent in ["bytes 0-2/9", "bytes 0-2/3"] {
+        let Pair { origin, remote, .. } = &Pair::new("{'cluster': true}").await;
+        let alone = Node::new(origin);
+        let headers = format!("cache-control: public, max-age=600 | etag: \"1\" | content-range: {sent}");
+        for node in [&alone, remote] {
+            for credential in ["", "authorization: AWS4 a", ""] {
+                let request = node.begin("/x?partNumber=1", credential);
+                origin.answer(206, &headers, "one").await;
+                let answer = finish(request).await;
+                assert!(answer.is(206, b"one"), "{sent} {credential}: {answer:?}");
+                assert_eq!(answer.headers["content-range"], sent);
+                assert!(node.zones.cache.entries.in_memory().is_empty(), "{sent} {credential}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_request_that_has_waited_for_an_unrequested_part_asks_for_itself() {
+    let origin = Origin::new().await;
+    let node = Node::new(&origin);
+    let headers = format!("{FRESH} | etag: \"1\" | content-range: bytes 0-2/3");
+    let first = node.begin("/x", "");
+    let exchange = origin.next().await;
+    let second = node.begin("/x", "");
+    node.wait_for_waiters(1).await;
+    exchange.answer(206, &headers, "one").await;
+    origin.answer(206, &headers, "two").await;
+    assert!(finish(first).await.is(206, b"one"));
+    assert!(finish(second).await.is(206, b"two"));
 }
 
 #[tokio::test]

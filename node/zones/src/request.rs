@@ -129,7 +129,7 @@ impl ZoneRequest {
             _ => is_replaced(name),
         });
         if is_read {
-            reduce_encodings(&zone, headers);
+            reduce_encodings(&zone, headers, head.uri.query());
         }
         // HTTP/2 has a line for each cookie.
         if headers.get_all(header::COOKIE).iter().nth(1).is_some()
@@ -145,7 +145,7 @@ impl ZoneRequest {
             || is_read_with_body
             || login.is_some()
             || login::has_credential(headers)
-            || (zone.behaviour.passes_s3_clients && signature::is_from_s3_client(headers))
+            || (zone.behaviour.passes_s3_clients && signature::has_s3_authorization(headers))
             || rule.bypasses(headers);
         if let Some(protocol) = upgrade {
             ask_for_upgrade(headers, protocol);
@@ -193,7 +193,7 @@ impl ZoneRequest {
             head.headers.remove(header::TE);
             head.headers.remove(header::TRAILER);
             if matches!(head.method, Method::GET | Method::HEAD) {
-                reduce_encodings(&zone, &mut head.headers);
+                reduce_encodings(&zone, &mut head.headers, head.uri.query());
             }
         }
         let rule = Arc::clone(zone.rules.find(head.uri.path()));
@@ -272,7 +272,7 @@ impl ZoneRequest {
     }
 
     pub(crate) fn is_s3_request(&self) -> bool {
-        signature::is_from_s3_client(&self.headers)
+        signature::is_from_s3_client(&self.headers, self.target.query())
     }
 
     pub(crate) fn has_signed_range(&self) -> bool {
@@ -352,11 +352,11 @@ fn as_sent(zone: &ActiveZone, headers: &HeaderMap) -> AsSent {
 }
 
 /// Gives a read the `Accept-Encoding` of the variant that can answer it.
-fn reduce_encodings(zone: &ActiveZone, headers: &mut HeaderMap) {
+fn reduce_encodings(zone: &ActiveZone, headers: &mut HeaderMap, query: Option<&str>) {
     // A part of a compressed body is of no use to a client, and such a body has no strong validator.
     let needs_validator = [header::RANGE, header::IF_MATCH].iter().any(|name| headers.contains_key(name));
     // An S3 client takes an encoding for that of the object, and would save the compressed bytes.
-    if zone.behaviour.compresses && (needs_validator || signature::is_from_s3_client(headers)) {
+    if zone.behaviour.compresses && (needs_validator || signature::is_from_s3_client(headers, query)) {
         headers.remove(header::ACCEPT_ENCODING);
     }
     vary::reduce_encodings(headers);

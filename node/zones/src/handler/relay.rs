@@ -11,7 +11,7 @@ use pop_gateway::internal::{Encoding, Relayed};
 use crate::cache::Cache;
 use crate::failure::Failure;
 use crate::request::ZoneRequest;
-use crate::rules::signature::is_signed;
+use crate::rules::signature::{is_from_s3_client, is_signed};
 use crate::rules::terms::is_open_stream;
 use crate::rules::{compression, entity_tags};
 use crate::stream_compression::{accepted_encoding, compress_unstored};
@@ -35,7 +35,9 @@ impl ClientEncoding {
         entity_tags::restore_streamed(&mut head.headers, header::IF_MATCH);
         entity_tags::restore_streamed(&mut head.headers, HeaderName::from_static("if"));
         Self {
-            may_compress: head.method != Method::HEAD && !is_signed(&head.headers, head.uri.query()),
+            may_compress: head.method != Method::HEAD
+                && !is_signed(&head.headers, head.uri.query())
+                && !is_from_s3_client(&head.headers, head.uri.query()),
             accepted: accepted_encoding(&head.headers),
             has_marked_tag: entity_tags::restore_streamed(&mut head.headers, header::IF_NONE_MATCH),
         }

@@ -14,9 +14,21 @@ pub(crate) fn is_signed(request: &HeaderMap, query: Option<&str>) -> bool {
         || query.is_some_and(signs_headers)
 }
 
-/// Returns whether a request has the signature of an S3 client, or of another client of Amazon's protocols.
-pub(crate) fn is_from_s3_client(request: &HeaderMap) -> bool {
+/// Returns whether `Authorization` has the signature of an S3 client, or of another client of Amazon's protocols.
+pub(crate) fn has_s3_authorization(request: &HeaderMap) -> bool {
     request.get(header::AUTHORIZATION).is_some_and(|credential| credential.as_bytes().starts_with(b"AWS"))
+}
+
+/// Returns whether a request has such a signature, or a URL that is presigned with version 4 or 2.
+pub(crate) fn is_from_s3_client(request: &HeaderMap, query: Option<&str>) -> bool {
+    has_s3_authorization(request)
+        || has_parameter(query, "X-Amz-Signature")
+        || has_parameter(query, "AWSAccessKeyId")
+}
+
+/// Returns whether a query has a parameter, with or without a value.
+pub(crate) fn has_parameter(query: Option<&str>, name: &str) -> bool {
+    query.unwrap_or_default().split('&').any(|parameter| parameter.split('=').next() == Some(name))
 }
 
 /// Returns whether a presigned URL covers more headers than `Host`.

@@ -198,6 +198,22 @@ async fn an_s3_client_gets_no_body_that_the_zone_has_compressed() {
 }
 
 #[tokio::test]
+async fn a_presigned_url_gets_no_compression() {
+    for (policy, caching) in [("{'compress': true}", PUBLIC), ("{'compress_unstored': true}", PRIVATE)] {
+        let (origin, node) = start(policy).await;
+        origin.serve(&"a".repeat(500).into(), &format!("{caching} | content-type: text/plain"));
+        for (target, is_compressed) in [
+            ("/x?X-Amz-SignedHeaders=host&X-Amz-Signature=1", false),
+            ("/x?AWSAccessKeyId=a&Signature=1", false),
+            ("/x?q=X-Amz-Signature", true),
+        ] {
+            let answer = node.get(target, "accept-encoding: gzip").await;
+            assert_eq!(answer.headers.contains_key("content-encoding"), is_compressed, "{policy} {target}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn compression_does_not_hold_back_a_page_that_the_origin_streams() {
     let (origin, node) = start("{'compress': true}").await;
     let request = node.begin("/x", "accept-encoding: gzip");

@@ -11,7 +11,8 @@ use std::sync::atomic::Ordering;
 use futures::future::{BoxFuture, OptionFuture};
 use http::{HeaderValue, Request, Response, StatusCode, Uri, header};
 use hyper::body::Body as _;
-use pop_gateway::hosts::Body;
+use pop_api_error::ApiError;
+use pop_gateway::hosts::{Body, PurgeScope};
 use pop_gateway::internal::{ForwardReason, HandlerContext, HostHandler, LoginChallenge, MissCause};
 
 use self::relay::ClientEncoding;
@@ -22,6 +23,7 @@ use crate::holders::{PASS_HEADER, PassKind};
 use crate::lookup::Lookup;
 use crate::policy::PathRule;
 use crate::request::{MEMBER_HEADER, WEB_SOCKET, ZoneRequest, ask_for_upgrade};
+use crate::rules::signature;
 use crate::trace::{Staleness, Trace, rule_path};
 use crate::upstream::{FAILED, HIT, PASSED, STALE, STORED, Upgraded};
 use crate::zone::ActiveZone;
@@ -212,6 +214,7 @@ impl Handler {
                 (self.cache.entries.invalidate(&self.zone.key(&alias, &target), now), target)
             };
             let targets: Vec<_> = targets.into_iter().map(drop_here).collect();
+            let purged = s3_scope(&request);
             // The holder tells the others.
             if !reply.is_from_member() {
                 let awaits_members = self.zone.behaviour.awaits_invalidation;
@@ -220,6 +223,9 @@ impl Handler {
                 Arc::clone(&self.cache).spawn(async move {
                     let invalidate = |(was_here, target)| self.invalidate(&alias, target, was_here);
                     futures::future::join_all(targets.into_iter().map(invalidate)).await;
+                    if let Some(scope) = purged {
+                        self.purge_objects(&scope).await;
+                    }
                     drop(done);
                 });
                 OptionFuture::from(awaits_members.then_some(finished)).await;
@@ -238,6 +244,16 @@ impl Handler {
         {
             tracing::warn!(error = %error, "cannot record an invalidation");
         }
+    }
+
+    /// Purges what an S3 client has changed, and waits until the connected members have done so.
+    async fn purge_objects(&self, scope: &PurgeScope) {
+        let records = &self.cache.records;
+        if let Err(ApiError(error)) = purge::record(records, &self.zone.config, scope).await {
+            tracing::warn!(error = error.message, "cannot purge what an S3 client has changed");
+            return;
+        }
+        records.replicated().await;
     }
 }
 
@@ -272,6 +288,18 @@ impl HostHandler for Handler {
             }
         })
     }
+}
+
+/// Returns the purge for a change by an S3 client, in a zone where such clients read from the cache. Their queries cannot be
+/// listed: the SDK for Go reads an object with `?x-id=GetObject`, and each presigned URL has its own.
+fn s3_scope(request: &ZoneRequest) -> Option<PurgeScope> {
+    if !request.is_s3_request() || request.zone.behaviour.passes_s3_clients {
+        return None;
+    }
+    let path = request.target.path().to_owned();
+    // `DeleteObjects` has the URL of the bucket, and names the objects only in its body.
+    let is_for_bucket = signature::has_parameter(request.target.query(), "delete");
+    Some(if is_for_bucket { PurgeScope::Prefix(path) } else { PurgeScope::Path(path) })
 }
 
 /// Returns the response for a member, which says how it was made.

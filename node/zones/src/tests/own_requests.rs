@@ -189,6 +189,38 @@ async fn an_s3_client_reads_its_own_writes_and_can_verify_a_range() {
 }
 
 #[tokio::test]
+async fn the_change_of_an_s3_client_purges_all_urls_of_its_objects() {
+    const SIGNED: &str = "authorization: AWS4-HMAC-SHA256 Signature=1";
+    let reads = [
+        ("/one/key?x-id=GetObject", SIGNED),
+        ("/one/key?X-Amz-Signature=1", ""),
+        ("/one/other", SIGNED),
+        ("/two/key", SIGNED),
+    ];
+    for (line, credential, status, expected) in [
+        ("PUT /one/key?x-id=PutObject", SIGNED, 200, ["new", "new", "old", "old"]),
+        ("PUT /one/key?X-Amz-Signature=2", "", 200, ["new", "new", "old", "old"]),
+        ("POST /one?delete", SIGNED, 200, ["new", "new", "new", "old"]),
+        ("PUT /one/key", SIGNED, 403, ["old"; 4]),
+        ("PUT /one/key", "", 200, ["old"; 4]),
+    ] {
+        let (origin, node) = start("{}").await;
+        for (target, headers) in reads {
+            let read = node.begin(target, headers);
+            origin.answer(200, PUBLIC, "old").await;
+            finish(read).await;
+        }
+        let change = node.send(line, credential, "");
+        origin.answer(status, "", "").await;
+        finish(change).await;
+        origin.serve(&Bytes::from_static(b"new"), PUBLIC);
+        for ((target, headers), text) in reads.into_iter().zip(expected) {
+            assert_eq!(node.get(target, headers).await.text(), text, "{line} {status} {target}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn an_s3_client_gets_no_body_that_the_zone_has_compressed() {
     let (origin, node) = start("{'compress': true}").await;
     let text = "a".repeat(500);

@@ -239,9 +239,12 @@ pub(crate) fn write_private_file(file: &Path, text: &str) -> Result<PathBuf, Err
     }
 }
 
-/// Creates a file that only its owner can read, and writes `text` to it.
-fn create_private_file(file: &Path, text: &str) -> std::io::Result<()> {
-    let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(file)?;
-    writeln!(file, "{text}")?;
-    file.sync_all()
+/// Creates a file that only its owner can read, and writes `text` to it. An incomplete file is removed, because it would
+/// look like a result and prevent the next attempt.
+fn create_private_file(path: &Path, text: &str) -> std::io::Result<()> {
+    let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    writeln!(file, "{text}").and_then(|()| file.sync_all()).inspect_err(|_| {
+        // The caller needs to know the first error.
+        let _ = std::fs::remove_file(path);
+    })
 }

@@ -105,5 +105,14 @@ pub use crate::wallet::{KeySummary, StoredTransfer, Wallet, WalletPolicy};
 
 pub use pop_payments::payee::{ChannelView, VoucherRejection, VoucherTerms};
 
+/// Items for the other crates of this workspace. They can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    /// Returns the keystore of a wallet.
+    pub fn keystore(wallet: &crate::Wallet) -> &pop_keys::Keystore {
+        &wallet.0.keystore
+    }
+}
+
 #[cfg(test)]
 mod tests;

@@ -149,6 +149,29 @@ impl KeptNames {
         self.names.write().remove(&key).ok_or_else(|| not_kept(key))
     }
 
+    /// Returns each own name whose key file is missing, is damaged, or has another key. Blocks the thread.
+    pub(crate) fn find_lost_keys(&self) -> Vec<(IpnsName, ChangeError)> {
+        let check = |name: KeptName| {
+            let key = name.record.key();
+            let label = name.owner?.label;
+            let error = match self.load_key(&label, false) {
+                Ok(keypair) if keypair.public().to_peer_id() == key => return None,
+                Ok(_) => {
+                    let source = io::Error::other("it has the key of another name");
+                    ChangeError::KeyFile { path: self.key_path(&label), source }
+                }
+                Err(error) => error,
+            };
+            Some((IpnsName::Key(key), error))
+        };
+        self.list().into_iter().filter_map(check).collect()
+    }
+
+    /// Returns the path of the key with this label.
+    fn key_path(&self, label: &str) -> PathBuf {
+        self.key_folder.join(format!("{label}.ed25519"))
+    }
+
     /// Writes a name, and then makes it visible.
     fn store(&self, name: KeptName) -> Result<KeptName, ChangeError> {
         let (key, record) = (name.record.key(), name.record.as_bytes().to_vec());
@@ -172,7 +195,7 @@ impl KeptNames {
         if !(1..=MAX_LABEL).contains(&label.len()) || !label.bytes().all(is_plain) {
             return Err(ChangeError::Label(label.chars().take(MAX_LABEL).collect()));
         }
-        let path = self.key_folder.join(format!("{label}.ed25519"));
+        let path = self.key_path(label);
         let create = || {
             let keypair = Keypair::generate_ed25519();
             DirBuilder::new().recursive(true).mode(0o700).create(&self.key_folder)?;

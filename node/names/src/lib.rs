@@ -28,4 +28,9 @@ pub use self::router::{NameBackend, RecordRouter, RouterError};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::dns::{decode_response, encode_query, query_system};
+
+    /// Returns each own name whose key file is missing, is damaged, or has another key. Blocks the thread.
+    pub fn find_lost_keys(names: &crate::Names) -> Vec<(crate::IpnsName, crate::ChangeError)> {
+        names.kept.find_lost_keys()
+    }
 }

@@ -23,5 +23,7 @@ pub use zeroize::Zeroizing;
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::keystore::damage::{damaged_file, find_damage, next_step, restore_default};
+    pub use crate::keystore::damage::{
+        damaged_file, find_damage, find_lost_keys, next_step, restore_default,
+    };
 }

@@ -59,6 +59,24 @@ pub fn find_damage(dir: &Path, chain: Option<&ChainId>) -> Vec<KeystoreError> {
     errors
 }
 
+/// Returns an error for each key that is in memory, but that the next start could not read from its file. Unlike
+/// [`find_damage`], it finds damage in the encrypted part. Blocks the thread for about a second per encrypted key.
+pub fn find_lost_keys(keys: &Keystore) -> Vec<KeystoreError> {
+    let addresses: Vec<Address> = keys.lock_decrypted_keys().keys().copied().collect();
+    let check = |address: &Address| {
+        let path = keys.key_path(address);
+        let reason = match file::read_key(&path) {
+            Ok(Some(key_file)) if key_file.chain != *keys.chain() => "it names another chain",
+            Ok(Some(key_file)) if keys.decrypt(&key_file).is_ok() => return None,
+            Ok(Some(_)) => "the passphrase does not decrypt it",
+            Ok(None) => "it is missing",
+            Err(error) => return Some(error),
+        };
+        Some(KeystoreError::Damaged { path, reason: reason.to_owned() })
+    };
+    addresses.iter().filter_map(check).collect()
+}
+
 /// Returns the file that an error is about, if that is damaged or unreadable.
 pub fn damaged_file(error: &KeystoreError) -> Option<&Path> {
     let (KeystoreError::Damaged { path, .. } | KeystoreError::Io { path, .. }) = error else { return None };

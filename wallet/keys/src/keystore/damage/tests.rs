@@ -123,3 +123,23 @@ fn a_damaged_file_does_not_keep_other_keys_unencrypted() {
     fs::write(keys.key_path(&second), "").unwrap();
     assert_eq!(open(&dir, Some("passphrase")).encrypt_plain_keys().unwrap(), [first]);
 }
+
+#[test]
+fn a_key_in_memory_is_lost_if_its_file_is_gone_or_cannot_be_decrypted() {
+    let dir = TempDir::new().unwrap();
+    let keys = open(&dir, Some("secret"));
+    let [_, removed, second] = [(); 3].map(|()| keys.new_key().unwrap());
+    keys.remove(&removed).unwrap();
+    assert!(find_lost_keys(&keys).is_empty());
+    let path = keys.key_path(&second);
+    let assert_lost = || {
+        let errors = find_lost_keys(&keys);
+        assert_eq!(Vec::from_iter(errors.iter().filter_map(damaged_file)), [path.as_path()]);
+    };
+    let text = fs::read_to_string(&path).unwrap();
+    fs::write(&path, text.replace(r#""sealed": ""#, r#""sealed": "AAAA"#)).unwrap();
+    assert!(damaged_files(&dir).is_empty());
+    assert_lost();
+    fs::remove_file(&path).unwrap();
+    assert_lost();
+}

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use pop_config::Config;
+use pop_config::internal::RestoreMarker;
 use pop_config::repo::{Repo, RepoLock};
 use pop_ilp::IlpAddress;
 use pop_interledger::{Identity, Interledger, InterledgerError, Ledger, api};
@@ -125,6 +126,7 @@ impl RunningConnector {
     ) -> Result<(Self, Ready), DaemonError> {
         let repo = Repo::open(path)?;
         let lock = repo.lock()?;
+        RestoreMarker::of(path).check()?;
         repo.remove_api_files();
         let ledger = open_ledger(&repo, options.postgres.as_deref()).await?;
         let refusal = match &ledger {

@@ -228,6 +228,9 @@ fn repo_hint(error: &RepoError) -> &'static str {
         RepoError::Io { source, .. } if source.kind() == std::io::ErrorKind::InvalidData => {
             "restore this file from a backup, or delete it to get a new one"
         }
+        RepoError::UnfinishedRestore { .. } => {
+            "repeat the restore; to use the repo as it is, delete its file restore.unfinished"
+        }
         RepoError::NewerStore(_) => "nothing was changed",
         _ => "check this path, its permissions and the disk",
     }

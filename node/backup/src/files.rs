@@ -6,8 +6,9 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Component, Path, PathBuf};
 
 use pop_config as config;
+use pop_config::internal::RestoreMarker;
 use pop_config::repo::{FORMAT_FILE, write_private_file};
-use pop_config::{Config, Origin};
+use pop_config::{Config, ConfigError, Origin};
 use pop_units::ByteCount;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -18,7 +19,7 @@ use super::{BackupContent, RestoreError};
 const INCLUDED: [&str; 8] =
     ["identity.key", "config.toml", "chain.token", "rpc.token", "peers", "keystore", "acme", RESTORED];
 /// Those that are backed up in another form, or that only a running node needs.
-const EXCLUDED: [&str; 19] = [
+const EXCLUDED: [&str; 23] = [
     "ipfs-announced",
     "ipfs-servers",
     "blocks",
@@ -29,6 +30,10 @@ const EXCLUDED: [&str; 19] = [
     "private.created",
     "private.lost",
     "seed.id",
+    "identity.id",
+    "config.created",
+    "config.lost",
+    RestoreMarker::NAME,
     "tmp",
     "run",
     "lock",
@@ -47,8 +52,11 @@ const MAX_NAMED: ByteCount = ByteCount::MIB.saturating_mul(32);
 const IDENTITY: [&str; 2] = ["identity_seed_file", "identity_ordinal"];
 /// The variables with the passphrase of the wallet, which is kept apart from the keys on purpose.
 const PASSPHRASE_VARIABLES: [&str; 2] = ["POP_WALLET_PASSPHRASE", "POP_WALLET_PASSPHRASE_FILE"];
+/// The comment between the settings that a restore has written and a `config.toml` that it could not parse.
+const ABOVE_INVALID: &str =
+    "# `pop restore` has set the keys above. Keep them, and remove the same keys below.\n\n";
 
-/// A setting of the node that names a file, or that is not in `config.toml`.
+/// A setting of the node that names a file, determines the peer ID, or is not in `config.toml`.
 #[derive(Serialize, Deserialize)]
 pub(super) struct SavedSetting {
     key: String,
@@ -100,7 +108,8 @@ impl BackupContent {
         self.left_out.extend(headers);
         let mut space = MAX_NAMED;
         for entry in config.entries().into_iter().filter(|entry| entry.origin != Origin::Default) {
-            let (key, is_in_config) = (entry.key.to_owned(), entry.origin == Origin::File);
+            let key = entry.key.to_owned();
+            let is_in_config = entry.origin == Origin::File;
             let mut setting = SavedSetting { key, value: entry.value, is_in_config, copy: None };
             if entry.key.ends_with("_file") && !setting.value.is_empty() {
                 let path = repo.join(&setting.value);
@@ -118,7 +127,8 @@ impl BackupContent {
                     }
                 }
             }
-            if setting.copy.is_some() || !is_in_config {
+            // The running node has the identity settings even if `config.toml` has lost them.
+            if setting.copy.is_some() || !is_in_config || IDENTITY.contains(&entry.key) {
                 self.settings.push(setting);
             }
         }
@@ -129,9 +139,8 @@ impl BackupContent {
         Some(&self.settings.iter().find(|setting| setting.key == key && !setting.is_in_config)?.value)
     }
 
-    /// Writes the files to a new repo, and makes its settings name them. Returns what the operator must know about the
-    /// settings.
-    pub(super) fn write_files(&self, repo: &Path) -> Result<Vec<String>, RestoreError> {
+    /// Writes the files to a new repo.
+    pub(super) fn write_files(&self, repo: &Path) -> Result<(), RestoreError> {
         for (name, bytes) in &self.files {
             let path = repo.join(name);
             let created = DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(repo));
@@ -139,7 +148,13 @@ impl BackupContent {
                 .and_then(|()| write_private_file(&path, bytes))
                 .map_err(|source| RestoreError::Io { path, source })?;
         }
-        let (mut notes, mut flags) = (Vec::new(), Vec::new());
+        Ok(())
+    }
+
+    /// Makes the settings of a new repo name its files. Returns what the operator must know about the settings.
+    pub(super) fn write_settings(&self, repo: &Path) -> Result<Vec<String>, RestoreError> {
+        let mut notes = Vec::new();
+        let mut flags = Vec::new();
         for SavedSetting { key, value, is_in_config, copy } in &self.settings {
             // A file outside of the repo can be newer than its copy, but a seed must be the same.
             let is_there = |copy: &String| match fs::metadata(repo.join(value)) {
@@ -164,6 +179,29 @@ impl BackupContent {
         }
         Ok(notes)
     }
+}
+
+/// Runs `edit`, which changes settings of a restored repo. If `config.toml` is not valid TOML, the changes are put above
+/// its text. The file stays invalid, so that the node does not start without the owner's settings.
+pub(super) fn edit_settings<T>(
+    repo: &Path,
+    edit: impl FnOnce() -> Result<T, RestoreError>,
+) -> Result<T, RestoreError> {
+    if !matches!(Config::load(repo, &[]), Err(ConfigError::Syntax(_))) {
+        return edit();
+    }
+    let path = repo.join("config.toml");
+    let failed = |source: io::Error| RestoreError::Io { path: path.clone(), source };
+    let invalid = fs::read(&path).map_err(failed)?;
+    write_private_file(&path, b"").map_err(failed)?;
+    let result = edit()?;
+    let mut text = fs::read(&path).map_err(failed)?;
+    if !text.is_empty() {
+        text.extend_from_slice(ABOVE_INVALID.as_bytes());
+    }
+    text.extend(invalid);
+    write_private_file(&path, &text).map_err(failed)?;
+    Ok(result)
 }
 
 /// Changes a setting of a restored repo.

@@ -4,6 +4,7 @@
 //! A backup is a JSON object with the fields of [`pop_keys::encrypt`] and, since format 2, those of [`FormatVersion`].
 
 pub mod backing_store;
+mod create;
 mod files;
 mod newer_sites;
 mod released;
@@ -13,19 +14,17 @@ mod restore;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::backing_store::advice::BackingFacts;
+    pub use crate::create::create_backup_with;
 }
 
 use std::collections::{BTreeMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use pop_api_error::{ApiError, Result};
-use pop_config::Config;
+use pop_api_error::Result;
 use pop_config::repo::RepoError;
-use pop_content::private::PrivateContent;
 use pop_dag::Cid;
 use pop_keys::EncryptionError;
-use pop_rpc::{BackupResult, ErrorCode};
 use pop_store::{KeyValueError, KeyValueStore, Store};
 use pop_units::{FormatVersion, NewerFormat};
 use serde::{Deserialize, Serialize};
@@ -33,6 +32,7 @@ use serde_bytes::ByteBuf;
 use serde_json::{Map, Value};
 
 use self::files::SavedSetting;
+pub use self::released::create_backup;
 pub use self::restore::Restoration;
 
 /// The format that this program writes. It reads all earlier ones.
@@ -73,6 +73,9 @@ struct BackupContent {
     /// Descriptions of what the node had, but the backup lacks.
     #[serde(default)]
     left_out: Vec<String>,
+    /// The faults of the settings at the time of the backup.
+    #[serde(default)]
+    warnings: Vec<String>,
 }
 
 /// The result of [`restore_repo`].
@@ -156,6 +159,11 @@ impl Backup {
     pub fn left_out(&self) -> &[String] {
         &self.0.left_out
     }
+
+    /// Returns the faults of the settings at the time of the backup.
+    pub fn warnings(&self) -> &[String] {
+        &self.0.warnings
+    }
 }
 
 impl std::fmt::Debug for Backup {
@@ -218,37 +226,11 @@ impl BackupContent {
     }
 }
 
-/// Creates a backup of a running node. Blocks the thread.
-///
-/// Payments that are made in the meantime may be missing, as in any older backup: before the next payment, both sides
-/// of a channel exchange their latest vouchers.
-pub fn create_backup(
-    repo: &Path,
-    config: &Config,
-    store: &Store,
-    private: &PrivateContent,
-    passphrase: &str,
-) -> Result<BackupResult> {
-    let mut content = BackupContent::default();
-    content.add_files(repo, config).map_err(|error| ApiError::of(ErrorCode::Storage, &error))?;
-    content.add_public(store)?;
-    // The content can also be copied after this backup.
-    if let Some((store, _)) = private.backup_secret()? {
-        content.add_private(&store)?;
-    }
-    let backup =
-        content.encrypt(passphrase).map_err(|error| ApiError::new(ErrorCode::Internal, error.to_string()))?;
-    Ok(BackupResult {
-        backup,
-        keys: content.count_keys().try_into().unwrap_or(u64::MAX),
-        pinned: content.pinned.len().try_into().unwrap_or(u64::MAX),
-    })
-}
-
 /// Creates the repo of a node at `path` from a backup, without its content. Blocks the thread.
 ///
 /// # Errors
-/// The repo already contains a node, the passphrase is wrong, or a file cannot be written. Incomplete files are removed.
+/// The repo already contains a node, the passphrase is wrong, or a file cannot be written. No node starts in a repo
+/// that is restored in part, and the next call continues.
 pub fn restore_repo(path: &Path, backup: &str, passphrase: &str) -> Result<RestoredRepo, RestoreError> {
     let backup = Backup::decrypt(backup, passphrase)?;
     // Without content, nothing needs a runtime.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use futures::future::BoxFuture;
 use pop_api_error::{ApiError, Result};
 use pop_backing_store::{BackingStore, BackingStoreUrl, Error, PrivateCopy};
 use pop_config::Config;
+use pop_config::internal::RestoreMarker;
 use pop_config::repo::Repo;
 use pop_content::archive::ref_entries;
 use pop_content::discard_staging;
@@ -19,12 +21,12 @@ use pop_limiter::Shaper;
 use pop_records::internal::MEMBER_FOLDER;
 use pop_rpc::ErrorCode;
 use pop_store::{Batch, KeyValueError, KeyValueStore, Options, Ref, Staging, Store};
-use pop_task::unix_seconds;
+use pop_task::{error_chain, unix_seconds};
 use pop_units::ByteCount;
 use serde::Serialize;
 
 use super::backing_store::{RESTORED_ROOTS, restored_roots_row};
-use super::files::set_setting;
+use super::files::{edit_settings, set_setting};
 use super::{Backup, BackupContent, RestoreError, RestoredRepo, Tables};
 
 /// The number of rows that are written at once.
@@ -61,8 +63,8 @@ impl Backup {
     /// roots are read from there now, and it becomes a backing store that is only read, from which the node gets its
     /// pinned roots.
     ///
-    /// Blocks the thread while it writes, so the caller should have no other work. If the future is dropped, the repo
-    /// contains no node yet, and the next call continues.
+    /// Blocks the thread while it writes, so the caller should have no other work. If the call fails or its future is
+    /// dropped, no node starts in a repo that it has changed, and the next call continues.
     ///
     /// # Errors
     /// The repo already contains a node, a file cannot be written, or `content` has a newer format or is needed for
@@ -78,14 +80,7 @@ impl Backup {
 
 impl BackupContent {
     async fn restore(&self, path: &Path, content: Option<&str>) -> Result<Restoration, RestoreError> {
-        let state = path.join("state");
-        // A file that cannot be examined may exist.
-        let may_exist = |path: &Path| {
-            path.try_exists().unwrap_or_else(|error| error.kind() != std::io::ErrorKind::NotADirectory)
-        };
-        if may_exist(&path.join("identity.key")) || may_exist(&state) {
-            return Err(RestoreError::Exists(path.to_owned()));
-        }
+        check_unused(path)?;
         let repo =
             RestoredRepo { repo: path.to_owned(), keys: self.count_keys(), pinned: self.pinned.clone() };
         let notes = self.left_out.iter().map(|what| format!("not in the backup: {what}"));
@@ -99,31 +94,63 @@ impl BackupContent {
         };
         let repo = Repo::open(path)?;
         let _lock = repo.lock()?;
-        // First, because it takes long, and can be repeated while the repo has no state.
+        // Another restore may have finished in the meantime.
+        check_unused(path)?;
+        let marker = RestoreMarker::of(path);
+        marker.set()?;
+        // First, because it takes long, and a later failure does not undo it.
         self.restore_private(path, source.as_ref(), &mut result).await?;
-        let mut write = || {
-            let roots = self.pinned.iter().filter_map(|root| Some(restored_roots_row(&root.parse().ok()?)));
-            let restored = Tables::from([(RESTORED_ROOTS.to_owned(), roots.collect())]);
-            let database = KeyValueStore::open(&state)?;
-            [&self.tables, &restored].into_iter().try_for_each(|tables| write_tables(&database, tables))?;
-            drop(database);
-            repo.restrict_state();
-            result.notes.extend(self.write_files(path)?);
-            let Some(url) = content else { return Ok(()) };
-            let old = Config::load(path, &[]).ok().and_then(|config| config.backing_store);
-            result.notes.extend(
-                old.filter(|old| old.to_string() != url).map(|old| {
-                    format!("backing_store was {old}; set it again when the node has its content")
-                }),
-            );
-            ["backing_store", "backing_store_backup"].iter().try_for_each(|key| set_setting(path, key, url))
-        };
-        write().inspect_err(|_| {
+        let notes = self.write_repo(&repo, content).inspect_err(|_| {
             // Errors are ignored, because the caller needs to know the first one.
-            let _ = fs::remove_dir_all(&state);
+            let _ = fs::remove_dir_all(repo.state());
             self.files.keys().for_each(|name| _ = fs::remove_file(path.join(name)));
         })?;
+        marker.clear()?;
+        result.notes.extend(notes);
+        result.notes.splice(..0, self.find_faults(path));
         Ok(result)
+    }
+
+    /// Writes the state, the files and the settings. Returns what the operator must know about the settings.
+    fn write_repo(&self, repo: &Repo, content: Option<&str>) -> Result<Vec<String>, RestoreError> {
+        let path = repo.path();
+        // An interrupted restore can have left a part of the state.
+        if let Err(source) = fs::remove_dir_all(repo.state())
+            && source.kind() != ErrorKind::NotFound
+        {
+            return Err(RestoreError::Io { path: repo.state(), source });
+        }
+        let roots = self.pinned.iter().filter_map(|root| Some(restored_roots_row(&root.parse().ok()?)));
+        let restored = Tables::from([(RESTORED_ROOTS.to_owned(), roots.collect())]);
+        let database = KeyValueStore::open(repo.state())?;
+        [&self.tables, &restored].into_iter().try_for_each(|tables| write_tables(&database, tables))?;
+        drop(database);
+        repo.restrict_state();
+        self.write_files(path)?;
+        edit_settings(path, || {
+            let mut notes = self.write_settings(path)?;
+            if let Some(url) = content {
+                notes.extend(set_backing_store(path, url)?);
+            }
+            Ok(notes)
+        })
+    }
+
+    /// Returns the notes on why the restored node does not start, or is not the same as the old one.
+    fn find_faults(&self, repo: &Path) -> Vec<String> {
+        let fault = match Config::load(repo, &[]) {
+            Ok(config) if config.identity_seed_file.is_some() || self.files.contains_key("identity.key") => {
+                None
+            }
+            Ok(_) => Some("the backup lacks identity.key, so the node gets another peer ID".to_owned()),
+            Err(error) => Some(format!(
+                "correct {} before you start the node: {}",
+                repo.join("config.toml").display(),
+                error_chain(&error)
+            )),
+        };
+        let warnings = self.warnings.iter().map(|warning| format!("at the time of the backup, {warning}"));
+        fault.into_iter().chain(warnings).collect()
     }
 
     /// Opens the place of the content, and notes which pinned roots it lacks. Returns `None` if it cannot be read, and
@@ -196,6 +223,27 @@ impl BackupContent {
         }
         Ok(store.close()?)
     }
+}
+
+/// Checks that the repo contains no node. What an unfinished restore has written does not count, unless a node has run there.
+fn check_unused(repo: &Path) -> Result<(), RestoreError> {
+    // A file that cannot be examined may exist.
+    let may_exist = |name: &str| {
+        repo.join(name).try_exists().unwrap_or_else(|error| error.kind() != ErrorKind::NotADirectory)
+    };
+    let is_unfinished = RestoreMarker::of(repo).is_set() && !may_exist("blocks/segs");
+    if !is_unfinished && (may_exist("identity.key") || may_exist("state")) {
+        return Err(RestoreError::Exists(repo.to_owned()));
+    }
+    Ok(())
+}
+
+/// Makes `url` the backing store of a restored repo, which the node only reads. Returns a note if it had another one.
+fn set_backing_store(repo: &Path, url: &str) -> Result<Option<String>, RestoreError> {
+    let old = Config::load(repo, &[]).ok().and_then(|config| config.backing_store);
+    ["backing_store", "backing_store_backup"].iter().try_for_each(|key| set_setting(repo, key, url))?;
+    let old = old.filter(|old| old.to_string() != url);
+    Ok(old.map(|old| format!("backing_store was {old}; set it again when the node has its content")))
 }
 
 /// Commits a private root from its encrypted copy. Returns false if that is missing or damaged.

@@ -477,6 +477,7 @@ impl Config {
 pub mod internal {
     //! Items for the other crates of pop, which can change in any release.
 
+    pub use crate::repo::restore_marker::RestoreMarker;
     pub use crate::zone::{find_zone, matches_wildcard, socket_path};
     pub use crate::zone_policy::fingerprint::parse_fingerprint;
     pub use crate::zone_policy::request_headers::read_request_headers;

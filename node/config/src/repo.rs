@@ -13,6 +13,7 @@
 //! Other modules read the blocks, wallet keys and settings; this module only provides their paths.
 
 mod format;
+pub(crate) mod restore_marker;
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Read, Seek, Write};
@@ -79,6 +80,13 @@ pub enum RepoError {
     #[error("{} does not state the format of a repo; install the pop that wrote the repo", path.display())]
     UnknownFormat {
         /// The file.
+        path: PathBuf,
+    },
+    /// A restore has failed or was interrupted, so the repository can lack its keys.
+    #[error("the restore of a backup into {} has not finished", path.display())]
+    #[non_exhaustive]
+    UnfinishedRestore {
+        /// The repository.
         path: PathBuf,
     },
 }

@@ -1,0 +1,40 @@
+//! The creation of a backup.
+
+use std::path::Path;
+
+use pop_api_error::{ApiError, Result};
+use pop_config::Config;
+use pop_content::private::PrivateContent;
+use pop_rpc::{BackupResult, ErrorCode};
+use pop_store::Store;
+
+use super::BackupContent;
+
+/// Creates a backup of a running node. The caller checks the keys and the settings, and passes the faults of the settings
+/// as `warnings`. Blocks the thread.
+///
+/// Payments that are made in the meantime may be missing, as in any older backup: before the next payment, both sides
+/// of a channel exchange their latest vouchers.
+pub fn create_backup_with(
+    repo: &Path,
+    config: &Config,
+    store: &Store,
+    private: &PrivateContent,
+    passphrase: &str,
+    warnings: Vec<String>,
+) -> Result<BackupResult> {
+    let mut content = BackupContent { warnings, ..BackupContent::default() };
+    content.add_files(repo, config).map_err(|error| ApiError::of(ErrorCode::Storage, &error))?;
+    content.add_public(store)?;
+    // The content can also be copied after this backup.
+    if let Some((store, _)) = private.backup_secret()? {
+        content.add_private(&store)?;
+    }
+    let backup =
+        content.encrypt(passphrase).map_err(|error| ApiError::new(ErrorCode::Internal, error.to_string()))?;
+    Ok(BackupResult {
+        backup,
+        keys: content.count_keys().try_into().unwrap_or(u64::MAX),
+        pinned: content.pinned.len().try_into().unwrap_or(u64::MAX),
+    })
+}

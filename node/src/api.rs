@@ -1,5 +1,6 @@
 //! Implementation of the control API's methods.
 
+mod backup;
 mod cluster;
 mod content;
 mod gc_hint;
@@ -39,7 +40,6 @@ use pop_api_error::ApiError;
 use pop_backup::backing_store::content_backup;
 use pop_interledger::api::webhooks;
 use pop_interledger::{Interledger, api as interledger};
-use pop_store::Store;
 
 use crate::node::{NodeState, StopRequest};
 
@@ -271,12 +271,7 @@ impl Api for NodeState {
 
     /// Returns an encrypted backup of the keys, payments and settings.
     async fn backup(&self, params: BackupParams) -> Result<BackupResult> {
-        let node = self.clone();
-        let config = self.settings.borrow().clone();
-        let create = move |_: &Store| {
-            pop_backup::create_backup(&node.repo, &config, &node.store, &node.private, &params.passphrase)
-        };
-        Ok(content::run_on_store(self, create).await?)
+        Ok(backup::create(self, params).await?)
     }
 
     /// Returns the total amounts that this node has earned and spent.

@@ -164,6 +164,7 @@ pub fn check_stopped(repo: &Path) -> Diagnosis {
     let certificates = https::findings(crate::certificates::list_files(&config));
     diagnosis.findings.extend(certificates.into_iter().map(|found| found.finding));
     diagnosis.findings.extend(rules::check_ledger(&config));
+    diagnosis.findings.extend(crate::lost_settings::find_loss(repo));
     for component in crate::components::all() {
         diagnosis.findings.extend(component.diagnose_stopped(&config, repo));
     }
@@ -204,6 +205,10 @@ async fn check_all(node: &NodeState) -> Extended<Diagnosis, DiagnosisDetails> {
     diagnosis.extend(crate::settings_check::check_secrets(node).await);
     diagnosis.findings.extend(rules::check_ledger(&config));
     diagnosis.findings.extend(records::check(node));
+    let repo = node.repo.clone();
+    // Fails only if the node is stopping.
+    let lost_settings = node.pool.run(move || crate::lost_settings::find_loss(&repo)).await;
+    diagnosis.findings.extend(lost_settings.unwrap_or_default());
     for component in &node.components {
         component.diagnose(node, &mut diagnosis).await;
     }

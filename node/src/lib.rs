@@ -21,6 +21,8 @@ mod influx;
 mod ipfs;
 mod key_files;
 pub mod log;
+mod losses;
+mod lost_settings;
 mod lost_stores;
 mod monitor;
 mod names;
@@ -60,6 +62,8 @@ pub mod internal {
     pub use pop_zones::internal::{UnusedRule, ZonesByPath, lost_bypasses, unused_rules};
 
     pub use crate::in_place::DOWNLOAD_FOLDER;
+    pub use crate::losses::find_losses;
+    pub use crate::lost_settings::record_lost_settings;
     pub use crate::repair::{LostRows, StoreRepair, repair_repo};
     pub use crate::resources::is_disk_full;
     pub use crate::shares::is_spooled;

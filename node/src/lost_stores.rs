@@ -38,7 +38,7 @@ impl Component for LostStoresComponent {
 }
 
 /// Returns an error for each lost store. Blocks the thread.
-fn find_losses(repo: &Path) -> Vec<Finding> {
+pub(crate) fn find_losses(repo: &Path) -> Vec<Finding> {
     check_main_store(repo).into_iter().chain(check_private(repo)).collect()
 }
 

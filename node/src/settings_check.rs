@@ -29,34 +29,43 @@ pub(crate) async fn check_all(node: &NodeState) -> Vec<Finding> {
 /// Checks the files with the keys for signed URLs and with headers for origins. Cancel safe.
 pub(crate) async fn check_secrets(node: &NodeState) -> Vec<SubjectFinding> {
     let config = node.settings.borrow().clone();
-    let signed = config.zone_policy.iter().find(|(_, policy)| policy.signed).map(|(zone, _)| zone.to_owned());
-    let signed = signed.or_else(|| node.sites.find_signed());
+    let signed = find_signed(node, &config);
     // Fails only if the node is stopping.
     node.pool.run(move || check_secret_files(&config, signed.as_deref())).await.unwrap_or_default()
 }
 
+/// Returns a zone or a site that needs the keys for signed URLs.
+pub(crate) fn find_signed(node: &NodeState, config: &Config) -> Option<String> {
+    let zone = config.zone_policy.iter().find(|(_, policy)| policy.signed).map(|(zone, _)| zone.to_owned());
+    zone.or_else(|| node.sites.find_signed())
+}
+
+/// Returns an error if the site or zone `name` lacks the keys for signed URLs. Blocks the thread.
+pub(crate) fn check_signing_keys(config: &Config, name: &str) -> Option<SubjectFinding> {
+    let why = match &config.signing_key_file {
+        Some(path) => SigningKeys::read(path).err()?,
+        None => "signing_key_file is not set".to_owned(),
+    };
+    let next = "write a key from `openssl rand -hex 32` to a file, and run `pop config set signing_key_file FILE` and `pop reload`";
+    Some(secret_error(name, format!("{name} cannot check signed URLs: {why}"), next))
+}
+
+fn secret_error(subject: &str, message: String, next: &str) -> SubjectFinding {
+    let finding = Finding {
+        check: "secrets".to_owned(),
+        status: CheckStatus::Error,
+        message,
+        next_step: Some(next.to_owned()),
+    };
+    SubjectFinding::about(subject, finding)
+}
+
 /// `signed` is a site or a zone that needs the keys. Blocks the thread.
 fn check_secret_files(config: &Config, signed: Option<&str>) -> Vec<SubjectFinding> {
-    let error = |subject: &str, message: String, next: &str| {
-        let finding = Finding {
-            check: "secrets".to_owned(),
-            status: CheckStatus::Error,
-            message,
-            next_step: Some(next.to_owned()),
-        };
-        SubjectFinding::about(subject, finding)
-    };
-    let keys = signed.and_then(|name| {
-        let why = match &config.signing_key_file {
-            Some(path) => SigningKeys::read(path).err()?,
-            None => "signing_key_file is not set".to_owned(),
-        };
-        let next = "write a key from `openssl rand -hex 32` to a file, and run `pop config set signing_key_file FILE` and `pop reload`";
-        Some(error(name, format!("{name} cannot check signed URLs: {why}"), next))
-    });
+    let keys = signed.and_then(|name| check_signing_keys(config, name));
     let headers = config.zone_policy.iter().filter_map(|(zone, policy)| {
         let why = read_request_headers(policy.request_headers_file.as_ref()?).err()?;
-        Some(error(
+        Some(secret_error(
             zone,
             format!("the zone {zone} asks no origin: {why}"),
             "correct the file; the node reads it again by itself",

@@ -74,6 +74,9 @@ struct WrittenBackup {
     content: Option<ContentBackup>,
     /// What the node has, but the backup lacks.
     left_out: Vec<String>,
+    /// The faults of the settings in the backup.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 /// Runs `pop backup`.
@@ -100,9 +103,20 @@ pub(crate) async fn run_backup(command: BackupCommand, context: &Context) -> Res
     };
     let private = read.as_ref().map_or(0, Backup::private_roots);
     let left_out = read.as_ref().map(|read| read.left_out().to_vec()).unwrap_or_default();
+    let warnings = read.as_ref().map(|read| read.warnings().to_vec()).unwrap_or_default();
     let file = write_private_file(&args.file, &backup.backup)?.to_string_lossy().into_owned();
-    let written =
-        WrittenBackup { file, keys: backup.keys, pinned: backup.pinned, private, content, left_out };
+    let written = WrittenBackup {
+        file,
+        keys: backup.keys,
+        pinned: backup.pinned,
+        private,
+        content,
+        left_out,
+        warnings,
+    };
+    for warning in &written.warnings {
+        print_warning(&format!("{warning}; correct the settings, and make another backup"), context.output);
+    }
     let incomplete = written.content.as_ref().map_or(0, |content| content.incomplete);
     if incomplete > 0 {
         let message = format!("the backup lacks the content of {incomplete} of the pinned roots");
@@ -120,7 +134,7 @@ pub(crate) async fn run_backup(command: BackupCommand, context: &Context) -> Res
 
 /// Formats the result of `backup`.
 fn written_text(written: &WrittenBackup) -> String {
-    let WrittenBackup { file, keys, pinned, private, content, left_out } = written;
+    let WrittenBackup { file, keys, pinned, private, content, left_out, warnings } = written;
     let (pinned, note) = match content {
         None => (format!("{pinned}, only their CIDs"), "content is not included; "),
         Some(ContentBackup { url, roots, incomplete: 0 }) => (format!("{roots}, with content in {url}"), ""),
@@ -137,7 +151,8 @@ fn written_text(written: &WrittenBackup) -> String {
         };
         rows.push(("private roots", format!("{private}, {how}")));
     }
-    rows.push(("also", "all payments, the identity of the node, and its settings".to_owned()));
+    let settings = if warnings.is_empty() { "its settings" } else { "its settings with their faults" };
+    rows.push(("also", format!("all payments, the identity of the node, and {settings}")));
     rows.extend(left_out.iter().map(|what| ("left out", what.clone())));
     format!("wrote {file}\n{}\n{note}keep the passphrase separate from the file", fields(&rows))
 }

@@ -130,12 +130,13 @@ fn select_setting(shown: &mut EffectiveConfig, key: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns the path of the settings file. Fails if the repo does not exist.
+/// Returns the path of the settings file for a change. Fails if the repo does not exist.
 pub(crate) fn config_path(context: &Context) -> Result<PathBuf, Error> {
     if !context.repo.is_dir() {
         let message = format!("there is no repo at {}", context.repo.display());
         return Err(Error::new(ErrorCode::NotFound, message).with_hint("create one with `pop init`"));
     }
+    pop_node::internal::record_lost_settings(&context.repo);
     Ok(context.repo.join("config.toml"))
 }
 

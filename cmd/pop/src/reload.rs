@@ -68,7 +68,7 @@ pub(crate) async fn warn_of_no_effect(
 }
 
 /// Prints the findings of some checks as warnings, and returns the names of their checks.
-fn print_findings(
+pub(crate) fn print_findings(
     mut findings: Vec<Finding>,
     is_concerned: impl Fn(&str) -> bool,
     context: &Context,

@@ -140,7 +140,7 @@ impl SettingFlags {
 pub(crate) async fn run(args: StartArgs, context: &Context) -> Result<(), Error> {
     if !args.temp_repo
         && !args.is_relay
-        && !context.repo.join("config.toml").exists()
+        && !["config.toml", "config.created"].iter().any(|name| context.repo.join(name).exists())
         && io::stderr().is_terminal()
         && !context.output.json
         && !context.output.quiet
@@ -156,10 +156,10 @@ pub(crate) async fn run(args: StartArgs, context: &Context) -> Result<(), Error>
                 .with_hint("choose a directory for the node with --repo DIR"));
         }
         // Invalid settings must not create a repo.
-        Config::load(&context.repo, &args.settings.into_flags(context)?)
+        let config = Config::load(&context.repo, &args.settings.into_flags(context)?)
             .map_err(|error| config_error(&error))?;
         create_repo(&context.repo)?;
-        return until_interrupted(detach::run(context)).await;
+        return until_interrupted(detach::run(&config, context)).await;
     }
     if args.detached {
         detach::leave_terminal();
@@ -240,6 +240,7 @@ pub(crate) fn create_repo(repo: &Path) -> Result<(), Error> {
     if path.exists() {
         return Ok(());
     }
+    pop_node::internal::record_lost_settings(repo);
     LockedConfigFile::lock(&path)
         .and_then(|file| file.create_if_missing())
         .map_err(|error| write_error(&error))

@@ -2,6 +2,7 @@
 //!
 //! `store.created` and `private.created` exist while their store should. A start that misses the store renames the file to
 //! `….lost`, so that the new, empty store does not hide the loss. Only the names count, so no damage to the bytes matters.
+//! `config.created` and `config.lost` do the same for `config.toml`.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -9,27 +10,48 @@ use std::path::{Path, PathBuf};
 
 use pop_config::repo::write_private_file;
 
-/// The record that a store has existed. All methods block the thread.
+/// The record that a store of content or of settings has existed. All methods block the thread.
 #[derive(Debug)]
 pub struct StoreMarker {
-    /// The folder with `state/` and `blocks/`.
-    folder: PathBuf,
+    store: MarkedStore,
     created: PathBuf,
     lost: PathBuf,
+}
+
+/// The place of the store that a marker stands for.
+#[derive(Debug)]
+enum MarkedStore {
+    /// The folder with `state/` and `blocks/`.
+    Content(PathBuf),
+    /// The file with the settings.
+    Settings(PathBuf),
 }
 
 impl StoreMarker {
     /// Returns the marker of the main store of a repo.
     pub fn of_main(repo: &Path) -> Self {
-        Self { folder: repo.to_owned(), created: repo.join("store.created"), lost: repo.join("store.lost") }
+        Self {
+            store: MarkedStore::Content(repo.to_owned()),
+            created: repo.join("store.created"),
+            lost: repo.join("store.lost"),
+        }
     }
 
     /// Returns the marker of the private store in `folder`, which is beside that folder.
     pub fn of_private(folder: &Path) -> Self {
         Self {
-            folder: folder.to_owned(),
+            store: MarkedStore::Content(folder.to_owned()),
             created: folder.with_extension("created"),
             lost: folder.with_extension("lost"),
+        }
+    }
+
+    /// Returns the marker of the settings in `file`, which is beside that file.
+    pub fn of_settings(file: &Path) -> Self {
+        Self {
+            store: MarkedStore::Settings(file.to_owned()),
+            created: file.with_extension("created"),
+            lost: file.with_extension("lost"),
         }
     }
 
@@ -56,13 +78,19 @@ impl StoreMarker {
         if self.is_missing()
             && let Err(error) = fs::rename(&self.created, &self.lost)
         {
-            tracing::warn!(path = %self.folder.display(), %error, "cannot record the loss of a store");
+            tracing::warn!(path = %self.lost.display(), %error, "cannot record the loss of a store");
         }
     }
 
     /// Returns whether a store was created, and both of its parts are gone. The store itself reports the loss of one.
     fn is_missing(&self) -> bool {
-        self.created.exists() && ["state", "blocks"].iter().all(|part| is_gone(&self.folder.join(part)))
+        let is_absent = match &self.store {
+            MarkedStore::Content(folder) => {
+                ["state", "blocks"].iter().all(|part| is_gone(&folder.join(part)))
+            }
+            MarkedStore::Settings(file) => matches!(file.try_exists(), Ok(false)),
+        };
+        is_absent && self.created.exists()
     }
 }
 

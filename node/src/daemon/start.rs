@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use pop_config::identity_seed::{DerivedKeys, member_ids};
+use pop_config::internal::RestoreMarker;
 use pop_config::repo::{Repo, RepoError, RepoLock, SystemGroup};
 use pop_config::{Config, EncryptionChoice, IpfsMode, SwitchChoice};
 use pop_content::internal::{StoreMarker, open_private_beside};
@@ -51,11 +52,8 @@ pub(super) fn open_repo(path: &Path, config: &mut Config) -> Result<(Repo, RepoL
     // The lock comes before the check of the ports, so that a second daemon reports the lock and not a port in use.
     let repo = Repo::open(path)?;
     let lock = repo.lock()?;
-    let settings = repo.path().join("config.toml");
-    // This is valid, but it is also what a crash of a file system leaves.
-    if settings.metadata().is_ok_and(|found| found.is_file() && found.len() == 0) {
-        tracing::warn!(path = %settings.display(), "the file is empty; if it had settings, restore it from a backup");
-    }
+    RestoreMarker::of(path).check()?;
+    crate::lost_settings::record_and_log(path);
     repo.remove_api_files();
     config.listen = listen::usable_addresses(&config.listen, config.is_set("listen"), listen::check_unused)?;
     pop_content::output::remove_interrupted_outputs(&repo.tmp());

@@ -11,6 +11,8 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Command;
 
+use pop_node::config::Config;
+use pop_node::internal::find_losses;
 use pop_rpc::socket::is_locked;
 use pop_rpc::{Client, Error, ErrorCode};
 use serde::{Deserialize, Serialize};
@@ -30,7 +32,7 @@ pub(super) struct Started {
 }
 
 /// Starts the node in the background, and prints its report.
-pub(super) async fn run(context: &Context) -> Result<(), Error> {
+pub(super) async fn run(config: &Config, context: &Context) -> Result<(), Error> {
     let path = context.repo.join("pop.log");
     if !is_locked(&context.repo) {
         // The first start has no log to keep.
@@ -48,6 +50,7 @@ pub(super) async fn run(context: &Context) -> Result<(), Error> {
         });
     }
     // The node has written these warnings only to its log.
+    reload::print_findings(find_losses(&context.repo, config, &started.peer_id), |_| true, context);
     if let Ok(client) = Client::open(&context.repo).await {
         reload::warn_of_no_effect(&client, |check| ["gateway", "sites"].contains(&check), context).await;
     }

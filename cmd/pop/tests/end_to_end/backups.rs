@@ -1,5 +1,7 @@
 //! What a backup contains, and what a restored node has.
 
+mod faults;
+
 use std::fs;
 
 use pop_testkit::json::string_field;

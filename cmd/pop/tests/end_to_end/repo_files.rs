@@ -176,3 +176,53 @@ fn a_flipped_bit_in_the_seed_is_reported_until_the_seed_is_restored() {
         node.stop().unwrap();
     }
 }
+
+/// Starts the node with `--detach`, stops it again, and returns the warnings of the start.
+fn start_detached(node: &Node) -> String {
+    let output = node.command(&["start", "--detach", "--listen=/ip4/127.0.0.1/tcp/0"]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    node.call(&["off"]).unwrap();
+    String::from_utf8(output.stderr).unwrap()
+}
+
+#[test]
+fn a_lost_identity_key_is_reported_until_it_is_restored() {
+    let mut node = Node::start(&[]).unwrap();
+    node.stop().unwrap();
+    fs::rename(node.repo().join("identity.key"), node.file("away")).unwrap();
+    assert_eq!(finding(&node, "identity")["status"], "warning");
+    assert!(start_detached(&node).contains("identity.key was lost"));
+    node.start_daemon().unwrap();
+    assert!(node.log().contains("identity.key was lost"), "{}", node.log());
+    assert_eq!(finding(&node, "identity")["status"], "warning");
+    node.stop().unwrap();
+    fs::rename(node.file("away"), node.repo().join("identity.key")).unwrap();
+    node.start_daemon().unwrap();
+    assert!(finding(&node, "identity").is_null());
+
+    fs::remove_file(node.repo().join("identity.key")).unwrap();
+    assert_eq!(finding(&node, "identity")["status"], "error");
+}
+
+#[test]
+fn lost_settings_are_reported_until_the_owner_accepts_the_loss() {
+    let mut node = Node::start(&[]).unwrap();
+    assert!(finding(&node, "config").is_null());
+    node.stop().unwrap();
+    let path = node.repo().join("config.toml");
+    fs::remove_file(&path).unwrap();
+    assert_eq!(finding(&node, "config")["status"], "warning");
+    assert!(start_detached(&node).contains("config.toml was lost"));
+    node.start_daemon().unwrap();
+    assert!(node.log().contains("config.toml was lost"), "{}", node.log());
+    assert_eq!(finding(&node, "config")["status"], "warning");
+    fs::remove_file(node.repo().join("config.lost")).unwrap();
+    assert!(finding(&node, "config").is_null());
+
+    fs::write(&path, "").unwrap();
+    assert!(finding(&node, "config")["message"].as_str().unwrap().ends_with("is empty"));
+    // The file that a command creates does not hide the loss.
+    fs::remove_file(&path).unwrap();
+    node.call(&["config", "set", "capacity", "1GiB"]).unwrap();
+    assert!(finding(&node, "config")["message"].as_str().unwrap().contains("was lost"));
+}

@@ -1,0 +1,56 @@
+//! The API method for backups, with the checks that a backup restores the same node.
+
+use pop_api_error::{ApiError, Result};
+use pop_backup::internal::create_backup_with;
+use pop_config::Config;
+use pop_rpc::{BackupParams, BackupResult, ErrorCode, Finding};
+use pop_task::error_chain;
+
+use crate::node::NodeState;
+use crate::{daemon, key_files, lost_settings, lost_stores, settings_check};
+
+/// Returns an encrypted backup. Cancel safe.
+///
+/// A lost key or store is an error, because this backup would replace those that still have it. A fault of the settings is
+/// only a warning, so that a typing mistake does not prevent the backup of the wallet and the state.
+pub(super) async fn create(node: &NodeState, params: BackupParams) -> Result<BackupResult> {
+    let owned = node.clone();
+    node.pool.run(move || check_and_create(&owned, &params.passphrase)).await?
+}
+
+/// Blocks the thread.
+fn check_and_create(node: &NodeState, passphrase: &str) -> Result<BackupResult> {
+    let config = node.settings.borrow().clone();
+    if let Some(Finding { message, next_step, .. }) = find_loss(node, &config) {
+        let error = ApiError::new(ErrorCode::Storage, format!("cannot back up the node: {message}"));
+        return Err(error.with_hint(format!("keep the earlier backups; {}", next_step.unwrap_or_default())));
+    }
+    let warnings = check_settings(node, &config);
+    for warning in &warnings {
+        tracing::warn!(%warning, "a backup has settings with a fault");
+    }
+    create_backup_with(&node.repo, &config, &node.store, &node.private, passphrase, warnings)
+}
+
+/// Returns the first key or store that the backup would lack. Blocks the thread.
+fn find_loss(node: &NodeState, config: &Config) -> Option<Finding> {
+    let signing_keys = || {
+        // Without this setting, no key is lost.
+        config.signing_key_file.as_ref()?;
+        let name = settings_check::find_signed(node, config)?;
+        Some(settings_check::check_signing_keys(config, &name)?.finding)
+    };
+    let store = lost_stores::find_losses(&node.repo).into_iter().next();
+    store.or_else(|| key_files::find_loss(node)).or_else(signing_keys)
+}
+
+/// Returns why a restored node would not start, or would lack settings. Blocks the thread.
+fn check_settings(node: &NodeState, config: &Config) -> Vec<String> {
+    let why = match config.reload(&node.repo, |_, _| false) {
+        Ok(change) => daemon::check(&node.repo, &change.next).err().map(|error| error_chain(&error)),
+        Err(error) => Some(error_chain(&error)),
+    };
+    let invalid = why.map(|why| format!("the settings prevent a start: {why}"));
+    let lost = lost_settings::find_loss(&node.repo).map(|finding| finding.message);
+    invalid.into_iter().chain(lost).collect()
+}

@@ -45,12 +45,13 @@ pub(crate) fn finding(site: &str, history: &History) -> Option<Finding> {
         || format!("`pop site rm {site}`"),
         |number| format!("`pop site rollback {site} {number}` to keep what is served"),
     );
+    // The removal of a file from a version that cannot be rewritten has the same records, also on a single node.
+    let is_removal = history.conflicts.iter().all(|conflict| conflict.missed == Missed::Version);
+    let cause = if is_removal { "of a removal" } else { "members did not know of each other's changes" };
     Some(Finding {
         check: "sites".to_owned(),
         status: if current.is_some() { CheckStatus::Warning } else { CheckStatus::Error },
-        message: format!(
-            "{site} serves {serves}, because members did not know of each other's changes: {conflicts}"
-        ),
+        message: format!("{site} serves {serves}, because {cause}: {conflicts}"),
         next_step: Some(format!("deploy again, without the files that were removed, or run {otherwise}")),
     })
 }

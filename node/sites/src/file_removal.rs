@@ -4,6 +4,9 @@
 //! gives each a bundle without the file. Each record is complete in itself, and the versions say what is left to do. So after
 //! a crash, the same command does the rest. The last record says which versions were searched, so that those of a member which
 //! has missed the removal cannot bring the file back.
+//!
+//! Damage and a full disk do not stop the removal. The current version loses its damaged files too, and a version that cannot
+//! be rewritten is removed as a whole, which needs only a record.
 
 use std::collections::BTreeSet;
 
@@ -20,9 +23,16 @@ use crate::file_tree::{FileTree, join};
 use crate::history::{Bundle, History, LeakedFile, Removal, Version, unknown_site};
 use crate::leftovers::{Leftovers, with_compressed};
 use crate::prepare::summarize;
+use crate::repair::drop_damaged;
 use crate::seen::Seen;
 use crate::sites::{Sites, parse_name};
-use crate::version_files::{Contents, stored_name, version_name};
+use crate::version_files::{Contents, VersionFiles, stored_name, version_name};
+
+/// The hint for a path that no version has.
+const PATH_HINT: &str =
+    "name a file, not a directory, by its path in the deployed directory, like docs/a.pdf";
+/// The files that a version must not lose, because it would be served without its rules.
+const RULE_FILES: [&str; 2] = ["_headers", "_redirects"];
 
 /// One run of the removal.
 struct FileRemoval<'a> {
@@ -39,13 +49,22 @@ struct Plan {
     rewrite: Vec<Bundle>,
     /// Those that have the file but are not kept, and those that cannot be searched.
     remove: Vec<Bundle>,
+    /// The stored names of the damaged files that the current version loses too.
+    damaged: BTreeSet<String>,
+}
+
+/// The forms that the file has in the versions and in the leftovers.
+struct FoundFile {
+    contents: Contents,
+    /// The public ones, with their paths.
+    leaked: Vec<LeakedFile>,
 }
 
 /// Removes a file from all versions and previews of a site, on all members. If the future is dropped, some versions may still
 /// have the file.
 ///
 /// # Errors
-/// The site does not exist, this node has no root of it with the file, or the store fails.
+/// The site does not exist, this node has no root of it with the file, or the file may still be public.
 pub async fn remove_file(
     sites: &Sites,
     site: &str,
@@ -61,29 +80,67 @@ pub async fn remove_file(
 
 impl FileRemoval<'_> {
     async fn run(mut self) -> Result<SiteFileRemoval> {
-        let (sites, site) = (self.sites, self.result.site.clone());
+        let sites = self.sites;
         sites.0.parts.records.caught_up().await;
-        let history = sites.load(&site);
-        if history.stamp.is_none() {
-            return Err(unknown_site(&site).with_hint(
+        if sites.load(&self.result.site).stamp.is_none() {
+            return Err(unknown_site(&self.result.site).with_hint(
                 "`pop site list` shows the sites; the roots of a removed site stay cached until `pop rm ROOT`",
             ));
         }
-        history.require_current(&site)?;
+        let outcome = self.remove().await;
+        let is_found = outcome.map_err(|error| self.still_public(error))?;
+        let unmarked = describe_unmarked(&self.leftovers().await?.unmarked);
+        if !is_found {
+            let SiteFileRemoval { site, file, .. } = &self.result;
+            let message = format!("no stored version or preview of {site} has the file {file:?}");
+            let hint = unmarked.map_or_else(|| PATH_HINT.to_owned(), |text| format!("{PATH_HINT}; {text}"));
+            return Err(ApiError::new(ErrorCode::NotFound, message).with_hint(hint));
+        }
+        self.result.warnings.extend(unmarked);
+        if sites.0.parts.backed.is_some() {
+            self.result.warnings.push("the backing store keeps the old versions for seven days".to_owned());
+        }
+        let Confirmations { confirmed, missing } = sites.0.parts.records.replicated().await;
+        self.result.confirmed = confirmed;
+        self.result.missing = missing;
+        Ok(self.result)
+    }
+
+    /// Adds to an error that the file is still public, and what ends that.
+    fn still_public(&self, error: ApiError) -> ApiError {
+        let SiteFileRemoval { site, file, .. } = &self.result;
+        let pop_rpc::Error { code, message, hint } = error.0;
+        // Scripts take this code to mean that no version has the file.
+        let code = if code == ErrorCode::NotFound { ErrorCode::Storage } else { code };
+        let message = format!("the removal is incomplete, so treat {file} as still public: {message}");
+        let hint = hint.map(|hint| format!("{hint}; otherwise ")).unwrap_or_default();
+        ApiError::new(code, message).with_hint(format!(
+            "{hint}deploy without the file and run the command again, or take the site offline with \
+             `pop site rm {site}` and delete its cached roots with `pop rm ROOT`"
+        ))
+    }
+
+    /// Removes the file, and returns whether this node has a root with it.
+    async fn remove(&mut self) -> Result<bool> {
+        let sites = self.sites;
+        let site = self.result.site.clone();
         let mut seen = sites.seen(&site);
         let found = self.find().await;
         // Another member can have the root of a preview that has ended, even if this node has no such file.
         if sites.0.parts.members.as_ref().is_some_and(MemberLinks::has_members) {
             sites.record_removal(&site, &Removal::Path { path: self.result.file.clone() }, &mut seen).await?;
         }
-        let (contents, leaked) = found?;
+        let Some(FoundFile { contents, leaked }) = found? else { return Ok(false) };
         for file in &leaked {
             sites.record_removal(&site, &Removal::File(file.clone()), &mut seen).await?;
         }
         let hosts = [vec![site.clone()], sites.previews_of(&site)].concat();
+        // A failure for one host must not leave the file on the others.
+        let mut outcome = Ok(());
         for host in &hosts {
-            self.remove_from(host).await?;
+            outcome = outcome.and(self.remove_from(host).await);
         }
+        outcome?;
         // The record deletes a version that arrives during the search. Its writer waits for this lock, and so learns of that.
         let lock = sites.lock(&site).await;
         seen = sites.seen(&site);
@@ -102,15 +159,7 @@ impl FileRemoval<'_> {
             let warning = sites.with_store(move |store| check_store(&own, store, &file)).await?;
             self.result.warnings.extend(warning);
         }
-        let unmarked = self.leftovers().await?.unmarked;
-        self.result.warnings.extend(describe_unmarked(&unmarked));
-        if sites.0.parts.backed.is_some() {
-            self.result.warnings.push("the backing store keeps the old versions for seven days".to_owned());
-        }
-        let Confirmations { confirmed, missing } = sites.0.parts.records.replicated().await;
-        self.result.confirmed = confirmed;
-        self.result.missing = missing;
-        Ok(self.result)
+        Ok(true)
     }
 
     /// Searches the roots that no history lists.
@@ -119,18 +168,20 @@ impl FileRemoval<'_> {
         self.sites.with_store(move |store| sites.find_leftovers(store, &site, &file)).await
     }
 
-    /// Returns all forms that the file has in the versions, and the public ones with their paths, also those of leftovers.
-    async fn find(&self) -> Result<(Contents, Vec<LeakedFile>)> {
-        let SiteFileRemoval { site, file, .. } = &self.result;
-        let Leftovers { files: mut leaked, unmarked } = self.leftovers().await?;
+    /// Searches for the file. Fails if it is not found and a version cannot be searched, so that a mistyped path neither
+    /// removes that version nor counts as absent.
+    async fn find(&self) -> Result<Option<FoundFile>> {
+        let mut leaked = self.leftovers().await?.files;
         let mut contents = Contents::default();
         contents.public.extend(leaked.iter().map(|leaked| leaked.cid.0));
-        let (mut is_found, mut unknown) = (!leaked.is_empty(), Vec::new());
-        for (host, version) in self.sites.all_versions(site) {
-            let Some(files) = self.sites.files_of(version.bundle).await? else {
+        let mut is_found = !leaked.is_empty();
+        let mut unknown = Vec::new();
+        for (host, version) in self.sites.all_versions(&self.result.site) {
+            let files = self.sites.files_of(version.bundle).await?;
+            if self.may_be_in(files.as_ref()) {
                 unknown.push(version_name(&host, &version));
-                continue;
-            };
+            }
+            let Some(files) = files else { continue };
             for (path, found) in self.paths.iter().filter_map(|path| Some((path, files.get(path)?))) {
                 is_found = true;
                 contents.insert(found, &files);
@@ -140,22 +191,18 @@ impl FileRemoval<'_> {
                 }
             }
         }
-        if is_found {
-            return Ok((contents, leaked));
+        if is_found || unknown.is_empty() {
+            return Ok(is_found.then_some(FoundFile { contents, leaked }));
         }
-        let mut hint =
-            "name a file, not a directory, by its path in the deployed directory, like docs/a.pdf".to_owned();
-        if !unknown.is_empty() {
-            let unknown = summarize(unknown.into_iter());
-            hint += &format!(
-                "; this node lacks the files of {unknown}, which `pop site rm HOST VERSION` removes"
-            );
-        }
-        if let Some(unmarked) = describe_unmarked(&unmarked) {
-            hint += &format!("; {unmarked}");
-        }
-        let message = format!("no stored version or preview of {site} has the file {file:?}");
-        Err(ApiError::new(ErrorCode::NotFound, message).with_hint(hint))
+        let unknown = summarize(unknown.into_iter());
+        let message = format!("this node cannot read {unknown}, and no other version has the file");
+        Err(ApiError::new(ErrorCode::Storage, message)
+            .with_hint(format!("{PATH_HINT}; `pop site rm HOST VERSION` removes an earlier version")))
+    }
+
+    /// Returns whether a version has the file, or cannot be searched for it.
+    fn may_be_in(&self, files: Option<&VersionFiles>) -> bool {
+        files.is_none_or(|files| self.paths.iter().any(|path| files.may_have(path)))
     }
 
     /// Removes the file from the versions of the site or of one preview.
@@ -187,19 +234,29 @@ impl FileRemoval<'_> {
             self.sites.record_removal(host, &Removal::Root(bundle.root), &mut seen).await?;
             self.result.removed.extend(names(bundle));
         }
+        let mut failed = Vec::new();
         for old in plan.rewrite {
-            let packed = self.rewrite(lock, old).await?;
+            let is_current = old.root == current.bundle.root;
+            let damaged = if is_current { plan.damaged.clone() } else { BTreeSet::new() };
+            let packed = match self.rewrite(lock, old, damaged).await {
+                Ok(packed) => packed,
+                Err(error) if error.0.code == ErrorCode::Interrupted => return Err(error),
+                Err(error) => {
+                    failed.push((old, error));
+                    lock = self.sites.lock(host).await;
+                    continue;
+                }
+            };
             lock = packed.lock;
             self.result.warnings.extend(packed.evicted);
-            if old.root == current.bundle.root {
-                let warnings = &mut self.result.warnings;
-                let fetched =
-                    self.sites.distribute(host, packed.bundle, &seen, true, warnings, &self.progress).await?;
-                let failure = |(member, outcome): (String, Result<(), String>)| {
-                    Some(format!("{member}: {}", outcome.err()?))
-                };
-                warnings.extend(fetched.into_iter().filter_map(failure));
+            // A directory that was repaired meanwhile has turned out to lack the file.
+            if packed.bundle.root == old.root {
+                continue;
+            }
+            if is_current {
+                self.distribute(host, packed.bundle, &seen).await?;
                 lock = self.make_current(lock, current, packed.bundle, &seen).await?;
+                self.result.warnings.extend(describe_damaged(host, old, &plan.damaged));
             }
             let without = Some(self.result.file.clone());
             let replacement =
@@ -208,43 +265,109 @@ impl FileRemoval<'_> {
             self.sites.record_removal(host, &Removal::Root(old.root), &mut seen).await?;
             self.result.rewritten.extend(names(&old));
         }
+        // The current version comes last, so that no version with the file takes its place.
+        for (old, error) in failed.into_iter().rev() {
+            lock = self.remove_whole(lock, old, &error, &mut seen).await?;
+            self.result.removed.extend(names(&old));
+        }
         Ok(())
     }
 
     /// Sorts the bundles of a host. The current one comes first.
     async fn plan(&self, host: &str, history: &History, current: Version) -> Result<Plan> {
-        let (mut plan, mut seen, kept) = (Plan::default(), BTreeSet::new(), history.kept());
+        let mut plan = Plan::default();
+        let mut roots = BTreeSet::new();
+        let kept = history.kept();
         for Version { bundle, .. } in std::iter::once(&current).chain(history.listed().rev()) {
-            if !seen.insert(bundle.root.0) {
+            if !roots.insert(bundle.root.0) {
                 continue;
             }
-            let is_kept = kept.contains(bundle);
-            if *bundle == current.bundle {
-                self.sites.pin(host, *bundle).await?;
+            let is_current = *bundle == current.bundle;
+            let mut files = self.sites.files_of(*bundle).await?;
+            if is_current && self.may_be_in(files.as_ref()) {
+                plan.damaged = self.repair(host, current).await?;
+                files = self.sites.files_of(*bundle).await?;
             }
-            match self.sites.files_of(*bundle).await? {
-                Some(files) if self.paths.iter().all(|path| files.get(path).is_none()) => {}
-                Some(_) if is_kept => plan.rewrite.push(*bundle),
-                None if *bundle == current.bundle => {
-                    let message = format!("this node lacks the current version of {host}");
-                    return Err(ApiError::new(ErrorCode::Storage, message).with_hint("run `pop doctor`"));
-                }
-                Some(_) | None => plan.remove.push(*bundle),
+            if !self.may_be_in(files.as_ref()) {
+                continue;
+            }
+            if is_current || (files.is_some() && kept.contains(bundle)) {
+                plan.rewrite.push(*bundle);
+            } else {
+                plan.remove.push(*bundle);
             }
         }
         Ok(plan)
     }
 
-    /// Commits and pins a bundle like `old`, without the file and its variants.
-    async fn rewrite(&self, lock: NameLock, old: Bundle) -> Result<PackedBundle> {
-        let names = self.paths.each_ref().map(|path| stored_name(old.key, path));
+    /// Completes the current version if possible, and returns the damaged files that its rewrite leaves out.
+    async fn repair(&self, host: &str, current: Version) -> Result<BTreeSet<String>> {
+        let mut damaged = match self.sites.repair(host, current.bundle).await {
+            Ok(damaged) => damaged,
+            // The rewrite fails too, which removes the preview.
+            Err(_) if current.expires.is_some() => BTreeSet::new(),
+            Err(error) => {
+                let message = format!("this node lacks the current version of {host}: {error}");
+                return Err(ApiError::new(error.0.code, message)
+                    .with_hint("run the command on a member that has this version"));
+            }
+        };
+        for path in self.paths.iter().map(String::as_str).chain(RULE_FILES) {
+            damaged.remove(&stored_name(current.bundle.key, path));
+        }
+        Ok(damaged)
+    }
+
+    /// Commits and pins a bundle like `old`, without the file, its variants and the `damaged` files.
+    async fn rewrite(&self, lock: NameLock, old: Bundle, damaged: BTreeSet<String>) -> Result<PackedBundle> {
+        let mut names = damaged;
+        names.extend(self.paths.iter().map(|path| stored_name(old.key, path)));
         let write = move |store: &Store, staging: &mut Staging, _: &Cancel| {
-            let mut tree = FileTree::read(store, old.root.0)?;
+            // The commit fails if an entry that cannot be read remains.
+            let mut tree = FileTree::read_with(store, old.root.0, |_, _| Ok(()))?;
             crate::symlinks::follow(&mut tree.listing)?;
-            tree.retain(|path| names.iter().all(|name| name != path));
+            tree.retain(|path| !names.contains(path));
             tree.write(None, staging)
         };
         self.sites.derive(lock, old, old, write, &self.progress).await
+    }
+
+    /// Copies a bundle to the members and the backing store, and warns of each that fails.
+    async fn distribute(&mut self, host: &str, bundle: Bundle, seen: &Seen) -> Result<()> {
+        let warnings = &mut self.result.warnings;
+        let fetched = self.sites.distribute(host, bundle, seen, true, warnings, &self.progress).await?;
+        let failure =
+            |(member, outcome): (String, Result<(), String>)| Some(format!("{member}: {}", outcome.err()?));
+        warnings.extend(fetched.into_iter().filter_map(failure));
+        Ok(())
+    }
+
+    /// Removes the versions with the files of `old`, which could not be rewritten because of `cause`.
+    async fn remove_whole(
+        &mut self,
+        mut lock: NameLock,
+        old: Bundle,
+        cause: &ApiError,
+        seen: &mut Seen,
+    ) -> Result<NameLock> {
+        let host = lock.name().to_owned();
+        let current = self.sites.load(&host).current().filter(|current| current.bundle.root == old.root);
+        if let Some(current) = current {
+            // No removal applies to the last version if its writer has not recorded what it knew.
+            lock = self.make_current(lock, current, current.bundle, seen).await?;
+        }
+        self.sites.record_removal(&host, &Removal::Root(old.root), seen).await?;
+        let warning = if current.is_some() {
+            let next = self.sites.load(&host).current();
+            let serves = next.map_or_else(|| "nothing".to_owned(), |next| format!("version {}", next.number));
+            format!(
+                "{host} serves {serves} until you deploy again, because its current version cannot be rewritten"
+            )
+        } else {
+            format!("an earlier version of {host} cannot be rewritten")
+        };
+        self.result.warnings.push(format!("{warning}: {cause}"));
+        Ok(lock)
     }
 
     /// Appends a version like `current` that serves only the files of `bundle`.
@@ -280,7 +403,9 @@ impl FileRemoval<'_> {
 
 /// Deletes the leftovers of a file, and returns a warning if the store still has its bytes. Blocks the thread.
 fn check_store(sites: &Sites, store: &Store, file: &LeakedFile) -> Result<Option<String>> {
-    let (roots, LeakedFile { path, cid }) = (sites.sweep(store, file)?, file);
+    let LeakedFile { path, cid } = file;
+    let roots = sites.sweep(store, file)?;
+    drop_damaged(store);
     if !store.has(&cid.0)? {
         store.withhold(&cid.0, store)?;
         return Ok(None);
@@ -293,6 +418,16 @@ fn check_store(sites: &Sites, store: &Store, file: &LeakedFile) -> Result<Option
     Ok(Some(format!(
         "{path} stays public as /ipfs/{cid}, because {holders}; remove that content too, or deny the CID"
     )))
+}
+
+/// Names the damaged files that a host has lost with the rewrite of `old`. A protected version hides their paths.
+fn describe_damaged(host: &str, old: Bundle, damaged: &BTreeSet<String>) -> Option<String> {
+    let names = if old.key.is_some() {
+        format!("{} of them", damaged.len())
+    } else {
+        summarize(damaged.iter().cloned())
+    };
+    (!damaged.is_empty()).then(|| format!("{host} lacks its damaged files until you deploy again: {names}"))
 }
 
 /// Names the cached roots that have a file at the path, but are not known to belong to the site.

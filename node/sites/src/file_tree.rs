@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pop_api_error::{ApiError, Result};
 use pop_content::upload::UploadTree;
-use pop_dag::unixfs::{self, ChunkingOptions, EntryKind, ImportedRoot, Profile, add_file, read_range};
+use pop_dag::unixfs::{self, ChunkingOptions, Entry, EntryKind, ImportedRoot, Profile, add_file, read_range};
 use pop_dag::{BlockSink, BlockSource, Cid};
 use pop_rpc::ErrorCode;
 use pop_serving::internal::decode_rules;
@@ -45,6 +45,24 @@ impl Listing {
         }
         Ok(())
     }
+
+    /// Adds an entry if it is a file or a symlink. Returns its entries if it is a directory. Blocks the thread.
+    fn add(&mut self, blocks: &dyn BlockSource, path: &str, entry: &Entry) -> Result<Vec<Entry>> {
+        let Entry { cid, tsize, .. } = *entry;
+        let read = || unixfs::resolve(&cid, &[], blocks).map(|found| (found.kind, found.size));
+        let (kind, size) = entry.kind_from_cid().map_or_else(read, |kind| Ok((kind, tsize)))?;
+        match kind {
+            EntryKind::Directory => return Ok(unixfs::list(&cid, blocks)?),
+            EntryKind::Symlink => {
+                self.links.insert(path.to_owned(), unixfs::symlink_target(&cid, blocks)?);
+            }
+            EntryKind::File | EntryKind::Raw => {
+                self.files.insert(path.to_owned(), ImportedRoot { cid, size, tsize });
+            }
+            EntryKind::Value => {}
+        }
+        Ok(Vec::new())
+    }
 }
 
 impl<'a> FileTree<'a> {
@@ -54,21 +72,28 @@ impl<'a> FileTree<'a> {
 
     /// Lists all directories below `root`. Blocks the thread.
     pub(crate) fn read(blocks: &'a dyn BlockSource, root: Cid) -> Result<Self> {
-        let (mut listing, mut pending) = (Listing::default(), vec![(String::new(), root)]);
-        while let Some((folder, cid)) = pending.pop() {
-            for entry in unixfs::list(&cid, blocks)? {
-                let read = || unixfs::resolve(&entry.cid, &[], blocks).map(|found| (found.kind, found.size));
-                let (kind, size) = entry.kind_from_cid().map_or_else(read, |kind| Ok((kind, entry.tsize)))?;
-                let (path, cid, tsize) = (format!("{folder}{}", entry.name), entry.cid, entry.tsize);
-                match kind {
-                    EntryKind::Directory => pending.push((format!("{path}/"), cid)),
-                    EntryKind::Symlink => {
-                        _ = listing.links.insert(path, unixfs::symlink_target(&cid, blocks)?)
+        Self::read_with(blocks, root, |_, error| Err(error))
+    }
+
+    /// Like [`Self::read`], but an entry that cannot be read is listed as a file, unless `on_error` fails for it.
+    pub(crate) fn read_with(
+        blocks: &'a dyn BlockSource,
+        root: Cid,
+        mut on_error: impl FnMut(Cid, ApiError) -> Result<()>,
+    ) -> Result<Self> {
+        let mut listing = Listing::default();
+        let mut pending = vec![(String::new(), unixfs::list(&root, blocks)?)];
+        while let Some((folder, entries)) = pending.pop() {
+            for entry in entries {
+                let path = format!("{folder}{}", entry.name);
+                match listing.add(blocks, &path, &entry) {
+                    Ok(inner) if inner.is_empty() => {}
+                    Ok(inner) => pending.push((format!("{path}/"), inner)),
+                    Err(error) => {
+                        let Entry { cid, tsize, .. } = entry;
+                        on_error(cid, error)?;
+                        listing.files.insert(path, ImportedRoot { cid, size: tsize, tsize });
                     }
-                    EntryKind::File | EntryKind::Raw => {
-                        _ = listing.files.insert(path, ImportedRoot { cid, size, tsize })
-                    }
-                    EntryKind::Value => {}
                 }
             }
         }

@@ -27,6 +27,7 @@ mod pins;
 mod prepare;
 mod previews;
 mod removal;
+mod repair;
 mod rollback;
 mod room;
 mod routes;

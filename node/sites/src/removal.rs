@@ -74,7 +74,9 @@ impl Sites {
 
     /// Returns the files of `bundle` that `current` lacks, or `None` if either cannot be read.
     async fn lacking_files(&self, bundle: Bundle, current: Bundle) -> Option<LackingFiles> {
-        Some(self.files_of(bundle).await.ok()??.lacking_in(&self.files_of(current).await.ok()??))
+        let files = self.files_of(bundle).await.ok()??;
+        let current = self.files_of(current).await.ok()??;
+        (files.is_complete() && current.is_complete()).then(|| files.lacking_in(&current))
     }
 
     /// Returns a warning for each of `versions` that has one of the `lacking` files of the `removed` bundle.

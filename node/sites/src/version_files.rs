@@ -11,7 +11,7 @@ use pop_serving::internal::BodyKey;
 use pop_store::Store;
 use pop_units::ByteCount;
 
-use crate::file_tree::FileTree;
+use crate::file_tree::{FileTree, folders};
 use crate::history::{Bundle, Version};
 use crate::prepare::summarize;
 use crate::sites::Sites;
@@ -21,6 +21,8 @@ pub(crate) struct VersionFiles {
     key: Option<BodyKey>,
     /// The files by their stored names.
     files: BTreeMap<String, ImportedRoot>,
+    /// The entries that cannot be read. They are among `files`, although they can be directories.
+    unreadable: BTreeSet<Cid>,
 }
 
 /// Files that are searched for under any name.
@@ -54,17 +56,38 @@ impl Contents {
 }
 
 impl VersionFiles {
-    /// Lists the files of a bundle. Returns `None` if this node does not have all of them. Blocks the thread.
+    /// Lists the files of a bundle, as far as this node can read its directories. Returns `None` if it cannot read the top
+    /// one. Blocks the thread.
     pub(crate) fn read(store: &Store, bundle: Bundle) -> Result<Option<Self>> {
-        for cid in [bundle.cid.0, bundle.root.0] {
-            let _guard = store.protect(&cid);
-            if store.ref_meta(&cid)?.is_some_and(|found| found.complete) {
-                let mut listing = FileTree::read(store, bundle.root.0)?.listing;
-                crate::symlinks::follow(&mut listing)?;
-                return Ok(Some(Self { key: bundle.key, files: listing.files }));
-            }
+        let _guards = [bundle.cid, bundle.root].map(|cid| store.protect(&cid.0));
+        if store.ref_meta(&bundle.cid.0)?.is_none() && store.ref_meta(&bundle.root.0)?.is_none() {
+            return Ok(None);
         }
-        Ok(None)
+        let mut unreadable = BTreeSet::new();
+        let tree = FileTree::read_with(store, bundle.root.0, |cid, _| {
+            unreadable.insert(cid);
+            Ok(())
+        });
+        let Ok(mut listing) = tree.map(|tree| tree.listing) else { return Ok(None) };
+        crate::symlinks::follow(&mut listing)?;
+        Ok(Some(Self { key: bundle.key, files: listing.files, unreadable }))
+    }
+
+    /// Returns whether the version has a file at a path, or a directory on that path cannot be read.
+    pub(crate) fn may_have(&self, path: &str) -> bool {
+        let mut parents = folders(path).filter_map(|folder| self.files.get(folder.strip_suffix('/')?));
+        self.get(path).is_some() || parents.any(|parent| self.unreadable.contains(&parent.cid))
+    }
+
+    /// Returns whether all directories could be read.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.unreadable.is_empty()
+    }
+
+    /// Reads all files, and returns the stored names of those that lack a block or have a damaged one. Blocks the thread.
+    pub(crate) fn find_damaged(&self, store: &Store) -> BTreeSet<String> {
+        let damaged = self.files.iter().filter(|(_, file)| !store.is_intact(&file.cid));
+        damaged.map(|(name, _)| name.clone()).collect()
     }
 
     /// Returns the file at a path.
@@ -116,7 +139,7 @@ impl VersionFiles {
 }
 
 impl Sites {
-    /// Lists the files of a bundle. Returns `None` if this node does not have all of them. Cancel safe.
+    /// Lists the files of a bundle as [`VersionFiles::read`] does. Cancel safe.
     pub(crate) async fn files_of(&self, bundle: Bundle) -> Result<Option<VersionFiles>> {
         self.with_store(move |store| VersionFiles::read(store, bundle)).await
     }

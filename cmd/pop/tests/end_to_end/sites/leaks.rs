@@ -1,5 +1,7 @@
 //! Protected sites stay protected, and leaked files can be removed.
 
+mod damage;
+
 use super::durability::{cluster_folder, connect, start_cluster, start_member};
 use super::*;
 use crate::dashboard::Login;

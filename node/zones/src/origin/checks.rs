@@ -82,9 +82,21 @@ async fn check(
         .ok_or_else(|| NoResponse::new(OriginCause::Other, "the health path is invalid"))?;
     let head = for_origin(zone, head, origin, url);
     let body = RequestBody::new(Body::empty());
-    let status = exchange(client, || head.clone(), &body, true, TIMEOUT).await?.status();
-    let first_error = if health_path.is_some() { 400 } else { 500 };
-    if status.as_u16() < first_error {
+    // A healthy gRPC server rejects every `GET`, with a status or with a reset of the stream.
+    let may_reject = zone.policy.http2 && health_path.is_none();
+    let status = match exchange(client, || head.clone(), &body, true, TIMEOUT).await {
+        Ok(response) => response.status(),
+        Err(error) if may_reject && error.is_reset => return Ok(()),
+        Err(error) => return Err(error),
+    };
+    let has_passed = match status.as_u16() {
+        ..400 => true,
+        400..500 => health_path.is_none(),
+        // A proxy answers in this way for a dead server behind it.
+        502..=504 => false,
+        _ => may_reject,
+    };
+    if has_passed {
         return Ok(());
     }
     Err(NoResponse::new(OriginCause::Unreachable, format!("{} answers {status}", head.uri().path())))

@@ -16,6 +16,7 @@ use pop_rpc::OriginCause;
 use tokio::time::{Instant, timeout_at};
 
 use super::dialer::SendError;
+use super::http2;
 use super::pool::ConnectionPool;
 use super::tls::RefusedCertificate;
 use crate::failure::Failure;
@@ -48,12 +49,20 @@ pub(super) struct NoResponse {
     pub(super) message: String,
     /// Whether the origin cannot have got any of the request.
     pub(super) is_unsent: bool,
+    /// Whether the origin has read the request and has reset its HTTP/2 stream.
+    pub(super) is_reset: bool,
 }
 
 impl NoResponse {
     /// Returns the error for a request that the origin may have got.
     pub(super) fn new(cause: OriginCause, message: impl Into<String>) -> Self {
-        Self { failure: Failure::Unreachable, cause, message: message.into(), is_unsent: false }
+        Self {
+            failure: Failure::Unreachable,
+            cause,
+            message: message.into(),
+            is_unsent: false,
+            is_reset: false,
+        }
     }
 
     /// Returns the error for a response that is of no use to a mirror.
@@ -172,5 +181,6 @@ fn to_no_response(error: &SendError) -> NoResponse {
         Some(refused) => NoResponse::new(OriginCause::UntrustedCertificate, refused.to_string()),
         None => NoResponse::new(OriginCause::Unreachable, pop_task::error_chain(reason)),
     };
-    NoResponse { failure, is_unsent: error.is_unsent, ..described }
+    let is_reset = reason.downcast_ref::<hyper::Error>().is_some_and(http2::is_reset);
+    NoResponse { failure, is_unsent: error.is_unsent, is_reset, ..described }
 }

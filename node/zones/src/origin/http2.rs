@@ -210,11 +210,22 @@ async fn until_unused(streams: Arc<Semaphore>, limit: usize, was_used: Arc<Atomi
 /// Returns whether the origin has said that it has not processed a request (RFC 9113 §8.7). nginx does so for the last requests
 /// of each connection.
 fn is_refusal(error: &hyper::Error) -> bool {
-    let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<h2::Error>());
-    cause.filter(|cause| cause.is_remote()).is_some_and(|cause| {
+    remote_cause(error).is_some_and(|cause| {
         cause.reason()
             == Some(if cause.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM })
     })
+}
+
+/// Returns whether the origin has read a request and has reset its stream. A refusal does not count, because it shows an origin
+/// that takes no requests.
+pub(super) fn is_reset(error: &hyper::Error) -> bool {
+    remote_cause(error).is_some_and(h2::Error::is_reset) && !is_refusal(error)
+}
+
+/// Returns the `RST_STREAM` or `GOAWAY` of the origin that has caused an error.
+fn remote_cause(error: &hyper::Error) -> Option<&h2::Error> {
+    let cause = std::error::Error::source(error)?.downcast_ref::<h2::Error>()?;
+    cause.is_remote().then_some(cause)
 }
 
 /// Returns an error that lets the request go to another origin only if its body is still whole.

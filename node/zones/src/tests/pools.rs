@@ -46,6 +46,47 @@ impl Backend {
     }
 }
 
+/// What a gRPC server does with the `GET` of a check.
+#[derive(Clone, Copy, Debug)]
+enum OnCheck {
+    Resets(h2::Reason),
+    Answers(u16),
+    Closes,
+    Freezes,
+}
+
+/// Returns an HTTP/2 origin that answers each `POST` with its name.
+async fn grpc_origin(name: &'static str, on_check: OnCheck) -> Origin {
+    let origin = Origin::new().await;
+    let listener = Arc::clone(&origin.0);
+    tokio::spawn(async move {
+        while let Ok((socket, _)) = listener.accept().await {
+            tokio::spawn(answer_calls(socket, name, on_check));
+        }
+    });
+    origin
+}
+
+async fn answer_calls(socket: TcpStream, name: &'static str, on_check: OnCheck) -> Result<(), h2::Error> {
+    let mut connection = h2::server::handshake(socket).await?;
+    while let Some(accepted) = connection.accept().await {
+        let (request, mut stream) = accepted?;
+        if request.method() == "POST" {
+            stream.send_response(Response::new(()), false)?.send_data(Bytes::from(name), true)?;
+            continue;
+        }
+        match on_check {
+            OnCheck::Resets(reason) => stream.send_reset(reason),
+            OnCheck::Answers(status) => {
+                stream.send_response(Response::builder().status(status).body(()).unwrap(), true)?;
+            }
+            OnCheck::Closes => break,
+            OnCheck::Freezes => std::future::pending::<()>().await,
+        }
+    }
+    Ok(())
+}
+
 async fn start(options: &str) -> ([Backend; 2], Node) {
     let first = Backend::new("first").await;
     let second = Backend::new("second").await;
@@ -123,4 +164,32 @@ async fn checks_take_an_origin_out_and_back_in() {
     node.zones.check_all_origins().await;
     assert_eq!(node.zones.stats()[0].origin_error, None);
     assert_eq!(names(&node, "POST /", "").await, "first first first first");
+}
+
+#[tokio::test]
+async fn a_grpc_server_that_rejects_checks_is_in_but_a_dead_or_frozen_one_is_out() {
+    let reset = OnCheck::Resets(h2::Reason::INTERNAL_ERROR);
+    for (option, on_first_check, on_second_check, is_first_in) in [
+        ("", reset, OnCheck::Resets(h2::Reason::PROTOCOL_ERROR), true),
+        ("", OnCheck::Answers(500), reset, true),
+        ("", OnCheck::Answers(503), reset, false),
+        ("", OnCheck::Resets(h2::Reason::REFUSED_STREAM), reset, false),
+        ("", OnCheck::Closes, reset, false),
+        ("", OnCheck::Freezes, reset, false),
+        ("'health_path': '/up',", reset, OnCheck::Answers(200), false),
+    ] {
+        let first = grpc_origin("first", on_first_check).await;
+        let second = grpc_origin("second", on_second_check).await;
+        let node = Node::new(&first);
+        let policy =
+            format!("{{{option} 'http2': true, 'balance': true, 'fallback_origins': ['{}']}}", second.url());
+        set_policy(&node, &first, &policy);
+        node.zones.check_all_origins().await;
+
+        let error = node.zones.stats()[0].origin_error.clone().unwrap_or_default();
+        let are_out = [&first, &second].map(|origin| error.contains(&format!("{} is out", origin.url())));
+        assert_eq!(are_out, [!is_first_in, false], "{on_first_check:?}: {error}");
+        let expected = if is_first_in { "first second first second" } else { "second second second second" };
+        assert_eq!(names(&node, "POST /", "").await, expected, "{on_first_check:?}");
+    }
 }

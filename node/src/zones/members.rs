@@ -14,7 +14,7 @@ use pop_gateway::hosts::Body;
 use pop_records::Records;
 use pop_trade::MemberBody;
 use pop_trade::internal::{MemberRelation, Roster, RosterEntry};
-use pop_zones::internal::{Asker, ClusterLinks, ClusterZones, KnownMember};
+use pop_zones::internal::{Asker, ClusterLinks, ClusterZones, KnownMember, end_endless_on_stop};
 use pop_zones::{MemberOrder, Members, Zones};
 
 use super::old_members::{FOLLOW_CALL, FOLLOW_TIMEOUT, ResponseCheck};
@@ -43,15 +43,28 @@ pub(crate) fn connect(zones: &Zones, roster: &Roster, records: &Records, config:
 
 /// Answers the requests of the other members from now on.
 pub(super) fn serve(node: &NodeState) {
-    let (links, zones) = (node.roster.links(), node.zones.clone());
+    let links = node.roster.links();
+    let zones = node.zones.clone();
+    let draining = links.draining();
     links.serve(SERVICE, move |request| {
-        let (zones, request) = (zones.clone(), with_asker(request).map(drop));
-        async move { Ok(zones.respond_to_member(request).await.map(to_member_body)) }
+        let zones = zones.clone();
+        let draining = draining.clone();
+        let request = with_asker(request).map(drop);
+        async move {
+            let response = zones.respond_to_member(request).await;
+            Ok(end_endless_on_stop(response, draining).map(to_member_body))
+        }
     });
     let zones = node.cluster_zones.clone();
+    let draining = links.draining();
     links.serve(HOLDER_SERVICE, move |request| {
-        let (zones, request) = (zones.clone(), with_asker(request).map(Body::new));
-        async move { Ok(zones.respond_as_holder(request).await.map(to_member_body)) }
+        let zones = zones.clone();
+        let draining = draining.clone();
+        let request = with_asker(request).map(Body::new);
+        async move {
+            let response = zones.respond_as_holder(request).await;
+            Ok(end_endless_on_stop(response, draining).map(to_member_body))
+        }
     });
     let zones = node.cluster_zones.clone();
     links.serve_calls(FOLLOW_CALL, move |_| {

@@ -113,6 +113,12 @@ impl MemberLinks {
         self.0.cache.has_members()
     }
 
+    /// Returns a token that is cancelled when the shutdown begins. The node then takes no new request of a member and waits for
+    /// the running ones, so a service must end its endless responses.
+    pub fn draining(&self) -> CancellationToken {
+        self.0.cache.client.shared.draining.child_token()
+    }
+
     /// Returns the numbers of the members of this place in the order for a key, with `None` for this node. Members that are
     /// silent, or run a release without this protocol, are left out.
     pub fn order(&self, key: &[u8]) -> Vec<Option<u32>> {

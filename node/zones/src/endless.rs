@@ -1,0 +1,79 @@
+//! The responses to members that have no end for which a stopping node could wait.
+
+use std::io;
+
+use futures::stream;
+use http::{Response, header};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::Body as _;
+use pop_gateway::hosts::Body;
+use pop_gateway::internal::is_event_stream;
+use tokio_util::sync::CancellationToken;
+
+use crate::holders::PASS_HEADER;
+use crate::request::MEMBER_HEADER;
+use crate::upstream::PASSED;
+
+/// Makes an event stream or an upgraded connection for a member end when `stop` is cancelled, as the gateway does for its own
+/// clients. Otherwise, one of them would keep the node waiting for the whole drain time, in which it takes no request.
+pub fn end_endless_on_stop(response: Response<Body>, stop: CancellationToken) -> Response<Body> {
+    let headers = response.headers();
+    let has_length =
+        headers.contains_key(header::CONTENT_LENGTH) || response.body().size_hint().exact().is_some();
+    let is_endless = headers.contains_key(PASS_HEADER) || (!has_length && is_event_stream(headers));
+    if !is_endless {
+        return response;
+    }
+    let is_stored = headers.get(MEMBER_HEADER).is_some_and(|kind| kind != PASSED);
+    let next = move |(mut body, stop): (Body, CancellationToken)| async move {
+        let frame = tokio::select! {
+            biased;
+            () = stop.cancelled() => {
+                // After a regular end, the member would store the part as the whole response.
+                is_stored.then(|| Err(io::Error::other("the node is stopping")))
+            }
+            frame = body.frame() => frame.map(|frame| frame.map_err(io::Error::other)),
+        };
+        io::Result::Ok(frame.transpose()?.map(|frame| (frame, (body, stop))))
+    };
+    response.map(|body| Body::new(StreamBody::new(stream::try_unfold((body, stop), next))))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::{FutureExt, StreamExt};
+
+    use super::*;
+    use crate::upstream::STORED;
+
+    #[tokio::test]
+    async fn a_stop_ends_only_event_streams_and_upgraded_connections() {
+        let events = ("content-type", "text/event-stream; charset=utf-8");
+        for (kind, headers, expected) in [
+            (PASSED, vec![events], "ends"),
+            (PASSED, vec![("pop-pass", "websocket")], "ends"),
+            (STORED, vec![events], "fails"),
+            (PASSED, vec![events, ("content-length", "100")], "goes on"),
+            (PASSED, vec![("content-type", "text/html")], "goes on"),
+        ] {
+            let mut response = Response::builder().header(MEMBER_HEADER, kind);
+            for (name, value) in &headers {
+                response = response.header(*name, *value);
+            }
+            let chunks = stream::iter([io::Result::Ok("one")]).chain(stream::pending());
+            let response = response.body(Body::from_stream(chunks)).unwrap();
+            let stop = CancellationToken::new();
+            let mut body = end_endless_on_stop(response, stop.clone()).into_body();
+            assert_eq!(body.frame().await.unwrap().unwrap().into_data().unwrap(), "one");
+            assert!(body.frame().now_or_never().is_none());
+
+            stop.cancel();
+            let outcome = match body.frame().now_or_never() {
+                Some(None) => "ends",
+                Some(Some(Err(_))) => "fails",
+                Some(Some(Ok(_))) | None => "goes on",
+            };
+            assert_eq!(outcome, expected, "{kind} {headers:?}");
+        }
+    }
+}

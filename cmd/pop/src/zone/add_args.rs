@@ -104,6 +104,7 @@ pub(crate) struct AddArgs {
 impl AddArgs {
     /// Returns the zone, and its policy without rules.
     pub(super) fn into_zone(self) -> Result<(Zone, ZonePolicy), Error> {
+        self.origin.iter().map(String::as_str).try_for_each(refuse_nginx_socket)?;
         let origins = self.origin.into_iter().map(with_absolute_socket).collect::<Result<Vec<_>, _>>()?;
         let mut origins = origins.into_iter();
         let origin = origins.next().unwrap_or_default();
@@ -145,6 +146,15 @@ impl AddArgs {
     }
 }
 
+/// Refuses nginx's `http://unix:/PATH:/URI`. It is a valid URL, so the node would look up a host with the name `unix`.
+fn refuse_nginx_socket(origin: &str) -> Result<(), Error> {
+    let socket = origin.strip_prefix("http://unix:").or_else(|| origin.strip_prefix("https://unix:"));
+    let Some(socket) = socket.filter(|socket| socket.starts_with('/')) else { return Ok(()) };
+    let path = socket.split_once(':').map_or(socket, |(path, _)| path);
+    let error = Error::new(ErrorCode::Usage, "invalid origin: a Unix socket is not written as an HTTP URL");
+    Err(error.with_hint(format!("write --origin unix:{path}")))
+}
+
 /// Makes the path of a `unix:` origin absolute, because the daemon has another working directory.
 fn with_absolute_socket(origin: String) -> Result<String, Error> {
     let Some(path) = origin.strip_prefix("unix:").filter(|path| !path.starts_with('/')) else {
@@ -183,6 +193,20 @@ mod tests {
             "accept_purge": true, "s3": true, "s3_profile": "media", "s3_region": "auto",
         });
         assert_eq!(policy, serde_json::from_value::<ZonePolicy>(expected).unwrap());
+    }
+
+    #[test]
+    fn a_socket_in_the_spelling_of_nginx_is_refused_with_the_right_one() {
+        let hint = Some("write --origin unix:/x.sock");
+        for (origins, expected) in [
+            ("http://unix:/x.sock", hint),
+            ("http://o --origin https://unix:/x.sock:/app/", hint),
+            ("http://unix:80/x.sock --origin http://unix/x.sock --origin unix:/x.sock", None),
+        ] {
+            let line = format!("add a.example --origin {origins}");
+            let error = AddCommand::try_parse_from(line.split(' ')).unwrap().args.into_zone().err();
+            assert_eq!(error.map(|error| error.hint.unwrap()).as_deref(), expected, "{origins}");
+        }
     }
 
     #[test]

@@ -81,7 +81,7 @@ results! {
         pub file: String,
         /// The versions of the site and of its previews that stay, without the file.
         pub rewritten: Vec<SiteVersionName>,
-        /// The earlier versions that were removed as a whole, because this node does not keep their files.
+        /// The versions that were removed as a whole, because this node does not keep their files or cannot rewrite them.
         pub removed: Vec<SiteVersionName>,
         /// The other members of the cluster, and the backing store, that have recorded the removal.
         pub confirmed: Vec<String>,

@@ -23,6 +23,7 @@ use crate::flights::{Flight, RefusalScope};
 use crate::parts::{PartSource, Parts, SMALL};
 use crate::reply::Reply;
 use crate::request::ZoneRequest;
+use crate::response::Planned;
 use crate::rules::freshness::{ExchangeTimes, Freshness, Refusal};
 use crate::rules::range::{ContentRange, LEAF, WantedRange, round_up};
 use crate::rules::{compression, validation};
@@ -114,9 +115,7 @@ impl Fetch {
         }
         let mut validated = None;
         if let Some(stale) = &self.stale {
-            if !is_suspect
-                && stale.freshness.replaces(self.request.traits, Some(reply.status), reply.received)
-            {
+            if !is_suspect && self.is_replaced_by(stale, &reply) {
                 return Err(Failure::Status(reply.status));
             }
             // The 304 for a client's own conditions says nothing about the entry.
@@ -134,6 +133,19 @@ impl Fetch {
             None => self.store_or_pass(reply).await?,
         };
         Ok(Fetched { outcome, status, sender })
+    }
+
+    /// Returns whether an entry is served instead of a response. A client whose bytes the entry lacks gets the origin's own
+    /// error page.
+    fn is_replaced_by(&self, stale: &Entry, reply: &Reply) -> bool {
+        let request = &self.request;
+        let has_bytes = || {
+            let range = Planned::new(request, stale, reply.received).range;
+            stale.parts.state.lock().has(&range)
+        };
+        let is_relayable = request.zone.behaviour.is_proxy && self.purpose != FetchPurpose::Background;
+        stale.freshness.replaces(request.traits, Some(reply.status), reply.received)
+            && (!is_relayable || has_bytes())
     }
 
     /// Compresses a new response and stores it, or leaves it as it is for its client.

@@ -29,6 +29,23 @@ async fn stale_if_error_covers_errors_of_the_origin() {
 }
 
 #[tokio::test]
+async fn an_error_page_is_relayed_if_the_stored_response_is_still_arriving() {
+    let origin = Origin::new().await;
+    let node = Node::new(&origin);
+    let first = node.begin("/", "");
+    let mut arriving = origin.next().await;
+    let headers = "cache-control: max-age=600, stale-if-error=3600 | etag: \"a\" | content-length: 4000000";
+    arriving.send_head(200, headers).await;
+    assert!(arriving.send(&content(100_000, 1)).await);
+    let _response = soon(first).await.unwrap();
+
+    let reload = node.begin("/", "trusted: 1 | cache-control: max-age=0");
+    origin.answer(503, "", "down").await;
+
+    assert!(finish(reload).await.is(503, b"down"));
+}
+
+#[tokio::test]
 async fn a_silent_origin_gives_504() {
     let origin = Origin::new().await;
     let node =

@@ -415,9 +415,7 @@ fn check_store(sites: &Sites, store: &Store, file: &LeakedFile) -> Result<Option
     } else {
         format!("you or another site keep {}", summarize(roots.iter().map(Cid::to_string)))
     };
-    Ok(Some(format!(
-        "{path} stays public as /ipfs/{cid}, because {holders}; remove that content too, or deny the CID"
-    )))
+    Ok(Some(format!("{path} stays public as /ipfs/{cid}, because {holders}; remove that content too")))
 }
 
 /// Names the damaged files that a host has lost with the rewrite of `old`. A protected version hides their paths.

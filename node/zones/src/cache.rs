@@ -19,6 +19,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::body_guards::BodyGuards;
 use crate::buffer::Buffers;
 use crate::entries::Entries;
 use crate::entry::Entry;
@@ -60,6 +61,7 @@ pub(crate) struct Cache {
     pub(crate) records: Records,
     pub(crate) limits: Limits,
     pub(crate) entries: Entries,
+    pub(crate) guards: BodyGuards,
     pub(crate) flights: Flights,
     pub(crate) upstream: Upstream,
     /// The name of this node in `CDN-Loop`.
@@ -123,6 +125,7 @@ impl Cache {
         let tasks = TaskTracker::new();
         Ok(Self {
             entries: Entries::new(objects, limits.entry_memory),
+            guards: BodyGuards::default(),
             flights: Flights::new(),
             upstream: Upstream::new(limits),
             name: fields::value(format!("pop-{:016x}", RandomState::new().hash_one(()))),

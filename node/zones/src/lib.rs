@@ -9,6 +9,7 @@
 
 mod as_sent;
 mod behaviour;
+mod body_guards;
 mod buffer;
 mod cache;
 mod claim;
@@ -75,7 +76,8 @@ pub mod internal {
     pub use crate::zones::cluster::ClusterZones;
     pub use crate::zones::registries::{is_for_registry, registries_route};
     pub use crate::zones::{
-        alias_target, find_rule, remote_holders, unmatched_rules, zone_claims, zone_counters,
+        alias_target, find_rule, remote_holders, set_eviction_guards, unmatched_rules, zone_claims,
+        zone_counters,
     };
 }
 

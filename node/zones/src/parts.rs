@@ -11,6 +11,7 @@ use bytes::Bytes;
 use http::HeaderValue;
 use parking_lot::Mutex;
 use pop_dag::Cid;
+use pop_gateway::ContentGuard;
 use pop_gateway::hosts::StoredRange;
 use pop_serving::internal::BodyKey;
 use pop_store::Staging;
@@ -52,6 +53,8 @@ pub(crate) struct PartsState {
     pub(crate) parts: BTreeMap<u64, Box<Part>>,
     fills: Vec<Fill>,
     pub(crate) readers: usize,
+    /// The guards that protect refs from eviction. The last reader drops them.
+    pub(crate) guards: BTreeMap<Cid, ContentGuard>,
     /// Whether the origin has answered a range with the whole body.
     pub(crate) ignores_ranges: bool,
     /// Whether the store takes no further parts.
@@ -149,6 +152,17 @@ impl Parts {
         let result = change(&mut self.state.lock());
         self.changed.notify_waiters();
         result
+    }
+
+    /// Returns the roots in a range that have no guard, if their eviction would cut off a reader.
+    pub(crate) fn refs_to_protect(&self, range: &Range<u64>) -> Vec<Cid> {
+        let state = self.state.lock();
+        if self.validator.is_some() || state.readers == 0 {
+            return Vec::new();
+        }
+        let refs = state.refs().into_iter();
+        let wanted = refs.filter(|(part, _)| part.start < range.end && range.start < part.end);
+        wanted.map(|(_, root)| root).filter(|root| !state.guards.contains_key(root)).collect()
     }
 
     /// Registers the first fill.

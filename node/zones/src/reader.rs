@@ -22,7 +22,7 @@ use crate::cache::Cache;
 use crate::entry::Entry;
 use crate::failure::Failure;
 use crate::fill::{Filler, request_range};
-use crate::parts::{StagedLeaves, Step};
+use crate::parts::{SMALL, StagedLeaves, Step};
 use crate::request::ZoneRequest;
 use crate::rules::range::{ContentRange, LEAF, WantedRange, round_up};
 
@@ -87,6 +87,7 @@ impl Reader {
             fast_from,
             is_saving,
         };
+        reader.protect_refs().await?;
         let Some(first) = reader.next().await? else { return Ok(Body::empty()) };
         if reader.wanted.is_empty() {
             return Ok(Body::from(first));
@@ -95,6 +96,22 @@ impl Reader {
             Ok::<_, Failure>(reader.next().await?.map(|data| (data, reader)))
         });
         Ok(Body::from_stream(stream::iter([Ok(first)]).chain(rest)))
+    }
+
+    /// Protects the wanted refs from eviction. The writer protects those that it commits later.
+    async fn protect_refs(&mut self) -> Result<(), Failure> {
+        let parts = Arc::clone(&self.entry.parts);
+        let wanted = self.wanted.clone();
+        let is_one_ref = parts.state.lock().only_ref().is_some();
+        // An ordinary hit is protected by the gateway, and must not wait for the pool twice.
+        let is_protected = is_one_ref && self.fast_from == 0 && self.request.files.is_some();
+        let is_short = wanted.end.saturating_sub(wanted.start) <= SMALL;
+        if is_protected || is_short || parts.refs_to_protect(&wanted).is_empty() {
+            return Ok(());
+        }
+        let cache = Arc::clone(&self.cache);
+        self.cache.pool.run(move || cache.guards.protect(&parts, &wanted)).await?;
+        Ok(())
     }
 
     async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
@@ -301,7 +318,11 @@ impl Reader {
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        self.entry.parts.state.lock().readers -= 1;
+        let mut state = self.entry.parts.state.lock();
+        state.readers -= 1;
+        if state.readers == 0 {
+            state.guards.clear();
+        }
     }
 }
 

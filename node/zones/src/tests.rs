@@ -7,6 +7,7 @@ mod cluster;
 mod collapsing;
 mod damage;
 mod earlier_entries;
+mod eviction;
 mod holders;
 mod http2_origins;
 mod isolation;

@@ -98,13 +98,16 @@ fn commit_group(cache: &Cache, group: Vec<Commit>) -> Result<(), pop_store::Erro
     }
     let refs =
         parts.iter().map(|part| Ref { complete: true, last_used: now, ..Ref::new(part.root) }).collect();
+    // Without these guards, an eviction could take a new ref before its readers have theirs.
+    let _guards: Vec<_> = parts.iter().map(|part| cache.store.protect(&part.root)).collect();
     if parts.iter().all(|part| part.commit.is_shared) {
         staged.staging.clone().commit_all(refs)?;
     } else {
         staged.staging.clone().commit_unlisted(refs)?;
     }
     for StagedPart { commit, range, root } in parts {
-        commit.entry.parts.state.lock().insert(range, PartSource::Ref(root));
+        commit.entry.parts.state.lock().insert(range.clone(), PartSource::Ref(root));
+        cache.guards.protect(&commit.entry.parts, &range);
         cache.entries.mark_changed(&commit.entry.key);
         if commit.is_copy {
             cache.store.mark_copy(&root, Some(KEEP_COPY_AFTER))?;

@@ -17,6 +17,8 @@ use parking_lot::{Mutex, RwLock};
 use pop_api_error::ApiError;
 use pop_config::internal::find_zone;
 use pop_config::{Config, Toggle, Zone, ZonePolicies};
+use pop_dag::Cid;
+use pop_gateway::ContentGuard;
 use pop_gateway::hosts::{Body, PurgeScope};
 use pop_gateway::internal::HostCounters;
 use pop_limiter::Shaper;
@@ -400,6 +402,15 @@ impl std::fmt::Debug for Zones {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Zones").finish_non_exhaustive()
     }
+}
+
+/// Sets the function that protects the root of a body from eviction while clients receive it. The function may block the
+/// thread, and returns `None` if too much of the store is protected.
+pub fn set_eviction_guards(
+    zones: &Zones,
+    acquire: impl Fn(&Cid) -> Option<ContentGuard> + Send + Sync + 'static,
+) {
+    zones.cache.guards.set_source(Arc::new(acquire));
 }
 
 /// Returns the claims of the active zones for the node's table of routes.

@@ -1,0 +1,83 @@
+//! Evictions while clients receive a body that has no validator.
+
+use pop_dag::Cid;
+use pop_gateway::ContentGuard;
+
+use super::*;
+use crate::zones::set_eviction_guards;
+
+/// Returns a node whose guards have no limit.
+fn guarded_node(origin: &Origin) -> Node {
+    let node = Node::new(origin);
+    let store = node.store.clone();
+    set_eviction_guards(&node.zones, move |root: &Cid| {
+        let guard: ContentGuard = Box::new(store.protect(root));
+        Some(guard)
+    });
+    node
+}
+
+/// Evicts all refs that are not protected, and returns the number of the others.
+fn evict(node: &Node) -> usize {
+    let roots = node.store.refs().unwrap().iter().map(|found| found.root).collect();
+    Objects::of(&node.store).release(roots, ByteCount::ZERO).unwrap();
+    node.store.refs().unwrap().len()
+}
+
+/// Returns a request whose client has the head, and does not read the body.
+async fn stalled(node: &Node) -> JoinHandle<Response<Body>> {
+    let request = node.begin("/x", "");
+    eventually(|| request.is_finished()).await;
+    request
+}
+
+#[tokio::test]
+async fn a_miss_is_protected_until_its_last_follower_ends() {
+    for (size, refs) in [(3 * MIB, 1), (5 * MIB, 3)] {
+        let origin = Origin::new().await;
+        let data = content(size, 0);
+        let node = guarded_node(&origin);
+        let first = node.begin("/x", "");
+        let mut exchange = origin.next().await;
+        exchange.send_head(200, &format!("{FRESH} | content-length: {size}")).await;
+        exchange.send(&data[..100]).await;
+        eventually(|| first.is_finished()).await;
+        let follower = stalled(&node).await;
+        exchange.send(&data[100..]).await;
+        drop(exchange);
+        node.wait_for_bodies(refs).await;
+        for request in [first, follower] {
+            assert_eq!(evict(&node), refs);
+            assert!(finish(request).await.is(200, &data));
+        }
+        eventually(|| evict(&node) == 0).await;
+    }
+}
+
+#[tokio::test]
+async fn all_slices_of_a_hit_are_protected_and_a_purge_frees_them_after_it() {
+    let origin = Origin::new().await;
+    let data = content(5 * MIB, 0);
+    let node = guarded_node(&origin);
+    let _file = origin.serve(&data, FRESH);
+    node.get("/x", "").await;
+    node.wait_for_bodies(3).await;
+    let hit = stalled(&node).await;
+    assert_eq!(evict(&node), 3);
+    node.purge(PurgeScope::Path("/x".into())).await;
+    assert_eq!(node.count_stored("/x").await, 0);
+    assert!(finish(hit).await.is(200, &data));
+    eventually(|| node.bodies().is_empty()).await;
+}
+
+#[tokio::test]
+async fn a_body_that_gets_no_guard_can_be_evicted() {
+    let origin = Origin::new().await;
+    let node = Node::new(&origin);
+    set_eviction_guards(&node.zones, |_: &Cid| None);
+    let _file = origin.serve(&content(5 * MIB, 0), FRESH);
+    node.get("/x", "").await;
+    node.wait_for_bodies(3).await;
+    let _hit = stalled(&node).await;
+    eventually(|| evict(&node) == 0).await;
+}

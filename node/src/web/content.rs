@@ -43,6 +43,8 @@ pub(super) struct NodeContent {
 impl NodeContent {
     pub(super) fn new(node: NodeState, addresses: Vec<String>) -> Self {
         let guards = ResponseGuards::new(node.store.clone());
+        let for_zones = guards.clone();
+        pop_zones::internal::set_eviction_guards(&node.zones, move |root: &Cid| for_zones.acquire(root));
         let retrievals = RetrievalManager::new(node.retriever.clone(), node.settings.subscribe());
         let from_members = RetrievalManager::new(node.roster.member_retriever(), node.settings.subscribe());
         let uploads = UploadService::new(&node);

@@ -15,6 +15,7 @@ use pop_units::ByteCount;
 const CAPACITY_DIVISOR: u64 = 2;
 
 /// The guards that protect content from eviction while HTTP responses send it.
+#[derive(Clone)]
 pub(super) struct ResponseGuards(Arc<GuardTable>);
 
 /// The store, and its roots that are guarded against eviction.

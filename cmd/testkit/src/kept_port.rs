@@ -1,25 +1,37 @@
-//! The ports of a stopped daemon, which the system must not give to another test before the daemon starts again.
+//! The ports of a node, which the system must not give to another test while the daemon is stopped.
 
 use std::os::fd::OwnedFd;
+
+/// The flags whose ports stay the same when a daemon starts again.
+const FLAGS: [&str; 4] = ["--listen", "--gateway-listen", "--chain-listen", "--interledger-listen"];
 
 /// A socket that is bound and does not listen. Connections to its port are refused, and a server can still bind the port by
 /// its number.
 #[derive(Debug)]
 pub(crate) struct KeptPort {
     _socket: OwnedFd,
+    port: u16,
 }
 
 impl KeptPort {
-    /// Keeps the TCP ports in the values of `--listen`, `--gateway-listen` and similar flags.
-    pub(crate) fn of_flags(flags: &[String]) -> Vec<Self> {
-        let values = flags.iter().zip(flags.iter().skip(1)).filter(|(flag, _)| flag.ends_with("-listen"));
-        let ports = values.filter_map(|(_, value)| value.rsplit([':', '/']).next()?.parse().ok());
-        ports.filter(|port| *port != 0).filter_map(Self::new).collect()
+    /// Replaces TCP port 0 in the first value of each of these flags with a port that is kept.
+    pub(crate) fn choose_for(flags: &mut [String]) -> Vec<Self> {
+        let choose = |name: &&str| {
+            let index = flags.iter().position(|flag| flag == name)?;
+            let value = flags
+                .get_mut(index + 1)
+                .filter(|value| value.ends_with(":0") || value.ends_with("/tcp/0"))?;
+            let kept = Self::new()?;
+            value.pop();
+            value.push_str(&kept.port.to_string());
+            Some(kept)
+        };
+        FLAGS.iter().filter_map(choose).collect()
     }
 
     /// Keeps a free port. Only Linux lets a server bind it meanwhile.
     #[cfg(target_os = "linux")]
-    fn new(port: u16) -> Option<Self> {
+    fn new() -> Option<Self> {
         use std::net::{Ipv4Addr, SocketAddrV4};
 
         use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
@@ -27,12 +39,13 @@ impl KeptPort {
         let socket =
             net::socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None).ok()?;
         net::sockopt::set_socket_reuseaddr(&socket, true).ok()?;
-        net::bind(&socket, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, port)).ok()?;
-        Some(Self { _socket: socket })
+        net::bind(&socket, &SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0)).ok()?;
+        let port = SocketAddrV4::try_from(net::getsockname(&socket).ok()?).ok()?.port();
+        Some(Self { _socket: socket, port })
     }
 
     #[cfg(not(target_os = "linux"))]
-    fn new(_: u16) -> Option<Self> {
+    fn new() -> Option<Self> {
         None
     }
 }

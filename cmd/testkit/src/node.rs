@@ -33,7 +33,7 @@ pub struct Node {
     /// The flags of `pop start`.
     flags: Vec<String>,
     daemon: Option<Child>,
-    /// The ports of the daemon while it is stopped.
+    /// The ports of the daemon, which stay taken while it is stopped.
     kept_ports: Vec<KeptPort>,
     /// Deletes the folder on drop.
     temporary: Option<TempDir>,
@@ -128,6 +128,7 @@ impl Node {
     /// # Errors
     /// See [`Node::start_daemon`].
     pub fn start_daemon_with(&mut self, spawn: impl FnOnce(&mut Command) -> Result<Child>) -> Result<()> {
+        self.kept_ports.extend(KeptPort::choose_for(&mut self.flags));
         let mut command = self.command(&["--json", "start"]);
         self.daemon = Some(spawn(command.args(&self.flags)).context("pop start")?);
         let ping = wait_for("response of the daemon", TIMEOUT, || {
@@ -139,7 +140,6 @@ impl Node {
             Ok(if self.repo.join("api").exists() { self.call(&["ping"]).ok() } else { None })
         });
         let ping = ping.with_context(|| format!("end of the daemon's log:\n{}", self.log_tail()))?;
-        self.kept_ports.clear();
         self.fix_ports(&ping)
     }
 
@@ -170,7 +170,6 @@ impl Node {
             // Fails if the process has ended.
             let _ = daemon.kill();
             let _ = daemon.wait();
-            self.kept_ports = KeptPort::of_flags(&self.flags);
         }
         // This file indicates that a daemon is ready, and a killed daemon does not delete it.
         let _ = std::fs::remove_file(self.repo.join("api"));
@@ -194,7 +193,6 @@ impl Node {
         let status = wait_for("end of the daemon", TIMEOUT, || Ok(daemon.try_wait()?));
         let status = status.with_context(|| format!("end of the daemon's log:\n{}", self.log_tail()))?;
         self.daemon = None;
-        self.kept_ports = KeptPort::of_flags(&self.flags);
         Ok(status)
     }
 

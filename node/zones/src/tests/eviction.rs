@@ -20,7 +20,7 @@ fn guarded_node(origin: &Origin) -> Node {
 /// Evicts all refs that are not protected, and returns the number of the others.
 fn evict(node: &Node) -> usize {
     let roots = node.store.refs().unwrap().iter().map(|found| found.root).collect();
-    Objects::of(&node.store).release(roots, ByteCount::ZERO).unwrap();
+    Objects::of(&node.store).release(roots, ByteCount::new(u64::MAX)).unwrap();
     node.store.refs().unwrap().len()
 }
 

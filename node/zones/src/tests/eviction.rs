@@ -1,14 +1,18 @@
 //! Evictions while clients receive a body that has no validator.
 
-use pop_dag::Cid;
+use pop_dag::{Block, Cid, Codec};
 use pop_gateway::ContentGuard;
 
 use super::*;
 use crate::zones::set_eviction_guards;
 
+fn small_node(origin: &Origin) -> Node {
+    Node::with(origin, limits(), Options { capacity: ByteCount::new(32 << 20), ..Options::default() })
+}
+
 /// Returns a node whose guards have no limit.
 fn guarded_node(origin: &Origin) -> Node {
-    let node = Node::new(origin);
+    let node = small_node(origin);
     let store = node.store.clone();
     set_eviction_guards(&node.zones, move |root: &Cid| {
         let guard: ContentGuard = Box::new(store.protect(root));
@@ -17,10 +21,12 @@ fn guarded_node(origin: &Origin) -> Node {
     node
 }
 
-/// Evicts all refs that are not protected, and returns the number of the others.
+/// Fills the store with staged blocks, which evicts all refs that are not protected. Returns the number of the others.
 fn evict(node: &Node) -> usize {
-    let roots = node.store.refs().unwrap().iter().map(|found| found.root).collect();
-    Objects::of(&node.store).release(roots, ByteCount::new(u64::MAX)).unwrap();
+    let staging = node.store.stage("filler").unwrap();
+    let mut fillers = (0..=u8::MAX).map(|byte| Block::of(Codec::Raw, vec![byte; MIB / 4].into()));
+    assert!(fillers.any(|filler| staging.put(&filler).is_err()));
+    staging.discard().unwrap();
     node.store.refs().unwrap().len()
 }
 
@@ -73,11 +79,11 @@ async fn all_slices_of_a_hit_are_protected_and_a_purge_frees_them_after_it() {
 #[tokio::test]
 async fn a_body_that_gets_no_guard_can_be_evicted() {
     let origin = Origin::new().await;
-    let node = Node::new(&origin);
+    let node = small_node(&origin);
     set_eviction_guards(&node.zones, |_: &Cid| None);
     let _file = origin.serve(&content(5 * MIB, 0), FRESH);
     node.get("/x", "").await;
     node.wait_for_bodies(3).await;
     let _hit = stalled(&node).await;
-    eventually(|| evict(&node) == 0).await;
+    assert_eq!(evict(&node), 0);
 }

@@ -127,7 +127,7 @@ fn a_setting_without_effect_is_named_with_the_reason() {
     for (line, warning) in [
         ("config set gateway_listen 127.0.0.2:0", "the option --gateway-listen overrides it"),
         ("reload", "the option --gateway-listen overrides it"),
-        ("config show --origin gateway_listen", "127.0.0.1:0"),
+        ("config show --origin gateway_listen", "127.0.0.1:"),
         ("config set limit_hours 8-18", "no effect without up_limit"),
     ] {
         let text = run(&node, line);

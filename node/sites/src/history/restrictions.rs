@@ -276,14 +276,23 @@ impl History {
             }
             if !judgement.is_blocked {
                 history.terms = Some(restrictions.with_terms(judgement.bundle, &version.provenance));
-                current = (!judgement.is_removed).then_some(at).or(current);
+                if !judgement.is_removed {
+                    current = Some(at);
+                } else if judgement.bundle.key.is_some() {
+                    current = history.block_public_before(at);
+                }
             }
         }
         let provenance = current.map(|at| &written[at].provenance);
         if let Some((at, provenance)) = current.zip(provenance) {
             let removed = history.removed();
             let Version { number, bundle, fallback, .. } = &mut history.versions[at];
-            *bundle = restrictions.with_terms(*bundle, provenance);
+            // A version that takes the place of a removed one gets the password of that one.
+            if let Some(terms) = history.terms.filter(|terms| terms.key.is_some()) {
+                bundle.password = terms.password;
+            } else {
+                *bundle = restrictions.with_terms(*bundle, provenance);
+            }
             *fallback = fallback.filter(|root| removed.iter().all(|other| other.root != *root));
             if let Some(protection) = restrictions.missed_protection(provenance) {
                 conflicts
@@ -302,6 +311,18 @@ impl History {
             history.undone.extend(written[..at].iter().filter(is_lost).map(|other| other.value));
         }
         history
+    }
+
+    /// Keeps the public versions from taking the place of the removed protected one at the index `at`, and returns the index
+    /// of the version that does. The record that has introduced the protection does not suffice: it can be trimmed, on its
+    /// way, or lifted by a deploy that the removed version has overtaken.
+    fn block_public_before(&mut self, at: usize) -> Option<usize> {
+        let earlier = &self.versions[..at];
+        let public = earlier.iter().filter(|version| version.bundle.key.is_none());
+        self.blocked.extend(public.map(|version| version.number));
+        earlier.iter().rposition(|version| {
+            !self.blocked.contains(&version.number) && !self.removed.contains(&version.number)
+        })
     }
 
     /// Returns the deploy that the current version, at the index `at`, has undone by carrying earlier files on as a removal does.

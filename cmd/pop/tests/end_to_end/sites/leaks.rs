@@ -439,3 +439,24 @@ fn a_site_that_is_protected_again_keeps_only_the_previews_with_the_same_password
         assert_eq!(fetch(&node, PREVIEW, "/", LOGIN).head.status, expected);
     }
 }
+
+#[test]
+fn no_member_falls_back_to_a_public_version_when_the_protected_version_is_removed() {
+    let (_folder, mut members) = start_cluster(&[["--capacity", "1GiB"]; 2]);
+    fs::write(members[0].file("password"), "twelve letters").unwrap();
+    let files = [("k.txt", "k"), ("j.txt", "j")];
+    build(&members[0], 2, &files);
+    call(&members[0], "site deploy SITE dist --password-file password");
+    // Each removal deletes the version that the other has written, so only the public version 1 remains.
+    run_apart(&mut members, "site rm SITE --file k.txt", "site rm SITE --file j.txt");
+    for member in &members {
+        wait_for("the refusal", TIMEOUT, || Ok((status(member, SITE, "/") == 503).then_some(()))).unwrap();
+    }
+    build(&members[1], 3, &[]);
+    call(&members[1], "site deploy SITE dist");
+    for member in &members {
+        let is_served = || Ok((fetch(member, SITE, "/", LOGIN).text() == "3").then_some(()));
+        wait_for("the next deploy", TIMEOUT, is_served).unwrap();
+        assert_eq!(status(member, SITE, "/"), 401);
+    }
+}

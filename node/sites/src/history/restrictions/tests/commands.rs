@@ -83,3 +83,56 @@ fn a_preview_is_halted_only_until_it_expires() {
         assert!(!merged.history(PREVIEW).is_halted(u64::MAX));
     }
 }
+
+#[test]
+fn the_removal_of_the_current_version_never_weakens_the_access() {
+    let terms = [None, Some(None), Some(Some("a")), Some(Some("b"))];
+    // The digits choose the terms of three versions, and the one of the first two whose record this member lacks.
+    for digits in 0..192_usize {
+        let bundles = [0, 2, 4].map(|shift| {
+            let name = shift.to_string();
+            terms[(digits >> shift) % 4]
+                .map_or_else(|| files(&name, 0), |password| sealed(&name, 0, password))
+        });
+        let mut member = deployed(&bundles);
+        member.deploy(SITE, files("last", 0));
+        let before = member.served(SITE).unwrap();
+        if before.key.is_none() {
+            continue;
+        }
+        if let Some(lacking) = member.entries.keys().take(2).nth(digits >> 6).cloned() {
+            member.entries.remove(&lacking);
+        }
+        for _ in 0..4 {
+            let Some(served) = member.served(SITE) else { break };
+            assert!(served.key.is_some() && served.password == before.password, "{digits}");
+            member.remove_root(SITE, served.root);
+        }
+        assert!(member.history(SITE).is_halted(0), "{digits}");
+        assert_eq!(member.terms(SITE).unwrap().password, before.password, "{digits}");
+    }
+}
+
+#[test]
+fn a_removed_version_protects_its_site_without_the_record_that_has_introduced_the_password() {
+    for first in [files("1", 0), sealed("1", 0, Some("old"))] {
+        let changed = sealed("2", 0, Some("new"));
+        let mut member = deployed(&[first, changed]);
+        let introduction = member.entries.keys().next_back().unwrap().clone();
+        member.deploy(SITE, files("3", 0));
+        member.remove_root(SITE, files("3", 0).root);
+        member.entries.remove(&introduction);
+        let expected = first.key.map(|_| Bundle { password: changed.password, ..first });
+        assert_eq!(member.served(SITE), expected);
+    }
+}
+
+#[test]
+fn a_public_deploy_that_has_lost_does_not_take_the_place_of_a_removed_version() {
+    let first = sealed("1", 0, Some("a"));
+    let open = |a: &mut Member| a.set(SITE, files("2", 0));
+    let [mut merged, _] = apart(&deployed(&[first]), open, |b| b.deploy(SITE, files("3", 0)));
+    assert_eq!(merged.served(SITE).unwrap().password, first.password);
+    merged.remove_root(SITE, files("3", 0).root);
+    assert_eq!(merged.served(SITE), Some(first));
+}

@@ -131,6 +131,11 @@ impl FileRemoval<'_> {
             sites.record_removal(&site, &Removal::Path { path: self.result.file.clone() }, &mut seen).await?;
         }
         let Some(FoundFile { contents, leaked }) = found? else { return Ok(false) };
+        // The variants cannot be found once their versions are deleted.
+        let own = sites.clone();
+        let files = leaked.clone();
+        let cids = sites.with_store(move |store| Ok(own.with_variants(store, &files))).await?;
+        self.result.cids = cids.iter().map(|cid| (*cid).into()).collect();
         for file in &leaked {
             sites.record_removal(&site, &Removal::File(file.clone()), &mut seen).await?;
         }
@@ -159,6 +164,8 @@ impl FileRemoval<'_> {
             let warning = sites.with_store(move |store| check_store(&own, store, &file)).await?;
             self.result.warnings.extend(warning);
         }
+        let advice = sites.with_store(move |store| advise_denial(store, &cids)).await?;
+        self.result.warnings.extend(advice);
         Ok(true)
     }
 
@@ -416,6 +423,20 @@ fn check_store(sites: &Sites, store: &Store, file: &LeakedFile) -> Result<Option
         format!("you or another site keep {}", summarize(roots.iter().map(Cid::to_string)))
     };
     Ok(Some(format!("{path} stays public as /ipfs/{cid}, because {holders}; remove that content too")))
+}
+
+/// Returns the advice to deny all forms of a file, if the store still has one of them. Blocks the thread.
+fn advise_denial(store: &Store, cids: &BTreeSet<Cid>) -> Result<Option<String>> {
+    for cid in cids {
+        if store.has(cid)? {
+            let all = cids.iter().map(Cid::to_string).collect::<Vec<_>>().join(", ");
+            return Ok(Some(format!(
+                "to refuse the file and its compressed variants, add each of these CIDs to `gateway_deny_file` on all \
+                 members: {all}"
+            )));
+        }
+    }
+    Ok(None)
 }
 
 /// Names the damaged files that a host has lost with the rewrite of `old`. A protected version hides their paths.

@@ -103,6 +103,22 @@ impl Sites {
         Ok(())
     }
 
+    /// Returns the CIDs of files, and of the compressed variants that any site has for them. Blocks the thread.
+    pub(crate) fn with_variants(&self, store: &Store, files: &[LeakedFile]) -> BTreeSet<Cid> {
+        let mut cids: BTreeSet<Cid> = files.iter().map(|file| file.cid.0).collect();
+        for site in self.names() {
+            for bundle in self.load(&site).listed().map(|version| version.bundle) {
+                for file in files {
+                    if file_at(store, &bundle.root.0, &file.path) == Some(file.cid.0) {
+                        let paths = with_compressed(&file.path);
+                        cids.extend(paths.iter().filter_map(|path| file_at(store, &bundle.variants.0, path)));
+                    }
+                }
+            }
+        }
+        cids
+    }
+
     /// Returns the roots of the listed versions of all sites and previews.
     fn listed_roots(&self) -> BTreeSet<Cid> {
         let mut listed = BTreeSet::new();

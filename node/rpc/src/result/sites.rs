@@ -83,6 +83,9 @@ results! {
         pub rewritten: Vec<SiteVersionName>,
         /// The versions that were removed as a whole, because this node does not keep their files or cannot rewrite them.
         pub removed: Vec<SiteVersionName>,
+        /// The public CIDs of the file and of its compressed variants. A deny list needs all of them.
+        #[serde(default)]
+        pub cids: Vec<CidText>,
         /// The other members of the cluster, and the backing store, that have recorded the removal.
         pub confirmed: Vec<String>,
         /// Those that have not recorded it yet.

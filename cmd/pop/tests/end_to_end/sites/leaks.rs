@@ -460,3 +460,22 @@ fn no_member_falls_back_to_a_public_version_when_the_protected_version_is_remove
         assert_eq!(status(member, SITE, "/"), 401);
     }
 }
+
+#[test]
+fn the_removal_of_a_file_that_another_site_keeps_names_the_cids_of_its_variants() {
+    let node = Node::start(&GATEWAY).unwrap();
+    deploy_leak(&node, 1, "");
+    build(&node, 2, &[(LEAK, &secret())]);
+    call(&node, "site deploy other.example dist");
+    let cids = ["identity", "br", "gzip"].map(|encoding| {
+        let response = fetch(&node, SITE, &format!("/{LEAK}"), &format!("\r\nAccept-Encoding: {encoding}"));
+        response.head.header("etag").unwrap().trim_matches('"').to_owned()
+    });
+    let removal = call(&node, &format!("site rm SITE --file {LEAK}"));
+    let named = removal["cids"].as_array().unwrap();
+    let advice = removal["warnings"].as_array().unwrap().last().unwrap().as_str().unwrap();
+    assert!(named.len() == 3 && advice.contains("gateway_deny_file"), "{removal}");
+    for cid in &cids {
+        assert!(named.contains(&json!(cid)) && advice.contains(cid), "{cid}: {removal}");
+    }
+}

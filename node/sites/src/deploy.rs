@@ -25,6 +25,7 @@ use crate::room::{Room, RoomSink};
 use crate::sealing::seal;
 use crate::seen::{Seen, encode};
 use crate::sites::{Sites, parse_name, record_error};
+use crate::unprotected::explain_unprotected;
 use crate::{bundle, leftovers, symlinks};
 
 /// The length of the shortest password. Nothing slows a client that guesses.
@@ -89,7 +90,21 @@ impl Sites {
         options: SiteDeployOptions,
         progress: Reporter,
     ) -> Result<SiteChange> {
-        let (site, cancel) = (parse_name(site)?, Cancel::default());
+        let site = parse_name(site)?;
+        let (host, _) = Self::deploy_target(&site, &options)?;
+        let outcome = self.deploy_to(site, source, no_fallback, options.clone(), progress).await;
+        outcome.map_err(|error| explain_unprotected(error, &host, &self.load(&host), &options))
+    }
+
+    async fn deploy_to(
+        &self,
+        site: String,
+        source: DeploySource,
+        no_fallback: bool,
+        options: SiteDeployOptions,
+        progress: Reporter,
+    ) -> Result<SiteChange> {
+        let cancel = Cancel::default();
         let (host, _) = Self::deploy_target(&site, &options)?;
         self.0.parts.records.caught_up().await;
         let (is_private, _) = self.terms(&host, &site, &options)?;

@@ -36,6 +36,7 @@ mod sealing;
 mod seen;
 mod sites;
 mod symlinks;
+mod unprotected;
 mod variants;
 mod version_files;
 

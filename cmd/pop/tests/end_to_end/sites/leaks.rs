@@ -479,3 +479,16 @@ fn the_removal_of_a_file_that_another_site_keeps_names_the_cids_of_its_variants(
         assert!(named.contains(&json!(cid)) && advice.contains(cid), "{cid}: {removal}");
     }
 }
+
+#[test]
+fn a_password_that_cannot_be_stored_is_reported_with_the_command_that_closes_the_site() {
+    let node = Node::start(&[&GATEWAY[..], &["--capacity", "16MiB"]].concat()).unwrap();
+    deploy(&node, 1);
+    fs::write(node.file("password"), "twelve letters").unwrap();
+    // The encryption makes the equal blocks differ, so they exceed the capacity.
+    build(&node, 2, &[("large.bin", &"x".repeat(20 << 20))]);
+    let protect = ["site", "deploy", SITE, "dist", "--password-file", "password"];
+    let message = node.call(&protect).unwrap_err().assert_code(8);
+    assert!(message.contains("www.example is still public: "), "{message}");
+    assert_eq!(served(&node), 1);
+}

@@ -127,7 +127,7 @@ impl Cache {
             entries: Entries::new(objects, limits.entry_memory),
             guards: BodyGuards::default(),
             flights: Flights::new(),
-            upstream: Upstream::new(limits),
+            upstream: Upstream::new(limits, records.clone()),
             name: fields::value(format!("pop-{:016x}", RandomState::new().hash_one(()))),
             fills: FairLimiter::new(MAX_FILLS),
             tunnels: FairLimiter::new(MAX_TUNNELS),

@@ -107,9 +107,6 @@ impl Handler {
         {
             response.extensions_mut().insert(LoginChallenge);
         }
-        if result.as_ref().is_ok_and(login::is_challenge) {
-            Box::pin(self.purge_after_challenge()).await;
-        }
         let result = result.map(|response| {
             let response = relay::buffer_download(&self.cache, &self.zone, response);
             let response = compared.observe(&self.zone, &trace, response);
@@ -117,12 +114,6 @@ impl Handler {
         });
         let cause = |trace: &Trace, status| trace.cause(status, target.query().is_some(), has_cookie);
         self.report(result, trace, &rule, target.path(), cause)
-    }
-
-    async fn purge_after_challenge(&self) {
-        if let Err(error) = purge::record_first_challenge(&self.cache.records, &self.zone.config).await {
-            tracing::warn!(error = %error, "cannot purge a zone whose origin logs in connections");
-        }
     }
 
     async fn send(
@@ -177,9 +168,6 @@ impl Handler {
         self.cache.records.caught_up().await;
         relay::restore_stored_tag(&self.cache, &mut request).await;
         request.traits.is_stale_with_s_maxage = self.cache.is_stale_with_s_maxage.load(Ordering::Relaxed);
-        // A member of an earlier release goes on storing the pages of users, and its copies look like all others.
-        *request.needs_origin.get_mut() = self.zone.behaviour.has_logins
-            && purge::has_seen_challenge(&self.cache.records, &self.zone.config);
         let request = Arc::new(request);
         let mut lookup = Lookup::new(&self.cache, &request);
         (lookup.respond().await, lookup.trace)
@@ -192,7 +180,7 @@ impl Handler {
         let reply = if request.headers.contains_key(header::UPGRADE) {
             match upgrade::open(&self.cache, &request, body).await? {
                 Upgraded::Yes(response) => return Ok(response),
-                Upgraded::No(reply) => *reply,
+                Upgraded::No(reply) => self.cache.upstream.learn_from(&request, *reply).await,
             }
         } else {
             self.cache.upstream.pass(&request, body).await?

@@ -12,7 +12,7 @@ use crate::failure::Failure;
 use crate::login::Login;
 use crate::members::{ClusterLinks, KnownMember};
 use crate::origin::RequestBody;
-use crate::request::{LOGIN_PARAMETER, MEMBER_HEADER, WEB_SOCKET};
+use crate::request::{ISOLATED_SUFFIX, LOGIN_PARAMETER, MEMBER_HEADER, WEB_SOCKET};
 use crate::rules::fields;
 use crate::rules::terms::is_open_stream;
 use crate::zone::ActiveZone;
@@ -56,6 +56,10 @@ impl PassKind {
         }
     }
 }
+
+/// The extension of a request that only a holder may answer that keeps connections with a login from other clients.
+#[derive(Clone, Copy)]
+pub(crate) struct NeedsIsolation;
 
 /// The way to the members of the cluster, once the node has set it.
 #[derive(Default)]
@@ -104,9 +108,10 @@ impl Holders {
         let id = zone.id_for(head.method(), head.uri().path());
         let login =
             head.extensions_mut().remove::<Login>().map(|login| format!("{LOGIN_PARAMETER}{}", login.id));
+        let suffix = head.extensions_mut().remove::<NeedsIsolation>().map_or("", |_| ISOLATED_SUFFIX);
         let is_read = matches!(*head.method(), Method::GET | Method::HEAD);
         let headers = head.headers_mut();
-        headers.insert(MEMBER_HEADER, fields::value(format!("{id}{}", login.unwrap_or_default())));
+        headers.insert(MEMBER_HEADER, fields::value(format!("{id}{}{suffix}", login.unwrap_or_default())));
         headers.remove(header::CONNECTION);
         headers.remove(header::TRANSFER_ENCODING);
         let protocol = headers.remove(header::UPGRADE);

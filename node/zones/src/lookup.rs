@@ -429,7 +429,8 @@ impl<'a> Lookup<'a> {
         let now = SystemTime::now();
         // A member would store its copy of a suspect entry as a validated one.
         let allows_suspect = matches!(failure, Failure::Unreachable | Failure::TimedOut | Failure::Silent)
-            && !request.is_from_member();
+            && !request.is_from_member()
+            && !self.cache.upstream.has_known_logins(&request.zone);
         // A fresh one is served, so that an upgrade during an outage of the origin does not take the zone down. A stale one
         // could reach strangers for as long as the outage lasts.
         let is_fresh = |entry: &Entry| entry.freshness.reuse(request.traits, now) == Reuse::Fresh;

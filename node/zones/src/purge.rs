@@ -74,21 +74,21 @@ pub(crate) async fn record_all(records: &Records, name: &str) -> Result<(), ApiE
     records.put(&folder(name), Vec::new()).await.map(drop).map_err(storage_error)
 }
 
-/// Purges a whole zone at the first sign that its origin logs in connections. Earlier releases have stored the pages behind
-/// such logins for all clients. Such entries are validated before their first use, but not the copies from a member that still
-/// runs such a release. A record notes that this is done, until the next purge of the whole zone deletes it.
-pub(crate) async fn record_first_challenge(records: &Records, zone: &Zone) -> Result<(), RecordError> {
-    let folder = folder(zone.name());
-    if !has_seen_challenge(records, zone) {
-        records.put(&folder, Vec::new()).await?;
-        records.put(&challenge_key(&folder), Vec::new()).await?;
+/// Durably records that the origin of a zone logs in connections, unless that is known. Earlier releases have stored the pages
+/// behind such logins for all clients, so the record also purges the zone on each member that it reaches.
+pub(crate) async fn record_logins(records: &Records, zone: &Zone) -> Result<(), RecordError> {
+    if has_known_logins(records, zone) {
+        return Ok(());
     }
-    Ok(())
+    let recorded = records.put(&logins_key(zone), Vec::new()).await;
+    // Members of an earlier release understand only this purge. On a full disk, both still apply until a restart.
+    let purged = records.put(&folder(zone.name()), Vec::new()).await;
+    recorded.and(purged).map(drop)
 }
 
-/// Returns whether a member has seen that the origin of a zone logs in connections.
-pub(crate) fn has_seen_challenge(records: &Records, zone: &Zone) -> bool {
-    records.get(&challenge_key(&folder(zone.name()))).is_some()
+/// Returns whether a member has ever seen that the origin of a zone logs in connections.
+pub(crate) fn has_known_logins(records: &Records, zone: &Zone) -> bool {
+    records.get(&logins_key(zone)).is_some()
 }
 
 /// Returns a number that changes with each record.
@@ -121,6 +121,7 @@ fn has_record(records: &Records, zone: &Zone, entry: &Entry) -> bool {
     let applies = |key: &str| records.last_arrival(key) >= Some(requested);
     let target: Vec<u8> = percent_decode_str(&entry.target).collect();
     applies(&folder)
+        || applies(&logins_key(zone))
         || applies(&path_key(&folder, &entry.target))
         || applies(&url_key(&folder, &entry.target))
         || fields::groups(&entry.headers()).iter().any(|group| applies(&group_key(&folder, group)))
@@ -162,8 +163,9 @@ fn folder(name: &str) -> String {
     format!("{CACHE_FOLDER}{name}/")
 }
 
-fn challenge_key(folder: &str) -> String {
-    format!("{folder}challenge")
+/// Returns a key that is in no folder of a zone, so that no purge and no fold deletes its record.
+fn logins_key(zone: &Zone) -> String {
+    format!("{CACHE_FOLDER}logins-{:x}", short_hash(zone.name().as_bytes()))
 }
 
 fn url_key(folder: &str, target: &str) -> String {

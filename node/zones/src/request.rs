@@ -24,6 +24,9 @@ pub(crate) const MEMBER_HEADER: HeaderName = HeaderName::from_static("pop-zone")
 /// The text between the ID of the zone and that of a login. Earlier releases would share the login's connection, and find no
 /// zone for such a value.
 pub(crate) const LOGIN_PARAMETER: &str = ";login=";
+/// The end of that header for a zone whose origin is known to log in connections. Earlier releases could answer with the page
+/// of a user, or act in the name of one, and find no zone for such a value.
+pub(crate) const ISOLATED_SUFFIX: &str = ";isolated";
 pub(crate) const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
 pub(crate) const WEB_SOCKET: HeaderValue = HeaderValue::from_static("websocket");
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");

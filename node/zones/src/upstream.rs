@@ -10,13 +10,14 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use parking_lot::RwLock;
 use pop_gateway::hosts::Body;
 use pop_gateway::internal::{OriginSocket, Sender};
+use pop_records::Records;
 use pop_rpc::OriginCause;
 use tokio::time::{sleep, timeout};
 
 use crate::download::{BodySender, Download};
 use crate::failure::Failure;
 use crate::fair_limiter::FairLimiter;
-use crate::holders::{Holders, PASS_HEADER, PassKind};
+use crate::holders::{Holders, NeedsIsolation, PASS_HEADER, PassKind};
 use crate::key::Key;
 use crate::limits::Limits;
 use crate::members::{MemberOrder, Members};
@@ -26,8 +27,8 @@ use crate::request::{MEMBER_HEADER, ZoneRequest};
 use crate::rules::fields::FORWARDED_HOST;
 use crate::rules::range::content_length;
 use crate::rules::terms::is_open_stream;
-use crate::upload;
 use crate::zone::{ActiveZone, Role};
+use crate::{login, purge, upload};
 
 /// The value of [`MEMBER_HEADER`] in a response that the member has stored.
 pub(crate) const STORED: &str = "stored";
@@ -58,6 +59,7 @@ pub(crate) struct Upstream {
     pub(crate) requests: FairLimiter,
     pub(crate) origin: Arc<OriginClient>,
     limits: Limits,
+    records: Records,
 }
 
 /// The origin's answer to a request for an upgrade.
@@ -88,7 +90,7 @@ impl Attempt<'_> {
 }
 
 impl Upstream {
-    pub(crate) fn new(limits: Limits) -> Self {
+    pub(crate) fn new(limits: Limits, records: Records) -> Self {
         let requests = FairLimiter::new(MAX_REQUESTS);
         Self {
             members: RwLock::default(),
@@ -96,7 +98,25 @@ impl Upstream {
             origin: Arc::new(OriginClient::new(requests.clone())),
             requests,
             limits,
+            records,
         }
+    }
+
+    /// Returns whether the origin of a zone is known to log in connections.
+    pub(crate) fn has_known_logins(&self, zone: &ActiveZone) -> bool {
+        zone.behaviour.has_logins && purge::has_known_logins(&self.records, &zone.config)
+    }
+
+    /// Records it if a reply shows that the origin logs in connections, and returns the reply.
+    pub(crate) async fn learn_from(&self, request: &ZoneRequest, reply: Reply) -> Reply {
+        let zone = &request.zone;
+        if zone.behaviour.has_logins
+            && login::is_offered(&reply.headers)
+            && let Err(error) = Box::pin(purge::record_logins(&self.records, &zone.config)).await
+        {
+            tracing::warn!(error = %error, "cannot record that the origin of a zone logs in connections");
+        }
+        reply
     }
 
     /// Returns how long the origins of a zone may be silent.
@@ -140,7 +160,8 @@ impl Upstream {
     ) -> Result<Reply, Failure> {
         let is_verbatim = extra == request.conditions;
         let head = request.head(method, extra);
-        self.read_in_order(request, head, self.route_of(request), is_verbatim).await
+        let reply = self.read_in_order(request, head, self.route_of(request), is_verbatim).await?;
+        Ok(self.learn_from(request, reply).await)
     }
 
     /// Sends a client's own `GET` or `HEAD` as it is. Other members only stand in if this node does not reach the origin: a
@@ -148,11 +169,16 @@ impl Upstream {
     pub(crate) async fn read_own(&self, request: &ZoneRequest) -> Result<Reply, Failure> {
         let MemberOrder { before, after } = self.route_of(request);
         let after = if request.zone.is_remote() { Vec::new() } else { [before, after].concat() };
-        self.read_in_order(request, request.own_head(), MemberOrder { before: Vec::new(), after }, true).await
+        let order = MemberOrder { before: Vec::new(), after };
+        let reply = self.read_in_order(request, request.own_head(), order, true).await?;
+        Ok(self.learn_from(request, reply).await)
     }
 
     fn route_of(&self, request: &ZoneRequest) -> MemberOrder {
-        let is_direct = request.is_from_member() || request.needs_origin.load(Ordering::Relaxed);
+        // A member of an earlier release goes on storing the pages of users, and its copies look like all others.
+        let is_direct = request.is_from_member()
+            || request.needs_origin.load(Ordering::Relaxed)
+            || self.has_known_logins(&request.zone);
         if is_direct { MemberOrder::default() } else { self.route(&request.zone, &request.key) }
     }
 
@@ -238,6 +264,11 @@ impl Upstream {
         let zone = &request.zone;
         let mut failure = None;
         let count = if request.sends_body() { 1 } else { usize::MAX };
+        let has_logins = self.has_known_logins(zone);
+        let mut head = head.clone();
+        if has_logins {
+            head.extensions_mut().insert(NeedsIsolation);
+        }
         for holder in self.holders.reachable(zone).into_iter().take(count) {
             let sent =
                 self.holders.send(holder, zone, head.clone(), body, silence + self.limits.member).await;
@@ -257,7 +288,8 @@ impl Upstream {
         if zone.origins.is_empty() {
             let names = self.holders.names(zone).join(", ");
             if failure.is_some() {
-                let message = format!("its holder {names} cannot get a response from the origin");
+                let other = if has_logins { ", or needs an upgrade for its Windows logins" } else { "" };
+                let message = format!("its holder {names} cannot get a response from the origin{other}");
                 report(zone, OriginCause::Unreachable, message);
             } else {
                 report(zone, OriginCause::NoHolder, format!("its holder {names} is not connected"));
@@ -303,7 +335,8 @@ impl Upstream {
             let shared = RequestBody::new(body.as_mut().map(std::mem::take).unwrap_or_default());
             match self.pass_to_holder(request, &shared).await {
                 Ok((holder, response)) => {
-                    return Ok(self.member_reply(request, &request.method, response, holder));
+                    let reply = self.member_reply(request, &request.method, response, holder);
+                    return Ok(self.learn_from(request, reply).await);
                 }
                 Err(Some(failure)) => return Err(failure),
                 Err(None) => body = body.map(|_| Body::new(shared)),
@@ -311,7 +344,7 @@ impl Upstream {
         }
         let response =
             self.origin.send(request, &request.own_head(), body, self.silence(&request.zone)).await?;
-        Ok(self.reply(request, &request.method, response, None))
+        Ok(self.learn_from(request, self.reply(request, &request.method, response, None)).await)
     }
 
     /// Sends a request past the cache of a holder. See [`Self::ask_holders`].

@@ -45,7 +45,7 @@ use crate::login::Login;
 use crate::members::{Asker, Members};
 use crate::published::HeldZone;
 use crate::purge;
-use crate::request::{LOGIN_PARAMETER, MEMBER_HEADER, alias_of};
+use crate::request::{ISOLATED_SUFFIX, LOGIN_PARAMETER, MEMBER_HEADER, alias_of};
 use crate::rules::fields;
 use crate::saved;
 use crate::unused_rules::{ZonesByPath, unused_rules};
@@ -366,7 +366,8 @@ impl Zones {
     /// Returns the zone that a member asks for, if it may. Only those of this place can make this node ask a holder.
     fn find_for_member<B>(&self, request: &mut Request<B>) -> Option<Arc<Handler>> {
         let value = request.headers_mut().remove(MEMBER_HEADER)?;
-        let mut words = value.to_str().ok()?.splitn(2, LOGIN_PARAMETER);
+        let value = value.to_str().ok()?;
+        let mut words = value.strip_suffix(ISOLATED_SUFFIX).unwrap_or(value).splitn(2, LOGIN_PARAMETER);
         let id = fields::number(words.next()?.as_bytes())?;
         if let Some(login) = words.next() {
             request.extensions_mut().insert(Login::parse(login)?);

@@ -19,6 +19,13 @@ async fn fill_as_earlier(node: &Node, origin: &Origin, headers: &str) {
     }
 }
 
+/// Lets the origin ask a client of `node` for the login of its connection.
+pub(super) async fn see_challenge(node: &Node, origin: &Origin) {
+    let request = node.begin("/login", "");
+    origin.answer(401, "www-authenticate: NTLM", "").await;
+    assert_eq!(finish(request).await.status, 401);
+}
+
 #[tokio::test]
 async fn an_earlier_entry_is_validated_once_also_across_restarts() {
     let origin = Origin::new().await;
@@ -82,12 +89,32 @@ async fn a_member_of_an_earlier_release_cannot_validate_an_earlier_entry() {
 }
 
 #[tokio::test]
-async fn after_a_challenge_no_member_supplies_a_copy() {
+async fn a_challenge_for_a_member_is_recorded() {
+    let origin = Origin::new().await;
+    let (nodes, _) = cluster(&origin, limits());
+    nodes[0].fill(&origin, "/x", FRESH, "old").await;
+    see_challenge(&nodes[1], &origin).await;
+    assert_eq!(nodes[0].fill(&origin, "/x", FRESH, "new").await.text(), "new");
+}
+
+#[tokio::test]
+async fn after_a_challenge_an_earlier_entry_is_not_served_in_an_outage() {
     let origin = Origin::new().await;
     let node = Node::new(&origin);
-    let request = node.begin("/login", "");
-    origin.answer(401, "www-authenticate: NTLM", "").await;
-    assert_eq!(finish(request).await.status, 401);
+    see_challenge(&node, &origin).await;
+    fill_as_earlier(&node, &origin, TAGGED).await;
+    let listener = Arc::clone(&origin.0);
+    tokio::spawn(async move { while listener.accept().await.is_ok() {} });
+    assert_eq!(node.get("/x", "").await.status, 502);
+}
+
+#[tokio::test]
+async fn after_a_challenge_no_member_supplies_a_copy_also_after_a_purge_and_a_restart() {
+    let origin = Origin::new().await;
+    let node = Node::new(&origin);
+    see_challenge(&node, &origin).await;
+    node.purge(PurgeScope::All).await;
+    let node = node.restart(&origin).await;
     let headers = vec![("cache-control", "max-age=3600")];
     node.zones.set_members(Arc::new(EarlierOwner { headers, body: Mutex::new(Some("alice".to_owned())) }));
     assert_eq!(node.fill(&origin, "/x", FRESH, "nobody").await.text(), "nobody");

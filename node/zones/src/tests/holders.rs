@@ -1,5 +1,6 @@
 //! A zone for the cluster: one member holds it, and a remote one serves it without knowing its origin.
 
+use super::earlier_entries::see_challenge;
 use super::policies::set_policy;
 use super::*;
 use crate::MemberOrder;
@@ -46,6 +47,33 @@ impl ClusterLinks for MemoryLinks {
         let holder = self.holder.clone().unwrap();
         request.extensions_mut().insert(INVITED);
         Box::pin(async move { Ok(holder.respond_as_holder(request).await) })
+    }
+}
+
+/// The links to a holder of an earlier release, which has stored the page of a user for every URL.
+struct EarlierHolder(Vec<KnownMember>);
+
+impl ClusterLinks for EarlierHolder {
+    fn order(&self, _: &[u8; 32]) -> MemberOrder {
+        MemberOrder::default()
+    }
+
+    fn members(&self) -> Vec<KnownMember> {
+        self.0.clone()
+    }
+
+    fn send_to_holder(
+        &self,
+        _: u32,
+        request: Request<Body>,
+        _: bool,
+    ) -> BoxFuture<'static, std::io::Result<Response<Body>>> {
+        let response = if request.headers()["pop-zone"].as_bytes().iter().all(u8::is_ascii_digit) {
+            Response::builder().header("pop-zone", "stored").body(Body::from("alice".to_owned()))
+        } else {
+            Response::builder().status(404).body(Body::empty())
+        };
+        Box::pin(std::future::ready(Ok(response.unwrap())))
     }
 }
 
@@ -105,5 +133,20 @@ async fn a_remote_member_asks_for_a_signature_if_the_holder_does() {
         let pair = Pair::new(policy).await;
         let zone = pair.remote.zones.lookup("a.example", "/x").unwrap();
         assert_eq!(zone.needs_signature(), is_signed, "{policy}");
+    }
+}
+
+#[tokio::test]
+async fn after_a_challenge_only_a_holder_that_isolates_logins_answers() {
+    for (is_known, status) in [(false, 200), (true, 502)] {
+        let Pair { origin, holder: _holder, remote } = Pair::new("{'cluster': true}").await;
+        if is_known {
+            see_challenge(&remote, &origin).await;
+        }
+        assert_eq!(remote.fill(&origin, "/x", FRESH, "nobody").await.text(), "nobody");
+        let holders = &remote.zones.cache.upstream.holders;
+        let earlier: Arc<dyn ClusterLinks> = Arc::new(EarlierHolder(holders.members()));
+        *holders.0.write() = Some(earlier);
+        assert_eq!(remote.get("/y", "").await.status, status);
     }
 }

@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::Error;
 use crate::bucket::Bucket;
 use crate::index::{BlockPlace, RootIndex};
-use crate::object_names::car_path;
+use crate::object_names::{car_path, cars_path};
 
 /// The amount that the first request reads: a small file with its directory, or one block of the default size.
 const FIRST: u64 = 1 << 20;
@@ -162,9 +162,18 @@ impl ArchiveReader {
             return Err(self.damaged("a block is after the end of a CAR"));
         }
         let (bucket, path, range) = (self.bucket.clone(), car_path(&self.root, &stored.name), start..end);
+        let folder = cars_path(&self.root);
         let read = async move {
             let length = ByteCount::new(end - start);
-            match bucket.read(&path, Some(start..end), length).await? {
+            let read = bucket.read(&path, Some(start..end), length).await;
+            // A range after the end of an object fails like a passing error, and would be tried again and again.
+            if matches!(read, Err(Error::Failed { .. })) {
+                let cars = bucket.list(&folder).await.unwrap_or_default();
+                if cars.iter().any(|car| car.location == path && car.size < end) {
+                    return Err(bucket.damaged(&path, "it is cut short".to_owned()));
+                }
+            }
+            match read? {
                 Some(data) if ByteCount::of(&data) == length => Ok(data),
                 Some(_) => Err(bucket.damaged(&path, "it is cut short".to_owned())),
                 None => Err(bucket.damaged(&path, "it is missing".to_owned())),

@@ -1,6 +1,6 @@
 //! The handle to a backing store.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -18,6 +18,7 @@ use crate::car_planner::CarLimits;
 use crate::index::RootIndex;
 use crate::index_cache::IndexCache;
 use crate::object_names::index_path;
+use crate::recovery::derive_index;
 use crate::{BackingStoreUrl, Error, RequestCounts, UploadError};
 
 /// The maximum number of concurrent fetches. Each has up to 12 MiB in memory.
@@ -38,6 +39,7 @@ struct StoreState {
     bucket: Bucket,
     indexes: IndexCache,
     intact_roots: Mutex<IntactRoots>,
+    expected_roots: Mutex<BTreeSet<Cid>>,
     /// Whether the backing store stated a format of this program when it was last asked.
     has_known_format: AtomicBool,
     car_limits: CarLimits,
@@ -65,6 +67,7 @@ impl BackingStore {
             bucket: Bucket::new(url, shaper)?,
             indexes: IndexCache::default(),
             intact_roots: Mutex::default(),
+            expected_roots: Mutex::default(),
             has_known_format: AtomicBool::new(false),
             car_limits,
             fetch_permits: Arc::new(Semaphore::new(MAX_FETCHES)),
@@ -127,6 +130,11 @@ impl BackingStore {
         &self.0.intact_roots
     }
 
+    /// Returns the roots that a backup file lists, whose index can be derived from their CARs.
+    pub(crate) fn expected_roots(&self) -> &Mutex<BTreeSet<Cid>> {
+        &self.0.expected_roots
+    }
+
     /// Returns whether the backing store stated a format of this program when it was last asked.
     pub(crate) fn has_known_format(&self) -> &AtomicBool {
         &self.0.has_known_format
@@ -147,12 +155,23 @@ impl BackingStore {
         if let Some(index) = self.0.indexes.get(root) {
             return Ok(Some(index));
         }
+        let is_expected = self.expected_roots().lock().contains(root);
+        let index = match self.read_index(root).await {
+            Ok(None) | Err(Error::Damaged { .. }) if is_expected => {
+                Some(Box::pin(derive_index(self.bucket(), *root)).await?)
+            }
+            read => read?,
+        };
+        let Some(index) = index.map(Arc::new) else { return Ok(None) };
+        self.0.indexes.insert(*root, Arc::clone(&index));
+        Ok(Some(index))
+    }
+
+    async fn read_index(&self, root: &Cid) -> Result<Option<RootIndex>, Error> {
         let path: Path = index_path(root);
         let Some(data) = self.bucket().read(&path, None, MAX_INDEX).await? else { return Ok(None) };
         let index = RootIndex::parse(root, data);
-        let index = Arc::new(index.map_err(|reason| self.bucket().damaged(&path, reason.to_owned()))?);
-        self.0.indexes.insert(*root, Arc::clone(&index));
-        Ok(Some(index))
+        index.map(Some).map_err(|reason| self.bucket().damaged(&path, reason.to_owned()))
     }
 
     /// Removes the index of a root from the cache, because it may have changed.

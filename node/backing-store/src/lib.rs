@@ -40,6 +40,7 @@ mod listing;
 mod node_records;
 mod object_names;
 mod private;
+mod recovery;
 #[cfg(feature = "cloud")]
 mod region;
 mod removal;
@@ -62,6 +63,7 @@ pub mod internal {
     //! Items for the other crates of pop, which can change in any release.
 
     pub use crate::comparison::has_same_bytes;
+    pub use crate::recovery::{expect_roots, has_content};
     pub use crate::signer::{S3Signer, SignerOptions};
     pub use crate::upload::upload_again;
 }

@@ -7,6 +7,7 @@ use pop_dag::Cid;
 pub(crate) const FORMAT_OBJECT: &str = "pop-format";
 pub(crate) const ROOTS: &str = "roots";
 pub(crate) const CARS: &str = "cars";
+pub(crate) const PRIVATE: &str = "private";
 pub(crate) const INDEX: &str = "index";
 pub(crate) const PINNED_BY: &str = "pinned-by";
 pub(crate) const RELEASED: &str = "released";

@@ -18,9 +18,9 @@ use pop_units::ByteCount;
 
 use crate::car_planner::{CarLimits, CarPlanner};
 use crate::comparison::unless_damaged;
+use crate::object_names::PRIVATE;
 use crate::{BackingStore, Error, SizedBlocks, UploadError};
 
-const PRIVATE: &str = "private";
 /// The limits of a CAR, which is encrypted in memory. They are a part of the format: an upload finds the CARs of an
 /// earlier one by their numbers and sizes.
 const LIMITS: CarLimits = CarLimits { size: ByteCount::MIB.saturating_mul(16), blocks: 1 << 14 };

@@ -18,7 +18,7 @@ use pop_units::ByteCount;
 use tempfile::TempDir;
 
 use crate::car_planner::CarLimits;
-use crate::internal::{has_same_bytes, upload_again};
+use crate::internal::{expect_roots, has_same_bytes, upload_again};
 use crate::{
     BackingStore, Error, FetchError, FetchedPart, PrivateCopy, SizedBlocks, StoredPart, UploadError,
 };
@@ -386,6 +386,22 @@ async fn a_flipped_bit_in_any_part_of_a_root_is_found_and_repaired() {
             assert!(fs::read(&file).unwrap() == good, "{file:?} at {offset}");
         }
     }
+}
+
+#[tokio::test]
+async fn the_lost_index_of_an_expected_root_is_derived_from_its_cars() {
+    let fixture = Fixture::new();
+    let roots = BTreeSet::from([fixture.root]);
+    let size = fixture.upload("node", usize::MAX).await.unwrap();
+    fs::remove_file(fixture.files("roots").remove(0)).unwrap();
+    assert!(!fixture.store.has(&fixture.root).await.unwrap());
+    expect_roots(&fixture.store, roots.clone());
+    let part = StoredPart { root: fixture.root, scope: Scope::all(), max_size: ByteCount::GIB };
+    let fetched = fixture.store.fetch(part, Box::new(SharedBlocks::default()), |_| ()).await;
+    assert_eq!(fetched.unwrap().received, size);
+    assert_eq!(fixture.store.damaged_roots(&roots).await.unwrap(), BTreeSet::new());
+    fs::remove_file(fixture.files("cars").remove(3)).unwrap();
+    assert_eq!(fixture.store.damaged_roots(&roots).await.unwrap(), roots);
 }
 
 #[tokio::test]

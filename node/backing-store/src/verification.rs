@@ -58,7 +58,7 @@ impl BackingStore {
         }
         self.forget_index(&root);
         let sizes: HashMap<&Path, u64> = objects.iter().map(|found| (&found.location, found.size)).collect();
-        if !sizes.contains_key(&index_path(&root)) {
+        if !sizes.contains_key(&index_path(&root)) && !self.expected_roots().lock().contains(&root) {
             return Ok(false);
         }
         let index = match self.index(&root).await {

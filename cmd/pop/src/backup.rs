@@ -24,6 +24,9 @@ const MAX_LISTED: usize = 20;
 /// The next step for private roots whose content was not restored.
 const SHARE_AGAIN: &str =
     "share their files again with `pop share PATH --private`; the old tickets then work";
+/// The next step for pinned roots whose content cannot be restored.
+const ADD_AGAIN: &str = "the pins stay: start the node, and add or deploy the same files again, \
+    or put their files from another backup into that place";
 
 /// The arguments of `pop backup` and `pop restore`.
 #[derive(Debug, Args)]
@@ -171,15 +174,28 @@ pub(crate) async fn run_restore(args: BackupArgs, context: &Context) -> Result<(
         passphrase.unlock(|passphrase| Backup::decrypt(&backup, passphrase), is_wrong).map_err(failed)?;
     let mut restored = backup.restore(&context.repo, content.as_deref()).await.map_err(failed)?;
     restored.notes.splice(..0, backup.replaced_sites(&context.repo).await);
-    if let Some(url) = content.filter(|_| !restored.private_missing.is_empty()) {
+    if let Some(error) = content.and_then(|url| missing_content_error(&restored, &url)) {
         restored.notes.iter().for_each(|note| print_note(note));
-        let roots = restored.private_missing.join(", ");
-        let message =
-            format!("restored the node, but these private roots are missing or damaged in {url}: {roots}");
-        return Err(Error::new(ErrorCode::Storage, message).with_hint(SHARE_AGAIN));
+        return Err(error);
     }
     context.output.show(&restored, |restored| restored_text(restored, &context.repo));
     Ok(())
+}
+
+/// Returns the error for a restore from `url` that lacks the content of some roots.
+fn missing_content_error(restored: &Restoration, url: &str) -> Option<Error> {
+    let kinds = [
+        ("private", &restored.private_missing, SHARE_AGAIN),
+        ("pinned", &restored.pinned_missing, ADD_AGAIN),
+    ];
+    let mut faults = Vec::new();
+    let mut hints = Vec::new();
+    for (kind, roots, hint) in kinds.into_iter().filter(|(_, roots, _)| !roots.is_empty()) {
+        faults.push(format!("these {kind} roots are missing or damaged in {url}: {}", roots.join(", ")));
+        hints.push(hint);
+    }
+    let message = format!("restored the node, but {}", faults.join("; and "));
+    (!faults.is_empty()).then(|| Error::new(ErrorCode::Storage, message).with_hint(hints.join("; ")))
 }
 
 /// Checks the URL for backed up content before anything is written.

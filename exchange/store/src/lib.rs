@@ -86,6 +86,7 @@ pub mod internal {
     pub use crate::objects::StoredObject;
     pub use crate::objects::record::{BodyKind, MAX_BODIES, Object, ObjectBody};
     pub use crate::state::{Section, StateReport, accepts_rows};
+    pub use crate::store::damage::pin_as_damaged;
     pub use crate::store::disk_space::{SharedDisk, max_size_on_disk};
     pub use crate::store::health::{
         check_block, check_health, state_report, unreadable_blocks, unreadable_roots,

@@ -33,7 +33,7 @@ use pop_task::Pool;
 
 pub(crate) use self::foreign_records::read_copies;
 pub use self::read_only::is_writable;
-pub(crate) use self::read_only::{RESTORED_ROOTS, restored_roots_row};
+pub(crate) use self::read_only::{RESTORED_ROOTS, awaited_roots, restored_roots_row};
 pub(crate) use self::records::TABLE;
 
 /// How long to wait for the answer whether the backing store has a root. Then others are asked.

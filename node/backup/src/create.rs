@@ -25,7 +25,7 @@ pub fn create_backup_with(
 ) -> Result<BackupResult> {
     let mut content = BackupContent { warnings, ..BackupContent::default() };
     content.add_files(repo, config).map_err(|error| ApiError::of(ErrorCode::Storage, &error))?;
-    content.add_public(store)?;
+    content.add_public(config, store)?;
     // The content can also be copied after this backup.
     if let Some((store, _)) = private.backup_secret()? {
         content.add_private(&store)?;

@@ -22,6 +22,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use pop_api_error::Result;
+use pop_config::Config;
 use pop_config::repo::RepoError;
 use pop_dag::Cid;
 use pop_keys::EncryptionError;
@@ -179,8 +180,17 @@ impl BackupContent {
     }
 
     /// Adds the pinned roots, and the state of the public store.
-    fn add_public(&mut self, store: &Store) -> Result<()> {
-        let pinned: Vec<Cid> = store.pinned_ref_metas()?.into_iter().map(|found| found.root).collect();
+    fn add_public(&mut self, config: &Config, store: &Store) -> Result<()> {
+        // First, so that a root that arrives in the meantime is in one of the lists.
+        let mut awaited = backing_store::awaited_roots(config, store)?;
+        let mut pinned: Vec<Cid> = store.pinned_ref_metas()?.into_iter().map(|found| found.root).collect();
+        for root in &pinned {
+            awaited.remove(root);
+        }
+        let describe =
+            |root: &Cid| format!("the content of the pinned root {root}, which is not restored yet");
+        self.left_out.extend(awaited.iter().map(describe));
+        pinned.extend(awaited);
         self.pinned = pinned.iter().map(ToString::to_string).collect();
         self.tables = read_tables(&store.state())?;
         if self.tables.remove(TX_TABLE).is_some() {

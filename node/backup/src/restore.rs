@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use pop_api_error::{ApiError, Result};
+use pop_backing_store::internal::{expect_roots, has_content};
 use pop_backing_store::{BackingStore, BackingStoreUrl, Error, PrivateCopy};
 use pop_config::Config;
 use pop_config::internal::RestoreMarker;
@@ -48,6 +49,8 @@ pub struct Restoration {
     pub private: Vec<String>,
     /// The private roots whose content was not restored.
     pub private_missing: Vec<String>,
+    /// The pinned roots that are missing or damaged in the place of the content. The node keeps their pins.
+    pub pinned_missing: Vec<String>,
     /// What the new repo lacks, and what differs from the old one.
     pub notes: Vec<String>,
 }
@@ -87,9 +90,15 @@ impl BackupContent {
         let mut records = self.tables.get("records").into_iter().flatten();
         let is_member = records.any(|(key, _)| key.starts_with(MEMBER_FOLDER.as_bytes()));
         let notes = is_member.then(|| EARLIER_CLUSTER.to_owned()).into_iter().chain(notes).collect();
-        let mut result = Restoration { repo, private: Vec::new(), private_missing: Vec::new(), notes };
+        let mut result = Restoration {
+            repo,
+            private: Vec::new(),
+            private_missing: Vec::new(),
+            pinned_missing: Vec::new(),
+            notes,
+        };
         let source = match content {
-            Some(url) => self.open_content(url, &mut result.notes).await?,
+            Some(url) => self.open_content(url, &mut result).await?,
             None => None,
         };
         let repo = Repo::open(path)?;
@@ -155,7 +164,7 @@ impl BackupContent {
 
     /// Opens the place of the content, and notes which pinned roots it lacks. Returns `None` if it cannot be read, and
     /// the node can try that later.
-    async fn open_content(&self, url: &str, notes: &mut Vec<String>) -> Result<Option<BackingStore>> {
+    async fn open_content(&self, url: &str, result: &mut Restoration) -> Result<Option<BackingStore>> {
         let url: BackingStoreUrl = url.parse()?;
         let pinned: BTreeSet<Cid> = self.pinned.iter().filter_map(|root| root.parse().ok()).collect();
         let open = async {
@@ -169,26 +178,23 @@ impl BackupContent {
             Err(error @ Error::NewerFormat { .. }) => return Err(error.into()),
             Err(error) if !self.private.is_empty() => return Err(error.into()),
             Err(error) => {
-                notes.push(format!("the content was not checked: {error}"));
+                result.notes.push(format!("the content was not checked: {error}"));
                 return Ok(None);
             }
         };
-        if !self.private.is_empty() && !source.check_format().await? {
+        // Without the file that states it, the format is the first one.
+        if !self.private.is_empty() && !source.check_format().await? && !has_content(&source).await? {
             let message = format!("{url} has no content of a backup");
             return Err(ApiError::new(ErrorCode::NotFound, message).with_hint(
                 "mount it, or leave out --content to restore the node without its private roots",
             ));
         }
         match tokio::time::timeout(CHECK_TIMEOUT, source.damaged_roots(&pinned)).await {
-            Ok(Ok(damaged)) => {
-                notes.extend(
-                    damaged
-                        .iter()
-                        .map(|root| format!("the pinned root {root} is missing or damaged in {url}")),
-                );
+            Ok(Ok(damaged)) => note_damage(&source, damaged, result).await,
+            Ok(Err(error)) => result.notes.push(format!("the content was not checked: {error}")),
+            Err(_) => {
+                result.notes.push(format!("the content was not checked: {url} is too large or too slow"))
             }
-            Ok(Err(error)) => notes.push(format!("the content was not checked: {error}")),
-            Err(_) => notes.push(format!("the content was not checked: {url} is too large or too slow")),
         }
         Ok(Some(source))
     }
@@ -222,6 +228,23 @@ impl BackupContent {
                 .push(root.to_string());
         }
         Ok(store.close()?)
+    }
+}
+
+/// Notes which of the `damaged` roots lack only their index, and which cannot be restored.
+async fn note_damage(source: &BackingStore, damaged: BTreeSet<Cid>, result: &mut Restoration) {
+    expect_roots(source, damaged.clone());
+    let checked = tokio::time::timeout(CHECK_TIMEOUT, source.damaged_roots(&damaged)).await;
+    let lost = checked.ok().and_then(std::result::Result::ok);
+    let url = source.url();
+    for root in &damaged {
+        if lost.as_ref().is_none_or(|lost| lost.contains(root)) {
+            result.pinned_missing.push(root.to_string());
+            result.notes.push(format!("the pinned root {root} is missing or damaged in {url}"));
+        } else {
+            let fault = format!("roots/{root}/index is missing or damaged in {url}");
+            result.notes.push(format!("{fault}; the node derives it from the other files"));
+        }
     }
 }
 

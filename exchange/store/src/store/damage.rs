@@ -14,8 +14,8 @@ use crate::error::Error;
 use crate::index::BlockLocation;
 use crate::reachable::{BlockKey, ReachableBlocks, block_key, raw_cid};
 use crate::record;
-use crate::refs;
-use crate::refs::damaged::DAMAGED_REFS;
+use crate::refs::damaged::{DAMAGED_REFS, note_damaged_ref};
+use crate::refs::{self, Ref};
 use crate::state::Batch;
 
 /// The number of dropped blocks that are remembered for the next verification. Further ones are only counted.
@@ -82,6 +82,25 @@ impl Store {
         ReachableBlocks::find(&[*root], &*self.inner)
             .is_ok_and(|reachable| reachable.is_complete() && reachable.blocks.keys().all(is_readable))
     }
+}
+
+/// Durably pins a root whose blocks were lost elsewhere, such as in a backup. Until it is complete, it is one of
+/// [`Store::damaged_roots`].
+///
+/// # Errors
+/// The store is closed or full, or an I/O error occurs.
+pub fn pin_as_damaged(store: &Store, root: Cid) -> Result<(), Error> {
+    if store.ref_meta(&root)?.is_none() {
+        let staging = store.stage(&format!("lost:{root}"))?;
+        let committed = staging.clone().commit(Ref { pinned: true, ..Ref::new(root) });
+        committed.inspect_err(|_| drop(staging.discard()))?;
+    }
+    store.set_pinned(&root, true)?;
+    let _rows = store.inner.rows.lock();
+    let meta = refs::load_meta(&store.inner.state, &root)?.ok_or(Error::NoRef { root })?;
+    let mut batch = Batch::new();
+    note_damaged_ref(&mut batch, &meta);
+    Ok(store.inner.state.apply(batch)?)
 }
 
 impl StoreInner {

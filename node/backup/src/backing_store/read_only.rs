@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use pop_backing_store::Listing;
+use pop_backing_store::internal::expect_roots;
+use pop_backing_store::{BackingStore, Listing};
 use pop_config::Config;
 use pop_dag::Cid;
-use pop_store::{KeyValueError, KeyValueStore};
+use pop_store::internal::pin_as_damaged;
+use pop_store::{KeyValueError, KeyValueStore, Store};
 use serde_bytes::ByteBuf;
 
-use super::BackedContent;
+use super::{BackedContent, records};
 
 /// The table of the roots that were pinned in the backup from which the repo was restored. Its keys are the binary CIDs.
 pub(crate) const RESTORED_ROOTS: &str = "backing-store-restored";
@@ -28,18 +30,51 @@ pub(crate) fn restored_roots_row(root: &Cid) -> (ByteBuf, ByteBuf) {
 }
 
 /// Marks exactly the roots of the backup file as pinned by `node`. The folder also has those of earlier and later backups.
-/// Blocks the thread.
+/// Each counts as complete whatever the folder has lost, so that its restore is tried, and a failure is reported. Blocks the
+/// thread.
 pub(super) fn select_restored(
     state: &KeyValueStore,
+    backup: &BackingStore,
     mut listing: Listing,
     node: &str,
 ) -> Result<Listing, KeyValueError> {
-    let rows = state.scan(RESTORED_ROOTS, &[])?.into_iter();
-    let restored: BTreeSet<Cid> = rows.filter_map(|(key, _)| Cid::try_from(key).ok()).collect();
-    for (root, listed) in &mut listing.0 {
-        listed.pinned_by = restored.contains(root).then(|| node.to_owned()).into_iter().collect();
+    let restored = load_restored(state)?;
+    for listed in listing.0.values_mut() {
+        listed.pinned_by.clear();
     }
+    for root in &restored {
+        let listed = listing.0.entry(*root).or_default();
+        listed.is_complete = true;
+        listed.pinned_by.insert(node.to_owned());
+    }
+    expect_roots(backup, restored);
     Ok(listing)
+}
+
+/// Keeps the pin of a root that cannot be restored, unless the owner has removed the root. Blocks the thread.
+pub(super) fn keep_pin(store: &Store, root: Cid) -> Result<(), pop_store::Error> {
+    if store.is_withheld(&root) {
+        return Ok(());
+    }
+    pin_as_damaged(store, root)?;
+    // With the record, the pin does not come back after the owner has ended it.
+    Ok(records::add(&store.state(), &root)?)
+}
+
+/// Returns the roots of the backup file that the node has not yet read from the backup. Blocks the thread.
+pub(crate) fn awaited_roots(config: &Config, store: &Store) -> Result<BTreeSet<Cid>, KeyValueError> {
+    if config.backing_store.is_none() || is_writable(config) {
+        return Ok(BTreeSet::new());
+    }
+    let recorded = records::load(&store.state())?;
+    let mut roots = load_restored(&store.state())?;
+    roots.retain(|root| !recorded.contains(root) && !store.is_withheld(root));
+    Ok(roots)
+}
+
+fn load_restored(state: &KeyValueStore) -> Result<BTreeSet<Cid>, KeyValueError> {
+    let rows = state.scan(RESTORED_ROOTS, &[])?.into_iter();
+    Ok(rows.filter_map(|(key, _)| Cid::try_from(key).ok()).collect())
 }
 
 impl BackedContent {

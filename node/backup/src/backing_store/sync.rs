@@ -246,9 +246,16 @@ impl BackedContent {
         let listing = self.0.backing_store.list().await?;
         let roots = listing.0.len();
         if self.is_read_only() {
-            let (state, node) = (self.0.store.state(), self.0.node.clone());
-            let listing =
-                self.0.pool.run(move || read_only::select_restored(&state, listing, &node)).await??;
+            let shared = Arc::clone(&self.0);
+            let select = move || {
+                read_only::select_restored(
+                    &shared.store.state(),
+                    &shared.backing_store,
+                    listing,
+                    &shared.node,
+                )
+            };
+            let listing = self.0.pool.run(select).await??;
             *self.listing() = listing;
             return Ok((roots, None));
         }
@@ -333,7 +340,12 @@ impl BackedContent {
                     SourceChoice::BackingStore,
                 );
                 let failed = |source: SourceFailure| SyncError::Restore { root, source: Box::new(source) };
-                let fetched = retriever.retrieve(job).await.map_err(failed)?.fetched;
+                let retrieved = retriever.retrieve(job).await.map_err(failed);
+                if retrieved.is_err() && self.is_read_only() {
+                    let store = self.0.store.clone();
+                    self.0.pool.run(move || read_only::keep_pin(&store, root)).await??;
+                }
+                let fetched = retrieved?.fetched;
                 let store = self.0.store.clone();
                 self.0.pool.run(move || store.set_pinned(&root, true)).await??;
                 // Last, because a root with a record that is not pinned counts as unpinned.

@@ -5,9 +5,11 @@ use std::path::Path;
 use std::process::Command;
 
 use pop_testkit::json::string_field;
-use pop_testkit::{Node, random_bytes};
+use pop_testkit::{Node, random_bytes, wait_for};
 
-use super::{WITH_CONTENT, back_up, flip_a_bit, lose_and_restore};
+use super::{WITH_CONTENT, back_up, files, flip_a_bit, lose_and_restore};
+use crate::backing_store::wait_for_uploads;
+use crate::daemon::TIMEOUT;
 use crate::probes::finding;
 
 const START: [&str; 2] = ["start", "--listen=/ip4/127.0.0.1/tcp/0"];
@@ -150,4 +152,49 @@ fn a_backup_that_cannot_be_written_leaves_no_file() {
     let output = limited.current_dir(node.file("")).output().unwrap();
     assert!(String::from_utf8_lossy(&output.stderr).contains("too large"), "{output:?}");
     assert!(!node.file("backup").exists());
+}
+
+/// Removes a file, or leaves it empty.
+const LOSSES: [fn(&Path); 2] = [|path| fs::remove_file(path).unwrap(), |path| fs::write(path, "").unwrap()];
+
+#[test]
+fn a_restore_needs_no_file_that_follows_from_the_others() {
+    for lose in LOSSES {
+        let mut node = Node::start(&[]).unwrap();
+        let root = node.publish_bytes("film", &random_bytes(300_000, 1)).unwrap();
+        fs::write(node.file("letter"), "for you only").unwrap();
+        node.call(&["share", "letter", "--private"]).unwrap();
+        back_up(&node).unwrap();
+        for file in files(&node, "content/roots").into_iter().chain([node.file("content/pop-format")]) {
+            lose(&file);
+        }
+        let restored = lose_and_restore(&mut node).unwrap();
+        assert!(restored["notes"].to_string().contains(&format!("roots/{root}/index")), "{restored}");
+        assert_eq!(restored["private"].as_array().unwrap().len(), 1);
+        node.start_daemon().unwrap();
+        wait_for_uploads(&node, 1);
+        assert_eq!(back_up(&node).unwrap()["content"]["roots"], 1);
+    }
+}
+
+#[test]
+fn a_root_that_the_backup_has_lost_fails_the_restore_and_keeps_its_pin() {
+    for lose in LOSSES {
+        for folders in [&["content/cars"][..], &["content/cars", "content/roots"]] {
+            let mut node = Node::start(&[]).unwrap();
+            let root = node.publish_bytes("film", b"content").unwrap();
+            back_up(&node).unwrap();
+            for file in folders.iter().flat_map(|folder| files(&node, folder)) {
+                lose(&file);
+            }
+            assert!(lose_and_restore(&mut node).unwrap_err().assert_code(8).contains(&root));
+            node.start_daemon().unwrap();
+            let failure = || Some(finding(&node, "backing")).filter(|found| found["status"] == "error");
+            wait_for("report of the loss", TIMEOUT, || Ok(failure())).unwrap();
+            assert!(finding(&node, "blocks")["message"].as_str().unwrap().contains(&root));
+            assert!(back_up(&node).unwrap_err().assert_code(8).contains(&root));
+            node.publish_bytes("film", b"content").unwrap();
+            assert_eq!(back_up(&node).unwrap()["pinned"], 1);
+        }
+    }
 }

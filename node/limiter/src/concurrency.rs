@@ -12,8 +12,9 @@ pub struct KeyedLimiter<K> {
     max_total: usize,
     max_per_key: usize,
     total: AtomicUsize,
-    /// The number of permits for each key that has any.
-    keys: ShardedMap<K, usize>,
+    /// The number of permits for each key that has any. There are at most `max_total`, which bounds the harm of keys that
+    /// collide in the fast hash.
+    keys: ShardedMap<K, usize, foldhash::quality::RandomState>,
 }
 
 /// A permit from a [`KeyedLimiter`]. Dropping it releases it.

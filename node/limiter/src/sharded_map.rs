@@ -9,18 +9,18 @@ pub(crate) const SHARDS: usize = 16;
 
 /// A hash map that is split into [`SHARDS`] shards, each with its own lock.
 #[derive(Debug)]
-pub(crate) struct ShardedMap<K, V> {
-    shards: [Mutex<HashMap<K, V>>; SHARDS],
-    hasher: RandomState,
+pub(crate) struct ShardedMap<K, V, S = RandomState> {
+    shards: [Mutex<HashMap<K, V, S>>; SHARDS],
+    hasher: S,
 }
 
-impl<K: Eq + Hash, V> ShardedMap<K, V> {
+impl<K: Eq + Hash, V, S: BuildHasher + Default> ShardedMap<K, V, S> {
     pub(crate) fn new() -> Self {
-        Self { shards: std::array::from_fn(|_| Mutex::default()), hasher: RandomState::new() }
+        Self { shards: std::array::from_fn(|_| Mutex::default()), hasher: S::default() }
     }
 
     /// Locks the shard for a key.
-    pub(crate) fn shard(&self, key: &K) -> MutexGuard<'_, HashMap<K, V>> {
+    pub(crate) fn shard(&self, key: &K) -> MutexGuard<'_, HashMap<K, V, S>> {
         let [first, ..] = &self.shards;
         let hash = usize::try_from(self.hasher.hash_one(key) & 0xffff).unwrap_or_default();
         // No update under a lock can panic halfway, so a poisoned map is intact.

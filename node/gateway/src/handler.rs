@@ -22,6 +22,7 @@ use http_body::Body as _;
 use self::prepared::PlainRequest;
 use crate::counters::HostCounters;
 use crate::extensions::HealthCheck;
+use crate::peer::Peer;
 use crate::request::host_command::HostCommand;
 use crate::request::is_web_socket;
 use crate::request::visitor::Visitor;
@@ -33,7 +34,7 @@ use crate::tls::Challenges;
 const READY_PATH: &str = "/.pop/ready";
 
 /// Handles an HTTP request. Errors are converted to responses.
-pub(crate) async fn handle(state: Arc<GatewayState>, request: Request<Body>, peer: IpAddr) -> Response<Body> {
+pub(crate) async fn handle(state: Arc<GatewayState>, request: Request<Body>, peer: Peer) -> Response<Body> {
     let (mut head, body) = request.into_parts();
     if let Some(challenges) = &state.challenges
         && let Some(token) = Challenges::requested_token(&head)
@@ -45,11 +46,11 @@ pub(crate) async fn handle(state: Arc<GatewayState>, request: Request<Body>, pee
         let response = readiness(state.content.hosts().is_none_or(|hosts| hosts.is_ready()));
         return if head.method == Method::HEAD { remove_body(response) } else { response };
     }
-    let visitor = find_visitor(&state, &head, peer);
+    let visitor = find_visitor(&state, &head, peer.address);
     let hosted = find_route(&state, &visitor, &head);
     let route = hosted.as_ref().unwrap_or(&state.own_route);
     let mut response = match route.filters.on_request(&state.filters, &visitor, &mut head).await {
-        Ok(()) => respond(&state, route, &visitor, head, body).await,
+        Ok(()) => respond(&state, route, &visitor, &peer, head, body).await,
         Err(error) if route.is_gateway() => {
             own_paths::finish(&state, &head, route.refusal(error, &visitor, &head))
         }
@@ -88,15 +89,17 @@ async fn respond(
     state: &Arc<GatewayState>,
     route: &Arc<Route>,
     visitor: &Visitor,
-    head: Parts,
+    peer: &Peer,
+    mut head: Parts,
     body: Body,
 ) -> Response<Body> {
-    let plain = PlainRequest::new(state, route, visitor, &head, &body);
+    let plain = PlainRequest::new(state, route, visitor, peer, &head, &body);
     if let Some(plain) = &plain
         && let Some(response) = plain.respond(&head).await
     {
         return response;
     }
+    peer.add_to(&mut head.extensions);
     let preconditions = plain.as_ref().map(PlainRequest::preconditions);
     // Boxed, so that the future of a prepared response stays small.
     let mut response = match &route.target {

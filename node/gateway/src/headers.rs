@@ -22,6 +22,9 @@ const PERMISSIONS: &str = "camera=(), geolocation=(), microphone=(), payment=(),
 /// The header with the `ipfs://` URI of the requested content.
 pub(crate) const IPFS_URI: HeaderName = HeaderName::from_static("ipfs-uri");
 
+/// The header with the request ID, in requests and responses.
+pub(crate) const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+
 /// Returns the supported methods as the value of `Allow`.
 pub(crate) fn allowed_methods(has_uploads: bool) -> HeaderValue {
     HeaderValue::from_static(if has_uploads { "GET, HEAD, OPTIONS, POST" } else { "GET, HEAD, OPTIONS" })

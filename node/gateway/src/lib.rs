@@ -93,6 +93,7 @@ mod memory;
 mod metrics;
 pub mod names;
 mod pages;
+mod peer;
 mod prepared;
 mod reader;
 mod released;

@@ -48,6 +48,7 @@ use crate::filters::https::HttpsRedirect;
 use crate::handler;
 use crate::headers;
 use crate::metrics::GatewayMetrics;
+use crate::peer::Peer;
 use crate::request::host;
 use crate::route::Router;
 use crate::server::access_log::AccessLogger;
@@ -258,8 +259,8 @@ async fn reload_lists(gateway: Arc<GatewayState>) {
 
 /// A handler for the requests that a server receives.
 pub(crate) trait RequestHandler: Send + Sync + 'static {
-    /// Returns the response to a request. `peer` is the remote address of the connection.
-    fn handle(self: Arc<Self>, request: Request<Body>, peer: IpAddr) -> BoxFuture<'static, Response<Body>>;
+    /// Returns the response to a request.
+    fn handle(self: Arc<Self>, request: Request<Body>, peer: Peer) -> BoxFuture<'static, Response<Body>>;
 
     /// Returns the response to a request that the server rejects before calling [`Self::handle`].
     fn reject(&self, error: HttpError) -> Response<Body>;
@@ -280,7 +281,7 @@ pub(crate) trait RequestHandler: Send + Sync + 'static {
 }
 
 impl RequestHandler for GatewayState {
-    fn handle(self: Arc<Self>, request: Request<Body>, peer: IpAddr) -> BoxFuture<'static, Response<Body>> {
+    fn handle(self: Arc<Self>, request: Request<Body>, peer: Peer) -> BoxFuture<'static, Response<Body>> {
         handler::handle(self, request, peer).boxed()
     }
 

@@ -4,7 +4,7 @@ pub(crate) mod arriving;
 pub(crate) mod dag;
 pub(crate) mod hosting;
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use pop_serving::{ContentOffer, SharedBlocks};
 
 use crate::content::{Content, ContentGuard, PriceUnknown};
 use crate::extensions::RequestTransport;
+use crate::peer::Peer;
 use crate::reader::ContentReader;
 use crate::settings::{GatewaySettings, Limits, ListSettings, ServedFormats};
 use crate::state::GatewayState;
@@ -100,8 +101,12 @@ pub(crate) async fn send(
     path: &str,
     headers: &[(&str, &str)],
 ) -> Response<Body> {
-    let from = IpAddr::from(Ipv4Addr::LOCALHOST);
-    crate::handler::handle(Arc::clone(gateway), request(method, path, headers), from).await
+    let from = Peer::at(Ipv4Addr::LOCALHOST);
+    let mut response =
+        crate::handler::handle(Arc::clone(gateway), request(method, path, headers), from).await;
+    // Only the server gives it a value.
+    response.headers_mut().remove(crate::headers::X_REQUEST_ID);
+    response
 }
 
 /// Sends a request from loopback, and reads the body, which must be complete.

@@ -19,6 +19,8 @@ use pop_units::ByteCount;
 
 use crate::extensions::{ClientConnection, NoTimeLimit, SentFile};
 use crate::file_spans::MIN_SPAN;
+use crate::headers::X_REQUEST_ID;
+use crate::peer::Peer;
 use crate::prepared::key::RequestKey;
 use crate::prepared::{Preconditions, PreparedResponse};
 use crate::reader::ContentReader;
@@ -38,6 +40,7 @@ pub(super) struct PlainRequest<'a> {
     state: &'a Arc<GatewayState>,
     route: &'a Arc<Route>,
     visitor: &'a Visitor,
+    peer: &'a Peer,
     key: RequestKey,
 }
 
@@ -47,14 +50,15 @@ impl<'a> PlainRequest<'a> {
         state: &'a Arc<GatewayState>,
         route: &'a Arc<Route>,
         visitor: &'a Visitor,
+        peer: &'a Peer,
         head: &Parts,
         body: &Body,
     ) -> Option<Self> {
-        if head.extensions.get().is_some_and(ClientConnection::has_logins) {
+        if peer.logins.as_ref().is_some_and(ClientConnection::has_logins) {
             return None;
         }
         let key = RequestKey::of(visitor, head).filter(|_| body.is_end_stream())?;
-        Some(Self { state, route, visitor, key })
+        Some(Self { state, route, visitor, peer, key })
     }
 
     /// Returns the prepared response, if there is one that is still right and whose first bytes are stored. Cancel safe.
@@ -69,15 +73,16 @@ impl<'a> PlainRequest<'a> {
             None => None,
         };
         let range = prepared.select_range(&head.headers)?;
-        let span = head.extensions.get().filter(|_| prepared.file.size.get() >= MIN_SPAN).and_then(|spans| {
-            let cid = prepared.file.cid;
-            body::span_of_leaf(
-                &ContentReader::for_stored(Arc::clone(self.state), cid),
-                &cid,
-                range.clone(),
-                spans,
-            )
-        });
+        let span =
+            self.peer.spans.as_ref().filter(|_| prepared.file.size.get() >= MIN_SPAN).and_then(|spans| {
+                let cid = prepared.file.cid;
+                body::span_of_leaf(
+                    &ContentReader::for_stored(Arc::clone(self.state), cid),
+                    &cid,
+                    range.clone(),
+                    spans,
+                )
+            });
         let data = match prepared.data.get() {
             _ if span.is_some() => span,
             Some(data) => Some(slice(data, &range)),
@@ -127,6 +132,8 @@ impl<'a> PlainRequest<'a> {
         if let Some(timing) = headers.get_mut("server-timing").filter(|_| self.route.is_gateway()) {
             *timing = HeaderValue::from_static("resolve;dur=0.0");
         }
+        // The server replaces it. A clone of the headers has no room for a further one, and would be copied again.
+        headers.insert(X_REQUEST_ID, HeaderValue::from_static(""));
         let data = OnceLock::new();
         if let Some(body) = offer.as_ref().and_then(|offer| offer.body.clone()) {
             let Some(memory) = self.state.prepared.bodies.try_reserve(file.size) else { return };
@@ -157,7 +164,7 @@ impl<'a> PlainRequest<'a> {
             return Some(slice(prepared.data.get_or_init(|| memory.attach(data)), range).into());
         }
         let body =
-            file::file_body(cid, reader.clone(), range, size.get(), head.extensions.get()).await.ok()?;
+            file::file_body(cid, reader.clone(), range, size.get(), self.peer.spans.as_ref()).await.ok()?;
         reader.set_head_complete();
         Some(body)
     }

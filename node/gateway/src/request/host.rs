@@ -8,6 +8,7 @@ use pop_dag::{Base, Cid};
 use pop_serving::internal::{MAX_LABEL, encode_path};
 
 use crate::error::HttpError;
+use crate::request::client::came_through_proxy;
 use crate::request::content_request::{RequestTarget, UrlOrigin, UrlStyle};
 use crate::request::redirect;
 use crate::settings::GatewaySettings;
@@ -59,8 +60,9 @@ pub(crate) fn parse(head: &Parts, is_tls: bool, is_proxy: bool) -> Result<Reques
         (None, Some(host)) => host.to_str().map_err(|_| invalid_host_error())?,
         (None, None) => "",
     };
+    let is_forwarded = is_proxy && came_through_proxy(&head.headers);
     let forwarded = |name: &'static str| {
-        if is_proxy { last_element(&head.headers, &HeaderName::from_static(name)) } else { None }
+        if is_forwarded { last_element(&head.headers, &HeaderName::from_static(name)) } else { None }
     };
     let (name, port) = parse_authority(forwarded("x-forwarded-host").unwrap_or(sent))?;
     let is_https = match forwarded("x-forwarded-proto") {
@@ -115,7 +117,7 @@ pub(crate) fn is_trusted_proxy(settings: &GatewaySettings, peer: IpAddr) -> bool
 pub(crate) fn client_address(settings: &GatewaySettings, headers: &HeaderMap, peer: IpAddr) -> IpAddr {
     let mut client = peer.to_canonical();
     // Most requests come directly, and need no lookup of the header.
-    if !is_trusted_proxy(settings, client) {
+    if !came_through_proxy(headers) || !is_trusted_proxy(settings, client) {
         return client;
     }
     for hop in forwarded_for(headers).map_while(|hop| hop) {

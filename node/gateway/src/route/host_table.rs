@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
+use foldhash::fast::RandomState;
 use pop_serving::internal::is_host_name;
 
 use crate::request::client::parse_address;
@@ -45,15 +46,17 @@ pub enum Owner<'a, C> {
 }
 
 /// The claims of a node by host name. A lookup uses hashes, and tries only the claims with other spellings one by one.
+///
+/// Visitors add no keys, so the hash need not resist them.
 pub struct HostTable<C> {
     /// The names under which the gateway serves its own paths.
     gateway_hosts: Vec<String>,
-    named: HashMap<String, HostClaims<C>>,
+    named: HashMap<String, HostClaims<C>, RandomState>,
     /// By the domain after `*.`.
-    wildcards: HashMap<String, HostClaims<C>>,
+    wildcards: HashMap<String, HostClaims<C>, RandomState>,
     every_host: HostClaims<C>,
     /// The prefixes of all claims without their last slash.
-    bare_prefixes: HashSet<String>,
+    bare_prefixes: HashSet<String, RandomState>,
 }
 
 /// The claims on one name.
@@ -65,7 +68,7 @@ struct HostClaims<C> {
 
 /// Claims of the same rank, among which the longest prefix wins.
 struct PathClaims<C> {
-    by_path: HashMap<String, C>,
+    by_path: HashMap<String, C, RandomState>,
     /// The length of the longest prefix, which bounds the work for a long path.
     longest: usize,
     /// The prefixes of the claims with other spellings, which no hash can find.
@@ -77,10 +80,10 @@ impl<C: Claim> HostTable<C> {
     pub fn new(gateway_hosts: Vec<String>) -> Self {
         Self {
             gateway_hosts,
-            named: HashMap::new(),
-            wildcards: HashMap::new(),
+            named: HashMap::default(),
+            wildcards: HashMap::default(),
             every_host: HostClaims::new(),
-            bare_prefixes: HashSet::new(),
+            bare_prefixes: HashSet::default(),
         }
     }
 
@@ -179,7 +182,7 @@ impl<C: Claim> HostClaims<C> {
 
 impl<C: Claim> PathClaims<C> {
     fn new() -> Self {
-        Self { by_path: HashMap::new(), longest: 0, with_spellings: Vec::new() }
+        Self { by_path: HashMap::default(), longest: 0, with_spellings: Vec::new() }
     }
 
     fn insert(&mut self, claim: C) {

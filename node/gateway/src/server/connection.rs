@@ -124,7 +124,6 @@ async fn serve_http(
     let position = stream.position();
     let client_connection = ClientConnection::default();
     let service = service_fn(|mut request: Request<Incoming>| {
-        request.extensions_mut().insert(client_connection.clone());
         let is_http2 = request.version() == Version::HTTP_2;
         stats.start_request(is_http2);
         if is_http2 {
@@ -141,7 +140,7 @@ async fn serve_http(
             began: Instant::now(),
         };
         // hyper reserves space for this future for the lifetime of the connection. Boxing reduces it to a pointer.
-        Box::pin(context.respond(request))
+        Box::pin(context.respond(request, client_connection.clone()))
     });
     let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
     let mut timeout_checks = TimeoutChecks::new(&state.limits, Arc::clone(&stats));

@@ -15,14 +15,14 @@ use pop_limiter::{Meter, RemoteEndpoint, client_network};
 use tracing::Instrument;
 
 use crate::error::HttpError;
-use crate::extensions::{NoTimeLimit, Relayed, RequestTransport, Upgrade, UploadState};
-use crate::headers::has_directive;
+use crate::extensions::{ClientConnection, NoTimeLimit, Relayed, RequestTransport, Upgrade, UploadState};
+use crate::headers::{X_REQUEST_ID, has_directive};
 use crate::metrics::RejectReason;
+use crate::peer::Peer;
 use crate::server::client_limits::{Rejection, RequestPermit};
 use crate::server::http2_streams::StreamStats;
 use crate::server::metered_stream::ConnectionStats;
 use crate::server::metered_stream::request_record::{RequestHead, RequestRecord};
-use crate::server::request_id::X_REQUEST_ID;
 use crate::server::response_body::{Delivery, ResponseBody};
 use crate::server::upgrade::{AcceptedUpgrade, PendingUpgrade, requested_upgrade};
 use crate::server::{ServerState, request_body};
@@ -61,6 +61,7 @@ impl RequestContext {
     pub(super) async fn respond(
         self,
         mut request: Request<Incoming>,
+        logins: ClientConnection,
     ) -> Result<Response<ResponseBody>, Infallible> {
         let upgrade = self.upgrade.as_ref().zip(requested_upgrade(&request));
         let upgrade = upgrade.map(|(pending, kind)| (pending, kind, hyper::upgrade::on(&mut request)));
@@ -84,17 +85,17 @@ impl RequestContext {
                 let mut request = Request::from_parts(parts, body);
                 if self.info.is_tls {
                     request.extensions_mut().insert(RequestTransport { is_tls: true });
-                } else if self.upgrade.is_some() && cfg!(target_os = "linux") {
-                    // Neither HTTP/2 nor a tunnel. Other systems do not report what an interrupted call has sent.
-                    request.extensions_mut().insert(Arc::clone(&self.connection_stats.spans));
                 }
+                let peer = self.peer(logins);
                 if let Some((_, kind, _)) = upgrade {
                     request.extensions_mut().insert(kind);
                 }
                 match request.extensions().get::<Arc<UploadState>>().cloned() {
                     // Boxed, so that other requests do not reserve memory for its timer.
-                    Some(upload) => Box::pin(self.call_with_upload(request, &id, &upload, &mut record)).await,
-                    None => self.call_handler(request, &id).await,
+                    Some(upload) => {
+                        Box::pin(self.call_with_upload(request, peer, &id, &upload, &mut record)).await
+                    }
+                    None => self.call_handler(request, peer, &id).await,
                 }
             }
             Err(rejection) => {
@@ -130,10 +131,20 @@ impl RequestContext {
         Ok(ResponseBody::wrap(response, &delivery, self.stream_stats, record, meter))
     }
 
+    fn peer(&self, logins: ClientConnection) -> Peer {
+        // Neither TLS nor HTTP/2 nor a tunnel. Other systems do not report what an interrupted call has sent.
+        let can_send_files = !self.info.is_tls && self.upgrade.is_some() && cfg!(target_os = "linux");
+        Peer {
+            address: self.info.peer.ip(),
+            logins: Some(logins),
+            spans: can_send_files.then(|| Arc::clone(&self.connection_stats.spans)),
+        }
+    }
+
     /// Calls the handler, in a tracing span with the request ID if spans are enabled.
-    async fn call_handler(&self, request: Request<Body>, id: &HeaderValue) -> Response<Body> {
+    async fn call_handler(&self, request: Request<Body>, peer: Peer, id: &HeaderValue) -> Response<Body> {
         let span = tracing::debug_span!("request", id = id.to_str().unwrap_or_default());
-        let response = Arc::clone(&self.state.handler).handle(request, self.info.peer.ip());
+        let response = Arc::clone(&self.state.handler).handle(request, peer);
         if span.is_disabled() { response.await } else { response.instrument(span).await }
     }
 
@@ -142,11 +153,12 @@ impl RequestContext {
     async fn call_with_upload(
         &self,
         request: Request<Body>,
+        peer: Peer,
         id: &HeaderValue,
         upload: &UploadState,
         record: &mut RequestRecord,
     ) -> Response<Body> {
-        let mut response = pin!(self.call_handler(request, id));
+        let mut response = pin!(self.call_handler(request, peer, id));
         loop {
             if let Ok(response) = tokio::time::timeout(SLOW_UPLOAD, response.as_mut()).await {
                 return response;

@@ -4,24 +4,25 @@
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderValue};
 
-/// The header with the request ID, in requests and responses.
-pub(super) const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+use crate::headers::X_REQUEST_ID;
 
 /// The maximum length of an ID that is accepted from a client, in bytes.
 const MAX_LENGTH: usize = 128;
 
 /// A generator of request IDs that are unique across restarts of the gateway.
 pub(super) struct RequestIds {
-    /// A random number that is the first half of every ID until the gateway restarts.
-    run: u64,
+    /// An ID without its number. The first half is random, and stays until the gateway restarts.
+    template: [u8; 32],
     next: AtomicU64,
 }
 
 impl RequestIds {
     pub(super) fn new() -> Self {
-        Self { run: RandomState::new().hash_one(()), next: AtomicU64::new(1) }
+        let mut template = [0; 32];
+        write_hex(RandomState::new().hash_one(()), &mut template[..16]);
+        Self { template, next: AtomicU64::new(1) }
     }
 
     /// Returns the ID in the request's headers if it is valid, or a new one.
@@ -35,10 +36,8 @@ impl RequestIds {
     /// Returns a new request ID.
     fn generate(&self) -> HeaderValue {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let mut text = [0; 32];
-        for (value, half) in [self.run, number].iter().zip(text.chunks_exact_mut(16)) {
-            write_hex(*value, half);
-        }
+        let mut text = self.template;
+        write_hex(number, &mut text[16..]);
         HeaderValue::from_bytes(&text).unwrap_or_else(|_| HeaderValue::from_static("0"))
     }
 }

@@ -28,7 +28,8 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 struct FakeHandler(Box<dyn Fn(Request<Body>) -> BoxFuture<'static, Response<Body>> + Send + Sync>);
 
 impl RequestHandler for FakeHandler {
-    fn handle(self: Arc<Self>, request: Request<Body>, _peer: IpAddr) -> BoxFuture<'static, Response<Body>> {
+    fn handle(self: Arc<Self>, mut request: Request<Body>, peer: Peer) -> BoxFuture<'static, Response<Body>> {
+        peer.add_to(request.extensions_mut());
         (self.0)(request)
     }
 

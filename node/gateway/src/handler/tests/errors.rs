@@ -61,7 +61,7 @@ async fn errors_caused_by_a_header_are_not_cached() {
     }
     let mut sent = request("GET", "/ipfs/bafkqaaa", &[]);
     sent.headers_mut().append("host", "b".parse().unwrap());
-    let response = handle(Arc::clone(&state), sent, IpAddr::from(Ipv4Addr::LOCALHOST)).await;
+    let response = handle(Arc::clone(&state), sent, Peer::at(Ipv4Addr::LOCALHOST)).await;
     assert_eq!(header_text(response.headers(), "cache-control"), "no-store");
     // `Accept` adds parameters to the format in the query, so responses vary by it.
     let path = "/ipfs/bafkqaaa?format=car";

@@ -177,7 +177,7 @@ impl Fixture {
             let visitor = find_visitor(&self.state, &head, peer);
             Arc::clone(link).handle(&self.state.filters, &visitor, head, None, false).await
         } else {
-            handle(Arc::clone(&self.state), request, peer).await
+            handle(Arc::clone(&self.state), request, Peer::at(peer)).await
         };
         let (head, body) = response.into_parts();
         let body = axum::body::to_bytes(body, usize::MAX).await.unwrap();
@@ -286,7 +286,7 @@ async fn a_signed_url_has_a_prepared_response_for_each_port() {
         let mut request = fixture.request(Flaw::None);
         *request.uri_mut() = format!("https://{HOST}{port}{target}").parse().unwrap();
         request.headers_mut().remove("host");
-        let response = handle(Arc::clone(&fixture.state), request, IpAddr::from([10, 0, 0, 1])).await;
+        let response = handle(Arc::clone(&fixture.state), request, Peer::at([10, 0, 0, 1])).await;
         assert_eq!(response.status(), StatusCode::OK, "{port}");
         assert_eq!(fixture.zone.requests.load(Ordering::SeqCst), zone_requests, "{port}");
     }

@@ -36,7 +36,7 @@ impl Setup {
         let host = if path == "/" { "localhost" } else { "www.example" };
         let request =
             request("POST", path, &[("host", host), ("authorization", &token)]).map(|_| body.into());
-        handle(Arc::clone(&self.state), request, Ipv4Addr::LOCALHOST.into()).await.status().as_u16()
+        handle(Arc::clone(&self.state), request, Peer::at(Ipv4Addr::LOCALHOST)).await.status().as_u16()
     }
 
     fn commands(&self) -> Vec<String> {

@@ -24,7 +24,8 @@ async fn priced_content_is_a_402_with_an_offer_for_remote_clients() {
     assert_eq!(get(&state, "GET", &path, &[]).await.0, 200);
     for headers in [vec![], vec![("Accept", "text/html")]] {
         let remote_client = IpAddr::from([203, 0, 113, 9]);
-        let response = handle(Arc::clone(&state), request("GET", &path, &headers), remote_client).await;
+        let response =
+            handle(Arc::clone(&state), request("GET", &path, &headers), Peer::at(remote_client)).await;
         assert_eq!(response.status(), 402);
         assert_eq!(response.headers()["content-type"], "application/json");
         assert_eq!(response.headers()["cache-control"], "no-store");
@@ -39,7 +40,7 @@ async fn priced_content_is_a_402_with_an_offer_for_remote_clients() {
     for said in said {
         let mut sent = request("GET", &path, &[]);
         sent.headers_mut().insert("x-forwarded-for", said.as_bytes().try_into().unwrap());
-        let response = handle(Arc::clone(&state), sent, IpAddr::from(Ipv4Addr::LOCALHOST)).await;
+        let response = handle(Arc::clone(&state), sent, Peer::at(Ipv4Addr::LOCALHOST)).await;
         assert_eq!(response.status(), 402, "{said}");
     }
     for name in ["Via", "X-Real-IP", "Forwarded"] {
@@ -65,7 +66,7 @@ async fn the_price_is_checked_before_a_retrieval() {
     let state = Arc::new(GatewayState::new(settings(), Arc::new(fake)));
     let remote_client = IpAddr::from([203, 0, 113, 9]);
     let sent = request("GET", &format!("/ipfs/{UNAVAILABLE}"), &[]);
-    assert_eq!(handle(state, sent, remote_client).await.status(), 402);
+    assert_eq!(handle(state, sent, Peer::at(remote_client)).await.status(), 402);
 }
 
 #[tokio::test]
@@ -76,5 +77,5 @@ async fn content_is_not_free_while_its_price_is_unknown() {
     let state = Arc::new(GatewayState::new(settings(), Arc::new(fake)));
     let stranger = IpAddr::from([203, 0, 113, 9]);
     let sent = request("GET", &format!("/ipfs/{root}/a.txt"), &[]);
-    assert_eq!(handle(state, sent, stranger).await.status(), 503);
+    assert_eq!(handle(state, sent, Peer::at(stranger)).await.status(), 503);
 }

@@ -40,7 +40,7 @@ async fn web_sockets_need_https_and_have_no_path() {
         let mut sent = request("GET", path, &headers);
         sent.extensions_mut().insert(Upgrade::WebSocket);
         sent.extensions_mut().insert(RequestTransport { is_tls });
-        let response = handle(Arc::clone(&state), sent, IpAddr::from(Ipv4Addr::LOCALHOST)).await;
+        let response = handle(Arc::clone(&state), sent, Peer::at(Ipv4Addr::LOCALHOST)).await;
         assert_eq!(response.status(), expected, "{path}");
         let accept = if expected == 101 { "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=" } else { "" };
         assert_eq!(header_text(response.headers(), "sec-websocket-accept"), accept);
@@ -71,7 +71,7 @@ async fn tunnels_lead_only_to_this_gateway() {
             if can_tunnel {
                 sent.extensions_mut().insert(Upgrade::Tunnel);
             }
-            let response = handle(Arc::clone(&state), sent, IpAddr::from(Ipv4Addr::LOCALHOST)).await;
+            let response = handle(Arc::clone(&state), sent, Peer::at(Ipv4Addr::LOCALHOST)).await;
             let is_open = response.extensions().get::<Upgrade>().is_some();
             assert_eq!(is_open, expected && can_tunnel, "{target}");
             assert_eq!(response.status(), if is_open { 200 } else { 405 }, "{target}");
@@ -134,7 +134,7 @@ async fn the_control_api_is_not_reachable() {
                 if method == "POST" {
                     *sent.body_mut() = Body::from(call);
                 }
-                let response = handle(Arc::clone(&state), sent, IpAddr::from(Ipv4Addr::LOCALHOST)).await;
+                let response = handle(Arc::clone(&state), sent, Peer::at(Ipv4Addr::LOCALHOST)).await;
                 let status = response.status();
                 assert!(!response.headers().contains_key("upgrade"), "{method} {path}");
                 let body = axum::body::to_bytes(response.into_body(), 1 << 20).await.unwrap();
@@ -167,10 +167,10 @@ async fn invalid_request_heads_are_rejected() {
     let mut sent = request("GET", "/ipfs/bafkqaaa", &[("Content-Length", "3")]);
     *sent.body_mut() = Body::from("abc");
     let from = IpAddr::from(Ipv4Addr::LOCALHOST);
-    assert_eq!(handle(Arc::clone(&state), sent, from).await.status(), 413);
+    assert_eq!(handle(Arc::clone(&state), sent, Peer::at(from)).await.status(), 413);
     let mut sent = request("GET", "/ipfs/bafkqaaa", &[]);
     sent.headers_mut().remove("host");
-    assert_eq!(handle(Arc::clone(&state), sent, from).await.status(), 400);
+    assert_eq!(handle(Arc::clone(&state), sent, Peer::at(from)).await.status(), 400);
 }
 
 #[tokio::test]

@@ -26,7 +26,8 @@ fn describing_gateway() -> GatewayState {
 }
 
 async fn ask(state: &Arc<GatewayState>, request: Request<Body>, peer: &str) -> (String, HeaderMap) {
-    let (head, body) = handle(Arc::clone(state), request, peer.parse().unwrap()).await.into_parts();
+    let (head, body) =
+        handle(Arc::clone(state), request, Peer::at(peer.parse::<IpAddr>().unwrap())).await.into_parts();
     let body = axum::body::to_bytes(body, usize::MAX).await.unwrap();
     (format!("{} {}", head.status.as_u16(), String::from_utf8_lossy(&body).trim()), head.headers)
 }

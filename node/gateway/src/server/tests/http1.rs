@@ -175,7 +175,8 @@ async fn head_has_no_length_where_it_would_need_the_content() {
     let file = crate::testing::dag::raw(b"12345", &mut blocks);
     let dir = crate::testing::dag::dir(&[("a", file)], &mut blocks);
     let gateway = crate::testing::gateway(blocks);
-    let answer = move |request| crate::handler::handle(Arc::clone(&gateway), request, [127, 0, 0, 1].into());
+    let answer =
+        move |request| crate::handler::handle(Arc::clone(&gateway), request, Peer::at([127, 0, 0, 1]));
     let server = start(limits(), LogLineFormat::Json, answer).await;
     let head = |path: &str| format!("HEAD {path} HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n");
     let paths = ["?format=car", "?format=tar", "/?format=json", "/", "?format=car"];

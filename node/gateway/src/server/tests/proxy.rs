@@ -90,8 +90,10 @@ async fn start_application(limits: Limits) -> TestServer {
     let content = hosting::HostingContent::new(pop_dag::MemoryBlocks::new(), None);
     let gateway = Arc::new(GatewayState::with_router(testing::settings(), content, Arc::new(Application)));
     let peer = IpAddr::from([127, 0, 0, 1]);
-    start(limits, LogLineFormat::Json, move |request| handler::handle(Arc::clone(&gateway), request, peer))
-        .await
+    start(limits, LogLineFormat::Json, move |request| {
+        handler::handle(Arc::clone(&gateway), request, Peer::at(peer))
+    })
+    .await
 }
 
 async fn connect_http2(server: &TestServer) -> SendRequest<Bytes> {

@@ -24,7 +24,7 @@ async fn start_zone(limits: Limits) -> (TestServer, CancellationToken) {
     });
     let gateway = Arc::new(GatewayState::new(testing::settings(), content));
     let peer = IpAddr::from([127, 0, 0, 1]);
-    let respond = move |request| handler::handle(Arc::clone(&gateway), request, peer);
+    let respond = move |request| handler::handle(Arc::clone(&gateway), request, Peer::at(peer));
     (start(limits, LogLineFormat::Json, respond).await, release)
 }
 

@@ -68,6 +68,14 @@ pub fn is_event_stream(headers: &HeaderMap) -> bool {
     media_type.trim_ascii().eq_ignore_ascii_case(b"text/event-stream")
 }
 
+/// Returns whether a response is an event stream without a length, for whose end a stopping node cannot wait.
+#[must_use]
+pub fn is_endless(headers: &HeaderMap, body: &impl http_body::Body) -> bool {
+    body.size_hint().exact().is_none()
+        && !headers.contains_key(header::CONTENT_LENGTH)
+        && is_event_stream(headers)
+}
+
 /// Adds a header name to `Vary` unless it is already listed.
 pub(crate) fn add_vary(headers: &mut HeaderMap, name: &str) {
     let value = headers.get(header::VARY).and_then(|value| value.to_str().ok()).unwrap_or_default();

@@ -139,7 +139,7 @@ pub mod internal {
         ClientConnection, LINK_PATH, LoginChallenge, OriginSocket, Relayed, UpgradeOffer, WebSocketRequest,
     };
     pub use crate::filters::FilterSettings;
-    pub use crate::headers::is_event_stream;
+    pub use crate::headers::{is_endless, is_event_stream};
     pub use crate::hosts::service::{SiteTerms, served_site};
     pub use crate::link::forward::{ForwardedLink, ForwardedLinks, relay_link};
     pub use crate::link::{Link, LinkEvent};

@@ -17,6 +17,7 @@ mod request_body;
 mod request_context;
 mod request_id;
 mod request_lines;
+mod request_permits;
 mod response_body;
 #[cfg(test)]
 mod tests;
@@ -312,7 +313,7 @@ impl RequestHandler for GatewayState {
 struct ServerState {
     handler: Arc<dyn RequestHandler>,
     limits: Arc<Limits>,
-    client_limits: ClientLimits,
+    client_limits: Arc<ClientLimits>,
     request_ids: RequestIds,
     reporter: Arc<RequestLog>,
     connections: TaskTracker,
@@ -332,7 +333,7 @@ const PHASE_ABORTING: u8 = 3;
 
 impl ServerState {
     fn new(handler: Arc<dyn RequestHandler>, limits: Limits, reporter: RequestLog) -> Arc<Self> {
-        let client_limits = ClientLimits::new(&limits, reporter.metrics.clone());
+        let client_limits = Arc::new(ClientLimits::new(&limits, reporter.metrics.clone()));
         Arc::new(Self {
             handler,
             limits: Arc::new(limits),

@@ -12,8 +12,8 @@ pub struct KeyedLimiter<K> {
     max_total: usize,
     max_per_key: usize,
     total: AtomicUsize,
-    /// The number of permits for each key that has any. There are at most `max_total`, which bounds the harm of keys that
-    /// collide in the fast hash.
+    /// The number of permits for each key that has any. There are at most `max_total`, and those that have left the total,
+    /// which bounds the harm of keys that collide in the fast hash.
     keys: ShardedMap<K, usize, foldhash::quality::RandomState>,
 }
 
@@ -24,6 +24,7 @@ pub struct Permit<K: Eq + Hash> {
     limiter: Arc<KeyedLimiter<K>>,
     /// `None` if the permit counts only toward the total.
     key: Option<K>,
+    is_in_total: bool,
 }
 
 /// The limit that another permit would exceed: the total limit, or that of its key.
@@ -67,16 +68,25 @@ impl<K: Eq + Hash + Clone> KeyedLimiter<K> {
     pub fn try_acquire_unkeyed(self: &Arc<Self>) -> Result<Permit<K>, LimitReached> {
         let one_more = |held: usize| held.checked_add(1).filter(|held| *held <= self.max_total);
         match self.total.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more) {
-            Ok(_) => Ok(Permit { limiter: Arc::clone(self), key: None }),
+            Ok(_) => Ok(Permit { limiter: Arc::clone(self), key: None, is_in_total: true }),
             Err(_) => Err(LimitReached::Total),
+        }
+    }
+}
+
+impl<K: Eq + Hash> Permit<K> {
+    /// Makes the permit count only for its key. The caller must bound the number of such permits.
+    pub fn release_total(&mut self) {
+        if std::mem::take(&mut self.is_in_total) {
+            let one_less = |held: usize| held.checked_sub(1);
+            let _ = self.limiter.total.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less);
         }
     }
 }
 
 impl<K: Eq + Hash> Drop for Permit<K> {
     fn drop(&mut self) {
-        let one_less = |held: usize| held.checked_sub(1);
-        let _ = self.limiter.total.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less);
+        self.release_total();
         let Some(key) = &self.key else { return };
         let mut keys = self.limiter.keys.shard(key);
         let Some(held) = keys.get_mut(key) else { return };
@@ -109,6 +119,17 @@ mod tests {
         assert!(limiter.try_acquire_unkeyed().is_err());
         drop(permits);
         assert_eq!((limiter.total.load(Ordering::Relaxed), limiter.keys.len()), (0, 0));
+    }
+
+    #[test]
+    fn a_permit_that_has_left_the_total_still_counts_for_its_key() {
+        let limiter = KeyedLimiter::new(1, 1);
+        let mut permit = limiter.try_acquire("a").unwrap();
+        permit.release_total();
+        assert_eq!(limiter.try_acquire("a").err(), Some(LimitReached::Key));
+        let _other = limiter.try_acquire("b").unwrap();
+        drop(permit);
+        assert_eq!(limiter.try_acquire("a").err(), Some(LimitReached::Total));
     }
 
     #[test]

@@ -31,6 +31,12 @@ impl<B> ShapedBody<B> {
         Self::new(inner, meter, TransferDirection::Download)
     }
 
+    /// Returns whether the body has data that waits for its turn.
+    #[must_use]
+    pub fn is_throttled(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
     fn new(inner: B, meter: Option<Meter>, direction: TransferDirection) -> Self {
         let allowance = meter.map(|meter| Allowance::new(meter, direction));
         Self { inner, allowance, waiting: Buf::new() }

@@ -40,7 +40,7 @@ pub(super) struct ConnectionPermit {
 
 /// A permit for one request. Dropping it releases it.
 pub(super) struct RequestPermit {
-    _permit: Permit<IpAddr>,
+    permit: Permit<IpAddr>,
     metrics: GatewayMetrics,
 }
 
@@ -109,6 +109,15 @@ impl ClientLimits {
         self.proxied_streams.try_acquire(client_network(client)).ok()
     }
 
+    /// Acquires the same permit for an upgrade, which has no other way to go on.
+    ///
+    /// # Errors
+    /// The client has as many streams as an address may have connections.
+    pub(super) fn acquire_proxied_upgrade(&self, client: IpAddr) -> Result<Permit<IpAddr>, Rejection> {
+        let permit = self.acquire_proxied_stream(client);
+        permit.ok_or_else(|| self.count_rejection(RejectReason::AddressConnections, RETRY_AFTER))
+    }
+
     fn try_acquire_connection(&self, peer: IpAddr, is_proxy: bool) -> Result<ConnectionPermit, LimitReached> {
         let permit = if is_proxy {
             self.connections.try_acquire_unkeyed()?
@@ -133,13 +142,20 @@ impl ClientLimits {
             LimitReached::Key => self.count_rejection(RejectReason::AddressRequests, RETRY_AFTER),
         })?;
         self.metrics.open_requests().inc();
-        Ok(RequestPermit { _permit: permit, metrics: self.metrics.clone() })
+        Ok(RequestPermit { permit, metrics: self.metrics.clone() })
     }
 
     /// Counts and returns a rejection.
     fn count_rejection(&self, reason: RejectReason, retry_after: Duration) -> Rejection {
         self.metrics.count_rejected(reason);
         Rejection { reason, retry_after }
+    }
+}
+
+impl RequestPermit {
+    /// Makes the request count only for its address.
+    pub(super) fn release_total(&mut self) {
+        self.permit.release_total();
     }
 }
 

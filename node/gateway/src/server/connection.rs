@@ -19,12 +19,12 @@ use crate::metrics::AbortReason;
 use crate::server::http2_streams::StreamExecutor;
 use crate::server::joined_writes::JoinedWrites;
 use crate::server::metered_stream::ConnectionStats;
-use crate::server::request_context::{ConnectionInfo, MAX_HEAD, RequestContext, meter_for};
+use crate::server::request_context::{ConnectionInfo, MAX_HEAD, RequestContext, meter_for, stream_limits};
 use crate::server::request_lines::RequestLines;
+use crate::server::request_permits::StreamLimits;
 use crate::server::timeouts::{ConnectionTimeouts, check_interval};
 use crate::server::upgrade::{AcceptedUpgrade, PendingUpgrade};
 use crate::server::{ServerState, relay};
-use crate::settings::Limits;
 
 /// The size of the HTTP/1 buffers in each direction. It is larger than the maximum head, so that the gateway itself can
 /// reject a URL that is too long (414); above 64 KiB, hyper does so.
@@ -115,8 +115,7 @@ async fn serve_http(
     info: ConnectionInfo,
     upgrade: Option<&PendingUpgrade>,
 ) {
-    let is_blocked = Arc::clone(&stats.is_write_blocked);
-    let executor = StreamExecutor::new(state.connections.clone(), Arc::clone(&state.limits), is_blocked);
+    let executor = stream_executor(&state, &stats, info);
     let builder = http_builder(executor.clone());
     let stream = JoinedWrites::new(stream);
     let sender = stream.sender();
@@ -143,7 +142,7 @@ async fn serve_http(
         Box::pin(context.respond(request, client_connection.clone()))
     });
     let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
-    let mut timeout_checks = TimeoutChecks::new(&state.limits, Arc::clone(&stats));
+    let mut timeout_checks = TimeoutChecks::new(&state, Arc::clone(&stats), info);
     let mut stop = pin!(state.stop.cancelled());
     let mut abort = pin!(state.abort.cancelled());
     let mut is_registered = false;
@@ -184,25 +183,38 @@ async fn serve_http(
     .await;
 }
 
-/// The periodic checks whether a connection has exceeded a timeout.
+fn stream_executor(state: &ServerState, stats: &ConnectionStats, info: ConnectionInfo) -> StreamExecutor {
+    StreamExecutor::new(
+        state.connections.clone(),
+        Arc::clone(&state.limits),
+        stream_limits(state, stats, info),
+        Arc::clone(&stats.is_write_blocked),
+    )
+}
+
+/// The periodic checks whether a connection has exceeded a timeout or has a slow client.
 struct TimeoutChecks {
     interval: Interval,
     timeouts: ConnectionTimeouts,
+    stream_limits: StreamLimits,
     stats: Arc<ConnectionStats>,
 }
 
 impl TimeoutChecks {
-    fn new(limits: &Limits, stats: Arc<ConnectionStats>) -> Self {
+    fn new(state: &ServerState, stats: Arc<ConnectionStats>, info: ConnectionInfo) -> Self {
+        let limits = &state.limits;
+        let stream_limits = stream_limits(state, &stats, info);
         let period = check_interval(limits);
         let now = Instant::now();
         let mut interval = interval_at((now + period).into(), period);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self { interval, timeouts: ConnectionTimeouts::new(limits, now), stats }
+        Self { interval, timeouts: ConnectionTimeouts::new(limits, now), stream_limits, stats }
     }
 
     /// Checks the timeouts when a check is due. Ready with the reason once a timeout has expired.
     fn poll(&mut self, context: &mut std::task::Context<'_>) -> Poll<AbortReason> {
         while let Poll::Ready(now) = self.interval.poll_tick(context) {
+            self.stats.count_slow_downloads(&self.stream_limits);
             self.stats.request_probe();
             if let Some(reason) = self.timeouts.check(self.stats.snapshot(), now.into()) {
                 return Poll::Ready(reason);

@@ -12,6 +12,7 @@ use tokio::time::{MissedTickBehavior, interval_at};
 use tokio_util::task::TaskTracker;
 
 use crate::metrics::AbortReason;
+use crate::server::request_permits::{RequestPermits, StreamKind, StreamLimits};
 use crate::server::timeouts::{StreamTimeouts, check_interval};
 use crate::settings::Limits;
 
@@ -24,10 +25,30 @@ pub(super) struct StreamStats {
     is_write_blocked: AtomicBool,
     /// Whether the response may take any time.
     is_unlimited: AtomicBool,
+    /// Whether the response has waited for the rate limit.
+    pub(super) was_throttled: AtomicBool,
+    /// The permits of the request, once its response has begun. They are released with the stream.
+    permits: OnceLock<Mutex<RequestPermits>>,
     abort_reason: OnceLock<AbortReason>,
 }
 
 impl StreamStats {
+    /// Takes the permits of the request. Until its body is polled, the stream waits for the client's window.
+    pub(super) fn start_response(&self, permits: RequestPermits) {
+        let _ = self.permits.set(Mutex::new(permits));
+        self.is_write_blocked.store(true, Ordering::Relaxed);
+    }
+
+    /// Makes the response count as a connection if it waits for the client or the rate limit.
+    fn count_slow_download(&self, limits: &StreamLimits) {
+        if let Some(permits) = self.permits.get()
+            && (self.is_write_blocked.load(Ordering::Relaxed) || self.was_throttled.load(Ordering::Relaxed))
+        {
+            let mut permits = permits.lock().unwrap_or_else(PoisonError::into_inner);
+            permits.count_as_connection(limits, StreamKind::SlowDownload);
+        }
+    }
+
     /// Counts response bytes that were passed to the HTTP/2 stream, and records that it now waits for the client.
     pub(super) fn add_sent(&self, size: u64) {
         self.sent.fetch_add(size, Ordering::Relaxed);
@@ -55,6 +76,7 @@ impl StreamStats {
 pub(super) struct StreamExecutor {
     tasks: TaskTracker,
     limits: Arc<Limits>,
+    stream_limits: StreamLimits,
     /// Whether the whole connection waits for the client.
     is_connection_blocked: Arc<AtomicBool>,
     /// The stats of the stream that is spawned next. hyper spawns a stream right after calling the service.
@@ -65,9 +87,10 @@ impl StreamExecutor {
     pub(super) fn new(
         tasks: TaskTracker,
         limits: Arc<Limits>,
+        stream_limits: StreamLimits,
         is_connection_blocked: Arc<AtomicBool>,
     ) -> Self {
-        Self { tasks, limits, is_connection_blocked, next: Arc::default() }
+        Self { tasks, limits, stream_limits, is_connection_blocked, next: Arc::default() }
     }
 
     /// Creates the [`StreamStats`] of a new HTTP/2 stream. The service that handles the requests must call it.
@@ -88,10 +111,13 @@ impl<F: Future<Output: Send> + Send + 'static> hyper::rt::Executor<F> for Stream
             return;
         }
         let limits = Arc::clone(&self.limits);
+        let stream_limits = self.stream_limits.clone();
         let is_connection_blocked = Arc::clone(&self.is_connection_blocked);
         let task = async move {
             match next {
-                Some(stats) => run_stream(stream, &stats, &limits, &is_connection_blocked).await,
+                Some(stats) => {
+                    run_stream(stream, &stats, &limits, &stream_limits, &is_connection_blocked).await
+                }
                 None => stream.await,
             }
         };
@@ -105,6 +131,7 @@ async fn run_stream(
     stream: impl Future,
     stats: &StreamStats,
     limits: &Limits,
+    stream_limits: &StreamLimits,
     is_connection_blocked: &AtomicBool,
 ) {
     let interval = check_interval(limits);
@@ -118,6 +145,7 @@ async fn run_stream(
             biased;
             _ = stream.as_mut() => return,
             now = checks.tick() => {
+                stats.count_slow_download(stream_limits);
                 if stats.is_unlimited.load(Ordering::Relaxed) {
                     timeouts.remove_time_limit();
                 }

@@ -8,15 +8,17 @@ pub(super) mod request_record;
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
+use std::net::IpAddr;
 use std::num::NonZeroUsize;
 use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use futures::task::AtomicWaker;
+use pop_limiter::Permit;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -24,6 +26,7 @@ use crate::file_spans::FileSpans;
 use crate::memory::send_budget::SLOW;
 use crate::metrics::AbortReason;
 use crate::server::metered_stream::request_record::RequestRecord;
+use crate::server::request_permits::{RequestPermits, StreamKind, StreamLimits};
 use crate::server::timeouts::StatsSnapshot;
 
 /// The maximum number of responses in the write buffer of a connection. If a client pipelines requests without reading
@@ -50,7 +53,13 @@ pub(super) struct ConnectionStats {
     /// Whether a blocked write is tried although the socket has not become writable.
     is_probe_due: AtomicBool,
     /// Whether an HTTP/2 stream that stays open uses the permit of the connection.
-    has_covered_stream: AtomicBool,
+    pub(super) has_covered_stream: Arc<AtomicBool>,
+    /// Whether an HTTP/1 response has waited for the rate limit since the last check.
+    pub(super) was_throttled: AtomicBool,
+    /// The permits of the HTTP/1 response whose body is being sent.
+    lent_permits: Mutex<Option<RequestPermits>>,
+    /// What an upgraded connection of a client behind a trusted proxy holds.
+    upgrade_permit: OnceLock<Permit<IpAddr>>,
     /// The number of body bytes that were passed to hyper but not yet written. May be slightly too low.
     unwritten: AtomicU64,
     /// Wakes the body when `unwritten` drops below the limit.
@@ -99,6 +108,30 @@ impl ConnectionStats {
     /// slow client longer than the stall timeout, but it accepts data as soon as the client has read any.
     pub(super) fn request_probe(&self) {
         self.is_probe_due.store(self.is_write_blocked.load(Ordering::Relaxed), Ordering::Relaxed);
+    }
+
+    /// Makes the HTTP/1 responses count as a connection if they wait for the client or the rate limit.
+    pub(super) fn count_slow_downloads(&self, limits: &StreamLimits) {
+        let was_throttled = self.was_throttled.swap(false, Ordering::Relaxed);
+        if !was_throttled && !self.is_write_blocked.load(Ordering::Relaxed) {
+            return;
+        }
+        if let Some(permits) = self.lent_permits().as_mut() {
+            permits.count_as_connection(limits, StreamKind::SlowDownload);
+        }
+        let mut waiting = self.unwritten_responses.lock().unwrap_or_else(PoisonError::into_inner);
+        for record in &mut *waiting {
+            record.count_as_connection(limits, StreamKind::SlowDownload);
+        }
+    }
+
+    fn lent_permits(&self) -> MutexGuard<'_, Option<RequestPermits>> {
+        self.lent_permits.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns whether earlier responses are not completely written.
+    pub(super) fn has_unwritten_responses(&self) -> bool {
+        self.unwritten_response_count.load(Ordering::Relaxed) > 0
     }
 
     /// Records that a request has begun on the connection.

@@ -19,10 +19,11 @@ use crate::extensions::{ClientConnection, NoTimeLimit, Relayed, RequestTransport
 use crate::headers::{X_REQUEST_ID, has_directive};
 use crate::metrics::RejectReason;
 use crate::peer::Peer;
-use crate::server::client_limits::{Rejection, RequestPermit};
+use crate::server::client_limits::Rejection;
 use crate::server::http2_streams::StreamStats;
 use crate::server::metered_stream::ConnectionStats;
 use crate::server::metered_stream::request_record::{RequestHead, RequestRecord};
+use crate::server::request_permits::{RequestPermits, StreamKind, StreamLimits};
 use crate::server::response_body::{Delivery, ResponseBody};
 use crate::server::upgrade::{AcceptedUpgrade, PendingUpgrade, requested_upgrade};
 use crate::server::{ServerState, request_body};
@@ -79,9 +80,9 @@ impl RequestContext {
         let mut meter = meter_for(state, client);
         let body = request_body::wrap(&mut parts, body, &self.connection_stats, meter.clone());
         self.connection_stats.wait_for_response_capacity().await;
-        let mut response = match self.check_limits(&parts, client) {
-            Ok(permit) => {
-                record.set_permit(permit);
+        let mut response = match self.check_limits(&parts, client, upgrade.is_some()) {
+            Ok(permits) => {
+                record.set_permits(permits);
                 let mut request = Request::from_parts(parts, body);
                 if self.info.is_tls {
                     request.extensions_mut().insert(RequestTransport { is_tls: true });
@@ -108,9 +109,11 @@ impl RequestContext {
                 response
             }
         };
+        self.apply_extensions(&response, &mut record);
         if let Some((pending, kind, stream)) = upgrade
             && response.extensions().get::<Upgrade>() == Some(&kind)
         {
+            record.keep_upgrade_permit();
             let client = SocketAddr::new(client, self.info.peer.port());
             pending.set(AcceptedUpgrade { kind, client, stream, origin: response.extensions_mut().remove() });
         }
@@ -121,14 +124,18 @@ impl RequestContext {
         {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
+        record.set_response(&mut response);
+        Ok(ResponseBody::wrap(response, &delivery, self.stream_stats, record, meter))
+    }
+
+    /// Lifts the limits that the handler has declared not to apply to its response.
+    fn apply_extensions(&self, response: &Response<Body>, record: &mut RequestRecord) {
         if response.extensions().get::<NoTimeLimit>().is_some() {
             self.remove_time_limit();
         }
         if response.extensions().get::<Relayed>().is_some() {
-            self.count_as_connection(&mut record);
+            self.count_as_connection(record);
         }
-        record.set_response(&mut response);
-        Ok(ResponseBody::wrap(response, &delivery, self.stream_stats, record, meter))
     }
 
     fn peer(&self, logins: ClientConnection) -> Peer {
@@ -179,13 +186,17 @@ impl RequestContext {
 
     /// Releases the permit of a request that goes on at the pace of its client or its origin.
     fn count_as_connection(&self, record: &mut RequestRecord) {
-        let peer = self.info.peer.ip();
-        let is_proxy = self.state.handler.is_trusted_proxy(peer);
-        record.count_as_connection(&self.state.client_limits, peer, is_proxy);
+        let limits = stream_limits(&self.state, &self.connection_stats, self.info);
+        record.count_as_connection(&limits, StreamKind::Open);
     }
 
-    /// Checks the size of the request head and the traffic cap, and acquires a permit for the request.
-    fn check_limits(&self, parts: &http::request::Parts, client: IpAddr) -> Result<RequestPermit, Rejection> {
+    /// Checks the size of the request head and the traffic cap, and acquires the permits for the request.
+    fn check_limits(
+        &self,
+        parts: &http::request::Parts,
+        client: IpAddr,
+        is_upgrade: bool,
+    ) -> Result<RequestPermits, Rejection> {
         // In HTTP/1, each header has four bytes of separators.
         let size = |(name, value): (&http::HeaderName, &HeaderValue)| name.as_str().len() + value.len() + 4;
         if parts.headers.iter().map(size).sum::<usize>() > MAX_HEAD {
@@ -196,7 +207,12 @@ impl RequestContext {
             self.state.reporter.metrics.count_rejected(RejectReason::Traffic);
             return Err(Rejection { reason: RejectReason::Traffic, retry_after: TRAFFIC_RETRY_AFTER });
         }
-        self.state.client_limits.acquire_request(client, self.began)
+        let permit = self.state.client_limits.acquire_request(client, self.began)?;
+        let mut permits = RequestPermits::new(permit, client, self.stream_stats.is_some());
+        if is_upgrade && stream_limits(&self.state, &self.connection_stats, self.info).is_proxied(client) {
+            permits.proxied = Some(self.state.client_limits.acquire_proxied_upgrade(client)?);
+        }
+        Ok(permits)
     }
 }
 
@@ -223,6 +239,21 @@ impl From<Rejection> for HttpError {
         let seconds = rejection.retry_after.as_millis().div_ceil(1000).max(1);
         let seconds = HeaderValue::from(u64::try_from(seconds).unwrap_or(u64::MAX));
         Self::new(StatusCode::TOO_MANY_REQUESTS, message).with_header(RETRY_AFTER, seconds)
+    }
+}
+
+/// Returns the limits for the open streams of a connection.
+pub(super) fn stream_limits(
+    state: &ServerState,
+    stats: &ConnectionStats,
+    info: ConnectionInfo,
+) -> StreamLimits {
+    let peer = info.peer.ip();
+    StreamLimits {
+        limits: Arc::clone(&state.client_limits),
+        peer,
+        is_proxy: state.handler.is_trusted_proxy(peer),
+        has_covered_stream: Arc::clone(&stats.has_covered_stream),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
 use axum::BoxError;
@@ -13,7 +14,7 @@ use pop_limiter::{Meter, ShapedBody};
 use pop_text::internal::error_chain;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
-use crate::headers::is_event_stream;
+use crate::headers::is_endless;
 use crate::metrics::AbortReason;
 use crate::server::http2_streams::StreamStats;
 use crate::server::metered_stream::ConnectionStats;
@@ -78,7 +79,7 @@ impl ResponseBody {
         response: Response<Body>,
         delivery: &Delivery<'_>,
         stream_stats: Option<Arc<StreamStats>>,
-        record: RequestRecord,
+        mut record: RequestRecord,
         meter: Option<Meter>,
     ) -> Response<Self> {
         let status = response.status();
@@ -93,8 +94,11 @@ impl ResponseBody {
         if is_chunked {
             head.headers.remove(header::CONTENT_LENGTH);
         }
-        let is_endless =
-            length.is_none() && body.size_hint().exact().is_none() && is_event_stream(&head.headers);
+        let is_endless = length.is_none() && is_endless(&head.headers, &body);
+        // A closed window, or the responses before this one, can keep hyper from ever polling the body.
+        if !has_no_body && (stream_stats.is_some() || record.connection_stats().has_unwritten_responses()) {
+            record.lend_permits();
+        }
         let (inner, remaining) = if has_no_body {
             drop(body);
             record.connection_stats().spans.forget_lost();
@@ -123,12 +127,26 @@ impl ResponseBody {
         let size = u64::try_from(data.len()).unwrap_or(u64::MAX);
         if let Some(record) = &mut self.record {
             record.add_sent(size);
+            if self.remaining != Some(0) && !self.inner.is_end_stream() {
+                record.lend_permits();
+            }
         }
         match &self.stream_stats {
             Some(stream_stats) => stream_stats.add_sent(size),
             None => self.connection_stats.add_unwritten(size),
         }
         Poll::Ready(Some(Ok(Frame::data(data))))
+    }
+
+    /// Tells the periodic checks that the response waits for the rate limit.
+    fn set_throttled(&mut self) {
+        if let Some(record) = &mut self.record {
+            record.lend_permits();
+        }
+        match &self.stream_stats {
+            Some(stream_stats) => stream_stats.was_throttled.store(true, Ordering::Relaxed),
+            None => self.connection_stats.was_throttled.store(true, Ordering::Relaxed),
+        }
     }
 
     /// Checks that the data does not exceed the declared length of the response, and sends it.
@@ -218,7 +236,11 @@ impl http_body::Body for ResponseBody {
             None if !self.connection_stats.has_write_capacity(context) => return Poll::Pending,
             None => {}
         }
-        match ready!(Pin::new(&mut self.inner).poll_frame(context)) {
+        let polled = Pin::new(&mut self.inner).poll_frame(context);
+        if polled.is_pending() && self.inner.is_throttled() {
+            self.set_throttled();
+        }
+        match ready!(polled) {
             Some(Ok(frame)) => match frame.into_data() {
                 Ok(data) => self.check_and_send(context, data),
                 Err(trailers) => self.finish(Some(trailers)),

@@ -3,7 +3,6 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime};
 
 use axum::body::Body;
@@ -11,7 +10,6 @@ use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderValue, Response, StatusCode, header};
 use pop_dag::Cid;
-use pop_limiter::Permit;
 use pop_units::ByteCount;
 
 use crate::cache_status::own_cache_status;
@@ -20,9 +18,9 @@ use crate::extensions::LINK_PATH;
 use crate::extensions::{HealthCheck, ServedRoot};
 use crate::metrics::{AbortReason, GatewayMetrics};
 use crate::server::access_log::{AccessLogger, LogEntry};
-use crate::server::client_limits::{ClientLimits, ConnectionPermit, RequestPermit};
 use crate::server::http2_streams::StreamStats;
 use crate::server::metered_stream::ConnectionStats;
+use crate::server::request_permits::{RequestPermits, StreamKind, StreamLimits};
 
 /// The status that is logged if the client disconnects before there is a response, as in nginx.
 const CLIENT_CLOSED_REQUEST: u16 = 499;
@@ -46,13 +44,10 @@ pub(in crate::server) struct RequestRecord {
     connection_stats: Arc<ConnectionStats>,
     /// `None` for HTTP/1.
     stream_stats: Option<Arc<StreamStats>>,
-    permit: Option<RequestPermit>,
-    /// What an HTTP/2 stream that stays open has instead of `permit`.
-    stream_permit: Option<ConnectionPermit>,
-    /// What an open stream of a client behind a trusted proxy has in addition.
-    proxied_permit: Option<Permit<IpAddr>>,
-    /// Whether this is the one stream for which the permit of its connection counts.
-    is_covered: bool,
+    /// `None` if the request was rejected, or its stream or connection has the permits.
+    permits: Option<RequestPermits>,
+    /// Whether its HTTP/1 connection has the permits.
+    has_lent_permits: bool,
     client: IpAddr,
     id: HeaderValue,
     began: Instant,
@@ -91,10 +86,8 @@ impl RequestRecord {
             reporter: Arc::clone(reporter),
             connection_stats: Arc::clone(connection_stats),
             stream_stats,
-            permit: None,
-            stream_permit: None,
-            proxied_permit: None,
-            is_covered: false,
+            permits: None,
+            has_lent_permits: false,
             client: head.client,
             id: head.id.clone(),
             began: head.began,
@@ -110,37 +103,42 @@ impl RequestRecord {
         }
     }
 
-    /// Stores the permit of the request, which is released when the request ends.
-    pub(in crate::server) fn set_permit(&mut self, permit: RequestPermit) {
-        self.permit = Some(permit);
+    /// Stores the permits of the request, which are released when the request ends.
+    pub(in crate::server) fn set_permits(&mut self, permits: RequestPermits) {
+        self.permits = Some(permits);
     }
 
-    /// Releases the permit of the request, which then counts as a connection. The permit of its connection covers one
-    /// request. Each further HTTP/2 stream needs another one, and keeps its own if it gets none.
-    pub(in crate::server) fn count_as_connection(
-        &mut self,
-        limits: &ClientLimits,
-        peer: IpAddr,
-        is_proxy: bool,
-    ) {
-        if self.permit.is_none() {
-            return;
+    /// Makes the request count as a connection, if the limits allow that.
+    pub(in crate::server) fn count_as_connection(&mut self, limits: &StreamLimits, kind: StreamKind) {
+        if let Some(permits) = &mut self.permits {
+            permits.count_as_connection(limits, kind);
         }
-        // One client could otherwise take all connections through the proxy.
-        let mut proxied_permit = None;
-        if is_proxy && self.client != peer.to_canonical() {
-            let Some(permit) = limits.acquire_proxied_stream(self.client) else { return };
-            proxied_permit = Some(permit);
+    }
+
+    /// Leaves the permit for an upgrade through a proxy to the connection, which outlasts the request.
+    pub(in crate::server) fn keep_upgrade_permit(&mut self) {
+        if let Some(permit) = self.permits.as_mut().and_then(|permits| permits.proxied.take()) {
+            let _ = self.connection_stats.upgrade_permit.set(permit);
         }
-        if self.stream_stats.is_some() {
-            self.is_covered = !self.connection_stats.has_covered_stream.swap(true, Ordering::Relaxed);
-            if !self.is_covered {
-                let Some(permit) = limits.acquire_stream(peer, is_proxy) else { return };
-                self.stream_permit = Some(permit);
-            }
+    }
+
+    /// Passes the permits to the stream or the connection, whose periodic checks notice a slow client. The body cannot do
+    /// that, because hyper does not poll it while the client reads nothing.
+    pub(in crate::server) fn lend_permits(&mut self) {
+        let Some(permits) = self.permits.take() else { return };
+        if let Some(stream_stats) = &self.stream_stats {
+            stream_stats.start_response(permits);
+        } else {
+            *self.connection_stats.lent_permits() = Some(permits);
+            self.has_lent_permits = true;
         }
-        self.proxied_permit = proxied_permit;
-        self.permit = None;
+    }
+
+    /// Takes the permits back from an HTTP/1 connection, which can then begin its next response.
+    fn reclaim_permits(&mut self) {
+        if std::mem::take(&mut self.has_lent_permits) {
+            self.permits = self.connection_stats.lent_permits().take();
+        }
     }
 
     /// Returns the request ID.
@@ -185,7 +183,8 @@ impl RequestRecord {
     }
 
     /// Ends the record like [`Self::end_complete`], once the whole response is written to the socket.
-    pub(in crate::server) fn end_when_written(self) {
+    pub(in crate::server) fn end_when_written(mut self) {
+        self.reclaim_permits();
         let connection_stats = Arc::clone(&self.connection_stats);
         connection_stats.end_when_written(self);
     }
@@ -205,11 +204,7 @@ impl RequestRecord {
     fn report(&mut self, aborted: Option<AbortReason>, details: &str) {
         self.is_reported = true;
         self.connection_stats.end_request();
-        drop(self.stream_permit.take());
-        drop(self.proxied_permit.take());
-        if self.is_covered {
-            self.connection_stats.has_covered_stream.store(false, Ordering::Relaxed);
-        }
+        self.reclaim_permits();
         if !self.is_health_check {
             self.reporter.metrics.count_sent(self.sent, self.result);
         }

@@ -54,6 +54,7 @@ async fn answer(request: Request<Body>) -> Response<Body> {
         "/echo" => Response::new(body),
         "/read" => Response::new(Body::from(body.collect().await.unwrap().to_bytes())),
         "/endless" => endless_response(),
+        "/whole" => response_of_size(32 << 20),
         "/upgrade" if can_upgrade => upgrade_to_echo(),
         "/events" => {
             let events = stream::iter([Ok::<_, Infallible>("data: 1\n\n")]).chain(stream::pending());
@@ -177,6 +178,65 @@ async fn the_streams_of_a_client_behind_a_proxy_have_the_limit_of_an_address() {
     }
     drop(proxies);
     server.wait_for_metric(OPEN_REQUESTS, 0.0).await;
+}
+
+/// Requests a page for another address until the server has a permit for it.
+async fn wait_until_served(server: &TestServer) {
+    let page = "GET /page HTTP/1.1\r\nHost: x\r\nX-Test-Client: 192.0.2.9\r\n\r\n";
+    let mut client = server.connect().await;
+    let served = async {
+        loop {
+            client.send(page).await;
+            if client.response().await.0.starts_with("HTTP/1.1 200") {
+                return;
+            }
+        }
+    };
+    with_timeout(served).await;
+}
+
+#[tokio::test]
+async fn a_slow_download_counts_only_for_its_own_address() {
+    for path in ["/endless", "/whole"] {
+        let server = start_application(Limits { requests: 1, ..limits() }).await;
+        let mut slow = server.connect().await;
+        slow.send(&get(path)).await;
+        server.wait_for_metric(OPEN_REQUESTS, 1.0).await;
+        wait_until_served(&server).await;
+        assert!(server.request(&get_and_close("/page")).await.starts_with("HTTP/1.1 429"), "{path}");
+        drop(slow);
+        server.wait_for_metric(OPEN_REQUESTS, 0.0).await;
+    }
+}
+
+#[tokio::test]
+async fn a_download_with_a_closed_window_leaves_its_permit_to_others() {
+    let server = start_application(Limits { requests: 1, ..limits() }).await;
+    let send = connect_http2(&server).await;
+    let unread = get_http2(&send, "/endless").await;
+    wait_until_served(&server).await;
+    assert_eq!(get_http2(&send, "/page").await.status(), StatusCode::TOO_MANY_REQUESTS);
+    drop(unread);
+    server.wait_for_metric(OPEN_REQUESTS, 0.0).await;
+}
+
+#[tokio::test]
+async fn the_upgrades_of_a_client_behind_a_proxy_have_the_limit_of_an_address() {
+    let settings = GatewaySettings { proxies: vec!["127.0.0.1/32".parse().unwrap()], ..testing::settings() };
+    let content = hosting::HostingContent::new(pop_dag::MemoryBlocks::new(), None);
+    let gateway = Arc::new(GatewayState::with_router(settings, content, Arc::new(Application)));
+    let server =
+        start_with_handler(Limits { connections_per_address: 2, ..limits() }, LogLineFormat::Json, gateway);
+    let mut proxies = Vec::new();
+    for (client, status) in [(1, 101), (1, 101), (1, 429), (2, 101)] {
+        let mut proxy = server.connect().await;
+        let head = "GET /upgrade HTTP/1.1\r\nHost: x\r\nConnection: upgrade\r\nUpgrade: echo";
+        proxy.send(&format!("{head}\r\nX-Forwarded-For: 192.0.2.{client}\r\n\r\n")).await;
+        let (head, _) = proxy.response().await;
+        assert!(head.starts_with(&format!("HTTP/1.1 {status}")), "{head}");
+        proxies.push(proxy);
+    }
+    assert_eq!(proxies.len(), 4);
 }
 
 #[tokio::test]

@@ -3,11 +3,10 @@
 use std::io;
 
 use futures::stream;
-use http::{Response, header};
+use http::Response;
 use http_body_util::{BodyExt, StreamBody};
-use hyper::body::Body as _;
 use pop_gateway::hosts::Body;
-use pop_gateway::internal::is_event_stream;
+use pop_gateway::internal::is_endless;
 use tokio_util::sync::CancellationToken;
 
 use crate::holders::PASS_HEADER;
@@ -18,10 +17,7 @@ use crate::upstream::PASSED;
 /// clients. Otherwise, one of them would keep the node waiting for the whole drain time, in which it takes no request.
 pub fn end_endless_on_stop(response: Response<Body>, stop: CancellationToken) -> Response<Body> {
     let headers = response.headers();
-    let has_length =
-        headers.contains_key(header::CONTENT_LENGTH) || response.body().size_hint().exact().is_some();
-    let is_endless = headers.contains_key(PASS_HEADER) || (!has_length && is_event_stream(headers));
-    if !is_endless {
+    if !headers.contains_key(PASS_HEADER) && !is_endless(headers, response.body()) {
         return response;
     }
     let is_stored = headers.get(MEMBER_HEADER).is_some_and(|kind| kind != PASSED);

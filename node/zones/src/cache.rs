@@ -25,6 +25,7 @@ use crate::entries::Entries;
 use crate::entry::Entry;
 use crate::fair_limiter::FairLimiter;
 use crate::flights::Flights;
+use crate::index_memory::IndexMemory;
 use crate::key::Key;
 use crate::limits::Limits;
 use crate::parts::StagedLeaves;
@@ -69,6 +70,7 @@ pub(crate) struct Cache {
     pub(crate) fills: FairLimiter,
     pub(crate) tunnels: FairLimiter,
     pub(crate) compression_mib: Semaphore,
+    pub(crate) index_memory: IndexMemory,
     pub(crate) buffers: Buffers,
     /// Whether `stale-while-revalidate` and `stale-if-error` apply in spite of `s-maxage`.
     pub(crate) is_stale_with_s_maxage: AtomicBool,
@@ -132,6 +134,7 @@ impl Cache {
             fills: FairLimiter::new(MAX_FILLS),
             tunnels: FairLimiter::new(MAX_TUNNELS),
             compression_mib: Semaphore::new(COMPRESSION_MIB),
+            index_memory: IndexMemory::new(),
             buffers: Buffers::new(pool.clone(), tasks.clone(), stop.clone()),
             settings: AtomicU64::new(0),
             first_version: purge::version(&records),

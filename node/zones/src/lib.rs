@@ -29,6 +29,7 @@ mod flights;
 mod handler;
 mod health;
 mod holders;
+mod index_memory;
 mod key;
 mod limits;
 mod login;

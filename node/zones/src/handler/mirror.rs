@@ -11,6 +11,7 @@ use pop_gateway::internal::{HandlerContext, MissCause};
 
 use super::Handler;
 use crate::failure::Failure;
+use crate::index_memory::SMALL_INDEX;
 use crate::mirror::{
     Class, MAX_INDEX, MISMATCH, Mirror, PREVIOUS, SIZE, TARGET, is_encoded, oci, range, text,
 };
@@ -205,18 +206,29 @@ impl MirrorVisit<'_> {
             Class::File(_) => self.read_file(&path, method.clone()).await,
             Class::Index | Class::Relayed => {
                 let target = uri.query().map_or_else(|| path.clone(), |query| format!("{path}?{query}"));
-                if resource.class == Class::Index && self.mirror.kind.can_redact() && self.login.is_none() {
-                    return Box::pin(self.read_redactable(&target)).await;
+                let is_index = resource.class == Class::Index;
+                let response = if is_index && self.mirror.kind.can_redact() && self.login.is_none() {
+                    Box::pin(self.read_redactable(&target)).await?
+                } else {
+                    self.read(&target, Method::GET, &[header::IF_NONE_MATCH]).await?
+                };
+                if is_index && !self.is_in_cache() && method == Method::GET {
+                    return self.handler.cache.index_memory.reserve(response);
                 }
-                self.read(&target, Method::GET, &[header::IF_NONE_MATCH]).await
+                Ok(response)
             }
         }
+    }
+
+    /// Returns whether the cache has the last response.
+    fn is_in_cache(&self) -> bool {
+        self.trace.is_stored() || self.trace.has_spared_origin()
     }
 
     /// Reads an index that may be redacted. Earlier releases have stored such indexes, here or at a member, for ever.
     async fn read_redactable(&mut self, target: &str) -> Result<Response<Body>, Failure> {
         let mut response = self.read_and_inspect(target).await?;
-        if self.is_redacted && (self.trace.is_stored() || self.trace.has_spared_origin()) {
+        if self.is_redacted && self.is_in_cache() {
             let Handler { cache, zone } = &**self.handler;
             cache.upstream.invalidate(zone, "", target).await;
             cache.entries.invalidate(&zone.key("", target), cache.records.now());
@@ -248,6 +260,16 @@ impl MirrorVisit<'_> {
             .to_bytes();
         let (kind, inspected) = (self.mirror.kind, index.clone());
         self.is_redacted = self.handler.cache.pool.run(move || kind.is_redacted(&inspected)).await?;
+        if index.len() > SMALL_INDEX && self.is_in_cache() {
+            // A slow client would hold this copy. The cache sends its own in batches.
+            drop(index);
+            let trace = self.trace;
+            let response = self.read(target, Method::GET, &[]).await?;
+            if self.is_in_cache() {
+                self.trace = trace;
+            }
+            return Ok(response);
+        }
         Ok(Response::from_parts(head, index.into()))
     }
 

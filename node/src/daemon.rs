@@ -22,6 +22,7 @@ use pop_config::repo::{Repo, RepoLock};
 use pop_money::Money;
 use pop_money::wallet::WalletHandle;
 use pop_net::{Multiaddr, NetConfig, Reachability, dialable_addresses};
+use pop_platform::internal::KeptSockets;
 use pop_retrieval::upstream::UpstreamClient;
 use pop_retrieval::{ContentSource, ProviderFinder, Retriever};
 use pop_rpc_server::RpcServer;
@@ -146,8 +147,19 @@ pub fn run(
     config: Config,
     ready: Option<oneshot::Sender<Ready>>,
 ) -> BoxFuture<'static, Result<Stopped, DaemonError>> {
+    run_with_sockets(repo, config, ready, KeptSockets::default())
+}
+
+/// Runs the daemon like [`run`]. Its servers use `sockets`, which are still open after [`Stopped::Restart`].
+#[doc(hidden)]
+pub fn run_with_sockets(
+    repo: PathBuf,
+    config: Config,
+    ready: Option<oneshot::Sender<Ready>>,
+    sockets: KeptSockets,
+) -> BoxFuture<'static, Result<Stopped, DaemonError>> {
     // Boxed, because the crate that awaits an async function also compiles it, which here would be the whole daemon.
-    run_with_signals(repo, config, ready).boxed()
+    run_with_signals(repo, config, ready, sockets).boxed()
 }
 
 /// Runs the daemon with its control API until a signal or a call stops it.
@@ -155,6 +167,7 @@ async fn run_with_signals(
     repo: PathBuf,
     config: Config,
     mut ready: Option<oneshot::Sender<Ready>>,
+    sockets: KeptSockets,
 ) -> Result<Stopped, DaemonError> {
     let stop = watch::Sender::new(None);
     let signals = Signals::new().map_err(DaemonError::Signals)?;
@@ -170,7 +183,7 @@ async fn run_with_signals(
         }
     };
     let blueprint =
-        Blueprint { repo, config, sources: Vec::new(), finders: Vec::new(), has_control_api: true };
+        Blueprint { repo, config, sources: Vec::new(), finders: Vec::new(), has_control_api: true, sockets };
     supervise(blueprint, stop, &mut on_change).await
 }
 
@@ -182,6 +195,7 @@ pub(crate) struct Blueprint {
     pub(crate) sources: Vec<Arc<dyn ContentSource>>,
     pub(crate) finders: Vec<Arc<dyn ProviderFinder>>,
     pub(crate) has_control_api: bool,
+    pub(crate) sockets: KeptSockets,
 }
 
 /// A function that is called with the node when it has started, and without it before it stops.
@@ -421,6 +435,7 @@ async fn build_node(
         backed,
         tx: std::sync::Arc::default(),
         repo: repo.path().to_owned(),
+        sockets: blueprint.sockets.clone(),
         stop,
     };
     let (names, sites) = (names::open(&parts)?, sites::open(&parts));

@@ -98,12 +98,16 @@ impl NodeBuilder {
         let config = Config::load(&repo, &settings).map_err(|error| Error::of(ErrorCode::Usage, &error))?;
         let (stop, (sender, running)) = (watch::Sender::new(None), watch::channel(None));
         let (drain, stopping) = (config.drain.as_duration(), stop.clone());
-        let blueprint = Blueprint { repo, config, sources, finders, has_control_api };
+        let sockets = pop_platform::internal::KeptSockets::default();
+        let blueprint = Blueprint { repo, config, sources, finders, has_control_api, sockets: sockets.clone() };
         let run = async move {
             let mut on_change = |running: Option<(&NodeState, &Ready)>| {
                 sender.send_replace(running.map(|(node, ready)| (node.clone(), ready.clone())));
             };
-            supervise(blueprint, stopping, &mut on_change).await
+            let stopped = supervise(blueprint, stopping, &mut on_change).await;
+            // No other program takes them over, and the caller can keep handles to the node.
+            sockets.close();
+            stopped
         };
         let node = Node { running, stop, drain, task: tokio::spawn(run.boxed()) };
         match node.current().await {

@@ -104,6 +104,8 @@ pub(crate) struct NodeParts {
     pub(crate) tx: Arc<Mutex<()>>,
     pub(crate) wallet: WalletHandle,
     pub(crate) dashboard: pop_dashboard::Dashboard,
+    /// The listening sockets, which stay open during a restart.
+    pub(crate) sockets: pop_platform::internal::KeptSockets,
     /// Requests a shutdown.
     pub(crate) stop: watch::Sender<Option<StopRequest>>,
     /// Sends metrics to InfluxDB, if that is configured.

@@ -1,5 +1,6 @@
 //! The system calls and the files in `/proc` that only Linux has, with what replaces them on macOS; the features of the
-//! processor; the groups of the system; the reserve of file descriptors; and the durable replacement of files.
+//! processor; the groups of the system; the reserve of file descriptors; listening sockets that outlive a restart;
+//! and the durable replacement of files.
 //!
 //! On macOS, [`File::sync_all`] and [`File::sync_data`] use `F_FULLFSYNC`, which unlike `fsync` also empties the cache of
 //! the drive. So durable writes use these methods, and never `fsync` itself.
@@ -7,6 +8,7 @@
 mod descriptors;
 mod durable_file;
 mod group;
+mod kept_sockets;
 mod name_services;
 pub mod process;
 pub mod processor;
@@ -39,6 +41,7 @@ pub mod internal {
         DEFAULT_MODE, PRIVATE_MODE, replace_file, sync_parent, write_edited_file, write_private_file,
     };
     pub use crate::group::SystemGroup;
+    pub use crate::kept_sockets::KeptSockets;
     pub use crate::name_services::use_built_in_name_services;
 }
 

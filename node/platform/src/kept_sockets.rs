@@ -1,0 +1,88 @@
+//! Listening sockets that stay open while their servers are replaced, also across `exec`. In the meantime, new clients
+//! wait in the backlog of the kernel.
+
+mod exec;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// The listening sockets of one node. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct KeptSockets(Arc<Mutex<Vec<KeptSocket>>>);
+
+#[derive(Debug)]
+struct KeptSocket {
+    name: String,
+    /// The configured address, whose port can be 0.
+    address: SocketAddr,
+    listener: TcpListener,
+    /// Whether a server of the running node has asked for it.
+    is_claimed: bool,
+}
+
+impl KeptSocket {
+    fn has_port(&self, port: u16) -> bool {
+        self.listener.local_addr().is_ok_and(|bound| bound.port() == port)
+    }
+}
+
+impl KeptSockets {
+    /// Returns a non-blocking duplicate of the socket for this name and configured address. If there is none, calls `bind`
+    /// and keeps its socket.
+    ///
+    /// # Errors
+    /// `bind` fails, or the process has no free descriptor.
+    pub fn tcp(
+        &self,
+        name: &'static str,
+        address: SocketAddr,
+        bind: impl FnOnce() -> io::Result<TcpListener>,
+    ) -> io::Result<TcpListener> {
+        {
+            let mut sockets = self.lock();
+            if let Some(kept) = sockets.iter_mut().find(|kept| kept.name == name && kept.address == address) {
+                kept.is_claimed = true;
+                return kept.listener.try_clone();
+            }
+            // A socket from earlier settings would block its port for another address or another server.
+            sockets.retain(|kept| kept.is_claimed || !kept.has_port(address.port()));
+        }
+        let listener = bind()?;
+        listener.set_nonblocking(true)?;
+        let duplicate = listener.try_clone()?;
+        self.lock().push(KeptSocket { name: name.to_owned(), address, listener, is_claimed: true });
+        Ok(duplicate)
+    }
+
+    /// Closes the sockets of this name for any other configured address. Their duplicates stay open.
+    pub fn retain(&self, name: &'static str, address: Option<SocketAddr>) {
+        self.lock().retain(|kept| kept.name != name || Some(kept.address) == address);
+    }
+
+    /// Returns whether one of the sockets is bound to this port.
+    pub fn holds_port(&self, port: u16) -> bool {
+        self.lock().iter().any(|kept| kept.has_port(port))
+    }
+
+    /// Marks all sockets as unused, before a node starts.
+    pub fn release_claims(&self) {
+        self.lock().iter_mut().for_each(|kept| kept.is_claimed = false);
+    }
+
+    /// Closes the sockets that no server has asked for, because their clients would wait forever.
+    pub fn close_unclaimed(&self) {
+        self.lock().retain(|kept| kept.is_claimed);
+    }
+
+    /// Closes all sockets. Their duplicates stay open.
+    pub fn close(&self) {
+        self.lock().clear();
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<KeptSocket>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

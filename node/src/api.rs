@@ -140,7 +140,7 @@ impl Api for NodeState {
 
     /// Requests a graceful shutdown of the daemon.
     async fn off(&self, params: OffParams) -> Result<OffResult> {
-        let drain = params.drain.unwrap_or(self.config.drain).as_duration();
+        let drain = params.drain.unwrap_or_else(|| self.settings.borrow().drain).as_duration();
         self.stop.send_replace(Some(StopRequest { drain, restart: params.restart }));
         let delay = self.config.shutdown_delay.as_duration().max(crate::cluster::dns::leave_delay(self));
         let limit = drain.saturating_add(delay);

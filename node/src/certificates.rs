@@ -45,7 +45,7 @@ pub(crate) fn delay_first_orders(node: &NodeState, certificates: &Certificates, 
 
 /// Returns the certificates of all names; none without HTTPS.
 pub(crate) fn list(node: &NodeState) -> Vec<CertificateEntry> {
-    node.certificates.get().into_iter().flat_map(Certificates::list).map(to_entry).collect()
+    node.certificates.get().iter().flat_map(Certificates::list).map(to_entry).collect()
 }
 
 /// Returns the certificate for a site or a zone; `None` without HTTPS, and for a zone without a host name.
@@ -58,7 +58,7 @@ pub(crate) async fn retry(node: &NodeState, name: &str) -> Result<CertificateEnt
     let name = name.trim_end_matches('.').to_ascii_lowercase();
     let Some(certificates) = node.certificates.get() else {
         return Err(Error::new(ErrorCode::Refused, "this node has no HTTPS")
-            .with_hint("set domains, then run `pop restart`"));
+            .with_hint("set gateway_listen and domains"));
     };
     let unknown = || {
         Error::new(ErrorCode::NotFound, format!("this node needs no certificate for {name:?}"))

@@ -77,7 +77,7 @@ pub(crate) async fn keep_published(node: NodeState) {
 
 /// Tells the roster what this node says about itself now. If the future is dropped, its record may still be written.
 pub(crate) async fn publish(node: &NodeState) -> Result<(), RecordError> {
-    let config = &node.config;
+    let config = node.settings.borrow().clone();
     let domain = config
         .domains
         .iter()

@@ -90,7 +90,8 @@ async fn run_until_stopped(
     let (stop, mut stopping) = watch::channel(None);
     let signals = Signals::new().map_err(DaemonError::Signals)?;
     let mut signalled = JoinSet::new();
-    signalled.spawn(watch_signals(signals, stop.clone(), config.drain.as_duration()).boxed());
+    let drain = config.drain.as_duration();
+    signalled.spawn(watch_signals(signals, stop.clone(), move || drain).boxed());
     let (mut running, addresses) = RunningConnector::start(&repo, &config, options, stop).await?;
     // The receiver may have been dropped.
     let _ = ready.send(addresses);

@@ -120,7 +120,7 @@ impl Ready {
                 Some(endpoint) => format!("{} does not answer yet", endpoint.url()),
                 None => node.money.chain.id().to_string(),
             },
-            gateway: node.gateway.get().cloned(),
+            gateway: node.gateway.get(),
             admin: servers.admin,
             pages: servers.serving.as_ref().and_then(RpcServer::browser),
             interledger: servers.interledger,
@@ -172,11 +172,16 @@ async fn run_with_signals(
     let stop = watch::Sender::new(None);
     let signals = Signals::new().map_err(DaemonError::Signals)?;
     let mut signalled = JoinSet::new();
-    signalled.spawn(watch_signals(signals, stop.clone(), config.drain.as_duration()).boxed());
+    let (current, settings) = watch::channel(watch::channel(config.clone()).1);
+    let drain = move || settings.borrow().borrow().drain.as_duration();
+    signalled.spawn(watch_signals(signals, stop.clone(), drain).boxed());
     if let Err(error) = raise_file_limit(config.max_files()) {
         tracing::warn!(%error, "cannot change the limit on open files");
     }
     let mut on_change = |running: Option<(&NodeState, &Ready)>| {
+        if let Some((node, _)) = running {
+            current.send_replace(node.settings.subscribe());
+        }
         if let Some(((_, addresses), ready)) = running.zip(ready.take()) {
             // The receiver may have been dropped.
             let _ = ready.send(addresses.clone());
@@ -424,8 +429,9 @@ async fn build_node(
         money,
         price,
         chain_url,
-        gateway: std::sync::OnceLock::new(),
-        certificates: std::sync::OnceLock::new(),
+        gateway: crate::current::Current::new(),
+        gateway_reloader: std::sync::OnceLock::new(),
+        certificates: crate::current::Current::new(),
         net,
         trade,
         records,

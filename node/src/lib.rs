@@ -9,6 +9,7 @@ mod cluster;
 mod components;
 pub mod connector;
 mod connector_error;
+mod current;
 pub mod daemon;
 mod daemon_error;
 mod damage;

@@ -156,7 +156,7 @@ impl NodeMonitor {
             let running = retrievals.running_count();
             samples.push(gauge("pop_retrievals", "Running retrievals for gateway requests", running));
         }
-        samples.extend(node.certificates.get().into_iter().flat_map(pop_gateway::Certificates::metrics));
+        samples.extend(node.certificates.get().iter().flat_map(pop_gateway::Certificates::metrics));
         samples.extend(self.network_metrics());
         samples.extend(self.cluster_metrics());
         samples.extend(traffic_metrics(&node.traffic));

@@ -29,6 +29,7 @@ use pop_zones::internal::ClusterZones;
 use tokio::sync::{Mutex, watch};
 
 pub(crate) use self::component::{AnyComponent, Component, DoctorReport};
+use crate::current::Current;
 use crate::gateway_urls::GatewayUrls;
 use crate::store_faults::StoreFaults;
 use crate::traffic::Traffic;
@@ -68,9 +69,11 @@ pub(crate) struct NodeParts {
     /// The URL on which the embedded ledger is served to other nodes.
     pub(crate) chain_url: Option<String>,
     /// The URLs of the gateway, once it is running.
-    pub(crate) gateway: OnceLock<GatewayUrls>,
+    pub(crate) gateway: Current<GatewayUrls>,
+    /// Replaces the gateway when its settings change.
+    pub(crate) gateway_reloader: OnceLock<Weak<Mutex<crate::web::Reloader>>>,
     /// The certificates of the gateway, once it is running with HTTPS.
-    pub(crate) certificates: OnceLock<pop_gateway::Certificates>,
+    pub(crate) certificates: Current<pop_gateway::Certificates>,
     pub(crate) net: NetHandle,
     pub(crate) trade: Trade,
     /// The versions of sites and the purges of zones.

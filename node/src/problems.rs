@@ -20,7 +20,8 @@ use crate::store_faults::StoreFault;
 /// How long a member with the seed of this node counts as missing. The cluster may have been made smaller.
 const SEED_MEMBER_ABSENCE_S: u64 = 86_400;
 /// The next step for a node with sites or zones, but without a gateway.
-const ADD_GATEWAY: &str = "run `pop config set gateway_listen 127.0.0.1:8080`, or 0.0.0.0:8080 for other machines, and then `pop restart`";
+const ADD_GATEWAY: &str =
+    "run `pop config set gateway_listen 127.0.0.1:8080`, or 0.0.0.0:8080 for other machines";
 
 /// Something that keeps the node from doing its job.
 #[derive(Clone, Debug)]
@@ -201,7 +202,7 @@ pub(crate) fn of_sites(node: &NodeState) -> Vec<Problem> {
 
 /// Returns a problem if the node has no gateway, and has sites, or zones that no other member serves.
 pub(crate) fn of_gateway(node: &NodeState) -> Option<Problem> {
-    if node.config.gateway_listen.is_some() {
+    if node.settings.borrow().gateway_listen.is_some() {
         return None;
     }
     let has_sites = !node.sites.host_names().borrow().is_empty();

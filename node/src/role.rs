@@ -32,7 +32,7 @@ pub(crate) enum IpfsUse {
 impl Role {
     /// Returns the current role of a running node.
     pub(crate) fn of(node: &NodeState) -> Self {
-        let config = &node.config;
+        let config = node.settings.borrow().clone();
         let members = node.roster.members();
         let is_server = |member: &RosterEntry| {
             !member.is_own && !member.relation.has_seed && member.profile.domain.is_some()

@@ -98,7 +98,7 @@ pub(crate) fn check_hosts(node: &NodeState) -> Vec<SubjectFinding> {
 
 /// Returns a warning for each name of a member's zone that the gateway keeps for its own paths.
 fn ignored_member_zones(node: &NodeState) -> Vec<SubjectFinding> {
-    let table = HostTable::<ZoneClaim>::new(node.config.gateway_hosts.clone());
+    let table = HostTable::<ZoneClaim>::new(node.settings.borrow().gateway_hosts.clone());
     let claims = zone_claims(&node.zones);
     let of_members = claims.iter().filter(|claim| claim.source() == ClaimSource::MemberZone);
     let ignored = of_members.flat_map(ZoneClaim::names).flatten().filter(|name| table.is_gateway_name(name));

@@ -65,9 +65,10 @@ async fn recv_optional(hangup: Option<&mut Signal>) {
 pub(crate) async fn watch_signals(
     mut signals: Signals,
     stop: watch::Sender<Option<StopRequest>>,
-    drain: Duration,
+    drain: impl FnOnce() -> Duration,
 ) {
     signals.wait_first().await;
+    let drain = drain();
     // This comes before logging, which may block. A drain time that `pop off` has set stays.
     stop.send_if_modified(|current| {
         let is_first = current.is_none();

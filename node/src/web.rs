@@ -1,12 +1,13 @@
 //! The node's side of the HTTP gateway: startup, shutdown, and the content that it serves.
 //!
-//! `pop-gateway` implements HTTP and accesses the node only through the trait [`Content`] and the [`routes`]. The implementation in
+//! `pop-gateway` implements HTTP and accesses the node only through the trait [`pop_gateway::Content`] and the [`routes`]. The implementation in
 //! [`content`] provides stored blocks, retrievals of missing blocks, prices and uploads, but no access to the control
 //! API.
 
 mod cluster_host;
 mod content;
 mod names;
+mod reload;
 mod response_guards;
 mod routes;
 pub(crate) mod settings;
@@ -18,22 +19,25 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
 use multiaddr::Protocol;
 use pop_config::Config;
-use pop_gateway::{Content, GatewayMetrics, GatewayServer, ServeError};
+use pop_gateway::internal::Generations;
+use pop_gateway::{GatewayMetrics, GatewayServer, ServeError};
 use pop_links::TlsConfig;
 use pop_net::Multiaddr;
 use pop_retrieval::shared::RetrievalManager;
+use tokio::sync::{Mutex, mpsc};
 use tokio::task::AbortHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::Instrument;
 
 pub(crate) use self::cluster_host::MemberServices;
 use self::content::NodeContent;
-use self::routes::Routes;
+pub(crate) use self::reload::{NextGateway, Reloader, prepare_reload};
 use self::uploads::UploadService;
-use crate::gateway_urls;
-use crate::gateway_urls::{GatewayUrls, ListenerAddresses};
 use crate::node::NodeState;
 use crate::tasks::Tasks;
 
@@ -53,9 +57,10 @@ pub(crate) fn check_files(config: &Config, repo: &Path) -> Result<(), ServeError
     pop_gateway::check_with_acme(&settings, &settings::acme_options(config))
 }
 
-/// A handle to the running HTTP gateway.
+/// A handle to the HTTP gateway, which a reload can switch on and off.
 pub(crate) struct Gateway {
-    urls: GatewayUrls,
+    /// The node has only a weak reference, because this refers to the node.
+    _reloader: Arc<Mutex<Reloader>>,
     /// Cancelled when the gateway task has ended.
     ended: CancellationToken,
     task: AbortHandle,
@@ -67,60 +72,32 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    /// Starts the HTTP gateway if the configuration has a listener for it. It accepts requests until the
+    /// Starts the HTTP gateway. While the settings have a listener for it, it accepts requests until the
     /// shutdown begins.
     ///
     /// # Errors
     /// A listener cannot be bound, or a file named in the configuration cannot be used.
-    pub(crate) async fn start(
-        node: &NodeState,
-        repo: &Path,
-        tasks: &mut Tasks,
-    ) -> Result<Option<Self>, ServeError> {
-        let Some(mut settings) = settings::gateway_settings(&node.config, repo) else { return Ok(None) };
-        settings.limits.shaper = node.traffic.shaper().clone();
-        settings.limits.overload = node.traffic.overload().clone();
-        let listen = settings.listen;
-        let node_content = Arc::new(NodeContent::new(node.clone(), announced_addresses(node).await));
-        let content: Arc<dyn Content> = node_content.clone();
-        let acme = settings::acme_options(&node.config);
-        let mut bound =
-            pop_gateway::internal::bind(settings.clone(), &acme, content, Arc::new(Routes::new(node)))?;
-        bound.set_log_hosts(node.config.access_log_hosts == pop_config::Toggle::On);
-        let unknown = |source| ServeError::Listen { address: listen, source };
-        let listeners = ListenerAddresses {
-            http: bound.http_address().map_err(unknown)?,
-            https: bound.https_address().map_err(unknown)?,
-        };
-        let local_ip = match gateway_urls::local_ip() {
-            Some(routed) => Some(routed),
-            // A network without a way to the internet has no default route.
-            None => gateway_urls::network_ip(&node.net.listeners().await.unwrap_or_default()),
-        };
-        let urls = GatewayUrls::new(listeners, &settings, node.config.gateway_serve, local_ip);
-        if let Some(address) = urls.web_socket_address() {
-            // Fails only if the node is stopping.
-            let _ = node.net.announce(address).await;
+    pub(crate) async fn start(node: &NodeState, tasks: &mut Tasks) -> Result<Self, ServeError> {
+        let content = Arc::new(NodeContent::new(node.clone(), announced_addresses(node).await));
+        let generations = Generations::new(node.sockets.clone());
+        let figures = generations.metrics();
+        let (runs, started) = mpsc::channel(1);
+        let stop = tasks.calls.clone();
+        let reloader = Reloader { generations, content: Arc::clone(&content), runs, stop: stop.clone() };
+        let reloader = Arc::new(Mutex::new(reloader));
+        let first = NextGateway::build(Arc::clone(&reloader), node, &node.config).await?;
+        let tls = first.server().map(GatewayServer::shared_tls).transpose()?.flatten();
+        if let Some(certificates) = first.server().and_then(GatewayServer::certificates) {
+            crate::certificates::delay_first_orders(node, &certificates, tasks);
         }
-        if let Some(certificates) = bound.certificates() {
-            let certificates = node.certificates.get_or_init(|| certificates);
-            crate::cluster::certificates::share(node, certificates);
-            crate::certificates::delay_first_orders(node, certificates, tasks);
-        }
-        let tls = bound.shared_tls()?;
+        first.activate(node).await;
+        node.gateway_reloader.get_or_init(|| Arc::downgrade(&reloader));
         let ended = CancellationToken::new();
-        let uploads = node_content.uploads.clone();
-        let retrievals = Arc::clone(&node_content.retrievals);
-        let figures = bound.metrics();
-        node.recorder.set_gateway(figures.clone());
-        let run = run(bound, node_content, tasks.calls.clone(), ended.clone().drop_guard());
+        let uploads = content.uploads.clone();
+        let retrievals = Arc::clone(&content.retrievals);
+        let run = run(started, content, stop, ended.clone().drop_guard());
         let task = tasks.spawn("gateway", run.instrument(tracing::info_span!("gateway")));
-        Ok(Some(Self { urls, ended, task, uploads, retrievals, figures, tls }))
-    }
-
-    /// Returns the URLs of the gateway.
-    pub(crate) const fn urls(&self) -> &GatewayUrls {
-        &self.urls
+        Ok(Self { _reloader: reloader, ended, task, uploads, retrievals, figures, tls })
     }
 
     /// Returns the TLS configuration for other servers of the node, if the gateway has a certificate.
@@ -140,16 +117,29 @@ impl Gateway {
     }
 }
 
-/// Runs the HTTP gateway, and writes usage statistics until `stop` is cancelled and the last response has ended.
+/// Runs the generations of the gateway, and writes usage statistics until `stop` is cancelled and the last response has ended.
 /// Dropping `_ended` notifies [`Gateway::wait_until_finished`].
-async fn run(bound: GatewayServer, content: Arc<NodeContent>, stop: CancellationToken, _ended: DropGuard) {
+async fn run(
+    mut started: mpsc::Receiver<BoxFuture<'static, ()>>,
+    content: Arc<NodeContent>,
+    stop: CancellationToken,
+    _ended: DropGuard,
+) {
     let served = CancellationToken::new();
     let node = content.node().clone();
     let usage = content.usage.run(node.store.clone(), node.pool.clone(), served.clone());
     let serving = async {
-        // The shutdown request sets the drain time. There is none if the daemon stops because of an error.
-        let drain = move || node.stop.borrow().map_or(MIN_DRAIN, |stop| stop.drain.max(MIN_DRAIN));
-        bound.run(stop, Box::new(drain)).await;
+        let mut running = FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                biased;
+                Some(generation) = started.recv() => running.push(generation),
+                () = stop.cancelled() => break,
+                Some(()) = running.next() => {}
+            }
+        }
+        drop(started);
+        while running.next().await.is_some() {}
         content.retrievals.shutdown().await;
         content.from_members.shutdown().await;
         served.cancel();

@@ -43,8 +43,10 @@ impl Component for ZonesComponent {
     }
 
     async fn reload(&self, node: &NodeState, change: &SettingsChange) {
+        node.zones.configure(&change.running, node.traffic.shaper().clone(), crate::resources::file_limit());
         node.zones.set_policies(change.running.zone_policy.clone());
         node.zones.replace_zones(&change.running.zones).await;
+        node.cluster_zones.set_serving(change.running.gateway_listen.is_some());
         members::publish(node).await;
         self.signed.reload(node, &change.running).await;
         if change.applied.iter().any(|key| key.starts_with("zone")) {

@@ -275,35 +275,35 @@ settings! {
     /// Loopback address where settlement engines of other projects report payments, like 127.0.0.1:7771; off when empty.
     settlement_listen: Option<SocketAddr> = "";
     /// Address of the HTTP gateway; off when empty.
-    gateway_listen: Option<SocketAddr> = "";
+    gateway_listen: Option<SocketAddr> = "" => LIVE;
     /// What the gateway serves: full, trustless (blocks and CARs only), or auto: full on loopback, trustless elsewhere.
-    gateway_serve: ServeChoice = "auto";
+    gateway_serve: ServeChoice = "auto" => LIVE;
     /// Host names under which each CID has its own web origin, like CID.ipfs.localhost.
-    gateway_hosts: Vec<String> = "localhost";
+    gateway_hosts: Vec<String> = "localhost" => LIVE;
     /// Domains whose DNSLink content the gateway serves to every client.
-    gateway_dnslink: Vec<String> = "", "DOMAIN";
+    gateway_dnslink: Vec<String> = "", "DOMAIN" => LIVE;
     /// Whether the gateway is an HTTP index (Routing v1) for the content and names of this node: on or off. The index reveals
     /// the node's peer ID and addresses.
-    gateway_routing: RoutingChoice = "off";
+    gateway_routing: RoutingChoice = "off" => LIVE;
     /// Networks of reverse proxies whose X-Forwarded headers are trusted.
-    gateway_proxies: Vec<Network> = "127.0.0.0/8 ::1/128";
+    gateway_proxies: Vec<Network> = "127.0.0.0/8 ::1/128" => LIVE;
     /// Whether the gateway fetches missing content: off, upstream (only from the upstream gateways), free (also from
     /// other nodes, if it costs nothing) or paid.
-    gateway_fetch: FetchChoice = "off";
+    gateway_fetch: FetchChoice = "off" => LIVE;
     /// Networks of trusted clients. Only these clients can make the gateway fetch missing content, use mirrors, and make
     /// zones revalidate with Cache-Control.
-    gateway_fetch_for: Vec<Network> = "127.0.0.0/8 ::1/128";
+    gateway_fetch_for: Vec<Network> = "127.0.0.0/8 ::1/128" => LIVE;
     /// Spending limit for each fetch by the gateway.
     gateway_fetch_spend: AttoFil = "0.1 FIL" => LIVE;
     /// Timeout for each step when the gateway fetches content; a response begins within four times this timeout.
-    gateway_timeout: HumanDuration = "30s";
+    gateway_timeout: HumanDuration = "30s" => LIVE;
     /// Price of content over HTTP: free, or node (the value of the setting price). HTTP clients are told the price, but
     /// cannot pay.
-    gateway_sell: SellChoice = "free";
+    gateway_sell: SellChoice = "free" => LIVE;
     /// File with CIDs and paths that the gateway never serves, and that are not shared with IPFS.
-    gateway_deny_file: Option<PathBuf> = "";
+    gateway_deny_file: Option<PathBuf> = "" => LIVE;
     /// File with the only CIDs and paths that the gateway serves; no restriction when empty.
-    gateway_allow_file: Option<PathBuf> = "";
+    gateway_allow_file: Option<PathBuf> = "" => LIVE;
     /// HTTP servers that the gateway caches, each as NAME=ORIGIN[;path=/PREFIX/][;share]; `pop zone add` writes this setting.
     zones: Vec<Zone> = "" => LIVE;
     /// Further origins, options and rules of zones; `pop zone add` and `pop zone rule` write this setting as TOML tables.
@@ -312,53 +312,53 @@ settings! {
     signing_key_file: Option<PathBuf> = "" => LIVE;
     /// Whether zones obey stale-while-revalidate and stale-if-error in responses with s-maxage, although RFC 9111 forbids
     /// serving such responses stale.
-    stale_with_s_maxage: Toggle = "off";
+    stale_with_s_maxage: Toggle = "off" => LIVE;
     /// Maximum number of concurrent connections to the gateway.
-    gateway_connections: NonZeroUsize = "4096";
+    gateway_connections: NonZeroUsize = "4096" => LIVE;
     /// Maximum number of concurrent requests to the gateway.
-    gateway_requests: NonZeroUsize = "2048";
+    gateway_requests: NonZeroUsize = "2048" => LIVE;
     /// Maximum number of concurrent requests to the gateway from one IP address.
-    gateway_requests_per_address: NonZeroUsize = "512";
+    gateway_requests_per_address: NonZeroUsize = "512" => LIVE;
     /// Maximum number of requests per second to the gateway from one IP address; unlimited when 0.
-    gateway_rate: u32 = "0";
+    gateway_rate: u32 = "0" => LIVE;
     /// File with tokens for uploads, deploys and purges, one per line; when empty, uploads are accepted only by a gateway on loopback.
-    upload_token_file: Option<PathBuf> = "";
+    upload_token_file: Option<PathBuf> = "" => LIVE;
     /// Maximum size of an upload.
-    upload_limit: ByteCount = "10GiB";
+    upload_limit: ByteCount = "10GiB" => LIVE;
     /// Upload quota of each token for 24 hours; unlimited when empty.
-    upload_quota: Option<ByteCount> = "";
+    upload_quota: Option<ByteCount> = "" => LIVE;
     /// Access log file of the gateway, or - for standard output; off when empty.
-    access_log: Option<PathBuf> = "", "FILE|-";
+    access_log: Option<PathBuf> = "", "FILE|-" => LIVE;
     /// Format of the access log: combined or json.
-    access_log_format: AccessLogFormat = "combined";
+    access_log_format: AccessLogFormat = "combined" => LIVE;
     /// Whether lines in the combined format also have the host and the cache status.
-    access_log_hosts: Toggle = "off";
+    access_log_hosts: Toggle = "off" => LIVE;
     /// Domain names and IP addresses of this node, for which it obtains TLS certificates automatically.
-    domains: Vec<String> = "";
+    domains: Vec<String> = "" => LIVE;
     /// ACME directory URL of the certificate authority.
-    acme_directory: String = "https://acme-v02.api.letsencrypt.org/directory", "URL";
+    acme_directory: String = "https://acme-v02.api.letsencrypt.org/directory", "URL" => LIVE;
     /// Contact address for the certificate authority, like mailto:me@example.org.
-    acme_contact: Option<String> = "", "URL";
+    acme_contact: Option<String> = "", "URL" => LIVE;
     /// File with root certificates to trust for the certificate authority; the system's trust store when empty.
-    acme_roots_file: Option<PathBuf> = "";
+    acme_roots_file: Option<PathBuf> = "" => LIVE;
     /// Profile of the certificate, like shortlived; the default of the certificate authority when empty.
-    acme_profile: Option<String> = "", "NAME";
+    acme_profile: Option<String> = "", "NAME" => LIVE;
     /// Key ID for external account binding, which some certificate authorities require.
-    acme_eab_id: Option<String> = "", "ID";
+    acme_eab_id: Option<String> = "", "ID" => LIVE;
     /// File with the HMAC key for external account binding, in base64.
-    acme_eab_key_file: Option<PathBuf> = "";
+    acme_eab_key_file: Option<PathBuf> = "" => LIVE;
     /// Folder through which all nodes with the same domains share one certificate; the repo's folder acme when empty.
-    acme_storage: Option<PathBuf> = "", "FOLDER";
+    acme_storage: Option<PathBuf> = "", "FOLDER" => LIVE;
     /// Sites and zones for which no certificate is ordered or reported as missing, like www.example.org or *.example.org.
-    acme_exclude: Vec<String> = "", "NAMES";
+    acme_exclude: Vec<String> = "", "NAMES" => LIVE;
     /// Address for HTTPS; 0.0.0.0:443 when empty and domains or a certificate are set.
-    tls_listen: Option<SocketAddr> = "";
+    tls_listen: Option<SocketAddr> = "" => LIVE;
     /// Public HTTPS port to which plain HTTP requests are redirected, usually 443; no redirect when empty.
-    https_redirect: Option<NonZeroU16> = "";
+    https_redirect: Option<NonZeroU16> = "" => LIVE;
     /// File with a TLS certificate chain.
-    tls_cert_file: Option<PathBuf> = "";
+    tls_cert_file: Option<PathBuf> = "" => LIVE;
     /// File with the private key of the TLS certificate.
-    tls_key_file: Option<PathBuf> = "";
+    tls_key_file: Option<PathBuf> = "" => LIVE;
     /// Address for /startupz, /livez, /readyz and /metrics, which need no authentication; off when empty.
     admin_listen: Option<SocketAddr> = "";
     /// Address of the dashboard, like 127.0.0.1:41507; when empty, `pop dashboard` opens a free port on loopback. An address
@@ -367,7 +367,7 @@ settings! {
     /// Host names under which a reverse proxy serves the dashboard with HTTPS.
     dashboard_hosts: Vec<String> = "";
     /// How long paid transfers and HTTP responses can take to finish when the node stops.
-    drain: HumanDuration = "30s";
+    drain: HumanDuration = "30s" => LIVE;
     /// How long the gateway still accepts connections before draining begins. Meanwhile /readyz fails, so that load balancers
     /// notice the shutdown.
     shutdown_delay: HumanDuration = "0s";

@@ -9,6 +9,7 @@ mod accept;
 mod access_log;
 mod client_limits;
 mod connection;
+mod generation;
 mod http2_streams;
 mod joined_writes;
 mod metered_stream;
@@ -25,8 +26,8 @@ mod timeouts;
 mod upgrade;
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -34,6 +35,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::request::Parts;
 use http::{HeaderMap, Request, Response};
+use pop_platform::internal::KeptSockets;
 use pop_serving::internal::ContentLists;
 use pop_serving::{DenyList, ListError};
 use tokio::net::TcpListener;
@@ -54,6 +56,7 @@ use crate::request::host;
 use crate::route::Router;
 use crate::server::access_log::AccessLogger;
 use crate::server::client_limits::ClientLimits;
+use crate::server::generation::{HTTP, HTTPS, Newest, Signals, TlsSetup};
 use crate::server::metered_stream::request_record::RequestLog;
 use crate::server::request_id::RequestIds;
 use crate::settings::{AcmeOptions, GatewaySettings, Limits};
@@ -61,6 +64,7 @@ use crate::state::GatewayState;
 use crate::tls::{self, Acceptor, CertificateRenewal, Certificates, TlsError};
 
 pub(crate) use crate::server::accept::listen;
+pub use crate::server::generation::Generations;
 
 /// The time limit for closing connections after they are aborted.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -94,14 +98,15 @@ pub struct GatewayServer {
     gateway: Arc<GatewayState>,
     http: TcpListener,
     https: Option<TlsListener>,
+    /// `None` without TLS, and if an earlier generation renews the certificates.
+    renewal: Option<CertificateRenewal>,
     log: Option<(AccessLogger, JoinHandle<()>)>,
 }
 
 /// The HTTPS listener and its certificates.
 struct TlsListener {
     listener: TcpListener,
-    acceptor: Acceptor,
-    renewal: CertificateRenewal,
+    setup: TlsSetup,
 }
 
 /// Checks the files specified in the settings, like [`GatewayServer::bind`], but without opening a listener.
@@ -132,25 +137,48 @@ pub fn check_with_acme(settings: &GatewaySettings, acme: &AcmeOptions) -> Result
 ///
 /// # Errors
 /// An address cannot be bound, or a file specified in the settings cannot be opened or is invalid.
-pub fn bind(
+pub(crate) fn bind(
+    settings: GatewaySettings,
+    acme: &AcmeOptions,
+    content: Arc<dyn Content>,
+    router: Arc<dyn Router>,
+) -> Result<GatewayServer, ServeError> {
+    bind_next(&Generations::new(KeptSockets::default()), settings, acme, content, router)
+}
+
+/// Builds the next generation of a gateway, without an effect on the active one. Needs a runtime.
+///
+/// # Errors
+/// An address cannot be bound, or a file specified in the settings cannot be opened or is invalid.
+pub fn bind_next(
+    generations: &Generations,
     settings: GatewaySettings,
     acme: &AcmeOptions,
     content: Arc<dyn Content>,
     router: Arc<dyn Router>,
 ) -> Result<GatewayServer, ServeError> {
     let mut gateway = GatewayState::with_router(settings, content, router);
+    gateway.metrics = generations.metrics.clone();
     gateway.lists.load()?;
-    let http = accept::listen(gateway.settings.listen)?;
+    let http = generations.listen(HTTP, gateway.settings.listen)?;
+    let mut renewal = None;
     let https = match &gateway.settings.tls {
         Some(tls) => {
-            let (acceptor, mut renewal) = Acceptor::with_acme(&tls.source, acme)?;
-            if let Some(names) = gateway.content.host_names() {
-                renewal.follow_hosts(names);
-            }
-            gateway.challenges = acceptor.challenges();
+            let setup = if let Some(setup) = generations.find_tls(&tls.source, acme) {
+                setup.clone()
+            } else {
+                let (acceptor, mut task) = Acceptor::with_acme(&tls.source, acme)?;
+                if let Some(names) = gateway.content.host_names() {
+                    task.follow_hosts(names);
+                }
+                let certificates = task.certificates().clone();
+                renewal = Some(task);
+                TlsSetup { source: tls.source.clone(), acme: acme.clone(), acceptor, certificates }
+            };
+            gateway.challenges = setup.acceptor.challenges();
             gateway.filters.https_redirect =
-                tls.redirect.map(|port| HttpsRedirect::new(acceptor.clone(), port));
-            Some(TlsListener { listener: accept::listen(tls.listen)?, acceptor, renewal })
+                tls.redirect.map(|port| HttpsRedirect::new(setup.acceptor.clone(), port));
+            Some(TlsListener { listener: generations.listen(HTTPS, tls.listen)?, setup })
         }
         None => None,
     };
@@ -158,7 +186,7 @@ pub fn bind(
     let log = gateway.settings.access_log.as_ref();
     let log = log.map(|log| AccessLogger::open(log, gateway.metrics.clone()));
     let log = log.transpose().map_err(ServeError::Log)?;
-    Ok(GatewayServer { gateway, http, https, log })
+    Ok(GatewayServer { gateway, http, https, renewal, log })
 }
 
 impl GatewayServer {
@@ -184,12 +212,12 @@ impl GatewayServer {
     /// # Errors
     /// The cryptography library rejects the configuration.
     pub fn shared_tls(&self) -> Result<Option<Arc<rustls::ServerConfig>>, TlsError> {
-        self.https.as_ref().map(|https| https.acceptor.shared_config()).transpose()
+        self.https.as_ref().map(|https| https.setup.acceptor.shared_config()).transpose()
     }
 
     /// Returns a handle to the certificates; `None` if TLS is disabled.
     pub fn certificates(&self) -> Option<Certificates> {
-        self.https.as_ref().map(|https| https.renewal.certificates().clone())
+        self.https.as_ref().map(|https| https.setup.certificates.clone())
     }
 
     /// Sets whether an access log in the combined format also has the host and the `Cache-Status` of each request.
@@ -215,12 +243,12 @@ impl GatewayServer {
         stop: CancellationToken,
         drain: Box<dyn FnOnce() -> Duration + Send>,
     ) -> BoxFuture<'static, ()> {
-        // Boxed so that the future is compiled in this crate and not in the crate that awaits it.
-        self.serve(stop, drain).boxed()
+        Generations::new(KeptSockets::default()).activate(self, stop, drain)
     }
 
-    async fn serve(self, stop: CancellationToken, drain: Box<dyn FnOnce() -> Duration + Send>) {
-        let (log, log_writer) = self.log.unzip();
+    /// Returns the state for the connections, and the thread that writes the access log.
+    fn create_state(&mut self) -> (Arc<ServerState>, Option<JoinHandle<()>>) {
+        let (log, log_writer) = self.log.take().unzip();
         let content = Arc::clone(&self.gateway.content);
         let reporter = RequestLog {
             metrics: self.gateway.metrics.clone(),
@@ -228,19 +256,30 @@ impl GatewayServer {
             on_served: Box::new(move |root, size, to| content.record_sent(root, size, to)),
         };
         let limits = self.gateway.settings.limits.clone();
-        let lists = stop.run_until_cancelled(reload_lists(Arc::clone(&self.gateway)));
-        let state = ServerState::new(self.gateway, limits, reporter);
+        (ServerState::new(Arc::<GatewayState>::clone(&self.gateway), limits, reporter), log_writer)
+    }
+
+    async fn serve(
+        self,
+        state: Arc<ServerState>,
+        log_writer: Option<JoinHandle<()>>,
+        signals: Signals,
+        stop: CancellationToken,
+        drain: Box<dyn FnOnce() -> Duration + Send>,
+    ) {
+        let lists = stop.run_until_cancelled(reload_lists(self.gateway));
         let http = accept::serve(Arc::clone(&state), self.http, None);
         let https = async {
-            let Some(TlsListener { listener, acceptor, renewal }) = self.https else { return };
-            tokio::join!(
-                accept::serve(Arc::clone(&state), listener, Some(acceptor)),
-                renewal.run(stop.clone())
-            );
+            let Some(TlsListener { listener, setup }) = self.https else { return };
+            accept::serve(Arc::clone(&state), listener, Some(setup.acceptor)).await;
         };
-        let mut accepting = futures::future::join3(http, https, lists).boxed();
-        let _ = stop.run_until_cancelled(&mut accepting).await;
-        state.stop(accepting, drain).await;
+        let listening = signals.replaced.run_until_cancelled(futures::future::join3(http, https, lists));
+        let mut accepting = listening.then(|_| state.wait_for_connections(&signals)).boxed();
+        if stop.run_until_cancelled(&mut accepting).await.is_none() {
+            state.stop(accepting, drain).await;
+        } else {
+            drop(accepting);
+        }
         drop(state);
         if let Some(log_writer) = log_writer {
             let _ = tokio::time::timeout(ABORT_TIMEOUT, log_writer).await;
@@ -323,6 +362,8 @@ struct ServerState {
     abort: CancellationToken,
     /// One of the `PHASE_` constants. Read whenever a connection is polled, because checking a token would take a lock.
     phase: AtomicU8,
+    /// Set when this generation is replaced.
+    successor: OnceLock<Newest>,
 }
 
 const PHASE_SERVING: u8 = 0;
@@ -344,6 +385,7 @@ impl ServerState {
             stop: CancellationToken::new(),
             abort: CancellationToken::new(),
             phase: AtomicU8::new(PHASE_SERVING),
+            successor: OnceLock::new(),
         })
     }
 

@@ -149,7 +149,7 @@ pub struct TlsSettings {
 }
 
 /// Where the TLS certificate comes from: files, or a certificate authority with ACME.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CertificateSource {
     /// Files, which are reloaded when they change.
     Files {
@@ -174,7 +174,7 @@ pub enum CertificateSource {
 }
 
 /// Further settings for [`CertificateSource::Acme`].
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AcmeOptions {
     /// The authority's profile for the certificate. `None` is its default, or `shortlived` for IP addresses if it has that.
@@ -190,7 +190,7 @@ pub struct AcmeOptions {
 }
 
 /// The credentials for external account binding (RFC 8555, section 7.3.4).
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExternalAccount {
     pub(crate) key_id: String,
     pub(crate) key_file: PathBuf,

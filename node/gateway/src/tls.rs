@@ -178,10 +178,12 @@ impl CertificateRenewal {
         }
     }
 
-    /// Renews the certificate until `stop` is cancelled.
+    /// Renews the certificate until `stop` is cancelled, or it is retired.
     pub(crate) async fn run(self, stop: CancellationToken) {
         match self {
-            Self::Files(files, _) => files.run(stop).await,
+            Self::Files(files, certificates) => {
+                certificates.retired().run_until_cancelled(files.run(stop)).await;
+            }
             Self::Acme(renewal) => renewal.run(stop).await,
         }
     }

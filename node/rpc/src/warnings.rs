@@ -7,7 +7,7 @@ pub const CONTINUE_HINT: &str = "run the same command again to continue";
 
 /// The warning for a node that has sites, but cannot serve them.
 pub const NO_GATEWAY: &str = "this node has no gateway, so it serves no site itself: run `pop config set gateway_listen \
-                              127.0.0.1:8080`, or 0.0.0.0:8080 for other machines, and then `pop restart`";
+                              127.0.0.1:8080`, or 0.0.0.0:8080 for other machines";
 
 /// Returns the reasons why visitors may not get a change yet. They are not among its own warnings.
 pub fn delivery_warnings(change: &SiteChange) -> Vec<String> {

@@ -294,9 +294,9 @@ async fn publish(node: &NodeState, root: Cid, copies: Copies, progress: &Reporte
     })
     .await?;
     let gateway = node.gateway.get();
-    let website = site.and_then(|site| gateway?.website_url(&site));
+    let website = site.and_then(|site| gateway.as_ref()?.website_url(&site));
     if site.is_some() && website.is_none() {
-        warnings.extend(gateway.and_then(|urls| urls.note.clone()));
+        warnings.extend(gateway.and_then(|urls| urls.note));
     }
     let dispatched = replicate(node, root, size, copies, progress).await?;
     Ok(CommitResult { dispatched, website, warnings })

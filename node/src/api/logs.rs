@@ -27,9 +27,8 @@ pub(super) async fn requests(node: &NodeState, params: RequestsParams) -> Result
     if let Some(host) = host.as_ref().filter(|host| host.contains('/')) {
         return usage("host", host, "write only the name, like www.example.org");
     }
-    let metrics = node.recorder.gateway().ok_or_else(|| {
-        ApiError::new(ErrorCode::Refused, "this node has no gateway")
-            .with_hint("set gateway_listen, then run `pop restart`")
+    let metrics = node.recorder.gateway().filter(|_| node.gateway.get().is_some()).ok_or_else(|| {
+        ApiError::new(ErrorCode::Refused, "this node has no gateway").with_hint("set gateway_listen")
     })?;
     let is_wanted = |request: &LoggedRequest| {
         let is_host = |host: &String| {

@@ -35,7 +35,8 @@ pub(super) async fn connect(node: &NodeState, target: &str) -> Result<Pong> {
 async fn describe_this_node(node: &NodeState) -> Result<Pong> {
     let addresses = node.net.listeners().await?;
     let peers = node.net.peers().await?;
-    let urls = node.gateway.get();
+    let gateway = node.gateway.get();
+    let urls = gateway.as_ref();
     Ok(Pong::Own {
         peer_id: node.net.local_peer_id().to_string(),
         addresses: addresses.iter().map(ToString::to_string).collect(),

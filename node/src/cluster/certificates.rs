@@ -37,7 +37,8 @@ pub(crate) fn share(node: &NodeState, certificates: &Certificates) {
         zones: node.cluster_zones.clone(),
         sites: node.sites.host_names(),
         domains: node
-            .config
+            .settings
+            .borrow()
             .domains
             .iter()
             .map(|name| name.trim_end_matches('.').to_ascii_lowercase())

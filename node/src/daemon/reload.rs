@@ -43,7 +43,9 @@ fn read_change(node: &NodeState, before: &Config) -> Result<SettingsChange, Erro
     // The DNS names of several nodes have tasks of their own, and decide whether the node belongs to a cluster.
     let names = |config: &Config| split_bootstrap(&config.bootstrap).0;
     let is_live = |key: &str, next: &Config| {
-        pop_config::internal::is_live(key) && (key != "bootstrap" || names(next) == names(before))
+        pop_config::internal::is_live(key)
+            && !crate::web::settings::needs_restart(key, before, next)
+            && (key != "bootstrap" || names(next) == names(before))
     };
     let invalid = |error: &dyn std::error::Error| {
         Error::of(ErrorCode::Usage, error)
@@ -61,7 +63,17 @@ fn read_change(node: &NodeState, before: &Config) -> Result<SettingsChange, Erro
 /// Passes new settings to the parts of the node.
 async fn apply(node: &NodeState, change: &SettingsChange) -> Result<(), Error> {
     let config = &change.running;
+    // First, because nothing else may change if it fails.
+    let gateway = crate::web::prepare_reload(node, change).await.map_err(|error| {
+        Error::of(ErrorCode::Usage, &error)
+            .with_hint("the node keeps its settings; correct config.toml, then run `pop reload`")
+    })?;
     node.settings.send_replace(config.clone());
+    if let Some(gateway) = gateway {
+        gateway.activate(node).await;
+        // `pop doctor` reports records that cannot be stored.
+        let _ = crate::cluster::publish(node).await;
+    }
     for component in &node.components {
         component.reload(node, change).await;
     }

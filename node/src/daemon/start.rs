@@ -79,11 +79,7 @@ pub(super) async fn start_servers(
     tasks: &mut Tasks,
 ) -> Result<Servers, DaemonError> {
     let config = &node.config;
-    let gateway = Gateway::start(node, repo.path(), tasks).await?;
-    if let Some(gateway) = &gateway {
-        // Cannot fail, because a node has only one gateway.
-        let _ = node.gateway.set(gateway.urls().clone());
-    }
+    let gateway = Some(Gateway::start(node, tasks).await?);
     let cluster = MemberServices::start(node);
     let admin = crate::monitor::start_admin(node, gateway.as_ref(), tasks).await?;
     let (interledger, settlement) = match node.trade.interledger() {

@@ -142,7 +142,7 @@ impl HostHandler for LinkForwarder {
 }
 
 fn own_url(node: &NodeState) -> Option<String> {
-    let url = node.gateway.get()?.https.clone()?;
+    let url = node.gateway.get()?.https?;
     let Some(port) = url.strip_prefix(LOCALHOST) else { return Some(url) };
     // The settings name no public host, so a link would point to localhost. A certificate from files may have a public name.
     let certificate =

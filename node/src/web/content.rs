@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use pop_config::SellChoice;
+use pop_config::{Config, Network, SellChoice};
 use pop_dag::{BlockSource, Buf, Cid, SourceError};
 use pop_gateway::hosts::{HostError, HostNames, PurgeScope};
 use pop_gateway::{
@@ -28,12 +28,16 @@ use super::usage::UsageCounter;
 use crate::node::NodeState;
 
 /// The content that the node serves through its gateway: stored blocks, retrievals, prices and uploads.
+#[derive(Clone)]
 pub(super) struct NodeContent {
     node: NodeState,
+    /// The settings of one generation, so that a request takes no lock for them.
+    sell: SellChoice,
+    trusted: Vec<Network>,
     /// The multiaddrs of this node, which offers list as provider addresses.
     addresses: Vec<String>,
     guards: ResponseGuards,
-    pub(super) usage: UsageCounter,
+    pub(super) usage: Arc<UsageCounter>,
     pub(super) uploads: UploadService,
     pub(super) retrievals: Arc<RetrievalManager>,
     /// The retrievals from the stores of members. Any client can start them, so they have permits of their own.
@@ -49,14 +53,21 @@ impl NodeContent {
         let from_members = RetrievalManager::new(node.roster.member_retriever(), node.settings.subscribe());
         let uploads = UploadService::new(&node);
         Self {
+            sell: node.config.gateway_sell,
+            trusted: node.config.gateway_fetch_for.clone(),
             node,
             addresses,
             guards,
-            usage: UsageCounter::default(),
+            usage: Arc::default(),
             uploads,
             retrievals: Arc::new(retrievals),
             from_members: Arc::new(from_members),
         }
+    }
+
+    /// Returns the content for a generation with these settings. It shares everything else.
+    pub(super) fn with_settings(&self, config: &Config) -> Self {
+        Self { sell: config.gateway_sell, trusted: config.gateway_fetch_for.clone(), ..self.clone() }
     }
 
     /// Returns the node whose content the gateway serves.
@@ -155,7 +166,7 @@ impl Content for NodeContent {
 
     /// Returns whether HTTP clients may have to pay for content.
     fn may_require_payment(&self) -> bool {
-        self.node.config.gateway_sell == SellChoice::Node && !self.node.price.is_free()
+        self.sell == SellChoice::Node && !self.node.price.is_free()
     }
 
     /// Returns the price and the payment address for a root, or `None` if it is free or not stored.
@@ -234,7 +245,7 @@ impl Content for NodeContent {
 
     /// Returns whether a client is in `gateway_fetch_for`. Zones always fetch, so `gateway_fetch` does not count.
     fn is_trusted_by_zones(&self, client: IpAddr) -> bool {
-        self.node.config.gateway_fetch_for.iter().any(|network| network.0.contains(&client))
+        self.trusted.iter().any(|network| network.0.contains(&client))
     }
 
     /// Returns the resolver of IPNS names.

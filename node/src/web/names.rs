@@ -17,7 +17,8 @@ impl NameService for NodeState {
     }
 
     fn is_dnslink_host(&self, host: &str) -> bool {
-        self.config.gateway_dnslink.iter().any(|own| own.trim_end_matches('.').eq_ignore_ascii_case(host))
+        let settings = self.settings.borrow();
+        settings.gateway_dnslink.iter().any(|own| own.trim_end_matches('.').eq_ignore_ascii_case(host))
     }
 
     async fn resolve(&self, name: &str, may_fetch: bool) -> Result<NameTarget, NameError> {
@@ -39,7 +40,7 @@ impl NameService for NodeState {
     }
 
     fn is_router(&self) -> bool {
-        self.config.gateway_routing == RoutingChoice::On
+        self.settings.borrow().gateway_routing == RoutingChoice::On
     }
 
     async fn put_record(&self, name: &str, record: &[u8], may_add: bool) -> Result<(), NameError> {
@@ -85,7 +86,7 @@ impl NameService for NodeState {
 /// Returns whether a request may cause lookups: for a host that the operator has named, or for a client that may also
 /// make the node search the network for content.
 fn lookup_mode(node: &NodeState, name: &str, may_fetch: bool) -> LookupMode {
-    let searches = matches!(node.config.gateway_fetch, FetchChoice::Free | FetchChoice::Paid);
+    let searches = matches!(node.settings.borrow().gateway_fetch, FetchChoice::Free | FetchChoice::Paid);
     if (may_fetch && searches) || node.is_dnslink_host(name) { LookupMode::Cached } else { LookupMode::Local }
 }
 

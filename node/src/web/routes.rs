@@ -13,6 +13,7 @@ use crate::node::NodeState;
 /// The routes of all sites, zones and links.
 pub(super) struct Routes {
     node: NodeState,
+    gateway_hosts: Vec<String>,
     table: RwLock<Table>,
     link: Arc<Route>,
     /// The answer while the node does not know its sites. Any other could be wrong, and be cached by a browser.
@@ -44,11 +45,12 @@ struct SiteClaim {
 }
 
 impl Routes {
-    pub(super) fn new(node: &NodeState) -> Self {
+    pub(super) fn new(node: &NodeState, gateway_hosts: Vec<String>) -> Self {
         let refusal = |status, message| Arc::new(Route::to_refusal(status, message));
         Self {
             node: node.clone(),
-            table: RwLock::new(Table::read(node)),
+            table: RwLock::new(Table::read(node, &gateway_hosts)),
+            gateway_hosts,
             link: Arc::new(crate::shares::links::route(node)),
             loading: refusal(StatusCode::SERVICE_UNAVAILABLE, "this server has not loaded its sites yet"),
             missing_preview: refusal(StatusCode::NOT_FOUND, "this preview does not exist, or has expired"),
@@ -91,17 +93,17 @@ impl Router for Routes {
         drop(table);
         let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
         if !table.is_current() {
-            *table = Table::read(&self.node);
+            *table = Table::read(&self.node, &self.gateway_hosts);
         }
         self.find(&table, host, path)
     }
 }
 
 impl Table {
-    fn read(node: &NodeState) -> Self {
+    fn read(node: &NodeState, gateway_hosts: &[String]) -> Self {
         let changes =
             [node.cluster_zones.subscribe(), node.records.subscribe_lasting(), subscribe_served(&node.sites)];
-        let mut hosts = HostTable::new(node.config.gateway_hosts.clone());
+        let mut hosts = HostTable::new(gateway_hosts.to_vec());
         for claim in zone_claims(&node.zones) {
             for name in claim.names() {
                 hosts.insert(name, HostClaim::Zone(claim.clone()));

@@ -79,7 +79,8 @@ async fn run(node: &NodeState, command: SiteCommand, body: DeployBody) -> Result
             let mut options = SiteDeployOptions::default();
             (options.preview, options.expires) = (preview, command.expires);
             (options.strict, options.skip_invalid) = (Some(command.strict), Some(command.skip_invalid));
-            let source = DeploySource::Archive(Archive { body, limit: node.config.upload_limit });
+            let limit = node.settings.borrow().upload_limit;
+            let source = DeploySource::Archive(Archive { body, limit });
             node.deploy_site(&site, source, no_fallback, options, Reporter::mute()).await?
         }
         (SiteAction::History, ..) => {

@@ -3,6 +3,7 @@
 mod certificates;
 mod fetch;
 mod import;
+mod live;
 mod local;
 mod quotas;
 mod ranges;

@@ -3,6 +3,7 @@
 use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Instant;
 
@@ -122,6 +123,7 @@ async fn serve_http(
     let stream = RequestLines::new(stream);
     let position = stream.position();
     let client_connection = ClientConnection::default();
+    let is_outdated = AtomicBool::new(false);
     let service = service_fn(|mut request: Request<Incoming>| {
         let is_http2 = request.version() == Version::HTTP_2;
         stats.start_request(is_http2);
@@ -130,8 +132,11 @@ async fn serve_http(
         } else {
             position.start_request(&mut request);
         }
+        let successor = state.successor();
+        is_outdated.store(is_http2 && successor.is_some(), Ordering::Relaxed);
         let context = RequestContext {
-            state: Arc::clone(&state),
+            is_last: successor.is_some(),
+            state: successor.unwrap_or_else(|| Arc::clone(&state)),
             connection_stats: Arc::clone(&stats),
             stream_stats: is_http2.then(|| executor.start_stream()),
             info,
@@ -161,7 +166,7 @@ async fn serve_http(
             stats.set_abort_reason(AbortReason::Shutdown);
             return Poll::Ready(());
         }
-        let mut shut_down = state.is_draining();
+        let mut shut_down = is_outdated.load(Ordering::Relaxed) || state.is_draining();
         match timeout_checks.poll(context) {
             Poll::Ready(AbortReason::Idle) if !is_shutting_down => shut_down = true,
             Poll::Ready(reason) => {

@@ -46,6 +46,8 @@ pub(super) struct ConnectionInfo {
 
 /// What the server needs to handle and log a request: its connection, limits and upgrade.
 pub(super) struct RequestContext {
+    /// Whether the connection belongs to a replaced generation, and closes after this request.
+    pub(super) is_last: bool,
     pub(super) state: Arc<ServerState>,
     pub(super) connection_stats: Arc<ConnectionStats>,
     /// `None` for HTTP/1.
@@ -118,7 +120,7 @@ impl RequestContext {
             pending.set(AcceptedUpgrade { kind, client, stream, origin: response.extensions_mut().remove() });
         }
         response.headers_mut().insert(X_REQUEST_ID, id);
-        if state.is_stopping()
+        if (self.is_last || state.is_stopping())
             && self.stream_stats.is_none()
             && response.extensions().get::<Upgrade>().is_none()
         {

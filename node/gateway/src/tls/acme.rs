@@ -172,7 +172,7 @@ impl AcmeRenewal {
     pub(super) async fn run(mut self, stop: CancellationToken) {
         let mut hosts = std::mem::take(&mut self.hosts);
         let renew = async {
-            loop {
+            while !self.certificates.retired().is_cancelled() {
                 hosts.renew_if_due(&mut self).await;
                 let _ = timeout(POLL_INTERVAL, self.certificates.wait_for_request()).await;
             }
@@ -232,6 +232,7 @@ impl AcmeRenewal {
             && SystemTime::now() >= self.next_order()
             && !self.config.has_reserved_name()
             && !self.waits_for_dns()
+            && !self.certificates.retired().is_cancelled()
             && (self.is_requested || !self.certificates.are_orders_held())
     }
 

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use pop_http_server::internal::CertificateStore;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use super::sharing::CertificateSharing;
 use crate::hosts::HostNames;
@@ -24,6 +25,7 @@ struct Shared {
     hosts: OnceLock<HostNames>,
     orders: watch::Sender<Orders>,
     sharing: Arc<CertificateSharing>,
+    retired: CancellationToken,
 }
 
 /// What the task that renews certificates reports, and what it is asked to do.
@@ -97,6 +99,7 @@ impl Certificates {
             hosts: OnceLock::new(),
             orders: watch::Sender::default(),
             sharing: Arc::default(),
+            retired: CancellationToken::new(),
         }))
     }
 
@@ -236,6 +239,17 @@ impl Certificates {
             };
             false
         });
+    }
+
+    /// Ends the renewal. An order in progress is completed, because the authority has counted it; the certificates that
+    /// replace these find its challenges and its result in the files.
+    pub(crate) fn retire(&self) {
+        self.0.retired.cancel();
+    }
+
+    /// Returns the token that [`Self::retire`] cancels.
+    pub(super) fn retired(&self) -> &CancellationToken {
+        &self.0.retired
     }
 
     /// Returns whether [`hold_orders`] applies.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::{Request, Response, StatusCode};
 use pop_api_error::ApiError;
@@ -23,7 +24,7 @@ pub struct ClusterZones {
     /// The peer ID of this node.
     own: String,
     /// Whether this node serves the zones of others. Without a gateway, it makes no request for them.
-    is_serving: bool,
+    is_serving: Arc<AtomicBool>,
     publishing: Arc<Mutex<()>>,
     following: Arc<parking_lot::Mutex<()>>,
 }
@@ -35,12 +36,19 @@ impl ClusterZones {
         let cluster = Self {
             zones: zones.clone(),
             own,
-            is_serving,
+            is_serving: Arc::new(AtomicBool::new(is_serving)),
             publishing: Arc::default(),
             following: Arc::default(),
         };
         cluster.read_records();
         cluster
+    }
+
+    /// Starts or stops serving the zones of the other members.
+    pub fn set_serving(&self, is_serving: bool) {
+        if self.is_serving.swap(is_serving, Ordering::Relaxed) != is_serving {
+            self.follow();
+        }
     }
 
     /// Activates the zones that the records of the other members name now.
@@ -120,7 +128,7 @@ impl ClusterZones {
 
     /// Reads the zones of the others, and returns whether they have changed.
     fn read_records(&self) -> bool {
-        let held = if self.is_serving {
+        let held = if self.is_serving.load(Ordering::Relaxed) {
             published::held_zones(&self.zones.cache.records, &self.own)
         } else {
             Vec::new()

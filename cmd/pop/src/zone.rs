@@ -204,11 +204,11 @@ async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<()
 
 fn warn_if_unserved(has_gateway: bool, is_running: bool, context: &Context) {
     let command = command_for(&context.repo);
-    let start = if is_running { "restart" } else { "start" };
+    let start = if is_running { String::new() } else { format!(", and then `{command} start`") };
     if !has_gateway {
         let warning = format!(
             "this node has no gateway, so it serves no zone: run `{command} config set gateway_listen 127.0.0.1:8080`, \
-             or 0.0.0.0:8080 for other machines, and then `{command} {start}`"
+             or 0.0.0.0:8080 for other machines{start}"
         );
         print_warning(&warning, context.output);
     } else if !is_running {

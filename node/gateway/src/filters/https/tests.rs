@@ -40,7 +40,7 @@ fn gateway_with_redirects(port: u16) -> Arc<GatewayState> {
 }
 
 async fn send(state: &Arc<GatewayState>, request: Request<Body>, peer: IpAddr) -> (u16, HeaderMap, String) {
-    let response = crate::handler::handle(Arc::clone(state), request, peer).await;
+    let response = crate::handler::handle(Arc::clone(state), request, crate::peer::Peer::at(peer)).await;
     let (head, body) = response.into_parts();
     let body = axum::body::to_bytes(body, usize::MAX).await.unwrap();
     (head.status.as_u16(), head.headers, String::from_utf8(body.to_vec()).unwrap())

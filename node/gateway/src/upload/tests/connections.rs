@@ -32,7 +32,11 @@ impl Server {
                 let state = Arc::clone(&state);
                 let service = service_fn(move |request: http::Request<hyper::body::Incoming>| {
                     let state = Arc::clone(&state);
-                    async move { Ok::<_, Infallible>(handle(state, request.map(Body::new), from.ip()).await) }
+                    async move {
+                        Ok::<_, Infallible>(
+                            handle(state, request.map(Body::new), crate::peer::Peer::at(from.ip())).await,
+                        )
+                    }
                 });
                 let serve = hyper::server::conn::http1::Builder::new()
                     .serve_connection(TokioIo::new(stream), service);

@@ -1,6 +1,7 @@
 //! `cargo drivers bench`: speed and memory, compared with other programs or with plain disk and CPU
 //! operations.
 
+mod attempts;
 mod cache;
 mod cluster;
 mod evict;
@@ -20,6 +21,7 @@ mod share;
 mod store;
 mod trace;
 mod transfer;
+mod uptime;
 mod zone;
 
 use std::fs::File;
@@ -63,12 +65,13 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
         ["store", flags @ ..] => store::run(flags),
         ["store-process", args @ ..] => store::run_process(args),
         ["transfer", flags @ ..] => transfer::run(flags),
+        ["uptime", flags @ ..] => uptime::run(flags),
         ["zone", flags @ ..] => zone::run(flags),
         ["zone-origin"] => zone::run_origin(),
         _ => {
             bail!(
                 "bench needs one of: cache, cluster, evict, gateway, hash, ilp, import, ipfs, ledger, money, network, \
-                 proxy, roots, routes, routing, share, store, transfer, zone"
+                 proxy, roots, routes, routing, share, store, transfer, uptime, zone"
             )
         }
     }

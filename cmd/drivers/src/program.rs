@@ -5,8 +5,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use pop_testkit::wait_for;
-use rustix::process::{Pid, Signal, kill_process};
+use pop_testkit::{path_to_str, wait_for};
+use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit};
 use tempfile::NamedTempFile;
 
 /// The default timeout: longer than any program takes on a busy machine.
@@ -31,10 +31,23 @@ pub(crate) fn check_installed(programs: &[(&str, &str)]) -> Result<()> {
     Ok(())
 }
 
+/// Lets this process, and the programs that it starts later, open at least 20,000 files.
+pub(crate) fn raise_descriptor_limit() -> Result<()> {
+    let limit = getrlimit(Resource::Nofile);
+    ensure!(limit.maximum.is_none_or(|maximum| maximum >= 20_000), "`ulimit -n` must allow 20000");
+    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?;
+    Ok(())
+}
+
 /// Returns the first line of the output of `PROGRAM --version`.
 pub(crate) fn version(program: &str) -> Result<String> {
     let output = run(Command::new(program).arg("--version"))?;
     Ok(output.lines().next().unwrap_or_default().trim().to_owned())
+}
+
+/// Returns a path as one word of a shell script.
+pub(crate) fn quote(path: &Path) -> Result<String> {
+    Ok(format!("'{}'", path_to_str(path)?.replace('\'', r"'\''")))
 }
 
 /// Installs npm packages into `folder`, without running their scripts.

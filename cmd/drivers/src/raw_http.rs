@@ -79,8 +79,20 @@ impl RawResponse {
 
 /// Connects from the given loopback address, because the gateway has limits per client address.
 pub(crate) fn connect(server: SocketAddr, source: Ipv4Addr) -> Result<TcpStream> {
+    connect_with_buffer(server, source, None)
+}
+
+/// Like [`connect`], with a receive buffer of this many bytes instead of the system's default.
+pub(crate) fn connect_with_buffer(
+    server: SocketAddr,
+    source: Ipv4Addr,
+    buffer: Option<usize>,
+) -> Result<TcpStream> {
     let socket = pop_platform::open_socket(AddressFamily::INET, SocketType::STREAM)
         .context("cannot create a socket; `ulimit -n` may be too low")?;
+    if let Some(size) = buffer {
+        rustix::net::sockopt::set_socket_recv_buffer_size(&socket, size)?;
+    }
     rustix::net::bind(&socket, &SocketAddr::from((source, 0)))?;
     rustix::net::connect(&socket, &server)?;
     let stream = TcpStream::from(socket);

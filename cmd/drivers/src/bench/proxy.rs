@@ -1,7 +1,7 @@
 //! `cargo drivers bench proxy`: a zone in front of applications, with event streams, uploads, and origins that fail.
 
 mod balance;
-mod event_streams;
+pub(super) mod event_streams;
 mod idle_timeout;
 mod origin;
 mod parallel_uploads;
@@ -15,11 +15,11 @@ use anyhow::Result;
 use pop_testkit::Node;
 use pop_units::ByteCount;
 
+use super::attempts::Attempts;
 use super::gateway::connection::{Connection, connect_tcp};
 use super::gateway::servers::BenchContent;
 use super::{Measurement, run_measurements};
 use crate::flags::Flags;
-use crate::table::{MeasurementRow, RowLimit, to_f64};
 use crate::{binary, program};
 
 /// The name of the zone, where a measurement has only one.
@@ -31,13 +31,6 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 struct ProxyBench {
     binary: PathBuf,
     content: BenchContent,
-}
-
-/// The number of requests, and of those that failed.
-#[derive(Default)]
-struct Attempts {
-    total: u64,
-    failed: u64,
 }
 
 const MEASUREMENTS: [Measurement<ProxyBench>; 5] = [
@@ -75,27 +68,7 @@ impl ProxyBench {
     }
 }
 
-impl Attempts {
-    /// Counts a request, and prints the first line of the first error.
-    fn record<T>(&mut self, result: Result<T>) -> Option<T> {
-        self.total += 1;
-        if let Err(error) = &result {
-            if self.failed == 0 {
-                eprintln!("  {}", format!("{error:#}").lines().next().unwrap_or_default());
-            }
-            self.failed += 1;
-        }
-        result.ok()
-    }
-
-    /// Returns a row with the number of failures, which must be zero.
-    fn to_row(&self, name: &str) -> MeasurementRow {
-        MeasurementRow::new(name, RowLimit::AtMost(0.0), "", vec![to_f64(self.failed)])
-            .with_note(&format!("{} of {} failed", self.failed, self.total))
-    }
-}
-
-fn add_zone(node: &Node, host: &str, origins: &[SocketAddr], flags: &[&str]) -> Result<()> {
+pub(super) fn add_zone(node: &Node, host: &str, origins: &[SocketAddr], flags: &[&str]) -> Result<()> {
     let origins: Vec<String> = origins.iter().map(|origin| format!("--origin=http://{origin}")).collect();
     let mut args = vec!["zone", "add", host];
     args.extend(origins.iter().map(String::as_str));

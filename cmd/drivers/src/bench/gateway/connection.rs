@@ -73,6 +73,15 @@ impl Connection {
 
     /// Sends a request, and returns the body of a response with this status.
     pub(crate) fn exchange(&mut self, request: &[u8], status: u16) -> Result<Vec<u8>> {
+        self.exchange_with_head(request, status).map(|(_, body)| body)
+    }
+
+    /// Sends a request, and returns the head and the body of a response with this status.
+    pub(crate) fn exchange_with_head(
+        &mut self,
+        request: &[u8],
+        status: u16,
+    ) -> Result<(http::ResponseHead, Vec<u8>)> {
         self.write_all(request)?;
         self.flush()?;
         let (head, start) = self.read_head(Vec::new())?;
@@ -81,7 +90,7 @@ impl Connection {
         let (received, rest) = body.split_at_mut_checked(start.len()).context("the body is too long")?;
         received.copy_from_slice(&start);
         self.read_exact(rest)?;
-        Ok(body)
+        Ok((head, body))
     }
 
     /// Reads the head of a response, and returns it with the start of the body. `received` contains bytes of the response

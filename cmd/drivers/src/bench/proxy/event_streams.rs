@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use pop_testkit::http;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::origin::ScriptOrigin;
 use super::{Attempts, HOST, ProxyBench, TIMEOUT, add_zone, connect};
+use crate::program::raise_descriptor_limit;
 use crate::raw_http;
 use crate::table::{MeasurementRow, RowLimit, to_f64};
 
@@ -24,9 +24,7 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Measures with room for a connection for each stream.
 pub(super) fn measure(bench: &ProxyBench) -> Result<Vec<MeasurementRow>> {
     // Each stream has two descriptors in the node, which inherits the limit.
-    let limit = getrlimit(Resource::Nofile);
-    ensure!(limit.maximum.is_none_or(|maximum| maximum >= 20_000), "`ulimit -n` must allow 20000");
-    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?;
+    raise_descriptor_limit()?;
 
     let origin = ScriptOrigin::start(bench)?;
     let node = bench.start_node("event-streams", &["--gateway-connections", "8192"])?;
@@ -83,7 +81,8 @@ fn open_streams(gateway: SocketAddr, attempts: &mut Attempts) -> Vec<TcpStream> 
     streams
 }
 
-fn await_response(stream: TcpStream, deadline: Instant) -> Result<TcpStream> {
+/// Returns the stream when its response has begun with the status 200.
+pub(crate) fn await_response(stream: TcpStream, deadline: Instant) -> Result<TcpStream> {
     let head = read_until(&stream, b"\r\n\r\n", deadline)?;
     ensure!(http::parse_status(&head) == Some(200), "{}", String::from_utf8_lossy(&head));
     Ok(stream)

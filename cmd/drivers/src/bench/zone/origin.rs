@@ -2,6 +2,7 @@
 //!
 //! `/SPEED/SIZE/ANYTHING` has `SIZE` bytes. `SPEED` is `fast`, `slow` for a distant server, or `changing` for another
 //! body each time. No two paths have equal blocks. The body of a request is discarded, and a WebSocket returns the bytes that it gets.
+//! `/events/ANYTHING` is an event stream that never ends.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -100,6 +101,9 @@ impl Origin {
 
     fn respond(&self, request: &ResponseHead, mut stream: &TcpStream) -> Result<()> {
         let path = request.text.split(' ').nth(1).context("no path")?;
+        if path.starts_with("/events/") {
+            return send_events(stream);
+        }
         let ["", speed, size, _] = path.splitn(4, '/').collect::<Vec<_>>()[..] else { bail!("unknown path") };
         let size: u64 = size.parse()?;
         let range = request.header("range").and_then(|range| range.strip_prefix("bytes=")?.split_once('-'));
@@ -133,5 +137,15 @@ impl Origin {
             bytes.clear();
         }
         Ok(())
+    }
+}
+
+/// Sends an event each second, until the client has closed the connection.
+fn send_events(mut stream: &TcpStream) -> Result<()> {
+    let headers = "content-type: text/event-stream\r\ncache-control: no-cache\r\nconnection: close";
+    stream.write_all(format!("HTTP/1.1 200 OK\r\n{headers}\r\n\r\n").as_bytes())?;
+    loop {
+        stream.write_all(b"data: tick\n\n")?;
+        std::thread::sleep(Duration::from_secs(1));
     }
 }

@@ -106,6 +106,10 @@ usage: cargo drivers COMMAND
                     `apt-get install nginx-light curl`
       [--size 1GiB] [--price \"0.01 FIL/GiB\"] [--repeat 1] [--provider-limit 100Mbit/s] [--kubo PATH] [--sendme PATH]
       [--only paid,nginx,free,noise,forwarded,tree,providers] [--pop PATH] [--dir DIR] [--json]
+  bench uptime      count the requests that fail during restarts and an update, with little memory, and beside idle and
+                    slow clients; measure the time until an outage is reported; needs `ulimit -n 20000`
+      [--only restarts,memory,idle-clients,alerts] [--restarts 20] [--stored 100000] [--streams 100] [--urls 1000000]
+      [--clients 10000] [--rounds 5] [--healthy-seconds 30] [--outage-seconds 90] [--pop PATH] [--dir DIR] [--json]
   bench zone        compare a zone with nginx and Varnish, and measure a site; needs
                     `apt-get install nginx-light varnish hitch wrk nghttp2-client`
       [--repeat 5] [--seconds 3] [--only hits,hits-tls,hits-1mib,hits-1mib-tls,new-tls,hits-http2,hits-60mib,
@@ -145,8 +149,10 @@ usage: cargo drivers COMMAND
   proxy-search      send random exchanges to an origin directly and through zones, and compare them; needs Go 1.25
       [--seed 1] [--exchanges 100000] [--duration TIME] [--replay CASE] [--jobs 16] [--timeout 30s]
       [--pop PATH] [--dir DIR]
-  soak              run a cluster with a zone, a site, paid transfers and evictions, and kill its nodes in turn
-      [--minutes 30] [--kill-seconds 60] [--pace 1] [--seed 1] [--pop PATH] [--dir DIR] [--json]
+  soak              run a cluster with a zone, a site, paid transfers and evictions, and kill and restart its nodes in
+                    turn; --memory-limit puts each node into a cgroup of its own, which usually needs root
+      [--minutes 30] [--kill-seconds 60] [--pace 1] [--warm-up-seconds 180] [--no-restarts] [--memory-limit SIZE]
+      [--cgroup-parent DIR] [--seed 1] [--pop PATH] [--dir DIR] [--json]
   websites          use WordPress, Django, a chat and a bucket through zones, in Chromium with HTTPS; needs SeaweedFS and
                     `apt-get install chromium npm wordpress wordpress-theme-twentytwentythree php-cli mariadb-server
                     python3-django python3-boto3`

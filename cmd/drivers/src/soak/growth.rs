@@ -8,7 +8,7 @@ use pop_testkit::Node;
 use crate::table::{median, to_f64, to_mib};
 
 /// The shortest run that is judged. In a shorter one, caches and allocators still fill.
-const MIN_DURATION: Duration = Duration::from_secs(600);
+pub(super) const MIN_DURATION: Duration = Duration::from_secs(600);
 /// The factor by which the memory in the last third of a run may exceed that in the second.
 const MAX_GROWTH: f64 = 1.1;
 /// The same for descriptors, as a difference: less than one for each kill in a third of half an hour.

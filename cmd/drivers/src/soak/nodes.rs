@@ -5,8 +5,10 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use pop_testkit::{Node, http, path_to_str, random_bytes, wait_for};
+
+use super::cgroup::MemoryCgroup;
 
 /// The number of members of the cluster, which are the first nodes. The very first has the ledger.
 pub(super) const MEMBERS: usize = 3;
@@ -28,8 +30,10 @@ pub(super) struct NodeAccess {
     pub(super) gateway: SocketAddr,
     address: String,
     admin: SocketAddr,
-    /// The number of kills and of completed restarts, so it is odd while the node is down.
+    /// The number of begun and of ended outages, so it is odd while the node is down.
     changes: AtomicU64,
+    /// The same without graceful restarts.
+    kill_changes: AtomicU64,
 }
 
 /// All nodes.
@@ -37,11 +41,20 @@ pub(super) struct SoakNodes(pub(super) Vec<NodeAccess>);
 
 /// The state of all nodes at the start of an operation.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Uptimes([u64; NODES]);
+pub(super) struct Uptimes {
+    changes: [u64; NODES],
+    kill_changes: [u64; NODES],
+}
 
 impl SoakNodes {
     /// Starts and connects the nodes, and returns them with their daemons. `zone` is the members' setting `zones`.
-    pub(super) fn start(binary: &Path, folder: &Path, zone: &str) -> Result<(Self, Vec<Node>)> {
+    /// `cgroups` is empty, or has one for each node.
+    pub(super) fn start(
+        binary: &Path,
+        folder: &Path,
+        zone: &str,
+        cgroups: &[MemoryCgroup],
+    ) -> Result<(Self, Vec<Node>)> {
         let seed = folder.join("seed");
         std::fs::write(&seed, random_bytes(32, 1))?;
         let (mut nodes, mut daemons) = (Self(Vec::new()), Vec::<Node>::new());
@@ -60,7 +73,10 @@ impl SoakNodes {
                 flags.extend(["--shared-cache", "on", "--zones", zone]);
             }
             let folder = folder.join(format!("node{number}"));
-            let daemon = Node::start_in(binary, &folder, &flags)?;
+            let daemon = match cgroups.get(number) {
+                Some(cgroup) => cgroup.start_node(binary, &folder, &flags)?,
+                None => Node::start_in(binary, &folder, &flags)?,
+            };
             daemons.first().map(|first| first.fund(&daemon, "100 FIL")).transpose()?;
             nodes.0.push(NodeAccess {
                 commands: Node::create(binary, &folder, &[])?,
@@ -68,6 +84,7 @@ impl SoakNodes {
                 address: daemon.address()?,
                 admin,
                 changes: AtomicU64::new(0),
+                kill_changes: AtomicU64::new(0),
             });
             daemons.push(daemon);
         }
@@ -91,12 +108,26 @@ impl SoakNodes {
     /// Kills the daemon of a node.
     pub(super) fn kill(&self, number: usize, daemon: &mut Node) {
         self.0[number].changes.fetch_add(1, Ordering::SeqCst);
+        self.0[number].kill_changes.fetch_add(1, Ordering::SeqCst);
         daemon.kill();
     }
 
     /// Starts a killed daemon, and waits until its node is a full part of the network again.
-    pub(super) fn restart(&self, number: usize, daemon: &mut Node) -> Result<()> {
+    pub(super) fn start_again(&self, number: usize, daemon: &mut Node) -> Result<()> {
         daemon.start_daemon()?;
+        self.rejoin(number)?;
+        self.0[number].kill_changes.fetch_add(1, Ordering::SeqCst);
+        Ok(())
+    }
+
+    /// Runs `pop restart`. The node counts as down, but not as killed, until [`SoakNodes::rejoin`] returns.
+    pub(super) fn restart(&self, number: usize) -> Result<()> {
+        self.0[number].changes.fetch_add(1, Ordering::SeqCst);
+        self.0[number].commands.call(&["restart"]).map(drop).with_context(|| format!("node {number}"))
+    }
+
+    /// Waits until a node that was down is a full part of the network again.
+    pub(super) fn rejoin(&self, number: usize) -> Result<()> {
         self.connect(number)?;
         std::thread::sleep(CATCH_UP);
         self.0[number].changes.fetch_add(1, Ordering::SeqCst);
@@ -104,12 +135,21 @@ impl SoakNodes {
     }
 
     pub(super) fn uptimes(&self) -> Uptimes {
-        Uptimes(std::array::from_fn(|number| self.0[number].changes.load(Ordering::SeqCst)))
+        Uptimes {
+            changes: std::array::from_fn(|number| self.0[number].changes.load(Ordering::SeqCst)),
+            kill_changes: std::array::from_fn(|number| self.0[number].kill_changes.load(Ordering::SeqCst)),
+        }
     }
 
-    /// Returns whether a node was down at some time after `since` was taken.
+    /// Returns whether a node was down, after a kill or for a restart, at some time after `since` was taken.
     pub(super) fn was_down(&self, number: usize, since: Uptimes) -> bool {
-        since.0[number] % 2 == 1 || self.uptimes().0[number] != since.0[number]
+        since.changes[number] % 2 == 1 || self.uptimes().changes[number] != since.changes[number]
+    }
+
+    /// Returns whether a node was down after a kill at some time after `since` was taken.
+    pub(super) fn was_killed(&self, number: usize, since: Uptimes) -> bool {
+        since.kill_changes[number] % 2 == 1
+            || self.uptimes().kill_changes[number] != since.kill_changes[number]
     }
 
     /// Checks that a node has evicted content, and returns its last message about that.

@@ -16,6 +16,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::Value;
 
+use super::cgroup::MemoryCgroup;
 use super::content::{ExpectedBody, Filler, MAX_SIZE, Versions, Violation};
 use super::money::PurchaseTotals;
 use super::nodes::{MEMBERS, NODES, PRICE, SoakNodes, Uptimes};
@@ -66,12 +67,30 @@ pub(super) struct Attempt<'a> {
     since: Uptimes,
     /// The nodes whose kill explains an error of the current step.
     needed: Range<usize>,
+    /// Whether the current step is a request to a gateway, which no graceful restart may fail.
+    is_request: bool,
 }
 
 impl Attempt<'_> {
-    /// Returns whether a node that the last step needed was down during the operation.
+    /// Returns whether a node that the last step needed was down during the operation. For a request, only a kill counts.
     pub(super) fn has_met_outage(&self) -> bool {
-        self.needed.clone().any(|number| self.nodes.was_down(number, self.since))
+        if self.is_request {
+            self.needed.clone().any(|number| self.nodes.was_killed(number, self.since))
+        } else {
+            self.needed.clone().any(|number| self.nodes.was_down(number, self.since))
+        }
+    }
+
+    /// Begins a step that is a request to a gateway.
+    fn begin_request(&mut self, needed: Range<usize>) {
+        self.needed = needed;
+        self.is_request = true;
+    }
+
+    /// Begins a step that is a command.
+    fn begin_command(&mut self, needed: Range<usize>) {
+        self.needed = needed;
+        self.is_request = false;
     }
 
     fn choose_member(&mut self) -> usize {
@@ -86,7 +105,7 @@ impl Attempt<'_> {
 
     /// Runs a command that needs only its node.
     fn call(&mut self, number: usize, args: &[&str]) -> Result<Value> {
-        self.needed = number..number + 1;
+        self.begin_command(number..number + 1);
         self.nodes.0[number].commands.call(args).with_context(|| format!("node {number}"))
     }
 
@@ -107,14 +126,20 @@ impl Attempt<'_> {
 
 impl Workload {
     /// Starts the origin and the nodes, and deploys the site. Returns the workload and the daemons.
-    pub(super) fn start(binary: &Path, folder: &Path, seed: u64) -> Result<(Self, Vec<Node>)> {
+    pub(super) fn start(
+        binary: &Path,
+        folder: &Path,
+        seed: u64,
+        cgroups: &[MemoryCgroup],
+    ) -> Result<(Self, Vec<Node>)> {
         let filler = Arc::new(Filler::new(seed));
         let objects: Arc<Vec<Versions>> = Arc::new((0..OBJECTS).map(|_| Versions::default()).collect());
         let shared = (Arc::clone(&filler), Arc::clone(&objects));
         let origin = HttpServer::start(move |request| {
             respond(&shared.0, &shared.1, request.path()).unwrap_or_else(|| Reply::status(404))
         })?;
-        let (nodes, daemons) = SoakNodes::start(binary, folder, &format!("{ZONE}={}", origin.url()))?;
+        let (nodes, daemons) =
+            SoakNodes::start(binary, folder, &format!("{ZONE}={}", origin.url()), cgroups)?;
         let (site, purchases, pinned) = Default::default();
         let workload = Self { nodes, filler, objects, site, purchases, pinned, _origin: origin };
         deploy(&workload, &mut workload.attempt(&mut StdRng::seed_from_u64(seed))).context("first deploy")?;
@@ -123,7 +148,7 @@ impl Workload {
 
     /// Begins an operation.
     pub(super) fn attempt<'a>(&'a self, random: &'a mut StdRng) -> Attempt<'a> {
-        Attempt { nodes: &self.nodes, random, since: self.nodes.uptimes(), needed: 0..0 }
+        Attempt { nodes: &self.nodes, random, since: self.nodes.uptimes(), needed: 0..0, is_request: false }
     }
 
     pub(super) fn purchases(&self) -> std::sync::MutexGuard<'_, PurchaseTotals> {
@@ -172,7 +197,7 @@ impl Workload {
             (expected.range, expected.status) = (start..attempt.random.random_range(start + 100..=size), 206);
         }
         // The response may come from the member that owns the URL.
-        attempt.needed = 0..MEMBERS;
+        attempt.begin_request(0..MEMBERS);
         self.request(attempt.since, member, &format!("{ZONE}/{number}"), versions, &expected)
     }
 
@@ -180,7 +205,7 @@ impl Workload {
     fn read_file(&self, attempt: &mut Attempt<'_>, member: usize) -> Result<()> {
         let number = attempt.random.random_range(0..FILES);
         let expected = self.expect((OBJECTS + number).into(), size_of_object(number), &self.site);
-        attempt.needed = member..member + 1;
+        attempt.begin_request(member..member + 1);
         self.request(attempt.since, member, &format!("{SITE}/{number}.bin"), &self.site, &expected)
     }
 
@@ -259,7 +284,7 @@ fn request_root(workload: &Workload, attempt: &mut Attempt<'_>) -> Result<()> {
     let (other, versions) =
         ((member + attempt.random.random_range(1..MEMBERS)) % MEMBERS, Versions::default());
     workload.with_root(attempt, member, "shared.bin", workload.filler.bytes(id, 0, size), |attempt, added| {
-        attempt.needed = 0..MEMBERS;
+        attempt.begin_request(0..MEMBERS);
         let url = format!("127.0.0.1/ipfs/{}/shared.bin", string_field(added, "root")?);
         workload.request(attempt.since, other, &url, &versions, &workload.expect(id, size, &versions))
     })
@@ -280,7 +305,7 @@ fn buy(workload: &Workload, attempt: &mut Attempt<'_>) -> Result<()> {
         let (node, path) =
             (&workload.nodes.0[buyer].commands, format!("{}/sold.bin", string_field(added, "root")?));
         // Any member can be the owner of the root.
-        attempt.needed = 0..NODES;
+        attempt.begin_command(0..NODES);
         let got = node.call(&["get", &path, "-o", "bought.bin", "--force", "--timeout", "30s"]);
         let got = got.with_context(|| format!("node {buyer} from node {seller}"))?;
         ensure!(std::fs::read(node.file("bought.bin"))? == bytes, Violation(format!("wrong content: {got}")));

@@ -3,6 +3,7 @@
 //! This crate offers nothing to other programs.
 
 mod bearer;
+mod idle;
 mod server;
 #[cfg(feature = "tls")]
 mod tls;

@@ -25,6 +25,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
+use crate::idle::{Count, CountedService, IDLE_GRACE, IdleConnections};
+
 /// The pause after a failed accept, so that a lack of file descriptors does not cause a busy loop.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The minimum time between two warnings about connections that are not served, so that clients cannot flood the log.
@@ -65,14 +67,15 @@ pub struct Server {
     grace: Duration,
     http: http1::Builder,
     tasks: TaskTracker,
+    idle: IdleConnections,
     stop: CancellationToken,
 }
 
 impl Server {
     /// Creates a server that runs until `stop` is cancelled. `name` appears in the log.
     ///
-    /// Connections beyond `max_connections` wait in the backlog of the listener. `head_timeout` limits the time for the head
-    /// of a request, including the idle time before it.
+    /// At `max_connections`, the connection that has been idle longest is closed. If none is idle, new ones wait.
+    /// `head_timeout` limits the time for the head of a request, including the idle time before it.
     pub fn new(
         name: &'static str,
         max_connections: usize,
@@ -90,11 +93,12 @@ impl Server {
             grace: Duration::ZERO,
             http,
             tasks: TaskTracker::new(),
+            idle: IdleConnections::default(),
             stop,
         }
     }
 
-    /// Closes connections beyond the limit at once, instead of letting them wait.
+    /// Closes connections beyond the limit at once if none is idle, instead of letting them wait.
     #[must_use]
     pub fn closing_at_limit(self) -> Self {
         Self { is_closing_at_limit: true, ..self }
@@ -163,7 +167,6 @@ impl Server {
         let mut paused_until = None;
         let mut warned_at = None;
         loop {
-            let is_full = connections.len() >= self.max_connections;
             let next = async {
                 if let Some(time) = paused_until {
                     sleep_until(time).await;
@@ -179,8 +182,12 @@ impl Server {
                     self.log_panic(ended);
                     continue;
                 }
-                accepted = next, if !is_full || self.is_closing_at_limit => accepted,
+                accepted = next => accepted,
             };
+            let is_full = accepted.is_ok() && !self.make_room(&mut connections).await;
+            if self.stop.is_cancelled() && is_full {
+                break;
+            }
             paused_until = accepted.is_err().then(|| Instant::now() + ACCEPT_PAUSE);
             let error = match accepted {
                 Ok(_) if is_full => {
@@ -204,7 +211,33 @@ impl Server {
         self.drain(connections).await;
     }
 
-    /// Returns the task that serves requests until the connection is closed, upgraded or too old, or the server stops.
+    /// Evicts an idle connection at the limit, and waits until a connection ends. Returns whether there is room.
+    async fn make_room(&self, connections: &mut JoinSet<()>) -> bool {
+        if connections.len() < self.max_connections {
+            return true;
+        }
+        if self.is_closing_at_limit {
+            // A connection counts as idle only once its task has run.
+            tokio::task::yield_now().await;
+            if self.idle.is_empty() {
+                let Some(ended) = connections.try_join_next() else { return false };
+                self.log_panic(ended);
+                return true;
+            }
+        }
+        self.idle.request_eviction();
+        let ended = tokio::select! {
+            ended = connections.join_next() => ended,
+            () = sleep(IDLE_GRACE * 2), if self.is_closing_at_limit => None,
+            () = self.stop.cancelled() => None,
+        };
+        self.idle.cancel_eviction();
+        let Some(ended) = ended else { return false };
+        self.log_panic(ended);
+        true
+    }
+
+    /// Returns the task that serves requests until the connection is closed, upgraded, evicted or too old, or the server stops.
     pub fn serve_connection<S, B>(
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -215,6 +248,9 @@ impl Server {
         S::Error: Into<Box<dyn Error + Send + Sync>>,
         B: Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static,
     {
+        let requests = Count::default();
+        let evicted = self.idle.clone().evicted(requests.clone());
+        let service = CountedService { inner: service, requests };
         let connection = self.http.serve_connection(TokioIo::new(stream), service).with_upgrades();
         let Self { name, max_age, grace, .. } = *self;
         let stop = self.stop.clone();
@@ -227,7 +263,12 @@ impl Server {
                 }
             };
             let ended = tokio::select! {
+                biased;
                 ended = connection.as_mut() => ended,
+                () = evicted => {
+                    debug!(listener = name, "idle connection closed for a new one");
+                    Ok(())
+                }
                 _ = stop.run_until_cancelled(too_old) => {
                     connection.as_mut().graceful_shutdown();
                     timeout(grace, connection).await.unwrap_or(Ok(()))

@@ -102,6 +102,20 @@ async fn connections_beyond_the_limit_can_be_closed_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_idle_connection_gives_way_to_a_new_one() {
+    for is_closing in [false, true] {
+        for (bytes, is_answered) in [("", false), ("GET /0 HT", false), ("GET /0 HTTP/1.1\r\n\r\n", true)] {
+            let test =
+                TestServer::start(|server| if is_closing { server.closing_at_limit() } else { server });
+            let idle = test.send(bytes).await;
+            sleep(Duration::from_secs(1)).await;
+            assert_eq!(test.outcome(test.get("/0").await).await, (true, 1), "{bytes}");
+            assert_eq!(test.outcome(idle).await, (is_answered, 1), "{bytes}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn each_failed_accept_pauses_the_loop() {
     let test = TestServer::start(|server| server);
     for _ in 0..20 {

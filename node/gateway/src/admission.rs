@@ -56,6 +56,11 @@ pub(crate) struct UploadPermit {
 }
 
 impl UploadLimiter {
+    /// Returns whether the total limit allows another upload.
+    pub(crate) fn has_free_upload(&self) -> bool {
+        !self.uploads.is_full()
+    }
+
     pub(crate) fn new(settings: &settings::UploadSettings) -> Self {
         let tokens = settings.token_file.as_deref().map(|path| Arc::new(UploadTokens::new(path)));
         if let Some(tokens) = &tokens {

@@ -104,6 +104,10 @@ pub(crate) struct UploadState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ServedRoot(pub(crate) Cid);
 
+/// A response extension for a body that holds one of the permits for archives.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Archive;
+
 /// A response extension that keeps a health check out of the counters.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HealthCheck;

@@ -73,8 +73,10 @@
 //! # }
 //! ```
 
+mod accept_gate;
 pub mod admin;
 mod admission;
+mod cache_sizes;
 mod cache_status;
 mod compression;
 #[cfg(test)]
@@ -82,6 +84,7 @@ mod conformance;
 mod content;
 mod counters;
 mod error;
+mod eviction;
 mod extensions;
 mod file_spans;
 mod filters;
@@ -133,16 +136,20 @@ pub mod internal {
     pub use crate::cache_status::{CacheStatus, Forward, ForwardReason, Sender};
     pub use crate::compression::Encoding;
     pub use crate::counters::{
-        CacheResult, Comparison, Frequent, FrequentText, HostCounters, MissCause, TopLists, Visit,
+        CacheResult, Comparison, FailedResponse, FailureKind, Frequent, FrequentText, HostCounters,
+        MissCause, Outcomes, TopLists, Visit,
     };
     pub use crate::extensions::{
         ClientConnection, LINK_PATH, LoginChallenge, OriginSocket, Relayed, UpgradeOffer, WebSocketRequest,
     };
     pub use crate::filters::FilterSettings;
     pub use crate::headers::{is_endless, is_event_stream};
+    pub use crate::server::hand_over;
     pub use crate::hosts::service::{SiteTerms, served_site};
     pub use crate::link::forward::{ForwardedLink, ForwardedLinks, relay_link};
     pub use crate::link::{Link, LinkEvent};
+    pub use crate::metrics::shared_refusals;
+    pub use crate::memory::GatewayMemory;
     pub use crate::released::to_zone_handler;
     pub use crate::request::range::RangeSpec;
     pub use crate::request::visitor::Visitor;

@@ -19,6 +19,7 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
 
 pub use self::sample::Sample;
+use crate::accept_gate::AcceptGate;
 use crate::counters::CacheResult;
 use crate::tail::FollowedRequests;
 
@@ -37,6 +38,7 @@ struct Metrics {
     requests: [[Counter; STATUS_CLASSES.len()]; ResponseKind::ALL.len()],
     rejected: [Counter; RejectReason::ALL.len()],
     aborted: [Counter; AbortReason::ALL.len()],
+    evicted: [Counter; EvictReason::ALL.len()],
     caches: [Counter; 2],
     fetches: [Counter; FetchOutcome::ALL.len()],
     sent: Counter,
@@ -48,6 +50,8 @@ struct Metrics {
     uploads: [Counter; 2],
     uploaded: Counter,
     is_draining: AtomicBool,
+    /// Here, because all generations of a gateway share the metrics.
+    gate: AcceptGate,
     followed: FollowedRequests,
 }
 
@@ -140,6 +144,24 @@ labels! {
         Disconnected = "disconnected",
         /// The gateway's shutdown timeout expired.
         Shutdown = "shutdown",
+        /// The connection gave way to another client at a limit.
+        Evicted = "evicted",
+    }
+}
+
+labels! {
+    /// The reason a connection gave way to another client at a limit.
+    EvictReason {
+        /// It was between two requests.
+        Idle = "idle",
+        /// It had not completed its handshake or a request head.
+        Head = "head",
+        /// Its upload or download was stalled or slow.
+        Slow = "slow",
+        /// Its address held most of the limit.
+        Share = "share",
+        /// It was a quiet event stream or WebSocket.
+        Stream = "stream",
     }
 }
 
@@ -226,6 +248,9 @@ impl GatewayMetrics {
         add("pop_gateway_rejected_total", help, "reason", reasons, rejected);
         let help = "Connections and responses that were aborted";
         add("pop_gateway_aborted_total", help, "reason", &AbortReason::ALL.map(AbortReason::label), aborted);
+        let help = "Connections that gave way to another client at a limit";
+        let reasons = EvictReason::ALL.map(EvictReason::label);
+        add("pop_gateway_evicted_total", help, "reason", &reasons, &self.0.evicted);
         let help = "Responses by whether the content was local";
         add("pop_gateway_cache_total", help, "result", &["hit", "miss"], caches);
         let help = "Retrievals from other nodes; priced and refused are deprecated copies of too_expensive and rejected";
@@ -258,6 +283,11 @@ impl GatewayMetrics {
     /// Marks the gateway as shutting down.
     pub(crate) fn set_draining(&self) {
         self.0.is_draining.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns the switch that pauses the listeners during a restart.
+    pub(crate) fn gate(&self) -> &AcceptGate {
+        &self.0.gate
     }
 
     /// Counts a response. `first_byte` is the time from the request head to the response head.
@@ -326,6 +356,11 @@ impl GatewayMetrics {
         increment(&self.0.aborted, reason.position());
     }
 
+    /// Counts a connection that gave way to another client.
+    pub(crate) fn count_evicted(&self, reason: EvictReason) {
+        increment(&self.0.evicted, reason.position());
+    }
+
     /// Counts a finished retrieval from other nodes.
     pub(crate) fn count_fetch(&self, outcome: FetchOutcome) {
         increment(&self.0.fetches, outcome.position());
@@ -372,6 +407,12 @@ pub(crate) fn encode(gateway: Option<&GatewayMetrics>, node: &[Sample]) -> Resul
     sample::register(node, registry.sub_registry_with_labels(std::iter::empty()));
     prometheus_client::encoding::text::encode(&mut text, &registry)?;
     Ok(text)
+}
+
+/// Returns the number of connections and requests that were rejected at the limits that all clients share.
+pub fn shared_refusals(metrics: &GatewayMetrics) -> u64 {
+    let count = |reason: RejectReason| metrics.0.rejected.get(reason.position()).map_or(0, Counter::get);
+    count(RejectReason::Connections) + count(RejectReason::Requests)
 }
 
 /// Increments the counter at an index.

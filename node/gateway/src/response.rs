@@ -14,6 +14,7 @@ pub(crate) mod stored;
 pub(crate) mod tar;
 
 use std::io;
+use std::net::IpAddr;
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -21,9 +22,13 @@ use futures::stream;
 use http::{HeaderValue, Response, StatusCode, header};
 
 use self::disposition::DispositionType;
+use crate::content::traversal::TraversalMemory;
 use crate::error::HttpError;
+use crate::eviction::SharedLimit;
+use crate::extensions::Archive;
 use crate::request::conditional::{self, PreconditionResult};
 use crate::request::content_request::ContentRequest;
+use crate::state::GatewayState;
 
 /// Checks the preconditions of a request for a representation with this entity tag. Returns a 304 response if the
 /// client already has the representation.
@@ -58,6 +63,7 @@ fn archive_response(
     name: &str,
 ) -> Response<Body> {
     let mut response = Response::new(body_of_unknown_length());
+    response.extensions_mut().insert(Archive);
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
     headers.insert(header::ETAG, etag_value(tag));
@@ -66,6 +72,12 @@ fn archive_response(
     let name = request.query.filename.as_deref().unwrap_or(name);
     headers.insert(header::CONTENT_DISPOSITION, DispositionType::Attachment.header_value(name));
     response
+}
+
+/// Admits an archive. At the limit, a slow download of another archive gives way.
+async fn start_archive(state: &GatewayState, client: IpAddr) -> Result<TraversalMemory, HttpError> {
+    state.make_room(SharedLimit::Archives, client, || state.traversals.has_free_archive()).await;
+    state.traversals.start_archive(client)
 }
 
 /// Converts an entity tag into a header value.

@@ -10,6 +10,7 @@ mod access_log;
 mod client_limits;
 mod connection;
 mod generation;
+mod handover;
 mod http2_streams;
 mod joined_writes;
 mod metered_stream;
@@ -47,6 +48,7 @@ use crate::admission::tokens::UploadTokens;
 use crate::content::{Content, UpgradedStream};
 use crate::counters::HostCounters;
 use crate::error::HttpError;
+use crate::eviction::OpenConnections;
 use crate::filters::https::HttpsRedirect;
 use crate::handler;
 use crate::headers;
@@ -65,6 +67,7 @@ use crate::tls::{self, Acceptor, CertificateRenewal, Certificates, TlsError};
 
 pub(crate) use crate::server::accept::listen;
 pub use crate::server::generation::Generations;
+pub use crate::server::handover::hand_over;
 
 /// The time limit for closing connections after they are aborted.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -316,6 +319,9 @@ pub(crate) trait RequestHandler: Send + Sync + 'static {
     /// Returns whether a peer is a trusted proxy.
     fn is_trusted_proxy(&self, peer: IpAddr) -> bool;
 
+    /// Receives the connections of the server, which can give way at the limits of the handler.
+    fn set_connections(&self, _connections: OpenConnections) {}
+
     /// Takes over a connection after its upgrade to a WebSocket.
     fn accept_web_socket(&self, _socket: UpgradedStream, _client: SocketAddr) {}
 }
@@ -341,6 +347,10 @@ impl RequestHandler for GatewayState {
 
     fn is_trusted_proxy(&self, peer: IpAddr) -> bool {
         host::is_trusted_proxy(&self.settings, peer)
+    }
+
+    fn set_connections(&self, connections: OpenConnections) {
+        self.connections.get_or_init(|| connections);
     }
 
     fn accept_web_socket(&self, socket: UpgradedStream, client: SocketAddr) {
@@ -392,6 +402,11 @@ impl ServerState {
     /// Continues to accept connections with the future `accepting` for the configured delay, then drops it and closes all
     /// connections. Dropping the future resets them immediately.
     async fn stop(&self, accepting: impl Future + Unpin, drain: Box<dyn FnOnce() -> Duration + Send>) {
+        if self.reporter.metrics.gate().is_paused() {
+            // The requests have had their time, and new clients wait for the next process.
+            drop(accepting);
+            return self.close(handover::CLOSE_TIMEOUT).await;
+        }
         let _abort = ResetOnDrop(self);
         self.reporter.metrics.set_draining();
         self.phase.store(PHASE_STOPPING, Ordering::Release);
@@ -416,7 +431,7 @@ impl ServerState {
     }
 
     fn is_stopping(&self) -> bool {
-        self.phase.load(Ordering::Acquire) >= PHASE_STOPPING
+        self.phase.load(Ordering::Acquire) >= PHASE_STOPPING || self.reporter.metrics.gate().is_closing()
     }
 
     fn is_draining(&self) -> bool {

@@ -1,6 +1,7 @@
 //! The state shared by all requests.
 
-use std::sync::Arc;
+use std::net::IpAddr;
+use std::sync::{Arc, OnceLock};
 
 use pop_serving::internal::ContentLists;
 
@@ -10,6 +11,7 @@ use crate::content::cache::ContentCache;
 use crate::content::read_pool::ReadPool;
 use crate::content::site_cache::SiteCache;
 use crate::content::traversal::TraversalLimits;
+use crate::eviction::{OpenConnections, SharedLimit};
 use crate::filters::FilterState;
 use crate::filters::signature::SigningKeySource;
 use crate::memory::send_budget::SendBudget;
@@ -35,6 +37,8 @@ pub(crate) struct GatewayState {
     pub(crate) traversals: TraversalLimits,
     /// Limits and permissions for uploads; `None` if uploads are disabled.
     pub(crate) uploads: Option<Arc<UploadLimiter>>,
+    /// The connections that can give way at these limits; empty until a server accepts them.
+    pub(crate) connections: OnceLock<OpenConnections>,
     /// The deny list and the allow list.
     pub(crate) lists: ContentLists,
     /// Caches for blocks, paths, file nodes and media types.
@@ -67,9 +71,18 @@ impl GatewayState {
             own_route: Arc::new(Route::to_gateway()),
             filters: FilterState { https_redirect: None, signing_keys: Some(signing_keys) },
             challenges: None,
+            connections: OnceLock::new(),
             metrics: GatewayMetrics::new(),
             settings,
             content,
+        }
+    }
+
+    /// Closes the connections that make the least progress at a limit until `has_room` returns true, as far as they must give
+    /// way to `client`. Cancel safe.
+    pub(crate) async fn make_room(&self, limit: SharedLimit, client: IpAddr, has_room: impl FnMut() -> bool) {
+        if let Some(connections) = self.connections.get() {
+            connections.make_room(limit, client, true, &self.metrics, has_room).await;
         }
     }
 

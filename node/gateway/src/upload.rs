@@ -29,6 +29,7 @@ use self::multipart::{MultipartError, MultipartEvent, MultipartParser};
 use crate::admission::tokens::Uploader;
 use crate::admission::{UploadLimiter, UploadPermit};
 use crate::error::HttpError;
+use crate::eviction::SharedLimit;
 use crate::state::GatewayState;
 use crate::upload_sink::{CompletedUpload, Upload, UploadError};
 
@@ -108,6 +109,7 @@ async fn receive_upload(
     let uploader = access::authenticate(admission.tokens.as_ref(), head, peer).await?;
     let (format, options) = headers::parse(&head.headers)?;
     let id = admission.has_quotas().then(|| uploader.id());
+    state.make_room(SharedLimit::Uploads, peer, || admission.has_free_upload()).await;
     let mut permit = admit(state, admission, uploader, head).await?;
     let mut upload = state.content.start_upload(options).await?;
     match format {

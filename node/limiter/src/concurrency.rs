@@ -61,6 +61,13 @@ impl<K: Eq + Hash + Clone> KeyedLimiter<K> {
         Ok(permit)
     }
 
+    /// Returns whether the total limit is reached. That is only for the crates of this workspace.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.total.load(Ordering::Relaxed) >= self.max_total
+    }
+
     /// Acquires a permit without a key, without waiting. Only the total limit applies to it.
     ///
     /// # Errors

@@ -67,6 +67,11 @@ impl TraversalLimits {
         Self { archives, memory: MemoryBudget::new(memory), listing_reserve, required }
     }
 
+    /// Returns whether the total limit allows another archive.
+    pub(crate) fn has_free_archive(&self) -> bool {
+        !self.archives.is_full()
+    }
+
     /// Checks whether a new archive response for a client is allowed, and returns its memory reservation, which is
     /// empty at first.
     ///

@@ -54,7 +54,7 @@ pub(crate) async fn respond(
     };
     let mut response = super::archive_response(request, &tag, content_type, &format!("{}.car", resolved.cid));
     if !request.is_head() {
-        let memory = reader.state().traversals.start_archive(request.client)?;
+        let memory = super::start_archive(reader.state(), request.client).await?;
         let source = CarSource::new(request, resolved, &parameters, memory)?;
         *response.body_mut() = Body::new(ReadAheadBody::for_archive(reader, source).await?);
     }

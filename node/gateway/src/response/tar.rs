@@ -35,7 +35,7 @@ pub(crate) async fn respond(
         return Ok(response);
     }
     let root = resolved.cid;
-    let memory = reader.state().traversals.start_archive(request.client)?;
+    let memory = super::start_archive(reader.state(), request.client).await?;
     let tree_walk = check_names(&reader, TreeWalk::new(root, memory)).await?;
     let mut response = super::archive_response(request, &tag, "application/x-tar", &format!("{root}.tar"));
     if !request.is_head() {

@@ -1,11 +1,13 @@
-//! The accept loop: accepts connections within the limits and rejects all others.
+//! The accept loop: accepts connections within the limits, makes room for further ones, and rejects the rest.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::FutureExt;
+use pop_limiter::client_network;
 use pop_platform::internal::SocketPurpose;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -13,10 +15,12 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
+use crate::eviction::SharedLimit;
 use crate::server::client_limits::ConnectionPermit;
 use crate::server::connection::{HttpStream, serve_connection};
+use crate::server::metered_stream::progress::WatchedConnection;
 use crate::server::metered_stream::{ConnectionStats, MeteredStream};
-use crate::server::request_context::ConnectionInfo;
+use crate::server::request_context::{ConnectionInfo, stream_limits};
 use crate::server::{ServeError, ServerState};
 use crate::tls::Acceptor;
 
@@ -94,9 +98,12 @@ fn open_socket(
 /// have been accepted keep running.
 pub(super) async fn serve(state: Arc<ServerState>, listener: TcpListener, tls: Option<Acceptor>) {
     let rejections = Arc::new(Semaphore::new(MAX_REJECTIONS));
+    let mut may_wait = true;
+    state.handler.set_connections(state.client_limits.open.clone());
     loop {
-        match listener.accept().await {
+        match state.reporter.metrics.gate().accept(&listener).await {
             Ok((stream, peer)) => {
+                let Some(stream) = make_room(&state, stream, peer, &mut may_wait).await else { continue };
                 let is_proxy = state.handler.is_trusted_proxy(peer.ip());
                 let limits = &state.client_limits;
                 match limits
@@ -123,6 +130,38 @@ pub(super) async fn serve(state: Arc<ServerState>, listener: TcpListener, tls: O
     }
 }
 
+/// Evicts other connections if a new one finds no permit or has a reserved descriptor. Returns its stream, unless that has
+/// failed. `may_wait` is cleared while there is no room, so that rejections do not hold up the backlog.
+async fn make_room(
+    state: &ServerState,
+    mut stream: TcpStream,
+    peer: SocketAddr,
+    may_wait: &mut bool,
+) -> Option<TcpStream> {
+    let limits = &state.client_limits;
+    let is_admitted = SocketPurpose::Client.admit(&stream).is_ok();
+    if is_admitted && limits.has_free_connection() {
+        *may_wait = true;
+        return Some(stream);
+    }
+    // A copy gets the lowest free descriptor, such as that of an evicted connection.
+    let mut copy = None::<OwnedFd>;
+    let has_room = || {
+        if !is_admitted && copy.is_none() {
+            let next = stream.as_fd().try_clone_to_owned().ok();
+            copy = next.filter(|next| SocketPurpose::Client.admit(next).is_ok());
+        }
+        (is_admitted || copy.is_some()) && limits.has_free_connection()
+    };
+    let metrics = &state.reporter.metrics;
+    *may_wait =
+        limits.open.make_room(SharedLimit::Connections, peer.ip(), *may_wait, metrics, has_room).await;
+    if let Some(copy) = copy {
+        stream = TcpStream::from_std(copy.into()).ok()?;
+    }
+    Some(stream)
+}
+
 /// Spawns the task for an accepted connection.
 fn spawn_connection(
     state: &Arc<ServerState>,
@@ -135,15 +174,24 @@ fn spawn_connection(
     let _ = stream.set_nodelay(true);
     let stats = Arc::<ConnectionStats>::default();
     let stream = MeteredStream::new(stream, Arc::clone(&stats));
+    let watched = WatchedConnection { stats: Arc::clone(&stats), limits: stream_limits(state, &stats, info) };
+    let network = (!watched.limits.is_proxy).then(|| client_network(info.peer.ip()));
+    let now = Instant::now();
+    stats.observe_progress(now);
     let task_state = Arc::clone(state);
-    let task = async move {
-        let ready = timeout(task_state.limits.head_timeout, complete_handshake(stream, tls)).await;
-        if let Ok(Ok(Some(stream))) = ready {
-            serve_connection(task_state, stream, stats, info).await;
-        }
-        drop(permit);
-    };
-    state.connections.spawn(task.boxed());
+    let metrics = state.reporter.metrics.clone();
+    let listed = Arc::<ConnectionStats>::clone(&stats);
+    state.client_limits.open.register(Arc::new(watched), network, now, |registration| {
+        let task = async move {
+            let _listed = metrics.gate().register(listed);
+            let ready = timeout(task_state.limits.head_timeout, complete_handshake(stream, tls)).await;
+            if let Ok(Ok(Some(stream))) = ready {
+                serve_connection(task_state, stream, stats, info).await;
+            }
+            drop((permit, registration));
+        };
+        state.connections.spawn(task.boxed())
+    });
 }
 
 /// Completes the TLS handshake if there is an acceptor. Returns `None` for a connection that is not for HTTP, such as

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use pop_limiter::{KeyedLimiter, LimitReached, Overload, Permit, RateLimiter, client_network};
 use pop_platform::internal::SocketPurpose;
 
+use crate::eviction::OpenConnections;
 use crate::metrics::{GatewayMetrics, RejectReason};
 use crate::settings::Limits;
 
@@ -21,6 +22,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The server's limits on connections and requests, in total and for each client.
 pub(super) struct ClientLimits {
     connections: Arc<KeyedLimiter<IpAddr>>,
+    /// The connections that can give way.
+    pub(super) open: OpenConnections,
     /// The number of connection permits in use from which streams get none, so that new visitors can still connect.
     stream_ceiling: usize,
     /// The open streams of clients behind trusted proxies, whose connections have no limit for an address.
@@ -59,6 +62,7 @@ impl ClientLimits {
         };
         Self {
             connections: limiter(limits.connections, limits.connections_per_address),
+            open: OpenConnections::default(),
             stream_ceiling: effective_client_limit(usize::MAX, limits.connections),
             proxied_streams: limiter(limits.connections, limits.connections_per_address),
             requests: limiter(limits.requests, limits.requests_per_address),
@@ -66,6 +70,11 @@ impl ClientLimits {
             overload: limits.overload.clone(),
             metrics,
         }
+    }
+
+    /// Returns whether the total limit allows another connection.
+    pub(super) fn has_free_connection(&self) -> bool {
+        !self.connections.is_full()
     }
 
     /// Checks that the socket of a new connection has none of the reserved file descriptors.
@@ -137,7 +146,12 @@ impl ClientLimits {
             let checked = rate.check(client_network(client), now);
             checked.map_err(|retry_after| self.count_rejection(RejectReason::Rate, retry_after))?;
         }
-        let permit = self.requests.try_acquire(client_network(client)).map_err(|limit| match limit {
+        let mut acquired = self.requests.try_acquire(client_network(client));
+        if matches!(acquired, Err(LimitReached::Total)) {
+            self.open.release_slow_downloads(now);
+            acquired = self.requests.try_acquire(client_network(client));
+        }
+        let permit = acquired.map_err(|limit| match limit {
             LimitReached::Total => self.count_rejection(RejectReason::Requests, RETRY_AFTER),
             LimitReached::Key => self.count_rejection(RejectReason::AddressRequests, RETRY_AFTER),
         })?;

@@ -133,7 +133,8 @@ async fn serve_http(
             position.start_request(&mut request);
         }
         let successor = state.successor();
-        is_outdated.store(is_http2 && successor.is_some(), Ordering::Relaxed);
+        let is_going_away = is_http2 && (successor.is_some() || state.reporter.metrics.gate().is_closing());
+        is_outdated.store(is_going_away, Ordering::Relaxed);
         let context = RequestContext {
             is_last: successor.is_some(),
             state: successor.unwrap_or_else(|| Arc::clone(&state)),
@@ -220,6 +221,7 @@ impl TimeoutChecks {
     fn poll(&mut self, context: &mut std::task::Context<'_>) -> Poll<AbortReason> {
         while let Poll::Ready(now) = self.interval.poll_tick(context) {
             self.stats.count_slow_downloads(&self.stream_limits);
+            self.stats.observe_progress(now.into());
             self.stats.request_probe();
             if let Some(reason) = self.timeouts.check(self.stats.snapshot(), now.into()) {
                 return Poll::Ready(reason);

@@ -140,12 +140,18 @@ async fn run_stream(
     let mut checks = interval_at((now + interval).into(), interval);
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut stream = pin!(stream);
+    let mut waiting = None;
     loop {
         tokio::select! {
             biased;
             _ = stream.as_mut() => return,
             now = checks.tick() => {
                 stats.count_slow_download(stream_limits);
+                if stats.is_write_blocked.load(Ordering::Relaxed) {
+                    waiting.get_or_insert_with(|| stream_limits.waiting_for_client.enter());
+                } else {
+                    waiting = None;
+                }
                 if stats.is_unlimited.load(Ordering::Relaxed) {
                     timeouts.remove_time_limit();
                 }

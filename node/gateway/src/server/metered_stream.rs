@@ -4,6 +4,7 @@
 //! body when its buffer is full, so the layers above see nothing. The record of a request ends here too, when the last
 //! byte of its response is written.
 
+pub(super) mod progress;
 pub(super) mod request_record;
 
 use std::collections::VecDeque;
@@ -22,6 +23,8 @@ use pop_limiter::Permit;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
+use crate::eviction::RequestCount;
+use crate::eviction::rule::History;
 use crate::file_spans::FileSpans;
 use crate::memory::send_budget::SLOW;
 use crate::metrics::AbortReason;
@@ -66,6 +69,8 @@ pub(super) struct ConnectionStats {
     body_waker: AtomicWaker,
     requests_begun: AtomicU64,
     requests_open: AtomicUsize,
+    /// The open requests whose responses have no end that a restart could wait for.
+    pub(super) endless_responses: AtomicUsize,
     /// The value of `read` when the last request started.
     read_at_request: AtomicU64,
     is_http2: AtomicBool,
@@ -85,6 +90,16 @@ pub(super) struct ConnectionStats {
     /// Wakes the next request when `unwritten_response_count` drops.
     request_waker: AtomicWaker,
     pub(super) spans: Arc<FileSpans>,
+    /// The uploads and the HTTP/2 responses that wait for the client.
+    pub(super) waiting_for_client: RequestCount,
+    /// The event streams, or the protocol after an upgrade.
+    pub(super) open_streams: RequestCount,
+    /// The archives that are being sent.
+    pub(super) archives: RequestCount,
+    /// The uploads to the store that have had to wait for the client.
+    pub(super) stored_uploads: RequestCount,
+    /// `None` until the connection is first observed.
+    history: Mutex<Option<History>>,
 }
 
 impl ConnectionStats {

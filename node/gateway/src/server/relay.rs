@@ -28,6 +28,7 @@ pub(super) async fn relay(
     meter: Option<Meter>,
 ) {
     let Ok(Some(origin)) = timeout(state.limits.head_timeout, origin.open()).await else { return };
+    let _stream = stats.open_streams.enter();
     let copied = async {
         match meter {
             Some(meter) => copy(ShapedStream::new(client.compat(), meter).compat(), origin).await,

@@ -12,6 +12,7 @@ use http_body::{Body as _, Frame, SizeHint};
 use hyper::body::Incoming;
 use pop_limiter::{Meter, ShapedBody};
 
+use crate::eviction::CountedRequest;
 use crate::extensions::UploadState;
 use crate::server::metered_stream::ConnectionStats;
 use crate::server::request_lines::OpenBody;
@@ -23,6 +24,10 @@ struct RequestBody {
     state: Arc<UploadState>,
     /// `None` for HTTP/2.
     open_body: Option<OpenBody>,
+    /// Set while the reader waits for the client.
+    waiting: Option<CountedRequest>,
+    /// Set once an upload to the store has had to wait.
+    stored_upload: Option<CountedRequest>,
 }
 
 /// Wraps a request's body, unless it is empty, which is the usual case. `meter` limits its data rate. Adds its
@@ -44,7 +49,23 @@ pub(super) fn wrap(
         stats: Arc::clone(stats),
         state,
         open_body,
+        waiting: None,
+        stored_upload: None,
     })
+}
+
+impl RequestBody {
+    /// Tells the connection whether the reader waits for the client.
+    fn set_waiting(&mut self, is_waiting: bool) {
+        if !is_waiting {
+            self.waiting = None;
+            return;
+        }
+        self.waiting.get_or_insert_with(|| self.stats.waiting_for_client.enter());
+        if !self.state.is_for_handler.load(Ordering::Relaxed) {
+            self.stored_upload.get_or_insert_with(|| self.stats.stored_uploads.enter());
+        }
+    }
 }
 
 impl http_body::Body for RequestBody {
@@ -57,6 +78,8 @@ impl http_body::Body for RequestBody {
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let frame = Pin::new(&mut self.inner).poll_frame(context);
         self.state.is_waiting.store(frame.is_pending(), Ordering::Relaxed);
+        let is_waiting = frame.is_pending() && !self.inner.is_throttled();
+        self.set_waiting(is_waiting);
         let is_complete = match &frame {
             Poll::Ready(None) => true,
             Poll::Ready(Some(Ok(frame))) => frame.is_trailers() || self.inner.is_end_stream(),

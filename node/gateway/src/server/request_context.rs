@@ -32,7 +32,7 @@ use crate::server::{ServerState, request_body};
 pub(super) const MAX_HEAD: usize = 64 * 1024;
 
 /// The time after which an upload to a handler counts as a connection if it waits for its client.
-const SLOW_UPLOAD: Duration = Duration::from_secs(5);
+const SLOW_UPLOAD: Duration = Duration::from_secs(1);
 
 /// The `Retry-After` value once the monthly traffic cap is reached. The operator may raise the cap at any time.
 const TRAFFIC_RETRY_AFTER: Duration = Duration::from_secs(3600);
@@ -256,6 +256,7 @@ pub(super) fn stream_limits(
         peer,
         is_proxy: state.handler.is_trusted_proxy(peer),
         has_covered_stream: Arc::clone(&stats.has_covered_stream),
+        waiting_for_client: stats.waiting_for_client.clone(),
     }
 }
 

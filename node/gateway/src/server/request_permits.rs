@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use pop_limiter::Permit;
 
+use crate::eviction::RequestCount;
 use crate::server::client_limits::{ClientLimits, ConnectionPermit, RequestPermit};
 
 /// The limits that apply to the open streams of one connection.
@@ -16,6 +17,8 @@ pub(super) struct StreamLimits {
     pub(super) is_proxy: bool,
     /// Whether an HTTP/2 stream that stays open uses the permit of the connection.
     pub(super) has_covered_stream: Arc<AtomicBool>,
+    /// The requests of the connection that wait for the client.
+    pub(super) waiting_for_client: RequestCount,
 }
 
 /// The reason why a request counts as a connection.

@@ -14,6 +14,8 @@ use pop_limiter::{Meter, ShapedBody};
 use pop_text::internal::error_chain;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
+use crate::eviction::CountedRequest;
+use crate::extensions::Archive;
 use crate::headers::is_endless;
 use crate::metrics::AbortReason;
 use crate::server::http2_streams::StreamStats;
@@ -44,6 +46,8 @@ pub(super) struct ResponseBody {
     is_chunked: bool,
     /// The shutdown of the server, for an event stream. That has no end to wait for, and its client connects again.
     stop: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
+    /// Set for an event stream or an archive, which give way by their own rules.
+    _counted: Option<CountedRequest>,
 }
 
 /// The properties of a request and its server that determine how the response is sent.
@@ -95,6 +99,15 @@ impl ResponseBody {
             head.headers.remove(header::CONTENT_LENGTH);
         }
         let is_endless = length.is_none() && is_endless(&head.headers, &body);
+        let counted = if is_endless {
+            Some(record.connection_stats().open_streams.enter())
+        } else {
+            let is_archive = length.is_none() && head.extensions.get::<Archive>().is_some();
+            is_archive.then(|| record.connection_stats().archives.enter())
+        };
+        if is_endless {
+            record.connection_stats().endless_responses.fetch_add(1, Ordering::Relaxed);
+        }
         // A closed window, or the responses before this one, can keep hyper from ever polling the body.
         if !has_no_body && (stream_stats.is_some() || record.connection_stats().has_unwritten_responses()) {
             record.lend_permits();
@@ -118,6 +131,7 @@ impl ResponseBody {
             trailers: None,
             is_chunked,
             stop: is_endless.then(|| Box::pin(delivery.stop.clone().cancelled_owned())),
+            _counted: counted,
         };
         Response::from_parts(head, body)
     }
@@ -276,6 +290,9 @@ impl http_body::Body for ResponseBody {
 
 impl Drop for ResponseBody {
     fn drop(&mut self) {
+        if self.stop.is_some() {
+            self.connection_stats.endless_responses.fetch_sub(1, Ordering::Relaxed);
+        }
         let Some(record) = self.record.take() else { return };
         let is_complete = self.error.is_none()
             && self.rest.is_empty()

@@ -1,6 +1,8 @@
 //! Tests of the server over real sockets, with a separate handler for each test.
 
 mod aborts;
+#[cfg(target_os = "linux")]
+mod eviction;
 mod http1;
 mod http2;
 mod https;

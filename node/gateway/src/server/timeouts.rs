@@ -47,6 +47,13 @@ pub(super) struct StatsSnapshot {
     pub(super) is_unlimited: bool,
 }
 
+impl StatsSnapshot {
+    /// Returns whether the client has yet to complete its handshake or the head of a request.
+    pub(super) fn is_reading_head(self) -> bool {
+        matches!(ConnectionPhase::from_stats(self), ConnectionPhase::ReadingHead(_))
+    }
+}
+
 /// The phase of a connection, such as reading a request or sending a response. It includes the number of requests so
 /// far, so that the timeout starts again with each request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

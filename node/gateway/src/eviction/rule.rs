@@ -1,0 +1,207 @@
+//! The rule that decides which connections give way at the limit, and in which order.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use crate::metrics::EvictReason;
+
+/// The time for which a connection is safe after it has begun to do something else, so that a flood cannot displace a
+/// visitor who has just connected or is between two requests.
+pub(crate) const GRACE: Duration = Duration::from_secs(1);
+
+/// The bytes per second from which a transfer makes progress.
+const MIN_RATE: u64 = 8 * 1024;
+
+/// The rate covers between one and two of these periods. They are short, so that the bytes that only fill the buffers of a
+/// stalled client soon stop counting.
+const RATE_PERIOD: Duration = Duration::from_secs(2);
+
+/// What a connection is doing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Activity {
+    /// It is between two requests.
+    Idle,
+    /// It has not completed its handshake or the head of a request.
+    #[default]
+    Head,
+    /// An upload or a download waits for the client.
+    Transfer,
+    /// It carries only event streams, or is upgraded.
+    Stream,
+    /// A request waits for the node or an origin.
+    Working,
+}
+
+/// The state of a connection at one time.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Observation {
+    pub(crate) activity: Activity,
+    pub(crate) requests: u64,
+    /// The bytes in both directions.
+    pub(crate) bytes: u64,
+}
+
+/// The recent history of a connection.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct History {
+    last: Observation,
+    since: Instant,
+    /// Two byte counts with their times. The rate is measured from the older one.
+    older: (u64, Instant),
+    newer: (u64, Instant),
+}
+
+/// What a connection is doing, for how long, and at how many bytes per second.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Progress {
+    activity: Activity,
+    duration: Duration,
+    rate: u64,
+}
+
+/// A connection as the rule sees it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Candidate {
+    pub(super) id: u64,
+    /// `None` for a trusted proxy, which serves many clients.
+    pub(super) network: Option<IpAddr>,
+    pub(super) age: Duration,
+    pub(super) progress: Progress,
+}
+
+impl History {
+    pub(crate) fn new(now: Instant) -> Self {
+        Self { last: Observation::default(), since: now, older: (0, now), newer: (0, now) }
+    }
+
+    /// Adds an observation and returns the progress up to it.
+    pub(crate) fn observe(&mut self, seen: Observation, now: Instant) -> Progress {
+        let sample = (seen.bytes, now);
+        if seen.activity != self.last.activity || seen.requests != self.last.requests {
+            *self = Self { last: seen, since: now, older: sample, newer: sample };
+        } else if now.saturating_duration_since(self.newer.1) >= RATE_PERIOD {
+            self.older = std::mem::replace(&mut self.newer, sample);
+        }
+        let millis = now.saturating_duration_since(self.older.1).as_millis().max(1);
+        let rate = u128::from(seen.bytes.saturating_sub(self.older.0)) * 1000 / millis;
+        Progress {
+            activity: seen.activity,
+            duration: now.saturating_duration_since(self.since),
+            rate: u64::try_from(rate).unwrap_or(u64::MAX),
+        }
+    }
+}
+
+impl Progress {
+    /// Returns whether it is too early to judge the connection.
+    pub(super) fn is_in_grace(self) -> bool {
+        self.duration < GRACE
+    }
+
+    /// Returns why the connection may be evicted, if it may. `holds_most` is whether its address has more than half of all.
+    pub(super) fn verdict(self, holds_most: bool) -> Option<EvictReason> {
+        if self.is_in_grace() {
+            return None;
+        }
+        match self.activity {
+            Activity::Idle => Some(EvictReason::Idle),
+            Activity::Head => Some(EvictReason::Head),
+            Activity::Transfer if self.rate < MIN_RATE => Some(EvictReason::Slow),
+            Activity::Stream if self.rate < MIN_RATE => Some(EvictReason::Stream),
+            Activity::Transfer | Activity::Stream => holds_most.then_some(EvictReason::Share),
+            Activity::Working => None,
+        }
+    }
+}
+
+/// Returns the connections that may be evicted, the first victim first.
+pub(super) fn rank(candidates: &[Candidate]) -> Vec<(u64, EvictReason)> {
+    let mut counts = HashMap::<IpAddr, usize>::new();
+    for network in candidates.iter().filter_map(|candidate| candidate.network) {
+        *counts.entry(network).or_default() += 1;
+    }
+    let half = candidates.len().div_ceil(2);
+    // The connections of a flood soon lose their grace. Until then, it must not displace the streams.
+    let young = candidates.iter().filter(|candidate| candidate.age < GRACE).count();
+    let is_flooded = young > candidates.len().div_ceil(8);
+    let mut victims = Vec::new();
+    for candidate in candidates {
+        let held = candidate.network.and_then(|network| counts.get(&network).copied()).unwrap_or_default();
+        let Progress { duration, rate, .. } = candidate.progress;
+        let Some(reason) = candidate.progress.verdict(held > half) else { continue };
+        let (class, measure) = match reason {
+            EvictReason::Idle => (0, 0),
+            EvictReason::Head => (1, 0),
+            EvictReason::Slow => (2, rate),
+            EvictReason::Share | EvictReason::Stream if is_flooded => continue,
+            EvictReason::Share => (3, rate),
+            EvictReason::Stream => (4, 0),
+        };
+        let weight = if held > half || reason == EvictReason::Stream { held } else { 0 };
+        victims.push(((class, Reverse(weight), measure, Reverse(duration), candidate.id), reason));
+    }
+    victims.sort_unstable_by_key(|(order, _)| *order);
+    // An address gives up working transfers only until it has half.
+    let mut excess = counts.values().max().map_or(0, |most| most.saturating_sub(half));
+    victims.retain(|(_, reason)| {
+        *reason != EvictReason::Share || excess.checked_sub(1).inspect(|less| excess = *less).is_some()
+    });
+    victims.into_iter().map(|((.., id), reason)| (id, reason)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Activity::{Head, Idle, Stream, Transfer, Working};
+    use super::*;
+
+    /// The address (0 for a proxy), the activity, its seconds, and the rate.
+    type Row = (u8, Activity, u64, u64);
+
+    fn order(rows: &[Row]) -> Vec<u64> {
+        let candidate = |(id, &(address, activity, seconds, rate)): (u64, &Row)| {
+            let duration = Duration::from_secs(seconds);
+            let network = (address > 0).then(|| IpAddr::from([192, 0, 2, address]));
+            Candidate { id, network, age: duration, progress: Progress { activity, duration, rate } }
+        };
+        let candidates: Vec<_> = (0..).zip(rows).map(candidate).collect();
+        rank(&candidates).into_iter().map(|(id, _)| id).collect()
+    }
+
+    #[test]
+    fn the_least_progress_gives_way_first() {
+        const FAST: u64 = MIN_RATE;
+        let table: &[(&[Row], &[u64])] = &[
+            (&[(1, Stream, 9, 0), (2, Transfer, 9, 0), (3, Head, 9, 0), (4, Idle, 2, 0)], &[3, 2, 1, 0]),
+            (&[(1, Idle, 2, 0), (2, Idle, 60, 0), (3, Idle, 0, 0)], &[1, 0]),
+            (&[(1, Transfer, 9, 900), (2, Transfer, 2, 5), (3, Transfer, 9, FAST)], &[1, 0]),
+            (&[(1, Working, 60, 0), (2, Head, 0, 0), (3, Stream, 9, FAST)], &[]),
+            (&[(1, Stream, 9, 0), (2, Stream, 3, 0), (2, Stream, 2, 0), (3, Working, 9, 0)], &[1, 2, 0]),
+            (&[(1, Idle, 9, 0), (2, Idle, 4, 0), (2, Idle, 3, 0), (2, Idle, 2, 0)], &[1, 2, 3, 0]),
+            (&[(1, Transfer, 9, FAST); 4], &[0, 1]),
+            (&[(0, Transfer, 9, FAST); 4], &[]),
+            (&[(1, Stream, 9, 0), (2, Head, 0, 0), (3, Head, 0, 0)], &[]),
+        ];
+        for (rows, expected) in table {
+            assert_eq!(order(rows), *expected, "{rows:?}");
+        }
+    }
+
+    #[test]
+    fn the_rate_is_recent_and_each_request_has_a_new_grace() {
+        let start = Instant::now();
+        let mut history = History::new(start);
+        for (second, requests, bytes, verdict) in [
+            (1, 1, 500_000, None),
+            (6, 1, 900_000, None),
+            (11, 1, 900_100, Some(EvictReason::Slow)),
+            (12, 2, 900_200, None),
+            (13, 2, 900_200, Some(EvictReason::Slow)),
+        ] {
+            let seen = Observation { activity: Transfer, requests, bytes };
+            let progress = history.observe(seen, start + Duration::from_secs(second));
+            assert_eq!(progress.verdict(false), verdict, "{second}");
+        }
+    }
+}

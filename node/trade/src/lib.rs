@@ -11,6 +11,7 @@ mod payments;
 mod provider;
 mod released;
 mod replication;
+mod restart;
 mod router;
 mod routing;
 mod shared;

@@ -12,6 +12,7 @@ pub use self::peer_limits::{RemotePeer, StreamLimits};
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use futures::FutureExt;
 use parking_lot::Mutex;
@@ -54,6 +55,10 @@ pub(crate) struct Shared {
     pub(crate) stop: CancellationToken,
     /// Cancelled when the shutdown begins. No new work is then accepted.
     pub(crate) draining: CancellationToken,
+    /// Whether the node waits to restart. It then accepts only the deals of its cluster.
+    pub(crate) is_restarting: AtomicBool,
+    /// The responses to members on bulk connections, which have an end that a restart waits for.
+    pub(crate) member_downloads: TaskTracker,
     pub(crate) tasks: TaskTracker,
     /// The running deals in both directions.
     pub(crate) active_deals: Arc<ActiveDeals>,
@@ -92,6 +97,8 @@ impl Shared {
             regions,
             stop,
             draining,
+            is_restarting: AtomicBool::new(false),
+            member_downloads: TaskTracker::new(),
             tasks,
             active_deals,
             usage_turn: Semaphore::new(1),

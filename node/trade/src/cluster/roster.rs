@@ -34,6 +34,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const TCP_DELAY: u32 = 4;
 /// The time for an attempt to connect, and from its start to the next one.
 const REDIAL: Duration = Duration::from_secs(5);
+/// The number of first attempts that follow each other after [`CHECK_INTERVAL`], because a member that restarts is soon back.
+const QUICK_REDIALS: u32 = 10;
 
 /// A handle to the members of the cluster, which can join and be removed while the node runs. Clones share them.
 #[derive(Clone)]
@@ -333,7 +335,9 @@ impl Roster {
 
     /// Dials a member whenever it does not confirm records. Its connection may be dead then, as after a change of address.
     async fn keep_connected(self, link: Arc<MemberLink>) {
-        let (mut failures, mut checks) = (0, 0_u32);
+        let mut failures = 0;
+        let mut checks = 0_u32;
+        let mut redials = 0_u32;
         loop {
             let has_failed =
                 std::mem::replace(&mut failures, link.failures.load(Ordering::Relaxed)) != failures;
@@ -342,12 +346,14 @@ impl Roster {
             if (has_failed || !self.records().is_reachable(&link.name))
                 && let Some(addresses) = addresses()
             {
-                let pause = sleep(REDIAL);
+                let pause = sleep(if redials < QUICK_REDIALS { CHECK_INTERVAL } else { REDIAL });
                 if !matches!(timeout(REDIAL, self.net().connect(link.peer, addresses)).await, Ok(Ok(()))) {
+                    redials = redials.saturating_add(1);
                     pause.await;
                     continue;
                 }
             }
+            redials = 0;
             checks = if *link.is_connected.borrow() == Some(true) { checks.saturating_add(1) } else { 0 };
             if checks > TCP_DELAY || self.own_id() < link.peer || self.0.own.lock().addresses.is_empty() {
                 let _ = timeout(CHECK_INTERVAL, self.net().keep_tcp(link.peer)).await;

@@ -168,7 +168,9 @@ pub(crate) async fn read_request(
     };
     // The gateway still accepts deploys for a while, and only this node has their files.
     let is_for_cluster = matches!(open.grant, Grant::Member { retrieve: None });
-    if state.shared.draining.is_cancelled() && !is_for_cluster {
+    let is_restarting = state.shared.is_restarting.load(std::sync::atomic::Ordering::Relaxed);
+    let is_member = matches!(open.grant, Grant::Member { .. });
+    if (state.shared.draining.is_cancelled() && !is_for_cluster) || (is_restarting && !is_member) {
         return Err(DealAborted::new(RefusalCode::Busy, "the node is stopping"));
     }
     Ok((open, legacy_start))

@@ -1,0 +1,21 @@
+//! The wait for running transfers before a restart, during which the node still serves its gateway and its cluster.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use crate::Trade;
+
+/// The interval at which the deals are counted.
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+impl Trade {
+    /// Rejects new deals of nodes outside the cluster, and waits until no deal and no download of a member is running.
+    /// Cancel safe.
+    #[doc(hidden)]
+    pub async fn finish_transfers(&self) {
+        self.shared.is_restarting.store(true, Ordering::Relaxed);
+        while self.deals_served() > 0 || !self.shared.member_downloads.is_empty() {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+}

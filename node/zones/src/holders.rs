@@ -6,7 +6,7 @@ use std::time::Duration;
 use http::{HeaderName, HeaderValue, Method, Request, Response, header};
 use parking_lot::RwLock;
 use pop_gateway::hosts::Body;
-use tokio::time::timeout_at;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::failure::Failure;
 use crate::login::Login;
@@ -23,6 +23,10 @@ pub(crate) const PASS_HEADER: HeaderName = HeaderName::from_static("pop-pass");
 const UPGRADE_PREFIX: &[u8] = b"upgrade=";
 /// The number of holders that are tried for a request that can be repeated.
 const MAX_TRIED: usize = 3;
+/// How long requests wait once the last holder of a zone is found missing, because it may be restarting.
+const RESTART_WAIT: Duration = Duration::from_secs(5);
+/// The interval at which they look for it.
+const RESTART_CHECK: Duration = Duration::from_millis(100);
 
 /// The value of [`PASS_HEADER`]. A holder takes one that it does not know for [`Self::Plain`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,6 +97,21 @@ impl Holders {
             (zone.state.is_member_paused(member.number), !member.asker.is_near, member.id.clone())
         });
         members.into_iter().map(|member| member.number).take(MAX_TRIED).collect()
+    }
+
+    /// Pauses a request that has reached no holder, and returns whether it should try again. Only the first seconds of an
+    /// outage delay requests, and only if this node has no origin to ask instead. Cancel safe.
+    pub(crate) async fn wait_for_restart(&self, zone: &ActiveZone) -> bool {
+        if !zone.origins.is_empty() || !self.members().iter().any(|member| zone.holders.contains(&member.id))
+        {
+            return false;
+        }
+        let since = *zone.state.holders_missing.lock().get_or_insert_with(Instant::now);
+        let is_recent = since.elapsed() < RESTART_WAIT;
+        if is_recent {
+            sleep(RESTART_CHECK).await;
+        }
+        is_recent
     }
 
     /// Sends a request to a holder, and waits for at most `silence` after its last byte. Cancel safe.

@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 use std::sync::Once;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use http::StatusCode;
 use parking_lot::Mutex;
 use pop_rpc::OriginCause;
 
@@ -26,10 +27,18 @@ pub(crate) struct ZoneState {
     pub(crate) cuts_in_a_row: AtomicU64,
     /// Why the last request to the origin got no response.
     pub(crate) last_error: Mutex<Option<OriginError>>,
+    /// The failure with which the origin has answered a probe for its start page. A good response ends it.
+    pub(crate) start_page_error: Mutex<Option<StatusCode>>,
+    /// Whether a request or a probe has shown the state of the origin.
+    pub(crate) is_known: AtomicBool,
+    /// When the next probe is due, while one is needed.
+    pub(crate) next_probe: Mutex<Option<Instant>>,
     /// The warning that `s-maxage` cancels other directives.
     pub(crate) stale_warning: Once,
     /// The addresses from which `PURGE` is accepted.
     pub(crate) origin_addresses: OriginAddresses,
+    /// When a request first reached no holder, since the last response of one.
+    pub(crate) holders_missing: Mutex<Option<tokio::time::Instant>>,
     /// The members that have failed, and when.
     paused: Mutex<HashMap<u32, Instant>>,
     /// When this node last checked whether it reaches an origin that a member does not.
@@ -41,6 +50,10 @@ pub(crate) struct ZoneState {
 pub(crate) struct OriginError {
     pub(crate) cause: OriginCause,
     pub(crate) message: String,
+    /// When it last occurred.
+    pub(crate) time: Instant,
+    /// False while it may concern only the URL of its request.
+    pub(crate) is_confirmed: bool,
 }
 
 /// The counts since the start that only zones have. Those that sites have too are `HostCounters`.
@@ -59,10 +72,14 @@ impl ZoneState {
     pub(crate) fn new(origins: usize) -> Self {
         Self {
             failover: Mutex::new(Failover::new(origins)),
+            holders_missing: Mutex::default(),
             health: Mutex::default(),
             errors_in_a_row: AtomicU64::new(0),
             cuts_in_a_row: AtomicU64::new(0),
             last_error: Mutex::default(),
+            start_page_error: Mutex::default(),
+            is_known: AtomicBool::new(false),
+            next_probe: Mutex::default(),
             stale_warning: Once::new(),
             origin_addresses: OriginAddresses::default(),
             paused: Mutex::default(),

@@ -269,21 +269,35 @@ impl Upstream {
         if has_logins {
             head.extensions_mut().insert(NeedsIsolation);
         }
-        for holder in self.holders.reachable(zone).into_iter().take(count) {
-            let sent =
-                self.holders.send(holder, zone, head.clone(), body, silence + self.limits.member).await;
-            failure = Some(match sent {
-                Ok(response) if response.headers().get(MEMBER_HEADER).is_some_and(|kind| kind != FAILED) => {
-                    *zone.state.last_error.lock() = None;
-                    return Ok((holder, response));
+        let is_repeatable = !request.sends_body() && head.method().is_safe();
+        loop {
+            let mut may_repeat = true;
+            for holder in self.holders.reachable(zone).into_iter().take(count) {
+                let sent =
+                    self.holders.send(holder, zone, head.clone(), body, silence + self.limits.member).await;
+                if sent.is_ok() {
+                    *zone.state.holders_missing.lock() = None;
                 }
-                Ok(response) if response.status() == StatusCode::GATEWAY_TIMEOUT => Failure::TimedOut,
-                Ok(response) if response.status() == StatusCode::SERVICE_UNAVAILABLE => Failure::Silent,
-                Ok(_) => Failure::Unreachable,
-                Err(failure @ Failure::Denied { .. }) => return Err(Some(failure)),
-                Err(failure) => failure,
-            });
-            zone.pause_member(holder);
+                // A holder may have passed the request on before its connection ended.
+                may_repeat &= is_repeatable && matches!(sent, Err(Failure::Unreachable));
+                failure = Some(match sent {
+                    Ok(response)
+                        if response.headers().get(MEMBER_HEADER).is_some_and(|kind| kind != FAILED) =>
+                    {
+                        *zone.state.last_error.lock() = None;
+                        return Ok((holder, response));
+                    }
+                    Ok(response) if response.status() == StatusCode::GATEWAY_TIMEOUT => Failure::TimedOut,
+                    Ok(response) if response.status() == StatusCode::SERVICE_UNAVAILABLE => Failure::Silent,
+                    Ok(_) => Failure::Unreachable,
+                    Err(failure @ Failure::Denied { .. }) => return Err(Some(failure)),
+                    Err(failure) => failure,
+                });
+                zone.pause_member(holder);
+            }
+            if !may_repeat || !self.holders.wait_for_restart(zone).await {
+                break;
+            }
         }
         if zone.origins.is_empty() {
             let names = self.holders.names(zone).join(", ");

@@ -1,9 +1,10 @@
 //! The life cycle of the daemon: locks the repository, starts all components, runs until it is stopped, and shuts
 //! down.
 //!
-//! [`Running::stop`] defines the order of a shutdown: no new calls and deals, responses sent, vouchers on disk, network
+//! [`Running::close`] defines the order of a shutdown: no new calls and deals, responses sent, vouchers on disk, network
 //! closed, store synced. A second signal ends the process immediately; the next start then recovers the state.
 
+mod handover;
 mod listen;
 mod records;
 pub(crate) mod reload;
@@ -49,6 +50,10 @@ use crate::{components, influx, ipfs, names, sites};
 
 /// How long a shutdown waits for wallet calls that wait for the chain. The next start resends their messages.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a restart waits for the last requests of peers, while new clients wait. Transfers have had their time.
+const RESTART_DRAIN: Duration = Duration::from_millis(200);
+/// What replaces [`STOP_TIMEOUT`] in a restart, also for peers that do not confirm the end of their connections.
+const RESTART_STOP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What the process should do after the daemon has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +62,13 @@ pub enum Stopped {
     Exit,
     /// Run the program again with the same arguments.
     Restart,
+}
+
+impl Stopped {
+    /// Returns what the latest request asks for, because a request to stop can replace one to restart.
+    fn as_requested(stop: &watch::Sender<Option<StopRequest>>) -> Self {
+        if stop.borrow().is_some_and(|request| request.restart) { Self::Restart } else { Self::Exit }
+    }
 }
 
 /// Checks the configuration and the files that it names, like a start of the daemon, but without opening listeners or
@@ -178,7 +190,11 @@ async fn run_with_signals(
     if let Err(error) = raise_file_limit(config.max_files()) {
         tracing::warn!(%error, "cannot change the limit on open files");
     }
+    let watchdog = crate::watchdog::Watchdog::start();
     let mut on_change = |running: Option<(&NodeState, &Ready)>| {
+        if let Some(watchdog) = &watchdog {
+            watchdog.follow(running.map(|(node, _)| node));
+        }
         if let Some((node, _)) = running {
             current.send_replace(node.settings.subscribe());
         }
@@ -217,7 +233,7 @@ pub(crate) async fn supervise(
         // A shutdown request during the start has the same effect as a crash, from which the next start recovers.
         let mut running = tokio::select! {
             started = Running::start(&blueprint, stop.clone()) => started?,
-            _ = stopping.wait_for(Option::is_some) => return Ok(Stopped::Exit),
+            () = stopping.wait_for(Option::is_some).map(drop) => return Ok(Stopped::as_requested(&stop)),
         };
         on_change(Some((&running.node, &running.ready)));
         let cause = tokio::select! {
@@ -233,10 +249,8 @@ pub(crate) async fn supervise(
         let drain = request.map_or(Duration::ZERO, |request| request.drain);
         match cause {
             StopCause::Requested => {
-                let restart = request.is_some_and(|request| request.restart);
-                crate::cluster::dns::leave(&running.node).await;
-                running.stop(drain).await?;
-                return Ok(if restart { Stopped::Restart } else { Stopped::Exit });
+                running.restart_or_stop(drain).await?;
+                return Ok(Stopped::as_requested(&stop));
             }
             StopCause::TaskEnded(task) => {
                 // The task is the first fault, and explains a shutdown that fails.
@@ -244,7 +258,7 @@ pub(crate) async fn supervise(
                 return Err(DaemonError::TaskEnded(task));
             }
             StopCause::ChainFound => {
-                running.stop(blueprint.config.drain.as_duration()).await?;
+                running.restart_or_stop(blueprint.config.drain.as_duration()).await?;
                 tracing::info!("the chain answers; starting again with it");
             }
         }
@@ -288,6 +302,7 @@ impl Running {
         stop: watch::Sender<Option<StopRequest>>,
     ) -> Result<Self, DaemonError> {
         let mut config = blueprint.config.clone();
+        blueprint.sockets.release_claims();
         let (repo, lock) = open_repo(&blueprint.repo, &mut config)?;
         let mut tasks = Tasks::default();
         let (node, identity) = build_node(blueprint, &repo, config, stop, &mut tasks).await?;
@@ -300,6 +315,7 @@ impl Running {
         start_publishers(&node, identity, &mut tasks);
         let servers = start_servers(&node, &repo, blueprint, &mut tasks).await?;
         tasks.spawn_endless("member record", crate::cluster::keep_published(node.clone()));
+        blueprint.sockets.close_unclaimed();
         let ready = Ready::new(&node, listeners, &servers);
         let Servers { serving, gateway, cluster, .. } = servers;
         crate::settings_check::log_hosts(&node);
@@ -307,10 +323,28 @@ impl Running {
         Ok(Self { repo, _lock: lock, node, serving, gateway, cluster, tasks, ready })
     }
 
+    /// Hands the listening sockets over to the next start, unless there is a request to stop for good.
+    async fn restart_or_stop(self, drain: Duration) -> Result<(), DaemonError> {
+        if handover::wait_for_handover(&self.node, drain).await {
+            self.tasks.probes.cancel();
+            return self.close(RESTART_DRAIN, RESTART_STOP_TIMEOUT).await;
+        }
+        let drain = self.node.stop.borrow().map_or(drain, |request| request.drain);
+        crate::cluster::dns::leave(&self.node).await;
+        self.stop(drain).await
+    }
+
     /// Shuts down the daemon gracefully. Running deals and responses have `drain` to finish after the configured delay.
-    async fn stop(mut self, drain: Duration) -> Result<(), DaemonError> {
+    async fn stop(self, drain: Duration) -> Result<(), DaemonError> {
         let limit = drain.saturating_add(self.node.config.shutdown_delay.as_duration());
         tracing::info!(drain = %pop_units::HumanDuration::new(drain), "stopping");
+        // Each port then closes with its server, so that clients are refused and do not wait.
+        self.node.sockets.close();
+        self.close(limit, STOP_TIMEOUT).await
+    }
+
+    /// Ends all parts in order. Deals and responses have `limit` to finish, and then the tasks have `stop_timeout`.
+    async fn close(mut self, limit: Duration, stop_timeout: Duration) -> Result<(), DaemonError> {
         self.repo.remove_api_files();
         self.tasks.calls.cancel();
         if let Some(serving) = self.serving {
@@ -328,14 +362,15 @@ impl Running {
         for component in self.node.components.iter().rev() {
             component.close(&self.node).await;
         }
+        self.tasks.probes.cancel();
         self.tasks.workers.cancel();
         self.tasks.network.cancel();
         let ended = async {
             while self.tasks.running.join_next().await.is_some() {}
             self.node.wallet.close().await;
         };
-        if tokio::time::timeout(STOP_TIMEOUT, ended).await.is_err() {
-            tracing::warn!("stopping without an answer from the chain");
+        if tokio::time::timeout(stop_timeout, ended).await.is_err() {
+            tracing::warn!("stopping without an answer from the chain or from a peer");
             self.tasks.running.abort_all();
         }
         self.node.upstream.close().await;
@@ -373,7 +408,8 @@ async fn build_node(
 ) -> Result<(NodeState, pop_net::Keypair), DaemonError> {
     let (identity, wallet_key) = load_keys(repo, &config)?;
     // First, so that no other listener of the node gets its previous port.
-    let dashboard = pop_dashboard::Dashboard::open(repo.path(), &config).map_err(DaemonError::Dashboard)?;
+    let dashboard = pop_dashboard::Dashboard::open_kept(repo.path(), &config, blueprint.sockets.clone())
+        .map_err(DaemonError::Dashboard)?;
     let (store, private) = open_stores(repo, &config).await?;
     let _reserve = store.state().lend_reserve();
     repo.restrict_state();

@@ -24,6 +24,7 @@ use crate::node::NodeState;
 use crate::store_faults::StoreFault;
 use crate::tasks::Tasks;
 use crate::traffic::Traffic;
+use crate::vitals::Shortage;
 use crate::web::Gateway;
 use crate::{influx, resources};
 
@@ -31,10 +32,6 @@ use crate::{influx, resources};
 const INTERVAL: Duration = Duration::from_secs(5);
 /// Which of the collections go to InfluxDB: every second one, beginning with the first.
 const IS_FOR_INFLUX: [bool; 2] = [true, false];
-/// The age at which metrics count as out of date. They only get this old if a part of the node hangs.
-const MAX_AGE: Duration = Duration::from_secs(30);
-/// The age at which the node must be restarted. Long enough for a disk that is overloaded.
-const MAX_HANG: Duration = Duration::from_secs(300);
 
 /// A collector of the node's metrics, which answers requests to the admin listener from memory.
 struct NodeMonitor {
@@ -48,7 +45,6 @@ struct NodeMonitor {
 
 /// The metrics that were collected last.
 struct MetricsSnapshot {
-    collected_at: Instant,
     samples: Vec<Sample>,
     /// The reasons of the components why the node is not ready.
     problems: Vec<String>,
@@ -60,7 +56,7 @@ struct ChainProgress {
     since: Instant,
 }
 
-/// Starts to collect metrics, if the admin listener or InfluxDB needs them, and returns the address of that listener.
+/// Starts to watch the node and to collect the metrics that are needed, and returns the address of the admin listener.
 /// It accepts requests until the workers stop, and reports the node as not ready once the shutdown begins.
 ///
 /// # Errors
@@ -74,14 +70,12 @@ pub(crate) async fn start_admin(
     let monitor = Arc::new(NodeMonitor::new(node.clone(), retrievals, tasks.calls.clone(), Instant::now()));
     let status: Arc<dyn NodeStatus> = monitor.clone();
     node.status.get_or_init(|| Arc::downgrade(&status));
-    if node.config.admin_listen.is_some() || node.influx.is_some() || gateway.is_some() {
-        let monitor = Arc::clone(&monitor);
-        tasks.spawn_endless("metrics", async move { monitor.run().await });
-    }
+    let collector = Arc::clone(&monitor);
+    tasks.spawn_endless("metrics", async move { collector.run().await });
     let Some(address) = node.config.admin_listen else { return Ok(None) };
-    let admin = AdminServer::bind(address, monitor, gateway.map(|gateway| gateway.figures.clone())).await?;
+    let admin = AdminServer::bind_kept(&node.sockets, address, monitor, node.recorder.gateway().cloned())?;
     let bound = admin.address().map_err(|source| ServeError::Listen { address, source })?;
-    let serve = admin.run(tasks.workers.clone());
+    let serve = admin.run(tasks.probes.clone());
     tasks.spawn("admin listener", serve.instrument(tracing::info_span!("admin")));
     Ok(Some(bound))
 }
@@ -103,8 +97,8 @@ impl NodeMonitor {
         stopping: CancellationToken,
         now: Instant,
     ) -> Self {
-        let latest =
-            Mutex::new(MetricsSnapshot { collected_at: now, samples: Vec::new(), problems: Vec::new() });
+        node.vitals.on_answer(now);
+        let latest = Mutex::new(MetricsSnapshot { samples: Vec::new(), problems: Vec::new() });
         let chain_progress = Mutex::new(ChainProgress { epoch: ChainEpoch::default(), since: now });
         Self { node, retrievals, stopping, latest, chain_progress }
     }
@@ -113,9 +107,14 @@ impl NodeMonitor {
     async fn run(&self) {
         let peer_id = self.node.net.local_peer_id().to_string();
         for is_for_influx in IS_FOR_INFLUX.into_iter().cycle() {
-            // The gateway needs only the problems.
+            // The gateway and the watchdog need only the problems.
             let is_read = self.node.config.admin_listen.is_some() || self.node.influx.is_some();
-            let samples = if is_read { self.collect().await } else { Vec::new() };
+            let samples = if is_read {
+                self.collect().await
+            } else {
+                self.ping().await;
+                Vec::new()
+            };
             if let Some(writer) = self.node.influx.as_ref().filter(|_| is_for_influx) {
                 let points = influx::metric_points(&samples, &peer_id, SystemTime::now());
                 points.iter().for_each(|point| writer.write(point));
@@ -124,7 +123,8 @@ impl NodeMonitor {
             for component in &self.node.components {
                 problems.extend(component.readiness_problem(&self.node).await);
             }
-            *self.lock_latest() = MetricsSnapshot { collected_at: Instant::now(), samples, problems };
+            *self.lock_latest() = MetricsSnapshot { samples, problems };
+            self.node.vitals.on_answer(Instant::now());
             tokio::time::sleep(INTERVAL).await;
         }
     }
@@ -134,10 +134,12 @@ impl NodeMonitor {
         self.latest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns a description of the problem if no metrics could be collected for `limit`.
-    fn check_age(&self, limit: Duration) -> Option<String> {
-        let age = self.lock_latest().collected_at.elapsed();
-        (age >= limit).then(|| format!("store and network have not answered for {} s", age.as_secs()))
+    /// Waits until the store and the network task have answered.
+    async fn ping(&self) {
+        self.peer_count().await;
+        let store = self.node.store.clone();
+        // Fails only if the node is stopping.
+        let _ = self.node.pool.run(move || store.stats()).await;
     }
 
     /// Reads all metrics of the node.
@@ -242,19 +244,36 @@ impl NodeStatus for NodeMonitor {
         problems.extend(self.node.store_faults.list().iter().map(StoreFault::message));
         problems.extend(check_records(&self.node));
         problems.extend(self.lock_latest().problems.clone());
-        problems.extend(self.check_age(MAX_AGE));
+        problems.extend(self.node.vitals.shortages(Instant::now()).into_iter().map(Shortage::message));
         problems
     }
 
     fn fatal_problem(&self) -> Option<String> {
-        let fault = self.node.store_faults.fatal(Instant::now());
-        fault.map(|fault| fault.message()).or_else(|| self.check_age(MAX_HANG))
+        fatal_problem(&self.node)
     }
 
     /// Returns the metrics that were collected last.
     fn samples(&self) -> Vec<Sample> {
-        self.lock_latest().samples.clone()
+        let mut samples = self.lock_latest().samples.clone();
+        // The collection that would report a hang is what hangs.
+        if let Some(hang) = crate::problems::of_hang(&self.node) {
+            let at = samples.iter().position(|sample| sample.name == "pop_problem").unwrap_or(samples.len());
+            samples.insert(at, hang.sample());
+        }
+        samples
     }
+}
+
+/// Returns whether `/livez` succeeds, also without an admin listener.
+pub(crate) fn is_alive(node: &NodeState) -> impl Future<Output = bool> + use<> {
+    std::future::ready(fatal_problem(node).is_none())
+}
+
+/// Returns the problem that only a restart ends.
+fn fatal_problem(node: &NodeState) -> Option<String> {
+    let now = Instant::now();
+    let fault = node.store_faults.fatal(now).map(|fault| fault.message());
+    fault.or_else(|| node.vitals.fatal(now).map(Shortage::message))
 }
 
 /// Returns why the records keep the node from being ready.

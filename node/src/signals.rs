@@ -70,11 +70,8 @@ pub(crate) async fn watch_signals(
     signals.wait_first().await;
     let drain = drain();
     // This comes before logging, which may block. A drain time that `pop off` has set stays.
-    stop.send_if_modified(|current| {
-        let is_first = current.is_none();
-        current.get_or_insert(StopRequest { drain, restart: false });
-        is_first
-    });
+    // A restart becomes a stop.
+    stop.send_modify(|current| current.get_or_insert(StopRequest { drain, restart: false }).restart = false);
     tracing::info!("stopping; a second signal stops at once");
     signals.wait_for_second().await;
     crate::log::flush_log();

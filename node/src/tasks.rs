@@ -13,6 +13,8 @@ pub(crate) struct Tasks {
     pub(crate) calls: CancellationToken,
     /// Cancelled after the last response and the last deal.
     pub(crate) workers: CancellationToken,
+    /// Stops the admin listener: with the workers, or first in a restart, so that probes wait for the next process.
+    pub(crate) probes: CancellationToken,
     /// Cancelled last.
     pub(crate) network: CancellationToken,
 }

@@ -61,13 +61,25 @@ mod zone;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// Makes mimalloc return its unused pages to the system. By itself, it does so only during later allocations.
+#[expect(unsafe_code, reason = "the crate mimalloc does not wrap this function")]
+fn release_pages() {
+    unsafe extern "C" {
+        fn mi_collect(force: bool);
+    }
+    // SAFETY: The function takes no pointer, and any thread may call it at any time.
+    unsafe { mi_collect(true) }
+}
+
 /// Runs the command, and ends the process without the exit handlers of C libraries. Those of mimalloc and AWS-LC free state
 /// that other threads, which nothing waits for, may still use.
 fn main() {
+    restart::inherit_sockets();
     if cfg!(target_feature = "crt-static") {
         pop_platform::internal::use_built_in_name_services();
     }
     pop_node::internal::log_sled_panics();
+    pop_node::internal::set_page_release(release_pages);
     let code = cli::run();
     // A command has reported its own failure to write.
     let _ = std::io::Write::flush(&mut std::io::stdout());

@@ -3,11 +3,11 @@
 //! The daemon replaces its own process by the program that is then installed. So it stays in its terminal, service or
 //! container.
 
-use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::Command;
+use std::sync::OnceLock;
 use std::time::Duration;
 
+use pop_platform::internal::KeptSockets;
 use pop_platform::process::{SavedCommand, has_ended};
 use pop_rpc::{Client, Error, ErrorCode, NoParams, OffParams, PingParams, Pong};
 use pop_units::HumanDuration;
@@ -20,6 +20,19 @@ use crate::systemd::Service;
 
 /// How long a daemon may take to close its store after its last transfers, and to start again.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// The listening sockets that outlive the program of this process.
+static SOCKETS: OnceLock<KeptSockets> = OnceLock::new();
+
+/// Takes over the sockets of the program that this one has replaced. Must be called before any thread is started.
+pub(crate) fn inherit_sockets() {
+    SOCKETS.get_or_init(KeptSockets::inherit);
+}
+
+/// Returns the sockets that [`replace_process`] passes on.
+pub(crate) fn kept_sockets() -> KeptSockets {
+    SOCKETS.get_or_init(KeptSockets::default).clone()
+}
 
 /// Runs `pop restart`.
 pub(crate) async fn run(context: &Context) -> Result<(), Error> {
@@ -44,10 +57,10 @@ async fn check_settings(client: &Client, context: &Context) -> Result<(), Error>
     }
 }
 
-/// Replaces this process by `program`, with the same arguments. Returns only if that fails.
+/// Replaces this process by `program`, with the same arguments and listening sockets. Returns only if that fails.
 pub(crate) fn replace_process(program: &Path) -> Error {
     pop_node::log::flush_log();
-    let error = Command::new(program).args(std::env::args_os().skip(1)).exec();
+    let error = kept_sockets().exec(program, std::env::args_os().skip(1));
     errors::file_error(program, &error)
 }
 

@@ -21,7 +21,7 @@ use crate::errors::{self, config_error, daemon_error, write_error};
 use crate::interrupt::until_interrupted;
 use crate::output;
 use crate::paths::{command_for, to_absolute};
-use crate::restart::replace_process;
+use crate::restart::{kept_sockets, replace_process};
 use crate::starting::Starting;
 use crate::update::roll_back_if_failing;
 
@@ -203,7 +203,7 @@ async fn run_daemon(mut args: StartArgs, context: &Context) -> Result<(), Error>
         std::future::pending().await
     };
     let ended = tokio::select! {
-        ended = daemon::run(repo, config, Some(ready)) => ended,
+        ended = daemon::run_with_sockets(repo, config, Some(ready), kept_sockets()) => ended,
         never = print_when_ready => never,
     };
     match (ended.map_err(|error| daemon_error(&error))?, installation) {

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use pop_config::Config;
+use pop_platform::internal::KeptSockets;
 use pop_rpc::{Api, DashboardLink, DashboardLogout, DashboardParams, Error, ErrorCode, Result};
 use pop_task::unix_seconds;
 use tokio::net::TcpListener;
@@ -25,6 +26,7 @@ use crate::source::NodeSource;
 pub struct Dashboard {
     file: Arc<LoginFile>,
     hosts: Vec<String>,
+    sockets: KeptSockets,
     /// The address of the listener, once there is one.
     bound: Mutex<Option<SocketAddr>>,
     /// Passes the listener to the task, which closes it when the node stops.
@@ -39,10 +41,23 @@ impl Dashboard {
     /// # Errors
     /// `dashboard_listen` cannot be bound.
     pub fn open(repo: &Path, config: &Config) -> Result<Self> {
+        let sockets = KeptSockets::default();
+        let dashboard = Self::open_kept(repo, config, sockets.clone());
+        // The port is free once the task has ended.
+        sockets.close();
+        dashboard
+    }
+
+    /// Like [`Self::open`], with a socket that stays open during a restart.
+    ///
+    /// # Errors
+    /// `dashboard_listen` cannot be bound.
+    #[doc(hidden)]
+    pub fn open_kept(repo: &Path, config: &Config, sockets: KeptSockets) -> Result<Self> {
         let (listen, hosts) = (config.dashboard_listen, config.dashboard_hosts.clone());
         let (sender, receiver) = mpsc::channel(1);
         let (file, receiver) = (Arc::new(LoginFile::read(repo)), Mutex::new(Some(receiver)));
-        let dashboard = Self { file, hosts, bound: Mutex::default(), sender, receiver };
+        let dashboard = Self { file, hosts, sockets, bound: Mutex::default(), sender, receiver };
         let has_logins = dashboard.file.logins().count(unix_seconds()) > 0;
         if listen.is_some() {
             dashboard.listen(listen)?;
@@ -111,11 +126,10 @@ impl Dashboard {
         let wanted = configured.unwrap_or((Ipv4Addr::LOCALHOST, 0).into());
         let previous = self.file.logins().address;
         let again = previous.filter(|previous| wanted.port() == 0 && wanted.ip() == previous.ip());
-        let (listener, address) =
-            again.and_then(|again| bind(again).ok()).map_or_else(|| bind(wanted), Ok).map_err(|error| {
-                Error::new(ErrorCode::Usage, format!("cannot listen on {wanted} for the dashboard: {error}"))
-                    .with_hint("choose another address with dashboard_listen")
-            })?;
+        let (listener, address) = bind(&self.sockets, wanted, again).map_err(|error| {
+            Error::new(ErrorCode::Usage, format!("cannot listen on {wanted} for the dashboard: {error}"))
+                .with_hint("choose another address with dashboard_listen")
+        })?;
         if previous != Some(address) {
             // Open tabs send their tokens to the program that has the previous address now.
             self.file.logins().end_all();
@@ -133,9 +147,14 @@ impl Dashboard {
     }
 }
 
-fn bind(address: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {
-    let listener = std::net::TcpListener::bind(address)?;
-    listener.set_nonblocking(true)?;
+/// Returns the kept listener for `wanted`, or a new one, which has the address `previous` if that is free.
+fn bind(
+    sockets: &KeptSockets,
+    wanted: SocketAddr,
+    previous: Option<SocketAddr>,
+) -> io::Result<(TcpListener, SocketAddr)> {
+    let addresses: Vec<_> = previous.into_iter().chain([wanted]).collect();
+    let listener = sockets.tcp("dashboard", wanted, || std::net::TcpListener::bind(addresses.as_slice()))?;
     let address = listener.local_addr()?;
     Ok((TcpListener::from_std(listener)?, address))
 }

@@ -20,6 +20,7 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::service::service_fn;
 use pop_http_server::internal::Server;
+use pop_platform::internal::KeptSockets;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -65,7 +66,31 @@ impl AdminServer {
         node: Arc<dyn NodeStatus>,
         gateway: Option<GatewayMetrics>,
     ) -> Result<Self, ServeError> {
-        Ok(Self { listener: listen(address)?, node, gateway })
+        Self::bind_kept(&KeptSockets::default(), address, node, gateway)
+    }
+
+    /// Like [`Self::bind`], with a socket that stays open during a restart. Needs a runtime.
+    ///
+    /// # Errors
+    /// The address cannot be bound.
+    #[doc(hidden)]
+    pub fn bind_kept(
+        sockets: &KeptSockets,
+        address: SocketAddr,
+        node: Arc<dyn NodeStatus>,
+        gateway: Option<GatewayMetrics>,
+    ) -> Result<Self, ServeError> {
+        let bind = || match listen(address) {
+            Ok(listener) => listener.into_std(),
+            Err(ServeError::Listen { source, .. }) => Err(source),
+            Err(error) => Err(std::io::Error::other(error)),
+        };
+        let listener = sockets.tcp("admin", address, bind).and_then(TcpListener::from_std);
+        Ok(Self {
+            listener: listener.map_err(|source| ServeError::Listen { address, source })?,
+            node,
+            gateway,
+        })
     }
 
     /// Returns the address of the listener.

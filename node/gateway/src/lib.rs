@@ -144,12 +144,11 @@ pub mod internal {
     };
     pub use crate::filters::FilterSettings;
     pub use crate::headers::{is_endless, is_event_stream};
-    pub use crate::server::hand_over;
     pub use crate::hosts::service::{SiteTerms, served_site};
     pub use crate::link::forward::{ForwardedLink, ForwardedLinks, relay_link};
     pub use crate::link::{Link, LinkEvent};
-    pub use crate::metrics::shared_refusals;
     pub use crate::memory::GatewayMemory;
+    pub use crate::metrics::shared_refusals;
     pub use crate::released::to_zone_handler;
     pub use crate::request::range::RangeSpec;
     pub use crate::request::visitor::Visitor;
@@ -158,6 +157,7 @@ pub mod internal {
     pub use crate::route::host_table::{Claim, ClaimSource, HostTable, Owner};
     pub use crate::route::{Route, Router};
     pub use crate::secret_file::SecretFile;
+    pub use crate::server::hand_over;
     pub use crate::server::{Generations, bind_next};
     pub use crate::tail::Tail;
     pub use crate::tls::sharing::{CertificatePeers, CertificateSharing};

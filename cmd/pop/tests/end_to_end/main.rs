@@ -6,6 +6,7 @@
 )]
 
 mod account_books;
+mod alerts;
 mod backing_store;
 mod backups;
 mod channels;
@@ -31,6 +32,7 @@ mod ipfs;
 mod manual;
 mod market;
 mod members;
+mod memory;
 mod names;
 mod netlab;
 mod output;
@@ -41,6 +43,7 @@ mod reload;
 mod repair;
 mod replication;
 mod repo_files;
+mod restarts;
 mod secrets;
 mod settings;
 mod several_providers;

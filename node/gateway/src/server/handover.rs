@@ -1,0 +1,160 @@
+//! The search for a moment at which the gateway can stop without failing a request, for a restart.
+//!
+//! The listening sockets stay open, so a client that connects during a pause only waits. If a request outlasts the pause,
+//! the gateway accepts again for a while, and tries anew.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use tokio::time::Instant;
+
+use crate::accept_gate::{AcceptGate, OpenConnection};
+use crate::metrics::GatewayMetrics;
+use crate::server::metered_stream::ConnectionStats;
+
+/// The time in which active clients learn that their connections close.
+const NOTICE: Duration = Duration::from_millis(300);
+/// The longest time without accepting. Its clients also wait for the start of the next process.
+const MAX_PAUSE: Duration = Duration::from_millis(600);
+/// The time without a request that ends a pause. A client may send another request right after a long response.
+const QUIET: Duration = Duration::from_millis(30);
+/// The time between two attempts.
+const RETRY: Duration = Duration::from_millis(1500);
+/// How long a new connection counts as busy without a request. Browsers open some that they never use.
+const FIRST_REQUEST: Duration = Duration::from_secs(3);
+/// The interval at which the connections are checked.
+const TICK: Duration = Duration::from_millis(10);
+/// The time for endless responses and idle connections to close after a hand-over.
+pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_millis(400);
+
+/// The phase of a hand-over. Times count from its beginning.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// Connections are accepted, and responses close them.
+    Notice { since: Duration },
+    /// No connection is accepted.
+    Paused { since: Duration, last_busy: Duration },
+    /// The gateway serves as usual.
+    Serving { since: Duration },
+    /// No connection is accepted, and the gateway may stop.
+    Done,
+}
+
+impl Phase {
+    /// Returns the phase at the time `now`. The first pause that ends after `drain` is the last.
+    fn next(self, now: Duration, drain: Duration, is_busy: bool) -> Self {
+        match self {
+            Self::Notice { since } if now >= since + NOTICE => Self::Paused { since: now, last_busy: now },
+            Self::Paused { last_busy, .. } if !is_busy && now >= last_busy + QUIET => Self::Done,
+            Self::Paused { since, .. } if now >= since + MAX_PAUSE && now >= drain => Self::Done,
+            Self::Paused { since, .. } if now >= since + MAX_PAUSE => Self::Serving { since: now },
+            Self::Paused { since, .. } if is_busy => Self::Paused { since, last_busy: now },
+            Self::Serving { since } if !is_busy || now >= drain.min(since + RETRY) => {
+                Self::Notice { since: now }
+            }
+            Self::Notice { .. } | Self::Paused { .. } | Self::Serving { .. } | Self::Done => self,
+        }
+    }
+
+    fn apply(self, gate: &AcceptGate) {
+        gate.set_closing(!matches!(self, Self::Serving { .. }));
+        gate.set_paused(matches!(self, Self::Paused { .. } | Self::Done));
+    }
+}
+
+/// A guard that lets the gateway serve as usual if a hand-over is cancelled.
+struct ResumeOnDrop<'a>(Option<&'a AcceptGate>);
+
+impl Drop for ResumeOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(gate) = self.0 {
+            Phase::Serving { since: Duration::ZERO }.apply(gate);
+        }
+    }
+}
+
+/// Serves until no request with an end is in progress, for about `drain` at most. The gateway with these metrics then
+/// accepts no connection, and stops without its delay. Dropping the future lets it serve as usual.
+pub fn hand_over(metrics: &GatewayMetrics, drain: Duration) -> BoxFuture<'_, ()> {
+    let gate = metrics.gate();
+    let search = async move {
+        let mut resume = ResumeOnDrop(Some(gate));
+        let began = Instant::now();
+        let mut phase = if gate.has_connections() {
+            Phase::Notice { since: Duration::ZERO }
+        } else {
+            Phase::Paused { since: Duration::ZERO, last_busy: Duration::ZERO }
+        };
+        while phase != Phase::Done {
+            phase.apply(gate);
+            tokio::time::sleep(TICK).await;
+            phase = phase.next(began.elapsed(), drain, gate.is_busy());
+        }
+        resume.0.take();
+    };
+    search.boxed()
+}
+
+impl OpenConnection for ConnectionStats {
+    fn is_busy(&self, age: Duration) -> bool {
+        let stats = self.snapshot();
+        let endless = self.endless_responses.load(Ordering::Relaxed);
+        // The last bytes of an HTTP/2 response can wait for the client after its request has ended.
+        let has_unsent = stats.is_http2 && stats.is_write_blocked && endless == 0;
+        stats.requests_open > endless || has_unsent || (stats.requests_begun == 0 && age < FIRST_REQUEST)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_gateway_stops_in_a_quiet_pause_or_after_the_drain_time() {
+        let ms = Duration::from_millis;
+        let notice = |since| Phase::Notice { since: ms(since) };
+        let paused = |since, last_busy| Phase::Paused { since: ms(since), last_busy: ms(last_busy) };
+        let serving = |since| Phase::Serving { since: ms(since) };
+        for (phase, now, is_busy, expected) in [
+            (notice(0), 290, false, notice(0)),
+            (notice(0), 300, true, paused(300, 300)),
+            (paused(300, 300), 320, false, paused(300, 300)),
+            (paused(300, 300), 330, false, Phase::Done),
+            (paused(300, 300), 500, true, paused(300, 500)),
+            (paused(300, 500), 520, false, paused(300, 500)),
+            (paused(300, 890), 900, true, serving(900)),
+            (serving(900), 2390, true, serving(900)),
+            (serving(900), 2400, true, notice(2400)),
+            (serving(900), 1000, false, notice(1000)),
+            (serving(9900), 10_000, true, notice(10_000)),
+            (paused(10_300, 10_400), 10_410, true, paused(10_300, 10_410)),
+            (paused(10_300, 10_890), 10_900, true, Phase::Done),
+        ] {
+            assert_eq!(phase.next(ms(now), ms(10_000), is_busy), expected, "{phase:?} at {now}");
+        }
+    }
+
+    #[test]
+    fn a_restart_waits_for_first_requests_and_responses_with_an_end() {
+        let stats = ConnectionStats::default();
+        assert!(stats.is_busy(Duration::ZERO));
+        assert!(!stats.is_busy(FIRST_REQUEST));
+        stats.start_request(true);
+        assert!(stats.is_busy(FIRST_REQUEST));
+        stats.endless_responses.store(1, Ordering::Relaxed);
+        assert!(!stats.is_busy(Duration::ZERO));
+        stats.start_request(true);
+        assert!(stats.is_busy(Duration::ZERO));
+    }
+
+    #[tokio::test]
+    async fn only_a_finished_hand_over_leaves_the_listeners_paused() {
+        let metrics = GatewayMetrics::new();
+        assert!(hand_over(&metrics, Duration::ZERO).now_or_never().is_none());
+        assert!(!metrics.gate().is_paused() && !metrics.gate().is_closing());
+        hand_over(&metrics, Duration::ZERO).await;
+        assert!(metrics.gate().is_paused() && metrics.gate().is_closing());
+    }
+}

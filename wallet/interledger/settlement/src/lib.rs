@@ -123,5 +123,12 @@ pub use crate::webhooks::{
 };
 pub use crate::withdrawals::{WithdrawalError, WithdrawalRequests, request_withdrawal};
 
+/// Items for the other crates of this workspace. They can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::schedule::delay as retry_delay;
+    pub use crate::webhooks::{WebhookResponse, post_message};
+}
+
 #[cfg(test)]
 mod tests;

@@ -107,7 +107,7 @@ impl Schedule {
 
 /// Returns how long to wait after a failed attempt to send a request, between half of the maximum and the maximum for
 /// this number of failures.
-fn delay(earlier_failures: u32, jitter: f64) -> Duration {
+pub fn delay(earlier_failures: u32, jitter: f64) -> Duration {
     let longest = FIRST_DELAY.saturating_mul(1 << earlier_failures.min(16)).min(MAX_DELAY);
     longest.mul_f64(0.5 + jitter.clamp(0.0, 1.0) / 2.0)
 }

@@ -7,6 +7,7 @@
 
 mod delivery;
 mod pause;
+mod request;
 mod secret;
 mod webhook_url;
 
@@ -25,6 +26,7 @@ use crate::rows::{self, RowKind};
 
 pub use self::delivery::WebhookDelivery;
 pub use self::pause::{WebhookPause, webhook_pause};
+pub use self::request::{WebhookResponse, post_message};
 pub use self::secret::{InvalidSecret, WebhookSecret};
 pub(crate) use self::webhook_url::is_loopback;
 pub use self::webhook_url::{WebhookUrl, WebhookUrlError};

@@ -8,23 +8,20 @@ use pop_connector::Clock;
 use pop_ilp::Timestamp;
 use pop_ledger::{LedgerDatabase, PostError, Transaction};
 use pop_limiter::is_public_address;
+use reqwest::Client;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
-use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
-use reqwest::redirect::Policy;
-use reqwest::{Client, ClientBuilder};
+use reqwest::header::CONTENT_TYPE;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tracing::warn;
 
 use super::pause::{self, WebhookPause, webhook_pause};
+use super::request::{client, send};
 use super::{EVENTS, Webhook};
 use crate::dispatcher::{Delivery, DeliveryError};
 use crate::event::Event;
 use crate::idempotency::IdempotencyKey;
 use crate::outbox::{Entry, Outbox};
-
-/// The timeout for a request.
-const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A client that sends events to webhooks.
 #[derive(Debug)]
@@ -83,14 +80,11 @@ impl<L: LedgerDatabase, C: Clock> WebhookDelivery<L, C> {
             .header("webhook-timestamp", sent_at)
             .header("webhook-signature", webhook.secret.sign(entry.key.as_str(), sent_at, &body))
             .body(body);
-        // URLs can contain tokens, which must not be logged.
-        let response = request.send().await.map_err(reqwest::Error::without_url)?;
-        let status = response.status();
-        let retry_after = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
-        if let Some(pause) = WebhookPause::of_response(status, retry_after, self.clock.now()) {
+        let response = send(request, || self.clock.now()).await?;
+        if let Some(pause) = response.pause {
             self.begin_pause(webhook, pause).await?;
         }
-        status.is_success().then_some(()).ok_or_else(|| format!("the webhook responded with {status}").into())
+        response.check()
     }
 
     /// Stores the pause for which a webhook has asked, unless it was removed or replaced in the meantime.
@@ -137,12 +131,6 @@ impl<L: LedgerDatabase + 'static, C: Clock + 'static> Delivery for WebhookDelive
             }
         }
     }
-}
-
-/// Returns the builder of the HTTP client for webhooks.
-fn client() -> ClientBuilder {
-    let client = pop_http_client::builder().timeout(TIMEOUT).redirect(Policy::none());
-    client.user_agent(concat!("pop/", env!("CARGO_PKG_VERSION")))
 }
 
 /// A DNS resolver that returns only public addresses. So the owner of a name cannot send requests into the network of

@@ -190,6 +190,8 @@ fn node_unit(command: &str) -> String {
     format!(
         "[Unit]
 Description=pop, a peer-to-peer content delivery node
+# A start can fail for as long as a disk or the network is away.
+StartLimitIntervalSec=0
 
 [Service]
 Type=exec
@@ -200,6 +202,11 @@ Restart=on-failure
 RestartSec=5
 # Wrong usage and a refused key do not get better by themselves.
 RestartPreventExitStatus=2 6 9
+# The node turns the watchdog on, and feeds it while /livez succeeds. WatchdogSec would also kill releases that cannot.
+Environment=WATCHDOG_USEC=120000000
+NotifyAccess=main
+# The default signal would write the keys to a core dump.
+WatchdogSignal=SIGKILL
 NoNewPrivileges=yes
 UMask=0077
 

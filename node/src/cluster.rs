@@ -100,6 +100,7 @@ pub(crate) async fn publish(node: &NodeState) -> Result<(), RecordError> {
                 .tls_listen
                 .is_none_or(|listen| listen.port() == dns::HTTPS_PORT && !listen.ip().is_loopback()),
         has_dns: !config.dns_listen.is_empty(),
+        has_alerts: config.alert_url.is_some(),
     };
     node.roster.publish(profile).await
 }

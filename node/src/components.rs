@@ -5,6 +5,7 @@ use crate::node::AnyComponent;
 /// Returns the components, not yet started. They start and report in this order, and close in the opposite one.
 pub(crate) fn all() -> Vec<Box<dyn AnyComponent>> {
     vec![
+        Box::new(crate::memory_watch::MemoryComponent),
         Box::new(crate::sites::SitesComponent),
         Box::new(crate::damage::DamageComponent),
         Box::new(crate::state_copies::StateCopiesComponent::default()),
@@ -14,8 +15,9 @@ pub(crate) fn all() -> Vec<Box<dyn AnyComponent>> {
         Box::new(crate::in_place::InPlaceComponent),
         Box::new(crate::shares::SharesComponent),
         Box::new(crate::zones::ZonesComponent::default()),
+        Box::new(crate::outages::OutagesComponent),
         Box::new(crate::cluster::ClusterComponent),
-        Box::new(crate::health::HealthComponent),
+        Box::new(crate::health::HealthComponent::default()),
         Box::new(crate::names::NamesComponent),
         Box::new(crate::ipfs::IpfsComponent::default()),
     ]

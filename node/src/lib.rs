@@ -2,6 +2,7 @@
 //!
 //! The crate connects the parts of a node, and implements the control API and the content of the gateway with them.
 
+mod alerts;
 mod api;
 mod certificates;
 mod checks;
@@ -25,9 +26,12 @@ pub mod log;
 mod losses;
 mod lost_settings;
 mod lost_stores;
+mod memory;
+mod memory_watch;
 mod monitor;
 mod names;
 mod node;
+mod outages;
 mod problems;
 mod publish;
 mod released;
@@ -45,6 +49,8 @@ mod store_health;
 mod tasks;
 mod ticket_reach;
 mod traffic;
+mod vitals;
+mod watchdog;
 mod web;
 mod websites;
 mod zones;
@@ -62,9 +68,11 @@ pub mod internal {
     pub use pop_content::output::check_writable;
     pub use pop_zones::internal::{UnusedRule, ZonesByPath, lost_bypasses, unused_rules};
 
+    pub use crate::alerts::send_test_alert;
     pub use crate::in_place::DOWNLOAD_FOLDER;
     pub use crate::losses::find_losses;
     pub use crate::lost_settings::record_lost_settings;
+    pub use crate::memory_watch::set_page_release;
     pub use crate::repair::{LostRows, StoreRepair, repair_repo};
     pub use crate::resources::is_disk_full;
     pub use crate::shares::is_spooled;
@@ -93,11 +101,11 @@ pub mod backup {
 /// The settings of a node.
 pub mod config {
     pub use pop_config::{
-        AccessLogFormat, ChainChoice, Config, ConfigCheckError, ConfigEntry, ConfigError, EncryptionChoice,
-        FetchChoice, IpfsMode, LockedConfigFile, LogFormat, LogLevel, MirrorKind, Network, Origin,
-        ParseZoneError, Percent, RoutingChoice, SETTINGS, SellChoice, ServeChoice, SettingInfo, SwitchChoice,
-        Toggle, WriteError, Zone, ZonePolicies, ZonePolicy, ZonePolicyError, ZoneRule, add_in_file,
-        remove_in_file, set_in_file, write_template,
+        AccessLogFormat, AlertUrl, ChainChoice, Config, ConfigCheckError, ConfigEntry, ConfigError,
+        EncryptionChoice, FetchChoice, IpfsMode, LockedConfigFile, LogFormat, LogLevel, MirrorKind, Network,
+        Origin, ParseAlertUrlError, ParseZoneError, Percent, RoutingChoice, SETTINGS, SellChoice,
+        ServeChoice, SettingInfo, SwitchChoice, Toggle, WriteError, Zone, ZonePolicies, ZonePolicy,
+        ZonePolicyError, ZoneRule, add_in_file, remove_in_file, set_in_file, write_template,
     };
 }
 

@@ -48,6 +48,8 @@ pub(crate) enum ConfigCommand {
         /// What to remove
         value: String,
     },
+    /// Send a test message to alert_url
+    TestAlert,
 }
 
 /// Runs `pop config`.
@@ -105,6 +107,7 @@ pub(crate) async fn run(command: ConfigCommand, context: &Context) -> Result<(),
             }
             show_value(&key, &value, context).await;
         }
+        ConfigCommand::TestAlert => test_alert(context).await?,
         ConfigCommand::Add { key, value } => {
             let list = config::add_in_file(&config_path(context)?, &key, &value)
                 .map_err(|error| write_error(&error))?;
@@ -116,6 +119,16 @@ pub(crate) async fn run(command: ConfigCommand, context: &Context) -> Result<(),
             show_value(&key, &list, context).await;
         }
     }
+    Ok(())
+}
+
+/// Sends a test message to the URL in the settings.
+async fn test_alert(context: &Context) -> Result<(), Error> {
+    let url = context.load_config()?.alert_url.ok_or_else(|| {
+        Error::new(ErrorCode::Usage, "alert_url is not set").with_hint("run `pop config set alert_url URL`")
+    })?;
+    pop_node::internal::send_test_alert(&url).await?;
+    context.output.show(&json!({ "ok": true }), |_| format!("{} has accepted the test message", url.host()));
     Ok(())
 }
 
@@ -143,6 +156,9 @@ pub(crate) fn config_path(context: &Context) -> Result<PathBuf, Error> {
 /// Applies a changed setting to the running node, if there is one, and prints it with its new value.
 async fn show_value(key: &str, value: &str, context: &Context) {
     let reloaded = reload::after_change(&[&key.replace('-', "_")], context).await;
+    let secret =
+        value.trim().parse::<config::AlertUrl>().ok().filter(|_| key.replace('-', "_") == "alert_url");
+    let value = secret.map_or_else(|| value.to_owned(), |url| url.redacted());
     let mut shown = json!({ "key": key, "value": value });
     if let (Some(fields), Some(reloaded)) = (shown.as_object_mut(), reloaded) {
         fields.insert("reload".to_owned(), json!(reloaded));

@@ -128,6 +128,10 @@ wallet:
   # it as `chain-token`, and set settings.chain_token_file to /etc/pop/wallet/chain-token.
   existingSecret: ""
 
+alerts:
+  # A Secret whose key `url` gets a message when a problem begins and when it ends: see docs/guides/alerts.md. Off when empty.
+  existingSecret: ""
+
 # Other settings of `pop start` as strings, like price: "0.01 FIL/GiB".
 settings: {}
 

@@ -19,7 +19,8 @@ use super::{BackupContent, RestoreError};
 const INCLUDED: [&str; 8] =
     ["identity.key", "config.toml", "chain.token", "rpc.token", "peers", "keystore", "acme", RESTORED];
 /// Those that are backed up in another form, or that only a running node needs.
-const EXCLUDED: [&str; 23] = [
+const EXCLUDED: [&str; 24] = [
+    "alerts.json",
     "ipfs-announced",
     "ipfs-servers",
     "blocks",
@@ -169,6 +170,9 @@ impl BackupContent {
                 notes.extend(
                     copy.map(|copy| format!("{key} is now {copy:?} in the repo, instead of {value:?}")),
                 );
+            } else if key == "alert_url" {
+                // The notes are printed, and the URL is a secret.
+                flags.push("--alert-url URL".to_owned());
             } else {
                 let value = copy.map_or_else(|| value.clone(), |copy| repo.join(copy).display().to_string());
                 flags.push(format!("--{} {value:?}", key.replace('_', "-")));

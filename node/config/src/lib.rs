@@ -8,6 +8,7 @@
 //! `POP_*` variables that match no setting are ignored, because some have other uses (`POP_REPO`,
 //! `POP_WALLET_PASSPHRASE`). One that differs from a setting in a single letter causes a warning.
 
+mod alert_url;
 mod check;
 mod document;
 mod entry_points;
@@ -40,6 +41,7 @@ use pop_net::PeerRule;
 use pop_units::{AttoFil, ByteCount, ByteRate, ConfiguredPrice, ExchangeRate, HumanDuration, PricePerByte};
 use pop_upstream::BaseUrl;
 
+pub use alert_url::{AlertUrl, ParseAlertUrlError};
 pub use check::ConfigCheckError;
 pub use error::ConfigError;
 pub use file::{LockedConfigFile, WriteError, add_in_file, remove_in_file, set_in_file, write_template};
@@ -213,8 +215,8 @@ settings! {
     monthly_cap: Option<ByteCount> = "" => LIVE;
     /// Maximum number of connections to other nodes.
     max_connections: NonZeroUsize = "500";
-    /// Memory use above which this node rejects incoming connections; unlimited when empty.
-    max_memory: Option<ByteCount> = "";
+    /// Memory that this node sizes its caches for, and above which it rejects connections; a cgroup's limit sizes them too.
+    max_memory: Option<ByteCount> = "" => LIVE;
     /// Maximum number of file descriptors (open files and sockets); the system's limit when 0.
     max_open_files: u32 = "0";
     /// Price that other nodes pay for content from this node, like 0.01 FIL/GiB or 0.50 USD/TiB.
@@ -361,6 +363,9 @@ settings! {
     tls_key_file: Option<PathBuf> = "" => LIVE;
     /// Address for /startupz, /livez, /readyz and /metrics, which need no authentication; off when empty.
     admin_listen: Option<SocketAddr> = "";
+    /// URL that gets a message when a problem begins and when it ends: a topic of ntfy, or a webhook of Slack, Mattermost or
+    /// Discord; off when empty.
+    alert_url: Option<AlertUrl> = "" => LIVE;
     /// Address of the dashboard, like 127.0.0.1:41507; when empty, `pop dashboard` opens a free port on loopback. An address
     /// outside loopback needs dashboard_hosts.
     dashboard_listen: Option<SocketAddr> = "";
@@ -463,9 +468,12 @@ impl Config {
         (self.max_open_files > 0).then(|| self.max_open_files.into())
     }
 
-    /// Converts all values to their API type.
+    /// Converts all values to their API type. The secret parts of `alert_url` are hidden.
     pub fn show(&self) -> pop_rpc::EffectiveConfig {
-        let values = self.entries().into_iter().map(|entry| {
+        let values = self.entries().into_iter().map(|mut entry| {
+            if let Some(url) = self.alert_url.as_ref().filter(|_| entry.key == "alert_url") {
+                entry.value = url.redacted();
+            }
             let origin = entry.origin.to_string();
             (entry.key.to_owned(), pop_rpc::ConfigValue { value: entry.json(), origin })
         });

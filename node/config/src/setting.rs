@@ -75,7 +75,7 @@ elements! {
     "PEER|NETWORK": pop_net::PeerRule;
     "PORT": NonZeroU16;
     "RATE": ExchangeRate;
-    "URL": BackingStoreUrl, BaseUrl;
+    "URL": super::AlertUrl, BackingStoreUrl, BaseUrl;
     "ZONE": super::Zone;
 }
 

@@ -127,6 +127,11 @@ spec:
             - name: POP_WALLET_PASSPHRASE_FILE
               value: /etc/pop/wallet/passphrase
             {{- end }}
+            {{- with (.Values.alerts).existingSecret }}
+            - name: POP_ALERT_URL
+              valueFrom:
+                secretKeyRef: {name: {{ quote . }}, key: url}
+            {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}

@@ -30,6 +30,9 @@ pub struct MemberProfile {
     pub has_https: bool,
     /// Whether it is a name server.
     pub has_dns: bool,
+    /// Whether it has the setting `alert_url`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_alerts: bool,
 }
 
 impl MemberProfile {

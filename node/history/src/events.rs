@@ -72,7 +72,9 @@ impl<S: Subscriber> Layer<S> for WarningLayer {
         let (mut message, mut subject) = (String::new(), String::new());
         event.record(&mut |field: &Field, value: &dyn fmt::Debug| match field.name() {
             "message" => message = plain_words(&format!("{value:?}")),
-            name @ ("site" | "zone" | "domains" | "member" | "subject") => subject = format!(" ({name} {value:?})"),
+            name @ ("site" | "zone" | "domains" | "member" | "subject") => {
+                subject = format!(" ({name} {value:?})")
+            }
             _ => {}
         });
         let kind = if level == Level::ERROR { NodeEventKind::Error } else { NodeEventKind::Warning };

@@ -33,6 +33,7 @@ use crate::current::Current;
 use crate::gateway_urls::GatewayUrls;
 use crate::store_faults::StoreFaults;
 use crate::traffic::Traffic;
+use crate::vitals::Vitals;
 
 /// A handle to the parts of the running daemon, such as its store, network and wallet. Clones share them.
 #[derive(Clone)]
@@ -45,6 +46,8 @@ pub(crate) struct NodeState {
     /// The times at which the members were last seen, in seconds since 1970.
     pub(crate) seen_members: Arc<std::sync::Mutex<std::collections::HashMap<pop_net::PeerId, u64>>>,
     pub(crate) store_faults: StoreFaults,
+    pub(crate) memory: crate::memory::NodeMemory,
+    pub(crate) vitals: Vitals,
 }
 
 /// The parts of a [`NodeState`].
@@ -56,6 +59,10 @@ pub(crate) struct NodeParts {
     pub(crate) settings: watch::Sender<Config>,
     /// Locked while changed settings are applied.
     pub(crate) reloading: Mutex<()>,
+    /// The error because of which the node runs with earlier settings than those of its file.
+    pub(crate) fallback_cause: watch::Sender<Option<String>>,
+    /// The addresses on which the node has accepted peers since its start.
+    pub(crate) peer_listeners: OnceLock<Vec<pop_net::Multiaddr>>,
     /// The repository directory.
     pub(crate) repo: PathBuf,
     /// The content that all nodes may fetch.
@@ -161,11 +168,13 @@ impl NodeState {
             list_websites(&all_sites, &zones)
         });
         Self {
+            memory: crate::memory::NodeMemory::new(&parts.config),
             parts: Arc::new(parts),
             sites,
             recorder,
             seen_members: Arc::default(),
             store_faults: StoreFaults::default(),
+            vitals: Vitals::default(),
             name_publisher: NamePublisher::new(names.clone()),
             names,
         }

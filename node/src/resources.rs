@@ -56,15 +56,14 @@ pub fn is_disk_full(dir: &Path) -> bool {
 /// The interval at which the use of memory and descriptors is compared with the limits.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Sets the overload flag while this process uses too much memory, and logs when it rejects connections. Never returns.
+/// Logs when this process rejects connections for lack of memory or descriptors. Never returns.
 ///
-/// The flag does not depend on descriptors, because each listener checks them when it accepts a connection.
-pub(crate) async fn watch_resources(overload: &Overload, max_memory: Option<ByteCount>) {
+/// The overload flag does not depend on descriptors, because each listener checks them when it accepts a connection.
+pub(crate) async fn watch_resources(overload: &Overload) {
     let mut was_rejecting = false;
     loop {
         let (memory, files) = (resident_memory(), open_file_count());
-        let lacks_memory = is_above(memory, max_memory);
-        overload.set(lacks_memory);
+        let lacks_memory = overload.check().is_err();
         let is_rejecting = lacks_memory || lacks_descriptors(files, file_limit());
         if is_rejecting && !was_rejecting {
             tracing::warn!(?memory, ?files, "rejecting new connections until fewer resources are in use");
@@ -98,10 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn connections_are_rejected_above_the_limit_on_memory_or_files() {
-        let mib = |count| Some(ByteCount::MIB.saturating_mul(count));
-        assert!(!is_above(mib(100), mib(200)) && is_above(mib(201), mib(200)));
-        assert!(!is_above(mib(100), None) && !is_above(None, mib(1)));
+    fn connections_are_rejected_above_the_limit_on_files() {
         assert!(!lacks_descriptors(Some(800), Some(1000)) && lacks_descriptors(Some(900), Some(1000)));
         assert!(!lacks_descriptors(Some(900), None) && !lacks_descriptors(None, Some(1)));
     }

@@ -40,7 +40,6 @@ struct TrafficState {
     time_zone: TimeZone,
     usage: Mutex<CountedUsage>,
     overload: Overload,
-    max_memory: Option<ByteCount>,
 }
 
 /// The traffic of the current month, and how much of the shaper's traffic it already includes.
@@ -73,14 +72,12 @@ impl Traffic {
             let month = serde_json::from_slice(&row);
             month.inspect_err(|error| tracing::warn!(%error, "the traffic of this month is unknown")).ok()
         });
-        let max_memory = settings.borrow().max_memory;
         let traffic = Self(Arc::new(TrafficState {
             shaper: Shaper::default(),
             settings,
             time_zone: local_time_zone(),
             usage: Mutex::new(CountedUsage { month: month.unwrap_or_default(), counted: ByteCount::ZERO }),
             overload: Overload::default(),
-            max_memory,
         }));
         traffic.update(traffic.0.local_time(now));
         Ok(traffic)
@@ -129,7 +126,7 @@ impl Traffic {
                 }
             }
         };
-        let watcher = resources::watch_resources(&self.0.overload, self.0.max_memory);
+        let watcher = resources::watch_resources(&self.0.overload);
         let _ = stop.run_until_cancelled(futures::future::join3(shaping, checks, watcher)).await;
         self.apply_settings();
         self.store_usage(&state, &pool).await;

@@ -85,6 +85,7 @@ pub mod internal {
     pub use crate::file_places::{FilePlace, MIN_IN_PLACE};
     pub use crate::objects::StoredObject;
     pub use crate::objects::record::{BodyKind, MAX_BODIES, Object, ObjectBody};
+    pub use crate::state::database::set_state_cache;
     pub use crate::state::{Section, StateReport, accepts_rows};
     pub use crate::store::damage::pin_as_damaged;
     pub use crate::store::disk_space::{SharedDisk, max_size_on_disk};

@@ -13,8 +13,8 @@ use std::fs;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -53,6 +53,8 @@ pub(crate) struct ObjectLog {
     undeleted: Mutex<Vec<Arc<ObjectFile>>>,
     latest_time: AtomicU64,
     damage_count: AtomicU64,
+    /// The number of objects for which the tables have memory, or `usize::MAX`.
+    pub(crate) max_count: AtomicUsize,
 }
 
 #[derive(Default)]
@@ -121,6 +123,7 @@ impl ObjectLog {
             undeleted: Mutex::default(),
             latest_time: 0.into(),
             damage_count: 0.into(),
+            max_count: usize::MAX.into(),
         };
         // After a crash, hints can list records that were replaced. The newer one is later in this order.
         let mut found: Vec<_> = names.iter().filter_map(|name| Queue::parse(name.to_str()?)).collect();

@@ -10,7 +10,7 @@
 
 mod batch;
 mod copies;
-mod database;
+pub(crate) mod database;
 mod files;
 mod inspection;
 mod journal;

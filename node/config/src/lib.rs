@@ -442,14 +442,7 @@ impl Config {
     /// # Errors
     /// The file cannot be read, or a source has an unknown key or an invalid value.
     pub fn load(repo: &Path, flags: &[(&str, String)]) -> Result<Self, ConfigError> {
-        let text = document::read(&repo.join("config.toml"))?;
-        let environment: Vec<_> = std::env::vars_os()
-            .map(|(name, value)| (name.to_string_lossy().into(), value.to_string_lossy().into()))
-            .collect();
-        let layers = Layers::new(text.as_deref(), &environment, flags)?;
-        let mut config = Self::from_layers(&layers)?;
-        config.resolve_paths(repo);
-        Ok(config)
+        internal::load_replacing(repo, flags, |_, _| None)
     }
 
     /// Returns whether the configuration file, the environment or a flag sets `key`. Otherwise, the setting has its
@@ -485,14 +478,39 @@ impl Config {
 pub mod internal {
     //! Items for the other crates of pop, which can change in any release.
 
+    use std::path::Path;
+
+    use crate::layer::Layers;
+    use crate::{Config, ConfigError, SettingInfo, document};
+
     pub use crate::repo::restore_marker::RestoreMarker;
     pub use crate::zone::{find_zone, matches_wildcard, socket_path};
     pub use crate::zone_policy::fingerprint::parse_fingerprint;
     pub use crate::zone_policy::request_headers::read_request_headers;
     pub use crate::zone_policy::{is_outside, published_options, without_origins};
 
-    /// Returns the source of the value of a setting. Unlike [`Config::entries`](super::Config::entries), it formats no value.
-    pub fn origin_of(config: &super::Config, key: &str) -> super::Origin {
+    /// Loads the settings like [`Config::load`]. `replace` gets each text of the file and each default, and may return another.
+    ///
+    /// # Errors
+    /// As [`Config::load`].
+    pub fn load_replacing(
+        repo: &Path,
+        flags: &[(&str, String)],
+        replace: impl Fn(&SettingInfo, &str) -> Option<String>,
+    ) -> Result<Config, ConfigError> {
+        let text = document::read(&repo.join("config.toml"))?;
+        let environment: Vec<_> = std::env::vars_os()
+            .map(|(name, value)| (name.to_string_lossy().into(), value.to_string_lossy().into()))
+            .collect();
+        let mut layers = Layers::new(text.as_deref(), &environment, flags)?;
+        layers.replace(replace);
+        let mut config = Config::from_layers(&layers)?;
+        config.resolve_paths(repo);
+        Ok(config)
+    }
+
+    /// Returns the source of the value of a setting. Unlike [`Config::entries`], it formats no value.
+    pub fn origin_of(config: &Config, key: &str) -> super::Origin {
         config.origin(key)
     }
 

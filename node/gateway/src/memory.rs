@@ -9,6 +9,26 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use pop_dag::Buf;
 use pop_units::ByteCount;
 
+/// The gateway's shares of the memory of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GatewayMemory {
+    /// The table of prepared responses, with the bodies in it.
+    pub prepared: ByteCount,
+    /// The caches for blocks, paths and file nodes.
+    pub content: ByteCount,
+    /// The data that is waiting to be sent. It applies when the gateway starts.
+    pub send: ByteCount,
+}
+
+impl GatewayMemory {
+    /// The shares on a machine with enough memory.
+    pub const FULL: Self = Self {
+        prepared: ByteCount::new(32 << 20),
+        content: ByteCount::new(28 << 20),
+        send: ByteCount::new(32 << 20),
+    };
+}
+
 /// A limit on memory usage, from which memory can be reserved. Reserving never waits, but fails if too little memory is
 /// free.
 #[derive(Debug)]

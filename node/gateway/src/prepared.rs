@@ -2,7 +2,7 @@
 
 pub(crate) mod key;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use http::{HeaderMap, StatusCode};
 use pop_dag::{Buf, is_leaf};
@@ -13,14 +13,14 @@ use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
 use self::key::RequestKey;
 use crate::counters::CacheResult;
 use crate::extensions::{SentFile, ServedRoot};
-use crate::memory::MemoryBudget;
+use crate::memory::{GatewayMemory, MemoryBudget, MemoryReservation};
 use crate::route::Route;
 use crate::route::handler::OfferedEntry;
 
 /// The memory limit for the table, with the bodies in it.
-const MEMORY: ByteCount = ByteCount::new(32 << 20);
+const MEMORY: ByteCount = GatewayMemory::FULL.prepared;
 /// The memory limit for those bodies and for the ones that have left the table, but are still being sent.
-const BODY_MEMORY: ByteCount = ByteCount::new(40 << 20);
+const BODY_MEMORY: ByteCount = ByteCount::new(MEMORY.get() / 4 * 5);
 /// The size of the largest body that is kept in memory: one leaf.
 const MAX_BODY: ByteCount = ByteCount::MIB;
 /// The number of locks of the table. Each has its share of the memory, which must hold several large bodies.
@@ -34,6 +34,8 @@ const HEADER_OVERHEAD: usize = 112;
 pub(crate) struct PreparedResponses {
     pub(crate) table: Cache<RequestKey, Arc<PreparedResponse>, EntryWeight>,
     pub(crate) bodies: Arc<MemoryBudget>,
+    /// The part of `bodies` that a smaller table must not use.
+    withheld: Mutex<MemoryReservation>,
 }
 
 /// The state of the gateway from before a request was handled in full.
@@ -68,6 +70,7 @@ impl PreparedResponses {
             .weight_capacity(MEMORY.get())
             .estimated_items_capacity(MEMORY.as_usize() >> 13);
         let options = options.build().expect("both capacities are set");
+        let bodies = MemoryBudget::new(BODY_MEMORY);
         Self {
             table: Cache::with_options(
                 options,
@@ -75,8 +78,17 @@ impl PreparedResponses {
                 DefaultHashBuilder::default(),
                 DefaultLifecycle::default(),
             ),
-            bodies: MemoryBudget::new(BODY_MEMORY),
+            withheld: Mutex::new(bodies.empty_reservation()),
+            bodies,
         }
+    }
+
+    /// Changes the memory of the table, and evicts what does not fit.
+    pub(crate) fn resize(&self, size: ByteCount) {
+        self.table.set_capacity(size.get());
+        let excess = BODY_MEMORY.saturating_sub(ByteCount::new(size.get() / 4 * 5));
+        // This fails while clients hold too many evicted bodies. The node calls again as long as it lacks memory.
+        self.withheld.lock().unwrap_or_else(PoisonError::into_inner).try_resize(excess, ByteCount::ZERO);
     }
 }
 

@@ -270,7 +270,11 @@ impl GatewayServer {
         stop: CancellationToken,
         drain: Box<dyn FnOnce() -> Duration + Send>,
     ) {
-        let lists = stop.run_until_cancelled(reload_lists(self.gateway));
+        let upkeep = futures::future::join(
+            reload_lists(Arc::clone(&self.gateway)),
+            crate::cache_sizes::follow_shares(self.gateway, signals.replaced.clone()),
+        );
+        let lists = stop.run_until_cancelled(upkeep);
         let http = accept::serve(Arc::clone(&state), self.http, None);
         let https = async {
             let Some(TlsListener { listener, setup }) = self.https else { return };

@@ -192,6 +192,7 @@ pub(super) async fn open_stores(
     config: &Config,
 ) -> Result<(Store, PrivateContent), DaemonError> {
     let path = repo.path().to_owned();
+    crate::memory::size_databases(config);
     let mut options = store_options(config);
     // A store keeps the space of two segments free, and that of a temporary node has few blocks of its own.
     if crate::in_place::download_folder(&path).is_some() {

@@ -58,6 +58,7 @@ impl NextGateway {
         let Some(mut settings) = settings::gateway_settings(config, &node.repo) else { return Ok(next) };
         settings.limits.shaper = node.traffic.shaper().clone();
         settings.limits.overload = node.traffic.overload().clone();
+        settings.limits.send_memory = node.memory.gateway.borrow().send;
         let local_ip = match gateway_urls::local_ip() {
             Some(routed) => Some(routed),
             // A network without a way to the internet has no default route.

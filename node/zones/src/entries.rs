@@ -5,7 +5,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::SystemTime;
 
 use parking_lot::Mutex;
@@ -34,7 +34,7 @@ const SAVED_AT_ONCE: usize = 256;
 pub(crate) struct Entries {
     table: Mutex<EntryTable>,
     pub(crate) objects: Objects,
-    max_memory: usize,
+    max_memory: AtomicUsize,
     /// Notified when there is something to save.
     pub(crate) changed: Notify,
     /// Notified after each save.
@@ -77,11 +77,26 @@ impl Entries {
         Self {
             table,
             objects,
-            max_memory,
+            max_memory: max_memory.into(),
             changed: Notify::new(),
             saved: Notify::new(),
             saving: Mutex::new(()),
         }
+    }
+
+    /// Changes the limit on memory, and takes saved entries out of memory if there are too many.
+    pub(crate) fn set_max_memory(&self, max_memory: usize) {
+        self.max_memory.store(max_memory, Ordering::Relaxed);
+        // The first turn through the queue may only take the marks from the keys that were used.
+        let steps = 2 * self.table.lock().queue.len().div_ceil(MAX_EXAMINED);
+        for _ in 0..steps {
+            let unloaded = self.table.lock().unload(max_memory);
+            drop(unloaded);
+        }
+    }
+
+    fn max_memory(&self) -> usize {
+        self.max_memory.load(Ordering::Relaxed)
     }
 
     /// Returns the entries of a key that are in memory, the newest first.
@@ -130,7 +145,7 @@ impl Entries {
         if entries.is_empty() {
             self.change(&mut table, &key, |_| {});
         }
-        let unloaded = table.unload(self.max_memory);
+        let unloaded = table.unload(self.max_memory());
         // Freeing them takes long enough to make others wait.
         drop((table, unloaded));
         Some(entries)
@@ -157,7 +172,7 @@ impl Entries {
             entries.insert(position, Arc::clone(entry));
             keep_newest(entries, entry, MAX_VARIANTS + 1);
         });
-        let unloaded = table.unload(self.max_memory);
+        let unloaded = table.unload(self.max_memory());
         drop((table, unloaded));
     }
 
@@ -203,7 +218,7 @@ impl Entries {
     /// Returns whether unsaved entries may take too much memory.
     pub(crate) fn has_backlog(&self) -> bool {
         let table = self.table.lock();
-        table.memory > self.max_memory + self.max_memory / 2 && !table.unsaved.is_empty()
+        table.memory > self.max_memory() / 2 * 3 && !table.unsaved.is_empty()
     }
 
     #[cfg(test)]
@@ -252,7 +267,7 @@ impl Entries {
             drop(table);
             self.saved.notify_waiters();
         }
-        while !self.table.lock().unload(self.max_memory).is_empty() {}
+        while !self.table.lock().unload(self.max_memory()).is_empty() {}
         (unneeded, result)
     }
 

@@ -75,10 +75,11 @@ pub mod internal {
     pub use crate::unused_rules::{UnusedRule, ZonesByPath, lost_bypasses, unused_rules};
     pub use crate::zones::buckets::{test_bucket, test_doubtful_buckets};
     pub use crate::zones::cluster::ClusterZones;
+    pub use crate::zones::probes::{probe_doubtful_origins, unconfirmed_errors};
     pub use crate::zones::registries::{is_for_registry, registries_route};
     pub use crate::zones::{
-        alias_target, find_rule, remote_holders, set_eviction_guards, unmatched_rules, zone_claims,
-        zone_counters,
+        alias_target, find_rule, remote_holders, set_entry_memory, set_eviction_guards, unmatched_rules,
+        zone_claims, zone_counters,
     };
 }
 

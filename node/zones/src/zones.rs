@@ -4,6 +4,7 @@ mod activation;
 pub(crate) mod buckets;
 mod checks;
 pub(crate) mod cluster;
+pub(crate) mod probes;
 pub(crate) mod registries;
 mod table;
 
@@ -417,6 +418,11 @@ pub fn set_eviction_guards(
 /// Returns the claims of the active zones for the node's table of routes.
 pub fn zone_claims(zones: &Zones) -> Vec<ZoneClaim> {
     zones.table.read().claims.clone()
+}
+
+/// Sets the memory for the entries of all zones, in bytes.
+pub fn set_entry_memory(zones: &Zones, size: usize) {
+    zones.cache.entries.set_max_memory(size);
 }
 
 /// Returns the name of each zone with its path, whether it is for the cluster, and its counters.

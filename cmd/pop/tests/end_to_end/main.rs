@@ -59,6 +59,7 @@ mod wallet;
 mod ways_out;
 mod webhooks;
 mod websites;
+mod wrong_settings;
 mod zone_cache;
 mod zone_cluster;
 mod zones;

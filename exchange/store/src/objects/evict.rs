@@ -19,8 +19,29 @@ const PROBATION_SHARE: u64 = 8;
 const EVICTED_SHARE: u32 = 4;
 /// The number of records that are moved at once.
 const MOVED_AT_ONCE: usize = 64;
+/// With a limit on the number of objects, a file has about a sixteenth of them, so that its eviction leaves most.
+const FILES_PER_LIMIT: usize = 16;
+/// The size in bytes below which that limit does not make files smaller.
+const MIN_LIMITED_FILE: u64 = 64 << 10;
 
 impl ObjectLog {
+    /// Returns whether there are more objects than their limit allows.
+    pub(crate) fn has_too_many(&self) -> bool {
+        let max_count = self.max_count.load(Relaxed);
+        max_count != usize::MAX && self.count() > max_count
+    }
+
+    /// Returns the size for new files, which is at most that of a segment.
+    pub(crate) fn file_size(&self, segment_size: u64) -> u64 {
+        let max_count = self.max_count.load(Relaxed);
+        if max_count == usize::MAX {
+            return segment_size;
+        }
+        let [count, per_file] = [self.count().max(1), max_count / FILES_PER_LIMIT]
+            .map(|count| u64::try_from(count).unwrap_or(u64::MAX));
+        (self.size() / count).saturating_mul(per_file).max(MIN_LIMITED_FILE).min(segment_size)
+    }
+
     /// Returns whether the log is evicted before refs, which have `cached` bytes: if it has too many new objects, or has lost less
     /// than its share.
     pub(crate) fn is_due(&self, cached: u64) -> bool {

@@ -5,7 +5,9 @@ use std::io;
 use std::ops::RangeBounds;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 
+use pop_units::ByteCount;
 use sled::IVec;
 
 use super::files::{self, at, damaged};
@@ -24,7 +26,9 @@ pub(super) const BLOBS: &str = "blobs";
 /// The beginning of the name of a snapshot, which ends with its position in sled's log.
 const SNAPSHOT: &str = "snap.";
 /// The size of sled's cache. It counts the bytes on disk, and uses about twice as much memory.
-const CACHE: u64 = 24 << 20;
+static CACHE: AtomicU64 = AtomicU64::new(24 << 20);
+/// The smallest size of that cache. Sled panics if it has hardly any.
+const MIN_CACHE: u64 = 1 << 20;
 /// The key of the generation. It cannot collide with a row, whose key starts with the length of a table name.
 pub(super) const GENERATION: &[u8] = b"\xffgeneration";
 /// The key of the tally of all other rows.
@@ -34,6 +38,11 @@ const OPENED: &[u8] = b"\xffopened";
 
 /// The key and the value of a row in the database.
 pub(super) type RawRow = (IVec, IVec);
+
+/// Sets the size of the cache of each state that this process opens later. Limits on memory apply to a whole process.
+pub fn set_state_cache(size: ByteCount) {
+    CACHE.store(size.get().max(MIN_CACHE), Ordering::Relaxed);
+}
 
 /// An open sled database.
 pub(super) struct Database {
@@ -50,7 +59,8 @@ impl Database {
     pub(super) fn open(dir: &Path) -> Result<Self, KeyValueError> {
         let path = dir.join(FILE);
         wait_until_closed(dir)?;
-        let config = sled::Config::new().path(dir).cache_capacity(CACHE).use_compression(false);
+        let cache = CACHE.load(Ordering::Relaxed);
+        let config = sled::Config::new().path(dir).cache_capacity(cache).use_compression(false);
         let db = call_sled(&path, || config.flush_every_ms(Some(1000)).open())?;
         match File::open(&path).and_then(|file| Ok((file, Waker::start(&db)?))) {
             Ok((file, waker)) => Ok(Self { path, db: Some(db), file, _waker: waker }),

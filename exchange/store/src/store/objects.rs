@@ -1,5 +1,7 @@
 //! The objects of a store: the space that they share with refs, and their bodies by CID.
 
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
 use pop_dag::hash::Digest;
 use pop_dag::{Block, Cid, Codec, Multihash};
@@ -56,6 +58,17 @@ impl Objects {
     /// Counts a use for eviction. Does not block.
     pub fn count_use(&self, key: &Digest) {
         self.0.inner.objects.count_use(key);
+    }
+
+    /// Returns the number of objects. Does not block.
+    pub fn count(&self) -> usize {
+        self.0.inner.objects.count()
+    }
+
+    /// Limits the number of objects, each of which takes memory, and evicts those that are too many. Refs stay.
+    pub fn set_max_count(&self, max_count: Option<usize>) {
+        self.0.inner.objects.max_count.store(max_count.unwrap_or(usize::MAX), Ordering::Relaxed);
+        self.0.inner.evict_excess_objects();
     }
 
     /// Returns the greatest time of all objects. Does not block.
@@ -222,10 +235,22 @@ impl StoreInner {
             self.log.check_disk_for_content(size)?;
         }
         self.refill(&balance, required, required)?;
-        let written = self.objects.put(records, self.log.segment_size());
+        let written = self.objects.put(records, self.objects.file_size(self.log.segment_size()));
         balance.release(&self.log);
+        self.evict_excess_objects();
         self.cache.lock().set_object_size(ByteCount::new(self.objects.size()));
         written.map_err(self.log.write_error("appending objects"))
+    }
+
+    /// Evicts files of objects until their number is within its limit.
+    fn evict_excess_objects(&self) {
+        while self.objects.has_too_many() {
+            let _eviction = self.eviction.lock();
+            if self.check_open().is_err() || !self.objects.evict(self.object_file_size(), true) {
+                return;
+            }
+            self.cache.lock().set_object_size(ByteCount::new(self.objects.size()));
+        }
     }
 
     /// Removes the object that a public body is found in, and returns the size of the body.
@@ -278,7 +303,8 @@ impl StoreInner {
     /// old file is deleted at once.
     pub(super) fn object_file_size(&self) -> Option<u64> {
         let free = self.log.free_disk().ok()?;
-        Some(self.log.segment_size()).filter(|size| free >= size.saturating_add(RESERVE / 2))
+        let size = self.log.segment_size();
+        (free >= size.saturating_add(RESERVE / 2)).then(|| self.objects.file_size(size))
     }
 }
 

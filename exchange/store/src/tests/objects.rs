@@ -263,3 +263,19 @@ fn the_number_of_tiny_refs_is_limited() {
     }
     assert!((4096..=4096 + 500).contains(&store.stats().refs), "{}", store.stats().refs);
 }
+
+#[test]
+fn a_limit_on_the_number_of_objects_evicts_unused_ones_in_small_steps() {
+    let repo = tempfile::tempdir().unwrap();
+    let store = Store::open(repo.path(), Options { segment_size: CAPACITY, ..Options::default() }).unwrap();
+    let objects = Objects::of(&store);
+    objects.set_max_count(Some(1000));
+    for number in 1..3000 {
+        request(&store, number);
+        assert_eq!(request(&store, 0), number > 1, "the popular object stays");
+        assert!(objects.count() <= 1000);
+    }
+    assert!(objects.count() > 800, "{}", objects.count());
+    objects.set_max_count(Some(300));
+    assert!((150..=300).contains(&objects.count()), "{}", objects.count());
+}

@@ -92,6 +92,18 @@ impl ContentCache {
         }
     }
 
+    /// Changes the memory for blocks, paths and file nodes together, and evicts what does not fit.
+    pub(crate) fn resize(&self, size: ByteCount) {
+        let total = BLOCK_MEMORY.get() + PATH_MEMORY.get() + NODE_MEMORY.get();
+        let scale = |full: u64| full.saturating_mul(size.get()) / total;
+        let scale_count = |full: usize| scale(u64::try_from(full).unwrap_or(u64::MAX));
+        self.blocks.set_capacity(scale(BLOCK_MEMORY.get()));
+        self.paths.set_capacity(scale(PATH_MEMORY.get()));
+        self.nodes.set_capacity(scale(NODE_MEMORY.get()));
+        self.types.set_capacity(scale_count(MAX_TYPES));
+        self.verified_leaves.set_capacity(scale_count(MAX_VERIFIED_LEAVES));
+    }
+
     /// Returns a block from the cache, if it is still valid at this version.
     pub(crate) fn block(&self, cid: &Cid, version: u64) -> Option<Buf> {
         self.blocks.get(cid).filter(|cached| cached.version == version).map(|cached| cached.value)

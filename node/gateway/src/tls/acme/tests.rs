@@ -224,7 +224,8 @@ async fn only_open_http_challenges_are_answered_before_the_redirect() {
     let get = async |token: &str| {
         let request =
             testing::request("GET", &format!("/.well-known/acme-challenge/{token}"), &[("host", NAME)]);
-        let response = crate::handler::handle(Arc::clone(&state), request, [127, 0, 0, 1].into()).await;
+        let response =
+            crate::handler::handle(Arc::clone(&state), request, crate::peer::Peer::at([127, 0, 0, 1])).await;
         (response.status().as_u16(), axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap())
     };
     let tokens = [("own".to_owned(), "own.key".to_owned())].into();

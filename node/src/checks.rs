@@ -4,7 +4,6 @@
 //! every fault can be tested. It gets all that changes a finding, so no finding is corrected afterwards.
 
 mod https;
-mod records;
 mod rules;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -179,8 +178,8 @@ pub(crate) async fn check_running(node: &NodeState) -> Extended<Diagnosis, Diagn
             return diagnosis;
         }
         // The checks wait for the disk, so a disk that hangs would never be reported.
-        let findings: Vec<_> =
-            problems::of_stores(node).iter().filter_map(problems::Problem::finding).collect();
+        let known = problems::of_stores(node).into_iter().chain(problems::of_hang(node));
+        let findings: Vec<_> = known.filter_map(|problem| problem.finding()).collect();
         if !findings.is_empty() {
             return Diagnosis { reach: "The other checks wait for the disk.".to_owned(), findings }.into();
         }
@@ -204,7 +203,7 @@ async fn check_all(node: &NodeState) -> Extended<Diagnosis, DiagnosisDetails> {
     diagnosis.extend(crate::settings_check::check_hosts(node));
     diagnosis.extend(crate::settings_check::check_secrets(node).await);
     diagnosis.findings.extend(rules::check_ledger(&config));
-    diagnosis.findings.extend(records::check(node));
+    diagnosis.findings.extend(problems::records::check(node));
     let repo = node.repo.clone();
     // Fails only if the node is stopping.
     let lost_settings = node.pool.run(move || crate::lost_settings::find_loss(&repo)).await;

@@ -39,11 +39,6 @@ impl Component for HealthComponent {
     }
 
     async fn metrics(&self, node: &NodeState) -> Vec<Sample> {
-        let problem = |problem: Problem| {
-            Sample::gauge("pop_problem", "A problem for which `pop doctor` has the next step", 1)
-                .with_label("kind", problem.label())
-                .with_label("name", &problem.subject)
-        };
         let needs_peers = Sample::gauge(
             "pop_needs_peers",
             "Whether the job of the node needs other nodes",
@@ -52,7 +47,7 @@ impl Component for HealthComponent {
         find(node)
             .into_iter()
             .chain(crate::key_files::problem(node).await)
-            .map(problem)
+            .map(|problem| problem.sample())
             .chain([needs_peers])
             .chain(crate::websites::samples(node))
             .collect()

@@ -244,7 +244,10 @@ impl NodeStatus for NodeMonitor {
         problems.extend(self.node.store_faults.list().iter().map(StoreFault::message));
         problems.extend(check_records(&self.node));
         problems.extend(self.lock_latest().problems.clone());
-        problems.extend(self.node.vitals.shortages(Instant::now()).into_iter().map(Shortage::message));
+        let mut shortages = self.node.vitals.shortages(Instant::now());
+        // The clients that hold the descriptors would move to the next member, and take that out too.
+        shortages.retain(|shortage| *shortage != Shortage::Descriptors);
+        problems.extend(shortages.into_iter().map(Shortage::message));
         problems
     }
 

@@ -2,11 +2,15 @@
 //! `pop doctor`.
 
 mod origin;
+pub(crate) mod records;
+mod refusal;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Instant;
 
 use pop_config::Zone;
+use pop_gateway::admin::Sample;
 use pop_keys::KeystoreError;
 use pop_keys::internal::next_step;
 use pop_net::PeerId;
@@ -14,8 +18,10 @@ use pop_rpc::{CertificateEntry, CheckStatus, Finding, ZoneEntry};
 use pop_task::{error_chain, unix_seconds};
 use pop_trade::internal::RosterEntry;
 
+use self::refusal::Refusal;
 use crate::node::NodeState;
 use crate::store_faults::StoreFault;
+use crate::vitals::{FailedShare, Shortage};
 
 /// How long a member with the seed of this node counts as missing. The cluster may have been made smaller.
 const SEED_MEMBER_ABSENCE_S: u64 = 86_400;
@@ -40,10 +46,16 @@ pub(crate) enum ProblemCause {
     NoGateway { is_member: bool },
     /// A member of the cluster should be connected, but is not.
     MissingMember { has_seed: bool },
-    /// The last request to the origin of a zone got no response, or the last few got errors.
+    /// The origin of a zone cannot be reached, or its start page fails.
     Origin(Box<ZoneEntry>),
     /// The node cannot get the current version of a site, or a conflict leaves none.
     MissingSite(Box<Finding>),
+    /// The node cannot read or store its records or accounts.
+    Records(Box<Finding>),
+    /// The node as a whole refuses work.
+    Refusal(Refusal),
+    /// Too many recent responses of a site or a zone have failed.
+    Responses(FailedShare),
     /// A store cannot read or write.
     Store { fault: StoreFault, repo: PathBuf },
     /// The node cannot use its default key, because of this damage. Without damage, it has no key at all.
@@ -53,14 +65,16 @@ pub(crate) enum ProblemCause {
 impl Problem {
     /// Returns the problem of the origin of a zone, if it has one.
     pub(crate) fn of_origin(zone: &ZoneEntry) -> Option<Self> {
-        if !origin::is_failing(zone) {
-            return None;
-        }
+        zone.origin_error.as_ref()?;
         let mut subject = zone.zone.clone();
         if zone.path != "/" && zone.zone.contains('.') {
             subject.push_str(&zone.path);
         }
         Some(Self { cause: ProblemCause::Origin(Box::new(zone.clone())), subject })
+    }
+
+    fn of_node(refusal: Refusal) -> Self {
+        Self { cause: ProblemCause::Refusal(refusal), subject: String::new() }
     }
 
     /// Returns the problem of a node that cannot use its default key.
@@ -77,12 +91,15 @@ impl Problem {
 
     /// Returns the name of the cause in metrics and in JSON.
     pub(crate) const fn label(&self) -> &'static str {
-        match self.cause {
+        match &self.cause {
             ProblemCause::Certificate { .. } => "certificate",
             ProblemCause::NoGateway { .. } => "gateway",
             ProblemCause::MissingMember { .. } => "member",
             ProblemCause::Origin(_) => "origin",
             ProblemCause::MissingSite(_) => "site",
+            ProblemCause::Records(_) => "records",
+            ProblemCause::Refusal(refusal) => refusal.label(),
+            ProblemCause::Responses(_) => "responses",
             ProblemCause::Store { .. } => "store",
             ProblemCause::LostKey(_) => "wallet",
         }
@@ -93,13 +110,24 @@ impl Problem {
         (self.label(), self.subject.clone())
     }
 
+    /// Returns its series of `pop_problem`.
+    pub(crate) fn sample(&self) -> Sample {
+        Sample::gauge("pop_problem", "A problem for which `pop doctor` has the next step", 1)
+            .with_label("kind", self.label())
+            .with_label("name", &self.subject)
+    }
+
     /// Returns whether it is one of the site or zone with this name and host.
     pub(crate) fn concerns(&self, name: &str, host: &str) -> bool {
         match self.cause {
             ProblemCause::Certificate { .. } => self.subject == name || self.subject == host,
-            ProblemCause::Origin(_) | ProblemCause::MissingSite(_) => self.subject == name,
+            ProblemCause::Origin(_) | ProblemCause::MissingSite(_) | ProblemCause::Responses(_) => {
+                self.subject == name
+            }
             ProblemCause::NoGateway { .. }
             | ProblemCause::MissingMember { .. }
+            | ProblemCause::Records(_)
+            | ProblemCause::Refusal(_)
             | ProblemCause::Store { .. }
             | ProblemCause::LostKey(_) => false,
         }
@@ -108,7 +136,7 @@ impl Problem {
     /// Logs the beginning of the problem, which makes it an event.
     pub(crate) fn log(&self) {
         let name = self.subject.as_str();
-        match self.cause {
+        match &self.cause {
             ProblemCause::Certificate { .. } => {
                 tracing::warn!(domains = name, "the certificate is missing, invalid or expires soon");
             }
@@ -120,6 +148,9 @@ impl Problem {
             }
             ProblemCause::Origin(_) => tracing::warn!(zone = name, "the origin is failing"),
             ProblemCause::MissingSite(_) => tracing::warn!(site = name, "the node lacks the files of a site"),
+            ProblemCause::Records(_) => tracing::warn!("the node cannot read or store its {name}"),
+            ProblemCause::Refusal(refusal) => tracing::warn!("{}", refusal.summary()),
+            ProblemCause::Responses(_) => tracing::warn!(site = name, "many responses fail"),
             // These are logged where they occur, with their errors.
             ProblemCause::Store { .. } | ProblemCause::LostKey(_) => {}
         }
@@ -162,7 +193,11 @@ impl Problem {
                 next_step: Some(ADD_GATEWAY.to_owned()),
             }),
             ProblemCause::LostKey(damage) => damage.as_deref().map(damaged_key_finding),
-            ProblemCause::MissingSite(finding) => Some(Finding::clone(finding)),
+            ProblemCause::MissingSite(finding) | ProblemCause::Records(finding) => {
+                Some(Finding::clone(finding))
+            }
+            ProblemCause::Refusal(refusal) => Some(refusal.finding()),
+            ProblemCause::Responses(share) => Some(refusal::responses_finding(name, *share)),
         }
     }
 }
@@ -172,7 +207,16 @@ impl Problem {
 pub(crate) fn find(node: &NodeState) -> Vec<Problem> {
     let mut problems = of_stores(node);
     problems.extend(of_members(node));
-    problems.extend(node.zones.stats().iter().filter_map(Problem::of_origin));
+    problems.extend(zones_with_confirmed_errors(node).iter().filter_map(Problem::of_origin));
+    problems.extend(of_responses(node));
+    problems.extend(of_refusals(node));
+    // `pop doctor` has checks of its own for these.
+    problems.extend(node.traffic.shaper().is_cap_reached().then(|| Problem::of_node(Refusal::TrafficCap)));
+    problems.extend(node.vitals.is_disk_full().then(|| Problem::of_node(Refusal::FullDisk)));
+    problems.extend(records::check(node).map(|finding| Problem {
+        subject: finding.check.clone(),
+        cause: ProblemCause::Records(Box::new(finding)),
+    }));
     let certificates = crate::certificates::list(node);
     problems.extend(certificates.iter().filter_map(|entry| Problem::of_certificate(entry, unix_seconds())));
     problems.extend(of_sites(node));
@@ -180,6 +224,40 @@ pub(crate) fn find(node: &NodeState) -> Vec<Problem> {
     problems.sort_by_cached_key(Problem::key);
     problems.dedup_by_key(|problem| problem.key());
     problems
+}
+
+/// Returns the zones, without the errors of origins that may concern only one URL.
+pub(crate) fn zones_with_confirmed_errors(node: &NodeState) -> Vec<ZoneEntry> {
+    let mut zones = node.zones.stats();
+    let unconfirmed = pop_zones::internal::unconfirmed_errors(&node.zones);
+    for zone in zones.iter_mut().filter(|zone| zone.origin_error.is_some()) {
+        if unconfirmed.contains(&(zone.zone.clone(), zone.path.clone())) {
+            zone.origin_error = None;
+        }
+    }
+    zones
+}
+
+/// Returns a problem for each site and zone that fails too many of its visitors.
+pub(crate) fn of_responses(node: &NodeState) -> Vec<Problem> {
+    let problem =
+        |(subject, share): (String, FailedShare)| Problem { cause: ProblemCause::Responses(share), subject };
+    node.vitals.failing_websites().into_iter().map(problem).collect()
+}
+
+/// Returns the problems of the node's resources, limits and settings.
+pub(crate) fn of_refusals(node: &NodeState) -> Vec<Problem> {
+    let shortages = node.vitals.shortages(Instant::now()).into_iter().map(Refusal::Shortage);
+    let limits = node.vitals.refusals().map(Refusal::Limits);
+    let settings = node.fallback_cause.borrow().clone().map(Refusal::EarlierSettings);
+    shortages.chain(limits).chain(settings).map(Problem::of_node).collect()
+}
+
+/// Returns a problem if the store or the network task does not answer.
+pub(crate) fn of_hang(node: &NodeState) -> Option<Problem> {
+    let mut shortages = node.vitals.shortages(Instant::now()).into_iter();
+    let hang = shortages.find(|shortage| matches!(shortage, Shortage::Hang(_)))?;
+    Some(Problem::of_node(Refusal::Shortage(hang)))
 }
 
 /// Returns the problems of the stores. Does not wait for the disk.

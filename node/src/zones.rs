@@ -61,7 +61,7 @@ impl Component for ZonesComponent {
     async fn diagnose(&self, node: &NodeState, diagnosis: &mut DoctorReport) {
         diagnosis.extend(self.signed.findings());
         pop_zones::internal::test_doubtful_buckets(&node.zones).await;
-        diagnosis.extend(check_origins(&node.zones.stats()));
+        diagnosis.extend(check_origins(&crate::problems::zones_with_confirmed_errors(node)));
     }
 
     async fn close(&self, node: &NodeState) {
@@ -141,7 +141,7 @@ fn check_origins(zones: &[ZoneEntry]) -> impl Iterator<Item = SubjectFinding> {
     })
 }
 
-/// Returns a warning if a zone has rejected requests, or has relayed files without storing them.
+/// Returns a warning if a mirror has relayed files without storing them.
 fn check_limits(zone: &ZoneEntry) -> Option<Finding> {
     let name = &zone.label;
     let warning = |message: String, next_step: &str| Finding {
@@ -150,12 +150,6 @@ fn check_limits(zone: &ZoneEntry) -> Option<Finding> {
         message,
         next_step: Some(next_step.to_owned()),
     };
-    if zone.rejected > 0 {
-        return Some(warning(
-            format!("the zone {name} has answered {} requests with 503 since the start", zone.rejected),
-            "if that continues, check the speed of the origin, gateway_requests, max_open_files and monthly_cap",
-        ));
-    }
     (zone.too_large > Some(0)).then(|| {
         warning(
             format!("the mirror {name} has relayed files that are too large for its store"),
@@ -210,17 +204,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rejected_requests_are_a_warning_unless_the_origin_explains_them() {
+    fn a_failing_origin_is_a_warning_but_earlier_rejections_are_not() {
         for (rejected, error, expected) in [
             (0, None, None),
-            (
-                3,
-                None,
-                Some((
-                    "the zone a.example has answered 3 requests with 503 since the start",
-                    "gateway_requests",
-                )),
-            ),
+            (3, None, None),
             (
                 3,
                 Some("refused"),

@@ -1,6 +1,7 @@
 //! The counters of a site or a zone. The server counts each response once, here and in the metrics, with the same result.
 
 mod comparisons;
+mod failures;
 mod frequent;
 mod miss_cause;
 
@@ -13,6 +14,7 @@ use pop_units::ByteCount;
 
 use self::comparisons::Comparisons;
 pub use self::comparisons::{Comparison, Visit};
+pub use self::failures::{FailedResponse, FailureKind, Outcomes};
 pub use self::frequent::{Frequent, FrequentText};
 pub use self::miss_cause::MissCause;
 
@@ -56,6 +58,10 @@ struct Tally {
     total: RequestCounts,
     /// The total at the last call of [`HostCounters::take_change`].
     taken: RequestCounts,
+    /// The failures since the last call of [`HostCounters::take_outcomes`].
+    outcomes: Outcomes,
+    /// The number of requests at that call.
+    judged: u64,
     top: TopLists,
     comparisons: Comparisons,
 }
@@ -109,6 +115,18 @@ impl HostCounters {
         if status.as_u16() >= 400 {
             top.errors.add(&format!("{} {path}", status.as_str()), 1);
         }
+    }
+
+    /// Counts that its head or its body is a failure.
+    pub(crate) fn count_failure(&self, failure: FailedResponse) {
+        self.lock().outcomes.add(failure);
+    }
+
+    /// Returns the responses and their failures since the previous call.
+    pub fn take_outcomes(&self) -> Outcomes {
+        let Tally { total, outcomes, judged, .. } = &mut *self.lock();
+        outcomes.responses = total.requests.saturating_sub(std::mem::replace(judged, total.requests));
+        std::mem::take(outcomes)
     }
 
     /// Counts the bytes of its body that were sent.

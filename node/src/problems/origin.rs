@@ -2,25 +2,11 @@
 
 use pop_rpc::{CheckStatus, Finding, OriginCause, ZoneEntry};
 
-/// The number of errors in a row from which an origin that answers counts as failing.
-const ERRORS_IN_A_ROW: u64 = 3;
-
-/// Returns whether the last request to the origin of a zone got no response, or the last few got errors.
-pub(super) const fn is_failing(zone: &ZoneEntry) -> bool {
-    zone.origin_error.is_some() || zone.origin_errors_in_a_row >= ERRORS_IN_A_ROW
-}
-
 /// Returns the finding for a zone whose origin is failing.
 pub(super) fn finding(zone: &ZoneEntry) -> Option<Finding> {
     let name = &zone.label;
     let origin = &zone.origin;
-    let Some(error) = &zone.origin_error else {
-        let count = zone.origin_errors_in_a_row;
-        return Some(warning(
-            format!("the origin of the zone {name} has answered the last {count} requests with an error"),
-            format!("read the log of the origin ({origin}); `pop websites {name}` shows the paths"),
-        ));
-    };
+    let error = zone.origin_error.as_ref()?;
     Some(match zone.origin_cause {
         // The check of the secret files names this.
         Some(OriginCause::SecretFile) => return None,

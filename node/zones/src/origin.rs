@@ -10,6 +10,7 @@ mod http1;
 mod http2;
 mod mirror;
 mod pool;
+mod probe;
 mod replay;
 mod tls;
 mod turns;
@@ -37,6 +38,7 @@ use self::dialer::UnixSocket;
 pub(crate) use self::exchange::RequestBody;
 use self::exchange::exchange;
 use self::pool::{ConnectionPool, LoginConnections, PoolKey};
+pub(crate) use self::probe::{needs_probe, probe_origins};
 use self::turns::{LoginOrigins, Turns};
 use crate::failure::Failure;
 use crate::fair_limiter::FairLimiter;
@@ -225,7 +227,9 @@ async fn try_origins(
             }
             Err(error) => {
                 let place = if zone.origins.len() > 1 { format!("{origin}: ") } else { String::new() };
-                report(zone, error.cause, format!("{place}{}", error.message));
+                // An origin that has got the request may fail only for this URL.
+                let is_confirmed = error.is_unsent || !matches!(zone.source, Source::Http);
+                keep_error(zone, error.cause, format!("{place}{}", error.message), is_confirmed);
                 // The error page of an earlier origin says more than no response.
                 outcome = outcome.map_err(|_| error.failure.clone());
                 // Otherwise, the fault may be that of the client's body.
@@ -322,10 +326,19 @@ fn clean(status: StatusCode, mut headers: HeaderMap) -> HeaderMap {
     headers
 }
 
-/// Keeps the reason why a request got no response. Only a new one is a warning, so that an outage does not fill the log.
+/// Keeps a reason why the zone gets no response, whatever the URL.
 pub(crate) fn report(zone: &ActiveZone, cause: OriginCause, message: String) {
-    let error = OriginError { cause, message };
-    if zone.state.last_error.lock().replace(error.clone()).as_ref() != Some(&error) {
+    keep_error(zone, cause, message, true);
+}
+
+/// Keeps the reason why a request got no response. Only a new one is a warning, so that an outage does not fill the log.
+fn keep_error(zone: &ActiveZone, cause: OriginCause, message: String, is_confirmed: bool) {
+    let mut last_error = zone.state.last_error.lock();
+    let is_confirmed = is_confirmed || last_error.as_ref().is_some_and(|known| known.is_confirmed);
+    let error = OriginError { cause, message, time: std::time::Instant::now(), is_confirmed };
+    let earlier = last_error.replace(error.clone());
+    drop(last_error);
+    if earlier.is_none_or(|earlier| earlier.cause != cause || earlier.message != error.message) {
         tracing::warn!(
             zone = zone.config.name(),
             error = error.message,

@@ -211,10 +211,12 @@ impl ActiveZone {
             counts.origin_errors += u64::from(has_failed);
             counts.origin_time_us += u64::try_from(time.as_micros()).unwrap_or(0);
         });
+        self.state.is_known.store(true, Ordering::Relaxed);
         if has_failed {
             self.state.errors_in_a_row.fetch_add(1, Ordering::Relaxed);
         } else {
             self.state.errors_in_a_row.store(0, Ordering::Relaxed);
+            *self.state.start_page_error.lock() = None;
         }
     }
 
@@ -253,6 +255,11 @@ impl ActiveZone {
         let error = self.state.last_error.lock().clone();
         entry.origin_cause = error.as_ref().map(|error| error.cause);
         entry.origin_error = error.map(|error| error.message);
+        let start_page_error = *self.state.start_page_error.lock();
+        if let Some(status) = start_page_error.filter(|_| entry.origin_error.is_none()) {
+            entry.origin_cause = Some(pop_rpc::OriginCause::Other);
+            entry.origin_error = Some(format!("its start page answers {status}"));
+        }
         entry
     }
 

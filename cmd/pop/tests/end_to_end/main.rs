@@ -35,6 +35,7 @@ mod members;
 mod memory;
 mod names;
 mod netlab;
+mod outages;
 mod output;
 mod postgresql;
 mod probes;

@@ -206,7 +206,7 @@ fn assert_sums(node: &Node, seen: [[Seen; 3]; 3]) {
 }
 
 #[test]
-fn a_single_web_server_is_healthy_until_its_origin_fails() {
+fn a_single_web_server_is_healthy_with_one_broken_url() {
     let (node, (origin, _)) = (
         Node::start(&["--gateway-listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0"]).unwrap(),
         start_origin(),
@@ -224,16 +224,10 @@ fn a_single_web_server_is_healthy_until_its_origin_fails() {
     };
     assert_eq!(problems(), [""; 0]);
     visit(&node, ZONE, &["/broken"; 12]);
-    assert_eq!(
-        problems(),
-        ["the origin of the zone zone.example has answered the last 12 requests with an error"]
-    );
+    assert_eq!(problems(), [""; 0]);
     let events = call(&node, "events");
     assert!(events.as_array().unwrap().iter().any(|event| event["count"] == 12), "{events}");
-    wait_for_metrics(
-        &admin_address(&node),
-        &[("pop_problem{kind=\"origin\",name=\"zone.example\"", 1), ("pop_needs_peers ", 0)],
-    );
+    wait_for_metrics(&admin_address(&node), &[("pop_problem{kind=\"origin\"", 0), ("pop_needs_peers ", 0)]);
     visit(&node, ZONE, &["/cart/a"]);
     assert_eq!(problems(), [""; 0]);
     node.call(&["zone", "rule", "add", ZONE, "/cart/*", "--ignore-cookies", "--ttl", "1h"]).unwrap();
@@ -336,7 +330,8 @@ fn a_cut_upload_is_no_fault_of_the_origin_and_all_members_know_its_holder_and_it
     let report = || call(&server, &format!("websites {ZONE} --cluster"));
     assert_eq!(report()["total"]["origin_errors"], 0);
     assert!(report()["top"]["causes"].to_string().contains("On home, which holds the zone"), "{}", report());
-    visit(&holder, ZONE, &["/broken"; 3]);
+    drop(origin);
+    visit(&holder, ZONE, &["/broken"]);
     assert_eq!(report()["websites"][0]["problem"], "origin");
 }
 

@@ -98,6 +98,7 @@ pub(super) fn tags(entry: &WebsiteEntry) -> Markup {
         @if entry.access.is_some() { " " (access_tag(entry.access)) }
         @if let Some(problem) = &entry.problem { " " span.tag.bad { @match problem.as_str() {
             "origin" => "origin fails",
+            "responses" => "responses fail",
             "site" => "files missing",
             other => { "check " (text(other)) }
         } } }

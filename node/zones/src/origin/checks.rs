@@ -43,7 +43,7 @@ pub(crate) async fn check_origins(origins: Arc<OriginClient>, zone: Arc<ActiveZo
     }
 }
 
-fn check_request(zone: &ActiveZone, name: &str, own_headers: HeaderMap) -> Request<()> {
+pub(super) fn check_request(zone: &ActiveZone, name: &str, own_headers: HeaderMap) -> Request<()> {
     let mut head = Request::new(());
     let headers = head.headers_mut();
     let agent = concat!("pop/", env!("CARGO_PKG_VERSION"), " (health check)");

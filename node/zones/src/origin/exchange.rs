@@ -169,7 +169,7 @@ pub(super) async fn exchange(
     }
 }
 
-fn to_no_response(error: &SendError) -> NoResponse {
+pub(super) fn to_no_response(error: &SendError) -> NoResponse {
     let reason: &(dyn Error + 'static) = &*error.reason;
     let mut sources = std::iter::successors(Some(reason), |&error| error.source());
     let failure = match sources.find_map(|source| source.downcast_ref().map(io::Error::kind)) {

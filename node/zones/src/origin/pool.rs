@@ -42,6 +42,8 @@ pub(super) struct ConnectionPool {
     key: PoolKey,
     /// It opens the connections for HTTP/1.1, which upgrades and logins need in every pool.
     dialer: Dialer,
+    /// It offers the protocol of ordinary requests, because a server for HTTP/2 may refuse any other.
+    probe_dialer: Dialer,
     idle: Arc<IdleConnections>,
     http2: Option<Http2Connections>,
     logins: Arc<LoginConnections>,
@@ -98,7 +100,14 @@ impl ConnectionPool {
             |protocol| Dialer::new(shaper.clone(), key.reach, tls.clone(), key.tls_name.as_deref(), protocol);
         let dialer = dial(HttpVersion::Http1);
         let http2 = key.is_http2.then(|| Http2Connections::new(dial(HttpVersion::Http2)));
-        Self { key, dialer, idle: Arc::new(IdleConnections::new(max_idle)), http2, logins }
+        let probe_dialer = if key.is_http2 { dial(HttpVersion::Http2) } else { dialer.clone() };
+        Self { key, dialer, probe_dialer, idle: Arc::new(IdleConnections::new(max_idle)), http2, logins }
+    }
+
+    /// Opens a connection to the server of a request, with its TLS handshake, and closes it. Cancel safe.
+    pub(super) async fn test_connection(&self, request: &Request<()>) -> Result<(), SendError> {
+        let server = OriginServer::of(request);
+        self.probe_dialer.dial(&server).await.map(drop)
     }
 
     /// Sends a request, on a further connection if a kept one has closed before it was written. One that can log in a

@@ -13,7 +13,7 @@ use pop_dag::Cid;
 use pop_units::ByteCount;
 
 use crate::cache_status::own_cache_status;
-use crate::counters::{CacheResult, HostCounters};
+use crate::counters::{CacheResult, FailedResponse, HostCounters};
 use crate::extensions::LINK_PATH;
 use crate::extensions::{HealthCheck, ServedRoot};
 use crate::metrics::{AbortReason, GatewayMetrics};
@@ -57,6 +57,8 @@ pub(in crate::server) struct RequestRecord {
     target: Option<PathAndQuery>,
     result: CacheResult,
     counters: Option<Arc<HostCounters>>,
+    /// How a failure of the body of a miss counts. The path of a hit is not hashed, which would slow it down.
+    body_failure: Option<Box<FailedResponse>>,
     is_health_check: bool,
     served_root: Option<Cid>,
     /// `None` without an access log and a reader that follows the requests.
@@ -96,6 +98,7 @@ impl RequestRecord {
             target: head.parts.uri.path_and_query().cloned(),
             result: CacheResult::None,
             counters: None,
+            body_failure: None,
             is_health_check: false,
             served_root: None,
             log_entry,
@@ -165,11 +168,14 @@ impl RequestRecord {
         }
         let target = self.target.take();
         if let Some(counters) = &self.counters {
-            counters.count_response(
-                response.status(),
-                self.result,
-                target.as_ref().map_or("", PathAndQuery::path),
-            );
+            let path = target.as_ref().map_or("", PathAndQuery::path);
+            counters.count_response(response.status(), self.result, path);
+            if let Some(failure) = FailedResponse::of_head(response.status(), self.result, path, self.client)
+            {
+                counters.count_failure(failure);
+            } else if self.result.is_miss() {
+                self.body_failure = Some(Box::new(FailedResponse::of_body(Some(path))));
+            }
         }
         if let Some(entry) = &mut self.log_entry {
             entry.first_byte = Some(elapsed);
@@ -210,6 +216,12 @@ impl RequestRecord {
         }
         if let Some(counters) = &self.counters {
             counters.count_body(self.result, ByteCount::new(self.sent));
+            if matches!(aborted, Some(AbortReason::Content))
+                && self.status.is_some_and(|status| status.is_success())
+            {
+                let known = self.body_failure.as_deref().copied();
+                counters.count_failure(known.unwrap_or_else(|| FailedResponse::of_body(None)));
+            }
         }
         if let Some(reason) = aborted {
             self.reporter.metrics.count_aborted(reason);

@@ -6,7 +6,7 @@ use crate::node::NodeState;
 use crate::resources::is_disk_full;
 
 /// Returns a finding for each problem.
-pub(super) fn check(node: &NodeState) -> impl Iterator<Item = Finding> {
+pub(crate) fn check(node: &NodeState) -> impl Iterator<Item = Finding> {
     let records = &node.records;
     let unsaved = records.storage_failure().map(|why| {
         let message = format!("deploys or purges are only in memory, and a restart would undo them: {why}");

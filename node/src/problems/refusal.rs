@@ -1,0 +1,98 @@
+//! The findings for failed responses, and for the states in which the node refuses work.
+
+use pop_gateway::internal::FailureKind;
+use pop_rpc::{CheckStatus, Finding};
+
+use crate::vitals::{FailedShare, Shortage, WINDOW};
+
+/// A state in which the node as a whole refuses work, or does not do what its settings say.
+#[derive(Clone, Debug)]
+pub(crate) enum Refusal {
+    Shortage(Shortage),
+    /// The gateway refuses this share at the limits that all clients share.
+    Limits(FailedShare),
+    TrafficCap,
+    FullDisk,
+    /// The node runs with earlier settings, because those of the file have failed with this error.
+    EarlierSettings(String),
+}
+
+impl Refusal {
+    pub(super) const fn label(&self) -> &'static str {
+        match self {
+            Self::Shortage(Shortage::Memory) => "memory",
+            Self::Shortage(Shortage::Descriptors) => "descriptors",
+            Self::Shortage(Shortage::Hang(_)) => "hang",
+            Self::Limits(_) => "limits",
+            Self::TrafficCap => "traffic",
+            Self::FullDisk => "disk",
+            Self::EarlierSettings(_) => "settings",
+        }
+    }
+
+    /// Returns what is wrong, without the figures that would make each event a new one.
+    pub(super) fn summary(&self) -> String {
+        match self {
+            Self::Shortage(Shortage::Hang(_)) => "store and network do not answer".to_owned(),
+            Self::Shortage(shortage @ (Shortage::Memory | Shortage::Descriptors)) => shortage.message(),
+            Self::Limits(_) => "the gateway refuses visitors at its limits".to_owned(),
+            Self::TrafficCap => "the monthly cap is reached, and visitors get 503".to_owned(),
+            Self::FullDisk => "the disk is full, so the node may not store new content".to_owned(),
+            Self::EarlierSettings(_) => "the node runs with earlier settings".to_owned(),
+        }
+    }
+
+    pub(super) fn finding(&self) -> Finding {
+        let summary = self.summary();
+        let message = match self {
+            Self::Shortage(shortage) => shortage.message(),
+            Self::Limits(share) => {
+                format!("{summary}: {} times in the last {} s", share.failed, WINDOW.as_secs())
+            }
+            Self::EarlierSettings(cause) => {
+                format!("{summary}, because those of the file have failed: {cause}")
+            }
+            Self::TrafficCap | Self::FullDisk => summary,
+        };
+        let next_step = match self {
+            Self::Shortage(Shortage::Memory) => "raise max_memory, or lower gateway_connections",
+            Self::Shortage(Shortage::Descriptors) => "raise max_open_files, or lower gateway_connections",
+            Self::Shortage(Shortage::Hang(_)) => "check the disk; if it works, run `pop restart`",
+            Self::Limits(_) => "raise gateway_connections or gateway_requests, or add a member",
+            Self::TrafficCap => "raise it with `pop config set monthly_cap SIZE`",
+            Self::FullDisk => "free disk space, or lower capacity",
+            Self::EarlierSettings(_) => "correct the setting, and run `pop restart`",
+        };
+        error(self.label(), message, next_step.to_owned())
+    }
+}
+
+/// Returns the finding for a site or a zone that has an outage.
+pub(super) fn responses_finding(name: &str, share: FailedShare) -> Finding {
+    let FailedShare { failed, responses, kind } = share;
+    let how = match kind {
+        FailureKind::ServerError => "with a status of 500 or above",
+        FailureKind::OriginLimit => "with 429 from the origin",
+        FailureKind::GatewayLimit => "with 429 from the limits of this node",
+        FailureKind::Aborted => "with a body that was cut off",
+    };
+    let next_step = match kind {
+        FailureKind::ServerError | FailureKind::Aborted => {
+            format!("read the log of the origin, and `pop logs`; `pop websites {name}` shows the paths")
+        }
+        FailureKind::OriginLimit => "exempt this node from the rate limit of the origin".to_owned(),
+        FailureKind::GatewayLimit => {
+            "raise gateway_rate or the other limits of the gateway; behind a proxy, set gateway_proxies"
+                .to_owned()
+        }
+    };
+    let seconds = WINDOW.as_secs();
+    let message = format!(
+        "{failed} of {responses} responses of {name} have failed in the last {seconds} s, most {how}"
+    );
+    error("responses", message, next_step)
+}
+
+fn error(check: &str, message: String, next_step: String) -> Finding {
+    Finding { check: check.to_owned(), status: CheckStatus::Error, message, next_step: Some(next_step) }
+}

@@ -1,0 +1,146 @@
+//! The rule that tells an outage from single failures: a state machine without I/O.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use pop_gateway::internal::{FailureKind, Outcomes};
+
+/// The time between two readings.
+pub(crate) const INTERVAL: Duration = Duration::from_secs(2);
+/// The number of readings that are judged together.
+const READINGS: u32 = 15;
+/// The time that they cover.
+pub(crate) const WINDOW: Duration = INTERVAL.saturating_mul(READINGS);
+/// The failures from which an outage begins.
+const BEGIN: Threshold = Threshold { count: 3, percent: 10 };
+/// The failures from which it goes on. They are fewer, so that a share near the first threshold sends one message.
+const CONTINUE: Threshold = Threshold { count: 1, percent: 3 };
+
+#[derive(Clone, Copy)]
+struct Threshold {
+    count: u64,
+    percent: u64,
+}
+
+/// The recent responses of a site, a zone or the gateway.
+#[derive(Debug, Default)]
+pub(super) struct Window {
+    readings: VecDeque<Outcomes>,
+    outage: Option<FailedShare>,
+}
+
+/// The responses of a window in which too many have failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct FailedShare {
+    pub(crate) failed: u64,
+    pub(crate) responses: u64,
+    /// The most frequent kind.
+    pub(crate) kind: FailureKind,
+}
+
+impl Window {
+    /// Adds a reading in place of the oldest, and judges the window.
+    pub(super) fn push(&mut self, reading: Outcomes) {
+        if u32::try_from(self.readings.len()) == Ok(READINGS) {
+            self.readings.pop_front();
+        }
+        self.readings.push_back(reading);
+        let mut sum = Outcomes::default();
+        self.readings.iter().for_each(|reading| sum.merge(reading));
+        let failed = sum.failed();
+        // A body can fail long after its head was counted.
+        let responses = sum.responses.max(failed);
+        // One broken URL and one limited client count neither for nor against the others.
+        let isolated = sum.isolated();
+        let general = failed.saturating_sub(isolated);
+        let Threshold { count, percent } = if self.outage.is_some() { CONTINUE } else { BEGIN };
+        let is_outage = general >= count && general * 100 >= responses.saturating_sub(isolated) * percent;
+        self.outage =
+            sum.main_kind().filter(|_| is_outage).map(|kind| FailedShare { failed, responses, kind });
+    }
+
+    pub(super) const fn outage(&self) -> Option<FailedShare> {
+        self.outage
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::IpAddr;
+
+    use pop_gateway::internal::{CacheResult, FailedResponse};
+
+    use super::*;
+
+    /// What the failed responses of a reading have in common.
+    #[derive(Clone, Copy, Debug)]
+    enum Common {
+        Nothing,
+        Path(&'static str),
+        Client([u8; 4]),
+    }
+
+    /// Returns a reading. The status 0 stands for an aborted body.
+    fn reading(good: u64, bad: u8, status: u16, result: CacheResult, common: Common) -> Outcomes {
+        let mut outcomes = Outcomes::default();
+        outcomes.responses = good + u64::from(bad);
+        for number in 0..bad {
+            let path = if let Common::Path(path) = common { path.to_owned() } else { format!("/{number}") };
+            let client = if let Common::Client(client) = common { client } else { [8, 8, 8, number] };
+            let failure = match status.try_into() {
+                Ok(status) => FailedResponse::of_head(status, result, &path, IpAddr::from(client)),
+                Err(_) => Some(FailedResponse::of_body(Some(&path))),
+            };
+            if let Some(failure) = failure {
+                outcomes.add(failure);
+            }
+        }
+        outcomes
+    }
+
+    #[test]
+    fn a_share_of_failures_is_an_outage_unless_one_url_or_one_client_explains_it() {
+        use CacheResult::{Miss, None as Own};
+        use FailureKind::{Aborted, GatewayLimit, OriginLimit, ServerError};
+        for (good, bad, status, result, common, expected) in [
+            (20, 40, 500, Miss, Common::Nothing, Some(ServerError)),
+            (0, 20, 503, Own, Common::Nothing, Some(ServerError)),
+            (0, 20, 429, Miss, Common::Nothing, Some(OriginLimit)),
+            (20, 40, 429, Own, Common::Nothing, Some(GatewayLimit)),
+            (20, 40, 429, Own, Common::Client([127, 0, 0, 1]), Some(GatewayLimit)),
+            (20, 20, 0, Miss, Common::Nothing, Some(Aborted)),
+            (0, 3, 500, Miss, Common::Path("/"), Some(ServerError)),
+            (0, 200, 500, Miss, Common::Path("/broken"), None),
+            (0, 200, 0, Miss, Common::Path("/broken"), None),
+            (20, 200, 429, Own, Common::Client([8, 8, 8, 8]), None),
+            (0, 200, 404, Miss, Common::Nothing, None),
+            (0, 200, 501, Own, Common::Nothing, None),
+            (0, 3, 500, Miss, Common::Nothing, None),
+            (1000, 50, 500, Miss, Common::Nothing, None),
+        ] {
+            let mut window = Window::default();
+            window.push(reading(good, bad, status, result, common));
+            assert_eq!(window.outage().map(|share| share.kind), expected, "{good} {bad} {status} {common:?}");
+        }
+    }
+
+    #[test]
+    fn an_outage_begins_and_ends_within_one_window_whatever_came_before() {
+        let mut window = Window::default();
+        for (good, bad, is_outage) in [
+            (1_000_000, 0, false),
+            (0, 2, true),
+            // A share between the thresholds changes nothing.
+            (950, 50, true),
+            (990, 10, false),
+            (950, 50, false),
+            (500, 200, true),
+            (0, 0, false),
+        ] {
+            for _ in 0..READINGS {
+                window.push(reading(good, bad, 502, CacheResult::Miss, Common::Nothing));
+            }
+            assert_eq!(window.outage().is_some(), is_outage, "{good} {bad}");
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! The probe of an origin that has failed, or that nothing is known about.
+//!
+//! Only an HTTP origin that has failed gets a request. All others get a connection without one, which neither costs money at
+//! a bucket nor counts for the rate limit of a registry.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use http::{Method, Request, StatusCode};
+use pop_gateway::hosts::Body;
+use pop_rpc::OriginCause;
+
+use super::checks::check_request;
+use super::exchange::{NoResponse, RequestBody, exchange, to_no_response};
+use super::pool::{ConnectionPool, PoolKey};
+use super::{OriginClient, for_origin, report};
+use crate::failure::Failure;
+use crate::source::{Source, web_url};
+use crate::zone::ActiveZone;
+
+/// How long a probe waits for each origin.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// How long an error stays that no probe can repeat, such as the 429 of a registry.
+const ERROR_LIFETIME: Duration = Duration::from_secs(60);
+/// The number of errors in a row after which the start page shows whether they concern more than their URLs.
+const ERRORS_IN_A_ROW: u64 = 3;
+
+/// Returns whether the state of the origins of a zone is in doubt.
+pub(crate) fn needs_probe(zone: &ActiveZone) -> bool {
+    // A public registry gets no connection before a client has asked for it.
+    let is_unknown = !zone.state.is_known.load(Ordering::Relaxed)
+        && !zone.is_remote()
+        && zone.source.as_mirror().is_none();
+    is_unknown || has_failed(zone)
+}
+
+/// Probes the origins of a zone, and records the result in its state. Cancel safe.
+pub(crate) async fn probe_origins(origins: Arc<OriginClient>, zone: Arc<ActiveZone>) {
+    if zone.is_remote() {
+        // Its holders probe the origin, and report it.
+        zone.state.errors_in_a_row.store(0, Ordering::Relaxed);
+        zone.state.cuts_in_a_row.store(0, Ordering::Relaxed);
+        expire_error(&zone);
+        return;
+    }
+    let name = zone.config.name().trim_start_matches("*.");
+    // A fault of this node says nothing about the origins.
+    let Ok(client) = origins.client(PoolKey::of(&zone, Some(name))).await else { return };
+    let Ok(own_headers) = zone.request_headers().await else { return };
+    let mut head = check_request(&zone, name, own_headers);
+    *head.method_mut() = Method::HEAD;
+    let sends_request = matches!(zone.source, Source::Http) && has_failed(&zone);
+    let mut results = Vec::new();
+    for origin in &zone.origins {
+        results.push(probe(&client, &zone, origin, &head, sends_request).await);
+    }
+    if !results.iter().any(|result| result.as_ref().is_err_and(|error| error.failure == Failure::TrafficCap))
+    {
+        record(&zone, &results, sends_request);
+    }
+}
+
+fn has_failed(zone: &ActiveZone) -> bool {
+    zone.state.last_error.lock().is_some()
+        || zone.state.start_page_error.lock().is_some()
+        || zone.state.failures_in_a_row() >= ERRORS_IN_A_ROW
+}
+
+/// Returns the status of the start page if that was requested and is a failure.
+async fn probe(
+    client: &ConnectionPool,
+    zone: &ActiveZone,
+    origin: &str,
+    head: &Request<()>,
+    sends_request: bool,
+) -> Result<Option<StatusCode>, NoResponse> {
+    let url = zone.url_at(origin, zone.config.path()).ok().or_else(|| web_url(origin).parse().ok());
+    let Some(url) = url else { return Ok(None) };
+    let head = for_origin(zone, head, origin, url);
+    if !sends_request {
+        return match tokio::time::timeout(TIMEOUT, client.test_connection(&head)).await {
+            Ok(result) => result.map(|()| None).map_err(|error| to_no_response(&error)),
+            Err(_) => {
+                let message = format!("no connection within {} s", TIMEOUT.as_secs());
+                Err(NoResponse::new(OriginCause::Unreachable, message))
+            }
+        };
+    }
+    let body = RequestBody::new(Body::empty());
+    match exchange(client, || head.clone(), &body, true, TIMEOUT).await {
+        // A server without `HEAD` answers 501.
+        Ok(response) => {
+            Ok(Some(response.status()).filter(|status| matches!(status.as_u16(), 429 | 500 | 502..)))
+        }
+        // A healthy gRPC server may reset the stream.
+        Err(error) if zone.policy.http2 && error.is_reset => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Records the results, which are in the order of the origins.
+fn record(zone: &ActiveZone, results: &[Result<Option<StatusCode>, NoResponse>], has_sent_request: bool) {
+    let state = &zone.state;
+    let now = Instant::now();
+    state.is_known.store(true, Ordering::Relaxed);
+    // Visitors get the responses of the first origin that answers.
+    if let Some(status) = results.iter().find_map(|result| result.as_ref().ok()) {
+        *state.start_page_error.lock() = *status;
+        if status.is_none() {
+            state.errors_in_a_row.store(0, Ordering::Relaxed);
+            state.cuts_in_a_row.store(0, Ordering::Relaxed);
+        }
+        if has_sent_request {
+            state.health.lock().on_answer(now);
+        }
+    }
+    // The checks of such a zone keep its last error up to date.
+    if zone.is_checked() {
+        return;
+    }
+    let failed =
+        zone.origins.iter().zip(results).find_map(|(origin, result)| Some((origin, result.as_ref().err()?)));
+    if let Some((origin, error)) = failed {
+        let place = if zone.origins.len() > 1 { format!("{origin}: ") } else { String::new() };
+        report(zone, error.cause, format!("{place}{}", error.message));
+    } else if has_sent_request {
+        (0..results.len()).for_each(|index| state.failover.lock().record(index, true, now));
+        *state.last_error.lock() = None;
+    } else {
+        expire_error(zone);
+    }
+}
+
+/// Forgets an error that no request has repeated for a while. That of a missing holder ends with its return.
+fn expire_error(zone: &ActiveZone) {
+    let mut last_error = zone.state.last_error.lock();
+    last_error
+        .take_if(|error| error.cause != OriginCause::NoHolder && error.time.elapsed() >= ERROR_LIFETIME);
+}

@@ -52,6 +52,10 @@ tests:
       - {series: 'pop_problem{job="pop",instance="a",kind="site",name="b"}', values: "1x30"}
       - {series: 'pop_problem{job="pop",instance="a",kind="store",name="public"}', values: "1x30"}
       - {series: 'pop_problem{job="pop",instance="a",kind="wallet"}', values: "1x30"}
+      - {series: 'pop_problem{job="pop",instance="a",kind="responses"}', values: "1x30"}
+      - {series: 'pop_problem{job="pop",instance="a",kind="memory"}', values: "1x30"}
+      - {series: 'pop_problem{job="pop",instance="a",kind="disk"}', values: "1x30"}
+      - {series: 'pop_problem{job="pop",instance="a",kind="settings"}', values: "1x30"}
       - {series: 'pop_problem{job="pop",instance="a",kind="gateway",name="b"}', values: "1x30"}
       - {series: 'pop_problem{job="pop",instance="a",kind="member",name="b"}', values: "1x30"}
       - {series: 'pop_gateway_requests_total{job="pop",instance="a",status="2xx"}', values: "0+600x30"}
@@ -81,6 +85,10 @@ tests:
           - {labels: '{alertname="PopGatewayRejects"}', value: 1}
           - {labels: '{alertname="PopNoPeers"}', value: 1}
           - {labels: '{alertname="PopOriginFails"}', value: 1}
+          - {labels: '{alertname="PopResponsesFail"}', value: 1}
+          - {labels: '{alertname="PopRefusesWork"}', value: 1}
+          - {labels: '{alertname="PopCannotSave"}', value: 1}
+          - {labels: '{alertname="PopEarlierSettings"}', value: 1}
           - {labels: '{alertname="PopSiteLacksFiles"}', value: 1}
           - {labels: '{alertname="PopStoreFails"}', value: 1}
           - {labels: '{alertname="PopWalletKeyLost"}', value: 1}

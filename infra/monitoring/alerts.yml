@@ -58,6 +58,38 @@ groups:
         annotations:
           summary: "The origin of {{ $labels.name }} fails for {{ $labels.instance }}"
           description: "Visitors get errors for all that is not cached. `pop doctor` has the cause, and `pop websites NAME` the paths."
+      - alert: PopResponsesFail
+        expr: pop_problem{kind="responses"}
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Many responses of {{ $labels.name }} fail at {{ $labels.instance }}"
+          description: "`pop doctor` has the cause, and `pop websites NAME` the paths."
+      - alert: PopRefusesWork
+        expr: pop_problem{kind=~"memory|descriptors|limits|traffic|hang"}
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} refuses visitors ({{ $labels.kind }})"
+          description: "`pop doctor` names the limit, and the setting that raises it."
+      - alert: PopCannotSave
+        expr: pop_problem{kind=~"disk|records"}
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot save or read its data ({{ $labels.kind }})"
+          description: "Check its disk and its backing store. `pop doctor` has the cause."
+      - alert: PopEarlierSettings
+        expr: pop_problem{kind="settings"}
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} runs with earlier settings"
+          description: "It could not start with those of its file. `pop doctor` has the error."
       - alert: PopSiteLacksFiles
         expr: pop_problem{kind="site"}
         for: 5m

@@ -140,6 +140,9 @@ impl Api for NodeState {
 
     /// Requests a graceful shutdown of the daemon.
     async fn off(&self, params: OffParams) -> Result<OffResult> {
+        if params.restart {
+            crate::daemon::check_start::check_restart(self).await?;
+        }
         let drain = params.drain.unwrap_or_else(|| self.settings.borrow().drain).as_duration();
         self.stop.send_replace(Some(StopRequest { drain, restart: params.restart }));
         let delay = self.config.shutdown_delay.as_duration().max(crate::cluster::dns::leave_delay(self));
@@ -366,6 +369,12 @@ impl Api for NodeState {
 
     /// Returns the settings, sites and zones that have no effect.
     async fn config_warnings(&self, _: NoParams) -> Result<Vec<pop_rpc::Finding>> {
+        Ok(crate::settings_check::check_all(self).await)
+    }
+
+    /// Checks that the node could start with the configuration file.
+    async fn config_check(&self, _: NoParams) -> Result<Vec<pop_rpc::Finding>> {
+        crate::daemon::check_start::check_file(self).await?;
         Ok(crate::settings_check::check_all(self).await)
     }
 

@@ -4,6 +4,8 @@
 //! [`Running::close`] defines the order of a shutdown: no new calls and deals, responses sent, vouchers on disk, network
 //! closed, store synced. A second signal ends the process immediately; the next start then recovers the state.
 
+pub(crate) mod check_start;
+pub(crate) mod fallback;
 mod handover;
 mod listen;
 mod records;
@@ -235,6 +237,9 @@ pub(crate) async fn supervise(
             started = Running::start(&blueprint, stop.clone()) => started?,
             () = stopping.wait_for(Option::is_some).map(drop) => return Ok(Stopped::as_requested(&stop)),
         };
+        if blueprint.has_control_api {
+            fallback::on_started(&running.node).await;
+        }
         on_change(Some((&running.node, &running.ready)));
         let cause = tokio::select! {
             biased;
@@ -307,6 +312,7 @@ impl Running {
         let mut tasks = Tasks::default();
         let (node, identity) = build_node(blueprint, &repo, config, stop, &mut tasks).await?;
         let listeners = node.net.listeners().await.map_err(|_| DaemonError::TaskEnded("net"))?;
+        node.peer_listeners.get_or_init(|| listeners.clone());
         start_maintenance(&repo, &node, &mut tasks);
         for component in &node.components {
             component.start(&node, &mut tasks).await?;
@@ -459,6 +465,10 @@ async fn build_node(
         config,
         settings,
         reloading: tokio::sync::Mutex::default(),
+        fallback_cause: watch::Sender::new(
+            fallback::fallback_cause(repo.path(), std::process::id()).map(|cause| cause.message),
+        ),
+        peer_listeners: std::sync::OnceLock::new(),
         store,
         private,
         pool,

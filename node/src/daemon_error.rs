@@ -64,6 +64,18 @@ pub enum DaemonError {
         #[source]
         source: std::io::Error,
     },
+    /// A check cannot bind the address of a setting.
+    #[error("{key}: cannot listen on {address}")]
+    #[non_exhaustive]
+    Bind {
+        /// The setting.
+        key: &'static str,
+        /// The address.
+        address: std::net::SocketAddr,
+        /// The I/O error.
+        #[source]
+        source: std::io::Error,
+    },
     /// The configured group could not be granted access to the control API.
     #[error("rpc_group {name}")]
     Group {
@@ -121,6 +133,7 @@ impl DaemonError {
             Self::Money(money) if money.is_locked() => ErrorCode::Locked,
             Self::Money(PaymentSetupError::NotEmbedded(_) | PaymentSetupError::OldApi { .. })
             | Self::NoRegion
+            | Self::Bind { .. }
             | Self::Group { .. }
             | Self::IdentitySeed(_)
             | Self::BackingStore(_)
@@ -150,7 +163,31 @@ impl DaemonError {
 
     /// Returns a hint about what the operator can do.
     pub fn hint(&self) -> &'static str {
+        self.bind_error().and_then(bind_hint).unwrap_or_else(|| self.general_hint())
+    }
+
+    /// Returns the I/O error if an address cannot be bound.
+    const fn bind_error(&self) -> Option<&std::io::Error> {
+        if let Self::Listen { source, .. }
+        | Self::Bind { source, .. }
+        | Self::Gateway(GatewayError::Listen { source, .. })
+        | Self::Money(PaymentSetupError::Listen { source, .. })
+        | Self::Links(LinkServeError::Listen { source, .. } | LinkServeError::Engines { source, .. }) =
+            self
+        {
+            Some(source)
+        } else {
+            None
+        }
+    }
+
+    /// Returns the hint for the part of the node that has failed.
+    fn general_hint(&self) -> &'static str {
         match self {
+            Self::Bind { source, .. } if source.kind() == std::io::ErrorKind::AddrInUse => {
+                "another program uses this port; stop it, or choose another port"
+            }
+            Self::Bind { .. } => "choose an address that this machine has, or 0.0.0.0 for all of them",
             Self::Repo(error) => repo_hint(error),
             Self::Store(OpenError::NewerRecord { .. })
             | Self::Connector(ConnectorError::Postgres(PostgresError::NewerFormat(_))) => {
@@ -213,6 +250,13 @@ pub(crate) fn is_caused_by_full_disk(error: &(dyn std::error::Error + 'static)) 
     causes
         .filter_map(|cause| cause.downcast_ref::<std::io::Error>())
         .any(|cause| cause.kind() == std::io::ErrorKind::StorageFull)
+}
+
+/// Returns the hint for an address that this process has no right to bind.
+fn bind_hint(error: &std::io::Error) -> Option<&'static str> {
+    (error.kind() == std::io::ErrorKind::PermissionDenied).then_some(
+        "a port below 1024 needs the capability CAP_NET_BIND_SERVICE; grant it with AmbientCapabilities in the service or with `setcap`, or choose a higher port",
+    )
 }
 
 /// Returns what the operator can do about an error of the repo.

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use pop_node::internal::{fallback_cause, last_start_error};
 use pop_platform::process::{has_ended, has_same_mounts};
 use pop_rpc::socket::is_locked;
 use pop_rpc::{Client, Error, ErrorCode, Watch};
@@ -43,9 +44,39 @@ pub(crate) async fn connect(repo: &Path) -> Result<Client, Error> {
             Error::new(ErrorCode::NoDaemon, message)
                 .with_hint("if it is starting or stopping, try again in a few seconds")
         }
-        (ErrorCode::NoDaemon, None) => error.with_hint("start it with `pop start`"),
+        (ErrorCode::NoDaemon, None) => match last_start_error(repo) {
+            Some(cause) => {
+                Error::new(ErrorCode::NoDaemon, format!("{error}; it has ended with an error: {cause}"))
+                    .with_hint(step_after(&cause))
+            }
+            None => error.with_hint("start it with `pop start`"),
+        },
         _ => error,
     })
+}
+
+/// Returns the next step for a node that has ended with the error `cause`.
+pub(crate) fn step_after(cause: &Error) -> String {
+    let first = cause.hint.as_deref().unwrap_or("remove the cause");
+    format!("{first}; then start it with `pop start`, or start its service")
+}
+
+/// Fails with the cause if the daemon with process ID `pid` has gone back to earlier settings.
+pub(crate) fn check_no_fallback(repo: &Path, pid: Option<i32>) -> Result<(), Error> {
+    let cause = pid.and_then(|pid| fallback_cause(repo, pid.try_into().ok()?));
+    cause.map_or(Ok(()), |cause| {
+        Err(Error { message: format!("the node runs with its earlier settings: {cause}"), ..cause })
+    })
+}
+
+/// Returns the error for a daemon that has ended instead of becoming ready, with the cause if it is known.
+pub(crate) fn ended_error(repo: &Path, what: &str) -> Error {
+    match last_start_error(repo) {
+        Some(cause) => {
+            Error::new(ErrorCode::NoDaemon, format!("{what}: {cause}")).with_hint(step_after(&cause))
+        }
+        None => Error::new(ErrorCode::NoDaemon, what),
+    }
 }
 
 /// Waits for the result of a long-running method and displays its progress.

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use crate::context::Context;
 use crate::errors::{daemon_error, write_error};
 use crate::output::{print_warning, table};
+use crate::released::is_unknown_call;
 use crate::reload;
 
 /// The subcommands of `pop config`.
@@ -74,20 +75,7 @@ pub(crate) async fn run(command: ConfigCommand, context: &Context) -> Result<(),
                 context.output.show(&values, |_| settings_table(&shown, false));
             }
         }
-        ConfigCommand::Check => {
-            let mut config = context.load_config()?;
-            // The checks log the lines that have no effect or are ambiguous.
-            config.log_level = if context.output.quiet { LogLevel::Error } else { LogLevel::Warn };
-            if context.output.json {
-                config.log_format = config::LogFormat::Json;
-            }
-            pop_node::log::start(&config);
-            pop_node::daemon::check(&context.repo, &config).map_err(|error| daemon_error(&error))?;
-            let path = context.repo.join("config.toml");
-            context.output.show(&json!({ "ok": true, "file": path.to_string_lossy() }), |_| {
-                "the settings are valid".to_owned()
-            });
-        }
+        ConfigCommand::Check => check(context).await?,
         ConfigCommand::Set { key, value } => {
             config::set_in_file(&config_path(context)?, &key, &value).map_err(|error| write_error(&error))?;
             let setting = SETTINGS.iter().find(|setting| setting.key == key.replace('-', "_"));
@@ -130,6 +118,49 @@ async fn test_alert(context: &Context) -> Result<(), Error> {
     pop_node::internal::send_test_alert(&url).await?;
     context.output.show(&json!({ "ok": true }), |_| format!("{} has accepted the test message", url.host()));
     Ok(())
+}
+
+/// Runs `pop config check`. A running daemon decides, because it has its own rights, flags and variables.
+async fn check(context: &Context) -> Result<(), Error> {
+    let local = check_locally(context);
+    let mut text = "the settings are valid";
+    if let Some(verdict) = ask_daemon(context).await {
+        // The daemon does not know the variables of this command.
+        if SETTINGS.iter().any(|row| std::env::var_os(format!("POP_{}", row.key.to_uppercase())).is_some()) {
+            local?;
+        }
+        verdict?;
+    } else if let Err(error) = pop_node::internal::check_resources(&context.repo, &local?) {
+        // The node may start later, as another user or on another machine.
+        let message = format!("a start by this user would fail: {}; {}", daemon_error(&error), error.hint());
+        print_warning(&message, context.output);
+        text = "the settings are consistent, but the node cannot start yet";
+    }
+    let path = context.repo.join("config.toml");
+    context.output.show(&json!({ "ok": true, "file": path.to_string_lossy() }), |_| text.to_owned());
+    Ok(())
+}
+
+/// Loads and checks the settings with the rights and variables of this command, and prints their warnings.
+fn check_locally(context: &Context) -> Result<Config, Error> {
+    let mut config = context.load_config()?;
+    // The checks log the lines that have no effect or are ambiguous.
+    config.log_level = if context.output.quiet { LogLevel::Error } else { LogLevel::Warn };
+    if context.output.json {
+        config.log_format = config::LogFormat::Json;
+    }
+    pop_node::log::start(&config);
+    pop_node::daemon::check(&context.repo, &config).map_err(|error| daemon_error(&error))?;
+    Ok(config)
+}
+
+/// Returns whether the daemon could start with the file. Returns `None` if none runs, or if its version cannot tell.
+async fn ask_daemon(context: &Context) -> Option<Result<(), Error>> {
+    match Client::open(&context.repo).await.ok()?.config_check(NoParams {}).await {
+        Ok(_) => Some(Ok(())),
+        Err(error) if error.code == ErrorCode::Usage && !is_unknown_call(&error) => Some(Err(error)),
+        Err(_) => None,
+    }
 }
 
 /// Removes all settings except `key`, in which dashes count as underscores.

@@ -3,6 +3,7 @@
 #[cfg(test)]
 mod tests;
 
+use std::path::Path;
 use std::process::ExitCode;
 
 use pop_rpc::{CheckStatus, Diagnosis, Error, ErrorCode, NoParams};
@@ -14,7 +15,7 @@ use crate::{client, errors};
 pub(crate) async fn run(context: &Context) -> Result<ExitCode, Error> {
     let mut diagnosis = match client::connect(&context.repo).await {
         Ok(client) => client.doctor(NoParams {}).await?,
-        Err(error) if error.code == ErrorCode::NoDaemon => pop_node::doctor::check_stopped(&context.repo),
+        Err(error) if error.code == ErrorCode::NoDaemon => check_stopped(&context.repo),
         Err(error) => return Err(error),
     };
     for finding in &mut diagnosis.findings {
@@ -24,6 +25,17 @@ pub(crate) async fn run(context: &Context) -> Result<ExitCode, Error> {
     context.output.show(&diagnosis, text);
     let has_error = diagnosis.findings.iter().any(|finding| finding.status == CheckStatus::Error);
     Ok(if has_error { ExitCode::from(ErrorCode::Internal.exit_code()) } else { ExitCode::SUCCESS })
+}
+
+/// Checks a repo without a running node, and says why the node has ended.
+fn check_stopped(repo: &Path) -> Diagnosis {
+    let mut diagnosis = pop_node::doctor::check_stopped(repo);
+    let finding = diagnosis.findings.iter_mut().find(|finding| finding.check == "node");
+    if let Some((finding, cause)) = finding.zip(pop_node::internal::last_start_error(repo)) {
+        finding.message = format!("{}; it has ended with an error: {cause}", finding.message);
+        finding.next_step = Some(client::step_after(&cause));
+    }
+    diagnosis
 }
 
 /// Formats the results: first what is wrong, with the next steps, then what is fine.

@@ -47,6 +47,9 @@ pub(crate) async fn run(args: LogsArgs, context: &Context) -> Result<(), Error> 
             let log = read_file(context).ok_or(error)?;
             output.note("the node does not run; this is the log of its last start with --detach");
             show(log, args.lines, output);
+            if let Some(cause) = pop_node::internal::last_start_error(&context.repo) {
+                output::print_warning(&format!("the node has ended with an error: {cause}"), output);
+            }
             return Ok(());
         }
         client => client?,

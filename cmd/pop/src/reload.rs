@@ -4,7 +4,7 @@ use pop_rpc::{Client, Error, ErrorCode, Finding, NoParams, ReloadResult};
 
 use crate::client;
 use crate::context::Context;
-use crate::errors::commands_with_repo;
+use crate::errors::{commands_with_repo, daemon_error};
 use crate::output::{fields, print_note, print_warning};
 use crate::paths::command_for;
 use crate::starting::is_starting;
@@ -20,7 +20,8 @@ pub(crate) async fn run(context: &Context) -> Result<(), Error> {
 
 /// Applies the file after a command has changed `keys` in it, if a daemon runs. Says on stderr what the daemon has done.
 ///
-/// The file stays changed if the daemon refuses it, because some settings are only valid together.
+/// The file stays changed if the daemon refuses it, because some settings are only valid together, and a script may
+/// provide a file, a port or a right only afterwards.
 pub(crate) async fn after_change(keys: &[&str], context: &Context) -> Option<ReloadResult> {
     let repo = &context.repo;
     let reloaded = async {
@@ -34,13 +35,16 @@ pub(crate) async fn after_change(keys: &[&str], context: &Context) -> Option<Rel
         Err(error) if error.code == ErrorCode::NoDaemon => {
             let config = context.load_config().ok()?;
             print_findings(config.settings_without_effect(repo), is_concerned, context);
-            let error = config.check_consistency().err()?;
+            let error = daemon_error(&pop_node::internal::check_first_start(repo, &config).err()?);
             print_warning(&format!("saved, but the node cannot start yet: {error}"), context.output);
             return None;
         }
         Err(error) => {
             let warning = format!("saved, but the running node keeps its settings: {}", error.message);
             print_warning(&warning, context.output);
+            if let Some(hint) = error.hint.as_deref() {
+                context.output.note(&commands_with_repo(hint, repo));
+            }
             return None;
         }
     };

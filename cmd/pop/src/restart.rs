@@ -34,17 +34,21 @@ pub(crate) fn kept_sockets() -> KeptSockets {
     SOCKETS.get_or_init(KeptSockets::default).clone()
 }
 
+/// How long a daemon that still runs may take to respond.
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Runs `pop restart`.
 pub(crate) async fn run(context: &Context) -> Result<(), Error> {
     let daemon = RunningDaemon::find(&context.repo).await?;
     check_settings(&daemon.client, context).await?;
     let pong = daemon.restart(&context.repo).await?;
+    client::check_no_fallback(&context.repo, daemon.pid)?;
     context.output.show(&pong, |_| "the node runs again".to_owned());
     Ok(())
 }
 
 /// Fails if the node would not start with its settings. Both programs must reject them: only the daemon knows its flags, and
-/// only this program the settings of a newer version.
+/// only this program the settings of a newer version. The daemon checks its files and addresses when it is asked to restart.
 async fn check_settings(client: &Client, context: &Context) -> Result<(), Error> {
     if context.load_config().is_ok_and(|config| pop_node::daemon::check(&context.repo, &config).is_ok()) {
         return Ok(());
@@ -110,6 +114,11 @@ impl RunningDaemon {
     /// # Errors
     /// The daemon does not start.
     pub(crate) async fn start_again(&self, repo: &Path, program: &Path) -> Result<Pong, Error> {
+        // A daemon that has refused the restart still serves.
+        let ping = self.client.ping(PingParams::default());
+        if let Ok(Ok(pong)) = tokio::time::timeout(PING_TIMEOUT, ping).await {
+            return Ok(pong);
+        }
         if let Some(pid) = self.pid.and_then(Pid::from_raw)
             && has_ended(pid.as_raw_pid()) == Some(false)
         {
@@ -139,7 +148,7 @@ async fn wait_until_ready(repo: &Path, pid: Option<i32>) -> Result<Pong, Error> 
             return Ok(pong);
         }
         if pid.and_then(has_ended) == Some(true) {
-            return Err(Error::new(ErrorCode::NoDaemon, "the node has ended instead of starting again"));
+            return Err(client::ended_error(repo, "the node has ended instead of starting again"));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

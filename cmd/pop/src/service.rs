@@ -3,13 +3,15 @@
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Subcommand;
 use pop_rpc::socket::is_locked;
-use pop_rpc::{Error, ErrorCode};
+use pop_rpc::{Client, Error, ErrorCode};
 use pop_update::Installation;
 use serde::Serialize;
 
+use crate::client::{self, START_TIMEOUT};
 use crate::context::Context;
 use crate::errors;
 use crate::output::fields;
@@ -19,6 +21,8 @@ use crate::systemd::{Service, enable_lingering, is_lingering, user_systemctl};
 const NODE: &str = "pop.service";
 /// The service that updates the program.
 const UPDATES: &str = "pop-update.service";
+/// The pause between two questions to systemd while the node starts.
+const STATE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The subcommands of `pop service`.
 #[derive(Debug, Subcommand)]
@@ -130,7 +134,24 @@ async fn install(folder: &Path, with_updates: bool, context: &Context) -> Result
     } else if folder.join(UPDATES).exists() {
         remove(folder, UPDATES).await?;
     }
-    Ok(())
+    let ready = tokio::time::timeout(START_TIMEOUT, wait_until_ready(&node, &context.repo)).await;
+    ready.map_err(|_| {
+        Error::new(ErrorCode::TimedOut, "the service is installed, but the node is not ready")
+            .with_hint("read its log with `journalctl --user --unit pop`")
+    })?
+}
+
+/// Waits until the node of the service responds. Fails with the cause if it ends, or goes back to earlier settings.
+async fn wait_until_ready(node: &Service, repo: &Path) -> Result<(), Error> {
+    loop {
+        if let Ok(opened) = Client::open(repo).await {
+            return client::check_no_fallback(repo, opened.daemon().and_then(|daemon| daemon.pid()));
+        }
+        if node.property("ActiveState").await? != "active" {
+            return Err(client::ended_error(repo, "the service is installed, but the node has ended"));
+        }
+        tokio::time::sleep(STATE_INTERVAL).await;
+    }
 }
 
 /// Stops the services and removes their systemd units.

@@ -11,6 +11,7 @@ use std::path::Path;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use pop_node::config::{Config, LockedConfigFile, LogLevel, SETTINGS, SettingInfo};
 use pop_node::daemon::{self, Ready, Stopped};
+use pop_node::internal::StartAttempt;
 use pop_rpc::{Error, ErrorCode};
 use pop_update::Installation;
 use tokio::sync::oneshot;
@@ -180,7 +181,8 @@ async fn run_daemon(mut args: StartArgs, context: &Context) -> Result<(), Error>
     {
         return Err(replace_process(installation.program()));
     }
-    let mut config = Config::load(&repo, &flags).map_err(|error| config_error(&error))?;
+    let attempt = StartAttempt::new(&repo, &flags);
+    let mut config = attempt.load(config_error)?;
     // This comes before the first write that waits for the disk.
     create_repo_dir(&repo)?;
     let starting = Starting::mark(&repo);
@@ -203,10 +205,14 @@ async fn run_daemon(mut args: StartArgs, context: &Context) -> Result<(), Error>
         std::future::pending().await
     };
     let ended = tokio::select! {
-        ended = daemon::run_with_sockets(repo, config, Some(ready), kept_sockets()) => ended,
+        ended = daemon::run_with_sockets(repo.clone(), config, Some(ready), kept_sockets()) => ended,
         never = print_when_ready => never,
     };
-    match (ended.map_err(|error| daemon_error(&error))?, installation) {
+    let ended = match ended {
+        Err(error) if attempt.fail(&error) && installation.is_some() => Stopped::Restart,
+        ended => ended.map_err(|error| daemon_error(&error))?,
+    };
+    match (ended, installation) {
         (Stopped::Restart, Some(installation)) => {
             drop(temporary);
             Err(replace_process(installation.program()))

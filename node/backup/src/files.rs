@@ -19,7 +19,7 @@ use super::{BackupContent, RestoreError};
 const INCLUDED: [&str; 8] =
     ["identity.key", "config.toml", "chain.token", "rpc.token", "peers", "keystore", "acme", RESTORED];
 /// Those that are backed up in another form, or that only a running node needs.
-const EXCLUDED: [&str; 24] = [
+const EXCLUDED: [&str; 26] = [
     "alerts.json",
     "ipfs-announced",
     "ipfs-servers",
@@ -34,6 +34,8 @@ const EXCLUDED: [&str; 24] = [
     "identity.id",
     "config.created",
     "config.lost",
+    "config.last-run",
+    "start.error",
     RestoreMarker::NAME,
     "tmp",
     "run",

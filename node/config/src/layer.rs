@@ -110,6 +110,18 @@ impl Layers {
         self.values.insert(row.key, LayeredValue { text, tables: None, origin, line: None });
     }
 
+    /// Replaces the values of the file and the defaults for which `replace` returns another.
+    pub(super) fn replace(&mut self, replace: impl Fn(&SettingInfo, &str) -> Option<String>) {
+        for row in SETTINGS {
+            let layered = self.values.get(row.key);
+            let layered = layered.filter(|layered| matches!(layered.origin, Origin::Default | Origin::File));
+            if let Some(text) = layered.and_then(|layered| replace(row, layered.text.as_deref()?)) {
+                let origin = if text == row.default { Origin::Default } else { Origin::File };
+                self.set(row, origin, Some(text));
+            }
+        }
+    }
+
     /// Parses the value of a setting.
     pub(super) fn parse<T: Setting>(&self, key: &'static str) -> Result<T, ConfigError> {
         let tables = self.values.get(key).and_then(|layered| layered.tables.as_ref());

@@ -67,6 +67,11 @@ impl Dashboard {
         Ok(dashboard)
     }
 
+    /// Returns the address of the listener, if it is open.
+    pub fn address(&self) -> Option<SocketAddr> {
+        *lock(&self.bound)
+    }
+
     /// Returns a link that logs in once, within a minute.
     ///
     /// # Errors

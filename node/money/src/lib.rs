@@ -379,6 +379,15 @@ fn read_chain_token(path: &Path) -> Result<Token, PaymentSetupError> {
     token.and_then(|token| Token::new(&token)).ok_or(PaymentSetupError::NoToken(shown))
 }
 
+/// Checks that a file has a token for the API of a chain.
+///
+/// # Errors
+/// The file cannot be read, or has no token.
+#[doc(hidden)]
+pub fn check_chain_token(path: &Path) -> Result<(), PaymentSetupError> {
+    read_chain_token(path).map(drop)
+}
+
 /// Adds the path of the JSON-RPC API to a URL without a path.
 fn add_rpc_path(url: &str) -> String {
     let after_scheme = url.find("://").map_or(0, |at| at + 3);

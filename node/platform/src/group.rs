@@ -27,6 +27,20 @@ impl SystemGroup {
         found.map(Self).ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "no such group"))
     }
 
+    /// Checks that this process may give `path` to this group, without doing so.
+    ///
+    /// # Errors
+    /// The path belongs to another group, and this process is not a member of this one.
+    #[doc(hidden)]
+    pub fn check_grant(self, path: &Path) -> io::Result<()> {
+        let is_this = |group: Gid| group.as_raw() == self.0;
+        let is_allowed = rustix::process::geteuid().is_root()
+            || fs::metadata(path).is_ok_and(|found| found.gid() == self.0)
+            || is_this(rustix::process::getegid())
+            || rustix::process::getgroups()?.into_iter().any(is_this);
+        if is_allowed { Ok(()) } else { Err(rustix::io::Errno::PERM.into()) }
+    }
+
     /// Changes the group of a file or directory to this one, and adds the permissions in `mode`. If it belonged to
     /// another group, that group's permissions are removed.
     ///

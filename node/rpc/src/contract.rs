@@ -301,6 +301,8 @@ contract! {
         config_show = "pop_configShow", NoParams => EffectiveConfig;
         /// Returns the settings, sites and zones that have no effect. A check is named after its setting, or is `sites` or `gateway`.
         config_warnings = "pop_configWarnings", NoParams => Vec<crate::Finding>;
+        /// Fails if the daemon could not start with the configuration file, and changes nothing. Returns the warnings of `pop_configWarnings`.
+        config_check = "pop_configCheck", NoParams => Vec<crate::Finding>;
         /// Reads the configuration file again, and applies the changes that need no restart. An invalid file changes nothing.
         reload = "pop_reload", NoParams => ReloadResult;
         /// Returns the state of the node at a glance.

@@ -4,6 +4,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::os::fd::OwnedFd;
 
 use multiaddr::Protocol;
 use pop_net::Multiaddr;
@@ -42,16 +43,7 @@ pub(super) fn usable_addresses(
 /// with that program.
 pub(super) fn check_unused(address: &Multiaddr) -> io::Result<()> {
     let Some((address, kind)) = socket_address(address) else { return Ok(()) };
-    let family = if address.is_ipv6() { AddressFamily::INET6 } else { AddressFamily::INET };
-    let socket = pop_platform::open_socket(family, kind)?;
-    if address.is_ipv6() {
-        sockopt::set_ipv6_v6only(&socket, true)?;
-    }
-    if kind == SocketType::STREAM {
-        // Connections from an earlier run that are still closing do not matter.
-        sockopt::set_socket_reuseaddr(&socket, true)?;
-    }
-    bind(&socket, &address)?;
+    let socket = bind_socket(address, kind, true)?;
     if kind == SocketType::STREAM {
         listen(&socket, 1)?;
     }
@@ -62,8 +54,23 @@ pub(super) fn check_unused(address: &Multiaddr) -> io::Result<()> {
     }
 }
 
+/// Returns a bound socket that does not listen. Unless `is_ipv6_only`, the wildcard of IPv6 includes IPv4.
+pub(super) fn bind_socket(address: SocketAddr, kind: SocketType, is_ipv6_only: bool) -> io::Result<OwnedFd> {
+    let family = if address.is_ipv6() { AddressFamily::INET6 } else { AddressFamily::INET };
+    let socket = pop_platform::open_socket(family, kind)?;
+    if address.is_ipv6() {
+        sockopt::set_ipv6_v6only(&socket, is_ipv6_only)?;
+    }
+    if kind == SocketType::STREAM {
+        // Connections from an earlier run that are still closing do not matter.
+        sockopt::set_socket_reuseaddr(&socket, true)?;
+    }
+    bind(&socket, &address)?;
+    Ok(socket)
+}
+
 /// Returns the socket address and type of a multiaddr, or `None` if it is neither TCP nor UDP over IP.
-fn socket_address(address: &Multiaddr) -> Option<(SocketAddr, SocketType)> {
+pub(super) fn socket_address(address: &Multiaddr) -> Option<(SocketAddr, SocketType)> {
     let mut parts = address.iter();
     let ip = match parts.next()? {
         Protocol::Ip4(ip) => IpAddr::V4(ip),

@@ -25,6 +25,7 @@ pub(crate) async fn reload(node: &NodeState) -> Result<ReloadResult, Error> {
             apply(&node, &change).await?;
             tracing::info!(settings = change.applied.join(" "), "settings applied");
         }
+        super::fallback::on_reloaded(&node, &change).await;
         let mut result = ReloadResult::default();
         let is_fixed = |origin| matches!(origin, Origin::Flag | Origin::Environment);
         let keys = SETTINGS.iter().map(|setting| setting.key);
@@ -52,7 +53,7 @@ fn read_change(node: &NodeState, before: &Config) -> Result<SettingsChange, Erro
             .with_hint("the node keeps its settings; correct config.toml, then run `pop reload`")
     };
     let change = before.reload(&node.repo, is_live).map_err(|error| invalid(&error))?;
-    super::check(&node.repo, &change.next).map_err(|error| invalid(&error))?;
+    super::check_start::check_next_start(node, &change.next)?;
     if !change.applied.is_empty() && !change.needs_restart.is_empty() {
         // For example, a node that pays for missing content until its restart must not lose its spending limit.
         change.running.check_consistency().map_err(|error| invalid(&error).with_hint("run `pop restart`"))?;

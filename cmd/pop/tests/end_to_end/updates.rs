@@ -283,9 +283,13 @@ fn the_service_is_installed_with_systemctl() {
     );
     // Records the calls, and answers for a service that runs.
     let script = "#!/bin/sh\necho \"$0 $*\" | sed 's/.*bin.//' >>\"$HOME/calls\"\ncase \"$*\" in *ActiveState*) echo active ;; *Linger*) echo no ;; esac\n";
+    let script = format!(
+        "{script}export POP_LISTEN=/ip4/127.0.0.1/tcp/0 POP_MDNS=off POP_UPNP=off\ncase \"$*\" in *'restart pop.service') '{0}' start --detach ;; *'--now pop.service') '{0}' off ;; esac >/dev/null 2>&1\n",
+        installation.program().display()
+    );
     fs::create_dir(folder.join("bin")).unwrap();
     for name in ["systemctl", "loginctl"] {
-        fs::write(folder.join("bin").join(name), script).unwrap();
+        fs::write(folder.join("bin").join(name), &script).unwrap();
         fs::set_permissions(folder.join("bin").join(name), fs::Permissions::from_mode(0o755)).unwrap();
     }
     let path = format!("{}:{}", folder.join("bin").display(), std::env::var("PATH").unwrap());

@@ -1,0 +1,139 @@
+//! A wrong setting never stops a running node, and a start that fails says why.
+
+use std::fs;
+use std::net::TcpListener;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use pop_config::SETTINGS;
+use pop_testkit::{Node, http};
+
+/// The settings of the node that runs.
+const GOOD: &str = "gateway_listen = '127.0.0.1:0'\n";
+/// The settings for which `?` is no valid value, or the name of a missing file.
+const REFUSE_ANY_TEXT: &str = "listen announce bootstrap allow_peer block_peer identity_ordinal shared_cache location
+    dns_rate relay nat upnp mdns encryption regions capacity eviction low_watermark up_limit down_limit peer_share
+    limit_hours monthly_cap max_connections max_memory max_open_files price price_rate price_rate_url
+    price_rate_max_age max_price max_spend_per_day upstream index index_publish ipfs ipfs_bootstrap name_map
+    name_resolvers backing_store backing_store_backup replicate_interval replicate_budget replicate_max_price chain
+    chain_confirmations payment_fee gateway_serve gateway_hosts gateway_dnslink gateway_routing gateway_proxies
+    gateway_fetch gateway_fetch_for gateway_fetch_spend gateway_timeout gateway_sell gateway_deny_file
+    gateway_allow_file zones zone_policy signing_key_file stale_with_s_maxage gateway_connections gateway_requests
+    gateway_requests_per_address gateway_rate upload_token_file upload_limit upload_quota access_log_format
+    access_log_hosts domains acme_contact acme_roots_file acme_eab_id acme_eab_key_file https_redirect tls_cert_file
+    tls_key_file dashboard_hosts drain shutdown_delay rpc_group rpc_origins update_url log_level log_format
+    alert_url";
+/// The settings that get the address of another program.
+const LISTENERS: &str =
+    "dns_listen chain_listen interledger_listen settlement_listen gateway_listen tls_listen
+    admin_listen dashboard_listen rpc_listen rpc_browser_listen";
+/// The settings whose files exist but have other content, or cannot be created.
+const FILES: [(&str, &str); 2] =
+    [("identity_seed_file", "config.toml"), ("access_log", "missing/access.log")];
+/// The settings that this node does not use, so that no value prevents its start.
+const UNUSED: &str =
+    "geo_file price_rate_path chain_token_file acme_directory acme_profile acme_storage acme_exclude
+    update_key";
+
+/// Sets a flag when it is dropped, so that a failed assertion ends the load.
+struct SetOnDrop<'a>(&'a AtomicBool);
+
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+fn write_settings(node: &Node, text: &str) {
+    fs::write(node.repo().join("config.toml"), text).unwrap();
+}
+
+fn start() -> Node {
+    let mut node = Node::new(&[]).unwrap();
+    fs::create_dir_all(node.repo()).unwrap();
+    write_settings(&node, GOOD);
+    node.start_daemon().unwrap();
+    node
+}
+
+/// Returns a wrong value for a setting, or `None` if the node does not use it.
+fn wrong_value<'a>(key: &str, taken: &'a str) -> Option<&'a str> {
+    let is_in = |keys: &str| keys.split_whitespace().any(|listed| listed == key);
+    let file = FILES.iter().find(|(listed, _)| *listed == key).map(|(_, path)| *path);
+    let value = file.or(is_in(LISTENERS).then_some(taken)).or(is_in(REFUSE_ANY_TEXT).then_some("?"));
+    assert!(value.is_some() || is_in(UNUSED), "add a wrong value for {key} to this test");
+    value
+}
+
+/// Gives a setting a wrong value with `config set`, and then in the file.
+fn try_wrong_value(node: &Node, key: &str, taken: &str) {
+    let wrong = wrong_value(key, taken);
+    write_settings(node, GOOD);
+    let set = node.command(&["config", "set", key, wrong.unwrap_or("?")]).output().unwrap();
+    let Some(value) = wrong else { return assert!(set.status.success(), "{key}: {set:?}") };
+    let is_warned = String::from_utf8_lossy(&set.stderr).contains("keeps its settings");
+    assert!(set.status.code() == Some(2) || is_warned, "{key}: {set:?}");
+    write_settings(node, &format!("{}{key} = '{value}'\n", if key == "gateway_listen" { "" } else { GOOD }));
+    for command in ["reload", "restart"] {
+        assert_eq!(node.call(&[command]).err().and_then(|refused| refused.code), Some(2), "{command}: {key}");
+    }
+}
+
+#[test]
+fn no_request_fails_for_a_wrong_value_of_any_setting() {
+    let node = start();
+    let target = format!("/ipfs/{}/file", node.publish_bytes("file", b"content").unwrap());
+    let gateway = node.gateway().unwrap();
+    let other = TcpListener::bind("127.0.0.1:0").unwrap();
+    let taken = other.local_addr().unwrap().to_string();
+    let is_done = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_done.load(Ordering::Relaxed) {
+                assert_eq!(http::get(gateway, &target).unwrap().expect_ok(), b"content");
+                // The pause leaves the cores to the commands.
+                std::thread::park_timeout(Duration::from_millis(10));
+            }
+        });
+        let _done = SetOnDrop(&is_done);
+        SETTINGS.iter().for_each(|setting| try_wrong_value(&node, setting.key, &taken));
+    });
+    write_settings(&node, &format!("gateway_listen = '{gateway}'\n"));
+    node.call(&["config", "check"]).unwrap();
+    write_settings(&node, &format!("gateway_listen = '{taken}'\n"));
+    assert!(node.call(&["config", "check"]).unwrap_err().assert_code(2).contains("gateway_listen"));
+}
+
+#[test]
+fn a_failed_start_is_shown_and_a_service_goes_back_to_the_settings_that_ran() {
+    let mut node = start();
+    node.stop().unwrap();
+    let other = TcpListener::bind("127.0.0.1:0").unwrap();
+    let taken = other.local_addr().unwrap().to_string();
+    node.call(&["config", "set", "gateway_listen", &taken]).unwrap();
+    let saved = fs::read(node.repo().join("config.toml")).unwrap();
+    assert!(node.start_daemon().is_err(), "a user sees the error");
+    for command in ["doctor", "logs", "list"] {
+        let output = node.command(&[command]).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(text.contains(&format!("cannot listen on {taken}")), "{command}: {text}");
+    }
+    node.start_daemon_with(|command| {
+        let variables = command.get_envs().filter_map(|(name, value)| Some((name, value?)));
+        let mut service = std::process::Command::new("/bin/sh");
+        service.env_clear().envs(variables).args([
+            "-c",
+            "SYSTEMD_EXEC_PID=$$ exec \"$@\" >/dev/null 2>&1",
+            "sh",
+        ]);
+        Ok(service.arg(command.get_program()).args(command.get_args()).spawn()?)
+    })
+    .unwrap();
+    assert_ne!(node.gateway().unwrap().to_string(), taken);
+    assert_eq!(fs::read(node.repo().join("config.toml")).unwrap(), saved);
+    let cause = format!("cannot listen on {taken}");
+    let doctor = || String::from_utf8(node.command(&["doctor"]).output().unwrap().stdout).unwrap();
+    assert!(doctor().contains(&cause), "{}", doctor());
+    node.call(&["config", "set", "gateway_listen", "127.0.0.1:0"]).unwrap();
+    assert!(!node.repo().join("start.error").exists());
+}

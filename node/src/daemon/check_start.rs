@@ -1,0 +1,300 @@
+//! The check that does what a start does: it parses the settings, opens their files and binds their addresses.
+//!
+//! It creates no file and takes no connection from a listener, so a running node can check its own next start.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+
+use pop_config::identity_seed::DerivedKeys;
+use pop_config::repo::SystemGroup;
+use pop_config::{ChainChoice, Config, ConfigCheckError};
+use pop_net::Multiaddr;
+use pop_rpc::{Error, ErrorCode};
+use rustix::fs::{Access, AtFlags, CWD, accessat};
+use rustix::io::Errno;
+use rustix::net::SocketType;
+
+use super::{DaemonError, listen};
+use crate::node::NodeState;
+
+/// The setting with the addresses for peers.
+const PEERS: &str = "listen";
+/// The setting with the addresses of the name server.
+const DNS: &str = "dns_listen";
+
+/// A socket that a start binds.
+#[derive(Clone, Copy, Debug)]
+struct Listener {
+    key: &'static str,
+    address: SocketAddr,
+    kind: SocketType,
+}
+
+impl Listener {
+    /// Returns whether the server binds the addresses of the machine one by one, and so can share its port.
+    fn binds_each_address(&self) -> bool {
+        self.key == DNS && self.address.ip().is_unspecified()
+    }
+
+    /// Returns whether this socket takes the address of `other`.
+    fn covers(&self, other: &Self) -> bool {
+        let ip = self.address.ip();
+        let is_dual_stack = ip.is_ipv6() && self.key != PEERS;
+        let has_family = is_dual_stack || ip.is_ipv6() == other.address.is_ipv6();
+        let is_wildcard = ip.is_unspecified() && has_family && !self.binds_each_address();
+        self.kind == other.kind
+            && self.address.port() != 0
+            && self.address.port() == other.address.port()
+            && (ip == other.address.ip() || is_wildcard)
+    }
+
+    /// Binds the address, and closes the socket again.
+    fn try_bind(&self) -> io::Result<()> {
+        let is_wildcard = self.address.ip().is_unspecified();
+        match listen::bind_socket(self.address, self.kind, self.key == PEERS) {
+            Ok(_) => Ok(()),
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse && self.binds_each_address() => Ok(()),
+            // The gateway listens on IPv4 if the kernel has no IPv6.
+            Err(error)
+                if Errno::from_io_error(&error) == Some(Errno::AFNOSUPPORT)
+                    && is_wildcard
+                    && self.key != PEERS =>
+            {
+                listen::bind_socket((Ipv4Addr::UNSPECIFIED, self.address.port()).into(), self.kind, false)
+                    .map(drop)
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Checks that this process could start a node with `config`, while no node runs. Blocks the thread.
+///
+/// # Errors
+/// The error that would prevent the start.
+pub fn check_first_start(repo: &Path, config: &Config) -> Result<(), DaemonError> {
+    super::check(repo, config)?;
+    check_resources(repo, config)
+}
+
+/// Like [`check_first_start`], for settings that have passed [`super::check`], which logs their warnings.
+///
+/// # Errors
+/// A file, a group or an address cannot be used.
+pub fn check_resources(repo: &Path, config: &Config) -> Result<(), DaemonError> {
+    open_and_bind(repo, config, |_| false)
+}
+
+/// Checks that a running node could start again with `next`. Blocks the thread.
+pub(super) fn check_next_start(node: &NodeState, next: &Config) -> Result<(), Error> {
+    let running = node.settings.borrow().clone();
+    let mut own = listeners(&running, &node.repo);
+    // For port 0, only the sockets know the port.
+    own.extend(peer_listeners(node.peer_listeners.get().map_or(&[][..], Vec::as_slice)));
+    let dashboard = node.dashboard.address();
+    own.extend(dashboard.map(|address| Listener {
+        key: "dashboard_listen",
+        address,
+        kind: SocketType::STREAM,
+    }));
+    let is_own = |listener: &Listener| {
+        let port = listener.address.port();
+        own.iter().any(|own| own.kind == listener.kind && own.address.port() == port)
+            || (listener.kind == SocketType::STREAM && node.sockets.holds_port(port))
+    };
+    super::check(&node.repo, next).and_then(|()| open_and_bind(&node.repo, next, is_own)).map_err(|error| {
+        let hint = format!("the node keeps its settings; {}", error.hint());
+        Error::of(ErrorCode::Usage, &error).with_hint(hint)
+    })
+}
+
+/// Checks that a running node could start again with its file, flags and variables. Changes nothing. Cancel safe.
+pub(crate) async fn check_file(node: &NodeState) -> Result<(), Error> {
+    check_file_unless(node, || false).await
+}
+
+/// Like [`check_file`], before a restart. A file that this program cannot parse may suit the one that has replaced it.
+pub(crate) async fn check_restart(node: &NodeState) -> Result<(), Error> {
+    check_file_unless(node, || std::env::current_exe().is_ok_and(|program| !program.exists())).await
+}
+
+/// Checks the file. `is_for_other_program` tells whether a file that cannot be parsed passes.
+async fn check_file_unless(node: &NodeState, is_for_other_program: fn() -> bool) -> Result<(), Error> {
+    // The sockets of two checks, or of a check and a reload, would be in each other's way.
+    let _reloading = node.reloading.lock().await;
+    let checked = node.clone();
+    // Not in the pool, whose threads may all wait for a disk that only a restart brings back.
+    let result = tokio::task::spawn_blocking(move || {
+        let running = checked.settings.borrow().clone();
+        match running.reload(&checked.repo, |_, _| false) {
+            Ok(change) => check_next_start(&checked, &change.next),
+            Err(_) if is_for_other_program() => Ok(()),
+            Err(error) => Err(Error::of(ErrorCode::Usage, &error)
+                .with_hint("the node keeps its settings; correct config.toml")),
+        }
+    });
+    result.await.map_err(|error| Error::of(ErrorCode::Internal, &error))?
+}
+
+/// Tries the files and addresses. `is_own` tells whether the running node itself uses the port of a listener.
+fn open_and_bind(
+    repo: &Path,
+    config: &Config,
+    is_own: impl Fn(&Listener) -> bool,
+) -> Result<(), DaemonError> {
+    check_files(repo, config)?;
+    let listeners = listeners(config, repo);
+    check_distinct(&listeners)?;
+    // A start leaves out the default addresses that it cannot bind.
+    for listener in listeners.iter().filter(|listener| listener.key != PEERS || config.is_set(PEERS)) {
+        if let Err(source) = listener.try_bind()
+            && !(source.kind() == io::ErrorKind::AddrInUse && is_own(listener))
+        {
+            return Err(DaemonError::Bind { key: listener.key, address: listener.address, source });
+        }
+    }
+    Ok(())
+}
+
+/// Checks the files and the group that only a start uses.
+fn check_files(repo: &Path, config: &Config) -> Result<(), DaemonError> {
+    DerivedKeys::load_from_config(config)?;
+    if let Some(path) = config.chain_token_file.as_ref().filter(|_| config.chain != ChainChoice::Local) {
+        pop_money::check_chain_token(path)?;
+    }
+    if let Some(path) = config.access_log.as_ref().filter(|path| path.as_os_str() != "-") {
+        let unusable =
+            |source| ConfigCheckError::Unreadable { key: "access_log", path: path.clone(), source };
+        check_appendable(path).map_err(unusable)?;
+    }
+    if config.gateway_listen.is_none() && config.interledger_listen.is_some_and(|at| !at.ip().is_loopback()) {
+        // The server for Interledger links reads the certificate as the gateway does.
+        let mut with_gateway = config.clone();
+        with_gateway.gateway_listen = config.interledger_listen;
+        crate::web::check_files(&with_gateway, repo)?;
+    }
+    if let Some(name) = &config.rpc_group {
+        let granted = SystemGroup::find(name).and_then(|group| group.check_grant(repo));
+        granted.map_err(|error| DaemonError::Group { name: name.clone(), source: error.into() })?;
+    }
+    Ok(())
+}
+
+/// Checks that this process can append to a file, or create it. Opening it would create it, or wait for a pipe's reader.
+fn check_appendable(path: &Path) -> io::Result<()> {
+    if path.is_dir() {
+        return Err(Errno::ISDIR.into());
+    }
+    let allowed = match (accessat(CWD, path, Access::WRITE_OK, AtFlags::EACCESS), path.parent()) {
+        (Err(Errno::NOENT), Some(folder)) => {
+            accessat(CWD, folder, Access::WRITE_OK | Access::EXEC_OK, AtFlags::EACCESS)
+        }
+        (allowed, _) => allowed,
+    };
+    Ok(allowed?)
+}
+
+/// Checks that no listener takes the address of another setting.
+fn check_distinct(listeners: &[Listener]) -> Result<(), ConfigCheckError> {
+    for first in listeners {
+        if let Some(second) = listeners.iter().find(|second| second.key != first.key && first.covers(second))
+        {
+            return Err(ConfigCheckError::SameAddress {
+                key: first.key,
+                other: second.key,
+                address: second.address,
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Returns all sockets that a start with `config` binds.
+fn listeners(config: &Config, repo: &Path) -> Vec<Listener> {
+    let tls = crate::web::settings::gateway_settings(config, repo).and_then(|gateway| gateway.tls);
+    let servers = [
+        ("gateway_listen", config.gateway_listen),
+        ("tls_listen", tls.map(|tls| tls.listen)),
+        ("admin_listen", config.admin_listen),
+        ("dashboard_listen", config.dashboard_listen),
+        ("chain_listen", config.chain_listen),
+        ("interledger_listen", config.interledger_listen),
+        ("settlement_listen", config.settlement_listen),
+        ("rpc_listen", config.rpc_listen),
+        ("rpc_browser_listen", config.rpc_browser_listen),
+    ];
+    let servers = servers
+        .into_iter()
+        .filter_map(|(key, address)| Some(Listener { key, address: address?, kind: SocketType::STREAM }));
+    let dns = config.dns_listen.iter().flat_map(|&address| {
+        [SocketType::DGRAM, SocketType::STREAM].map(|kind| Listener { key: DNS, address, kind })
+    });
+    servers.chain(dns).chain(peer_listeners(&config.listen)).collect()
+}
+
+/// Returns the sockets of the addresses for peers.
+fn peer_listeners(addresses: &[Multiaddr]) -> impl Iterator<Item = Listener> {
+    addresses.iter().filter_map(listen::socket_address).map(|(address, kind)| Listener {
+        key: PEERS,
+        address,
+        kind,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn load(repo: &Path, flags: &[(&'static str, &str)]) -> Config {
+        let flags: Vec<_> = flags.iter().map(|(key, value)| (*key, (*value).to_owned())).collect();
+        Config::load(repo, &flags).unwrap()
+    }
+
+    #[test]
+    fn each_setting_with_a_listener_is_bound() {
+        let repo = Path::new("/nowhere");
+        for key in pop_config::SETTINGS.iter().map(|row| row.key).filter(|key| key.ends_with("_listen")) {
+            let flags = [("gateway_listen", "127.0.0.1:1"), ("domains", "a.example"), (key, "127.0.0.1:2")];
+            let found = listeners(&load(repo, &flags), repo);
+            assert!(found.iter().any(|found| found.key == key && found.address.port() == 2), "{key}");
+        }
+    }
+
+    #[test]
+    fn listeners_conflict_if_one_takes_the_address_of_the_other() {
+        let repo = Path::new("/nowhere");
+        for (gateway, key, value, is_distinct) in [
+            ("0.0.0.0:1", "admin_listen", "127.0.0.1:1", false),
+            ("[::]:1", "admin_listen", "127.0.0.1:1", false),
+            ("127.0.0.2:1", "admin_listen", "127.0.0.1:1", true),
+            ("0.0.0.0:0", "admin_listen", "127.0.0.1:0", true),
+            ("127.0.0.1:443", "domains", "a.example", false),
+            ("127.0.0.1:1", "listen", "/ip4/0.0.0.0/tcp/1", false),
+            ("127.0.0.1:1", "listen", "/ip6/::/tcp/1", true),
+            ("127.0.0.1:1", "listen", "/ip4/0.0.0.0/udp/1/quic-v1", true),
+        ] {
+            let config = load(repo, &[("gateway_listen", gateway), (key, value)]);
+            assert_eq!(check_distinct(&listeners(&config, repo)).is_ok(), is_distinct, "{gateway} {value}");
+        }
+    }
+
+    #[test]
+    fn only_the_ports_of_other_programs_are_in_use_and_no_file_is_created() {
+        let repo = tempfile::tempdir().unwrap();
+        let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = taken.local_addr().unwrap().to_string();
+        let config = load(repo.path(), &[("gateway_listen", &address), ("access_log", "access.log")]);
+        let refused = check_first_start(repo.path(), &config).unwrap_err();
+        assert!(matches!(refused, DaemonError::Bind { key: "gateway_listen", .. }), "{refused}");
+        open_and_bind(repo.path(), &config, |_| true).unwrap();
+        assert_eq!(std::fs::read_dir(repo.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn the_hint_for_a_denied_port_names_the_capability() {
+        let address = (Ipv4Addr::LOCALHOST, 80).into();
+        let denied = pop_gateway::ServeError::Listen { address, source: Errno::ACCESS.into() };
+        assert!(DaemonError::Gateway(denied).hint().contains("CAP_NET_BIND_SERVICE"));
+    }
+}

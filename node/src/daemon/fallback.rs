@@ -1,0 +1,234 @@
+//! Keeps the error of a failed start, and goes back to the settings that last ran.
+//!
+//! A process whose start has failed records that, and replaces itself, because a start that has failed halfway can still
+//! hold the store. The new program has the same process ID, finds the record, and loads the earlier settings. `config.toml`
+//! is never changed.
+
+mod rules;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use pop_config::internal::{load_replacing, origin_of};
+use pop_config::repo::{RepoError, check_format};
+use pop_config::{Config, ConfigError, Origin, SETTINGS, SettingsChange};
+use pop_platform::internal::write_edited_file;
+use pop_rpc::socket::is_locked;
+use pop_rpc::{Error, ErrorCode};
+use pop_store::OpenError;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::DaemonError;
+use crate::node::NodeState;
+
+/// The file with the [`LastRun`].
+const LAST_RUN: &str = "config.last-run";
+/// The file with the [`Failure`].
+const FAILURE: &str = "start.error";
+/// The size in bytes above which these files are damaged.
+const MAX_FILE: u64 = 4 << 20;
+
+/// The settings with which the node last ran, as far as they can go back.
+#[derive(Serialize, Deserialize)]
+struct LastRun {
+    pid: u32,
+    settings: BTreeMap<String, String>,
+}
+
+/// The last start that has failed.
+#[derive(Serialize, Deserialize)]
+struct Failure {
+    pid: u32,
+    error: Error,
+    stage: Stage,
+}
+
+/// What has followed a failed start.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Stage {
+    /// The process has ended.
+    Ended,
+    /// The process replaces itself, to go back.
+    GoingBack,
+    /// The process has loaded the earlier settings.
+    WentBack,
+}
+
+/// An attempt of this process to start the node.
+#[derive(Debug)]
+pub struct StartAttempt<'a> {
+    repo: &'a Path,
+    flags: &'a [(&'a str, String)],
+}
+
+impl<'a> StartAttempt<'a> {
+    /// Creates the attempt for a repository and the flags of the command.
+    pub const fn new(repo: &'a Path, flags: &'a [(&'a str, String)]) -> Self {
+        Self { repo, flags }
+    }
+
+    /// Loads the settings: the earlier ones if this process has failed with those of the file. `describe` converts an error.
+    ///
+    /// # Errors
+    /// The settings are invalid, and cannot go back.
+    pub fn load(&self, describe: fn(&ConfigError) -> Error) -> Result<Config, Error> {
+        let own = read::<Failure>(self.repo, FAILURE).filter(|failure| failure.pid == std::process::id());
+        if let Some(failure) = own {
+            remove_failure(self.repo);
+            if failure.stage == Stage::GoingBack
+                && let Some(config) = self.go_back(&failure.error)
+            {
+                return Ok(config);
+            }
+        }
+        Config::load(self.repo, self.flags).or_else(|error| {
+            let error = describe(&error);
+            self.go_back(&error).ok_or_else(|| {
+                self.record(&error, Stage::Ended);
+                error
+            })
+        })
+    }
+
+    /// Records why the daemon has ended. Returns whether the process should replace itself, to try the earlier settings.
+    pub fn fail(&self, error: &DaemonError) -> bool {
+        // A repo that a newer program has written, or that another daemon uses, must not change.
+        if matches!(
+            error,
+            DaemonError::Repo(RepoError::InUse { .. } | RepoError::NewerStore(_))
+                | DaemonError::Store(OpenError::NewerRecord { .. })
+        ) {
+            return false;
+        }
+        let described = Error::of(error.code(), error).with_hint(error.hint());
+        let is_about_settings =
+            error.code() != ErrorCode::Storage && !matches!(error, DaemonError::TaskEnded(_));
+        let has_gone_back = fallback_cause(self.repo, std::process::id()).is_some();
+        if is_about_settings && !has_gone_back && self.earlier_settings().is_some() {
+            return self.record(&described, Stage::GoingBack);
+        }
+        self.record(&described, Stage::Ended);
+        false
+    }
+
+    /// Returns the earlier settings, if it can be recorded that `cause` has put them into effect.
+    fn go_back(&self, cause: &Error) -> Option<Config> {
+        self.earlier_settings().filter(|_| self.record(cause, Stage::WentBack))
+    }
+
+    /// Returns the settings of the file with the earlier values that may replace theirs. Returns `None` if that changes
+    /// nothing, or if a user has started this process and sees its error.
+    fn earlier_settings(&self) -> Option<Config> {
+        let last: LastRun = read(self.repo, LAST_RUN)?;
+        let pid = std::process::id();
+        let is_service = std::env::var("SYSTEMD_EXEC_PID").is_ok_and(|started| started == pid.to_string());
+        if last.pid != pid && !is_service {
+            return None;
+        }
+        let earlier = load_replacing(self.repo, self.flags, |setting, new| {
+            last.settings
+                .get(setting.key)
+                .filter(|earlier| rules::may_go_back(setting, earlier, new))
+                .cloned()
+        });
+        let earlier = earlier.ok()?;
+        let failed = Config::load(self.repo, self.flags);
+        let is_same = failed.is_ok_and(|failed| values(&failed, self.repo) == values(&earlier, self.repo));
+        (!is_same).then_some(earlier)
+    }
+
+    /// Writes the failure, and returns whether that has succeeded.
+    fn record(&self, error: &Error, stage: Stage) -> bool {
+        let failure = Failure { pid: std::process::id(), error: error.clone(), stage };
+        let is_ours = pop_rpc::is_repo(self.repo) || self.repo.join("config.toml").exists();
+        is_ours
+            && !is_locked(self.repo)
+            && check_format(self.repo).is_ok()
+            && write(self.repo, FAILURE, &failure).is_ok()
+    }
+}
+
+/// Returns the error with which the node has ended, unless it has started since.
+pub fn last_start_error(repo: &Path) -> Option<Error> {
+    read::<Failure>(repo, FAILURE)
+        .filter(|failure| failure.stage != Stage::WentBack)
+        .map(|failure| failure.error)
+}
+
+/// Returns the error because of which the process `pid` has gone back to earlier settings.
+pub fn fallback_cause(repo: &Path, pid: u32) -> Option<Error> {
+    let failure: Failure = read(repo, FAILURE)?;
+    (failure.pid == pid && failure.stage == Stage::WentBack).then_some(failure.error)
+}
+
+/// Returns the cause if the node runs with earlier settings, because those of its file have failed.
+pub(crate) fn in_effect(node: &NodeState) -> Option<String> {
+    node.fallback_cause.borrow().clone()
+}
+
+/// Records the settings of a node that has started, and forgets the error of an earlier start.
+pub(super) async fn on_started(node: &NodeState) {
+    let repo = node.repo.clone();
+    let config = node.settings.borrow().clone();
+    let has_gone_back = in_effect(node).is_some();
+    let saved = node.pool.run(move || {
+        if !has_gone_back {
+            remove_failure(&repo);
+        }
+        let last = LastRun { pid: std::process::id(), settings: values(&config, &repo) };
+        write(&repo, LAST_RUN, &last)
+    });
+    if let Ok(Err(error)) = saved.await {
+        tracing::warn!(%error, "cannot record the settings to which a failed start goes back");
+    }
+    if let Some(cause) = in_effect(node) {
+        tracing::error!(cause, "the settings of config.toml have failed; running with those that last ran");
+    }
+}
+
+/// Records applied settings. A fallback ends once the node has all settings of its file.
+pub(super) async fn on_reloaded(node: &NodeState, change: &SettingsChange) {
+    let has_ended = change.needs_restart.is_empty() && node.fallback_cause.send_replace(None).is_some();
+    if has_ended || change.applied.iter().any(|key| rules::rule(key).is_some()) {
+        on_started(node).await;
+    }
+}
+
+/// Returns the values of the settings that can go back, except those of flags and variables.
+fn values(config: &Config, repo: &Path) -> BTreeMap<String, String> {
+    let mut values = BTreeMap::new();
+    for (setting, entry) in SETTINGS.iter().zip(config.entries()) {
+        let value = match origin_of(config, setting.key) {
+            _ if rules::rule(setting.key).is_none() => continue,
+            Origin::Flag | Origin::Environment => continue,
+            Origin::Default => setting.default.to_owned(),
+            Origin::File => entry.value,
+        };
+        values.insert(setting.key.to_owned(), value);
+    }
+    // With a certificate, an empty `tls_listen` is a public address, and not a listener that is off.
+    let tls = crate::web::settings::gateway_settings(config, repo).and_then(|gateway| gateway.tls);
+    if let Some((value, tls)) = values.get_mut("tls_listen").zip(tls) {
+        *value = tls.listen.to_string();
+    }
+    values
+}
+
+/// Reads one of the files. A damaged one counts as missing.
+fn read<T: DeserializeOwned>(repo: &Path, name: &str) -> Option<T> {
+    let path = repo.join(name);
+    path.metadata().ok().filter(|found| found.is_file() && found.len() <= MAX_FILE)?;
+    serde_json::from_slice(&std::fs::read(path).ok()?).ok()
+}
+
+/// Writes one of the files, with the owner and the mode of a new `config.toml`.
+fn write(repo: &Path, name: &str, content: &impl Serialize) -> std::io::Result<()> {
+    write_edited_file(&repo.join(name), &serde_json::to_vec(content)?)
+}
+
+fn remove_failure(repo: &Path) {
+    // The file is usually missing.
+    let _ = std::fs::remove_file(repo.join(FAILURE));
+}

@@ -1,0 +1,134 @@
+//! Which settings may go back to the value with which the node last ran.
+//!
+//! All others keep the value of the file. So a fallback never brings back a zone, a list, a key or a spending limit.
+
+use std::net::{IpAddr, SocketAddr};
+
+use multiaddr::Protocol;
+use pop_config::SettingInfo;
+use pop_net::Multiaddr;
+
+/// The condition under which a setting goes back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Rule {
+    /// The earlier addresses admit no more clients than the new ones.
+    Listener,
+    /// The file has only added elements.
+    Added,
+    /// The file has not switched it off.
+    StillSet,
+    /// The new value cannot be parsed.
+    Invalid,
+}
+
+/// Returns the rule of a setting, or `None` if it never goes back.
+pub(super) fn rule(key: &str) -> Option<Rule> {
+    match key {
+        _ if key.ends_with("listen") => Some(Rule::Listener),
+        "domains" | "rpc_group" => Some(Rule::Added),
+        "access_log" | "tls_cert_file" | "tls_key_file" | "acme_roots_file" | "acme_eab_id"
+        | "acme_eab_key_file" | "acme_storage" => Some(Rule::StillSet),
+        "access_log_format"
+        | "capacity"
+        | "drain"
+        | "encryption"
+        | "eviction"
+        | "gateway_connections"
+        | "gateway_requests"
+        | "gateway_timeout"
+        | "location"
+        | "log_format"
+        | "log_level"
+        | "low_watermark"
+        | "max_connections"
+        | "max_memory"
+        | "max_open_files"
+        | "regions"
+        | "shutdown_delay" => Some(Rule::Invalid),
+        _ => None,
+    }
+}
+
+/// Returns whether a setting may have the value `earlier` although the file says `new`.
+pub(super) fn may_go_back(setting: &SettingInfo, earlier: &str, new: &str) -> bool {
+    let is_set = !new.trim().is_empty();
+    match rule(setting.key) {
+        Some(Rule::Listener) => is_set && elements(earlier).all(|earlier| admits_no_more(earlier, new)),
+        Some(Rule::Added) => elements(earlier).all(|earlier| elements(new).any(|new| new == earlier)),
+        Some(Rule::StillSet) => is_set,
+        Some(Rule::Invalid) => setting.check(new).is_err(),
+        None => false,
+    }
+}
+
+fn elements(list: &str) -> impl Iterator<Item = &str> {
+    list.split([' ', ',']).filter(|element| !element.is_empty())
+}
+
+/// Returns whether the address `earlier` is local, or open to no more clients than one of the list `new`.
+fn admits_no_more(earlier: &str, new: &str) -> bool {
+    let Some(earlier) = parse_ip(earlier) else { return false };
+    earlier.is_loopback() || elements(new).filter_map(parse_ip).any(|new| new == earlier || is_for_all(new))
+}
+
+/// Returns whether a listener on this address is meant for the whole internet.
+fn is_for_all(ip: IpAddr) -> bool {
+    match ip.to_canonical() {
+        IpAddr::V4(ip) => {
+            // VPNs use the shared address space of RFC 6598.
+            let is_shared = matches!(ip.octets(), [100, 64..=127, ..]);
+            !(ip.is_loopback() || ip.is_private() || ip.is_link_local() || is_shared)
+        }
+        IpAddr::V6(ip) => !(ip.is_loopback() || ip.is_unique_local() || ip.is_unicast_link_local()),
+    }
+}
+
+/// Returns the IP address of a socket address or a multiaddr.
+fn parse_ip(text: &str) -> Option<IpAddr> {
+    if let Ok(address) = text.parse::<SocketAddr>() {
+        return Some(address.ip());
+    }
+    let address: Multiaddr = text.parse().ok()?;
+    let first = address.iter().next()?;
+    match first {
+        Protocol::Ip4(ip) => Some(ip.into()),
+        Protocol::Ip6(ip) => Some(ip.into()),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_setting_goes_back_to_a_value_that_allows_more() {
+        for (key, earlier, new, expected) in [
+            ("gateway_listen", "0.0.0.0:8080", "0.0.0.0:80", true),
+            ("gateway_listen", "0.0.0.0:8080", "203.0.113.7:8080", true),
+            ("gateway_listen", "127.0.0.1:8080", "typo", true),
+            ("gateway_listen", "0.0.0.0:8080", "typo", false),
+            ("gateway_listen", "0.0.0.0:8080", "127.0.0.1:80", false),
+            ("gateway_listen", "0.0.0.0:8080", "10.0.0.1:80", false),
+            ("gateway_listen", "0.0.0.0:8080", "100.64.0.1:80", false),
+            ("gateway_listen", "127.0.0.1:8080", "", false),
+            ("admin_listen", "", "127.0.0.1:80", true),
+            ("listen", "/ip4/0.0.0.0/tcp/2", "/ip4/0.0.0.0/tcp/1", true),
+            ("listen", "/ip4/0.0.0.0/tcp/2", "/ip4/127.0.0.1/tcp/1", false),
+            ("domains", "a.example", "a.example b.example", true),
+            ("domains", "a.example", "b.example", false),
+            ("rpc_group", "", "staff", true),
+            ("rpc_group", "users", "staff", false),
+            ("access_log", "/a", "/b", true),
+            ("access_log", "/a", "", false),
+            ("capacity", "1GiB", "2GiB", false),
+            ("capacity", "1GiB", "typo", true),
+            ("zones", "a.example=http://a", "", false),
+            ("gateway_deny_file", "", "/missing", false),
+            ("max_spend_per_day", "", "typo", false),
+        ] {
+            let setting = pop_config::SETTINGS.iter().find(|setting| setting.key == key).unwrap();
+            assert_eq!(may_go_back(setting, earlier, new), expected, "{key}: {earlier:?} for {new:?}");
+        }
+    }
+}

@@ -99,7 +99,8 @@ impl NodeBuilder {
         let (stop, (sender, running)) = (watch::Sender::new(None), watch::channel(None));
         let (drain, stopping) = (config.drain.as_duration(), stop.clone());
         let sockets = pop_platform::internal::KeptSockets::default();
-        let blueprint = Blueprint { repo, config, sources, finders, has_control_api, sockets: sockets.clone() };
+        let blueprint =
+            Blueprint { repo, config, sources, finders, has_control_api, sockets: sockets.clone() };
         let run = async move {
             let mut on_change = |running: Option<(&NodeState, &Ready)>| {
                 sender.send_replace(running.map(|(node, ready)| (node.clone(), ready.clone())));

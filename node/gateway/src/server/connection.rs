@@ -171,10 +171,7 @@ async fn serve_http(
         match timeout_checks.poll(context) {
             Poll::Ready(AbortReason::Idle) if !is_shutting_down => shut_down = true,
             Poll::Ready(reason) => {
-                stats.set_abort_reason(reason);
-                if stats.snapshot().requests_open == 0 {
-                    state.reporter.metrics.count_aborted(reason);
-                }
+                record_timeout(&state, &stats, reason);
                 return Poll::Ready(());
             }
             Poll::Pending => {}
@@ -187,6 +184,14 @@ async fn serve_http(
         Poll::Pending
     })
     .await;
+}
+
+/// Notes why a connection is closed. Its open requests count that themselves.
+fn record_timeout(state: &ServerState, stats: &ConnectionStats, reason: AbortReason) {
+    stats.set_abort_reason(reason);
+    if stats.snapshot().requests_open == 0 {
+        state.reporter.metrics.count_aborted(reason);
+    }
 }
 
 fn stream_executor(state: &ServerState, stats: &ConnectionStats, info: ConnectionInfo) -> StreamExecutor {

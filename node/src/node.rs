@@ -1,6 +1,7 @@
 //! The shared state of a running node.
 
 mod component;
+mod gateway_reloader;
 
 use std::path::{self, Path, PathBuf};
 use std::sync::{Arc, OnceLock, Weak};
@@ -29,6 +30,7 @@ use pop_zones::internal::ClusterZones;
 use tokio::sync::{Mutex, watch};
 
 pub(crate) use self::component::{AnyComponent, Component, DoctorReport};
+pub(crate) use self::gateway_reloader::{Activation, GatewayReloader};
 use crate::current::Current;
 use crate::gateway_urls::GatewayUrls;
 use crate::store_faults::StoreFaults;
@@ -78,7 +80,7 @@ pub(crate) struct NodeParts {
     /// The URLs of the gateway, once it is running.
     pub(crate) gateway: Current<GatewayUrls>,
     /// Replaces the gateway when its settings change.
-    pub(crate) gateway_reloader: OnceLock<Weak<Mutex<crate::web::Reloader>>>,
+    pub(crate) gateway_reloader: OnceLock<Weak<dyn GatewayReloader>>,
     /// The certificates of the gateway, once it is running with HTTPS.
     pub(crate) certificates: Current<pop_gateway::Certificates>,
     pub(crate) net: NetHandle,

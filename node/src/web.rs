@@ -36,7 +36,8 @@ use tracing::Instrument;
 
 pub(crate) use self::cluster_host::MemberServices;
 use self::content::NodeContent;
-pub(crate) use self::reload::{NextGateway, Reloader, prepare_reload};
+pub(crate) use self::reload::prepare_reload;
+use self::reload::{NextGateway, Reloader};
 use self::uploads::UploadService;
 use crate::node::NodeState;
 use crate::tasks::Tasks;
@@ -91,7 +92,8 @@ impl Gateway {
             crate::certificates::delay_first_orders(node, &certificates, tasks);
         }
         first.activate(node).await;
-        node.gateway_reloader.get_or_init(|| Arc::downgrade(&reloader));
+        let weak_reloader = Arc::downgrade(&reloader);
+        node.gateway_reloader.get_or_init(|| weak_reloader);
         let ended = CancellationToken::new();
         let uploads = content.uploads.clone();
         let retrievals = Arc::clone(&content.retrievals);

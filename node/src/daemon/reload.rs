@@ -70,8 +70,8 @@ async fn apply(node: &NodeState, change: &SettingsChange) -> Result<(), Error> {
             .with_hint("the node keeps its settings; correct config.toml, then run `pop reload`")
     })?;
     node.settings.send_replace(config.clone());
-    if let Some(gateway) = gateway {
-        gateway.activate(node).await;
+    if let Some(activation) = gateway {
+        activation.await;
         // `pop doctor` reports records that cannot be stored.
         let _ = crate::cluster::publish(node).await;
     }

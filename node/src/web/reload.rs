@@ -13,7 +13,7 @@ use super::content::NodeContent;
 use super::routes::Routes;
 use super::{MIN_DRAIN, settings};
 use crate::gateway_urls::{self, GatewayUrls, ListenerAddresses};
-use crate::node::NodeState;
+use crate::node::{Activation, GatewayReloader, NodeState};
 
 /// The generations of the gateway, and what a new one is built from.
 pub(crate) struct Reloader {
@@ -36,14 +36,28 @@ pub(crate) struct NextGateway {
 ///
 /// # Errors
 /// A listener cannot be bound, or a file cannot be used.
-pub(crate) async fn prepare_reload(
-    node: &NodeState,
-    change: &SettingsChange,
-) -> Result<Option<NextGateway>, ServeError> {
+pub(crate) async fn prepare_reload<'a>(
+    node: &'a NodeState,
+    change: &'a SettingsChange,
+) -> Result<Option<Activation<'a>>, ServeError> {
     let is_affected = change.applied.iter().any(|key| settings::needs_generation(key));
     match node.gateway_reloader.get().and_then(Weak::upgrade).filter(|_| is_affected) {
-        Some(reloader) => NextGateway::build(reloader, node, &change.running).await.map(Some),
+        Some(reloader) => reloader.prepare(node, &change.running).await.map(Some),
         None => Ok(None),
+    }
+}
+
+impl GatewayReloader for Mutex<Reloader> {
+    fn prepare<'a>(
+        self: Arc<Self>,
+        node: &'a NodeState,
+        config: &'a Config,
+    ) -> BoxFuture<'a, Result<Activation<'a>, ServeError>> {
+        Box::pin(async move {
+            let next = NextGateway::build(self, node, config).await?;
+            let activation: Activation<'a> = Box::pin(next.activate(node));
+            Ok(activation)
+        })
     }
 }
 

@@ -15,10 +15,10 @@ use tokio_util::task::TaskTracker;
 
 use crate::bucket::Bucket;
 use crate::car_planner::CarLimits;
+use crate::derived_index::derive_index;
 use crate::index::RootIndex;
 use crate::index_cache::IndexCache;
 use crate::object_names::index_path;
-use crate::recovery::derive_index;
 use crate::{BackingStoreUrl, Error, RequestCounts, UploadError};
 
 /// The maximum number of concurrent fetches. Each has up to 12 MiB in memory.

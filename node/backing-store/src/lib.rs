@@ -30,6 +30,7 @@ mod bucket;
 mod car_planner;
 mod comparison;
 mod connect;
+mod derived_index;
 mod error;
 mod fetch;
 mod folder;

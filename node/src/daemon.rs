@@ -8,6 +8,7 @@ pub(crate) mod check_start;
 pub(crate) mod fallback;
 mod handover;
 mod listen;
+pub(crate) mod process;
 mod records;
 pub(crate) mod reload;
 mod start;
@@ -34,7 +35,6 @@ use pop_task::Pool;
 use pop_trade as trade;
 use pop_trade::Trade;
 use tokio::sync::{oneshot, watch};
-use tokio::task::JoinSet;
 
 use self::start::{
     Servers, load_keys, open_repo, open_stores, serve_chain, start_interledger, start_maintenance, start_net,
@@ -45,7 +45,6 @@ pub use crate::daemon_error::DaemonError;
 pub use crate::gateway_urls::GatewayUrls;
 use crate::node::{DnsState, NodeParts, NodeState, StopRequest};
 pub use crate::resources::raise_file_limit;
-use crate::signals::{Signals, watch_signals};
 use crate::tasks::Tasks;
 use crate::web::{self, Gateway, MemberServices};
 use crate::{components, influx, ipfs, names, sites};
@@ -161,53 +160,7 @@ pub fn run(
     config: Config,
     ready: Option<oneshot::Sender<Ready>>,
 ) -> BoxFuture<'static, Result<Stopped, DaemonError>> {
-    run_with_sockets(repo, config, ready, KeptSockets::default())
-}
-
-/// Runs the daemon like [`run`]. Its servers use `sockets`, which are still open after [`Stopped::Restart`].
-#[doc(hidden)]
-pub fn run_with_sockets(
-    repo: PathBuf,
-    config: Config,
-    ready: Option<oneshot::Sender<Ready>>,
-    sockets: KeptSockets,
-) -> BoxFuture<'static, Result<Stopped, DaemonError>> {
-    // Boxed, because the crate that awaits an async function also compiles it, which here would be the whole daemon.
-    run_with_signals(repo, config, ready, sockets).boxed()
-}
-
-/// Runs the daemon with its control API until a signal or a call stops it.
-async fn run_with_signals(
-    repo: PathBuf,
-    config: Config,
-    mut ready: Option<oneshot::Sender<Ready>>,
-    sockets: KeptSockets,
-) -> Result<Stopped, DaemonError> {
-    let stop = watch::Sender::new(None);
-    let signals = Signals::new().map_err(DaemonError::Signals)?;
-    let mut signalled = JoinSet::new();
-    let (current, settings) = watch::channel(watch::channel(config.clone()).1);
-    let drain = move || settings.borrow().borrow().drain.as_duration();
-    signalled.spawn(watch_signals(signals, stop.clone(), drain).boxed());
-    if let Err(error) = raise_file_limit(config.max_files()) {
-        tracing::warn!(%error, "cannot change the limit on open files");
-    }
-    let watchdog = crate::watchdog::Watchdog::start();
-    let mut on_change = |running: Option<(&NodeState, &Ready)>| {
-        if let Some(watchdog) = &watchdog {
-            watchdog.follow(running.map(|(node, _)| node));
-        }
-        if let Some((node, _)) = running {
-            current.send_replace(node.settings.subscribe());
-        }
-        if let Some(((_, addresses), ready)) = running.zip(ready.take()) {
-            // The receiver may have been dropped.
-            let _ = ready.send(addresses.clone());
-        }
-    };
-    let blueprint =
-        Blueprint { repo, config, sources: Vec::new(), finders: Vec::new(), has_control_api: true, sockets };
-    supervise(blueprint, stop, &mut on_change).await
+    process::run_with_sockets(repo, config, ready, KeptSockets::default())
 }
 
 /// What a node is started from.

@@ -10,8 +10,9 @@ use std::path::Path;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use pop_node::config::{Config, LockedConfigFile, LogLevel, SETTINGS, SettingInfo};
-use pop_node::daemon::{self, Ready, Stopped};
+use pop_node::daemon::{Ready, Stopped};
 use pop_node::internal::StartAttempt;
+use pop_node::internal::run_with_sockets;
 use pop_rpc::{Error, ErrorCode};
 use pop_update::Installation;
 use tokio::sync::oneshot;
@@ -205,7 +206,7 @@ async fn run_daemon(mut args: StartArgs, context: &Context) -> Result<(), Error>
         std::future::pending().await
     };
     let ended = tokio::select! {
-        ended = daemon::run_with_sockets(repo.clone(), config, Some(ready), kept_sockets()) => ended,
+        ended = run_with_sockets(repo.clone(), config, Some(ready), kept_sockets()) => ended,
         never = print_when_ready => never,
     };
     let ended = match ended {

@@ -10,7 +10,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 use pop_backing_store::RequestCounts;
 use pop_gateway::ServeError;
-use pop_gateway::admin::{AdminServer, NodeStatus, Sample};
+use pop_gateway::admin::{NodeStatus, Sample};
+use pop_gateway::internal::bind_admin;
 use pop_limiter::TrafficCounts;
 use pop_retrieval::shared::RetrievalManager;
 use pop_rpc::BackingStoreStatus;
@@ -73,7 +74,7 @@ pub(crate) async fn start_admin(
     let collector = Arc::clone(&monitor);
     tasks.spawn_endless("metrics", async move { collector.run().await });
     let Some(address) = node.config.admin_listen else { return Ok(None) };
-    let admin = AdminServer::bind_kept(&node.sockets, address, monitor, node.recorder.gateway().cloned())?;
+    let admin = bind_admin(&node.sockets, address, monitor, node.recorder.gateway().cloned())?;
     let bound = admin.address().map_err(|source| ServeError::Listen { address, source })?;
     let serve = admin.run(tasks.probes.clone());
     tasks.spawn("admin listener", serve.instrument(tracing::info_span!("admin")));

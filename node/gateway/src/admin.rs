@@ -3,6 +3,7 @@
 //! It has its own address, because its responses are not meant for the public. It accepts only GET and HEAD, changes
 //! nothing, and keeps responding while the gateway shuts down.
 
+pub(crate) mod bind;
 mod prometheus_text;
 #[cfg(test)]
 mod tests;
@@ -26,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use crate::metrics::Sample;
 use crate::metrics::{self, GatewayMetrics};
-use crate::server::{ServeError, listen};
+use crate::server::ServeError;
 
 /// The maximum number of concurrent connections; further ones wait.
 const MAX_CONNECTIONS: usize = 32;
@@ -66,31 +67,7 @@ impl AdminServer {
         node: Arc<dyn NodeStatus>,
         gateway: Option<GatewayMetrics>,
     ) -> Result<Self, ServeError> {
-        Self::bind_kept(&KeptSockets::default(), address, node, gateway)
-    }
-
-    /// Like [`Self::bind`], with a socket that stays open during a restart. Needs a runtime.
-    ///
-    /// # Errors
-    /// The address cannot be bound.
-    #[doc(hidden)]
-    pub fn bind_kept(
-        sockets: &KeptSockets,
-        address: SocketAddr,
-        node: Arc<dyn NodeStatus>,
-        gateway: Option<GatewayMetrics>,
-    ) -> Result<Self, ServeError> {
-        let bind = || match listen(address) {
-            Ok(listener) => listener.into_std(),
-            Err(ServeError::Listen { source, .. }) => Err(source),
-            Err(error) => Err(std::io::Error::other(error)),
-        };
-        let listener = sockets.tcp("admin", address, bind).and_then(TcpListener::from_std);
-        Ok(Self {
-            listener: listener.map_err(|source| ServeError::Listen { address, source })?,
-            node,
-            gateway,
-        })
+        bind::bind_admin(&KeptSockets::default(), address, node, gateway)
     }
 
     /// Returns the address of the listener.

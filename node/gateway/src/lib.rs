@@ -133,6 +133,7 @@ pub use crate::upload_sink::{
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::admin::bind::bind_admin;
     pub use crate::cache_status::{CacheStatus, Forward, ForwardReason, Sender};
     pub use crate::compression::Encoding;
     pub use crate::counters::{

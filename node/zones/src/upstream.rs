@@ -1,6 +1,8 @@
 //! The sources of responses: the members that come before this node for a key, the origin or the holders that reach it,
 //! and then a later member.
 
+mod ask_member;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
@@ -12,7 +14,7 @@ use pop_gateway::hosts::Body;
 use pop_gateway::internal::{OriginSocket, Sender};
 use pop_records::Records;
 use pop_rpc::OriginCause;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::download::{BodySender, Download};
 use crate::failure::Failure;
@@ -24,7 +26,6 @@ use crate::members::{MemberOrder, Members};
 use crate::origin::{OriginClient, RequestBody, report};
 use crate::reply::Reply;
 use crate::request::{MEMBER_HEADER, ZoneRequest};
-use crate::rules::fields::FORWARDED_HOST;
 use crate::rules::range::content_length;
 use crate::rules::terms::is_open_stream;
 use crate::zone::{ActiveZone, Role};
@@ -42,8 +43,6 @@ pub(crate) const FAILED: &str = "failed";
 pub(crate) const HIT: &str = "hit";
 /// The number of members that are tried for a read.
 const MAX_TRIED: usize = 2;
-/// How often a member is asked whether it is alive, while a request waits for it.
-const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// After the origin was silent for a member, each further source gets one in this many parts of the usual time.
 const SECOND_TRY_DIVISOR: u32 = 6;
 /// How long an open stream may be quiet.
@@ -407,51 +406,6 @@ impl Upstream {
             is_unknown &= !join_all(group.iter().map(&invalidate)).await.contains(&false);
         }
         is_unknown
-    }
-
-    /// Sends a member a request that it answers without its origin.
-    pub(crate) async fn ask_briefly(
-        &self,
-        member: u32,
-        zone: &ActiveZone,
-        method: Method,
-        alias: &str,
-        target: &str,
-    ) -> Option<Response<Body>> {
-        let request =
-            Request::builder().method(method).uri(target).header(FORWARDED_HOST, alias).body(()).ok()?;
-        timeout(self.limits.member, self.ask(member, zone, request)).await.ok()?
-    }
-
-    /// Sends a member a request for which it may wait for its origin.
-    async fn ask_while_alive(
-        &self,
-        member: u32,
-        zone: &ActiveZone,
-        request: Request<()>,
-    ) -> Option<Response<Body>> {
-        let probes = async {
-            sleep(PROBE_INTERVAL).await;
-            while self.ask_briefly(member, zone, Method::TRACE, "", "/").await.is_some() {
-                sleep(PROBE_INTERVAL).await;
-            }
-        };
-        tokio::select! {
-            biased;
-            response = self.ask(member, zone, request) => response,
-            _ = timeout(self.silence(zone) + self.limits.member, probes) => {
-                zone.pause_member(member);
-                None
-            }
-        }
-    }
-
-    async fn ask(&self, member: u32, zone: &ActiveZone, mut request: Request<()>) -> Option<Response<Body>> {
-        let members = self.members.read().clone()?;
-        let id = zone.id_for(request.method(), request.uri().path());
-        request.headers_mut().insert(MEMBER_HEADER, id.into());
-        let response = members.send(member, request).await;
-        response.inspect_err(|error| tracing::debug!(member, %error, "cannot ask a member")).ok()
     }
 
     fn reply(

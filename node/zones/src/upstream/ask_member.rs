@@ -1,0 +1,62 @@
+//! Sends a request to a member, and notices when it stops answering.
+
+use std::time::Duration;
+
+use http::{Method, Request, Response};
+use pop_gateway::hosts::Body;
+use tokio::time::{sleep, timeout};
+
+use super::Upstream;
+use crate::request::MEMBER_HEADER;
+use crate::rules::fields::FORWARDED_HOST;
+use crate::zone::ActiveZone;
+
+/// How often a member is asked whether it is alive, while a request waits for it.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Upstream {
+    /// Sends a member a request that it answers without its origin.
+    pub(crate) async fn ask_briefly(
+        &self,
+        member: u32,
+        zone: &ActiveZone,
+        method: Method,
+        alias: &str,
+        target: &str,
+    ) -> Option<Response<Body>> {
+        let request =
+            Request::builder().method(method).uri(target).header(FORWARDED_HOST, alias).body(()).ok()?;
+        timeout(self.limits.member, self.ask(member, zone, request)).await.ok()?
+    }
+
+    /// Sends a member a request for which it may wait for its origin.
+    pub(super) async fn ask_while_alive(
+        &self,
+        member: u32,
+        zone: &ActiveZone,
+        request: Request<()>,
+    ) -> Option<Response<Body>> {
+        let probes = async {
+            sleep(PROBE_INTERVAL).await;
+            while self.ask_briefly(member, zone, Method::TRACE, "", "/").await.is_some() {
+                sleep(PROBE_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            response = self.ask(member, zone, request) => response,
+            _ = timeout(self.silence(zone) + self.limits.member, probes) => {
+                zone.pause_member(member);
+                None
+            }
+        }
+    }
+
+    async fn ask(&self, member: u32, zone: &ActiveZone, mut request: Request<()>) -> Option<Response<Body>> {
+        let members = self.members.read().clone()?;
+        let id = zone.id_for(request.method(), request.uri().path());
+        request.headers_mut().insert(MEMBER_HEADER, id.into());
+        let response = members.send(member, request).await;
+        response.inspect_err(|error| tracing::debug!(member, %error, "cannot ask a member")).ok()
+    }
+}

@@ -18,7 +18,7 @@ struct FollowedCaches {
 
 /// Sizes the caches whenever the node changes their shares. Returns at once if it sets none. Cancel safe.
 pub(crate) async fn follow_shares(state: Arc<GatewayState>, replaced: CancellationToken) {
-    let Some(mut changes) = state.content.memory_shares() else { return };
+    let Some(mut changes) = state.router.memory_shares() else { return };
     let caches = FollowedCaches { state, replaced };
     loop {
         let shares = *changes.borrow_and_update();

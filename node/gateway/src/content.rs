@@ -149,12 +149,6 @@ pub trait Content: Send + Sync + 'static {
         None
     }
 
-    /// Returns the gateway's shares of the node's memory, if the node has a budget. It can change in any release.
-    #[doc(hidden)]
-    fn memory_shares(&self) -> Option<tokio::sync::watch::Receiver<crate::memory::GatewayMemory>> {
-        None
-    }
-
     /// Starts or joins the retrieval of missing blocks of a site, like [`Self::retrieve`]. Any client can cause it,
     /// whatever the policy for other content is.
     ///

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use http::request::Parts;
 use http::{Response, StatusCode};
+use tokio::sync::watch;
 
 use self::handler::HostHandler;
 use self::slash_redirect::SlashRedirect;
@@ -16,6 +17,7 @@ use crate::counters::HostCounters;
 use crate::error::HttpError;
 use crate::filters::{FilterSettings, Filters};
 use crate::hosts::ServedSite;
+use crate::memory::GatewayMemory;
 use crate::request::visitor::Visitor;
 
 /// The `Retry-After` value of a host that the node cannot serve yet, in seconds.
@@ -26,6 +28,11 @@ pub trait Router: Send + Sync + 'static {
     /// Returns the route for a host in lower case and a path as the client has sent it, or `None` if the gateway's own paths
     /// apply. Called once for each request, so it must not wait for I/O.
     fn route(&self, host: &str, path: &str) -> Option<Arc<Route>>;
+
+    /// Returns the gateway's shares of the node's memory, if the node has a budget.
+    fn memory_shares(&self) -> Option<watch::Receiver<GatewayMemory>> {
+        None
+    }
 }
 
 /// The filters and the target for a host and a path. A change of a site or a zone makes a new one.

@@ -258,11 +258,6 @@ impl Content for NodeContent {
         Some(self.node.host_names.subscribe())
     }
 
-    /// Returns the gateway's shares of the budget of memory.
-    fn memory_shares(&self) -> Option<tokio::sync::watch::Receiver<pop_gateway::internal::GatewayMemory>> {
-        Some(self.node.memory.gateway.subscribe())
-    }
-
     /// Removes responses of a zone.
     async fn purge(&self, zone: &str, scope: PurgeScope) -> Result<serde_json::Value, HostError> {
         crate::zones::purge_for_client(&self.node, zone, &scope).await

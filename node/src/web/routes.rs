@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use http::StatusCode;
-use pop_gateway::internal::{Claim, ClaimSource, HostTable, LINK_PATH, Owner, Route, Router};
+use pop_gateway::internal::{Claim, ClaimSource, GatewayMemory, HostTable, LINK_PATH, Owner, Route, Router};
 use pop_sites::internal::{SiteRoute, served_names, site_route, subscribe_served};
 use pop_zones::internal::{ZoneClaim, registries_route, zone_claims};
 use tokio::sync::watch;
@@ -82,6 +82,10 @@ impl Routes {
 }
 
 impl Router for Routes {
+    fn memory_shares(&self) -> Option<watch::Receiver<GatewayMemory>> {
+        Some(self.node.memory.gateway.subscribe())
+    }
+
     fn route(&self, host: &str, path: &str) -> Option<Arc<Route>> {
         if path.starts_with(LINK_PATH) {
             return Some(Arc::clone(&self.link));

@@ -5,6 +5,7 @@
 //! closed, store synced. A second signal ends the process immediately; the next start then recovers the state.
 
 pub(crate) mod check_start;
+mod dashboard;
 pub(crate) mod fallback;
 mod handover;
 mod listen;
@@ -367,8 +368,7 @@ async fn build_node(
 ) -> Result<(NodeState, pop_net::Keypair), DaemonError> {
     let (identity, wallet_key) = load_keys(repo, &config)?;
     // First, so that no other listener of the node gets its previous port.
-    let dashboard = pop_dashboard::Dashboard::open_kept(repo.path(), &config, blueprint.sockets.clone())
-        .map_err(DaemonError::Dashboard)?;
+    let dashboard = dashboard::open(repo.path(), &config, blueprint.sockets.clone())?;
     let (store, private) = open_stores(repo, &config).await?;
     let _reserve = store.state().lend_reserve();
     repo.restrict_state();

@@ -8,13 +8,13 @@ use std::sync::{Arc, Mutex};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use pop_config::Config;
-use pop_platform::internal::KeptSockets;
 use pop_rpc::{Api, DashboardLink, DashboardLogout, DashboardParams, Error, ErrorCode, Result};
 use pop_task::unix_seconds;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+use crate::binder::{Binder, NewSocket};
 use crate::calls::Calls;
 use crate::login_file::{LoginFile, lock};
 use crate::logins::{Access, CODE_LIFETIME};
@@ -26,7 +26,7 @@ use crate::source::NodeSource;
 pub struct Dashboard {
     file: Arc<LoginFile>,
     hosts: Vec<String>,
-    sockets: KeptSockets,
+    binder: Arc<dyn Binder>,
     /// The address of the listener, once there is one.
     bound: Mutex<Option<SocketAddr>>,
     /// Passes the listener to the task, which closes it when the node stops.
@@ -41,30 +41,7 @@ impl Dashboard {
     /// # Errors
     /// `dashboard_listen` cannot be bound.
     pub fn open(repo: &Path, config: &Config) -> Result<Self> {
-        let sockets = KeptSockets::default();
-        let dashboard = Self::open_kept(repo, config, sockets.clone());
-        // The port is free once the task has ended.
-        sockets.close();
-        dashboard
-    }
-
-    /// Like [`Self::open`], with a socket that stays open during a restart.
-    ///
-    /// # Errors
-    /// `dashboard_listen` cannot be bound.
-    #[doc(hidden)]
-    pub fn open_kept(repo: &Path, config: &Config, sockets: KeptSockets) -> Result<Self> {
-        let (listen, hosts) = (config.dashboard_listen, config.dashboard_hosts.clone());
-        let (sender, receiver) = mpsc::channel(1);
-        let (file, receiver) = (Arc::new(LoginFile::read(repo)), Mutex::new(Some(receiver)));
-        let dashboard = Self { file, hosts, sockets, bound: Mutex::default(), sender, receiver };
-        let has_logins = dashboard.file.logins().count(unix_seconds()) > 0;
-        if listen.is_some() {
-            dashboard.listen(listen)?;
-        } else if has_logins && let Err(error) = dashboard.listen(None) {
-            tracing::warn!(%error, "cannot open the dashboard again");
-        }
-        Ok(dashboard)
+        open_with_binder(repo, config, Arc::new(NewSocket))
     }
 
     /// Returns the address of the listener, if it is open.
@@ -131,7 +108,7 @@ impl Dashboard {
         let wanted = configured.unwrap_or((Ipv4Addr::LOCALHOST, 0).into());
         let previous = self.file.logins().address;
         let again = previous.filter(|previous| wanted.port() == 0 && wanted.ip() == previous.ip());
-        let (listener, address) = bind(&self.sockets, wanted, again).map_err(|error| {
+        let (listener, address) = bind(self.binder.as_ref(), wanted, again).map_err(|error| {
             Error::new(ErrorCode::Usage, format!("cannot listen on {wanted} for the dashboard: {error}"))
                 .with_hint("choose another address with dashboard_listen")
         })?;
@@ -152,14 +129,37 @@ impl Dashboard {
     }
 }
 
+/// Like [`Dashboard::open`], with the socket that `binder` provides.
+///
+/// # Errors
+/// `dashboard_listen` cannot be bound.
+pub fn open_with_binder(repo: &Path, config: &Config, binder: Arc<dyn Binder>) -> Result<Dashboard> {
+    let (sender, receiver) = mpsc::channel(1);
+    let dashboard = Dashboard {
+        file: Arc::new(LoginFile::read(repo)),
+        hosts: config.dashboard_hosts.clone(),
+        binder,
+        bound: Mutex::default(),
+        sender,
+        receiver: Mutex::new(Some(receiver)),
+    };
+    let has_logins = dashboard.file.logins().count(unix_seconds()) > 0;
+    if config.dashboard_listen.is_some() {
+        dashboard.listen(config.dashboard_listen)?;
+    } else if has_logins && let Err(error) = dashboard.listen(None) {
+        tracing::warn!(%error, "cannot open the dashboard again");
+    }
+    Ok(dashboard)
+}
+
 /// Returns the kept listener for `wanted`, or a new one, which has the address `previous` if that is free.
 fn bind(
-    sockets: &KeptSockets,
+    binder: &dyn Binder,
     wanted: SocketAddr,
     previous: Option<SocketAddr>,
 ) -> io::Result<(TcpListener, SocketAddr)> {
     let addresses: Vec<_> = previous.into_iter().chain([wanted]).collect();
-    let listener = sockets.tcp("dashboard", wanted, || std::net::TcpListener::bind(addresses.as_slice()))?;
+    let listener = binder.bind(wanted, &addresses)?;
     let address = listener.local_addr()?;
     Ok((TcpListener::from_std(listener)?, address))
 }

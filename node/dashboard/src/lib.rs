@@ -3,6 +3,7 @@
 //! The pages are functions from results of the control API to HTML, so scripts can get every number that they show.
 //! [`Dashboard`] serves them on a listener of its own, and only to browsers that have logged in.
 
+mod binder;
 mod calls;
 mod handle;
 mod login_file;
@@ -16,3 +17,10 @@ mod tests;
 mod view;
 
 pub use self::handle::Dashboard;
+
+/// Items for the other crates of this workspace. They can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::binder::Binder;
+    pub use crate::handle::open_with_binder;
+}

@@ -74,7 +74,7 @@ pub(crate) async fn start_admin(
     let collector = Arc::clone(&monitor);
     tasks.spawn_endless("metrics", async move { collector.run().await });
     let Some(address) = node.config.admin_listen else { return Ok(None) };
-    let admin = bind_admin(&node.sockets, address, monitor, node.recorder.gateway().cloned())?;
+    let admin = bind_admin(&node.sockets, address, monitor, gateway.map(|gateway| gateway.figures.clone()))?;
     let bound = admin.address().map_err(|source| ServeError::Listen { address, source })?;
     let serve = admin.run(tasks.probes.clone());
     tasks.spawn("admin listener", serve.instrument(tracing::info_span!("admin")));

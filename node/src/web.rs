@@ -25,7 +25,7 @@ use futures::stream::FuturesUnordered;
 use multiaddr::Protocol;
 use pop_config::Config;
 use pop_gateway::internal::Generations;
-use pop_gateway::{GatewayServer, ServeError};
+use pop_gateway::{GatewayMetrics, GatewayServer, ServeError};
 use pop_links::TlsConfig;
 use pop_net::Multiaddr;
 use pop_retrieval::shared::RetrievalManager;
@@ -67,6 +67,7 @@ pub(crate) struct Gateway {
     task: AbortHandle,
     uploads: UploadService,
     pub(crate) retrievals: Arc<RetrievalManager>,
+    pub(crate) figures: GatewayMetrics,
     /// The TLS configuration for other servers of the node.
     tls: Option<Arc<TlsConfig>>,
 }
@@ -80,6 +81,7 @@ impl Gateway {
     pub(crate) async fn start(node: &NodeState, tasks: &mut Tasks) -> Result<Self, ServeError> {
         let content = Arc::new(NodeContent::new(node.clone(), announced_addresses(node).await));
         let generations = Generations::new(node.sockets.clone());
+        let figures = generations.metrics();
         let (runs, started) = mpsc::channel(1);
         let stop = tasks.calls.clone();
         let reloader = Reloader { generations, content: Arc::clone(&content), runs, stop: stop.clone() };
@@ -97,7 +99,7 @@ impl Gateway {
         let retrievals = Arc::clone(&content.retrievals);
         let run = run(started, content, stop, ended.clone().drop_guard());
         let task = tasks.spawn("gateway", run.instrument(tracing::info_span!("gateway")));
-        Ok(Self { _reloader: reloader, ended, task, uploads, retrievals, tls })
+        Ok(Self { _reloader: reloader, ended, task, uploads, retrievals, figures, tls })
     }
 
     /// Returns the TLS configuration for other servers of the node, if the gateway has a certificate.

@@ -16,7 +16,7 @@ use pop_units::ByteCount;
 use tokio::time::{Instant, timeout_at};
 
 use crate::failure::Failure;
-use crate::fair_limiter::FairPermit;
+use crate::fair_limiter::PermitGuard;
 use crate::zone::ActiveZone;
 
 /// A body that is being received.
@@ -42,8 +42,8 @@ pub(crate) struct BodySender {
     pub(crate) zone: Arc<ActiveZone>,
     /// `None` for the origin.
     pub(crate) member: Option<u32>,
-    /// The permit of the request, which a body that is stored outlives.
-    pub(crate) permit: Option<Arc<FairPermit>>,
+    /// The permit of the request, which counts while the body arrives at the pace of its sender.
+    pub(crate) permit: Option<PermitGuard>,
 }
 
 impl Download {
@@ -127,12 +127,16 @@ impl Download {
         Ok(None)
     }
 
-    /// Returns the rest as the body for a client, with its trailers. The client sets the pace from here on, so the zone's
-    /// permit is released.
-    pub(crate) fn into_body(self) -> Body {
+    /// Releases the zone's permit, because a client sets the pace from here on.
+    pub(crate) fn release_permit(&self) {
         if let Some(permit) = &self.sender.permit {
             permit.release();
         }
+    }
+
+    /// Returns the rest as the body for a client, with its trailers.
+    pub(crate) fn into_body(self) -> Body {
+        self.release_permit();
         // A gRPC client takes the status from the head only if the response ends with it.
         let has_ended =
             self.expected.map_or(self.body.is_end_stream() && self.trailers.is_none(), |rest| rest == 0);

@@ -73,9 +73,10 @@ impl Fetch {
     /// Starts the task, which goes on if the returned future is dropped. It ends `flight` when the entry is there.
     pub(crate) fn spawn(self, flight: Option<Flight>) -> impl Future<Output = Result<Fetched, Failure>> {
         let (sender, receiver) = oneshot::channel();
-        if self.cache.upstream.admit(&self.request).is_ok() {
+        if let Ok(permit) = self.cache.upstream.admit(&self.request) {
             Arc::clone(&self.cache).spawn(async move {
                 let result = self.run().await;
+                drop(permit);
                 if let Some(flight) = flight {
                     flight.end(result.as_ref().err().cloned());
                 }

@@ -214,6 +214,7 @@ impl Filler {
 
     /// Removes the entry, and leaves the rest of the body to the readers.
     fn give_up(&self, body: Download, position: u64, is_last: bool) {
+        body.release_permit();
         self.keep_sent();
         self.cache.entries.remove_body(&self.entry);
         self.entry

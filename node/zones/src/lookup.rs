@@ -12,6 +12,7 @@ use tokio::time::{sleep, timeout, timeout_at};
 use crate::cache::Cache;
 use crate::entry::Entry;
 use crate::failure::Failure;
+use crate::fair_limiter::PermitGuard;
 use crate::fetch::{Fetch, FetchOutcome, FetchPurpose, Fetched};
 use crate::fill::fill_gaps;
 use crate::flights::{Flight, FlightKey};
@@ -39,6 +40,8 @@ pub(crate) struct Lookup<'a> {
     has_seen_failure: bool,
     /// The stale entry at the time of that wait.
     waited_with: Option<Arc<Entry>>,
+    /// The request's place in the share of its zone, until the response begins.
+    permit: Option<PermitGuard>,
 }
 
 /// What the cache has for a request.
@@ -58,7 +61,15 @@ struct Found {
 
 impl<'a> Lookup<'a> {
     pub(crate) fn new(cache: &'a Arc<Cache>, request: &'a Arc<ZoneRequest>) -> Self {
-        Self { cache, request, trace: Trace::default(), waits: 0, has_seen_failure: false, waited_with: None }
+        Self {
+            cache,
+            request,
+            trace: Trace::default(),
+            waits: 0,
+            has_seen_failure: false,
+            waited_with: None,
+            permit: None,
+        }
     }
 
     /// Returns the response. If the future is dropped, fetches go on, except for the client's own.
@@ -106,6 +117,13 @@ impl<'a> Lookup<'a> {
         let response = planned.open(cache, request, &entry, true).await.ok()?;
         self.trace.storage = Storage::Stored;
         Some(response)
+    }
+
+    fn admit(&mut self) -> Result<(), Failure> {
+        if self.permit.is_none() {
+            self.permit = Some(self.cache.upstream.admit(self.request)?);
+        }
+        Ok(())
     }
 
     fn find(&self) -> Found {
@@ -182,7 +200,7 @@ impl<'a> Lookup<'a> {
         let (is_covered, is_far, ignores_ranges, has_any) = {
             let state = entry.parts.state.lock();
             if !state.has(range) {
-                self.cache.upstream.admit(self.request)?;
+                self.admit()?;
             }
             (state.covers(range), state.is_far(range.start), state.ignores_ranges, state.has_any(range))
         };
@@ -223,7 +241,7 @@ impl<'a> Lookup<'a> {
             self.fetch_in_background(found);
             return Err(Failure::Silent);
         }
-        cache.upstream.admit(self.request)?;
+        self.admit()?;
         // The fetch goes on as a probe.
         let stays_silent = async {
             sleep(cache.limits.hang).await;

@@ -1,5 +1,6 @@
 //! A request for a zone, with the headers that the origin gets.
 
+use std::net::IpAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
@@ -101,7 +102,9 @@ pub(crate) struct ZoneRequest {
     pub(crate) files: Option<Arc<dyn FileSource>>,
     /// Whether only the origin or its holders may answer it, because the copy of a member could be the page of a user.
     pub(crate) needs_origin: AtomicBool,
-    /// Its place in the zone's share, from its first wait for the origin until its fetches have ended or its response is relayed.
+    /// The address of the client, which a member reports for its own.
+    pub(crate) client: Option<IpAddr>,
+    /// Its place in the zone's share, which counts while it waits for the origin or one of its fetches runs.
     pub(crate) permit: OnceLock<Arc<FairPermit>>,
 }
 
@@ -163,7 +166,8 @@ impl ZoneRequest {
             }
         }
         let request = Self::new(zone, rule, head, node)?;
-        Ok(Self { files: Some(files), is_bypass, is_read_with_body, login, as_sent, ..request })
+        let client = Some(visitor.client);
+        Ok(Self { files: Some(files), client, is_bypass, is_read_with_body, login, as_sent, ..request })
     }
 
     /// Prepares the request of a member, which has prepared the headers of its client.
@@ -202,7 +206,8 @@ impl ZoneRequest {
         let rule = Arc::clone(zone.rules.find(head.uri.path()));
         let login = head.extensions.remove::<Login>();
         let is_bypass = login.is_some() || rule.bypasses(&head.headers);
-        Ok(Self { is_bypass, login, as_sent, ..Self::new(zone, rule, head, node)? })
+        let client = head.headers.get(FORWARDED_FOR).and_then(|value| value.to_str().ok()?.parse().ok());
+        Ok(Self { client, is_bypass, login, as_sent, ..Self::new(zone, rule, head, node)? })
     }
 
     /// Creates a request whose headers are prepared.
@@ -235,6 +240,7 @@ impl ZoneRequest {
             is_https: headers.get(FORWARDED_PROTO).is_some_and(|scheme| scheme == "https"),
             traits: RequestTraits::of(&headers),
             files: None,
+            client: None,
             as_sent: AsSent::default(),
             is_read_with_body: false,
             needs_origin: AtomicBool::new(false),

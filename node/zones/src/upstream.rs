@@ -18,7 +18,7 @@ use tokio::time::timeout;
 
 use crate::download::{BodySender, Download};
 use crate::failure::Failure;
-use crate::fair_limiter::FairLimiter;
+use crate::fair_limiter::{FairLimiter, PermitGuard};
 use crate::holders::{Holders, NeedsIsolation, PASS_HEADER, PassKind};
 use crate::key::Key;
 use crate::limits::Limits;
@@ -123,13 +123,14 @@ impl Upstream {
         zone.timeout.unwrap_or(self.limits.silence)
     }
 
-    /// Gives a request its place in the share of its zone, unless it has one.
-    pub(crate) fn admit(&self, request: &ZoneRequest) -> Result<(), Failure> {
-        if request.permit.get().is_none() {
-            let permit = self.requests.try_acquire(request.zone.id).ok_or(Failure::Busy)?;
-            request.permit.get_or_init(|| Arc::new(permit));
+    /// Gives a request its place in the share of its zone, until the last guard is dropped. A request that had a place is
+    /// never refused, because its response may have begun.
+    pub(crate) fn admit(&self, request: &ZoneRequest) -> Result<PermitGuard, Failure> {
+        if let Some(permit) = request.permit.get() {
+            return Ok(PermitGuard::new(permit));
         }
-        Ok(())
+        let permit = self.requests.try_acquire_for(request.zone.id, request.client).ok_or(Failure::Busy)?;
+        Ok(PermitGuard::new(request.permit.get_or_init(|| Arc::new(permit))))
     }
 
     /// Returns the order of the other members of this place that serve a zone, for a key.
@@ -188,7 +189,7 @@ impl Upstream {
         MemberOrder { before, after }: MemberOrder,
         is_verbatim: bool,
     ) -> Result<Reply, Failure> {
-        self.admit(request)?;
+        let _permit = self.admit(request)?;
         let zone = &request.zone;
         let usable =
             |members: Vec<u32>| members.into_iter().filter(|member| !zone.state.is_member_paused(*member));
@@ -342,7 +343,7 @@ impl Upstream {
 
     /// Sends a request to the origin as the client has made it.
     pub(crate) async fn pass(&self, request: &ZoneRequest, body: Body) -> Result<Reply, Failure> {
-        self.admit(request)?;
+        let _permit = self.admit(request)?;
         let mut body = request.sends_body().then(|| upload::suspending(body, request.permit.get()));
         if request.zone.is_remote() {
             let shared = RequestBody::new(body.as_mut().map(std::mem::take).unwrap_or_default());
@@ -374,7 +375,7 @@ impl Upstream {
 
     /// Asks the origin for an upgrade. An upgraded connection counts as a connection of the gateway, not as a request.
     pub(crate) async fn upgrade(&self, request: &ZoneRequest, body: Body) -> Result<Upgraded, Failure> {
-        self.admit(request)?;
+        let _permit = self.admit(request)?;
         let body = request.sends_body().then(|| upload::suspending(body, request.permit.get()));
         let mut response =
             self.origin.send(request, &request.own_head(), body, self.silence(&request.zone)).await?;
@@ -418,8 +419,8 @@ impl Upstream {
         let (head, body) = response.into_parts();
         let is_empty = method == Method::HEAD || matches!(head.status.as_u16(), 204 | 304);
         let expected = if is_empty { Some(0) } else { content_length(&head.headers) };
-        let body_sender =
-            BodySender { zone: Arc::clone(&request.zone), member, permit: request.permit.get().cloned() };
+        let permit = request.permit.get().map(PermitGuard::new);
+        let body_sender = BodySender { zone: Arc::clone(&request.zone), member, permit };
         let is_from_member = member.is_some();
         // A member reports a silent origin itself.
         let silence =

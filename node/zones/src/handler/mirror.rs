@@ -390,6 +390,7 @@ impl MirrorVisit<'_> {
         let mut request =
             ZoneRequest::new(Arc::clone(zone), Arc::clone(zone.rules.find(target)), head, &cache.name)?;
         request.files = Some(Arc::clone(&self.context.files));
+        request.client = Some(self.context.visitor.client);
         request.is_bypass = self.login.is_some() || class == Class::Relayed;
         let (result, trace) = Box::pin(self.handler.send(request, Body::empty())).await;
         self.trace = trace;

@@ -23,7 +23,7 @@ pub(super) async fn open(cache: &Arc<Cache>, request: &ZoneRequest, body: Body) 
     if !request.zone.is_remote() {
         return upstream.upgrade(request, body).await;
     }
-    upstream.admit(request)?;
+    let _request_permit = upstream.admit(request)?;
     let permit = cache.tunnels.try_acquire(request.zone.id).ok_or(Failure::Busy)?;
     let (client, ours) = tokio::io::duplex(PIPE_BUFFER);
     let (outflow, inflow) = tunnel::split(ours);

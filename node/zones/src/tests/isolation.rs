@@ -63,6 +63,41 @@ async fn a_zone_gets_only_its_share_also_when_its_clients_leave() {
 }
 
 #[tokio::test]
+async fn clients_that_do_not_read_a_stored_response_leave_the_share_to_others() {
+    let origin = Origin::new().await;
+    let node = Node::new(&origin);
+    node.zones.cache.upstream.requests.set_limit(6);
+    let data = content(MIB, 0);
+    origin.serve(&data, &format!("{FRESH} | etag: \"1\""));
+    let mut unread = Vec::new();
+    for (number, headers) in ["", "range: bytes=1-"].repeat(5).into_iter().enumerate() {
+        let response = node.begin(&format!("/{number}"), headers).await.unwrap();
+        assert!(response.status().is_success(), "{number}");
+        unread.push(response);
+        eventually(|| node.zones.cache.tasks.is_empty()).await;
+    }
+    assert!(node.get("/new", "").await.is(200, &data));
+    drop(unread);
+}
+
+#[tokio::test]
+async fn the_long_polls_of_one_address_do_not_exclude_other_addresses() {
+    let origin = Origin::new().await;
+    let node = Node::new(&origin);
+    node.zones.cache.upstream.requests.set_limit(6);
+    let mut open = Vec::new();
+    for number in 0..4 {
+        let request = node.begin(&format!("/{number}"), "");
+        open.push((request, origin.next().await));
+    }
+    assert_eq!(node.get("/more", "").await.status, 503);
+    let other = node.begin("/page", "via: 1.1 proxy | x-forwarded-for: 192.0.2.2");
+    origin.answer(200, FRESH, "page").await;
+    assert_eq!(finish(other).await.text(), "page");
+    drop(open);
+}
+
+#[tokio::test]
 async fn traffic_with_an_origin_on_another_machine_counts_and_ends_at_the_cap() {
     let (origin, shaper) = (Origin::new().await, Shaper::default());
     let node = Node::new(&origin);

@@ -16,6 +16,8 @@ use super::{ConfigError, SETTINGS, SettingInfo, Zone, ZonePolicies, document};
 
 /// How long a change waits for other changes: enough for hundreds of them on a slow disk.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
+/// The settings that the latest release does not know. It refuses a file with such a key, whatever its value.
+const UNRELEASED: [&str; 1] = ["alert_url"];
 
 /// An error from changing the configuration file.
 #[derive(Debug, thiserror::Error)]
@@ -201,6 +203,10 @@ fn set_value(
         tables::write(document, &policies);
         return Ok(text);
     }
+    if UNRELEASED.contains(&row.key) && text.trim() == row.default {
+        remove_key(document, row.key);
+        return Ok(text);
+    }
     // An earlier release refuses a file with a key that it does not know, even if the list is empty.
     let is_needless =
         row.is_list && text.is_empty() && row.default.is_empty() && !has_comment(document, row.key);
@@ -215,6 +221,14 @@ fn set_value(
         None => document[row.key] = value(chosen),
     }
     Ok(text)
+}
+
+/// Removes a key. The comments above it, which may describe many other settings, move to the end of the file.
+fn remove_key(document: &mut DocumentMut, key: &str) {
+    let above = document.key(key).and_then(|key| key.leaf_decor().prefix()?.as_str()).unwrap_or_default();
+    let trailing = format!("{above}{}", document.trailing().as_str().unwrap_or_default());
+    document.remove(key);
+    document.set_trailing(trailing);
 }
 
 /// Returns whether there is a comment above a key or after its value.

@@ -212,6 +212,7 @@ async fn check_all(node: &NodeState) -> Extended<Diagnosis, DiagnosisDetails> {
         component.diagnose(node, &mut diagnosis).await;
     }
     diagnosis.findings.extend(collection);
+    diagnosis.findings.extend(crate::settings_check::check_waiting(node).await);
     diagnosis.extend(https::findings(crate::certificates::list(node)));
     for finding in &mut diagnosis.findings {
         for text in finding.next_step.iter_mut().chain([&mut finding.message]) {

@@ -26,6 +26,21 @@ pub(crate) async fn check_all(node: &NodeState) -> Vec<Finding> {
     findings
 }
 
+/// Returns a warning if the file has settings that the node does not use yet. Cancel safe.
+pub(crate) async fn check_waiting(node: &NodeState) -> Option<Finding> {
+    let config = node.settings.borrow().clone();
+    let repo = node.repo.clone();
+    let compare = move || config.reload(&repo, |_, _| false).ok().map(|change| change.needs_restart);
+    // Fails only if the node is stopping.
+    let waiting = node.pool.run(compare).await.ok()??;
+    (!waiting.is_empty()).then(|| Finding {
+        check: "settings".to_owned(),
+        status: CheckStatus::Warning,
+        message: format!("saved, but not in effect: {}", waiting.join(", ")),
+        next_step: Some("run `pop reload`, and `pop restart` if it asks for that".to_owned()),
+    })
+}
+
 /// Checks the files with the keys for signed URLs and with headers for origins. Cancel safe.
 pub(crate) async fn check_secrets(node: &NodeState) -> Vec<SubjectFinding> {
     let config = node.settings.borrow().clone();

@@ -155,7 +155,7 @@ fn check_locally(context: &Context) -> Result<Config, Error> {
 }
 
 /// Returns whether the daemon could start with the file. Returns `None` if none runs, or if its version cannot tell.
-async fn ask_daemon(context: &Context) -> Option<Result<(), Error>> {
+pub(crate) async fn ask_daemon(context: &Context) -> Option<Result<(), Error>> {
     match Client::open(&context.repo).await.ok()?.config_check(NoParams {}).await {
         Ok(_) => Some(Ok(())),
         Err(error) if error.code == ErrorCode::Usage && !is_unknown_call(&error) => Some(Err(error)),

@@ -5,16 +5,20 @@ mod tests;
 
 use std::path::Path;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use pop_rpc::{CheckStatus, Diagnosis, Error, ErrorCode, NoParams};
 
 use crate::context::Context;
-use crate::{client, errors};
+use crate::{client, config, errors};
+
+/// How long the check of the settings may take. It reads files, and so waits for a disk that hangs.
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Prints the results of all checks. The exit code is that of a failure if one of them found an error.
 pub(crate) async fn run(context: &Context) -> Result<ExitCode, Error> {
     let mut diagnosis = match client::connect(&context.repo).await {
-        Ok(client) => client.doctor(NoParams {}).await?,
+        Ok(client) => with_settings_check(client.doctor(NoParams {}).await?, context).await,
         Err(error) if error.code == ErrorCode::NoDaemon => check_stopped(&context.repo),
         Err(error) => return Err(error),
     };
@@ -25,6 +29,22 @@ pub(crate) async fn run(context: &Context) -> Result<ExitCode, Error> {
     context.output.show(&diagnosis, text);
     let has_error = diagnosis.findings.iter().any(|finding| finding.status == CheckStatus::Error);
     Ok(if has_error { ExitCode::from(ErrorCode::Internal.exit_code()) } else { ExitCode::SUCCESS })
+}
+
+/// Adds the verdict of `pop config check`. The daemon's diagnosis lacks it, because dashboards poll that, and the check
+/// binds addresses.
+async fn with_settings_check(mut diagnosis: Diagnosis, context: &Context) -> Diagnosis {
+    let mut findings = diagnosis.findings.iter_mut();
+    if let Some(finding) =
+        findings.find(|found| found.check == "settings" && found.status != CheckStatus::Error)
+        && let Ok(Some(Err(error))) =
+            tokio::time::timeout(SETTINGS_TIMEOUT, config::ask_daemon(context)).await
+    {
+        finding.status = CheckStatus::Error;
+        finding.message = format!("the node cannot start with config.toml: {}", error.message);
+        finding.next_step = error.hint.as_deref().map(str::to_owned);
+    }
+    diagnosis
 }
 
 /// Checks a repo without a running node, and says why the node has ended.

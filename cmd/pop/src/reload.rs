@@ -3,6 +3,7 @@
 use pop_rpc::{Client, Error, ErrorCode, Finding, NoParams, ReloadResult};
 
 use crate::client;
+use crate::config::ask_daemon;
 use crate::context::Context;
 use crate::errors::{commands_with_repo, daemon_error};
 use crate::output::{fields, print_note, print_warning};
@@ -13,6 +14,10 @@ use crate::starting::is_starting;
 pub(crate) async fn run(context: &Context) -> Result<(), Error> {
     let client = client::connect(&context.repo).await?;
     let result = client.reload(NoParams {}).await?;
+    if let Some(Err(error)) = ask_daemon(context).await {
+        note_applied(&result, context);
+        return Err(error);
+    }
     context.output.show(&result, |result| text(result, context));
     warn_of_no_effect(&client, |_| true, context).await;
     Ok(())
@@ -40,14 +45,19 @@ pub(crate) async fn after_change(keys: &[&str], context: &Context) -> Option<Rel
             return None;
         }
         Err(error) => {
-            let warning = format!("saved, but the running node keeps its settings: {}", error.message);
-            print_warning(&warning, context.output);
-            if let Some(hint) = error.hint.as_deref() {
-                context.output.note(&commands_with_repo(hint, repo));
-            }
+            warn_of_refusal("saved, but the running node keeps its settings", &error, context);
             return None;
         }
     };
+    if let Some(Err(error)) = ask_daemon(context).await {
+        if result.applied.is_empty() {
+            warn_of_refusal("saved, but the running node keeps its settings", &error, context);
+            return None;
+        }
+        warn_of_refusal("saved, but the running node keeps its settings in part", &error, context);
+        note_applied(&result, context);
+        return Some(result);
+    }
     let warned = warn_of_no_effect(&client, is_concerned, context).await;
     for key in result.overridden.iter().filter(|key| is_concerned(key) && !warned.contains(key)) {
         let warning = format!("{key} is saved, but an option or a variable of the running node overrides it");
@@ -58,6 +68,21 @@ pub(crate) async fn after_change(keys: &[&str], context: &Context) -> Option<Rel
         print_note(&text(&result, context));
     }
     Some(result)
+}
+
+/// Prints why the daemon does not take the file, and the next step.
+fn warn_of_refusal(outcome: &str, error: &Error, context: &Context) {
+    print_warning(&format!("{outcome}: {}", error.message), context.output);
+    if let Some(hint) = error.hint.as_deref() {
+        context.output.note(&commands_with_repo(hint, &context.repo));
+    }
+}
+
+/// Names the settings that were applied although the file has an unusable value.
+fn note_applied(result: &ReloadResult, context: &Context) {
+    if !result.applied.is_empty() && !context.output.json && !context.output.quiet {
+        print_note(&format!("applied  {}", result.applied.join(", ")));
+    }
 }
 
 /// Prints the daemon's warnings about settings, sites and zones without effect, of the checks for which `is_concerned` is

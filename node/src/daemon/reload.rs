@@ -7,23 +7,44 @@ use pop_retrieval::Retriever;
 use pop_retrieval::upstream::UpstreamClient;
 use pop_rpc::{Error, ErrorCode, ReloadResult};
 
+use super::check_start::check_next_start;
 use super::start::{relay_mode, store_options};
 use crate::dns_discovery::split_bootstrap;
 use crate::node::NodeState;
+use crate::web::settings::{needs_generation, needs_restart};
+
+/// What becomes of the gateway's settings, which change together or not at all.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum GatewayGroup {
+    Applies,
+    Waits,
+}
+
+/// The result of passing a change to the node.
+enum Outcome {
+    Applied,
+    /// Nothing has changed, because no gateway can be built from the settings.
+    GatewayRefused(Error),
+}
 
 /// Reads the configuration file, and applies its changes as far as possible. An error changes nothing.
+///
+/// A value that cannot be opened or bound waits like one that needs a restart, so that it keeps no removed zone public.
+/// [`super::check_start::check_file`] tells its cause.
 pub(crate) async fn reload(node: &NodeState) -> Result<ReloadResult, Error> {
     // In a task, so that a cancelled call does not apply half of the changes.
     let node = node.clone();
     let task = tokio::spawn(async move {
         let _reloading = node.reloading.lock().await;
-        let reader = node.clone();
-        let before = node.settings.borrow().clone();
-        let change = node.pool.run(move || read_change(&reader, &before)).await;
-        let change = change.map_err(|error| Error::of(ErrorCode::Interrupted, &error))??;
-        if !change.applied.is_empty() {
+        let mut change = read(&node, GatewayGroup::Applies).await?;
+        let outcome = apply(&node, &change).await?;
+        if let Outcome::GatewayRefused(cause) = outcome {
+            change = read(&node, GatewayGroup::Waits).await?;
+            if change.applied.is_empty() {
+                return Err(cause);
+            }
+            tracing::warn!(cause = cause.message, "the gateway keeps its settings");
             apply(&node, &change).await?;
-            tracing::info!(settings = change.applied.join(" "), "settings applied");
         }
         super::fallback::on_reloaded(&node, &change).await;
         let mut result = ReloadResult::default();
@@ -39,21 +60,42 @@ pub(crate) async fn reload(node: &NodeState) -> Result<ReloadResult, Error> {
     task.await.map_err(|error| Error::of(ErrorCode::Internal, &error))?
 }
 
+/// Returns the error for settings that the node cannot take.
+fn invalid(error: &dyn std::error::Error) -> Error {
+    Error::of(ErrorCode::Usage, error)
+        .with_hint("the node keeps its settings; correct config.toml, then run `pop reload`")
+}
+
+/// Runs [`read_change`] in the pool.
+async fn read(node: &NodeState, group: GatewayGroup) -> Result<SettingsChange, Error> {
+    let reader = node.clone();
+    let before = node.settings.borrow().clone();
+    let change = node.pool.run(move || read_change(&reader, &before, group)).await;
+    change.map_err(|error| Error::of(ErrorCode::Interrupted, &error))?
+}
+
 /// Compares the configuration file with the settings `before`, and checks the result. Blocks the thread.
-fn read_change(node: &NodeState, before: &Config) -> Result<SettingsChange, Error> {
+fn read_change(node: &NodeState, before: &Config, group: GatewayGroup) -> Result<SettingsChange, Error> {
     // The DNS names of several nodes have tasks of their own, and decide whether the node belongs to a cluster.
     let names = |config: &Config| split_bootstrap(&config.bootstrap).0;
     let is_live = |key: &str, next: &Config| {
         pop_config::internal::is_live(key)
-            && !crate::web::settings::needs_restart(key, before, next)
+            && (group == GatewayGroup::Applies || !needs_generation(key))
+            && !needs_restart(key, before, next)
             && (key != "bootstrap" || names(next) == names(before))
     };
-    let invalid = |error: &dyn std::error::Error| {
-        Error::of(ErrorCode::Usage, error)
-            .with_hint("the node keeps its settings; correct config.toml, then run `pop reload`")
-    };
     let change = before.reload(&node.repo, is_live).map_err(|error| invalid(&error))?;
-    super::check_start::check_next_start(node, &change.next)?;
+    let has_gateway_key = |keys: &[&str]| keys.iter().any(|key| needs_generation(key));
+    // A setting that is meant for a new, private address must not apply on the old, public one.
+    if has_gateway_key(&change.applied)
+        && (has_gateway_key(&change.needs_restart) || check_next_start(node, &change.running).is_err())
+    {
+        return read_change(node, before, GatewayGroup::Waits);
+    }
+    super::check(&node.repo, &change.next).map_err(|error| {
+        let hint = format!("the node keeps its settings; {}", error.hint());
+        Error::of(ErrorCode::Usage, &error).with_hint(hint)
+    })?;
     if !change.applied.is_empty() && !change.needs_restart.is_empty() {
         // For example, a node that pays for missing content until its restart must not lose its spending limit.
         change.running.check_consistency().map_err(|error| invalid(&error).with_hint("run `pop restart`"))?;
@@ -62,13 +104,16 @@ fn read_change(node: &NodeState, before: &Config) -> Result<SettingsChange, Erro
 }
 
 /// Passes new settings to the parts of the node.
-async fn apply(node: &NodeState, change: &SettingsChange) -> Result<(), Error> {
+async fn apply(node: &NodeState, change: &SettingsChange) -> Result<Outcome, Error> {
+    if change.applied.is_empty() {
+        return Ok(Outcome::Applied);
+    }
     let config = &change.running;
     // First, because nothing else may change if it fails.
-    let gateway = crate::web::prepare_reload(node, change).await.map_err(|error| {
-        Error::of(ErrorCode::Usage, &error)
-            .with_hint("the node keeps its settings; correct config.toml, then run `pop reload`")
-    })?;
+    let gateway = match crate::web::prepare_reload(node, change).await {
+        Ok(gateway) => gateway,
+        Err(error) => return Ok(Outcome::GatewayRefused(invalid(&error))),
+    };
     node.settings.send_replace(config.clone());
     if let Some(activation) = gateway {
         activation.await;
@@ -96,7 +141,9 @@ async fn apply(node: &NodeState, change: &SettingsChange) -> Result<(), Error> {
         config.block_peer.clone(),
         relay_mode(config),
     );
-    node.net.apply_settings(peers).await.map_err(|error| Error::of(ErrorCode::Interrupted, &error))
+    node.net.apply_settings(peers).await.map_err(|error| Error::of(ErrorCode::Interrupted, &error))?;
+    tracing::info!(settings = change.applied.join(" "), "settings applied");
+    Ok(Outcome::Applied)
 }
 
 /// Gives the configured HTTP gateways and indexes to the retriever.

@@ -49,7 +49,7 @@ pub(crate) fn gateway_settings(config: &Config, repo: &Path) -> Option<GatewaySe
 }
 
 /// Returns whether a change of a setting needs a new generation of the gateway.
-pub(super) fn needs_generation(key: &str) -> bool {
+pub(crate) fn needs_generation(key: &str) -> bool {
     let is_read_at_each_use = key == "gateway_fetch_spend";
     let prefixes = ["gateway_", "upload_", "access_log", "tls_", "acme_", "domains", "https_redirect"];
     !is_read_at_each_use && prefixes.iter().any(|prefix| key.starts_with(prefix))

@@ -137,3 +137,43 @@ fn a_failed_start_is_shown_and_a_service_goes_back_to_the_settings_that_ran() {
     node.call(&["config", "set", "gateway_listen", "127.0.0.1:0"]).unwrap();
     assert!(!node.repo().join("start.error").exists());
 }
+
+#[test]
+fn an_unusable_value_blocks_no_other_change() {
+    let other = TcpListener::bind("127.0.0.1:0").unwrap();
+    let taken = other.local_addr().unwrap().to_string();
+    for (key, value) in [("access_log", "missing/access.log"), ("admin_listen", taken.as_str())] {
+        let node = start();
+        node.call(&["config", "set", key, value]).unwrap();
+        node.call(&["zone", "add", "a.test", "--origin", &format!("http://{taken}")]).unwrap();
+        node.call(&["zone", "rm", "a.test"]).unwrap();
+        let set = node.call(&["config", "set", "capacity", "1GiB"]).unwrap();
+        assert_eq!(set["reload"]["applied"], serde_json::json!(["capacity"]), "{key}");
+        assert!(node.call(&["reload"]).unwrap_err().assert_code(2).contains(key));
+        let doctor = node.command(&["doctor"]).output().unwrap();
+        let text = String::from_utf8(doctor.stdout).unwrap();
+        assert!(!doctor.status.success() && text.contains("cannot start with config.toml"), "{text}");
+    }
+}
+
+#[test]
+fn the_settings_of_the_gateway_wait_together_for_a_restart() {
+    let node = start();
+    let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    node.call(&["config", "set", "gateway_listen", &free.to_string()]).unwrap();
+    // The node never binds this address, because it waits for a restart.
+    write_settings(&node, &format!("gateway_listen = '0.0.0.0:{}'\ngateway_serve = 'full'\n", free.port()));
+    let result = node.call(&["reload"]).unwrap();
+    assert_eq!(result["needs_restart"], serde_json::json!(["gateway_listen", "gateway_serve"]), "{result}");
+    let doctor = String::from_utf8(node.command(&["doctor"]).output().unwrap().stdout).unwrap();
+    assert!(doctor.contains("not in effect: gateway_listen, gateway_serve"), "{doctor}");
+}
+
+#[test]
+fn an_empty_alert_url_leaves_no_key_for_a_release_to_refuse() {
+    let node = Node::new(&[]).unwrap();
+    fs::create_dir_all(node.repo()).unwrap();
+    write_settings(&node, "# Mine.\nalert_url = 'http://127.0.0.1:1/'\n");
+    node.call(&["config", "set", "alert_url", ""]).unwrap();
+    assert_eq!(fs::read_to_string(node.repo().join("config.toml")).unwrap(), "# Mine.\n");
+}

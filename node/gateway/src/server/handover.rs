@@ -102,7 +102,8 @@ impl OpenConnection for ConnectionStats {
         let stats = self.snapshot();
         let endless = self.endless_responses.load(Ordering::Relaxed);
         // The last bytes of an HTTP/2 response can wait for the client after its request has ended.
-        let has_unsent = stats.is_http2 && stats.is_write_blocked && endless == 0;
+        let has_unsent =
+            self.buffered_frames.get() > 0 || (stats.is_http2 && stats.is_write_blocked && endless == 0);
         stats.requests_open > endless || has_unsent || (stats.requests_begun == 0 && age < FIRST_REQUEST)
     }
 }
@@ -141,6 +142,9 @@ mod tests {
         let stats = ConnectionStats::default();
         assert!(stats.is_busy(Duration::ZERO));
         assert!(!stats.is_busy(FIRST_REQUEST));
+        let frame = stats.buffered_frames.enter();
+        assert!(stats.is_busy(FIRST_REQUEST));
+        drop(frame);
         stats.start_request(true);
         assert!(stats.is_busy(FIRST_REQUEST));
         stats.endless_responses.store(1, Ordering::Relaxed);

@@ -92,6 +92,8 @@ pub(super) struct ConnectionStats {
     pub(super) spans: Arc<FileSpans>,
     /// The uploads and the HTTP/2 responses that wait for the client.
     pub(super) waiting_for_client: RequestCount,
+    /// The frames of HTTP/2 responses that h2 has not sent yet. They can outlast their request.
+    pub(super) buffered_frames: RequestCount,
     /// The event streams, or the protocol after an upgrade.
     pub(super) open_streams: RequestCount,
     /// The archives that are being sent.

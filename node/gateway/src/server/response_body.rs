@@ -75,6 +75,18 @@ pub(super) enum BodyError {
     },
 }
 
+/// The data of an HTTP/2 frame, which is counted until h2 has sent and dropped it. h2 offers no other way to learn that.
+struct BufferedFrame {
+    data: Bytes,
+    _counted: CountedRequest,
+}
+
+impl AsRef<[u8]> for BufferedFrame {
+    fn as_ref(&self) -> &[u8] {
+        &self.data
+    }
+}
+
 type PollFrame = Poll<Option<Result<Frame<Bytes>, BodyError>>>;
 
 impl ResponseBody {
@@ -137,7 +149,7 @@ impl ResponseBody {
     }
 
     /// Counts response data and passes it to hyper.
-    fn send_data(&mut self, data: Bytes) -> PollFrame {
+    fn send_data(&mut self, mut data: Bytes) -> PollFrame {
         let size = u64::try_from(data.len()).unwrap_or(u64::MAX);
         if let Some(record) = &mut self.record {
             record.add_sent(size);
@@ -146,7 +158,14 @@ impl ResponseBody {
             }
         }
         match &self.stream_stats {
-            Some(stream_stats) => stream_stats.add_sent(size),
+            Some(stream_stats) => {
+                stream_stats.add_sent(size);
+                // An event stream gives way by its own rule, and no restart waits for it.
+                if self.stop.is_none() {
+                    let counted = self.connection_stats.buffered_frames.enter();
+                    data = Bytes::from_owner(BufferedFrame { data, _counted: counted });
+                }
+            }
             None => self.connection_stats.add_unwritten(size),
         }
         Poll::Ready(Some(Ok(Frame::data(data))))

@@ -21,7 +21,8 @@ impl ConnectionStats {
         let stats = self.snapshot();
         let streams = self.open_streams.get();
         let waiting = self.waiting_for_client.get();
-        let activity = if stats.is_write_blocked || (waiting > 0 && waiting + streams >= stats.requests_open)
+        let needs_client = waiting > 0 || self.buffered_frames.get() > 0;
+        let activity = if stats.is_write_blocked || (needs_client && waiting + streams >= stats.requests_open)
         {
             Activity::Transfer
         } else if stats.requests_open > streams {

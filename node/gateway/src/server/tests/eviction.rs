@@ -83,3 +83,25 @@ async fn requests_that_wait_for_the_node_keep_their_connections() {
     assert_eq!(server.metric("pop_gateway_rejected_total{reason=\"connections\"}"), 1.0);
     assert_eq!(server.metric("pop_gateway_requests_open"), f64::from(LIMIT));
 }
+
+#[tokio::test]
+async fn a_response_that_waits_for_its_http2_window_is_not_idle() {
+    let server = start_small().await;
+    let mut builder = h2::client::Builder::new();
+    builder.initial_window_size(4);
+    let stream = TcpStream::connect(server.address).await.unwrap();
+    let (send, connection) = builder.handshake::<_, bytes::Bytes>(stream).await.unwrap();
+    let _connection = tokio::spawn(connection);
+    let mut send = send.ready().await.unwrap();
+    let request = Request::get("http://gateway.example/").body(()).unwrap();
+    let (answer, _) = send.send_request(request, true).unwrap();
+    let _unread = with_timeout(answer).await.unwrap();
+    let mut clients = Vec::new();
+    for address in 1..LIMIT {
+        clients.push(send_from(&server, address, &get("/origin")).await);
+    }
+    server.wait_for_metric("pop_gateway_connections", LIMIT.into()).await;
+    server.wait_for_metric("pop_gateway_requests_open", (LIMIT - 1).into()).await;
+    assert!(server.request(&get_and_close("/")).await.starts_with("HTTP/1.1 200 "));
+    assert_eq!(evicted(&server, "slow"), 1.0);
+}

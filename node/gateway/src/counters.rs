@@ -4,6 +4,7 @@ mod comparisons;
 mod failures;
 mod frequent;
 mod miss_cause;
+mod wait;
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -17,6 +18,7 @@ pub use self::comparisons::{Comparison, Visit};
 pub use self::failures::{FailedResponse, FailureKind, Outcomes};
 pub use self::frequent::{Frequent, FrequentText};
 pub use self::miss_cause::MissCause;
+pub(crate) use self::wait::Wait;
 
 /// How the figures count a response. The server finds it as an extension, which `CacheStatus::apply` sets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -125,7 +127,7 @@ impl HostCounters {
     /// Returns the responses and their failures since the previous call.
     pub fn take_outcomes(&self) -> Outcomes {
         let Tally { total, outcomes, judged, .. } = &mut *self.lock();
-        outcomes.responses = total.requests.saturating_sub(std::mem::replace(judged, total.requests));
+        outcomes.responses += total.requests.saturating_sub(std::mem::replace(judged, total.requests));
         std::mem::take(outcomes)
     }
 

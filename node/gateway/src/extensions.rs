@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Instant;
 
 use http::HeaderValue;
 use hyper::upgrade::OnUpgrade;
@@ -98,6 +99,8 @@ pub(crate) struct UploadState {
     pub(crate) is_for_handler: AtomicBool,
     /// Whether the reader of the body waits for the client.
     pub(crate) is_waiting: AtomicBool,
+    /// When the last byte of the body was read.
+    pub(crate) ended: OnceLock<Instant>,
 }
 
 /// A response extension with the root CID of the content in the body. The bytes sent are counted for this root.

@@ -20,7 +20,7 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body::Body as _;
 
 use self::prepared::PlainRequest;
-use crate::counters::HostCounters;
+use crate::counters::{HostCounters, Wait};
 use crate::extensions::HealthCheck;
 use crate::peer::Peer;
 use crate::request::host_command::HostCommand;
@@ -101,6 +101,7 @@ async fn respond(
     }
     peer.add_to(&mut head.extensions);
     let preconditions = plain.as_ref().map(PlainRequest::preconditions);
+    let wait = route.counters.as_ref().map(|counters| Wait::for_head(counters, &head));
     // Boxed, so that the future of a prepared response stays small.
     let mut response = match &route.target {
         Target::Site(site) => Box::pin(site::respond(state, site, visitor, head)).await,
@@ -111,6 +112,9 @@ async fn respond(
         Target::Refusal(error) => error.clone().into_response_for(&head.headers),
         Target::Gateway => Box::pin(own_paths::respond(state, visitor, head, body)).await,
     };
+    if let Some(mut wait) = wait {
+        wait.end(!response.status().is_server_error());
+    }
     if let Some((plain, preconditions)) = plain.zip(preconditions) {
         plain.insert(preconditions, &mut response);
     }

@@ -75,9 +75,10 @@ pub(super) fn responses_finding(name: &str, share: FailedShare) -> Finding {
         FailureKind::OriginLimit => "with 429 from the origin",
         FailureKind::GatewayLimit => "with 429 from the limits of this node",
         FailureKind::Aborted => "with a body that was cut off",
+        FailureKind::Abandoned => "because the visitor left after a long wait",
     };
     let next_step = match kind {
-        FailureKind::ServerError | FailureKind::Aborted => {
+        FailureKind::ServerError | FailureKind::Aborted | FailureKind::Abandoned => {
             format!("read the log of the origin, and `pop logs`; `pop websites {name}` shows the paths")
         }
         FailureKind::OriginLimit => "exempt this node from the rate limit of the origin".to_owned(),

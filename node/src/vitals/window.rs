@@ -15,6 +15,9 @@ pub(crate) const WINDOW: Duration = INTERVAL.saturating_mul(READINGS);
 const BEGIN: Threshold = Threshold { count: 3, percent: 10 };
 /// The failures from which it goes on. They are fewer, so that a share near the first threshold sends one message.
 const CONTINUE: Threshold = Threshold { count: 1, percent: 3 };
+/// The same two for the failures of one path. They count readings with failures, so that a single burst is no outage.
+const BEGIN_FOR_PATH: Threshold = Threshold { count: 6, percent: 90 };
+const CONTINUE_FOR_PATH: Threshold = Threshold { count: 3, percent: 50 };
 
 #[derive(Clone, Copy)]
 struct Threshold {
@@ -47,16 +50,28 @@ impl Window {
         self.readings.push_back(reading);
         let mut sum = Outcomes::default();
         self.readings.iter().for_each(|reading| sum.merge(reading));
+        sum.judge_abandoned();
         let failed = sum.failed();
         // A body can fail long after its head was counted.
         let responses = sum.responses.max(failed);
         // One broken URL and one limited client count neither for nor against the others.
-        let isolated = sum.isolated();
+        let isolated = sum.of_worst_path() + sum.of_worst_client();
         let general = failed.saturating_sub(isolated);
         let Threshold { count, percent } = if self.outage.is_some() { CONTINUE } else { BEGIN };
-        let is_outage = general >= count && general * 100 >= responses.saturating_sub(isolated) * percent;
+        let is_general = general >= count && general * 100 >= responses.saturating_sub(isolated) * percent;
+        let is_outage = is_general || self.is_only_path_failing(&sum, responses);
         self.outage =
             sum.main_kind().filter(|_| is_outage).map(|kind| FailedShare { failed, responses, kind });
+    }
+
+    /// Returns whether one path fails steadily while hardly anything succeeds, as in an API with a single URL.
+    fn is_only_path_failing(&self, sum: &Outcomes, responses: u64) -> bool {
+        let Threshold { count, percent } =
+            if self.outage.is_some() { CONTINUE_FOR_PATH } else { BEGIN_FOR_PATH };
+        let troubled: u64 = self.readings.iter().map(|reading| u64::from(reading.has_trouble())).sum();
+        let failed = sum.of_worst_path();
+        let judged = responses.saturating_sub(sum.of_worst_client());
+        troubled.min(failed) >= count && failed * 100 >= judged * percent
     }
 
     pub(super) const fn outage(&self) -> Option<FailedShare> {
@@ -121,6 +136,26 @@ mod tests {
             let mut window = Window::default();
             window.push(reading(good, bad, status, result, common));
             assert_eq!(window.outage().map(|share| share.kind), expected, "{good} {bad} {status} {common:?}");
+        }
+    }
+
+    #[test]
+    fn one_url_is_an_outage_only_if_it_fails_steadily_and_nothing_else_succeeds() {
+        let path = Common::Path("/graphql");
+        for (readings, good, bad, status, common, is_outage) in [
+            (6, 0, 2, 500, path, true),
+            (6, 0, 2, 0, path, true),
+            (15, 1, 20, 500, path, true),
+            (3, 0, 1, 500, path, false),
+            (5, 0, 100, 500, path, false),
+            (15, 1, 2, 500, path, false),
+            (15, 0, 20, 429, Common::Client([8, 8, 8, 8]), false),
+        ] {
+            let mut window = Window::default();
+            for _ in 0..readings {
+                window.push(reading(good, bad, status, CacheResult::Miss, common));
+            }
+            assert_eq!(window.outage().is_some(), is_outage, "{readings} {good} {bad} {status}");
         }
     }
 

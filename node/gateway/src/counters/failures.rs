@@ -23,6 +23,8 @@ pub enum FailureKind {
     GatewayLimit,
     /// The content has failed after the head was sent.
     Aborted,
+    /// The client has given up after a long wait for the node or the origin.
+    Abandoned,
 }
 
 /// What can explain many failures without an outage, as a hash.
@@ -44,6 +46,15 @@ pub struct FailedResponse {
 pub struct Outcomes {
     /// The number of all responses.
     pub responses: u64,
+    failures: Failures,
+    /// They count as failures only after [`Self::judge_abandoned`].
+    abandoned: Failures,
+    late_answers: u64,
+}
+
+/// The numbers of failures by their kind and by their culprit.
+#[derive(Clone, Debug, Default)]
+struct Failures {
     kinds: BTreeMap<FailureKind, u64>,
     culprits: BTreeMap<Culprit, u64>,
 }
@@ -86,11 +97,69 @@ impl Culprit {
 impl Outcomes {
     /// Returns the outcomes of a gateway that has refused some of these connections and requests.
     pub fn of_refusals(responses: u64, refused: u64) -> Self {
-        Self { responses, kinds: [(FailureKind::GatewayLimit, refused)].into(), culprits: BTreeMap::new() }
+        let kinds = [(FailureKind::GatewayLimit, refused)].into();
+        Self { responses, failures: Failures { kinds, culprits: BTreeMap::new() }, ..Self::default() }
     }
 
     /// Counts a failure, but not its response.
     pub fn add(&mut self, failure: FailedResponse) {
+        self.failures.add(failure);
+    }
+
+    /// Counts a request that its client has given up after a long wait.
+    pub(super) fn add_abandoned(&mut self, failure: FailedResponse) {
+        self.abandoned.add(FailedResponse { kind: FailureKind::Abandoned, ..failure });
+    }
+
+    /// Counts a long wait that has ended well.
+    pub(super) const fn add_late_answer(&mut self) {
+        self.late_answers += 1;
+    }
+
+    /// Makes failures of the abandoned requests, unless as many long waits have ended well, as those of long polls do.
+    pub fn judge_abandoned(&mut self) {
+        let abandoned = std::mem::take(&mut self.abandoned);
+        if abandoned.count() > self.late_answers {
+            self.failures.merge(&abandoned);
+        }
+    }
+
+    /// Adds the counts of another period.
+    pub fn merge(&mut self, other: &Self) {
+        self.responses += other.responses;
+        self.failures.merge(&other.failures);
+        self.abandoned.merge(&other.abandoned);
+        self.late_answers += other.late_answers;
+    }
+
+    /// Returns the number of failed responses.
+    pub fn failed(&self) -> u64 {
+        self.failures.count()
+    }
+
+    /// Returns whether a response has failed or was abandoned.
+    pub fn has_trouble(&self) -> bool {
+        self.failed() > 0 || self.abandoned.count() > 0
+    }
+
+    /// Returns the failures of the path that fails most.
+    pub fn of_worst_path(&self) -> u64 {
+        self.failures.most(|culprit| matches!(culprit, Culprit::Path(_)))
+    }
+
+    /// Returns the failures of the client that is limited most.
+    pub fn of_worst_client(&self) -> u64 {
+        self.failures.most(|culprit| matches!(culprit, Culprit::Client(_)))
+    }
+
+    /// Returns the most frequent kind of failure.
+    pub fn main_kind(&self) -> Option<FailureKind> {
+        self.failures.kinds.iter().max_by_key(|(_, count)| **count).map(|(kind, _)| *kind)
+    }
+}
+
+impl Failures {
+    fn add(&mut self, failure: FailedResponse) {
         *self.kinds.entry(failure.kind).or_default() += 1;
         if let Some(culprit) = failure.culprit
             && (self.culprits.len() < MAX_CULPRITS || self.culprits.contains_key(&culprit))
@@ -99,9 +168,7 @@ impl Outcomes {
         }
     }
 
-    /// Adds the counts of another period.
-    pub fn merge(&mut self, other: &Self) {
-        self.responses += other.responses;
+    fn merge(&mut self, other: &Self) {
         for (kind, count) in &other.kinds {
             *self.kinds.entry(*kind).or_default() += count;
         }
@@ -110,23 +177,14 @@ impl Outcomes {
         }
     }
 
-    /// Returns the number of failed responses.
-    pub fn failed(&self) -> u64 {
+    fn count(&self) -> u64 {
         self.kinds.values().sum()
     }
 
-    /// Returns how many of them are those of the path that fails most, and of the client that is limited most.
-    pub fn isolated(&self) -> u64 {
-        let most = |is_path: bool| {
-            let counts = self.culprits.iter().filter(|(key, _)| matches!(key, Culprit::Path(_)) == is_path);
-            counts.map(|(_, count)| *count).max().unwrap_or(0)
-        };
-        most(true) + most(false)
-    }
-
-    /// Returns the most frequent kind of failure.
-    pub fn main_kind(&self) -> Option<FailureKind> {
-        self.kinds.iter().max_by_key(|(_, count)| **count).map(|(kind, _)| *kind)
+    /// Returns the highest count among the culprits of one sort.
+    fn most(&self, is_of_sort: fn(Culprit) -> bool) -> u64 {
+        let counts = self.culprits.iter().filter(|(culprit, _)| is_of_sort(**culprit));
+        counts.map(|(_, count)| *count).max().unwrap_or(0)
     }
 }
 

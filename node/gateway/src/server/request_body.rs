@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
+use std::time::Instant;
 
 use axum::{BoxError, body::Body};
 use bytes::Bytes;
@@ -85,6 +86,9 @@ impl http_body::Body for RequestBody {
             Poll::Ready(Some(Ok(frame))) => frame.is_trailers() || self.inner.is_end_stream(),
             Poll::Ready(Some(Err(_))) | Poll::Pending => false,
         };
+        if is_complete {
+            self.state.ended.get_or_init(Instant::now);
+        }
         if is_complete && let Some(open_body) = self.open_body.take() {
             open_body.end();
         }

@@ -13,9 +13,10 @@ use pop_dag::Cid;
 use pop_units::ByteCount;
 
 use crate::cache_status::own_cache_status;
-use crate::counters::{CacheResult, FailedResponse, HostCounters};
+use crate::counters::{CacheResult, FailedResponse, HostCounters, Wait};
 use crate::extensions::LINK_PATH;
 use crate::extensions::{HealthCheck, ServedRoot};
+use crate::headers::is_endless;
 use crate::metrics::{AbortReason, GatewayMetrics};
 use crate::server::access_log::{AccessLogger, LogEntry};
 use crate::server::http2_streams::StreamStats;
@@ -174,7 +175,12 @@ impl RequestRecord {
             {
                 counters.count_failure(failure);
             } else if self.result.is_miss() {
-                self.body_failure = Some(Box::new(FailedResponse::of_body(Some(path))));
+                let failure = FailedResponse::of_body(Some(path));
+                self.body_failure = Some(Box::new(failure));
+                if !is_endless(response.headers(), response.body()) {
+                    let body = std::mem::take(response.body_mut());
+                    *response.body_mut() = Wait::watch_body(counters, failure, body);
+                }
             }
         }
         if let Some(entry) = &mut self.log_entry {

@@ -1,0 +1,155 @@
+//! The time for which a visitor waits for the node or an origin. A visitor who leaves after a long one got no service.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use axum::body::Body;
+use bytes::Bytes;
+use http::request::Parts;
+use http_body::{Frame, SizeHint};
+
+use super::{FailedResponse, HostCounters};
+use crate::extensions::UploadState;
+
+/// The wait from which a client that leaves is not merely impatient.
+const LONG_WAIT: Duration = Duration::from_secs(10);
+
+/// A guard for the waits of one request. Dropping it during a long wait counts the request as abandoned.
+pub(crate) struct Wait {
+    counters: Arc<HostCounters>,
+    failure: FailedResponse,
+    /// `None` while the request does not wait.
+    since: Option<Instant>,
+    /// The time until the end of an upload does not count, because its client may be the slow one.
+    upload: Option<Arc<UploadState>>,
+    has_head: bool,
+}
+
+/// A body that waits whenever it is asked for data and has none.
+struct WatchedBody {
+    inner: Body,
+    wait: Wait,
+}
+
+impl Wait {
+    /// Begins the wait for the head of a response.
+    pub(crate) fn for_head(counters: &Arc<HostCounters>, request: &Parts) -> Self {
+        Self {
+            counters: Arc::clone(counters),
+            failure: FailedResponse::of_body(Some(request.uri.path())),
+            since: Some(Instant::now()),
+            upload: request.extensions.get::<Arc<UploadState>>().cloned(),
+            has_head: false,
+        }
+    }
+
+    /// Returns the same body, whose waits count. `failure` names its path.
+    pub(crate) fn watch_body(counters: &Arc<HostCounters>, failure: FailedResponse, inner: Body) -> Body {
+        let wait =
+            Self { counters: Arc::clone(counters), failure, since: None, upload: None, has_head: true };
+        Body::new(WatchedBody { inner, wait })
+    }
+
+    /// Ends the wait, because its answer has come.
+    pub(crate) fn end(&mut self, is_success: bool) {
+        if self.take_is_long() && is_success {
+            self.counters.lock().outcomes.add_late_answer();
+        }
+    }
+
+    /// Ends the wait, and returns whether it was long.
+    fn take_is_long(&mut self) -> bool {
+        let Some(since) = self.since.take() else { return false };
+        let since = self.upload.as_ref().map_or(Some(since), |upload| upload.ended.get().copied());
+        since.is_some_and(|since| since.elapsed() >= LONG_WAIT)
+    }
+}
+
+impl Drop for Wait {
+    fn drop(&mut self) {
+        if self.take_is_long() {
+            let outcomes = &mut self.counters.lock().outcomes;
+            outcomes.responses += u64::from(!self.has_head);
+            outcomes.add_abandoned(self.failure);
+        }
+    }
+}
+
+impl http_body::Body for WatchedBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let polled = Pin::new(&mut self.inner).poll_frame(context);
+        if let Poll::Ready(frame) = &polled {
+            self.wait.end(!matches!(frame, Some(Err(_))));
+        } else if self.wait.since.is_none() {
+            self.wait.since = Some(Instant::now());
+        }
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.inner.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.inner.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body::Body as _;
+
+    use super::*;
+
+    /// Returns the responses and the failures.
+    fn counted(counters: &HostCounters) -> (u64, u64) {
+        let mut outcomes = counters.take_outcomes();
+        outcomes.judge_abandoned();
+        (outcomes.responses, outcomes.failed())
+    }
+
+    fn wait_of(counters: &Arc<HostCounters>, seconds: u64) -> Wait {
+        let mut wait = Wait::for_head(counters, &http::Request::new(()).into_parts().0);
+        wait.since = Instant::now().checked_sub(Duration::from_secs(seconds));
+        wait
+    }
+
+    #[test]
+    fn only_a_client_that_leaves_after_a_long_wait_is_a_failure() {
+        let counters = Arc::<HostCounters>::default();
+        drop(wait_of(&counters, 0));
+        wait_of(&counters, 20).end(false);
+        let mut uploading = wait_of(&counters, 20);
+        uploading.upload = Some(Arc::default());
+        drop(uploading);
+        assert_eq!(counted(&counters), (0, 0));
+
+        drop(wait_of(&counters, 20));
+        assert_eq!(counted(&counters), (1, 1));
+
+        // A long poll that succeeds for another client.
+        drop(wait_of(&counters, 20));
+        wait_of(&counters, 20).end(true);
+        assert_eq!(counted(&counters), (1, 0));
+    }
+
+    #[test]
+    fn a_body_waits_only_while_it_has_no_data() {
+        let stalled = Body::from_stream(futures::stream::pending::<std::io::Result<Bytes>>());
+        for (inner, failed) in [(stalled, 1), (Body::from("data"), 0)] {
+            let counters = Arc::<HostCounters>::default();
+            let mut body = WatchedBody { inner, wait: wait_of(&counters, 20) };
+            let _ = Pin::new(&mut body).poll_frame(&mut Context::from_waker(std::task::Waker::noop()));
+            drop(body);
+            assert_eq!(counted(&counters).1, failed);
+        }
+    }
+}

@@ -13,9 +13,12 @@ use pop_config::Config;
 use pop_gateway::hosts::Body;
 use pop_records::Records;
 use pop_trade::MemberBody;
-use pop_trade::internal::{MemberRelation, Roster, RosterEntry};
-use pop_zones::internal::{Asker, ClusterLinks, ClusterZones, KnownMember, end_endless_on_stop};
+use pop_trade::internal::{EndlessResponse, MemberRelation, Roster, RosterEntry};
+use pop_zones::internal::{
+    Asker, ClusterLinks, ClusterZones, KnownMember, end_endless_on_stop, is_endless_for_member,
+};
 use pop_zones::{MemberOrder, Members, Zones};
+use tokio_util::sync::CancellationToken;
 
 use super::old_members::{FOLLOW_CALL, FOLLOW_TIMEOUT, ResponseCheck};
 use crate::node::NodeState;
@@ -52,7 +55,7 @@ pub(super) fn serve(node: &NodeState) {
         let request = with_asker(request).map(drop);
         async move {
             let response = zones.respond_to_member(request).await;
-            Ok(end_endless_on_stop(response, draining).map(to_member_body))
+            Ok(to_member_response(response, draining))
         }
     });
     let zones = node.cluster_zones.clone();
@@ -63,7 +66,7 @@ pub(super) fn serve(node: &NodeState) {
         let request = with_asker(request).map(Body::new);
         async move {
             let response = zones.respond_as_holder(request).await;
-            Ok(end_endless_on_stop(response, draining).map(to_member_body))
+            Ok(to_member_response(response, draining))
         }
     });
     let zones = node.cluster_zones.clone();
@@ -71,6 +74,14 @@ pub(super) fn serve(node: &NodeState) {
         zones.follow();
         std::future::ready(Bytes::new())
     });
+}
+
+/// Prepares a response for a member. Neither a stop nor a restart waits for an endless one.
+fn to_member_response(mut response: Response<Body>, draining: CancellationToken) -> Response<MemberBody> {
+    if is_endless_for_member(&response) {
+        response.extensions_mut().insert(EndlessResponse);
+    }
+    end_endless_on_stop(response, draining).map(to_member_body)
 }
 
 /// Serves the zones of the other members, and keeps the records of this node's zones. Never returns.

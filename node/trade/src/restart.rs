@@ -8,7 +8,17 @@ use crate::Trade;
 /// The interval at which the deals are counted.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
+/// An extension of a response to a member that has no end for which a restart could wait.
+#[derive(Clone, Copy, Debug)]
+pub struct EndlessResponse;
+
 impl Trade {
+    /// Accepts all deals again after [`Self::finish_transfers`].
+    #[doc(hidden)]
+    pub fn cancel_restart(&self) {
+        self.shared.is_restarting.store(false, Ordering::Relaxed);
+    }
+
     /// Rejects new deals of nodes outside the cluster, and waits until no deal and no download of a member is running.
     /// Cancel safe.
     #[doc(hidden)]

@@ -57,7 +57,7 @@ pub(crate) struct Shared {
     pub(crate) draining: CancellationToken,
     /// Whether the node waits to restart. It then accepts only the deals of its cluster.
     pub(crate) is_restarting: AtomicBool,
-    /// The responses to members on bulk connections, which have an end that a restart waits for.
+    /// The responses to members that have an end, which a restart waits for.
     pub(crate) member_downloads: TaskTracker,
     pub(crate) tasks: TaskTracker,
     /// The running deals in both directions.

@@ -13,14 +13,18 @@ use crate::holders::PASS_HEADER;
 use crate::request::MEMBER_HEADER;
 use crate::upstream::PASSED;
 
+/// Returns whether a response to a member is an event stream or an upgraded connection.
+pub fn is_endless_for_member(response: &Response<Body>) -> bool {
+    response.headers().contains_key(PASS_HEADER) || is_endless(response.headers(), response.body())
+}
+
 /// Makes an event stream or an upgraded connection for a member end when `stop` is cancelled, as the gateway does for its own
 /// clients. Otherwise, one of them would keep the node waiting for the whole drain time, in which it takes no request.
 pub fn end_endless_on_stop(response: Response<Body>, stop: CancellationToken) -> Response<Body> {
-    let headers = response.headers();
-    if !headers.contains_key(PASS_HEADER) && !is_endless(headers, response.body()) {
+    if !is_endless_for_member(&response) {
         return response;
     }
-    let is_stored = headers.get(MEMBER_HEADER).is_some_and(|kind| kind != PASSED);
+    let is_stored = response.headers().get(MEMBER_HEADER).is_some_and(|kind| kind != PASSED);
     let next = move |(mut body, stop): (Body, CancellationToken)| async move {
         let frame = tokio::select! {
             biased;
@@ -58,6 +62,7 @@ mod tests {
             }
             let chunks = stream::iter([io::Result::Ok("one")]).chain(stream::pending());
             let response = response.body(Body::from_stream(chunks)).unwrap();
+            assert_eq!(is_endless_for_member(&response), expected != "goes on");
             let stop = CancellationToken::new();
             let mut body = end_endless_on_stop(response, stop.clone()).into_body();
             assert_eq!(body.frame().await.unwrap().unwrap().into_data().unwrap(), "one");

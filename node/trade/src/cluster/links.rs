@@ -32,6 +32,7 @@ use super::record_sync::{RecordLink, receive_records};
 use super::source::EveryMember;
 use super::upload::{cancel_unless_complete, cancellable_body};
 use super::{MEMBERS, SharedCache};
+use crate::restart::EndlessResponse;
 use crate::router::{InboundProtocol, Router};
 use crate::shared::RemotePeer;
 
@@ -324,7 +325,7 @@ impl MemberLinks {
         let Some(link) = self.link(&peer.id) else { return std::future::ready(()).boxed() };
         let links = self.clone();
         let service =
-            hyper::service::service_fn(move |request| links.clone().answer(kind, peer.id, request).boxed());
+            hyper::service::service_fn(move |request| links.clone().answer(peer.id, request).boxed());
         let mut connection =
             Box::pin(link.server(kind).serve_connection(TokioIo::new(stream.compat()), service));
         let mut draining = self.0.cache.client.shared.draining.clone().cancelled_owned().boxed().fuse();
@@ -344,7 +345,6 @@ impl MemberLinks {
     /// Passes a request to its service.
     async fn answer(
         self,
-        kind: ConnectionKind,
         member: PeerId,
         mut request: Request<Incoming>,
     ) -> io::Result<Response<MemberBody>> {
@@ -353,8 +353,9 @@ impl MemberLinks {
         let service = service.ok_or(io::ErrorKind::Unsupported)?;
         request.extensions_mut().insert(self.0.cache.relation(&member));
         let request = unseal_request(request.map(|body| body.map_err(io::Error::other).boxed_unsync()));
-        let download = (kind == BULK).then(|| self.0.cache.client.shared.member_downloads.token());
+        let download = self.0.cache.client.shared.member_downloads.token();
         let response = seal_response(service(request).await?);
+        let download = response.extensions().get::<EndlessResponse>().is_none().then_some(download);
         Ok(response.map(|body| GuardedBody::new(body, download).boxed_unsync()))
     }
 }

@@ -9,6 +9,7 @@ mod dashboard;
 pub(crate) mod fallback;
 mod handover;
 mod listen;
+pub(crate) mod next_program;
 pub(crate) mod process;
 mod records;
 pub(crate) mod reload;
@@ -37,6 +38,7 @@ use pop_trade as trade;
 use pop_trade::Trade;
 use tokio::sync::{oneshot, watch};
 
+use self::handover::Handover;
 use self::start::{
     Servers, load_keys, open_repo, open_stores, serve_chain, start_interledger, start_maintenance, start_net,
     start_price, start_publishers, start_servers, start_trade, start_traffic,
@@ -194,21 +196,29 @@ pub(crate) async fn supervise(
         if blueprint.has_control_api {
             fallback::on_started(&running.node).await;
         }
-        on_change(Some((&running.node, &running.ready)));
-        let cause = tokio::select! {
-            biased;
-            _ = stopping.wait_for(Option::is_some) => StopCause::Requested,
-            Some(ended) = running.tasks.running.join_next() => StopCause::TaskEnded(ended.unwrap_or("crashed")),
-            () = wait_for_unknown_chain(&running.node.money) => StopCause::ChainFound,
+        let cause = loop {
+            on_change(Some((&running.node, &running.ready)));
+            let cause = tokio::select! {
+                biased;
+                _ = stopping.wait_for(Option::is_some) => None,
+                Some(ended) = running.tasks.running.join_next() => Some(StopCause::TaskEnded(ended.unwrap_or("crashed"))),
+                () = wait_for_unknown_chain(&running.node.money) => Some(StopCause::ChainFound),
+            };
+            on_change(None);
+            if let Some(cause) = cause {
+                break cause;
+            }
+            if let Some(handover) = handover::follow_request(&running.node).await {
+                break StopCause::Requested(handover);
+            }
         };
-        on_change(None);
         // A restart for the chain keeps the settings that were applied in the meantime.
         blueprint.config = running.node.settings.borrow().clone();
         let request = *stopping.borrow();
         let drain = request.map_or(Duration::ZERO, |request| request.drain);
         match cause {
-            StopCause::Requested => {
-                running.restart_or_stop(drain).await?;
+            StopCause::Requested(handover) => {
+                running.restart_or_stop(handover, drain).await?;
                 return Ok(Stopped::as_requested(&stop));
             }
             StopCause::TaskEnded(task) => {
@@ -217,7 +227,9 @@ pub(crate) async fn supervise(
                 return Err(DaemonError::TaskEnded(task));
             }
             StopCause::ChainFound => {
-                running.restart_or_stop(blueprint.config.drain.as_duration()).await?;
+                let drain = blueprint.config.drain.as_duration();
+                let handover = handover::wait_for_handover(&running.node, drain).await;
+                running.restart_or_stop(handover, drain).await?;
                 tracing::info!("the chain answers; starting again with it");
             }
         }
@@ -226,7 +238,7 @@ pub(crate) async fn supervise(
 
 /// The reason why a running node stops.
 enum StopCause {
-    Requested,
+    Requested(Handover),
     TaskEnded(&'static str),
     /// The chain has answered for the first time. Keys, payment channels and offers are bound to it.
     ChainFound,
@@ -284,8 +296,8 @@ impl Running {
     }
 
     /// Hands the listening sockets over to the next start, unless there is a request to stop for good.
-    async fn restart_or_stop(self, drain: Duration) -> Result<(), DaemonError> {
-        if handover::wait_for_handover(&self.node, drain).await {
+    async fn restart_or_stop(self, handover: Handover, drain: Duration) -> Result<(), DaemonError> {
+        if handover == Handover::Ready {
             self.tasks.probes.cancel();
             return self.close(RESTART_DRAIN, RESTART_STOP_TIMEOUT).await;
         }

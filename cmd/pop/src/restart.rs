@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use pop_node::internal::cancelled_restart;
 use pop_platform::internal::KeptSockets;
 use pop_platform::process::{SavedCommand, has_ended};
 use pop_rpc::{Client, Error, ErrorCode, NoParams, OffParams, PingParams, Pong};
@@ -95,12 +96,16 @@ impl RunningDaemon {
     /// Asks the daemon to start again, and waits until it is ready.
     ///
     /// # Errors
-    /// The daemon has ended, or is not ready in time.
+    /// The daemon refuses the restart or calls it off, has ended, or is not ready in time.
     pub(crate) async fn restart(&self, repo: &Path) -> Result<Pong, Error> {
         let stopping = self.client.off(OffParams { drain: None, restart: true }).await?;
         let drain = stopping.drain.map_or(Duration::ZERO, HumanDuration::as_duration);
         let restarted = async {
-            self.client.wait_until_closed().await;
+            tokio::select! {
+                biased;
+                () = self.client.wait_until_closed() => {}
+                error = wait_until_cancelled(repo, self.pid) => return Err(error),
+            }
             wait_until_ready(repo, self.pid).await
         };
         match tokio::time::timeout(drain.saturating_add(RESTART_TIMEOUT), restarted).await {
@@ -109,16 +114,17 @@ impl RunningDaemon {
         }
     }
 
+    /// Returns whether the daemon still answers on the connection from before a restart, and so has not restarted.
+    pub(crate) async fn has_kept_running(&self) -> bool {
+        let ping = self.client.ping(PingParams::default());
+        matches!(tokio::time::timeout(PING_TIMEOUT, ping).await, Ok(Ok(_)))
+    }
+
     /// Starts the daemon after [`RunningDaemon::restart`] has failed. Kills it first if it still runs.
     ///
     /// # Errors
     /// The daemon does not start.
     pub(crate) async fn start_again(&self, repo: &Path, program: &Path) -> Result<Pong, Error> {
-        // A daemon that has refused the restart still serves.
-        let ping = self.client.ping(PingParams::default());
-        if let Ok(Ok(pong)) = tokio::time::timeout(PING_TIMEOUT, ping).await {
-            return Ok(pong);
-        }
         if let Some(pid) = self.pid.and_then(Pid::from_raw)
             && has_ended(pid.as_raw_pid()) == Some(false)
         {
@@ -136,6 +142,16 @@ impl RunningDaemon {
             Ok(ready) => ready,
             Err(_) => Err(Error::new(ErrorCode::TimedOut, "the node does not start")),
         }
+    }
+}
+
+/// Waits until the process `pid` has called off its restart, and returns the cause.
+async fn wait_until_cancelled(repo: &Path, pid: Option<i32>) -> Error {
+    loop {
+        if let Some(cause) = pid.and_then(|pid| cancelled_restart(repo, pid.try_into().ok()?)) {
+            return Error { message: format!("the node has called off its restart: {cause}"), ..cause };
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -11,7 +11,7 @@ use std::path::Path;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use pop_node::config::{Config, LockedConfigFile, LogLevel, SETTINGS, SettingInfo};
 use pop_node::daemon::{Ready, Stopped};
-use pop_node::internal::{StartAttempt, run_with_sockets};
+use pop_node::internal::{StartAttempt, run_with_sockets, set_next_program};
 use pop_rpc::{Error, ErrorCode};
 use pop_update::Installation;
 use tokio::sync::oneshot;
@@ -181,6 +181,9 @@ async fn run_daemon(mut args: StartArgs, context: &Context) -> Result<(), Error>
     {
         return Err(replace_process(installation.program()));
     }
+    if let Some(installation) = &installation {
+        set_next_program(installation.program());
+    }
     let attempt = StartAttempt::new(&repo, &flags);
     let mut config = attempt.load(config_error)?;
     // This comes before the first write that waits for the disk.
@@ -215,7 +218,9 @@ async fn run_daemon(mut args: StartArgs, context: &Context) -> Result<(), Error>
     match (ended, installation) {
         (Stopped::Restart, Some(installation)) => {
             drop(temporary);
-            Err(replace_process(installation.program()))
+            let error = replace_process(installation.program());
+            attempt.fail_to_replace(&error);
+            Err(error)
         }
         (Stopped::Restart | Stopped::Exit, _) => Ok(()),
     }

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use clap::Args;
+use pop_node::internal::check_program;
 use pop_node::repo::{RepoError, read_format};
 use pop_rpc::{Error, ErrorCode};
 use pop_units::HumanDuration;
@@ -91,7 +92,9 @@ fn text(result: &UpdateResult) -> String {
 /// Restores the program version before the last update, and restarts a running node.
 async fn roll_back(installation: &Installation, context: &Context) -> Result<(), Error> {
     let _lock = installation.lock().map_err(|error| install_error(&error))?;
-    restore_previous(installation, &context.repo).await?;
+    check_previous_format(installation, &context.repo).await?;
+    check_previous_program(installation, context).await?;
+    installation.roll_back().map_err(|error| install_error(&error))?;
     let restarted = match RunningDaemon::find(&context.repo).await {
         Ok(daemon) => daemon.restart(&context.repo).await.map(|_| true)?,
         Err(error) if error.code == ErrorCode::NoDaemon => false,
@@ -112,6 +115,24 @@ async fn roll_back(installation: &Installation, context: &Context) -> Result<(),
 
 /// Restores the program before the last update, unless the repo has been migrated to a format that it cannot open.
 async fn restore_previous(installation: &Installation, repo: &Path) -> Result<(), Error> {
+    check_previous_format(installation, repo).await?;
+    installation.roll_back().map_err(|error| install_error(&error))
+}
+
+/// Checks that the program before the last update runs, and accepts the settings.
+async fn check_previous_program(installation: &Installation, context: &Context) -> Result<(), Error> {
+    let previous = installation.previous().map_err(|error| install_error(&error))?;
+    match check_program(&previous, &context.repo).await {
+        Ok(()) => Ok(()),
+        // The owner of the program need not be able to read the settings. A running node checks them before it restarts.
+        Err(error) if error.code == ErrorCode::Usage && context.load_config().is_err() => Ok(()),
+        Err(error) => Err(Error::new(error.code, format!("the previous version was not restored: {error}"))
+            .with_hint("keep this version, or correct that and run `pop update --rollback` again")),
+    }
+}
+
+/// Checks that the program before the last update can open the format of the repo.
+async fn check_previous_format(installation: &Installation, repo: &Path) -> Result<(), Error> {
     let found = match read_format(repo) {
         Ok(found) => found.filter(|found| found.format() > UNSTATED_FORMAT),
         // The owner of the program need not be able to read the repo. The previous program checks it too.
@@ -130,7 +151,7 @@ async fn restore_previous(installation: &Installation, repo: &Path) -> Result<()
                 .with_hint("keep this version, or restore a backup from before the update into a new repo"));
         }
     }
-    installation.roll_back().map_err(|error| install_error(&error))
+    Ok(())
 }
 
 /// Installs releases from the configured server.
@@ -228,6 +249,13 @@ impl<'a> Updater<'a> {
             error.message = format!("version {version} does not start ({failure}); {}", error.message);
             error
         })?;
+        if daemon.has_kept_running().await {
+            let message = format!(
+                "the node was not restarted with version {version}, so the previous one was restored: {failure}"
+            );
+            return Err(Error::new(ErrorCode::Internal, message)
+                .with_hint("the node still runs; correct that, then run `pop update` again"));
+        }
         let message =
             format!("version {version} does not start, so the previous one was restored: {failure}");
         let started = daemon.start_again(repo, self.installation.program()).await;

@@ -178,7 +178,11 @@ impl Installation {
     }
 
     /// Returns the path of the program before the last update.
-    fn previous(&self) -> Result<PathBuf, InstallError> {
+    ///
+    /// # Errors
+    /// There is none.
+    #[doc(hidden)]
+    pub fn previous(&self) -> Result<PathBuf, InstallError> {
         let previous = Some(self.beside("previous")).filter(|previous| previous.exists());
         previous.ok_or_else(|| InstallError::NoPrevious(self.folder().to_owned()))
     }

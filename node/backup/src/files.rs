@@ -36,6 +36,7 @@ const EXCLUDED: [&str; 26] = [
     "config.lost",
     "config.last-run",
     "start.error",
+    "restart.error",
     RestoreMarker::NAME,
     "tmp",
     "run",

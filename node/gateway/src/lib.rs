@@ -158,8 +158,7 @@ pub mod internal {
     pub use crate::route::host_table::{Claim, ClaimSource, HostTable, Owner};
     pub use crate::route::{Route, Router};
     pub use crate::secret_file::SecretFile;
-    pub use crate::server::hand_over;
-    pub use crate::server::{Generations, bind_next};
+    pub use crate::server::{Generations, bind_next, cancel_hand_over, hand_over};
     pub use crate::tail::Tail;
     pub use crate::tls::sharing::{CertificatePeers, CertificateSharing};
     pub use crate::tls::status::{certificate_sharing, hold_orders};

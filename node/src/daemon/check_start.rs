@@ -114,9 +114,13 @@ pub(crate) async fn check_file(node: &NodeState) -> Result<(), Error> {
     check_file_unless(node, || false).await
 }
 
-/// Like [`check_file`], before a restart. A file that this program cannot parse may suit the one that has replaced it.
+/// Like [`check_file`], before a restart, and with the program that then runs. A file that this program cannot parse may
+/// suit the one that has replaced it.
 pub(crate) async fn check_restart(node: &NodeState) -> Result<(), Error> {
-    check_file_unless(node, || std::env::current_exe().is_ok_and(|program| !program.exists())).await
+    check_file_unless(node, || std::env::current_exe().is_ok_and(|program| !program.exists())).await?;
+    super::next_program::check_next_program(&node.repo).await?;
+    super::fallback::forget_cancelled_restart(node).await;
+    Ok(())
 }
 
 /// Checks the file. `is_for_other_program` tells whether a file that cannot be parsed passes.

@@ -26,6 +26,8 @@ use crate::node::NodeState;
 const LAST_RUN: &str = "config.last-run";
 /// The file with the [`Failure`].
 const FAILURE: &str = "start.error";
+/// The file with the [`CancelledRestart`].
+const CANCELLED_RESTART: &str = "restart.error";
 /// The size in bytes above which these files are damaged.
 const MAX_FILE: u64 = 4 << 20;
 
@@ -42,6 +44,13 @@ struct Failure {
     pid: u32,
     error: Error,
     stage: Stage,
+}
+
+/// The last restart, if the node has accepted it and then called it off.
+#[derive(Serialize, Deserialize)]
+struct CancelledRestart {
+    pid: u32,
+    error: Error,
 }
 
 /// What has followed a failed start.
@@ -113,6 +122,13 @@ impl<'a> StartAttempt<'a> {
         false
     }
 
+    /// Logs and records that the process ends, because it could not replace itself.
+    pub fn fail_to_replace(&self, error: &Error) {
+        tracing::error!(%error, "cannot start the program again");
+        self.record(error, Stage::Ended);
+        crate::log::flush_log();
+    }
+
     /// Returns the earlier settings, if it can be recorded that `cause` has put them into effect.
     fn go_back(&self, cause: &Error) -> Option<Config> {
         self.earlier_settings().filter(|_| self.record(cause, Stage::WentBack))
@@ -161,6 +177,28 @@ pub fn last_start_error(repo: &Path) -> Option<Error> {
 pub fn fallback_cause(repo: &Path, pid: u32) -> Option<Error> {
     let failure: Failure = read(repo, FAILURE)?;
     (failure.pid == pid && failure.stage == Stage::WentBack).then_some(failure.error)
+}
+
+/// Returns the error because of which the process `pid` has called off the last restart that it accepted.
+pub fn cancelled_restart(repo: &Path, pid: u32) -> Option<Error> {
+    let cancelled: CancelledRestart = read(repo, CANCELLED_RESTART)?;
+    (cancelled.pid == pid).then_some(cancelled.error)
+}
+
+/// Records why a restart is called off, for the command that waits for it.
+pub(super) async fn record_cancelled_restart(node: &NodeState, error: Error) {
+    let repo = node.repo.clone();
+    let cancelled = CancelledRestart { pid: std::process::id(), error };
+    let saved = tokio::task::spawn_blocking(move || write(&repo, CANCELLED_RESTART, &cancelled));
+    if let Ok(Err(error)) = saved.await {
+        tracing::warn!(%error, "cannot record why the restart is called off");
+    }
+}
+
+/// Removes the record of an earlier restart, which a command would take for the result of its own.
+pub(super) async fn forget_cancelled_restart(node: &NodeState) {
+    // The file is usually missing.
+    let _ = tokio::fs::remove_file(node.repo.join(CANCELLED_RESTART)).await;
 }
 
 /// Returns the cause if the node runs with earlier settings, because those of its file have failed.

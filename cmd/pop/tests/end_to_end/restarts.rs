@@ -100,3 +100,27 @@ fn a_restart_serves_until_a_download_has_ended_and_does_not_wait_for_an_event_st
         restart.join().unwrap().unwrap();
     });
 }
+
+#[test]
+fn a_restart_is_called_off_if_the_settings_break_while_it_waits() {
+    let node = Node::start(&FLAGS).unwrap();
+    let gateway = node.gateway().unwrap();
+    let origin = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", origin.local_addr().unwrap());
+    node.call(&["zone", "add", "a.example", "--origin", &url]).unwrap();
+    let file = node.repo().join("config.toml");
+    let settings = std::fs::read(&file).unwrap();
+    let (download, mut sender) = open_response(gateway, &origin, "/file", "content-length: 12");
+    thread::scope(|scope| {
+        let restart = scope.spawn(|| node.call(&["restart"]).map(drop).map_err(|error| format!("{error:?}")));
+        wait_for("the restart", TIMEOUT, || Ok(node.log().contains("restarting").then_some(()))).unwrap();
+        std::fs::write(&file, "not TOML").unwrap();
+        sender.write_all(b"end").unwrap();
+        assert_eq!(read_response(download).text(), "data: 1\n\nend");
+        let error = restart.join().unwrap().unwrap_err();
+        assert!(error.contains("called off"), "{error}");
+    });
+    assert_eq!(http::get(gateway, "/.pop/ready").unwrap().head.status, 200);
+    std::fs::write(&file, settings).unwrap();
+    node.call(&["restart"]).unwrap();
+}

@@ -180,6 +180,30 @@ fn a_version_that_cannot_open_the_migrated_repo_is_not_restored() {
 }
 
 #[test]
+fn a_program_that_would_not_start_is_neither_run_nor_restored() {
+    let installation = Installation::new();
+    let folder = installation.folder.path();
+    let node = Node::start_in(&installation.program(), &folder.join("node"), &[]).unwrap();
+    let previous = folder.join("pop.previous");
+    let script = "#!/bin/sh\necho '{\"error\": {\"message\": \"unknown key\"}}'\nexit 2\n";
+    fs::write(&previous, script).unwrap();
+    fs::set_permissions(&previous, fs::Permissions::from_mode(0o755)).unwrap();
+    assert!(node.call(&["update", "--rollback"]).unwrap_err().assert_code(2).contains("unknown key"));
+    assert!(previous.exists());
+
+    fs::remove_file(installation.program()).unwrap();
+    let run = |name: &str| {
+        let mut command = Command::new(folder.join("real"));
+        command.env("POP_REPO", node.repo()).env("HOME", folder).arg(name).output().unwrap()
+    };
+    let refused = run("restart");
+    assert_eq!(refused.status.code(), Some(6), "{refused:?}");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("does not run"), "{refused:?}");
+    assert!(run("ping").status.success());
+    fs::hard_link(folder.join("real"), installation.program()).unwrap();
+}
+
+#[test]
 fn refused_updates_change_nothing() {
     let release = |version: &str| Release::new(version, &"x".repeat(100));
     let noise: String = random_bytes(200_000, 3).iter().map(|byte| char::from(byte % 64 + 32)).collect();

@@ -97,6 +97,11 @@ pub fn hand_over(metrics: &GatewayMetrics, drain: Duration) -> BoxFuture<'_, ()>
     search.boxed()
 }
 
+/// Lets the gateway with these metrics serve as usual after [`hand_over`].
+pub fn cancel_hand_over(metrics: &GatewayMetrics) {
+    Phase::Serving { since: Duration::ZERO }.apply(metrics.gate());
+}
+
 impl OpenConnection for ConnectionStats {
     fn is_busy(&self, age: Duration) -> bool {
         let stats = self.snapshot();
@@ -160,5 +165,7 @@ mod tests {
         assert!(!metrics.gate().is_paused() && !metrics.gate().is_closing());
         hand_over(&metrics, Duration::ZERO).await;
         assert!(metrics.gate().is_paused() && metrics.gate().is_closing());
+        cancel_hand_over(&metrics);
+        assert!(!metrics.gate().is_paused() && !metrics.gate().is_closing());
     }
 }

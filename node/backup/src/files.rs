@@ -19,7 +19,7 @@ use super::{BackupContent, RestoreError};
 const INCLUDED: [&str; 8] =
     ["identity.key", "config.toml", "chain.token", "rpc.token", "peers", "keystore", "acme", RESTORED];
 /// Those that are backed up in another form, or that only a running node needs.
-const EXCLUDED: [&str; 26] = [
+const EXCLUDED: [&str; 27] = [
     "alerts.json",
     "ipfs-announced",
     "ipfs-servers",

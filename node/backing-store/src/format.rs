@@ -26,8 +26,9 @@ impl BackingStore {
         if data.trim_ascii().is_empty() {
             return Ok(false);
         }
-        let found: FormatVersion = serde_json::from_slice(&data)
-            .map_err(|_| self.bucket().damaged(&path, "it does not state a format".to_owned()))?;
+        let reason = "it does not state a format; delete it, unless a newer version of pop has written there";
+        let found: FormatVersion =
+            serde_json::from_slice(&data).map_err(|_| self.bucket().damaged(&path, reason.to_owned()))?;
         found.check(FORMAT).map_err(|newer| Error::NewerFormat { url: self.url().clone(), newer })?;
         self.has_known_format().store(true, Ordering::Relaxed);
         Ok(true)

@@ -75,10 +75,10 @@ fn no_request_fails_while_settings_change() {
         ("access_log_format", "json"),
         ("stale_with_s_maxage", "on"),
         ("drain", "5s"),
-        ("tls_listen", "127.0.0.1:0"),
         // A closed port on this machine, so that no authority is asked.
         ("acme_directory", "https://127.0.0.1:1/directory"),
-        ("domains", "127.0.0.1"),
+    ];
+    let https_changes = [
         ("acme_contact", "mailto:me@example.org"),
         ("acme_profile", "shortlived"),
         ("acme_exclude", "www.example.org"),
@@ -96,6 +96,16 @@ fn no_request_fails_while_settings_change() {
         for (key, value) in changes {
             set(&node, key, value);
         }
+        // The listener waits for the names that it needs.
+        node.call(&["config", "set", "tls_listen", "127.0.0.1:0"]).unwrap();
+        let result = node.call(&["config", "set", "domains", "127.0.0.1"]).unwrap();
+        assert_eq!(result["reload"]["applied"], json!(["domains", "tls_listen"]), "{result}");
+        for (key, value) in https_changes {
+            set(&node, key, value);
+        }
+        // The certificates of one authority do not count for another.
+        let result = node.call(&["config", "set", "acme_directory", "https://127.0.0.1:1/other"]).unwrap();
+        assert_eq!(result["reload"]["needs_restart"], json!(["acme_directory"]), "{result}");
     });
     assert!(node.call(&["certificate", "list"]).unwrap().to_string().contains("127.0.0.1"));
     assert_eq!(get(&node, target).expect_ok(), b"hello");

@@ -11,7 +11,6 @@ use serde_json::{Value, json};
 use crate::context::Context;
 use crate::errors::{daemon_error, write_error};
 use crate::output::{print_warning, table};
-use crate::released::is_unknown_call;
 use crate::reload;
 
 /// The subcommands of `pop config`.
@@ -124,7 +123,7 @@ async fn test_alert(context: &Context) -> Result<(), Error> {
 async fn check(context: &Context) -> Result<(), Error> {
     let local = check_locally(context);
     let mut text = "the settings are valid";
-    if let Some(verdict) = ask_daemon(context).await {
+    if let Some(verdict) = reload::ask_daemon(context).await {
         // The daemon does not know the variables of this command.
         if SETTINGS.iter().any(|row| std::env::var_os(format!("POP_{}", row.key.to_uppercase())).is_some()) {
             local?;
@@ -152,15 +151,6 @@ fn check_locally(context: &Context) -> Result<Config, Error> {
     pop_node::log::start(&config);
     pop_node::daemon::check(&context.repo, &config).map_err(|error| daemon_error(&error))?;
     Ok(config)
-}
-
-/// Returns whether the daemon could start with the file. Returns `None` if none runs, or if its version cannot tell.
-pub(crate) async fn ask_daemon(context: &Context) -> Option<Result<(), Error>> {
-    match Client::open(&context.repo).await.ok()?.config_check(NoParams {}).await {
-        Ok(_) => Some(Ok(())),
-        Err(error) if error.code == ErrorCode::Usage && !is_unknown_call(&error) => Some(Err(error)),
-        Err(_) => None,
-    }
 }
 
 /// Removes all settings except `key`, in which dashes count as underscores.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use pop_rpc::{CheckStatus, Diagnosis, Error, ErrorCode, NoParams};
 
 use crate::context::Context;
-use crate::{client, config, errors};
+use crate::{client, errors, reload};
 
 /// How long the check of the settings may take. It reads files, and so waits for a disk that hangs.
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -38,7 +38,7 @@ async fn with_settings_check(mut diagnosis: Diagnosis, context: &Context) -> Dia
     if let Some(finding) =
         findings.find(|found| found.check == "settings" && found.status != CheckStatus::Error)
         && let Ok(Some(Err(error))) =
-            tokio::time::timeout(SETTINGS_TIMEOUT, config::ask_daemon(context)).await
+            tokio::time::timeout(SETTINGS_TIMEOUT, reload::ask_daemon(context)).await
     {
         finding.status = CheckStatus::Error;
         finding.message = format!("the node cannot start with config.toml: {}", error.message);

@@ -3,12 +3,21 @@
 use pop_rpc::{Client, Error, ErrorCode, Finding, NoParams, ReloadResult};
 
 use crate::client;
-use crate::config::ask_daemon;
 use crate::context::Context;
 use crate::errors::{commands_with_repo, daemon_error};
 use crate::output::{fields, print_note, print_warning};
 use crate::paths::command_for;
+use crate::released::is_unknown_call;
 use crate::starting::is_starting;
+
+/// Returns whether the daemon could start with the file. Returns `None` if none runs, or if its version cannot tell.
+pub(crate) async fn ask_daemon(context: &Context) -> Option<Result<(), Error>> {
+    match Client::open(&context.repo).await.ok()?.config_check(NoParams {}).await {
+        Ok(_) => Some(Ok(())),
+        Err(error) if error.code == ErrorCode::Usage && !is_unknown_call(&error) => Some(Err(error)),
+        Err(_) => None,
+    }
+}
 
 /// Runs `pop reload`.
 pub(crate) async fn run(context: &Context) -> Result<(), Error> {

@@ -114,6 +114,10 @@ fn check(outage: &Outage) {
     let add = ["zone", "add", HOST, "--origin", &urls[0], "--origin", &urls[1]];
     node.call(&[&add[..], outage.zone_flags].concat()).unwrap();
 
+    if kind == "traffic" {
+        // A flag could not be raised while the node runs.
+        node.call(&["config", "set", "monthly_cap", "100kB"]).unwrap();
+    }
     let folder = if kind == "traffic" { "/far" } else { "" };
     let mut statuses = BTreeSet::new();
     let shows = || {
@@ -153,7 +157,6 @@ fn each_outage_shows_in_all_signals_and_ends_without_a_visitor() {
         },
         Outage {
             name: "the monthly cap is reached",
-            flags: &["--monthly-cap", "100kB"],
             origin: |_| 200,
             status: 503,
             kind: "traffic",

@@ -55,7 +55,7 @@ fn read_response(mut client: TcpStream) -> HttpResponse {
 fn no_request_fails_during_restarts() {
     let node = Node::start(&FLAGS).unwrap();
     let gateway = node.gateway().unwrap();
-    let path = format!("/ipfs/{}", node.publish_bytes("page", b"hello").unwrap());
+    let path = format!("/ipfs/{}/page", node.publish_bytes("page", b"hello").unwrap());
     let is_done = AtomicBool::new(false);
     let load = || {
         let mut count = 0;
@@ -82,7 +82,7 @@ fn no_request_fails_during_restarts() {
 fn a_restart_serves_until_a_download_has_ended_and_does_not_wait_for_an_event_stream() {
     let node = Node::start(&FLAGS).unwrap();
     let gateway = node.gateway().unwrap();
-    let path = format!("/ipfs/{}", node.publish_bytes("page", b"hello").unwrap());
+    let path = format!("/ipfs/{}/page", node.publish_bytes("page", b"hello").unwrap());
     let origin = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", origin.local_addr().unwrap());
     node.call(&["zone", "add", "a.example", "--origin", &url]).unwrap();

@@ -27,6 +27,9 @@ const SHARE_AGAIN: &str =
 /// The next step for pinned roots whose content cannot be restored.
 const ADD_AGAIN: &str = "the pins stay: start the node, and add or deploy the same files again, \
     or put their files from another backup into that place";
+/// The next step for a repo that has a node, such as one that a start has created after a failed restore.
+const USE_EMPTY_REPO: &str = "choose another directory with --repo; or, to replace that node, stop it, \
+    move its directory away, and run the command again";
 
 /// The arguments of `pop backup` and `pop restore`.
 #[derive(Debug, Args)]
@@ -207,10 +210,11 @@ fn check_url(url: &str) -> Result<(), Error> {
 /// Converts an error from restoring a backup.
 fn restore_error(error: RestoreError, file: &Path) -> Error {
     let (code, hint) = match error {
-        RestoreError::Exists(_) => (ErrorCode::Refused, "choose another directory with --repo"),
+        RestoreError::Exists(_) => (ErrorCode::Refused, USE_EMPTY_REPO),
         RestoreError::Encryption(_) | RestoreError::Format => {
-            return Error::new(ErrorCode::BadInput, format!("{}: {error}", file.display()))
-                .with_hint("use an unchanged file from `pop backup`, and its passphrase");
+            return Error::new(ErrorCode::BadInput, format!("{}: {error}", file.display())).with_hint(
+                "nothing was restored; use an unchanged file from `pop backup`, and its passphrase",
+            );
         }
         RestoreError::NewerFormat(_) => {
             return Error::new(ErrorCode::Refused, format!("{}: {error}", file.display()))

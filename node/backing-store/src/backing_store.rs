@@ -42,6 +42,8 @@ struct StoreState {
     expected_roots: Mutex<BTreeSet<Cid>>,
     /// Whether the backing store stated a format of this program when it was last asked.
     has_known_format: AtomicBool,
+    /// Whether this is the content of a backup file, which is only read.
+    is_backup: AtomicBool,
     car_limits: CarLimits,
     fetch_permits: Arc<Semaphore>,
     /// The threads that read and write the local store.
@@ -69,6 +71,7 @@ impl BackingStore {
             intact_roots: Mutex::default(),
             expected_roots: Mutex::default(),
             has_known_format: AtomicBool::new(false),
+            is_backup: AtomicBool::new(false),
             car_limits,
             fetch_permits: Arc::new(Semaphore::new(MAX_FETCHES)),
             threads: TaskTracker::new(),
@@ -138,6 +141,11 @@ impl BackingStore {
     /// Returns whether the backing store stated a format of this program when it was last asked.
     pub(crate) fn has_known_format(&self) -> &AtomicBool {
         &self.0.has_known_format
+    }
+
+    /// Returns whether this is the content of a backup file, which is only read.
+    pub(crate) fn is_backup(&self) -> &AtomicBool {
+        &self.0.is_backup
     }
 
     /// Returns the limits on the size of uploaded CARs.

@@ -20,6 +20,14 @@ impl BackingStore {
     /// # Errors
     /// The backing store fails, or has a newer format.
     pub async fn check_format(&self) -> Result<bool, Error> {
+        match self.read_format().await {
+            Err(Error::Damaged { .. }) if self.is_backup().load(Ordering::Relaxed) => Ok(false),
+            checked => checked,
+        }
+    }
+
+    /// Like [`Self::check_format`], but a damaged statement is an error in a backup too.
+    async fn read_format(&self) -> Result<bool, Error> {
         let path = Path::from(FORMAT_OBJECT);
         self.has_known_format().store(false, Ordering::Relaxed);
         let data = self.bucket().read(&path, None, MAX_SIZE).await?.unwrap_or_default();
@@ -36,7 +44,7 @@ impl BackingStore {
 
     /// Prepares a change of the backing store: checks its format unless that is known, and states it if it is missing.
     pub(crate) async fn prepare_change(&self) -> Result<(), Error> {
-        if self.has_known_format().load(Ordering::Relaxed) || self.check_format().await? {
+        if self.has_known_format().load(Ordering::Relaxed) || self.read_format().await? {
             return Ok(());
         }
         let data = serde_json::to_vec(&FormatVersion::new(FORMAT)).expect("the version has plain values");

@@ -64,7 +64,7 @@ pub mod internal {
     //! Items for the other crates of pop, which can change in any release.
 
     pub use crate::comparison::has_same_bytes;
-    pub use crate::recovery::{expect_roots, has_content};
+    pub use crate::recovery::{expect_roots, has_content, read_as_backup};
     pub use crate::signer::{S3Signer, SignerOptions};
     pub use crate::upload::upload_again;
 }

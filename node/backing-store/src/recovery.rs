@@ -4,12 +4,19 @@
 //! root was whole, so only for its roots is the index derived from the CARs. It stays in memory: a backup is only read.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 
 use object_store::path::Path;
 use pop_dag::Cid;
 
 use crate::object_names::{CARS, PRIVATE, ROOTS};
 use crate::{BackingStore, Error};
+
+/// Declares that `store` has the content of a backup file. A damaged `pop-format` then prevents only changes, because the
+/// backup file states its own format, and each block is checked against its hash.
+pub fn read_as_backup(store: &BackingStore) {
+    store.is_backup().store(true, Ordering::Relaxed);
+}
 
 /// Declares the roots that a backup file lists. If the index of one is missing or invalid, it is derived from the CARs.
 pub fn expect_roots(store: &BackingStore, roots: BTreeSet<Cid>) {

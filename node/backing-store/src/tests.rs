@@ -416,6 +416,20 @@ async fn a_newer_format_is_refused_untouched() {
 }
 
 #[tokio::test]
+async fn a_backup_with_a_damaged_format_is_read_but_not_changed() {
+    let fixture = Fixture::new();
+    fixture.upload("node", usize::MAX).await.unwrap();
+    let format = fixture.folder.path().join("pop-format");
+    fs::write(&format, r#"{"format":1,"ve"#).unwrap();
+    assert!(matches!(fixture.store.list().await, Err(Error::Damaged { .. })));
+    crate::internal::read_as_backup(&fixture.store);
+    assert!(fixture.store.list().await.unwrap().0[&fixture.root].is_complete);
+    assert!(matches!(fixture.store.pin(fixture.root, "other").await, Err(Error::Damaged { .. })));
+    fs::write(&format, r#"{"format":2,"version":"7.1.0"}"#).unwrap();
+    assert!(matches!(fixture.store.list().await, Err(Error::NewerFormat { .. })));
+}
+
+#[tokio::test]
 async fn nothing_is_written_in_the_place_of_an_unmounted_folder() {
     let fixture = Fixture::new();
     let [folder, away] = ["mount", "away"].map(|name| fixture.folder.path().join(name));

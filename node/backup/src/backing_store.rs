@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use pop_api_error::ApiError;
+use pop_backing_store::internal::read_as_backup;
 use pop_backing_store::{
     BackingStore, BackingStoreUrl, Error, FetchError, ListedRoot, Listing, RequestCounts, StoredPart,
 };
@@ -92,10 +93,15 @@ impl BackedContent {
         shaper: &Shaper,
     ) -> Result<Option<Self>, Error> {
         let Some(url) = &config.backing_store else { return Ok(None) };
+        let backing_store = records::connect(url, shaper, &store.state())?;
+        let is_read_only = !is_writable(config);
+        if is_read_only {
+            read_as_backup(&backing_store);
+        }
         Ok(Some(Self(Arc::new(BackedState {
-            backing_store: records::connect(url, shaper, &store.state())?,
+            backing_store,
             node: peer_id.to_string(),
-            is_read_only: !is_writable(config),
+            is_read_only,
             store: store.clone(),
             pool: pool.clone(),
             listing: Mutex::default(),

@@ -98,7 +98,9 @@ impl BackupContent {
             notes,
         };
         let source = match content {
-            Some(url) => self.open_content(url, &mut result).await?,
+            Some(url) => {
+                self.open_content(url, &mut result).await.map_err(|error| early_error(error, path))?
+            }
             None => None,
         };
         let repo = Repo::open(path)?;
@@ -170,11 +172,22 @@ impl BackupContent {
         let open = async {
             let source = BackingStore::new(&url, &Shaper::default())?;
             let late = || Error::TimedOut { url: url.clone(), limit: CHECK_TIMEOUT };
-            tokio::time::timeout(CHECK_TIMEOUT, source.check_format()).await.map_err(|_| late())??;
-            Ok(source)
+            let checked = tokio::time::timeout(CHECK_TIMEOUT, source.check_format()).await;
+            let has_format = match checked.map_err(|_| late())? {
+                // The backup file states its own format, and each block is checked against its hash.
+                Err(Error::Damaged { object, .. }) => {
+                    result.notes.push(format!(
+                        "{object} in {url} is damaged, and is ignored; delete it before a node or a backup writes there"
+                    ));
+                    false
+                }
+                checked => checked?,
+            };
+            Ok::<_, Error>((source, has_format))
         };
-        let source = match open.await {
-            Ok(source) => source,
+        let opened = open.await;
+        let (source, has_format) = match opened {
+            Ok(opened) => opened,
             Err(error @ Error::NewerFormat { .. }) => return Err(error.into()),
             Err(error) if !self.private.is_empty() => return Err(error.into()),
             Err(error) => {
@@ -183,7 +196,7 @@ impl BackupContent {
             }
         };
         // Without the file that states it, the format is the first one.
-        if !self.private.is_empty() && !source.check_format().await? && !has_content(&source).await? {
+        if !self.private.is_empty() && !has_format && !has_content(&source).await? {
             let message = format!("{url} has no content of a backup");
             return Err(ApiError::new(ErrorCode::NotFound, message).with_hint(
                 "mount it, or leave out --content to restore the node without its private roots",
@@ -229,6 +242,18 @@ impl BackupContent {
         }
         Ok(store.close()?)
     }
+}
+
+/// Returns the error for a restore that has failed before its first write. Without a marker, a start in `repo` would create a
+/// new node, which would prevent the next restore.
+fn early_error(error: ApiError, repo: &Path) -> RestoreError {
+    let mut error: pop_rpc::Error = error.into();
+    if !RestoreMarker::of(repo).is_set() {
+        let warning = "no repo was created, so do not start the node before a restore has succeeded";
+        let hints: Vec<&str> = error.hint.as_deref().into_iter().chain([warning]).collect();
+        error.hint = Some(hints.join("; "));
+    }
+    RestoreError::Content(error)
 }
 
 /// Notes which of the `damaged` roots lack only their index, and which cannot be restored.

@@ -198,3 +198,41 @@ fn a_root_that_the_backup_has_lost_fails_the_restore_and_keeps_its_pin() {
         }
     }
 }
+
+#[test]
+fn a_damaged_format_file_causes_only_a_note() {
+    let mut node = Node::start(&[]).unwrap();
+    node.publish_bytes("film", b"content").unwrap();
+    fs::write(node.file("letter"), "for you only").unwrap();
+    node.call(&["share", "letter", "--private"]).unwrap();
+    back_up(&node).unwrap();
+    let format = node.file("content/pop-format");
+    let cut = fs::read(&format).unwrap()[..15].to_vec();
+    fs::write(&format, &cut).unwrap();
+    let restored = lose_and_restore(&mut node).unwrap();
+    assert!(restored["notes"].to_string().contains("pop-format in"), "{restored}");
+    assert_eq!(restored["private"].as_array().unwrap().len(), 1);
+    node.start_daemon().unwrap();
+    wait_for_uploads(&node, 1);
+    assert_eq!(fs::read(&format).unwrap(), cut);
+}
+
+#[test]
+fn a_restore_that_writes_nothing_says_so_and_a_new_node_can_be_replaced() {
+    let mut node = Node::start(&[]).unwrap();
+    fs::write(node.file("letter"), "for you only").unwrap();
+    node.call(&["share", "letter", "--private"]).unwrap();
+    back_up(&node).unwrap();
+    fs::rename(node.file("content"), node.file("away")).unwrap();
+    let error = lose_and_restore(&mut node).unwrap_err();
+    assert!(error.json["error"]["hint"].as_str().unwrap().contains("no repo was created"), "{error}");
+
+    fs::rename(node.file("away"), node.file("content")).unwrap();
+    node.start_daemon().unwrap();
+    let restore = [&["restore"], &WITH_CONTENT[..]].concat();
+    let error = node.call(&restore).unwrap_err();
+    assert!(error.json["error"]["hint"].as_str().unwrap().contains("move its directory away"), "{error}");
+    node.stop().unwrap();
+    fs::rename(node.repo(), node.file("new-node")).unwrap();
+    assert_eq!(node.call(&restore).unwrap()["private"].as_array().unwrap().len(), 1);
+}

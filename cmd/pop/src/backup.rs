@@ -19,7 +19,7 @@ use crate::wallet::write_private_file;
 
 /// Maximum size of a backup. The node never creates a larger one.
 const MAX_BACKUP: u64 = 128 << 20;
-/// Maximum number of roots that are listed as text. `--json` lists all.
+/// Maximum number of notes that are listed as text. `--json` lists all.
 const MAX_LISTED: usize = 20;
 /// The next step for private roots whose content was not restored.
 const SHARE_AGAIN: &str =
@@ -177,11 +177,11 @@ pub(crate) async fn run_restore(args: BackupArgs, context: &Context) -> Result<(
         passphrase.unlock(|passphrase| Backup::decrypt(&backup, passphrase), is_wrong).map_err(failed)?;
     let mut restored = backup.restore(&context.repo, content.as_deref()).await.map_err(failed)?;
     restored.notes.splice(..0, backup.replaced_sites(&context.repo).await);
-    if let Some(error) = content.and_then(|url| missing_content_error(&restored, &url)) {
+    if let Some(error) = content.as_deref().and_then(|url| missing_content_error(&restored, url)) {
         restored.notes.iter().for_each(|note| print_note(note));
         return Err(error);
     }
-    context.output.show(&restored, |restored| restored_text(restored, &context.repo));
+    context.output.show(&restored, |restored| restored_text(restored, &context.repo, content.is_some()));
     Ok(())
 }
 
@@ -227,7 +227,7 @@ fn restore_error(error: RestoreError, file: &Path) -> Error {
 }
 
 /// Formats the result of `restore`.
-fn restored_text(restoration: &Restoration, repo: &Path) -> String {
+fn restored_text(restoration: &Restoration, repo: &Path, has_content: bool) -> String {
     let Restoration { repo: restored, private, private_missing, notes, .. } = restoration;
     let roots = |count: usize| format_count(u64::try_from(count).unwrap_or(u64::MAX), "root");
     let mut rows = vec![
@@ -249,28 +249,28 @@ fn restored_text(restoration: &Restoration, repo: &Path) -> String {
     text.push_str(
         "\nstop the old node permanently before you start this one: both have the same identity and keys",
     );
+    let pop = command_for(repo);
     let config = Config::load(repo, &[]).ok();
-    if let Some((url, backup)) =
-        config.and_then(|config| Some((config.backing_store?, config.backing_store_backup)))
-    {
+    let source = config.and_then(|config| Some((config.backing_store?, config.backing_store_backup)));
+    if let Some((url, backup)) = &source {
         text.push_str(&format!("\nwhen it starts, it gets the pinned content from {url}"));
-        if backup == Some(url) {
-            let pop = command_for(repo);
+        if backup.as_ref() == Some(url) {
             text.push_str(&format!(
                 "\nit only reads there; to let it write too: {pop} config set backing_store_backup \"\""
             ));
         }
+    }
+    if has_content || restored.pinned.is_empty() {
         return text;
     }
-    if !restored.pinned.is_empty() {
-        text.push_str("\nonce it runs, retrieve the pinned content again:");
-    }
-    let pop = command_for(repo);
-    for root in restored.pinned.iter().take(MAX_LISTED) {
+    text.push_str(if source.is_some() {
+        "\na pin comes back only if its content is still there; retrieve each of these roots that the node then lacks:"
+    } else {
+        "\nthe pins are not restored; once it runs, retrieve the pinned content again:"
+    });
+    // The list has no limit, because the node does not keep it, and the command cannot be repeated with --json.
+    for root in &restored.pinned {
         text.push_str(&format!("\n  {pop} get --keep-only {root} && {pop} pin {root}"));
-    }
-    if restored.pinned.len() > MAX_LISTED {
-        text.push_str("\n  … (--json lists all)");
     }
     text
 }

@@ -81,7 +81,8 @@ pub fn check(config: &Config) -> Result<(), Error> {
 }
 
 impl BackedContent {
-    /// Connects to the backing store, if one is configured.
+    /// Connects to the backing store, if one is configured. If a restored node has stopped reading its backup, this first
+    /// pins the roots that have not come back yet. Blocks the thread.
     ///
     /// # Errors
     /// As [`check`].
@@ -92,6 +93,10 @@ impl BackedContent {
         pool: &Pool,
         shaper: &Shaper,
     ) -> Result<Option<Self>, Error> {
+        // A full disk must not prevent the start.
+        if let Err(error) = read_only::keep_pending_pins(config, store) {
+            tracing::error!(%error, "cannot pin the roots of the restored backup; the next start tries again");
+        }
         let Some(url) = &config.backing_store else { return Ok(None) };
         let backing_store = records::connect(url, shaper, &store.state())?;
         let is_read_only = !is_writable(config);

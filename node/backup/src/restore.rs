@@ -131,8 +131,9 @@ impl BackupContent {
         {
             return Err(RestoreError::Io { path: repo.state(), source });
         }
-        let roots = self.pinned.iter().filter_map(|root| Some(restored_roots_row(&root.parse().ok()?)));
-        let restored = Tables::from([(RESTORED_ROOTS.to_owned(), roots.collect())]);
+        let roots = self.pinned.iter().filter_map(|root| root.parse::<Cid>().ok());
+        let rows = roots.map(|root| restored_roots_row(&root, content.is_some()));
+        let restored = Tables::from([(RESTORED_ROOTS.to_owned(), rows.collect())]);
         let database = KeyValueStore::open(repo.state())?;
         [&self.tables, &restored].into_iter().try_for_each(|tables| write_tables(&database, tables))?;
         drop(database);

@@ -7,13 +7,15 @@ use pop_backing_store::{BackingStore, Listing};
 use pop_config::Config;
 use pop_dag::Cid;
 use pop_store::internal::pin_as_damaged;
-use pop_store::{KeyValueError, KeyValueStore, Store};
+use pop_store::{Batch, KeyValueError, KeyValueStore, Store};
 use serde_bytes::ByteBuf;
 
 use super::{BackedContent, records};
 
 /// The table of the roots that were pinned in the backup from which the repo was restored. Its keys are the binary CIDs.
 pub(crate) const RESTORED_ROOTS: &str = "backing-store-restored";
+/// The value of a row whose pin must come back, whatever backing store the node starts with. Other rows have no value.
+const PENDING: &[u8] = b"pending";
 
 /// Returns whether a node has a backing store to which it writes.
 pub fn is_writable(config: &Config) -> bool {
@@ -24,9 +26,11 @@ pub fn is_writable(config: &Config) -> bool {
         .is_some_and(|backup| backup == url || backup.folder().is_some_and(|at| url.folder() == Some(at)))
 }
 
-/// Returns the row of [`RESTORED_ROOTS`] for a root.
-pub(crate) fn restored_roots_row(root: &Cid) -> (ByteBuf, ByteBuf) {
-    (root.to_bytes().into(), ByteBuf::new())
+/// Returns the row of [`RESTORED_ROOTS`] for a root. A restore without content only names the pins, because the owner may
+/// have ended them after the backup.
+pub(crate) fn restored_roots_row(root: &Cid, has_content: bool) -> (ByteBuf, ByteBuf) {
+    let value = if has_content { PENDING.to_vec() } else { Vec::new() };
+    (root.to_bytes().into(), value.into())
 }
 
 /// Marks exactly the roots of the backup file as pinned by `node`. The folder also has those of earlier and later backups.
@@ -61,15 +65,41 @@ pub(super) fn keep_pin(store: &Store, root: Cid) -> Result<(), pop_store::Error>
     Ok(records::add(&store.state(), &root)?)
 }
 
-/// Returns the roots of the backup file that the node has not yet read from the backup. Blocks the thread.
-pub(crate) fn awaited_roots(config: &Config, store: &Store) -> Result<BTreeSet<Cid>, KeyValueError> {
-    if config.backing_store.is_none() || is_writable(config) {
-        return Ok(BTreeSet::new());
+/// Keeps the pins that have not come back yet, if the node has stopped reading the backup. They count as damaged until a
+/// source has their content. Blocks the thread.
+pub(super) fn keep_pending_pins(config: &Config, store: &Store) -> Result<(), pop_store::Error> {
+    let state = store.state();
+    let pending = load_pending(&state)?;
+    if reads_backup(config) || pending.is_empty() {
+        return Ok(());
     }
-    let recorded = records::load(&store.state())?;
-    let mut roots = load_restored(&store.state())?;
+    let awaited = awaited_roots(config, store)?;
+    // The rows lose their value, so that a pin does not come back after the owner has ended it.
+    let finish = |batch: Batch, root: &Cid| batch.put(RESTORED_ROOTS, root.to_bytes(), []);
+    state.apply(pending.difference(&awaited).fold(Batch::new(), finish))?;
+    for root in &awaited {
+        pin_as_damaged(store, *root)?;
+        state.apply(finish(Batch::new(), root))?;
+    }
+    Ok(())
+}
+
+/// Returns the roots of the backup file whose pins are still to come back. Blocks the thread.
+pub(crate) fn awaited_roots(config: &Config, store: &Store) -> Result<BTreeSet<Cid>, KeyValueError> {
+    let state = store.state();
+    let mut roots = if reads_backup(config) { load_restored(&state)? } else { load_pending(&state)? };
+    let recorded = records::load(&state)?;
     roots.retain(|root| !recorded.contains(root) && !store.is_withheld(root));
     Ok(roots)
+}
+
+fn reads_backup(config: &Config) -> bool {
+    config.backing_store.is_some() && !is_writable(config)
+}
+
+fn load_pending(state: &KeyValueStore) -> Result<BTreeSet<Cid>, KeyValueError> {
+    let rows = state.scan(RESTORED_ROOTS, &[])?.into_iter().filter(|(_, value)| value == PENDING);
+    Ok(rows.filter_map(|(key, _)| Cid::try_from(key).ok()).collect())
 }
 
 fn load_restored(state: &KeyValueStore) -> Result<BTreeSet<Cid>, KeyValueError> {

@@ -236,3 +236,46 @@ fn a_restore_that_writes_nothing_says_so_and_a_new_node_can_be_replaced() {
     fs::rename(node.repo(), node.file("new-node")).unwrap();
     assert_eq!(node.call(&restore).unwrap()["private"].as_array().unwrap().len(), 1);
 }
+
+#[test]
+fn a_lost_root_keeps_its_pin_if_the_backing_store_changes_before_the_first_start() {
+    for setting in ["backing_store_backup", "backing_store"] {
+        let mut node = Node::start(&[]).unwrap();
+        let root = node.publish_bytes("film", b"content").unwrap();
+        back_up(&node).unwrap();
+        for file in [files(&node, "content/cars"), files(&node, "content/roots")].concat() {
+            fs::remove_file(file).unwrap();
+        }
+        lose_and_restore(&mut node).unwrap_err().assert_code(8);
+        node.call(&["config", "set", setting, ""]).unwrap();
+        node.start_daemon().unwrap();
+        assert!(finding(&node, "blocks")["message"].as_str().unwrap().contains(&root), "{setting}");
+        assert_eq!(node.call(&["list"]).unwrap()[0]["pinned"], true, "{setting}");
+
+        node.call(&["unpin", &root]).unwrap();
+        node.stop().unwrap();
+        node.start_daemon().unwrap();
+        assert_eq!(back_up(&node).unwrap()["pinned"], 0, "{setting}");
+    }
+}
+
+#[test]
+fn a_restore_without_content_names_each_pin() {
+    for has_backing_store in [false, true] {
+        let mut node = Node::start(&[]).unwrap();
+        // More than other lists show.
+        let publish = |seed| node.publish_bytes("film", &random_bytes(100, seed)).unwrap();
+        let roots: Vec<String> = (0..21).map(publish).collect();
+        if has_backing_store {
+            fs::create_dir(node.file("empty")).unwrap();
+            node.call(&["config", "set", "backing_store", node.file("empty").to_str().unwrap()]).unwrap();
+        }
+        back_up(&node).unwrap();
+        node.kill();
+        fs::remove_dir_all(node.repo()).unwrap();
+        let output =
+            node.command(&["restore", "backup", "--passphrase-file", "passphrase"]).output().unwrap();
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert!(roots.iter().all(|root| text.contains(&format!("pin {root}"))), "{output:?}");
+    }
+}

@@ -1,4 +1,4 @@
-//! Reports changes of members that did not know of each other.
+//! Reports versions that have lost to a removal, or to a change that their writers did not know of.
 
 use pop_records::Records;
 use pop_rpc::{CheckStatus, Finding};
@@ -10,7 +10,7 @@ use crate::prepare::summarize;
 pub(crate) fn log(records: &Records, site: &str) {
     let history = History::load(records, site);
     if let Some(finding) = finding(site, &history) {
-        tracing::warn!(site, problem = %finding.message, "members have changed a site without knowing of each other");
+        tracing::warn!(site, problem = %finding.message, "a site does not serve a version as it was deployed");
         return;
     }
     let written =
@@ -46,7 +46,10 @@ pub(crate) fn finding(site: &str, history: &History) -> Option<Finding> {
         |number| format!("`pop site rollback {site} {number}` to keep what is served"),
     );
     // The removal of a file from a version that cannot be rewritten has the same records, also on a single node.
-    let is_removal = history.conflicts.iter().all(|conflict| conflict.missed == Missed::Version);
+    // The earlier version that takes its place is older than the password that it then needs.
+    let mut causes = history.conflicts.iter().map(|conflict| conflict.missed);
+    let is_removal = causes.clone().any(|missed| missed == Missed::Version)
+        && causes.all(|missed| matches!(missed, Missed::Version | Missed::Terms));
     let cause = if is_removal { "of a removal" } else { "members did not know of each other's changes" };
     Some(Finding {
         check: "sites".to_owned(),

@@ -265,9 +265,17 @@ impl History {
         self.listed().rfind(is_target).copied().ok_or_else(|| {
             let what =
                 number.map_or_else(|| "earlier version".to_owned(), |number| format!("version {number}"));
-            ApiError::new(ErrorCode::NotFound, format!("{site} has no {what}"))
-                .with_hint(format!("`pop site history {site}` lists its versions"))
+            unknown_version(site, &what)
         })
+    }
+
+    /// Returns the listed version with a number, even if a conflict leaves no version to serve.
+    pub(crate) fn require_version(&self, site: &str, number: u64) -> Result<Version> {
+        if self.conflicts.is_empty() {
+            self.require_current(site)?;
+        }
+        let version = self.listed().rfind(|version| version.number == number);
+        version.copied().ok_or_else(|| unknown_version(site, &format!("version {number}")))
     }
 
     /// Adds a version, and returns its index. Members that deploy at the same time choose the same number, so the later one
@@ -340,6 +348,12 @@ pub(crate) fn site_of(host: &str) -> Option<&str> {
 pub(crate) fn unknown_site(site: &str) -> ApiError {
     ApiError::new(ErrorCode::NotFound, format!("there is no site {site}"))
         .with_hint("`pop site list` shows the sites")
+}
+
+/// Returns the error for a version that a history does not list.
+fn unknown_version(site: &str, what: &str) -> ApiError {
+    ApiError::new(ErrorCode::NotFound, format!("{site} has no {what}"))
+        .with_hint(format!("`pop site history {site}` lists its versions"))
 }
 
 #[cfg(test)]

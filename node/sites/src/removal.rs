@@ -17,28 +17,41 @@ use crate::version_files::{LackingFiles, version_name};
 
 impl Sites {
     /// Removes an earlier version, and all others with the same files, from the history and the stores of all members.
-    /// Returns the current version. If the future is dropped, the version may still be removed.
+    /// Returns the current version, or the last one if the site serves nothing. If the future is dropped, the version may still
+    /// be removed.
     ///
     /// # Errors
     /// The version does not exist or has the current files, or the store fails.
     pub async fn remove_version(&self, site: &str, number: u64) -> Result<SiteChange> {
-        let (site, records) = (parse_name(site)?, &self.0.parts.records);
+        let site = parse_name(site)?;
         let lock = self.lock(&site).await;
         let mut seen = self.seen(&site);
         let history = self.load(&site);
-        let bundle = history.rollback_target(&site, Some(number))?.bundle;
-        let current = history.current().ok_or_else(|| unknown_site(&site))?;
-        if bundle.root == current.bundle.root {
+        let bundle = history.require_version(&site, number)?.bundle;
+        let reported = history.current_or_last().ok_or_else(|| unknown_site(&site))?;
+        let current = history.current();
+        if current.is_some_and(|current| current.bundle.root == bundle.root) {
             let message = format!("{site} serves the files of version {number}");
             return Err(ApiError::new(ErrorCode::Refused, message)
                 .with_hint(format!("deploy other files first, or run `pop site rollback {site}`")));
         }
         // A version that cannot be read can still be removed.
-        let lacking = self.lacking_files(bundle, current.bundle).await;
+        let lacking = match current {
+            Some(current) => self.lacking_files(bundle, current.bundle).await,
+            None => None,
+        };
         self.record_removal(&site, &Removal::Root(bundle.root), &mut seen).await?;
-        let next = history.next(current.bundle, true, unix_seconds());
-        let next = next.filter(|_| current.fallback == Some(bundle.root));
-        let next = next.map(|next| Version { rollback_to: current.rollback_to, ..next });
+        // No removal applies to the last version if its writer has not recorded what it knew.
+        if current.is_none() && self.load(&site).listed().any(|other| other.bundle.root == bundle.root) {
+            let message = format!("version {number} of {site} cannot be removed alone");
+            return Err(ApiError::new(ErrorCode::Refused, message)
+                .with_hint(format!("deploy other files first, or run `pop site rm {site}`")));
+        }
+        // A site that serves nothing gets no new version, so the removal cannot change who can read it.
+        let next = current.filter(|current| current.fallback == Some(bundle.root)).and_then(|current| {
+            let next = history.next(current.bundle, true, unix_seconds())?;
+            Some(Version { rollback_to: current.rollback_to, ..next })
+        });
         match next {
             Some(next) => drop(self.append(lock, next, &seen).await?),
             None => drop(lock),
@@ -55,20 +68,24 @@ impl Sites {
             Ok(warnings)
         };
         let mut warnings = self.with_store(remaining).await?;
+        let doubt = if current.is_some() {
+            let doubt =
+                format!("this node cannot read version {number}, so other versions may have its files");
+            lacking.is_none().then_some(doubt)
+        } else {
+            warnings.push(format!("{site} serves nothing until you deploy again"));
+            (!others.is_empty()).then(|| format!("other versions may have the files of version {number}"))
+        };
         let copies = self.describe_copies(others, bundle, lacking.as_ref()).await;
-        if lacking.is_none() {
-            warnings.push(format!(
-                "this node cannot read version {number}, so other versions may have its files"
-            ));
-        }
-        if lacking.is_none() || !copies.is_empty() {
+        if doubt.is_some() || !copies.is_empty() {
+            warnings.extend(doubt);
             warnings.extend(copies);
             warnings.push(format!(
                 "`pop site rm {site} --file PATH` removes a file from all versions and previews"
             ));
         }
-        let Confirmations { confirmed, missing } = records.replicated().await;
-        let current = self.describe(vec![(next.unwrap_or(current), site)]).await?.remove(0);
+        let Confirmations { confirmed, missing } = self.0.parts.records.replicated().await;
+        let current = self.describe(vec![(next.unwrap_or(reported), site)]).await?.remove(0);
         Ok(SiteChange { current, changed: next.is_some(), confirmed, missing, warnings })
     }
 

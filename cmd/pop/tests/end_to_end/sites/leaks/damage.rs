@@ -112,3 +112,27 @@ fn a_file_that_only_an_unreadable_version_can_have_is_not_reported_as_absent() {
     call(&node, "site rm SITE 1");
     node.call(&REMOVE).unwrap_err().assert_code(4);
 }
+
+#[test]
+fn a_protected_site_that_serves_nothing_can_lose_its_public_version() {
+    let mut node = Node::start(&GATEWAY).unwrap();
+    deploy_leak(&node, 1, "");
+    fs::write(node.file("password"), "twelve letters").unwrap();
+    let protected = call(&node, "site deploy SITE dist --password-file password");
+    let top = format!("/ipfs/{}?format=raw", protected["root"].as_str().unwrap());
+    let top = fetch(&node, "127.0.0.1", &top, "").expect_ok();
+    node.stop().unwrap();
+    flip_bit(node.repo(), &top).unwrap();
+    node.start_daemon().unwrap();
+    node.call(&REMOVE).unwrap();
+    let versions = call(&node, "site history SITE");
+    let public = format!("/ipfs/{}/index.html", versions[0]["root"].as_str().unwrap());
+    assert_eq!(status(&node, "127.0.0.1", &public), 200);
+
+    let warnings = call(&node, "site rm SITE 1")["warnings"].to_string();
+    assert!(warnings.contains("serves nothing until you deploy again"), "{warnings}");
+    assert_ne!(status(&node, "127.0.0.1", &public), 200);
+    wait_for("the refusal", TIMEOUT, || Ok((status(&node, SITE, "/") == 503).then_some(()))).unwrap();
+    deploy(&node, 3);
+    assert_eq!(status(&node, SITE, "/"), 401);
+}

@@ -4,6 +4,7 @@ use std::time::UNIX_EPOCH;
 
 use super::{J, K, Member, PREVIEW, SITE, apart, deployed, files, sealed};
 use crate::announced::AnnouncedBundle;
+use crate::conflicts::finding;
 use crate::history::{Bundle, Missed};
 use crate::seen::Seen;
 
@@ -135,4 +136,31 @@ fn a_public_deploy_that_has_lost_does_not_take_the_place_of_a_removed_version() 
     assert_eq!(merged.served(SITE).unwrap().password, first.password);
     merged.remove_root(SITE, files("3", 0).root);
     assert_eq!(merged.served(SITE), Some(first));
+}
+
+#[test]
+fn the_public_version_of_a_site_that_serves_nothing_can_be_removed() {
+    let protected = sealed("2", 0, Some("a"));
+    let mut member = deployed(&[files("1", 0), protected]);
+    member.remove_root(SITE, protected.root);
+    let public = member.history(SITE).require_version("a", 1).unwrap();
+    member.remove_root(SITE, public.bundle.root);
+    let history = member.history(SITE);
+    assert_eq!(history.require_version("a", 1).unwrap_err().0.message, "a has no version 1");
+    assert!(history.is_halted(0));
+    assert_eq!(history.terms().unwrap().password, protected.password);
+}
+
+#[test]
+fn doctor_blames_members_only_if_they_did_not_know_of_each_other() {
+    let start = deployed(&[sealed("1", 0, Some("old"))]);
+    let changed = sealed("2", 0, Some("new"));
+    let message = |member: &Member| finding("a", &member.history(SITE)).unwrap().message;
+    let mut alone = start.clone();
+    alone.set(SITE, changed);
+    alone.remove_root(SITE, changed.root);
+    assert_eq!(alone.conflicts(SITE), [Missed::Version, Missed::Terms]);
+    assert!(message(&alone).starts_with("a serves version 1, because of a removal"), "{}", message(&alone));
+    let [merged, _] = apart(&start, |a| a.set(SITE, changed), |b| b.deploy(SITE, files("3", 0)));
+    assert!(message(&merged).contains("because members did not know"), "{}", message(&merged));
 }

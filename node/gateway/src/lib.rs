@@ -156,7 +156,7 @@ pub mod internal {
     pub use crate::response::error::text_error;
     pub use crate::route::handler::{FileSource, HandlerContext, HostHandler, OfferedEntry, ReuseOffer};
     pub use crate::route::host_table::{Claim, ClaimSource, HostTable, Owner};
-    pub use crate::route::{Route, Router};
+    pub use crate::route::{Route, Router, VariantSearch};
     pub use crate::secret_file::SecretFile;
     pub use crate::server::{Generations, bind_next, cancel_hand_over, hand_over};
     pub use crate::tail::Tail;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use http::request::Parts;
 use http::{Response, StatusCode};
+use pop_serving::internal::ContentLists;
 use tokio::sync::watch;
 
 use self::handler::HostHandler;
@@ -23,6 +24,9 @@ use crate::request::visitor::Visitor;
 /// The `Retry-After` value of a host that the node cannot serve yet, in seconds.
 const RETRY_AFTER: u64 = 10;
 
+/// A function that tells the lists which CIDs are compressed variants of denied files. It blocks the thread.
+pub type VariantSearch = Box<dyn FnMut(&ContentLists) + Send>;
+
 /// The node's table of routes.
 pub trait Router: Send + Sync + 'static {
     /// Returns the route for a host in lower case and a path as the client has sent it, or `None` if the gateway's own paths
@@ -31,6 +35,11 @@ pub trait Router: Send + Sync + 'static {
 
     /// Returns the gateway's shares of the node's memory, if the node has a budget.
     fn memory_shares(&self) -> Option<watch::Receiver<GatewayMemory>> {
+        None
+    }
+
+    /// Returns a search that one gateway runs after each check of its deny list, if the node has sites.
+    fn variant_search(&self) -> Option<VariantSearch> {
         None
     }
 }

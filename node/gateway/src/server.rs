@@ -55,7 +55,7 @@ use crate::headers;
 use crate::metrics::GatewayMetrics;
 use crate::peer::Peer;
 use crate::request::host;
-use crate::route::Router;
+use crate::route::{Router, VariantSearch};
 use crate::server::access_log::AccessLogger;
 use crate::server::client_limits::ClientLimits;
 use crate::server::generation::{HTTP, HTTPS, Newest, Signals, TlsSetup};
@@ -294,13 +294,25 @@ impl GatewayServer {
     }
 }
 
-/// Loads the deny and allow lists again whenever their files change. No request waits for this.
+/// Loads the deny and allow lists again whenever their files change, and denies the compressed variants of denied files. No
+/// request waits for this.
 async fn reload_lists(gateway: Arc<GatewayState>) {
+    let mut search: Option<VariantSearch> = None;
     while !gateway.lists.is_empty() {
-        tokio::time::sleep(DenyList::CHECK_INTERVAL).await;
+        if search.is_none() && gateway.settings.lists.deny.is_some() {
+            search = gateway.router.variant_search();
+        }
         let gateway = Arc::clone(&gateway);
+        let check = move || {
+            gateway.lists.reload_changed();
+            if let Some(search) = &mut search {
+                search(&gateway.lists);
+            }
+            search
+        };
         // If this fails, the loaded lists still apply.
-        let _ = tokio::task::spawn_blocking(move || gateway.lists.reload_changed()).await;
+        search = tokio::task::spawn_blocking(check).await.ok().flatten();
+        tokio::time::sleep(DenyList::CHECK_INTERVAL).await;
     }
 }
 

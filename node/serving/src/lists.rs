@@ -9,12 +9,13 @@ mod line;
 mod row;
 mod rules;
 
+use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use http::{HeaderValue, StatusCode};
 use pop_dag::Cid;
 use pop_text::internal::{FileError, ReloadPolicy, ReloadResult, ReloadingFile, error_chain};
@@ -83,6 +84,8 @@ pub struct Denied {
 pub struct ContentLists {
     deny: Option<ContentList>,
     allow: Option<ContentList>,
+    /// Denied files by the digests of their compressed variants, so that a variant matches in any codec.
+    variants: ArcSwap<HashMap<Vec<u8>, Cid>>,
 }
 
 /// A deny list or an allow list, which is loaded again when its file changes.
@@ -107,7 +110,11 @@ impl ContentLists {
     /// Creates the lists for these files, without loading them.
     pub fn new(deny: Option<PathBuf>, allow: Option<PathBuf>) -> Self {
         let list = |path: Option<PathBuf>, kind| path.map(|path| ContentList::new(path, kind));
-        Self { deny: list(deny, ListKind::Deny), allow: list(allow, ListKind::Allow) }
+        Self {
+            deny: list(deny, ListKind::Deny),
+            allow: list(allow, ListKind::Allow),
+            variants: ArcSwap::default(),
+        }
     }
 
     /// Returns whether neither a deny list nor an allow list is configured.
@@ -153,7 +160,23 @@ impl ContentLists {
         let Some(rules) = rules.as_ref() else {
             return Err(gone_error("the deny list of this node is not loaded yet"));
         };
-        rules.find(block, segments).map_or(Ok(()), |denial| Err(denial_error(denial)))
+        let denial = rules.find(block, segments).or_else(|| {
+            let file = self.variants.load().get(block.hash().digest()).copied()?;
+            rules.find(&file, &[])
+        });
+        denial.map_or(Ok(()), |denial| Err(denial_error(denial)))
+    }
+
+    /// Replaces the compressed variants that are denied while their files are. `files` has the file of each variant.
+    pub fn set_variants(&self, files: &HashMap<Cid, Cid>) {
+        let Some(deny) = &self.deny else { return };
+        let variants: HashMap<Vec<u8>, Cid> =
+            files.iter().map(|(variant, file)| (variant.hash().digest().to_vec(), *file)).collect();
+        if *self.variants.load_full() != variants {
+            self.variants.store(Arc::new(variants));
+            // A response that was prepared for a variant must not be used again.
+            deny.version.fetch_add(1, Ordering::Release);
+        }
     }
 
     /// Checks an IPNS name or a domain against the deny list.
@@ -179,7 +202,7 @@ impl ContentLists {
         })
     }
 
-    /// Returns a number that increases whenever a new version of a list is loaded.
+    /// Returns a number that increases whenever a new version of a list is loaded, or the variants change.
     pub fn version(&self) -> u64 {
         self.configured_lists().map(|list| list.version.load(Ordering::Acquire)).fold(0, u64::wrapping_add)
     }

@@ -15,6 +15,7 @@ mod archive;
 mod bundle;
 mod confirmation;
 mod conflicts;
+mod denied_variants;
 mod deploy;
 mod file_removal;
 mod file_tree;
@@ -43,6 +44,7 @@ mod version_files;
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::denied_variants::variant_search;
     pub use crate::file_removal::remove_file;
     pub use crate::findings::{failing_sites, halted_findings, site_findings};
     pub use crate::rollback::rollback_keeping_access;

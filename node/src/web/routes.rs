@@ -3,8 +3,10 @@
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use http::StatusCode;
-use pop_gateway::internal::{Claim, ClaimSource, GatewayMemory, HostTable, LINK_PATH, Owner, Route, Router};
-use pop_sites::internal::{SiteRoute, served_names, site_route, subscribe_served};
+use pop_gateway::internal::{
+    Claim, ClaimSource, GatewayMemory, HostTable, LINK_PATH, Owner, Route, Router, VariantSearch,
+};
+use pop_sites::internal::{SiteRoute, served_names, site_route, subscribe_served, variant_search};
 use pop_zones::internal::{ZoneClaim, registries_route, zone_claims};
 use tokio::sync::watch;
 
@@ -84,6 +86,10 @@ impl Routes {
 impl Router for Routes {
     fn memory_shares(&self) -> Option<watch::Receiver<GatewayMemory>> {
         Some(self.node.memory.gateway.subscribe())
+    }
+
+    fn variant_search(&self) -> Option<VariantSearch> {
+        Some(variant_search(&self.node.sites))
     }
 
     fn route(&self, host: &str, path: &str) -> Option<Arc<Route>> {

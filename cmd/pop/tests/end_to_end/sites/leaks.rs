@@ -1,6 +1,7 @@
 //! Protected sites stay protected, and leaked files can be removed.
 
 mod damage;
+mod deny_list;
 
 use super::durability::{cluster_folder, connect, start_cluster, start_member};
 use super::*;

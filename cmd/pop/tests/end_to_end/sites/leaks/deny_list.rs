@@ -1,0 +1,47 @@
+//! The deny list covers the compressed variants of a file.
+
+use super::*;
+
+/// Requests the leaked file of a host in an encoding.
+fn fetch_encoded(node: &Node, host: &str, encoding: &str) -> HttpResponse {
+    fetch(node, host, &format!("/{LEAK}"), &format!("\r\nAccept-Encoding: {encoding}"))
+}
+
+fn wait_for_status(node: &Node, cids: &[String], expected: u16) {
+    for cid in cids {
+        let path = format!("/ipfs/{cid}");
+        wait_for(&path, TIMEOUT, || Ok((status(node, "127.0.0.1", &path) == expected).then_some(())))
+            .unwrap();
+    }
+}
+
+#[test]
+fn the_variants_of_a_file_are_refused_while_its_cid_is_denied() {
+    let folder = tempfile::tempdir().unwrap();
+    let list = folder.path().join("deny");
+    fs::write(&list, "").unwrap();
+    let flags = [&GATEWAY[..], &["--gateway-deny-file", list.to_str().unwrap()]].concat();
+    let mut node = Node::start(&flags).unwrap();
+    deploy_leak(&node, 1, "");
+    deploy_leak(&node, 2, "--preview pr-1");
+    let encodings = ["identity", "br", "gzip"];
+    let cids = encodings.map(|encoding| {
+        fetch_encoded(&node, SITE, encoding).head.header("etag").unwrap().trim_matches('"').to_owned()
+    });
+    assert!(cids[0] != cids[1] && cids[0] != cids[2], "{cids:?}");
+    // This prepares the responses.
+    wait_for_status(&node, &cids, 200);
+
+    fs::write(&list, &cids[0]).unwrap();
+    wait_for_status(&node, &cids, 410);
+    for host in [SITE, PREVIEW] {
+        assert_eq!(encodings.map(|encoding| fetch_encoded(&node, host, encoding).head.status), [410; 3]);
+    }
+    assert_eq!(served(&node), 1);
+    node.stop().unwrap();
+    node.start_daemon().unwrap();
+    wait_for_status(&node, &cids, 410);
+
+    fs::write(&list, "# nothing").unwrap();
+    wait_for_status(&node, &cids, 200);
+}

@@ -29,6 +29,9 @@ use crate::idle::{Count, CountedService, IDLE_GRACE, IdleConnections};
 
 /// The pause after a failed accept, so that a lack of file descriptors does not cause a busy loop.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The number of connections that a server for the operator accepts with any file descriptor. Files of the store also take
+/// the lowest free descriptors, and so can fill the operator's share.
+const RESERVED_FOR_OPERATOR: usize = 4;
 /// The minimum time between two warnings about connections that are not served, so that clients cannot flood the log.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -167,12 +170,16 @@ impl Server {
         let mut paused_until = None;
         let mut warned_at = None;
         loop {
+            let is_reserved =
+                self.purpose == SocketPurpose::Operator && connections.len() < RESERVED_FOR_OPERATOR;
             let next = async {
                 if let Some(time) = paused_until {
                     sleep_until(time).await;
                 }
                 let connection = poll_fn(|context| listener.poll_accept(context)).await?;
-                L::socket(&connection).map_or(Ok(()), |socket| self.purpose.admit(&socket))?;
+                if let Some(socket) = L::socket(&connection).filter(|_| !is_reserved) {
+                    self.purpose.admit(&socket)?;
+                }
                 Ok::<_, io::Error>(connection)
             };
             let accepted = tokio::select! {

@@ -49,6 +49,8 @@ fn the_store_and_the_probes_work_during_a_burst_on_all_listeners() {
     // This needs new segments.
     let root = node.publish_bytes("file", &random_bytes(10 * MIB, 1)).unwrap();
     assert!(open_files(&node) <= FOR_SOCKETS + 8, "{}", open_files(&node));
+    // The new segments have taken the operator's share, and these take any gaps in it.
+    let _other_probes = connect(admin_address(&node).parse().unwrap(), 3);
     http::get(admin_address(&node), "/readyz").unwrap().expect_ok();
     assert!(!node.log().contains("Too many open files"), "{}", node.log_tail());
 

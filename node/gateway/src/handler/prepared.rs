@@ -97,7 +97,9 @@ impl<'a> PlainRequest<'a> {
         };
         let mut response = prepared.to_response(&range, body);
         if let Some(age) = age {
-            response.headers_mut().insert(header::AGE, age.as_secs().into());
+            // The conversion from a number allocates twice.
+            let seconds = HeaderValue::try_from(age.as_secs().to_string()).ok()?;
+            response.headers_mut().insert(header::AGE, seconds);
         }
         Some(response)
     }

@@ -83,7 +83,7 @@ pub(super) struct ConnectionStats {
     is_broken: AtomicBool,
     abort_reason: OnceLock<AbortReason>,
     /// The records of responses whose last bytes have not been written yet.
-    unwritten_responses: Mutex<VecDeque<RequestRecord>>,
+    unwritten_responses: Mutex<VecDeque<Box<RequestRecord>>>,
     unwritten_response_count: AtomicUsize,
     /// Whether the stream was dropped, so that nothing more will be written.
     is_dropped: AtomicBool,
@@ -198,7 +198,7 @@ impl ConnectionStats {
 
     /// Ends the record of a request once the last byte of its response is written. If the connection is lost before
     /// that, the record is dropped.
-    pub(super) fn end_when_written(&self, record: RequestRecord) {
+    pub(super) fn end_when_written(&self, record: Box<RequestRecord>) {
         if self.is_http2.load(Ordering::Relaxed) {
             return record.end_complete();
         }
@@ -262,7 +262,7 @@ impl ConnectionStats {
     }
 
     /// Removes and returns the record of the oldest request whose response is not completely written.
-    fn pop_unwritten_response(&self) -> Option<RequestRecord> {
+    fn pop_unwritten_response(&self) -> Option<Box<RequestRecord>> {
         let mut waiting = self.unwritten_responses.lock().unwrap_or_else(PoisonError::into_inner);
         let record = waiting.pop_front();
         self.unwritten_response_count.store(waiting.len(), Ordering::Relaxed);

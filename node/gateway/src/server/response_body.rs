@@ -36,7 +36,7 @@ pub(super) struct ResponseBody {
     /// `None` for HTTP/1.
     stream_stats: Option<Arc<StreamStats>>,
     connection_stats: Arc<ConnectionStats>,
-    record: Option<RequestRecord>,
+    record: Option<Box<RequestRecord>>,
     /// An error that is returned by the next poll. Until then, hyper writes the frames that it already has.
     error: Option<BoxError>,
     is_ended: bool,
@@ -95,7 +95,7 @@ impl ResponseBody {
         response: Response<Body>,
         delivery: &Delivery<'_>,
         stream_stats: Option<Arc<StreamStats>>,
-        mut record: RequestRecord,
+        mut record: Box<RequestRecord>,
         meter: Option<Meter>,
     ) -> Response<Self> {
         let status = response.status();

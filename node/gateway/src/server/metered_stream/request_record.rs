@@ -40,6 +40,8 @@ pub(in crate::server) struct RequestLog {
 }
 
 /// The record of a request in progress. Dropping it reports that the response was aborted.
+///
+/// It lives in a box, because it is large and changes its owner about ten times for each request.
 pub(in crate::server) struct RequestRecord {
     reporter: Arc<RequestLog>,
     connection_stats: Arc<ConnectionStats>,
@@ -82,10 +84,10 @@ impl RequestRecord {
         connection_stats: &Arc<ConnectionStats>,
         stream_stats: Option<Arc<StreamStats>>,
         head: RequestHead<'_>,
-    ) -> Self {
+    ) -> Box<Self> {
         let is_logged = reporter.log.is_some() || reporter.metrics.followed().is_followed();
         let log_entry = is_logged.then(|| Box::new(head.log_entry()));
-        Self {
+        Box::new(Self {
             reporter: Arc::clone(reporter),
             connection_stats: Arc::clone(connection_stats),
             stream_stats,
@@ -104,7 +106,7 @@ impl RequestRecord {
             served_root: None,
             log_entry,
             is_reported: false,
-        }
+        })
     }
 
     /// Stores the permits of the request, which are released when the request ends.
@@ -195,19 +197,19 @@ impl RequestRecord {
     }
 
     /// Ends the record like [`Self::end_complete`], once the whole response is written to the socket.
-    pub(in crate::server) fn end_when_written(mut self) {
+    pub(in crate::server) fn end_when_written(mut self: Box<Self>) {
         self.reclaim_permits();
         let connection_stats = Arc::clone(&self.connection_stats);
         connection_stats.end_when_written(self);
     }
 
     /// Counts the response as complete, and writes it to the access log.
-    pub(in crate::server) fn end_complete(mut self) {
+    pub(in crate::server) fn end_complete(mut self: Box<Self>) {
         self.report(None, "");
     }
 
     /// Ends the record of a truncated response, and marks the connection to be reset.
-    pub(in crate::server) fn abort(mut self, reason: AbortReason, details: &str) {
+    pub(in crate::server) fn abort(mut self: Box<Self>, reason: AbortReason, details: &str) {
         self.connection_stats.set_truncated();
         self.report(Some(reason), details);
     }

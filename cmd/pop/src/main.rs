@@ -1,6 +1,7 @@
 //! `pop`: the command line. `start` runs the daemon; most other commands call its control API and print the result.
 
 mod accounts;
+mod allocator;
 mod backup;
 mod blocking;
 mod certificate;
@@ -56,20 +57,8 @@ mod webhook;
 mod websites;
 mod zone;
 
-/// The system allocator returns freed buffers of 1 MiB to the kernel and page-faults on each new one; mimalloc reuses
-/// them.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-/// Makes mimalloc return its unused pages to the system. By itself, it does so only during later allocations.
-#[expect(unsafe_code, reason = "the crate mimalloc does not wrap this function")]
-fn release_pages() {
-    unsafe extern "C" {
-        fn mi_collect(force: bool);
-    }
-    // SAFETY: The function takes no pointer, and any thread may call it at any time.
-    unsafe { mi_collect(true) }
-}
+static ALLOCATOR: allocator::Allocator = allocator::Allocator;
 
 /// Runs the command, and ends the process without the exit handlers of C libraries. Those of mimalloc and AWS-LC free state
 /// that other threads, which nothing waits for, may still use.
@@ -79,7 +68,7 @@ fn main() {
         pop_platform::internal::use_built_in_name_services();
     }
     pop_node::internal::log_sled_panics();
-    pop_node::internal::set_page_release(release_pages);
+    pop_node::internal::set_page_release(allocator::release_pages);
     let code = cli::run();
     // A command has reported its own failure to write.
     let _ = std::io::Write::flush(&mut std::io::stdout());

@@ -1,0 +1,73 @@
+//! The allocator: mimalloc, which reuses freed buffers of 1 MiB. The system's allocator returns those to the kernel, and
+//! page-faults on each new one.
+
+#![expect(unsafe_code, reason = "the crate mimalloc does not wrap these functions")]
+
+use std::alloc::{GlobalAlloc, Layout};
+
+use mimalloc::MiMalloc;
+
+unsafe extern "C" {
+    fn mi_malloc(size: usize) -> *mut u8;
+    fn mi_collect(force: bool);
+}
+
+/// [`MiMalloc`] with a short way for ordinary alignments. Its function for any alignment takes a slow path for a quarter of
+/// the allocations of a request.
+pub(crate) struct Allocator;
+
+// SAFETY: Every block comes from mimalloc, whose functions accept each other's blocks. A block of `mi_malloc` is aligned for
+// a pointer.
+unsafe impl GlobalAlloc for Allocator {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        if layout.align() <= align_of::<usize>() {
+            // SAFETY: The function takes no pointer.
+            unsafe { mi_malloc(layout.size()) }
+        } else {
+            // SAFETY: The caller has the same contract.
+            unsafe { MiMalloc.alloc(layout) }
+        }
+    }
+
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: The caller has the same contract.
+        unsafe { MiMalloc.alloc_zeroed(layout) }
+    }
+
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
+        // SAFETY: The caller has the same contract.
+        unsafe { MiMalloc.realloc(block, layout, new_size) }
+    }
+
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        // SAFETY: The caller has the same contract.
+        unsafe { MiMalloc.dealloc(block, layout) }
+    }
+}
+
+/// Makes mimalloc return its unused pages to the system. By itself, it does so only during later allocations.
+pub(crate) fn release_pages() {
+    // SAFETY: The function takes no pointer, and any thread may call it at any time.
+    unsafe { mi_collect(true) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn blocks_of_every_size_have_their_alignment() {
+        for align in [1, 2, 4, 8, 16, 64, 4096] {
+            for size in (1..200).chain([1023, 1025, 70_000]) {
+                let layout = Layout::from_size_align(size, align).unwrap();
+                // SAFETY: The size is not zero.
+                let blocks = [(); 3].map(|()| unsafe { Allocator.alloc(layout) });
+                for block in blocks {
+                    assert!(!block.is_null() && block.addr().is_multiple_of(align), "{layout:?}");
+                    // SAFETY: The block has this layout, and is freed once.
+                    unsafe { Allocator.dealloc(block, layout) };
+                }
+            }
+        }
+    }
+}

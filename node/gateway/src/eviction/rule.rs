@@ -18,6 +18,12 @@ const MIN_RATE: u64 = 8 * 1024;
 /// stalled client soon stop counting.
 const RATE_PERIOD: Duration = Duration::from_secs(2);
 
+/// The same for the average that orders slow transfers. It spans the pauses of a video player between its bursts.
+const AVERAGE_PERIOD: Duration = Duration::from_secs(15);
+
+/// The time in which a head gives way only after slow transfers. A lost packet or a slow handshake takes seconds.
+const LATE_HEAD: Duration = Duration::from_secs(5);
+
 /// What a connection is doing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Activity {
@@ -48,7 +54,14 @@ pub(crate) struct Observation {
 pub(crate) struct History {
     last: Observation,
     since: Instant,
-    /// Two byte counts with their times. The rate is measured from the older one.
+    /// It begins anew with each activity and request.
+    rate: RateWindow,
+    average: RateWindow,
+}
+
+/// Two byte counts with their times. A rate is measured from the older one.
+#[derive(Clone, Copy, Debug)]
+struct RateWindow {
     older: (u64, Instant),
     newer: (u64, Instant),
 }
@@ -59,6 +72,8 @@ pub(crate) struct Progress {
     activity: Activity,
     duration: Duration,
     rate: u64,
+    /// The rate over a longer time, whatever the connection did in it.
+    average: u64,
 }
 
 /// A connection as the rule sees it.
@@ -73,24 +88,39 @@ pub(super) struct Candidate {
 
 impl History {
     pub(crate) fn new(now: Instant) -> Self {
-        Self { last: Observation::default(), since: now, older: (0, now), newer: (0, now) }
+        let window = RateWindow::new(0, now);
+        Self { last: Observation::default(), since: now, rate: window, average: window }
     }
 
     /// Adds an observation and returns the progress up to it.
     pub(crate) fn observe(&mut self, seen: Observation, now: Instant) -> Progress {
-        let sample = (seen.bytes, now);
         if seen.activity != self.last.activity || seen.requests != self.last.requests {
-            *self = Self { last: seen, since: now, older: sample, newer: sample };
-        } else if now.saturating_duration_since(self.newer.1) >= RATE_PERIOD {
-            self.older = std::mem::replace(&mut self.newer, sample);
+            self.last = seen;
+            self.since = now;
+            self.rate = RateWindow::new(seen.bytes, now);
         }
-        let millis = now.saturating_duration_since(self.older.1).as_millis().max(1);
-        let rate = u128::from(seen.bytes.saturating_sub(self.older.0)) * 1000 / millis;
         Progress {
             activity: seen.activity,
             duration: now.saturating_duration_since(self.since),
-            rate: u64::try_from(rate).unwrap_or(u64::MAX),
+            rate: self.rate.measure(seen.bytes, RATE_PERIOD, now),
+            average: self.average.measure(seen.bytes, AVERAGE_PERIOD, now),
         }
+    }
+}
+
+impl RateWindow {
+    const fn new(bytes: u64, now: Instant) -> Self {
+        Self { older: (bytes, now), newer: (bytes, now) }
+    }
+
+    /// Adds a byte count, and returns the bytes per second of the last one or two periods.
+    fn measure(&mut self, bytes: u64, period: Duration, now: Instant) -> u64 {
+        if now.saturating_duration_since(self.newer.1) >= period {
+            self.older = std::mem::replace(&mut self.newer, (bytes, now));
+        }
+        let millis = now.saturating_duration_since(self.older.1).as_millis().max(1);
+        let rate = u128::from(bytes.saturating_sub(self.older.0)) * 1000 / millis;
+        u64::try_from(rate).unwrap_or(u64::MAX)
     }
 }
 
@@ -126,18 +156,22 @@ pub(super) fn rank(candidates: &[Candidate]) -> Vec<(u64, EvictReason)> {
     // The connections of a flood soon lose their grace. Until then, it must not displace the streams.
     let young = candidates.iter().filter(|candidate| candidate.age < GRACE).count();
     let is_flooded = young > candidates.len().div_ceil(8);
+    // So many connections without a head are no late visitors, and must not displace the slow transfers.
+    let heads = candidates.iter().filter(|candidate| candidate.progress.activity == Activity::Head).count();
+    let has_few_heads = heads <= candidates.len().div_ceil(8);
     let mut victims = Vec::new();
     for candidate in candidates {
         let held = candidate.network.and_then(|network| counts.get(&network).copied()).unwrap_or_default();
-        let Progress { duration, rate, .. } = candidate.progress;
+        let Progress { duration, average, .. } = candidate.progress;
         let Some(reason) = candidate.progress.verdict(held > half) else { continue };
         let (class, measure) = match reason {
             EvictReason::Idle => (0, 0),
+            EvictReason::Head if has_few_heads && duration < LATE_HEAD => (3, 0),
             EvictReason::Head => (1, 0),
-            EvictReason::Slow => (2, rate),
+            EvictReason::Slow => (2, average),
             EvictReason::Share | EvictReason::Stream if is_flooded => continue,
-            EvictReason::Share => (3, rate),
-            EvictReason::Stream => (4, 0),
+            EvictReason::Share => (4, average),
+            EvictReason::Stream => (5, 0),
         };
         let weight = if held > half || reason == EvictReason::Stream { held } else { 0 };
         victims.push(((class, Reverse(weight), measure, Reverse(duration), candidate.id), reason));
@@ -159,14 +193,18 @@ mod tests {
     /// The address (0 for a proxy), the activity, its seconds, and the rate.
     type Row = (u8, Activity, u64, u64);
 
-    fn order(rows: &[Row]) -> Vec<u64> {
+    fn candidates(rows: &[Row]) -> Vec<Candidate> {
         let candidate = |(id, &(address, activity, seconds, rate)): (u64, &Row)| {
             let duration = Duration::from_secs(seconds);
             let network = (address > 0).then(|| IpAddr::from([192, 0, 2, address]));
-            Candidate { id, network, age: duration, progress: Progress { activity, duration, rate } }
+            let progress = Progress { activity, duration, rate, average: rate };
+            Candidate { id, network, age: duration, progress }
         };
-        let candidates: Vec<_> = (0..).zip(rows).map(candidate).collect();
-        rank(&candidates).into_iter().map(|(id, _)| id).collect()
+        (0..).zip(rows).map(candidate).collect()
+    }
+
+    fn order(rows: &[Row]) -> Vec<u64> {
+        rank(&candidates(rows)).into_iter().map(|(id, _)| id).collect()
     }
 
     #[test]
@@ -182,10 +220,33 @@ mod tests {
             (&[(1, Transfer, 9, FAST); 4], &[0, 1]),
             (&[(0, Transfer, 9, FAST); 4], &[]),
             (&[(1, Stream, 9, 0), (2, Head, 0, 0), (3, Head, 0, 0)], &[]),
+            (&[(1, Head, 2, 0), (2, Transfer, 9, 1000), (3, Stream, 9, 0)], &[1, 0, 2]),
+            (&[(1, Head, 2, 0), (2, Transfer, 9, 1000), (3, Head, 3, 0)], &[2, 0, 1]),
         ];
         for (rows, expected) in table {
             assert_eq!(order(rows), *expected, "{rows:?}");
         }
+    }
+
+    #[test]
+    fn a_player_that_pauses_gives_way_after_a_steady_slow_client() {
+        let start = Instant::now();
+        let mut histories = [History::new(start); 2];
+        let mut paused = 0;
+        for second in 1..60_u64 {
+            let now = start + Duration::from_secs(second);
+            // The player reads a megabyte every five seconds. Both have filled the buffers of their sockets.
+            let read = [(second / 5 + 1) * 1_000_000, second * 1000];
+            let mut both = candidates(&[(1, Transfer, 9, 0), (2, Transfer, 9, 0)]);
+            for ((candidate, history), read) in both.iter_mut().zip(&mut histories).zip(read) {
+                let seen = Observation { activity: Transfer, requests: 1, bytes: 500_000 + read };
+                candidate.progress = history.observe(seen, now);
+            }
+            let victims = rank(&both);
+            assert_eq!(victims.first().map(|(id, _)| *id), (second > 1).then_some(1), "{second}");
+            paused += usize::from(victims.len() == 2);
+        }
+        assert!(paused > 0);
     }
 
     #[test]

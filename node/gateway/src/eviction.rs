@@ -26,6 +26,12 @@ const MAX_WAIT: Duration = GRACE.saturating_mul(2);
 /// The maximum number of connections that give way to one client. Another client can take the room that one leaves.
 const MAX_VICTIMS: usize = 4;
 
+/// The minimum time between two steps that free memory, in which the node measures it again.
+const MEMORY_STEP: Duration = Duration::from_millis(250);
+
+/// The time that freed memory may take to show in a measurement. New clients are served until then.
+const MEMORY_LAG: Duration = Duration::from_secs(2);
+
 /// The minimum time between two warnings, so that clients cannot flood the log.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -35,6 +41,7 @@ pub(crate) enum SharedLimit {
     Connections,
     Archives,
     Uploads,
+    Memory,
 }
 
 /// A connection that can give way.
@@ -62,6 +69,9 @@ struct Registry {
     next_id: u64,
     rankings: HashMap<SharedLimit, Ranking>,
     released_at: Option<Instant>,
+    memory_step_at: Option<Instant>,
+    /// When a connection last gave way for lack of memory, or held buffers that it may have to give up.
+    memory_found_at: Option<Instant>,
     warned_at: Option<Instant>,
 }
 
@@ -158,6 +168,20 @@ impl OpenConnections {
         true
     }
 
+    /// Closes some of the connections that make the least progress, unless that has just been done. Returns false if no
+    /// connection can free memory.
+    pub(crate) fn free_memory(&self, metrics: &GatewayMetrics, now: Instant) -> bool {
+        let mut registry = self.lock();
+        let victims = registry.take_memory_victims(now);
+        let found_at = registry.memory_found_at;
+        drop(registry);
+        for (reason, task) in victims {
+            metrics.count_evicted(reason);
+            task.abort();
+        }
+        found_at.is_some_and(|at| now.saturating_duration_since(at) < MEMORY_LAG)
+    }
+
     /// Releases the request permits of all downloads that wait for their clients, ahead of their periodic checks. Does
     /// nothing if that has just been done.
     pub(crate) fn release_slow_downloads(&self, now: Instant) {
@@ -207,14 +231,38 @@ impl Registry {
         if ranking.has_pending { Search::Pending } else { Search::Nobody }
     }
 
-    fn rank(&self, limit: SharedLimit, now: Instant) -> Ranking {
+    fn take_memory_victims(&mut self, now: Instant) -> Vec<(EvictReason, JoinHandle<()>)> {
+        if self.memory_step_at.is_some_and(|at| now.saturating_duration_since(at) < MEMORY_STEP) {
+            return Vec::new();
+        }
+        self.memory_step_at = Some(now);
+        let candidates = self.candidates(SharedLimit::Memory, now);
+        let mut victims = Vec::new();
+        for (id, reason) in rule::choose_for_memory(&candidates) {
+            let Some(open) = self.connections.get_mut(&id) else { continue };
+            let Some(task) = open.task.take() else { continue };
+            open.connection.set_evicted(reason);
+            self.warn(SharedLimit::Memory, reason, now);
+            victims.push((reason, task));
+        }
+        if !victims.is_empty() || candidates.iter().any(|candidate| candidate.progress.is_transfer()) {
+            self.memory_found_at = Some(now);
+        }
+        victims
+    }
+
+    fn candidates(&self, limit: SharedLimit, now: Instant) -> Vec<Candidate> {
         let holders = self.connections.iter().filter(|(_, open)| open.connection.holds(limit));
-        let candidates = Vec::from_iter(holders.map(|(id, open)| Candidate {
+        Vec::from_iter(holders.map(|(id, open)| Candidate {
             id: *id,
             network: open.network,
             age: now.saturating_duration_since(open.opened),
             progress: open.connection.progress(now),
-        }));
+        }))
+    }
+
+    fn rank(&self, limit: SharedLimit, now: Instant) -> Ranking {
+        let candidates = self.candidates(limit, now);
         let has_pending = candidates.iter().any(|candidate| candidate.progress.is_in_grace());
         Ranking { victims: rule::rank(&candidates).into(), has_pending, made: now }
     }

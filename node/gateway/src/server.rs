@@ -270,7 +270,8 @@ impl GatewayServer {
         stop: CancellationToken,
         drain: Box<dyn FnOnce() -> Duration + Send>,
     ) {
-        let upkeep = futures::future::join(
+        let upkeep = futures::future::join3(
+            state.client_limits.watch_memory(),
             reload_lists(Arc::clone(&self.gateway)),
             crate::cache_sizes::follow_shares(self.gateway, signals.replaced.clone()),
         );

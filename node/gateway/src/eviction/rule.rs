@@ -130,6 +130,11 @@ impl Progress {
         self.duration < GRACE
     }
 
+    /// Returns whether the connection holds buffers for a client that it waits for.
+    pub(super) fn is_transfer(self) -> bool {
+        self.activity == Activity::Transfer
+    }
+
     /// Returns why the connection may be evicted, if it may. `holds_most` is whether its address has more than half of all.
     pub(super) fn verdict(self, holds_most: bool) -> Option<EvictReason> {
         if self.is_in_grace() {
@@ -185,6 +190,17 @@ pub(super) fn rank(candidates: &[Candidate]) -> Vec<(u64, EvictReason)> {
     victims.into_iter().map(|((.., id), reason)| (id, reason)).collect()
 }
 
+/// Returns the connections that give way in one step for lack of memory: the first eighth of the slow transfers, which hold
+/// the most, or else of the idle connections. The next measurement shows whether that was enough.
+pub(super) fn choose_for_memory(candidates: &[Candidate]) -> Vec<(u64, EvictReason)> {
+    let mut victims = rank(candidates);
+    let has_slow = victims.iter().any(|(_, reason)| *reason == EvictReason::Slow);
+    let wanted = if has_slow { EvictReason::Slow } else { EvictReason::Idle };
+    victims.retain(|(_, reason)| *reason == wanted);
+    victims.truncate(victims.len().div_ceil(8));
+    victims
+}
+
 #[cfg(test)]
 mod tests {
     use super::Activity::{Head, Idle, Stream, Transfer, Working};
@@ -225,6 +241,21 @@ mod tests {
         ];
         for (rows, expected) in table {
             assert_eq!(order(rows), *expected, "{rows:?}");
+        }
+    }
+
+    #[test]
+    fn for_memory_slow_transfers_give_way_in_steps_and_then_idle_connections() {
+        let table: &[(&[Row], &[u64])] = &[
+            (&[(1, Idle, 9, 0), (2, Transfer, 9, 900), (3, Transfer, 9, 5)], &[2]),
+            (&[(1, Transfer, 9, 0); 9], &[0, 1]),
+            (&[(1, Idle, 9, 0), (2, Transfer, 9, MIN_RATE)], &[0]),
+            (&[(1, Stream, 9, 0), (2, Head, 2, 0), (3, Working, 9, 0)], &[]),
+            (&[(1, Transfer, 9, MIN_RATE); 4], &[]),
+        ];
+        for (rows, expected) in table {
+            let victims = choose_for_memory(&candidates(rows));
+            assert_eq!(Vec::from_iter(victims.iter().map(|(id, _)| *id)), *expected, "{rows:?}");
         }
     }
 

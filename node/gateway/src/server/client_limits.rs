@@ -19,6 +19,9 @@ const BURST: Duration = Duration::from_secs(10);
 /// The `Retry-After` value if a concurrency limit is reached.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
+/// The interval at which memory is freed while no new client asks for it.
+const MEMORY_INTERVAL: Duration = Duration::from_millis(500);
+
 /// The server's limits on connections and requests, in total and for each client.
 pub(super) struct ClientLimits {
     connections: Arc<KeyedLimiter<IpAddr>>,
@@ -77,6 +80,19 @@ impl ClientLimits {
         !self.connections.is_full()
     }
 
+    /// Makes connections give way whenever the process lacks memory. Never returns. Cancel safe.
+    pub(super) async fn watch_memory(&self) {
+        loop {
+            tokio::time::sleep(MEMORY_INTERVAL).await;
+            self.find_memory();
+        }
+    }
+
+    /// Makes connections give way if the process lacks memory. Returns false if it does, and none can.
+    fn find_memory(&self) -> bool {
+        self.overload.check().is_ok() || self.open.free_memory(&self.metrics, Instant::now())
+    }
+
     /// Checks that the socket of a new connection has none of the reserved file descriptors.
     ///
     /// # Errors
@@ -90,13 +106,15 @@ impl ClientLimits {
     /// serve many clients.
     ///
     /// # Errors
-    /// A limit is reached, or the process is overloaded.
+    /// A limit is reached, or the process lacks memory that no connection can free.
     pub(super) fn acquire_connection(
         &self,
         peer: IpAddr,
         is_proxy: bool,
     ) -> Result<ConnectionPermit, Rejection> {
-        self.overload.check().map_err(|_| self.count_rejection(RejectReason::Connections, RETRY_AFTER))?;
+        if !self.find_memory() {
+            return Err(self.count_rejection(RejectReason::Connections, RETRY_AFTER));
+        }
         self.try_acquire_connection(peer, is_proxy).map_err(|limit| match limit {
             LimitReached::Total => self.count_rejection(RejectReason::Connections, RETRY_AFTER),
             LimitReached::Key => self.count_rejection(RejectReason::AddressConnections, RETRY_AFTER),

@@ -48,7 +48,7 @@ impl Evictable for WatchedConnection {
 
     fn holds(&self, limit: SharedLimit) -> bool {
         match limit {
-            SharedLimit::Connections => true,
+            SharedLimit::Connections | SharedLimit::Memory => true,
             SharedLimit::Archives => self.stats.archives.get() > 0,
             SharedLimit::Uploads => self.stats.stored_uploads.get() > 0,
         }

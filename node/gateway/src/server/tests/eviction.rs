@@ -105,3 +105,27 @@ async fn a_response_that_waits_for_its_http2_window_is_not_idle() {
     assert!(server.request(&get_and_close("/")).await.starts_with("HTTP/1.1 200 "));
     assert_eq!(evicted(&server, "slow"), 1.0);
 }
+
+#[tokio::test]
+async fn without_memory_slow_clients_give_way_and_visitors_are_served() {
+    let server = start_small().await;
+    let _working = send_from(&server, 1, &get("/origin")).await;
+    let _slow = send_from(&server, 2, &get("/endless")).await;
+    server.wait_for_metric("pop_gateway_connections", 2.0).await;
+    server.state.limits.overload.set(true);
+    tokio::select! {
+        () = server.state.client_limits.watch_memory() => unreachable!("it never returns"),
+        () = server.wait_for_metric("pop_gateway_connections", 1.0) => {}
+    }
+    assert!(server.request(&get_and_close("/")).await.starts_with("HTTP/1.1 200 "));
+    assert_eq!(evicted(&server, "slow"), 1.0);
+}
+
+#[tokio::test]
+async fn without_memory_visitors_are_rejected_if_no_connection_can_give_way() {
+    let server = start_small().await;
+    let _working = send_from(&server, 1, &get("/origin")).await;
+    server.wait_for_metric("pop_gateway_requests_open", 1.0).await;
+    server.state.limits.overload.set(true);
+    assert!(server.request(&get("/")).await.starts_with("HTTP/1.1 429 "));
+}

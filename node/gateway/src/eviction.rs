@@ -20,8 +20,9 @@ use crate::metrics::{EvictReason, GatewayMetrics};
 /// The time for which a ranking is used.
 const RANKING_PERIOD: Duration = Duration::from_millis(100);
 
-/// The time for which a client waits for room. The grace of a connection may begin only when the limit is reached.
-const MAX_WAIT: Duration = GRACE.saturating_mul(2);
+/// The time for which a client waits for room. The grace of a connection may begin only when the limit is reached, and
+/// begins again when a slow upload has its origin and starts to wait for its client.
+const MAX_WAIT: Duration = GRACE.saturating_mul(3);
 
 /// The maximum number of connections that give way to one client. Another client can take the room that one leaves.
 const MAX_VICTIMS: usize = 4;

@@ -12,12 +12,13 @@ pub(super) struct Attempts {
 }
 
 impl Attempts {
-    /// Counts a request, and prints the first line of the first error.
+    /// Counts a request, and prints the beginning of the first error. Its headers tell which limit has refused it.
     pub(super) fn record<T>(&mut self, result: Result<T>) -> Option<T> {
         self.total += 1;
         if let Err(error) = &result {
             if self.failed == 0 {
-                eprintln!("  {}", format!("{error:#}").lines().next().unwrap_or_default());
+                let text = format!("{error:#}");
+                eprintln!("  {}", Vec::from_iter(text.lines().take(12)).join(" | "));
             }
             self.failed += 1;
         }

@@ -19,6 +19,12 @@ const BURST: Duration = Duration::from_secs(10);
 /// The `Retry-After` value if a concurrency limit is reached.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
+/// The time after which an upload to a handler counts as a connection if it waits for its client.
+pub(super) const SLOW_UPLOAD: Duration = Duration::from_secs(1);
+
+/// The same while many requests are open. A flood of slow uploads would take all permits within [`SLOW_UPLOAD`].
+const SLOW_UPLOAD_WHEN_BUSY: Duration = Duration::from_millis(20);
+
 /// The interval at which memory is freed while no new client asks for it.
 const MEMORY_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -32,6 +38,8 @@ pub(super) struct ClientLimits {
     /// The open streams of clients behind trusted proxies, whose connections have no limit for an address.
     proxied_streams: Arc<KeyedLimiter<IpAddr>>,
     requests: Arc<KeyedLimiter<IpAddr>>,
+    /// The number of open requests above which [`SLOW_UPLOAD_WHEN_BUSY`] applies.
+    busy_requests: usize,
     /// `None` if the rate is not limited.
     request_rate: Option<RateLimiter<IpAddr>>,
     overload: Overload,
@@ -69,6 +77,7 @@ impl ClientLimits {
             stream_ceiling: effective_client_limit(usize::MAX, limits.connections),
             proxied_streams: limiter(limits.connections, limits.connections_per_address),
             requests: limiter(limits.requests, limits.requests_per_address),
+            busy_requests: limits.requests.div_ceil(4),
             request_rate: NonZeroU32::new(limits.rate_per_address).map(|rate| RateLimiter::new(rate, BURST)),
             overload: limits.overload.clone(),
             metrics,
@@ -177,6 +186,12 @@ impl ClientLimits {
         Ok(RequestPermit { permit, metrics: self.metrics.clone() })
     }
 
+    /// Returns the time for which an upload that waits for its client may keep its request permit.
+    pub(super) fn slow_upload_time(&self) -> Duration {
+        let open = usize::try_from(self.metrics.open_requests().get()).unwrap_or_default();
+        if open > self.busy_requests { SLOW_UPLOAD_WHEN_BUSY } else { SLOW_UPLOAD }
+    }
+
     /// Counts and returns a rejection.
     fn count_rejection(&self, reason: RejectReason, retry_after: Duration) -> Rejection {
         self.metrics.count_rejected(reason);
@@ -246,6 +261,18 @@ mod tests {
         assert!(limits.acquire_connection(address("192.0.2.3"), false).is_ok());
         limits.overload.set(true);
         assert!(limits.acquire_connection(address("192.0.2.3"), false).is_err());
+    }
+
+    #[test]
+    fn slow_uploads_keep_only_a_quarter_of_the_request_permits_for_long() {
+        let limits = ClientLimits::new(&limits(), GatewayMetrics::new());
+        let mut permits = Vec::new();
+        for (host, expected) in [(1, SLOW_UPLOAD), (2, SLOW_UPLOAD), (3, SLOW_UPLOAD_WHEN_BUSY)] {
+            permits.push(limits.acquire_request(IpAddr::from([192, 0, 2, host]), Instant::now()).unwrap());
+            assert_eq!(limits.slow_upload_time(), expected, "{host}");
+        }
+        permits.clear();
+        assert_eq!(limits.slow_upload_time(), SLOW_UPLOAD);
     }
 
     #[test]

@@ -19,7 +19,7 @@ use crate::extensions::{ClientConnection, NoTimeLimit, Relayed, RequestTransport
 use crate::headers::{X_REQUEST_ID, has_directive};
 use crate::metrics::RejectReason;
 use crate::peer::Peer;
-use crate::server::client_limits::Rejection;
+use crate::server::client_limits::{Rejection, SLOW_UPLOAD};
 use crate::server::http2_streams::StreamStats;
 use crate::server::metered_stream::ConnectionStats;
 use crate::server::metered_stream::request_record::{RequestHead, RequestRecord};
@@ -30,9 +30,6 @@ use crate::server::{ServerState, request_body};
 
 /// The maximum size of a request head in bytes; larger ones are rejected with status 431.
 pub(super) const MAX_HEAD: usize = 64 * 1024;
-
-/// The time after which an upload to a handler counts as a connection if it waits for its client.
-const SLOW_UPLOAD: Duration = Duration::from_secs(1);
 
 /// The `Retry-After` value once the monthly traffic cap is reached. The operator may raise the cap at any time.
 const TRAFFIC_RETRY_AFTER: Duration = Duration::from_secs(3600);
@@ -168,13 +165,17 @@ impl RequestContext {
         record: &mut RequestRecord,
     ) -> Response<Body> {
         let mut response = pin!(self.call_handler(request, peer, id));
+        let mut period = self.state.client_limits.slow_upload_time();
         loop {
-            if let Ok(response) = tokio::time::timeout(SLOW_UPLOAD, response.as_mut()).await {
+            if let Ok(response) = tokio::time::timeout(period, response.as_mut()).await {
                 return response;
             }
             if upload.is_for_handler.load(Ordering::Relaxed) && upload.is_waiting.load(Ordering::Relaxed) {
                 self.remove_time_limit();
                 self.count_as_connection(record);
+                period = SLOW_UPLOAD;
+            } else if upload.ended.get().is_some() {
+                period = SLOW_UPLOAD;
             }
         }
     }

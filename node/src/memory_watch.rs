@@ -97,6 +97,7 @@ async fn watch_memory(node: NodeState) {
         if applied.replace(shares) != Some(shares) || is_tight {
             node.memory.gateway.send_replace(shares.gateway);
             pop_zones::internal::set_entry_memory(&node.zones, shares.entries.as_usize());
+            pop_zones::internal::set_fill_memory(&node.zones, shares.fills.as_usize());
         }
         if is_tight && let Some(release) = RELEASE_PAGES.get() {
             release();

@@ -18,6 +18,8 @@ const OBJECT_MEMORY: u64 = 100;
 const ENTRIES: ByteCount = mib(24);
 /// The least memory for entries. With less, fetches wait for the disk one by one.
 const MIN_ENTRIES: ByteCount = mib(1);
+/// The least memory for bodies that zones are storing, so that a node under pressure still stores a few at once.
+const MIN_FILLS: ByteCount = mib(8);
 /// The full size of the cache of a state database.
 const STATE: ByteCount = mib(24);
 
@@ -42,6 +44,8 @@ pub(crate) struct Shares {
     pub(crate) gateway: GatewayMemory,
     /// The entries of zones, with their small bodies.
     pub(crate) entries: ByteCount,
+    /// The bodies that zones store while they arrive. It has no full size, because zones limit their number too.
+    pub(crate) fills: ByteCount,
     /// The cache of each state database.
     pub(crate) state: ByteCount,
 }
@@ -109,6 +113,7 @@ impl Shares {
                 send: fixed(full.send),
             },
             entries: elastic(ENTRIES).max(MIN_ENTRIES),
+            fills: ByteCount::new((budget.spare().get() / 4) >> halvings).max(MIN_FILLS),
             state: fixed(STATE),
         }
     }
@@ -156,10 +161,20 @@ mod tests {
             (128, 4, [256, 224, 4096, 1024, 3072]),
             (0, 0, [2048, 1792, 2048, 1536, 1536]),
         ] {
-            let Shares { gateway, entries, state } =
+            let Shares { gateway, entries, state, .. } =
                 Shares::of(Budget { size: mib(size), source: Setting }, halvings);
             let shares = [gateway.prepared, gateway.content, gateway.send, entries, state];
             assert_eq!(shares.map(|share| share.get() >> 10), expected, "{size} MiB, {halvings}");
+        }
+    }
+
+    #[test]
+    fn bodies_that_are_being_stored_get_a_quarter_of_the_spare_memory() {
+        for (size, halvings, expected) in
+            [(128, 0, 16), (128, 4, 8), (1024, 0, 240), (1024, 2, 60), (0, 0, 8)]
+        {
+            let shares = Shares::of(Budget { size: mib(size), source: ControlGroup }, halvings);
+            assert_eq!(shares.fills, mib(expected), "{size} MiB, {halvings}");
         }
     }
 

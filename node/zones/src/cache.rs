@@ -39,9 +39,11 @@ use crate::zone::ActiveZone;
 pub(crate) const MAX_COMMITS: usize = 512;
 /// How long nothing is stored after the store was full.
 const FULL_PAUSE: Duration = Duration::from_secs(10);
-/// The number of bodies that are stored while they arrive, each with up to a leaf in memory. Further ones are only relayed.
-/// One zone can have 256 of them.
+/// The number of bodies that are stored while they arrive, if the memory suffices. Further ones are only relayed. One zone can
+/// have 256 of them.
 const MAX_FILLS: usize = 384;
+/// The memory of such a body in bytes: the leaf that arrives, and its copy for the store.
+const FILL_MEMORY: usize = 2 << 20;
 /// The number of WebSockets to holders. Each is a request on the connection to its holder, which must have room for others.
 const MAX_TUNNELS: usize = 3072;
 /// The number of chunks of arriving bodies that are read at once. Further readers wait outside of the pool, so that a
@@ -208,6 +210,11 @@ impl Cache {
     pub(crate) fn max_body(&self, is_declared: bool) -> u64 {
         let space = self.space.load(Ordering::Relaxed);
         if is_declared { space / 2 } else { self.limits.undeclared.min(space / 8) }
+    }
+
+    /// Sets the memory for the bodies that are stored while they arrive, in bytes. Those that have begun go on.
+    pub(crate) fn set_fill_memory(&self, size: usize) {
+        self.fills.set_limit((size / FILL_MEMORY).min(MAX_FILLS));
     }
 
     /// Returns whether a body would probably not be stored.

@@ -425,6 +425,11 @@ pub fn set_entry_memory(zones: &Zones, size: usize) {
     zones.cache.entries.set_max_memory(size);
 }
 
+/// Sets the memory for the bodies that all zones store while they arrive, in bytes. Further ones are relayed.
+pub fn set_fill_memory(zones: &Zones, size: usize) {
+    zones.cache.set_fill_memory(size);
+}
+
 /// Returns the name of each zone with its path, whether it is for the cluster, and its counters.
 pub fn zone_counters(zones: &Zones) -> Vec<(String, bool, Arc<HostCounters>)> {
     let of = |zone: &ActiveZone| (zone.config.label(), zone.is_for_cluster(), Arc::clone(&zone.counters));

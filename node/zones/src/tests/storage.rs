@@ -116,3 +116,29 @@ async fn a_store_that_is_full_of_staged_blocks_still_serves() {
     }
     assert_eq!(file.lock().requests.len(), 2);
 }
+
+#[tokio::test]
+async fn bodies_beyond_the_memory_for_fills_are_relayed() {
+    let origin = Origin::new().await;
+    let node = Node::new(&origin);
+    // One zone gets two of three fills.
+    crate::internal::set_fill_memory(&node.zones, 6 * MIB);
+    let data = content(MIB, 0);
+    let mut open = Vec::new();
+    for number in 0..3 {
+        let request = node.begin(&format!("/{number}"), "");
+        let mut exchange = origin.next().await;
+        exchange.send_head(200, &format!("content-length: {MIB} | {FRESH}")).await;
+        exchange.send(&data[..1000]).await;
+        eventually(|| request.is_finished()).await;
+        open.push((request, exchange));
+    }
+    for (request, mut exchange) in open {
+        let (is_sent, answer) = tokio::join!(exchange.send(&data[1000..]), finish(request));
+        assert!(is_sent && answer.is(200, &data));
+    }
+    node.wait_for_bodies(2).await;
+    for (target, count) in [("/0", 1), ("/1", 1), ("/2", 0)] {
+        assert_eq!(node.count_stored(target).await, count, "{target}");
+    }
+}

@@ -16,7 +16,7 @@ use pop_ilp::Timestamp;
 use pop_rpc::{CheckStatus, Error, ErrorCode, Finding};
 use pop_settlement::internal::{WebhookResponse, post_message, retry_delay};
 use pop_task::{error_chain, unix_seconds};
-use pop_trade::internal::{MemberProfile, RosterEntry};
+use pop_trade::internal::RosterEntry;
 use tokio::sync::watch;
 
 use self::tracker::{Journal, Key, Observation, Tracker};
@@ -221,14 +221,13 @@ fn observation(problem: &Problem, is_reporter: bool) -> Observation {
     }
 }
 
-/// Returns whether this node reports missing members: it is the first of those that it reaches and that send alerts. So each
-/// part of a divided cluster has a reporter.
+/// Returns whether this node reports missing members: it is the first of those that it reaches and that are known to send
+/// alerts. So each part of a divided cluster has a reporter.
 fn is_reporter(members: &[RosterEntry]) -> bool {
-    // Members with a seed may have no record, but they share their settings.
-    let has_alerts =
-        |profile: &MemberProfile| profile.has_alerts || (profile.has_seed && profile.addresses.is_empty());
+    // A member of a seed may have no record. It does not count then, because it may lack `alert_url`, and a second message is
+    // better than none.
     let reporters =
-        members.iter().filter(|member| member.is_own || (member.is_reachable && has_alerts(&member.profile)));
+        members.iter().filter(|member| member.is_own || (member.is_reachable && member.profile.has_alerts));
     // A home comes last, because it does not notice that another home is missing.
     let is_home = |member: &RosterEntry| !member.profile.has_seed && member.profile.addresses.is_empty();
     reporters.min_by_key(|member| (is_home(member), member.peer)).is_none_or(|first| first.is_own)
@@ -251,7 +250,7 @@ fn host_name() -> String {
 #[cfg(test)]
 mod tests {
     use pop_net::PeerId;
-    use pop_trade::internal::MemberRelation;
+    use pop_trade::internal::{MemberProfile, MemberRelation};
 
     use super::*;
 
@@ -259,7 +258,8 @@ mod tests {
     fn each_part_of_a_cluster_has_one_reporter() {
         let mut peers = [(); 3].map(|()| PeerId::random());
         peers.sort();
-        // The members in the order of their IDs: this Own node, one with Alerts, one without (Quiet), a Home, or a Missing one.
+        // The members in the order of their IDs: this Own node, one with Alerts, one without (Quiet), a Home, a Missing one,
+        // or one of the Seed without a record.
         for (states, expected) in [
             ("OAM", true),
             ("AOM", false),
@@ -268,13 +268,19 @@ mod tests {
             ("MMO", true),
             ("QOM", true),
             ("HOM", true),
+            ("SOM", true),
+            ("SMO", true),
+            ("SAO", false),
         ] {
             let member = |(state, peer): (char, PeerId)| RosterEntry {
                 number: 0,
                 peer,
                 profile: MemberProfile {
-                    addresses: (state != 'H').then(multiaddr::Multiaddr::empty).into_iter().collect(),
-                    has_alerts: state != 'Q',
+                    addresses: Vec::from_iter(
+                        (!matches!(state, 'H' | 'S')).then(multiaddr::Multiaddr::empty),
+                    ),
+                    has_seed: state == 'S',
+                    has_alerts: !matches!(state, 'Q' | 'S'),
                     ..MemberProfile::default()
                 },
                 relation: MemberRelation { has_seed: false, is_near: false },

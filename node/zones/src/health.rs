@@ -11,11 +11,15 @@ const PROBE_PERIOD: Duration = Duration::from_secs(1);
 /// The number of requests that a silent origin gets in each period. With only one, a URL that always hangs could keep
 /// all others from showing that the origin works.
 const PROBES: u8 = 4;
+/// How long requests may get no answer at all before the origin may hang. A zone's timeout would show that too late.
+const LONG_WAIT: Duration = Duration::from_secs(5);
 
 /// What the last requests have shown about an origin.
 #[derive(Debug, Default)]
 pub(crate) struct OriginHealth {
     answered: Option<Instant>,
+    /// When the first request after the last answer was sent.
+    asked: Option<Instant>,
     timeouts: Option<Timeouts>,
     /// The end of the current period, and the number of its probes.
     probes: Option<(Instant, u8)>,
@@ -59,8 +63,14 @@ impl OriginHealth {
         self.current(now).is_some_and(|timeouts| timeouts.count >= MAX_TIMEOUTS)
     }
 
+    /// Returns whether a request was sent long ago, and the origin has answered nothing since.
+    pub(crate) fn may_hang(&self, now: Instant) -> bool {
+        self.asked.is_some_and(|asked| now >= asked + LONG_WAIT)
+    }
+
     /// Returns whether a request may be sent, and counts it if it is a probe.
     pub(crate) fn admit(&mut self, now: Instant) -> bool {
+        self.asked.get_or_insert(now);
         if !self.is_silent(now) {
             return true;
         }
@@ -94,6 +104,20 @@ mod tests {
             assert_eq!((0..9).filter(|_| health.admit(at(now))).count(), admitted, "{answer} {now}");
             assert!(health.admit(at(now + 1)));
         }
+    }
+
+    #[test]
+    fn an_origin_may_hang_from_a_long_wait_until_any_answer() {
+        let mut health = OriginHealth::default();
+        let start = Instant::now();
+        let later = start + LONG_WAIT;
+        assert!(!health.may_hang(later));
+        assert!(health.admit(start));
+        assert!(!health.may_hang(start));
+        assert!(health.admit(later));
+        assert!(health.may_hang(later));
+        health.on_answer(later);
+        assert!(!health.may_hang(later + LONG_WAIT));
     }
 
     #[test]

@@ -203,7 +203,7 @@ async fn try_origins(
         let status = result.as_ref().map_or(StatusCode::BAD_GATEWAY, Response::status);
         let is_limited = zone.source.is_limited_by(status);
         let has_failed = status.as_u16() >= 500 || is_limited;
-        zone.count_origin_request(has_failed, body.active().elapsed());
+        zone.count_origin_request(request.target.path(), has_failed, body.active().elapsed());
         match result {
             Ok(response) if zone.is_checked() && matches!(status.as_u16(), 502..=504) => {
                 faults.push(format!("{origin}: it answers {status}"));

@@ -23,7 +23,9 @@ pub(crate) struct ZoneState {
     pub(crate) health: Mutex<OriginHealth>,
     /// The number of the last requests to the origin that have all failed.
     pub(crate) errors_in_a_row: AtomicU64,
-    /// The same for the last bodies, whose heads were good.
+    /// The hash of their path, if they all have the same one and it is not the start page.
+    pub(crate) broken_path: Mutex<Option<u64>>,
+    /// The number of the last bodies that were all cut off, whose heads were good.
     pub(crate) cuts_in_a_row: AtomicU64,
     /// Why the last request to the origin got no response.
     pub(crate) last_error: Mutex<Option<OriginError>>,
@@ -31,8 +33,8 @@ pub(crate) struct ZoneState {
     pub(crate) start_page_error: Mutex<Option<StatusCode>>,
     /// Whether a request or a probe has shown the state of the origin.
     pub(crate) is_known: AtomicBool,
-    /// When the next probe is due, while one is needed.
-    pub(crate) next_probe: Mutex<Option<Instant>>,
+    /// The next probe, while one is needed.
+    pub(crate) next_probe: Mutex<Option<PlannedProbe>>,
     /// The warning that `s-maxage` cancels other directives.
     pub(crate) stale_warning: Once,
     /// The addresses from which `PURGE` is accepted.
@@ -43,6 +45,14 @@ pub(crate) struct ZoneState {
     paused: Mutex<HashMap<u32, Instant>>,
     /// When this node last checked whether it reaches an origin that a member does not.
     checked: Mutex<Option<Instant>>,
+}
+
+/// The time of a probe.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PlannedProbe {
+    pub(crate) due: Instant,
+    /// The time since the previous probe, or since the doubt began.
+    pub(crate) delay: Duration,
 }
 
 /// The reason why a zone got no usable response, for the operator.
@@ -75,6 +85,7 @@ impl ZoneState {
             holders_missing: Mutex::default(),
             health: Mutex::default(),
             errors_in_a_row: AtomicU64::new(0),
+            broken_path: Mutex::default(),
             cuts_in_a_row: AtomicU64::new(0),
             last_error: Mutex::default(),
             start_page_error: Mutex::default(),
@@ -90,6 +101,11 @@ impl ZoneState {
     /// Returns the number of the last requests whose heads or bodies have all failed.
     pub(crate) fn failures_in_a_row(&self) -> u64 {
         self.errors_in_a_row.load(Ordering::Relaxed).max(self.cuts_in_a_row.load(Ordering::Relaxed))
+    }
+
+    /// Returns whether the last errors are those of the start page, or of several paths.
+    pub(crate) fn has_general_errors(&self) -> bool {
+        self.errors_in_a_row.load(Ordering::Relaxed) > 0 && self.broken_path.lock().is_none()
     }
 
     pub(crate) fn is_origin_silent(&self) -> bool {

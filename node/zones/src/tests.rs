@@ -21,6 +21,7 @@ mod origins;
 mod own_requests;
 mod policies;
 mod pools;
+mod probes;
 mod purge_requests;
 mod purges;
 mod relaying;

@@ -204,8 +204,8 @@ impl ActiveZone {
         self.source.allows(method) && !(has_headers && is_echoed)
     }
 
-    /// Counts a request to the origin, whose response began or failed after `time`.
-    pub(crate) fn count_origin_request(&self, has_failed: bool, time: Duration) {
+    /// Counts a request to the origin for this path, whose response began or failed after `time`.
+    pub(crate) fn count_origin_request(&self, path: &str, has_failed: bool, time: Duration) {
         self.counters.count_origin(|counts| {
             counts.origin_requests += 1;
             counts.origin_errors += u64::from(has_failed);
@@ -213,7 +213,14 @@ impl ActiveZone {
         });
         self.state.is_known.store(true, Ordering::Relaxed);
         if has_failed {
-            self.state.errors_in_a_row.fetch_add(1, Ordering::Relaxed);
+            let hash = (path != self.config.path()).then(|| short_hash(path.as_bytes()));
+            let mut broken_path = self.state.broken_path.lock();
+            let is_first = self.state.errors_in_a_row.fetch_add(1, Ordering::Relaxed) == 0;
+            if is_first {
+                *broken_path = hash;
+            } else if *broken_path != hash {
+                *broken_path = None;
+            }
         } else {
             self.state.errors_in_a_row.store(0, Ordering::Relaxed);
             *self.state.start_page_error.lock() = None;

@@ -1,12 +1,13 @@
 //! The probe of an origin that has failed, or that nothing is known about.
 //!
-//! Only an HTTP origin that has failed gets a request. All others get a connection without one, which neither costs money at
-//! a bucket nor counts for the rate limit of a registry.
+//! Only an HTTP origin that has failed or may hang gets requests. All others get a connection without one, which neither costs
+//! money at a bucket nor counts for the rate limit of a registry.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use futures::future::join_all;
 use http::{Method, Request, StatusCode};
 use pop_gateway::hosts::Body;
 use pop_rpc::OriginCause;
@@ -19,12 +20,17 @@ use crate::failure::Failure;
 use crate::source::{Source, web_url};
 use crate::zone::ActiveZone;
 
-/// How long a probe waits for each origin.
+/// How long a probe waits for each connection or response.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an error stays that no probe can repeat, such as the 429 of a registry.
 const ERROR_LIFETIME: Duration = Duration::from_secs(60);
 /// The number of errors in a row after which the start page shows whether they concern more than their URLs.
 const ERRORS_IN_A_ROW: u64 = 3;
+/// The file that shows whether more than the start page fails. Any site expects requests for it, and a 404 is a good answer.
+const SECOND_PAGE: &str = "robots.txt";
+
+/// The result of a probe, with the status of the response if that is a failure.
+type Probed = Result<Option<StatusCode>, NoResponse>;
 
 /// Returns whether the state of the origins of a zone is in doubt.
 pub(crate) fn needs_probe(zone: &ActiveZone) -> bool {
@@ -48,15 +54,17 @@ pub(crate) async fn probe_origins(origins: Arc<OriginClient>, zone: Arc<ActiveZo
     // A fault of this node says nothing about the origins.
     let Ok(client) = origins.client(PoolKey::of(&zone, Some(name))).await else { return };
     let Ok(own_headers) = zone.request_headers().await else { return };
-    let mut head = check_request(&zone, name, own_headers);
-    *head.method_mut() = Method::HEAD;
+    let head = check_request(&zone, name, own_headers);
     let sends_request = matches!(zone.source, Source::Http) && has_failed(&zone);
-    let mut results = Vec::new();
+    // All at once, so that the timeouts of several origins do not add up.
+    let mut probes = Vec::new();
     for origin in &zone.origins {
-        results.push(probe(&client, &zone, origin, &head, sends_request).await);
+        probes.push(probe(&client, &zone, origin, &head, sends_request));
     }
-    if !results.iter().any(|result| result.as_ref().is_err_and(|error| error.failure == Failure::TrafficCap))
-    {
+    let results = join_all(probes).await;
+    // A visitor may have got a good response while the probe waited.
+    let is_outdated = sends_request && !has_failed(&zone);
+    if !is_outdated && !results.iter().any(|result| has_failure(result, &Failure::TrafficCap)) {
         record(&zone, &results, sends_request);
     }
 }
@@ -65,19 +73,24 @@ fn has_failed(zone: &ActiveZone) -> bool {
     zone.state.last_error.lock().is_some()
         || zone.state.start_page_error.lock().is_some()
         || zone.state.failures_in_a_row() >= ERRORS_IN_A_ROW
+        || (matches!(zone.source, Source::Http) && zone.state.health.lock().may_hang(Instant::now()))
 }
 
-/// Returns the status of the start page if that was requested and is a failure.
+fn has_failure(result: &Probed, failure: &Failure) -> bool {
+    result.as_ref().is_err_and(|error| error.failure == *failure)
+}
+
+/// Probes one origin. A failure that concerns only `HEAD`, or only the start page, does not count.
 async fn probe(
     client: &ConnectionPool,
     zone: &ActiveZone,
     origin: &str,
     head: &Request<()>,
     sends_request: bool,
-) -> Result<Option<StatusCode>, NoResponse> {
+) -> Probed {
     let url = zone.url_at(origin, zone.config.path()).ok().or_else(|| web_url(origin).parse().ok());
     let Some(url) = url else { return Ok(None) };
-    let head = for_origin(zone, head, origin, url);
+    let mut head = for_origin(zone, head, origin, url);
     if !sends_request {
         return match tokio::time::timeout(TIMEOUT, client.test_connection(&head)).await {
             Ok(result) => result.map(|()| None).map_err(|error| to_no_response(&error)),
@@ -87,6 +100,29 @@ async fn probe(
             }
         };
     }
+    *head.method_mut() = Method::HEAD;
+    let result = ask(client, zone, &head).await;
+    if matches!(result, Ok(None) | Err(NoResponse { is_unsent: true, .. })) {
+        return result;
+    }
+    *head.method_mut() = Method::GET;
+    let result = ask(client, zone, &head).await;
+    // A web server still sends its files while the application behind it is down. So the second page is not requested after a
+    // timeout, or if more than one URL fails for visitors.
+    if matches!(result, Ok(None))
+        || has_failure(&result, &Failure::TimedOut)
+        || zone.state.has_general_errors()
+    {
+        return result;
+    }
+    let target = format!("{}/{SECOND_PAGE}", zone.config.path().trim_end_matches('/'));
+    let Ok(url) = zone.url_at(origin, &target) else { return result };
+    *head.uri_mut() = url;
+    if matches!(ask(client, zone, &head).await, Ok(None)) { Ok(None) } else { result }
+}
+
+/// Sends one request of a probe, and reads only the head of its response.
+async fn ask(client: &ConnectionPool, zone: &ActiveZone, head: &Request<()>) -> Probed {
     let body = RequestBody::new(Body::empty());
     match exchange(client, || head.clone(), &body, true, TIMEOUT).await {
         // A server without `HEAD` answers 501.
@@ -100,7 +136,7 @@ async fn probe(
 }
 
 /// Records the results, which are in the order of the origins.
-fn record(zone: &ActiveZone, results: &[Result<Option<StatusCode>, NoResponse>], has_sent_request: bool) {
+fn record(zone: &ActiveZone, results: &[Probed], has_sent_request: bool) {
     let state = &zone.state;
     let now = Instant::now();
     state.is_known.store(true, Ordering::Relaxed);

@@ -9,10 +9,13 @@ use futures::stream::FuturesUnordered;
 
 use super::Zones;
 use crate::origin::{needs_probe, probe_origins};
+use crate::state::PlannedProbe;
 use crate::zone::ActiveZone;
 
-/// How long a doubt lasts before the first probe, and the time between two. On a busy zone, visitors end it sooner.
+/// How long a doubt lasts before the first probe. On a busy zone, visitors end it sooner.
 const DELAY: Duration = Duration::from_secs(10);
+/// The time between two probes doubles up to this, with which a recovery still shows within a minute.
+const MAX_DELAY: Duration = Duration::from_secs(40);
 /// The time between two rounds.
 const PERIOD: Duration = Duration::from_secs(1);
 /// The number of probes that run at once, and so the most that begin in one round.
@@ -47,18 +50,19 @@ pub fn unconfirmed_errors(zones: &Zones) -> BTreeSet<(String, String)> {
 }
 
 /// Returns at most `count` zones whose probes are due, those that have waited longest first, and plans their next probes.
-fn take_due(zones: &Zones, count: usize, now: Instant) -> Vec<Arc<ActiveZone>> {
+pub(crate) fn take_due(zones: &Zones, count: usize, now: Instant) -> Vec<Arc<ActiveZone>> {
     let mut due = Vec::new();
     for handler in zones.table.read().handlers.iter() {
         let is_needed = needs_probe(&handler.zone);
         let mut planned = handler.zone.state.next_probe.lock();
-        *planned = is_needed.then(|| planned.unwrap_or(now + DELAY));
-        due.extend(planned.filter(|time| *time <= now).map(|time| (time, Arc::clone(&handler.zone))));
+        *planned = is_needed.then(|| planned.unwrap_or(PlannedProbe { due: now + DELAY, delay: DELAY }));
+        due.extend(planned.filter(|probe| probe.due <= now).map(|probe| (probe, Arc::clone(&handler.zone))));
     }
-    due.sort_by_key(|(time, _)| *time);
+    due.sort_by_key(|(probe, _)| probe.due);
     due.truncate(count);
-    for (_, zone) in &due {
-        *zone.state.next_probe.lock() = Some(now + DELAY);
+    for (probe, zone) in &due {
+        let delay = (probe.delay * 2).min(MAX_DELAY);
+        *zone.state.next_probe.lock() = Some(PlannedProbe { due: now + delay, delay });
     }
     due.into_iter().map(|(_, zone)| zone).collect()
 }

@@ -11,8 +11,8 @@ use pop_gateway::internal::Outcomes;
 use self::window::Window;
 pub(crate) use self::window::{FailedShare, INTERVAL, WINDOW};
 
-/// How long descriptors must be lacking to be a problem. A burst of connections ends sooner.
-const MIN_DESCRIPTOR_LACK: Duration = Duration::from_secs(10);
+/// How long memory or descriptors must be lacking to be a problem. A burst of connections ends sooner.
+const MIN_LACK: Duration = Duration::from_secs(10);
 /// How long memory may be lacking before the node asks for a restart.
 const MAX_MEMORY_LACK: Duration = Duration::from_secs(300);
 /// The time without an answer of the store and the network from which the node hangs.
@@ -58,7 +58,7 @@ struct Observed {
 impl Shortage {
     pub(crate) fn message(self) -> String {
         match self {
-            Self::Memory => "the node refuses connections, because it lacks memory".to_owned(),
+            Self::Memory => "the node closes or refuses connections, because it lacks memory".to_owned(),
             Self::Descriptors => "the node refuses connections, because it lacks file descriptors".to_owned(),
             Self::Hang(time) => format!("store and network have not answered for {} s", time.as_secs()),
         }
@@ -106,8 +106,8 @@ impl Vitals {
     /// Returns what the node lacks.
     pub(crate) fn shortages(&self, now: Instant) -> Vec<Shortage> {
         let observed = self.lock();
-        let memory = observed.lacks_memory_since.map(|_| Shortage::Memory);
-        let descriptors = age_from(observed.lacks_descriptors_since, MIN_DESCRIPTOR_LACK, now);
+        let memory = age_from(observed.lacks_memory_since, MIN_LACK, now).map(|_| Shortage::Memory);
+        let descriptors = age_from(observed.lacks_descriptors_since, MIN_LACK, now);
         let hang = age_from(observed.answered, MIN_HANG, now).map(Shortage::Hang);
         [memory, descriptors.map(|_| Shortage::Descriptors), hang].into_iter().flatten().collect()
     }
@@ -138,7 +138,8 @@ mod tests {
         let hang = |seconds| Some(Shortage::Hang(Duration::from_secs(seconds)));
         for (lacks_memory, lacks_descriptors, hangs, seconds, shortage, fatal) in [
             (false, false, false, 1000, None, None),
-            (true, false, false, 0, Some(Shortage::Memory), None),
+            (true, false, false, 9, None, None),
+            (true, false, false, 10, Some(Shortage::Memory), None),
             (true, false, false, 300, Some(Shortage::Memory), Some(Shortage::Memory)),
             (false, true, false, 9, None, None),
             (false, true, false, 1000, Some(Shortage::Descriptors), None),

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use pop_node::internal::{fallback_cause, last_start_error};
 use pop_platform::process::{has_ended, has_same_mounts};
+use pop_rpc::internal::is_starting;
 use pop_rpc::socket::is_locked;
 use pop_rpc::{Client, Error, ErrorCode, Watch};
 use serde::de::DeserializeOwned;
@@ -12,7 +13,6 @@ use serde::de::DeserializeOwned;
 use crate::failure::CommandFailure;
 use crate::output::Output;
 use crate::progress::ProgressDisplay;
-use crate::starting::is_starting;
 
 /// The interval at which the state of another process is polled.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);

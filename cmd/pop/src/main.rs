@@ -47,7 +47,6 @@ mod sim;
 mod site;
 mod spool;
 mod start;
-mod starting;
 mod systemd;
 mod transfers;
 mod unit_flags;

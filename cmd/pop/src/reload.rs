@@ -1,5 +1,6 @@
 //! `reload`: makes the daemon apply the changes of `config.toml`.
 
+use pop_rpc::internal::is_starting;
 use pop_rpc::{Client, Error, ErrorCode, Finding, NoParams, ReloadResult};
 
 use crate::client;
@@ -8,7 +9,6 @@ use crate::errors::{commands_with_repo, daemon_error};
 use crate::output::{fields, print_note, print_warning};
 use crate::paths::command_for;
 use crate::released::is_unknown_call;
-use crate::starting::is_starting;
 
 /// Returns whether the daemon could start with the file. Returns `None` if none runs, or if its version cannot tell.
 pub(crate) async fn ask_daemon(context: &Context) -> Option<Result<(), Error>> {

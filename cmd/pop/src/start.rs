@@ -12,6 +12,7 @@ use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use pop_node::config::{Config, LockedConfigFile, LogLevel, SETTINGS, SettingInfo};
 use pop_node::daemon::{Ready, Stopped};
 use pop_node::internal::{StartAttempt, run_with_sockets, set_next_program};
+use pop_rpc::internal::Starting;
 use pop_rpc::{Error, ErrorCode};
 use pop_update::Installation;
 use tokio::sync::oneshot;
@@ -23,7 +24,6 @@ use crate::interrupt::until_interrupted;
 use crate::output;
 use crate::paths::{command_for, to_absolute};
 use crate::restart::{kept_sockets, replace_process};
-use crate::starting::Starting;
 use crate::update::roll_back_if_failing;
 
 /// The arguments of `pop start` and `pop relay`.

@@ -55,6 +55,7 @@ mod sent_event;
 #[cfg(feature = "server")]
 mod server;
 pub mod socket;
+mod starting;
 mod target;
 mod text;
 mod ticket;
@@ -64,6 +65,7 @@ mod warnings;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::diagnosis::SubjectFinding;
+    pub use crate::starting::{Starting, is_starting};
     pub use crate::ticket::join::JoinTicket;
     pub use crate::warnings::{
         CONTINUE_HINT, NO_GATEWAY, delivery_warnings, unconfirmed_purge_warning, unconfirmed_warning,

@@ -9,6 +9,7 @@ use pop_node::Node;
 use pop_node::config::{Config, SETTINGS};
 use pop_node::internal::{DOWNLOAD_FOLDER, is_disk_full};
 use pop_node::signals::Signals;
+use pop_rpc::internal::is_starting;
 use pop_rpc::socket::is_locked;
 use pop_rpc::{Error, ErrorCode, EventCause, Target, TicketAccess};
 
@@ -17,7 +18,6 @@ use crate::context::Context;
 use crate::errors::{self, config_error};
 use crate::failure::CommandFailure;
 use crate::output;
-use crate::starting::is_starting;
 
 /// The settings that environment variables can change. All other variables are meant for the user's own node, and would
 /// give the temporary one its keys, ports or bucket.

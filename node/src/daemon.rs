@@ -297,7 +297,7 @@ impl Running {
 
     /// Hands the listening sockets over to the next start, unless there is a request to stop for good.
     async fn restart_or_stop(self, handover: Handover, drain: Duration) -> Result<(), DaemonError> {
-        if handover == Handover::Ready {
+        if let Handover::Ready(_starting) = handover {
             self.tasks.probes.cancel();
             return self.close(RESTART_DRAIN, RESTART_STOP_TIMEOUT).await;
         }
@@ -453,6 +453,7 @@ async fn build_node(
         tx: std::sync::Arc::default(),
         repo: repo.path().to_owned(),
         sockets: blueprint.sockets.clone(),
+        calls: pop_rpc::internal::RunningCalls::default(),
         stop,
     };
     let (names, sites) = (names::open(&parts)?, sites::open(&parts));

@@ -118,6 +118,8 @@ pub(crate) struct NodeParts {
     pub(crate) dashboard: pop_dashboard::Dashboard,
     /// The listening sockets, which stay open during a restart.
     pub(crate) sockets: pop_platform::internal::KeptSockets,
+    /// The calls of the control API for which a restart waits.
+    pub(crate) calls: pop_rpc::internal::RunningCalls,
     /// Requests a shutdown.
     pub(crate) stop: watch::Sender<Option<StopRequest>>,
     /// Sends metrics to InfluxDB, if that is configured.

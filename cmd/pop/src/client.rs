@@ -19,24 +19,29 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a daemon that was launched together with a command, as in `pop start & pop list`, may take to show that it
 /// is starting.
 pub(crate) const LAUNCH_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a process that replaces its program may take to show again that it is starting.
+const REPLACE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a daemon may take to start.
 pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a process may take to end after its daemon has stopped.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Connects to the daemon of `repo`, and waits for one that is starting. If it is not running, the error has a hint on
+/// Connects to the daemon of `repo`, and waits for one that is starting or restarting. If it is not running, the error has a hint on
 /// how to start it.
 pub(crate) async fn connect(repo: &Path) -> Result<Client, Error> {
     let began = Instant::now();
+    let mut deadline = began + LAUNCH_TIMEOUT;
     let opened = loop {
-        // Read first, because the daemon can become ready between the two checks.
-        let timeout = if is_starting(repo) { START_TIMEOUT } else { LAUNCH_TIMEOUT };
-        match Client::open(repo).await {
-            Err(Error { code: ErrorCode::NoDaemon, hint: None, .. }) if began.elapsed() < timeout => {
-                tokio::time::sleep(POLL_INTERVAL).await;
+        // A daemon that is about to restart still answers, but would interrupt the command.
+        if is_starting(repo) && began.elapsed() < START_TIMEOUT {
+            deadline = Instant::now() + REPLACE_TIMEOUT;
+        } else {
+            match Client::open(repo).await {
+                Err(Error { code: ErrorCode::NoDaemon, hint: None, .. }) if Instant::now() < deadline => {}
+                opened => break opened,
             }
-            opened => break opened,
         }
+        tokio::time::sleep(POLL_INTERVAL).await;
     };
     opened.map_err(|error| match (error.code, &error.hint) {
         (ErrorCode::NoDaemon, None) if is_locked(repo) => {

@@ -173,6 +173,8 @@ pub(crate) async fn run(args: StartArgs, context: &Context) -> Result<(), Error>
 async fn run_daemon(mut args: StartArgs, context: &Context) -> Result<(), Error> {
     let temporary = args.temp_repo.then(TempDir::new).transpose()?;
     let repo = temporary.as_ref().map_or(context.repo.clone(), |dir| dir.path().to_owned());
+    // A command that changes the settings after they are read must know that it has to wait and reload them.
+    let reading = Starting::mark(&repo);
     let flags = std::mem::take(&mut args.settings).into_flags(context)?;
     // After an update, the path of the running program is only known now.
     let installation = Installation::of_this_process().ok();
@@ -188,7 +190,9 @@ async fn run_daemon(mut args: StartArgs, context: &Context) -> Result<(), Error>
     let mut config = attempt.load(config_error)?;
     // This comes before the first write that waits for the disk.
     create_repo_dir(&repo)?;
+    // A new repo has had no directory to mark.
     let starting = Starting::mark(&repo);
+    drop(reading);
     create_repo(&repo)?;
     // On a terminal, the events of a normal start would bury the lines that are meant for the user.
     if io::stderr().is_terminal() && !context.output.json && !config.is_set("log_level") {
@@ -218,6 +222,7 @@ async fn run_daemon(mut args: StartArgs, context: &Context) -> Result<(), Error>
     match (ended, installation) {
         (Stopped::Restart, Some(installation)) => {
             drop(temporary);
+            let _starting = Starting::mark(&repo);
             let error = replace_process(installation.program());
             attempt.fail_to_replace(&error);
             Err(error)

@@ -14,10 +14,23 @@ use tokio::sync::watch;
 pub(crate) trait OpenConnection: Send + Sync {
     /// Returns whether closing the connection would fail a request. `age` is the time since it was accepted.
     fn is_busy(&self, age: Duration) -> bool;
+
+    /// Returns the number of requests that have begun on the connection.
+    fn request_count(&self) -> u64;
 }
 
-/// The open connections by the addresses of their counters, and when they were accepted.
-type Connections = HashMap<usize, (Arc<dyn OpenConnection>, Instant)>;
+/// A connection in the list of a gate.
+struct ListedConnection {
+    connection: Arc<dyn OpenConnection>,
+    accepted: Instant,
+    /// The number of its requests at the last check.
+    request_count: u64,
+    /// The time of the check that has first seen this number, so that no request has to record its own time.
+    last_request: Instant,
+}
+
+/// The open connections by the addresses of their counters.
+type Connections = HashMap<usize, ListedConnection>;
 
 /// The state of a hand-over, which all listeners and connections of a gateway share.
 #[derive(Default)]
@@ -67,7 +80,9 @@ impl AcceptGate {
     /// Lists a connection that has just been accepted.
     pub(crate) fn register(&self, connection: Arc<dyn OpenConnection>) -> Registration<'_> {
         let key = Arc::as_ptr(&connection).cast::<()>().addr();
-        self.lock().insert(key, (connection, Instant::now()));
+        let accepted = Instant::now();
+        let listed = ListedConnection { connection, accepted, request_count: 0, last_request: accepted };
+        self.lock().insert(key, listed);
         Registration { gate: self, key }
     }
 
@@ -75,13 +90,19 @@ impl AcceptGate {
         !self.lock().is_empty()
     }
 
-    /// Returns whether closing all connections would fail a request.
-    pub(crate) fn is_busy(&self) -> bool {
-        let now = Instant::now();
-        let connections = self.lock();
-        connections
-            .values()
-            .any(|(connection, since)| connection.is_busy(now.saturating_duration_since(*since)))
+    /// Returns the age of the youngest request that closing all connections would fail, if there is one. An age counts from
+    /// the first call that has seen the request.
+    pub(crate) fn check_requests(&self, now: Instant) -> Option<Duration> {
+        let check = |listed: &mut ListedConnection| {
+            let request_count = listed.connection.request_count();
+            if request_count != listed.request_count {
+                listed.request_count = request_count;
+                listed.last_request = now;
+            }
+            let is_busy = listed.connection.is_busy(now.saturating_duration_since(listed.accepted));
+            is_busy.then(|| now.saturating_duration_since(listed.last_request))
+        };
+        self.lock().values_mut().filter_map(check).min()
     }
 
     fn lock(&self) -> MutexGuard<'_, Connections> {

@@ -51,6 +51,8 @@ mod progress;
 mod released;
 mod repo_files;
 mod result;
+#[cfg(feature = "server")]
+mod running_calls;
 mod sent_event;
 #[cfg(feature = "server")]
 mod server;
@@ -65,6 +67,10 @@ mod warnings;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::diagnosis::SubjectFinding;
+    #[cfg(feature = "server")]
+    pub use crate::running_calls::{RunningCall, RunningCalls};
+    #[cfg(feature = "server")]
+    pub use crate::server::counted_methods;
     pub use crate::starting::{Starting, is_starting};
     pub use crate::ticket::join::JoinTicket;
     pub use crate::warnings::{

@@ -11,6 +11,7 @@ use serde_json::value::RawValue;
 
 use crate::contract::{METHODS, WATCHABLE};
 use crate::dispatch::{JsonApi, RunningMethod, parse_params};
+use crate::running_calls::{CountedApi, RunningCalls};
 use crate::sent_event::SentEvent;
 use crate::{Api, Error, ErrorCode, Explained, Reporter, Result};
 
@@ -70,6 +71,11 @@ fn call<'a>(
 /// ```
 pub fn methods(api: impl Api) -> Methods {
     register(Box::new(api), METHODS).expect("the table names every method once")
+}
+
+/// Returns the methods of [`methods`], which count their running calls in `calls`.
+pub fn counted_methods(api: impl Api, calls: RunningCalls) -> Methods {
+    register(Box::new(CountedApi { api, calls }), METHODS).expect("the table names every method once")
 }
 
 /// Returns the JSON-RPC methods that serve `api` to web pages, without access to files, keys or money.

@@ -1,4 +1,4 @@
-//! The sign that a daemon is starting, for which commands wait: a lock on the directory of its repo.
+//! The sign that a daemon is starting or restarting, for which commands wait: a lock on the directory of its repo.
 
 use std::fs::{File, TryLockError};
 use std::path::Path;
@@ -12,7 +12,7 @@ pub struct Starting {
 impl Starting {
     /// Marks the daemon as starting. On a file system without such locks, commands do not wait for it.
     pub fn mark(repo: &Path) -> Self {
-        Self { _lock: File::open(repo).ok().filter(|dir| dir.lock_shared().is_ok()) }
+        Self { _lock: File::open(repo.join(".")).ok().filter(|dir| dir.lock_shared().is_ok()) }
     }
 }
 

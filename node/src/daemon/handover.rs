@@ -1,15 +1,26 @@
 //! The part of a restart in which the node still serves: everything slow happens here, and not while clients wait.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use futures::FutureExt;
+use pop_rpc::internal::{RunningCalls, Starting};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{check_start, fallback};
 use crate::node::NodeState;
 
+/// The interval at which the running calls are counted.
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// The time without a call that shows that the commands have ended. A command can make several calls.
+const QUIET: Duration = Duration::from_millis(100);
+/// How often that time is awaited, while visitors wait.
+const QUIET_ATTEMPTS: usize = 4;
+
 /// The end of the wait for a hand-over.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(super) enum Handover {
-    /// The gateway has stopped accepting.
-    Ready,
+    /// The gateway has stopped accepting, and new commands wait while the guard lives.
+    Ready(Starting),
     /// There is a request to stop for good.
     Stop,
 }
@@ -17,11 +28,9 @@ pub(super) enum Handover {
 /// Prepares the requested stop or restart. Returns `None` if the restart is called off, and the node serves as usual.
 pub(super) async fn follow_request(node: &NodeState) -> Option<Handover> {
     let drain = node.stop.borrow().map_or(Duration::ZERO, |request| request.drain);
-    if wait_for_handover(node, drain).await == Handover::Stop {
-        return Some(Handover::Stop);
-    }
+    let Handover::Ready(starting) = wait_for_handover(node, drain).await else { return Some(Handover::Stop) };
     // The settings or the program can have changed during the wait.
-    let Err(error) = check_start::check_restart(node).await else { return Some(Handover::Ready) };
+    let Err(error) = check_start::check_restart(node).await else { return Some(Handover::Ready(starting)) };
     node.trade.cancel_restart();
     if let Some(gateway) = node.recorder.gateway() {
         pop_gateway::internal::cancel_hand_over(gateway);
@@ -33,21 +42,71 @@ pub(super) async fn follow_request(node: &NodeState) -> Option<Handover> {
     None
 }
 
-/// Serves until deals and responses with an end have finished, for about `drain` at most.
+/// Serves until deals, commands and responses with an end have finished, or have had the time of `drain`.
 pub(super) async fn wait_for_handover(node: &NodeState, drain: Duration) -> Handover {
-    let began = Instant::now();
-    let search = async {
-        tracing::info!(drain = %pop_units::HumanDuration::new(drain), "restarting");
-        // The stop ends the transfers that take longer.
-        let _ = tokio::time::timeout(drain, node.trade.finish_transfers()).await;
-        if let Some(gateway) = node.recorder.gateway() {
-            pop_gateway::internal::hand_over(gateway, drain.saturating_sub(began.elapsed())).await;
-        }
-    };
     let mut requests = node.stop.subscribe();
     tokio::select! {
         biased;
         _ = requests.wait_for(|request| request.is_some_and(|request| !request.restart)) => Handover::Stop,
-        () = search => Handover::Ready,
+        starting = finish_work(node, drain) => Handover::Ready(starting),
+    }
+}
+
+/// Waits for the running work, and pauses the gateway. Returns the guard that makes new commands wait.
+async fn finish_work(node: &NodeState, drain: Duration) -> Starting {
+    let began = Instant::now();
+    tracing::info!(drain = %pop_units::HumanDuration::new(drain), "restarting");
+    pause_gateway(node, began, drain).await;
+    // Not earlier, because commands should work during a long wait for a download.
+    let starting = Starting::mark(&node.repo);
+    while !let_commands_finish(&node.calls).await && began.elapsed() < drain {
+        // A slow command has begun during the search, and visitors must not wait for it.
+        if let Some(gateway) = node.recorder.gateway() {
+            pop_gateway::internal::cancel_hand_over(gateway);
+        }
+        pause_gateway(node, began, drain).await;
+    }
+    starting
+}
+
+/// Waits for the running transfers and calls, and then for a moment at which the gateway can stop.
+async fn pause_gateway(node: &NodeState, began: Instant, drain: Duration) {
+    let transfers_and_calls = async {
+        node.trade.finish_transfers().await;
+        while !node.calls.is_idle() {
+            sleep(CHECK_INTERVAL).await;
+        }
+    };
+    // The stop ends those that take longer.
+    let other_work = timeout(drain.saturating_sub(began.elapsed()), transfers_and_calls).map(drop).boxed();
+    match node.recorder.gateway() {
+        Some(gateway) => pop_gateway::internal::hand_over(gateway, began, drain, other_work).await,
+        None => other_work.await,
+    }
+}
+
+/// Gives the commands that are already connected a moment for their calls. Returns false if a call still runs.
+async fn let_commands_finish(calls: &RunningCalls) -> bool {
+    for _ in 0..QUIET_ATTEMPTS {
+        let ended = calls.ended();
+        sleep(QUIET).await;
+        if calls.is_idle() && calls.ended() == ended {
+            return true;
+        }
+    }
+    calls.is_idle()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_call_that_outlasts_the_pause_prevents_the_hand_over() {
+        let calls = RunningCalls::default();
+        let call = calls.enter();
+        assert!(!let_commands_finish(&calls).await);
+        drop(call);
+        assert!(let_commands_finish(&calls).await);
     }
 }

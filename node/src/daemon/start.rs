@@ -124,7 +124,8 @@ async fn start_control_api(
     let group = config.rpc_group.as_deref().map(|name| allow_group(repo, name)).transpose()?;
     let listen =
         RpcListen { sockets: repo.sockets()?, group, tcp: tcp.transpose()?, browser: browser.transpose()? };
-    let serving = rpc_server::serve(listen, pop_rpc::methods(node.clone()), calls.clone()).await?;
+    let methods = pop_rpc::internal::counted_methods(node.clone(), node.calls.clone());
+    let serving = rpc_server::serve(listen, methods, calls.clone()).await?;
     repo.write_api_file(serving.socket())?;
     Ok(serving)
 }

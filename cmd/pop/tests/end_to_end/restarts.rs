@@ -124,3 +124,25 @@ fn a_restart_is_called_off_if_the_settings_break_while_it_waits() {
     std::fs::write(&file, settings).unwrap();
     node.call(&["restart"]).unwrap();
 }
+
+#[test]
+fn a_restart_waits_for_a_running_command() {
+    let node = Node::start(&FLAGS).unwrap();
+    // More than the pipes hold, so that the write returns only when the node reads.
+    let part = vec![1; 8 << 20];
+    thread::scope(|scope| {
+        let (stdin, mut input) = std::io::pipe().unwrap();
+        let put = scope.spawn(|| {
+            let put = node.call_with_stdin(stdin, &["put", "-", "--name", "data"]);
+            put.map(drop).map_err(|error| format!("{error:?}"))
+        });
+        input.write_all(&part).unwrap();
+        let restart = scope.spawn(|| node.call(&["restart"]).map(drop).map_err(|error| format!("{error:?}")));
+        wait_for("the restart", TIMEOUT, || Ok(node.log().contains("restarting").then_some(()))).unwrap();
+        node.call(&["ping"]).unwrap();
+        input.write_all(&part).unwrap();
+        drop(input);
+        put.join().unwrap().unwrap();
+        restart.join().unwrap().unwrap();
+    });
+}

@@ -1,7 +1,8 @@
 //! The search for a moment at which the gateway can stop without failing a request, for a restart.
 //!
 //! The listening sockets stay open, so a client that connects during a pause only waits. If a request outlasts the pause,
-//! the gateway accepts again for a while, and tries anew.
+//! the gateway accepts again for a while, and tries anew. The last pause, after the drain time, also waits for the requests
+//! that have not had that time themselves.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,8 +17,10 @@ use crate::server::metered_stream::ConnectionStats;
 
 /// The time in which active clients learn that their connections close.
 const NOTICE: Duration = Duration::from_millis(300);
-/// The longest time without accepting. Its clients also wait for the start of the next process.
+/// The longest time without accepting, except in the last pause. Its clients also wait for the start of the next process.
 const MAX_PAUSE: Duration = Duration::from_millis(600);
+/// The longest time for the last pause. Most clients wait longer than this and the next start before they give up.
+const MAX_LAST_PAUSE: Duration = Duration::from_secs(10);
 /// The time without a request that ends a pause. A client may send another request right after a long response.
 const QUIET: Duration = Duration::from_millis(30);
 /// The time between two attempts.
@@ -43,13 +46,19 @@ enum Phase {
 }
 
 impl Phase {
-    /// Returns the phase at the time `now`. The first pause that ends after `drain` is the last.
-    fn next(self, now: Duration, drain: Duration, is_busy: bool) -> Self {
+    /// Returns the phase at the time `now`. The first pause that ends after `drain` is the last. `youngest` is the age of
+    /// the youngest request in progress.
+    fn next(self, now: Duration, drain: Duration, youngest: Option<Duration>) -> Self {
+        let is_busy = youngest.is_some();
+        let are_all_old = youngest.is_some_and(|age| age >= drain);
         match self {
             Self::Notice { since } if now >= since + NOTICE => Self::Paused { since: now, last_busy: now },
             Self::Paused { last_busy, .. } if !is_busy && now >= last_busy + QUIET => Self::Done,
-            Self::Paused { since, .. } if now >= since + MAX_PAUSE && now >= drain => Self::Done,
-            Self::Paused { since, .. } if now >= since + MAX_PAUSE => Self::Serving { since: now },
+            Self::Paused { since, .. } if now >= since + MAX_PAUSE && now < drain => {
+                Self::Serving { since: now }
+            }
+            Self::Paused { since, .. } if now >= since + MAX_PAUSE && are_all_old => Self::Done,
+            Self::Paused { since, .. } if now >= since + MAX_LAST_PAUSE => Self::Done,
             Self::Paused { since, .. } if is_busy => Self::Paused { since, last_busy: now },
             Self::Serving { since } if !is_busy || now >= drain.min(since + RETRY) => {
                 Self::Notice { since: now }
@@ -75,22 +84,31 @@ impl Drop for ResumeOnDrop<'_> {
     }
 }
 
-/// Serves until no request with an end is in progress, for about `drain` at most. The gateway with these metrics then
-/// accepts no connection, and stops without its delay. Dropping the future lets it serve as usual.
-pub fn hand_over(metrics: &GatewayMetrics, drain: Duration) -> BoxFuture<'_, ()> {
+/// Serves until `other_work` has ended, and then until no request with an end is in progress. Once `drain` has passed since
+/// `began`, waits only for younger requests. The gateway with these metrics then accepts no connection, and stops without its
+/// delay. Dropping the future lets it serve as usual.
+pub fn hand_over<'a>(
+    metrics: &'a GatewayMetrics,
+    began: Instant,
+    drain: Duration,
+    other_work: BoxFuture<'a, ()>,
+) -> BoxFuture<'a, ()> {
     let gate = metrics.gate();
     let search = async move {
         let mut resume = ResumeOnDrop(Some(gate));
-        let began = Instant::now();
+        // The age of the running requests must count from here, or they would seem young after a long `other_work`.
+        gate.check_requests(Instant::now().into_std());
+        other_work.await;
+        let since = began.elapsed();
         let mut phase = if gate.has_connections() {
-            Phase::Notice { since: Duration::ZERO }
+            Phase::Notice { since }
         } else {
-            Phase::Paused { since: Duration::ZERO, last_busy: Duration::ZERO }
+            Phase::Paused { since, last_busy: since }
         };
         while phase != Phase::Done {
             phase.apply(gate);
             tokio::time::sleep(TICK).await;
-            phase = phase.next(began.elapsed(), drain, gate.is_busy());
+            phase = phase.next(began.elapsed(), drain, gate.check_requests(Instant::now().into_std()));
         }
         resume.0.take();
     };
@@ -110,6 +128,10 @@ impl OpenConnection for ConnectionStats {
         let has_unsent =
             self.buffered_frames.get() > 0 || (stats.is_http2 && stats.is_write_blocked && endless == 0);
         stats.requests_open > endless || has_unsent || (stats.requests_begun == 0 && age < FIRST_REQUEST)
+    }
+
+    fn request_count(&self) -> u64 {
+        self.snapshot().requests_begun
     }
 }
 
@@ -138,8 +160,42 @@ mod tests {
             (paused(10_300, 10_400), 10_410, true, paused(10_300, 10_410)),
             (paused(10_300, 10_890), 10_900, true, Phase::Done),
         ] {
-            assert_eq!(phase.next(ms(now), ms(10_000), is_busy), expected, "{phase:?} at {now}");
+            let youngest = is_busy.then_some(ms(now));
+            assert_eq!(phase.next(ms(now), ms(10_000), youngest), expected, "{phase:?} at {now}");
         }
+    }
+
+    #[test]
+    fn the_last_pause_waits_only_for_requests_that_have_not_had_the_drain_time() {
+        let ms = Duration::from_millis;
+        let paused = |last_busy| Phase::Paused { since: ms(30_300), last_busy: ms(last_busy) };
+        for (now, youngest, expected) in [
+            (30_900, Some(1700), paused(30_900)),
+            (35_000, Some(5800), paused(35_000)),
+            (35_000, None, paused(34_990)),
+            (30_900, Some(30_000), Phase::Done),
+            (40_300, Some(11_000), Phase::Done),
+        ] {
+            let next = paused(now - 10).next(ms(now), ms(30_000), youngest.map(ms));
+            assert_eq!(next, expected, "{youngest:?} at {now}");
+        }
+    }
+
+    #[test]
+    fn the_age_of_a_request_counts_from_the_check_that_first_sees_it() {
+        let gate = AcceptGate::default();
+        let stats = std::sync::Arc::new(ConnectionStats::default());
+        let _listed = gate.register(stats.clone());
+        let began = std::time::Instant::now();
+        let age_at =
+            |seconds| gate.check_requests(began + Duration::from_secs(seconds)).map(|age| age.as_secs());
+        stats.start_request(false);
+        assert_eq!(age_at(1), Some(0));
+        assert_eq!(age_at(8), Some(7));
+        stats.end_request();
+        assert_eq!(age_at(9), None);
+        stats.start_request(false);
+        assert_eq!(age_at(10), Some(0));
     }
 
     #[test]
@@ -161,9 +217,10 @@ mod tests {
     #[tokio::test]
     async fn only_a_finished_hand_over_leaves_the_listeners_paused() {
         let metrics = GatewayMetrics::new();
-        assert!(hand_over(&metrics, Duration::ZERO).now_or_never().is_none());
+        let search = || hand_over(&metrics, Instant::now(), Duration::ZERO, std::future::ready(()).boxed());
+        assert!(search().now_or_never().is_none());
         assert!(!metrics.gate().is_paused() && !metrics.gate().is_closing());
-        hand_over(&metrics, Duration::ZERO).await;
+        search().await;
         assert!(metrics.gate().is_paused() && metrics.gate().is_closing());
         cancel_hand_over(&metrics);
         assert!(!metrics.gate().is_paused() && !metrics.gate().is_closing());

@@ -24,7 +24,7 @@ use crate::interrupt::until_interrupted;
 use crate::output;
 use crate::paths::{command_for, to_absolute};
 use crate::restart::{kept_sockets, replace_process};
-use crate::update::roll_back_if_failing;
+use crate::update::{roll_back_after_error, roll_back_if_failing};
 
 /// The arguments of `pop start` and `pop relay`.
 #[derive(Debug, Args)]
@@ -164,9 +164,22 @@ pub(crate) async fn run(args: StartArgs, context: &Context) -> Result<(), Error>
     }
     if args.detached {
         detach::leave_terminal();
-        return run_daemon(args, context).await.inspect_err(|error| detach::report(Err(error)));
+        return run_or_roll_back(args, context).await.inspect_err(|error| detach::report(Err(error)));
     }
-    run_daemon(args, context).await
+    run_or_roll_back(args, context).await
+}
+
+/// Runs the daemon. If an updated program has taken over sockets and cannot start, passes them on to the previous one,
+/// because the end of the process would refuse the clients that wait.
+async fn run_or_roll_back(args: StartArgs, context: &Context) -> Result<(), Error> {
+    let installation = Installation::of_this_process().ok().filter(|_| !kept_sockets().is_empty());
+    let Err(error) = run_daemon(args, context).await else { return Ok(()) };
+    let Some(installation) = installation else { return Err(error) };
+    let _starting = Starting::mark(&context.repo);
+    if roll_back_after_error(&installation, &context.repo, &error).await {
+        return Err(replace_process(installation.program()));
+    }
+    Err(error)
 }
 
 /// Runs the daemon in this process.

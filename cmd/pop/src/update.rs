@@ -25,6 +25,8 @@ use crate::restart::RunningDaemon;
 
 /// The newest format of repos that the programs open which do not print it.
 const UNSTATED_FORMAT: u32 = 2;
+/// The hint for a node that runs with the previous version after a failed update.
+const RUNS_AGAIN_HINT: &str = "the node runs again; its log says why the new version failed";
 
 /// The arguments of `pop update`.
 #[derive(Debug, Args)]
@@ -242,6 +244,11 @@ impl<'a> Updater<'a> {
             Err(error) => return Err(error),
         };
         let Err(failure) = daemon.restart(repo).await else {
+            // A new version that fails can restore the previous one itself, which then answers.
+            if self.installation.version().await.is_ok_and(|installed| installed != *version) {
+                let message = format!("version {version} does not start, so the previous one was restored");
+                return Err(Error::new(ErrorCode::Internal, message).with_hint(RUNS_AGAIN_HINT));
+            }
             self.installation.confirm().map_err(|error| install_error(&error))?;
             return Ok(true);
         };
@@ -260,7 +267,7 @@ impl<'a> Updater<'a> {
             format!("version {version} does not start, so the previous one was restored: {failure}");
         let started = daemon.start_again(repo, self.installation.program()).await;
         Err(Error::new(ErrorCode::Internal, message).with_hint(match started {
-            Ok(_) => "the node runs again; its log says why the new version failed".to_owned(),
+            Ok(_) => RUNS_AGAIN_HINT.to_owned(),
             Err(error) => format!("the node is stopped ({error}); start it with `pop start`"),
         }))
     }
@@ -285,6 +292,17 @@ pub(crate) async fn roll_back_if_failing(installation: &Installation, repo: &Pat
     let next = restored.as_ref().err().map_or("starting the previous version", |error| &error.message);
     print_note(&format!("version {installed} never became ready; {next}"));
     restored.is_ok()
+}
+
+/// Restores the previous version of the program if this one has just been installed, and its start has failed with `error`.
+/// Returns whether the previous version was restored.
+pub(crate) async fn roll_back_after_error(installation: &Installation, repo: &Path, error: &Error) -> bool {
+    let Ok(installed) = env!("CARGO_PKG_VERSION").parse::<Version>() else { return false };
+    if installation.pending(&installed).is_none() || restore_previous(installation, repo).await.is_err() {
+        return false;
+    }
+    print_note(&format!("version {installed} does not start: {error}; starting the previous version"));
+    true
 }
 
 /// Converts an error from verifying the manifest of a release.

@@ -62,6 +62,11 @@ impl KeptSockets {
         self.lock().retain(|kept| kept.name != name || Some(kept.address) == address);
     }
 
+    /// Returns whether there is no socket.
+    pub fn is_empty(&self) -> bool {
+        self.lock().is_empty()
+    }
+
     /// Returns whether one of the sockets is bound to this port.
     pub fn holds_port(&self, port: u16) -> bool {
         self.lock().iter().any(|kept| kept.has_port(port))

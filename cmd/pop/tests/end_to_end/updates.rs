@@ -133,6 +133,38 @@ fn a_version_that_does_not_start_is_replaced_by_the_previous_one() {
 }
 
 #[test]
+fn a_version_that_fails_at_its_start_passes_the_sockets_to_the_previous_one() {
+    let installation = Installation::new();
+    let folder = installation.folder.path();
+    let path = folder.display();
+    // The flags outlive the failed start, so the previous version must correct the wrong one.
+    let previous = format!(
+        "#!/bin/sh\ncase \"$*\" in *--capacity*) set -- \"$@\" --capacity 1GiB ;; esac\nexec '{path}/real' \"$@\"\n"
+    );
+    fs::write(folder.join("earlier"), previous).unwrap();
+    fs::set_permissions(folder.join("earlier"), fs::Permissions::from_mode(0o755)).unwrap();
+    let pending = json!({"version": env!("CARGO_PKG_VERSION"), "starts": 0});
+    fs::write(folder.join("pending"), pending.to_string()).unwrap();
+    // The real program takes the place of the new version, and gets a flag that it rejects.
+    let install = format!("(cd '{path}'; mv earlier pop.previous; mv pending pop.update; ln -f real pop)");
+    let start = format!("{install}; exec '{path}/pop' \"$@\" --capacity x");
+    let server = installation.serve(&installation.other_version(&start));
+    let flags = ["--gateway-listen", "127.0.0.1:0"];
+    let node = Node::start_in(&installation.program(), &folder.join("node"), &flags).unwrap();
+    let _stop = StopOnDrop(&node);
+    configure(&server, KEY, |args| drop(node.call(args).unwrap()));
+    let gateway = node.gateway().unwrap();
+    let error = node.call(&["update"]).unwrap_err();
+    let message = error.assert_code(1);
+    assert!(message.contains("version 9.0.0 does not start"), "{message}");
+    assert_eq!(pop_testkit::http::get(gateway, "/.pop/ready").unwrap().head.status, 200);
+    assert!(
+        running_program(node.pid().unwrap()).ends_with("real"),
+        "the same process runs the previous version"
+    );
+}
+
+#[test]
 fn an_interrupted_update_is_rolled_back_at_its_fourth_start() {
     let installation = Installation::new();
     let folder = installation.folder.path();

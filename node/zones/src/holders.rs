@@ -65,6 +65,13 @@ impl PassKind {
 #[derive(Clone, Copy)]
 pub(crate) struct NeedsIsolation;
 
+/// The reason why a holder has sent no response.
+pub(crate) struct HolderFailure {
+    pub(crate) failure: Failure,
+    /// Whether the holder cannot have got any of the request.
+    pub(crate) is_unsent: bool,
+}
+
 /// The way to the members of the cluster, once the node has set it.
 #[derive(Default)]
 pub(crate) struct Holders(pub(crate) RwLock<Option<Arc<dyn ClusterLinks>>>);
@@ -122,8 +129,9 @@ impl Holders {
         mut head: Request<()>,
         body: &RequestBody,
         silence: Duration,
-    ) -> Result<Response<Body>, Failure> {
-        let links = self.0.read().clone().ok_or(Failure::Busy)?;
+    ) -> Result<Response<Body>, HolderFailure> {
+        let links =
+            self.0.read().clone().ok_or(HolderFailure { failure: Failure::Busy, is_unsent: false })?;
         let id = zone.id_for(head.method(), head.uri().path());
         let login =
             head.extensions_mut().remove::<Login>().map(|login| format!("{LOGIN_PARAMETER}{}", login.id));
@@ -152,12 +160,16 @@ impl Holders {
                 Ok(Ok(response)) => return Ok(response),
                 Ok(Err(error)) => {
                     tracing::debug!(holder, %error, "cannot ask a holder");
+                    if error.kind() == std::io::ErrorKind::NotConnected {
+                        return Err(HolderFailure { failure: Failure::Unreachable, is_unsent: true });
+                    }
                     Failure::Unreachable
                 }
                 Err(_) if body.active() == since => Failure::TimedOut,
                 Err(_) => continue,
             };
-            return Err(body.client_failure(&failure).filter(|_| !is_upgrade).unwrap_or(failure));
+            let failure = body.client_failure(&failure).filter(|_| !is_upgrade).unwrap_or(failure);
+            return Err(HolderFailure { failure, is_unsent: false });
         }
     }
 }

@@ -36,6 +36,7 @@ pub trait ClusterLinks: Send + Sync + 'static {
     fn members(&self) -> Vec<KnownMember>;
 
     /// Like [`Members::send`] with a streamed body, for `ClusterZones::respond_as_holder`. `is_bulk` asks for large windows.
+    /// An error of the kind `NotConnected` means that nothing was sent, and that the body is unread.
     fn send_to_holder(
         &self,
         member: u32,

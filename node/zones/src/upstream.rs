@@ -278,8 +278,10 @@ impl Upstream {
                 if sent.is_ok() {
                     *zone.state.holders_missing.lock() = None;
                 }
+                let is_unsent = sent.as_ref().is_err_and(|failed| failed.is_unsent);
+                let sent = sent.map_err(|failed| failed.failure);
                 // A holder may have passed the request on before its connection ended.
-                may_repeat &= is_repeatable && matches!(sent, Err(Failure::Unreachable));
+                may_repeat &= is_unsent || (is_repeatable && matches!(sent, Err(Failure::Unreachable)));
                 failure = Some(match sent {
                     Ok(response)
                         if response.headers().get(MEMBER_HEADER).is_some_and(|kind| kind != FAILED) =>

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::io::{AsyncBufReadExt, BufReader};
 use hyper::client::conn::http2::SendRequest;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use pop_net::{PeerId, Stream};
@@ -27,6 +28,8 @@ const PING_INTERVAL: Duration = Duration::from_secs(1);
 const SERVER_PING_INTERVAL: Duration = Duration::from_secs(120);
 /// The time in which a member that has become reachable connects over TCP too.
 const SETTLE: Duration = Duration::from_secs(3);
+/// The size of the buffer for the first bytes of a member. Larger reads bypass it.
+const GREETING_BUFFER: usize = 64;
 /// The largest window of HTTP/2, so that slow readers cannot stop the other responses of a connection.
 const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 /// The maximum size of the headers of a message: more than the gateway and its clients for origins accept.
@@ -147,6 +150,12 @@ impl MemberLink {
         if shared.len() >= MAX_CONNECTIONS {
             return Err(io::ErrorKind::QuotaExceeded.into());
         }
+        // A member that stops closes new substreams unread. The wait for its settings finds that out before a request is
+        // sent, which then could not be repeated.
+        let mut stream = BufReader::with_capacity(GREETING_BUFFER, open.await?);
+        if stream.fill_buf().await?.is_empty() {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
         let (sender, connection) = hyper::client::conn::http2::Builder::new(self.spawner.clone())
             .timer(TokioTimer::new())
             .keep_alive_interval(PING_INTERVAL)
@@ -156,7 +165,7 @@ impl MemberLink {
             .max_header_list_size(MAX_HEADERS)
             .max_concurrent_reset_streams(usize::from(PLAIN.requests))
             .max_local_error_reset_streams(MAX_LATE_FRAMES)
-            .handshake(TokioIo::new(open.await?.compat()))
+            .handshake(TokioIo::new(stream.compat()))
             .await
             .map_err(io::Error::other)?;
         // Its requests report the error.

@@ -171,7 +171,8 @@ impl MemberLinks {
     }
 
     /// Like [`Self::send`] for a request whose body is streamed. With `is_bulk`, it gets large windows if there is memory for
-    /// them. A failure may be that of the body, so the member stays in the order.
+    /// them. A failure may be that of the body, so the member stays in the order. An error of the kind `NotConnected` means
+    /// that nothing was sent, and that the body is unread.
     pub(crate) async fn send_streamed(
         &self,
         number: u32,
@@ -182,7 +183,8 @@ impl MemberLinks {
         let member = self.0.cache.peer(number).ok_or(io::ErrorKind::NotConnected)?;
         let bulk_permit = Arc::clone(&self.0.bulk_requests).try_acquire_owned().ok().filter(|_| is_bulk);
         let kind = if bulk_permit.is_some() { BULK } else { PLAIN };
-        let StreamReservation { sender, permit } = self.reserve(member, kind).boxed().await?;
+        let StreamReservation { sender, permit } =
+            self.reserve(member, kind).boxed().await.map_err(unsent_error)?;
         let permits = Arc::new((permit, bulk_permit));
         let abandoned = CancellationToken::new();
         let guard = abandoned.clone().drop_guard();
@@ -371,7 +373,16 @@ async fn send_request(
     let url = Uri::builder().scheme("http").authority("member").path_and_query(path).build();
     *request.uri_mut() = url.map_err(io::Error::other)?;
     request.headers_mut().insert(SERVICE, HeaderValue::from_static(service));
-    sender.send_request(request).await.map(unseal_response).map_err(io::Error::other)
+    sender.try_send_request(request).await.map(unseal_response).map_err(|mut failed| {
+        let is_unsent = failed.take_message().is_some();
+        let error = io::Error::other(failed.into_error());
+        if is_unsent { unsent_error(error) } else { error }
+    })
+}
+
+/// Marks an error as one before which nothing was sent to the member.
+fn unsent_error(cause: io::Error) -> io::Error {
+    io::Error::new(io::ErrorKind::NotConnected, cause)
 }
 
 /// Returns a body with these bytes. Its length is stated, so the receiver notices if it is cut off.

@@ -77,7 +77,42 @@ impl ClusterLinks for EarlierHolder {
     }
 }
 
+/// The links to a holder whose first request fails with an error of this kind.
+struct RestartingHolder {
+    links: Arc<dyn ClusterLinks>,
+    error: parking_lot::Mutex<Option<std::io::ErrorKind>>,
+}
+
+impl ClusterLinks for RestartingHolder {
+    fn order(&self, key: &[u8; 32]) -> MemberOrder {
+        self.links.order(key)
+    }
+
+    fn members(&self) -> Vec<KnownMember> {
+        self.links.members()
+    }
+
+    fn send_to_holder(
+        &self,
+        member: u32,
+        request: Request<Body>,
+        is_bulk: bool,
+    ) -> BoxFuture<'static, std::io::Result<Response<Body>>> {
+        match self.error.lock().take() {
+            Some(kind) => Box::pin(std::future::ready(Err(std::io::Error::from(kind)))),
+            None => self.links.send_to_holder(member, request, is_bulk),
+        }
+    }
+}
+
 impl Pair {
+    /// Makes the next request of the remote member to the holder fail.
+    fn fail_once(&self, kind: std::io::ErrorKind) {
+        let mut links = self.remote.zones.cache.upstream.holders.0.write();
+        let restarting = RestartingHolder { links: links.clone().unwrap(), error: Some(kind).into() };
+        *links = Some(Arc::new(restarting));
+    }
+
     /// Publishes `a.example` with a policy at the holder, and copies its record to the remote member.
     pub(super) async fn new(policy: &str) -> Self {
         let origin = Origin::new().await;
@@ -149,4 +184,24 @@ async fn after_a_challenge_only_a_holder_that_isolates_logins_answers() {
         *holders.0.write() = Some(earlier);
         assert_eq!(remote.get("/y", "").await.status, status);
     }
+}
+
+#[tokio::test]
+async fn a_post_that_was_not_sent_waits_for_a_restarting_holder() {
+    let pair = Pair::new("{'cluster': true}").await;
+    pair.fail_once(std::io::ErrorKind::NotConnected);
+    let request = pair.remote.send("POST /x", "content-length: 4", "data");
+    let mut exchange = pair.origin.next().await;
+    let mut body = [0; 4];
+    exchange.stream.read_exact(&mut body).await.unwrap();
+    assert_eq!(&body, b"data");
+    exchange.answer(200, "", "done").await;
+    assert_eq!(finish(request).await.text(), "done");
+}
+
+#[tokio::test]
+async fn a_post_that_a_holder_may_have_got_is_not_repeated() {
+    let pair = Pair::new("{'cluster': true}").await;
+    pair.fail_once(std::io::ErrorKind::Other);
+    assert_eq!(finish(pair.remote.send("POST /x", "content-length: 4", "data")).await.status, 502);
 }

@@ -83,6 +83,17 @@ impl Endpoint {
         Ok((FilecoinRpc::from_info(CheckedTransport::new(http, id, has_answered), &info)?, true))
     }
 
+    /// Returns the ID of the chain, or `None` if the node does not respond. Fails for the answers for which
+    /// [`Self::open`] fails.
+    pub(super) async fn chain_id(&self) -> Result<Option<ChainId>, ChainError> {
+        let http = self.http_transport()?;
+        match self.chain_info().await {
+            Ok(info) => Ok(Some(FilecoinRpc::from_info(http, &info)?.id().clone())),
+            Err(error) if error.is_transient() => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Waits until the node responds. Cancel safe.
     pub async fn wait_until_available(&self) {
         let mut pause = MIN_PAUSE;

@@ -256,18 +256,8 @@ impl Money {
         if config.chain_listen.is_some() {
             return Err(PaymentSetupError::NotEmbedded(url.to_owned()));
         }
-        let token = match &config.chain_token_file {
-            None => None,
-            Some(path) => Some(read_chain_token(path)?),
-        };
-        let endpoint = Endpoint::new(add_rpc_path(url), token);
-        let opened = endpoint.open(state).await;
-        let (client, is_known) = opened.map_err(|error| match (error, url.rsplit_once("/v0")) {
-            (ChainError::OldApi, Some((start, end))) => {
-                PaymentSetupError::OldApi { v1: format!("{start}/v1{end}") }
-            }
-            (error, _) => PaymentSetupError::Chain { url: url.to_owned(), source: Box::new(error) },
-        })?;
+        let endpoint = remote_endpoint(config, url)?;
+        let (client, is_known) = endpoint.open(state).await.map_err(|error| chain_error(url, error))?;
         let client = Arc::new(client);
         let chain: Arc<dyn Chain> = client.clone();
         let keys = open_keys(repo, chain.id().clone(), new_key.as_ref())?;
@@ -386,6 +376,38 @@ fn read_chain_token(path: &Path) -> Result<Token, PaymentSetupError> {
 #[doc(hidden)]
 pub fn check_chain_token(path: &Path) -> Result<(), PaymentSetupError> {
     read_chain_token(path).map(drop)
+}
+
+/// Asks the node of a remote chain what a start asks it. A node that does not respond prevents no start. Cancel safe.
+///
+/// # Errors
+/// The node rejects the request or is not that of a chain, or the keys of its chain lack their passphrase.
+#[doc(hidden)]
+pub async fn check_chain(config: &Config) -> Result<(), PaymentSetupError> {
+    let ChainChoice::Url(url) = &config.chain else { return Ok(()) };
+    let endpoint = remote_endpoint(config, url)?;
+    let id = endpoint.chain_id().await.map_err(|error| chain_error(url, error))?;
+    let has_passphrase = read_passphrase()?.is_some();
+    match id {
+        Some(id) if id.is_filecoin() && !has_passphrase => Err(KeystoreError::PlainRefused(id).into()),
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Returns the endpoint at `url`, with the configured token.
+fn remote_endpoint(config: &Config, url: &str) -> Result<Endpoint, PaymentSetupError> {
+    let token = config.chain_token_file.as_deref().map(read_chain_token).transpose()?;
+    Ok(Endpoint::new(add_rpc_path(url), token))
+}
+
+/// Returns the error for an unusable answer of the node at `url`.
+fn chain_error(url: &str, error: ChainError) -> PaymentSetupError {
+    match (error, url.rsplit_once("/v0")) {
+        (ChainError::OldApi, Some((start, end))) => {
+            PaymentSetupError::OldApi { v1: format!("{start}/v1{end}") }
+        }
+        (error, _) => PaymentSetupError::Chain { url: url.to_owned(), source: Box::new(error) },
+    }
 }
 
 /// Adds the path of the JSON-RPC API to a URL without a path.

@@ -22,6 +22,8 @@ use crate::node::NodeState;
 const PEERS: &str = "listen";
 /// The setting with the addresses of the name server.
 const DNS: &str = "dns_listen";
+/// The lowest useful `max_open_files`. A start with an empty store and a gateway opens more than 40 descriptors.
+const MIN_OPEN_FILES: u32 = 64;
 
 /// A socket that a start binds.
 #[derive(Clone, Copy, Debug)]
@@ -83,6 +85,7 @@ pub fn check_first_start(repo: &Path, config: &Config) -> Result<(), DaemonError
 /// # Errors
 /// A file, a group or an address cannot be used.
 pub fn check_resources(repo: &Path, config: &Config) -> Result<(), DaemonError> {
+    check_file_limit(config)?;
     open_and_bind(repo, config, |_| false)
 }
 
@@ -103,28 +106,56 @@ pub(super) fn check_next_start(node: &NodeState, next: &Config) -> Result<(), Er
         own.iter().any(|own| own.kind == listener.kind && own.address.port() == port)
             || (listener.kind == SocketType::STREAM && node.sockets.holds_port(port))
     };
-    super::check(&node.repo, next).and_then(|()| open_and_bind(&node.repo, next, is_own)).map_err(|error| {
-        let hint = format!("the node keeps its settings; {}", error.hint());
-        Error::of(ErrorCode::Usage, &error).with_hint(hint)
-    })
+    super::check(&node.repo, next).map_err(|error| refusal(&error))?;
+    // The node has shown that it starts with its own limit.
+    if next.max_open_files != running.max_open_files {
+        check_file_limit(next).map_err(|error| refusal(&error))?;
+    }
+    open_and_bind(&node.repo, next, is_own).map_err(|error| refusal(&error))
+}
+
+/// Returns the error with which a running node refuses settings.
+pub(super) fn refusal(error: &DaemonError) -> Error {
+    Error::of(ErrorCode::Usage, error).with_hint(format!("the node keeps its settings; {}", error.hint()))
 }
 
 /// Checks that a running node could start again with its file, flags and variables. Changes nothing. Cancel safe.
 pub(crate) async fn check_file(node: &NodeState) -> Result<(), Error> {
-    check_file_unless(node, || false).await
+    let Some(next) = check_file_unless(node, || false).await? else { return Ok(()) };
+    // Each `config set` ends with this check, and must not wait for a chain that the node already uses.
+    if has_other_chain(node, &next) { check_chain(&next).await } else { Ok(()) }
 }
 
 /// Like [`check_file`], before a restart, and with the program that then runs. A file that this program cannot parse may
 /// suit the one that has replaced it.
 pub(crate) async fn check_restart(node: &NodeState) -> Result<(), Error> {
-    check_file_unless(node, || std::env::current_exe().is_ok_and(|program| !program.exists())).await?;
+    let is_replaced = || std::env::current_exe().is_ok_and(|program| !program.exists());
+    let next = check_file_unless(node, is_replaced).await?;
+    // A token can have expired. The second check of a restart does not ask for that again, because visitors wait for it.
+    let is_first_check = node.stop.borrow().is_none();
+    if let Some(next) = next.filter(|next| is_first_check || has_other_chain(node, next)) {
+        check_chain(&next).await?;
+    }
     super::next_program::check_next_program(&node.repo).await?;
     super::fallback::forget_cancelled_restart(node).await;
     Ok(())
 }
 
-/// Checks the file. `is_for_other_program` tells whether a file that cannot be parsed passes.
-async fn check_file_unless(node: &NodeState, is_for_other_program: fn() -> bool) -> Result<(), Error> {
+/// Returns whether `next` names another chain or token than those with which the node has started.
+fn has_other_chain(node: &NodeState, next: &Config) -> bool {
+    next.chain != node.config.chain || next.chain_token_file != node.config.chain_token_file
+}
+
+/// Asks the chain, because a failed start does not go back to another one.
+async fn check_chain(next: &Config) -> Result<(), Error> {
+    pop_money::check_chain(next).await.map_err(|error| refusal(&DaemonError::Money(error)))
+}
+
+/// Checks the file, and returns its settings. `is_for_other_program` tells whether a file that cannot be parsed passes.
+async fn check_file_unless(
+    node: &NodeState,
+    is_for_other_program: fn() -> bool,
+) -> Result<Option<Config>, Error> {
     // The sockets of two checks, or of a check and a reload, would be in each other's way.
     let _reloading = node.reloading.lock().await;
     let checked = node.clone();
@@ -132,8 +163,8 @@ async fn check_file_unless(node: &NodeState, is_for_other_program: fn() -> bool)
     let result = tokio::task::spawn_blocking(move || {
         let running = checked.settings.borrow().clone();
         match running.reload(&checked.repo, |_, _| false) {
-            Ok(change) => check_next_start(&checked, &change.next),
-            Err(_) if is_for_other_program() => Ok(()),
+            Ok(change) => check_next_start(&checked, &change.next).map(|()| Some(change.next)),
+            Err(_) if is_for_other_program() => Ok(None),
             Err(error) => Err(Error::of(ErrorCode::Usage, &error)
                 .with_hint("the node keeps its settings; correct config.toml")),
         }
@@ -148,6 +179,7 @@ fn open_and_bind(
     is_own: impl Fn(&Listener) -> bool,
 ) -> Result<(), DaemonError> {
     check_files(repo, config)?;
+    listen::check_supported(&config.listen)?;
     let listeners = listeners(config, repo);
     check_distinct(&listeners)?;
     // A start leaves out the default addresses that it cannot bind.
@@ -157,6 +189,15 @@ fn open_and_bind(
         {
             return Err(DaemonError::Bind { key: listener.key, address: listener.address, source });
         }
+    }
+    Ok(())
+}
+
+/// Checks that the limit on descriptors leaves enough for a start.
+fn check_file_limit(config: &Config) -> Result<(), DaemonError> {
+    if (1..MIN_OPEN_FILES).contains(&config.max_open_files) {
+        let why = format!("a node needs at least {MIN_OPEN_FILES}; 0 takes the limit of the system");
+        return Err(ConfigCheckError::Wrong { key: "max_open_files", why }.into());
     }
     Ok(())
 }

@@ -7,6 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
 
 use multiaddr::Protocol;
+use pop_config::ConfigCheckError;
 use pop_net::Multiaddr;
 use rustix::net::{AddressFamily, SocketType, bind, listen, sockopt};
 
@@ -37,6 +38,27 @@ pub(super) fn usable_addresses(
         Some(failed) if usable.is_empty() => Err(failed),
         Some(_) | None => Ok(usable),
     }
+}
+
+/// Checks that the network has a transport that listens on each address.
+pub(super) fn check_supported(addresses: &[Multiaddr]) -> Result<(), ConfigCheckError> {
+    let Some(address) = addresses.iter().find(|address| !is_supported(address)) else { return Ok(()) };
+    let why = format!(
+        "cannot listen on {address}: write it like /ip4/0.0.0.0/tcp/41504, /ip4/0.0.0.0/udp/41504/quic-v1 or /ip6/::/tcp/41505/ws"
+    );
+    Err(ConfigCheckError::Wrong { key: "listen", why })
+}
+
+/// Returns whether an address is one for TCP, WebSocket or QUIC, or one at a relay.
+fn is_supported(address: &Multiaddr) -> bool {
+    let names: Vec<_> = address.protocol_stack().filter(|name| *name != "p2p").collect();
+    names.contains(&"p2p-circuit")
+        || matches!(
+            names[..],
+            ["ip4" | "ip6", "tcp"]
+                | ["ip4" | "ip6", "tcp", "ws" | "x-parity-ws"]
+                | ["ip4" | "ip6", "udp", "quic-v1"]
+        )
 }
 
 /// Checks that a listen address can be bound and is not used by another program. libp2p would otherwise share the port
@@ -102,6 +124,14 @@ mod tests {
         assert!(matches!(refused, DaemonError::Listen { address, .. } if address == six));
         assert!(usable_addresses(&[six], false, without_six).is_err(), "nothing else works");
         assert_eq!(usable_addresses(&[], true, without_six).unwrap(), []);
+    }
+
+    #[test]
+    fn only_addresses_with_a_transport_are_supported() {
+        check_supported(&pop_config::Config::default().listen).unwrap();
+        for text in ["/ip4/127.0.0.1", "/dns4/localhost/tcp/1", "/ip6/::1/udp/1", "/ip6/::1/tcp/1/tls/ws"] {
+            assert!(!is_supported(&text.parse().unwrap()), "{text}");
+        }
     }
 
     #[test]

@@ -13,8 +13,8 @@ use pop_config::internal::{load_replacing, origin_of};
 use pop_config::repo::{RepoError, check_format};
 use pop_config::{Config, ConfigError, Origin, SETTINGS, SettingsChange};
 use pop_platform::internal::write_edited_file;
+use pop_rpc::Error;
 use pop_rpc::socket::is_locked;
-use pop_rpc::{Error, ErrorCode};
 use pop_store::OpenError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -111,11 +111,12 @@ impl<'a> StartAttempt<'a> {
         ) {
             return false;
         }
+        // A start that has failed for lack of descriptors still holds them, and the next program inherits the limit.
+        let _ = crate::resources::raise_file_limit(None);
         let described = Error::of(error.code(), error).with_hint(error.hint());
-        let is_about_settings =
-            error.code() != ErrorCode::Storage && !matches!(error, DaemonError::TaskEnded(_));
+        let is_failed_start = !matches!(error, DaemonError::TaskEnded(_) | DaemonError::Close(_));
         let has_gone_back = fallback_cause(self.repo, std::process::id()).is_some();
-        if is_about_settings && !has_gone_back && self.earlier_settings().is_some() {
+        if is_failed_start && !has_gone_back && self.earlier_settings().is_some() {
             return self.record(&described, Stage::GoingBack);
         }
         self.record(&described, Stage::Ended);
@@ -143,7 +144,9 @@ impl<'a> StartAttempt<'a> {
         if last.pid != pid && !is_service {
             return None;
         }
-        let earlier = load_replacing(self.repo, self.flags, |setting, new| {
+        // A misspelt `gateway_deny_file` must not start the node without its list.
+        let is_harmless = |meant: &str| rules::rule(meant) == Some(rules::Rule::Always);
+        let earlier = load_replacing(self.repo, self.flags, is_harmless, |setting, new| {
             last.settings
                 .get(setting.key)
                 .filter(|earlier| rules::may_go_back(setting, earlier, new))

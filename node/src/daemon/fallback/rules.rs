@@ -1,6 +1,7 @@
 //! Which settings may go back to the value with which the node last ran.
 //!
-//! All others keep the value of the file. So a fallback never brings back a zone, a list, a key or a spending limit.
+//! A setting keeps the value of the file only if the earlier one could make something more public, or spend money
+//! differently. So a fallback never brings back a zone, a list, a key, a chain or a spending limit.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -19,32 +20,42 @@ pub(super) enum Rule {
     StillSet,
     /// The new value cannot be parsed.
     Invalid,
+    /// No value makes anything public or spends money.
+    Always,
 }
 
 /// Returns the rule of a setting, or `None` if it never goes back.
 pub(super) fn rule(key: &str) -> Option<Rule> {
     match key {
         _ if key.ends_with("listen") => Some(Rule::Listener),
-        "domains" | "rpc_group" => Some(Rule::Added),
-        "access_log" | "tls_cert_file" | "tls_key_file" | "acme_roots_file" | "acme_eab_id"
-        | "acme_eab_key_file" | "acme_storage" => Some(Rule::StillSet),
+        "backing_store" | "bootstrap" | "dashboard_hosts" | "domains" | "index_publish" | "name_map"
+        | "rpc_group" | "rpc_origins" => Some(Rule::Added),
+        "access_log" | "tls_cert_file" | "tls_key_file" | "acme_contact" | "acme_roots_file"
+        | "acme_eab_id" | "acme_eab_key_file" | "acme_storage" => Some(Rule::StillSet),
+        "location" | "regions" => Some(Rule::Invalid),
         "access_log_format"
+        | "access_log_hosts"
+        | "acme_directory"
+        | "acme_profile"
         | "capacity"
+        | "dns_rate"
         | "drain"
         | "encryption"
         | "eviction"
         | "gateway_connections"
+        | "gateway_rate"
         | "gateway_requests"
+        | "gateway_requests_per_address"
         | "gateway_timeout"
-        | "location"
+        | "geo_file"
         | "log_format"
         | "log_level"
         | "low_watermark"
         | "max_connections"
         | "max_memory"
         | "max_open_files"
-        | "regions"
-        | "shutdown_delay" => Some(Rule::Invalid),
+        | "shutdown_delay"
+        | "stale_with_s_maxage" => Some(Rule::Always),
         _ => None,
     }
 }
@@ -57,6 +68,7 @@ pub(super) fn may_go_back(setting: &SettingInfo, earlier: &str, new: &str) -> bo
         Some(Rule::Added) => elements(earlier).all(|earlier| elements(new).any(|new| new == earlier)),
         Some(Rule::StillSet) => is_set,
         Some(Rule::Invalid) => setting.check(new).is_err(),
+        Some(Rule::Always) => true,
         None => false,
     }
 }
@@ -101,6 +113,26 @@ fn parse_ip(text: &str) -> Option<IpAddr> {
 mod tests {
     use super::*;
 
+    /// The settings that decide who gets content or learns of the node, or whom the node trusts.
+    const PRIVACY: &str = "announce allow_peer block_peer identity_seed_file identity_ordinal shared_cache relay nat
+        upnp mdns upstream index ipfs ipfs_bootstrap name_resolvers backing_store_backup gateway_serve gateway_hosts
+        gateway_dnslink gateway_routing gateway_proxies gateway_deny_file gateway_allow_file zones zone_policy
+        signing_key_file upload_token_file upload_limit upload_quota acme_exclude https_redirect alert_url update_url
+        update_key";
+    /// The settings that decide what the node pays or earns, also for traffic.
+    const MONEY: &str = "up_limit down_limit peer_share limit_hours monthly_cap price price_rate price_rate_url
+        price_rate_path price_rate_max_age max_price max_spend_per_day replicate_interval replicate_budget
+        replicate_max_price chain chain_token_file chain_confirmations payment_fee gateway_fetch gateway_fetch_for
+        gateway_fetch_spend gateway_sell";
+
+    #[test]
+    fn only_privacy_and_money_keep_a_setting_from_going_back() {
+        for setting in pop_config::SETTINGS {
+            let mut kept = PRIVACY.split_whitespace().chain(MONEY.split_whitespace());
+            assert_eq!(rule(setting.key).is_none(), kept.any(|key| key == setting.key), "{}", setting.key);
+        }
+    }
+
     #[test]
     fn no_setting_goes_back_to_a_value_that_allows_more() {
         for (key, earlier, new, expected) in [
@@ -121,7 +153,11 @@ mod tests {
             ("rpc_group", "users", "staff", false),
             ("access_log", "/a", "/b", true),
             ("access_log", "/a", "", false),
-            ("capacity", "1GiB", "2GiB", false),
+            ("capacity", "1GiB", "2GiB", true),
+            ("max_open_files", "0", "70", true),
+            ("backing_store", "", "/mnt/new", true),
+            ("backing_store", "/mnt/old", "/mnt/new", false),
+            ("chain", "local", "http://127.0.0.1:1", false),
             ("capacity", "1GiB", "typo", true),
             ("zones", "a.example=http://a", "", false),
             ("gateway_deny_file", "", "/missing", false),

@@ -24,8 +24,16 @@ pub(crate) async fn run(context: &Context) -> Result<(), Error> {
     let client = client::connect(&context.repo).await?;
     let result = client.reload(NoParams {}).await?;
     if let Some(Err(error)) = ask_daemon(context).await {
-        note_applied(&result, context);
-        return Err(error);
+        // The daemon applies changed zones also from a file that it refuses. Without such a change, it says so.
+        if !result.applied.is_empty() {
+            client.reload(NoParams {}).await.inspect_err(|_| note_applied(&result, context))?;
+        }
+        // This is no failure, because a script may provide the file or the port between this command and its restart.
+        warn_of_refusal(
+            "the running node keeps its settings where it cannot use the new ones",
+            &error,
+            context,
+        );
     }
     context.output.show(&result, |result| text(result, context));
     warn_of_no_effect(&client, |_| true, context).await;
@@ -59,11 +67,8 @@ pub(crate) async fn after_change(keys: &[&str], context: &Context) -> Option<Rel
         }
     };
     if let Some(Err(error)) = ask_daemon(context).await {
-        if result.applied.is_empty() {
-            warn_of_refusal("saved, but the running node keeps its settings", &error, context);
-            return None;
-        }
-        warn_of_refusal("saved, but the running node keeps its settings in part", &error, context);
+        let part = if result.applied.is_empty() { "" } else { " in part" };
+        warn_of_refusal(&format!("saved, but the running node keeps its settings{part}"), &error, context);
         note_applied(&result, context);
         return Some(result);
     }
@@ -77,6 +82,13 @@ pub(crate) async fn after_change(keys: &[&str], context: &Context) -> Option<Rel
         print_note(&text(&result, context));
     }
     Some(result)
+}
+
+/// Warns if the daemon, which has applied a change of the zones, cannot use the rest of the file.
+pub(crate) async fn warn_of_other_settings(context: &Context) {
+    if let Some(Err(error)) = ask_daemon(context).await {
+        warn_of_refusal("the zones are applied, but another setting cannot be used", &error, context);
+    }
 }
 
 /// Prints why the daemon does not take the file, and the next step.

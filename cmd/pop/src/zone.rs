@@ -359,6 +359,7 @@ async fn change_zones<T>(
         drop(file);
         daemon.client.reload(NoParams {}).await?;
     }
+    crate::reload::warn_of_other_settings(context).await;
     Ok(result)
 }
 

@@ -7,7 +7,7 @@ use pop_retrieval::Retriever;
 use pop_retrieval::upstream::UpstreamClient;
 use pop_rpc::{Error, ErrorCode, ReloadResult};
 
-use super::check_start::check_next_start;
+use super::check_start::{check_next_start, refusal};
 use super::start::{relay_mode, store_options};
 use crate::dns_discovery::split_bootstrap;
 use crate::node::NodeState;
@@ -30,7 +30,7 @@ enum Outcome {
 /// Reads the configuration file, and applies its changes as far as possible. An error changes nothing.
 ///
 /// A value that cannot be opened or bound waits like one that needs a restart, so that it keeps no removed zone public.
-/// [`super::check_start::check_file`] tells its cause.
+/// [`super::check_start::check_file`] tells its cause. For the same reason, changed zones apply if other settings fail.
 pub(crate) async fn reload(node: &NodeState) -> Result<ReloadResult, Error> {
     // In a task, so that a cancelled call does not apply half of the changes.
     let node = node.clone();
@@ -39,11 +39,9 @@ pub(crate) async fn reload(node: &NodeState) -> Result<ReloadResult, Error> {
         let mut change = read(&node, GatewayGroup::Applies).await?;
         let outcome = apply(&node, &change).await?;
         if let Outcome::GatewayRefused(cause) = outcome {
+            // For example, two listeners swap their ports, which a restart can do.
+            tracing::warn!(cause = cause.message, "the gateway keeps its settings until a restart");
             change = read(&node, GatewayGroup::Waits).await?;
-            if change.applied.is_empty() {
-                return Err(cause);
-            }
-            tracing::warn!(cause = cause.message, "the gateway keeps its settings");
             apply(&node, &change).await?;
         }
         super::fallback::on_reloaded(&node, &change).await;
@@ -66,11 +64,18 @@ fn invalid(error: &dyn std::error::Error) -> Error {
         .with_hint("the node keeps its settings; correct config.toml, then run `pop reload`")
 }
 
-/// Runs [`read_change`] in the pool.
+/// Runs [`read_change`] in the pool, and [`read_zone_change`] if that fails.
 async fn read(node: &NodeState, group: GatewayGroup) -> Result<SettingsChange, Error> {
     let reader = node.clone();
     let before = node.settings.borrow().clone();
-    let change = node.pool.run(move || read_change(&reader, &before, group)).await;
+    let compare = move || {
+        read_change(&reader, &before, group).or_else(|cause| {
+            let Some(change) = read_zone_change(&reader, &before) else { return Err(cause) };
+            tracing::warn!(cause = cause.message, "applying only the zones");
+            Ok(change)
+        })
+    };
+    let change = node.pool.run(compare).await;
     change.map_err(|error| Error::of(ErrorCode::Interrupted, &error))?
 }
 
@@ -92,15 +97,28 @@ fn read_change(node: &NodeState, before: &Config, group: GatewayGroup) -> Result
     {
         return read_change(node, before, GatewayGroup::Waits);
     }
-    super::check(&node.repo, &change.next).map_err(|error| {
-        let hint = format!("the node keeps its settings; {}", error.hint());
-        Error::of(ErrorCode::Usage, &error).with_hint(hint)
-    })?;
+    super::check(&node.repo, &change.next).map_err(|error| refusal(&error))?;
     if !change.applied.is_empty() && !change.needs_restart.is_empty() {
         // For example, a node that pays for missing content until its restart must not lose its spending limit.
         change.running.check_consistency().map_err(|error| invalid(&error).with_hint("run `pop restart`"))?;
     }
     Ok(change)
+}
+
+/// Returns the change of the zones alone, if there is one and they are valid. Blocks the thread.
+fn read_zone_change(node: &NodeState, before: &Config) -> Option<SettingsChange> {
+    let is_of_zones = |key: &str, next: &Config| match key {
+        "zones" | "zone_policy" => true,
+        "signing_key_file" => next.signing_key_file.as_ref().is_some_and(|path| path.is_file()),
+        _ => false,
+    };
+    let change = before.reload(&node.repo, is_of_zones).ok().filter(|change| !change.applied.is_empty())?;
+    let mut alone = Config::default();
+    // Without a listener, the check would log that the zones have no effect.
+    alone.gateway_listen = before.gateway_listen;
+    alone.zones.clone_from(&change.running.zones);
+    alone.zone_policy.clone_from(&change.running.zone_policy);
+    alone.check_consistency().is_ok().then_some(change)
 }
 
 /// Passes new settings to the parts of the node.

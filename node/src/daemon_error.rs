@@ -94,6 +94,9 @@ pub enum DaemonError {
     /// The gateway could not be started.
     #[error("gateway")]
     Gateway(#[from] GatewayError),
+    /// The listener for health checks and metrics could not be started.
+    #[error("admin listener")]
+    Admin(#[source] GatewayError),
     /// The backing store cannot be used.
     #[error(transparent)]
     BackingStore(#[from] pop_backing_store::Error),
@@ -155,6 +158,7 @@ impl DaemonError {
             | Self::Dns(_)
             | Self::Rpc(_)
             | Self::Gateway(_)
+            | Self::Admin(_)
             | Self::Links(_)
             | Self::TaskEnded(_)
             | Self::Signals(_) => ErrorCode::Internal,
@@ -171,6 +175,7 @@ impl DaemonError {
         if let Self::Listen { source, .. }
         | Self::Bind { source, .. }
         | Self::Gateway(GatewayError::Listen { source, .. })
+        | Self::Admin(GatewayError::Listen { source, .. })
         | Self::Money(PaymentSetupError::Listen { source, .. })
         | Self::Links(LinkServeError::Listen { source, .. } | LinkServeError::Engines { source, .. }) =
             self
@@ -220,6 +225,7 @@ impl DaemonError {
             Self::Group { .. } => "choose a group that the user of the daemon belongs to",
             Self::Rpc(_) => "check the repository's permissions and --rpc-listen",
             Self::Dashboard(_) => "choose another address with --dashboard-listen",
+            Self::Admin(_) => "choose another address with --admin-listen",
             Self::Gateway(_) => "check --gateway-listen and the other settings of the gateway",
             Self::Connector(ConnectorError::Address(_)) => "write --address like test.example.bob",
             Self::Connector(ConnectorError::Postgres(error)) => postgres_hint(error),

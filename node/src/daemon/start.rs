@@ -81,7 +81,8 @@ pub(super) async fn start_servers(
     let config = &node.config;
     let gateway = Some(Gateway::start(node, tasks).await?);
     let cluster = MemberServices::start(node);
-    let admin = crate::monitor::start_admin(node, gateway.as_ref(), tasks).await?;
+    let admin =
+        crate::monitor::start_admin(node, gateway.as_ref(), tasks).await.map_err(DaemonError::Admin)?;
     let (interledger, settlement) = match node.trade.interledger() {
         Some(interledger) => {
             let tls = gateway.as_ref().and_then(Gateway::shared_tls);

@@ -198,7 +198,11 @@ async fn check_all(node: &NodeState) -> Extended<Diagnosis, DiagnosisDetails> {
         extra.has_chain_fault = rules::is_chain_fault(obstacle.as_ref());
         collection = check_collection(node, obstacle).await;
     }
-    let Diagnosis { reach, findings } = evaluate(&facts, Role::of(node), extra);
+    let Diagnosis { reach, mut findings } = evaluate(&facts, Role::of(node), extra);
+    // The problem that names the cause replaces "the settings are valid".
+    if daemon::fallback::in_effect(node).is_some() {
+        findings.retain(|finding| finding.check != "settings" || finding.status != pop_rpc::CheckStatus::Ok);
+    }
     let mut diagnosis = DoctorReport { findings, ..DoctorReport::default() };
     diagnosis.extend(crate::settings_check::check_hosts(node));
     diagnosis.extend(crate::settings_check::check_secrets(node).await);

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use pop_rpc::socket::is_locked;
 use pop_rpc::{CheckStatus, Diagnosis, Error, ErrorCode, NoParams};
 
 use crate::context::Context;
@@ -19,6 +20,9 @@ const SETTINGS_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) async fn run(context: &Context) -> Result<ExitCode, Error> {
     let mut diagnosis = match client::connect(&context.repo).await {
         Ok(client) => with_settings_check(client.doctor(NoParams {}).await?, context).await,
+        Err(error) if error.code == ErrorCode::NoDaemon && is_locked(&context.repo) => {
+            check_silent(&context.repo, error)
+        }
         Err(error) if error.code == ErrorCode::NoDaemon => check_stopped(&context.repo),
         Err(error) => return Err(error),
     };
@@ -43,6 +47,21 @@ async fn with_settings_check(mut diagnosis: Diagnosis, context: &Context) -> Dia
         finding.status = CheckStatus::Error;
         finding.message = format!("the node cannot start with config.toml: {}", error.message);
         finding.next_step = error.hint.as_deref().map(str::to_owned);
+    }
+    diagnosis
+}
+
+/// Checks the repo of a node that runs, but to which this command cannot connect because of `error`.
+fn check_silent(repo: &Path, error: Error) -> Diagnosis {
+    let mut diagnosis = pop_node::doctor::check_stopped(repo);
+    "The node does not answer, so it is not known whether others can reach it."
+        .clone_into(&mut diagnosis.reach);
+    if let Some(finding) = diagnosis.findings.iter_mut().find(|finding| finding.check == "node") {
+        let step = "check whether its process is suspended, or the machine is overloaded";
+        finding.next_step = Some(
+            error.hint.as_deref().map_or_else(|| step.to_owned(), |hint| format!("{hint}; otherwise {step}")),
+        );
+        finding.message = error.message;
     }
     diagnosis
 }

@@ -39,3 +39,15 @@ fn the_exit_code_tells_whether_a_node_has_a_fault() {
     assert_eq!((code, errors(&report)[0].0), (Some(1), "node"), "{report}");
     assert_eq!(report["reach"], "No node runs, so others cannot reach it.");
 }
+
+#[test]
+fn a_node_that_holds_its_repo_but_does_not_answer_is_not_called_stopped() {
+    let mut node = Node::start(&[]).unwrap();
+    node.stop().unwrap();
+    let lock = std::fs::File::create(node.repo().join("lock")).unwrap();
+    lock.lock().unwrap();
+    let (code, report) = doctor(&node);
+    assert_eq!((code, errors(&report)[0].0), (Some(1), "node"), "{report}");
+    let text = report.to_string();
+    assert!(text.contains("runs, but does not respond") && !text.contains("does not run"), "{text}");
+}

@@ -2,11 +2,12 @@
 
 use std::fs;
 use std::net::TcpListener;
+use std::process::{Output, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use pop_config::SETTINGS;
-use pop_testkit::{Node, http};
+use pop_testkit::{HttpServer, Node, Reply, http};
 
 /// The settings of the node that runs.
 const GOOD: &str = "gateway_listen = '127.0.0.1:0'\n";
@@ -35,6 +36,9 @@ const UNUSED: &str =
     "geo_file price_rate_path chain_token_file acme_directory acme_profile acme_storage acme_exclude
     update_key";
 
+/// The addresses for peers that can be parsed, but have no transport.
+const UNSUPPORTED: &str = "/dns4/localhost/tcp/0 /ip4/127.0.0.1 /ip4/127.0.0.1/udp/0 /ip4/127.0.0.1/udp/0/quic /ip4/127.0.0.1/tcp/0/wss";
+
 /// Sets a flag when it is dropped, so that a failed assertion ends the load.
 struct SetOnDrop<'a>(&'a AtomicBool);
 
@@ -56,6 +60,21 @@ fn start() -> Node {
     node
 }
 
+/// Starts the daemon as systemd does. Returns whether it runs.
+fn start_as_service(node: &mut Node) -> bool {
+    node.start_daemon_with(|command| {
+        let variables = command.get_envs().filter_map(|(name, value)| Some((name, value?)));
+        let mut service = std::process::Command::new("/bin/sh");
+        service.env_clear().envs(variables).args([
+            "-c",
+            "SYSTEMD_EXEC_PID=$$ exec \"$@\" >/dev/null 2>&1",
+            "sh",
+        ]);
+        Ok(service.arg(command.get_program()).args(command.get_args()).spawn()?)
+    })
+    .is_ok()
+}
+
 /// Returns a wrong value for a setting, or `None` if the node does not use it.
 fn wrong_value<'a>(key: &str, taken: &'a str) -> Option<&'a str> {
     let is_in = |keys: &str| keys.split_whitespace().any(|listed| listed == key);
@@ -66,17 +85,20 @@ fn wrong_value<'a>(key: &str, taken: &'a str) -> Option<&'a str> {
 }
 
 /// Gives a setting a wrong value with `config set`, and then in the file.
-fn try_wrong_value(node: &Node, key: &str, taken: &str) {
-    let wrong = wrong_value(key, taken);
+fn try_wrong_value(node: &Node, key: &str, wrong: Option<&str>) {
     write_settings(node, GOOD);
     let set = node.command(&["config", "set", key, wrong.unwrap_or("?")]).output().unwrap();
     let Some(value) = wrong else { return assert!(set.status.success(), "{key}: {set:?}") };
-    let is_warned = String::from_utf8_lossy(&set.stderr).contains("keeps its settings");
-    assert!(set.status.code() == Some(2) || is_warned, "{key}: {set:?}");
+    assert!(is_refused(&set), "{key}: {set:?}");
     write_settings(node, &format!("{}{key} = '{value}'\n", if key == "gateway_listen" { "" } else { GOOD }));
-    for command in ["reload", "restart"] {
-        assert_eq!(node.call(&[command]).err().and_then(|refused| refused.code), Some(2), "{command}: {key}");
-    }
+    let reload = node.command(&["reload"]).output().unwrap();
+    assert!(is_refused(&reload), "{key}: {reload:?}");
+    assert_eq!(node.call(&["restart"]).err().and_then(|refused| refused.code), Some(2), "{key} = {value}");
+}
+
+/// Returns whether a command has failed because of a setting, or has warned of one.
+fn is_refused(output: &Output) -> bool {
+    output.status.code() == Some(2) || String::from_utf8_lossy(&output.stderr).contains("keeps its settings")
 }
 
 #[test]
@@ -96,12 +118,35 @@ fn no_request_fails_for_a_wrong_value_of_any_setting() {
             }
         });
         let _done = SetOnDrop(&is_done);
-        SETTINGS.iter().for_each(|setting| try_wrong_value(&node, setting.key, &taken));
+        for setting in SETTINGS {
+            try_wrong_value(&node, setting.key, wrong_value(setting.key, &taken));
+        }
+        try_wrong_value(&node, "max_open_files", Some("20"));
+        for status in [200, 401, 404] {
+            let reply = Reply { status, ..Reply::ok(b"<html>no</html>".to_vec()) };
+            let chain = HttpServer::start(move |_| reply.clone()).unwrap();
+            try_wrong_value(&node, "chain", Some(&chain.url()));
+        }
     });
     write_settings(&node, &format!("gateway_listen = '{gateway}'\n"));
     node.call(&["config", "check"]).unwrap();
     write_settings(&node, &format!("gateway_listen = '{taken}'\n"));
     assert!(node.call(&["config", "check"]).unwrap_err().assert_code(2).contains("gateway_listen"));
+}
+
+#[test]
+fn a_peer_address_without_a_transport_stops_no_node() {
+    let mut node = Node::new(&[]).unwrap();
+    fs::create_dir_all(node.repo()).unwrap();
+    write_settings(&node, "listen = '/ip4/127.0.0.1/tcp/0'\n");
+    // The usual command has the flag `--listen`, which would override the file.
+    let mut command = node.command(&["start", "--mdns", "off", "--upnp", "off"]);
+    command.stdout(Stdio::null()).stderr(Stdio::null());
+    node.start_daemon_with(|_| Ok(command.spawn()?)).unwrap();
+    for address in UNSUPPORTED.split_whitespace() {
+        try_wrong_value(&node, "listen", Some(address));
+    }
+    node.call(&["ping"]).unwrap();
 }
 
 #[test]
@@ -118,22 +163,13 @@ fn a_failed_start_is_shown_and_a_service_goes_back_to_the_settings_that_ran() {
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(text.contains(&format!("cannot listen on {taken}")), "{command}: {text}");
     }
-    node.start_daemon_with(|command| {
-        let variables = command.get_envs().filter_map(|(name, value)| Some((name, value?)));
-        let mut service = std::process::Command::new("/bin/sh");
-        service.env_clear().envs(variables).args([
-            "-c",
-            "SYSTEMD_EXEC_PID=$$ exec \"$@\" >/dev/null 2>&1",
-            "sh",
-        ]);
-        Ok(service.arg(command.get_program()).args(command.get_args()).spawn()?)
-    })
-    .unwrap();
+    assert!(start_as_service(&mut node));
     assert_ne!(node.gateway().unwrap().to_string(), taken);
     assert_eq!(fs::read(node.repo().join("config.toml")).unwrap(), saved);
     let cause = format!("cannot listen on {taken}");
     let doctor = || String::from_utf8(node.command(&["doctor"]).output().unwrap().stdout).unwrap();
-    assert!(doctor().contains(&cause), "{}", doctor());
+    let report = doctor();
+    assert!(report.contains(&cause) && !report.contains("the settings are valid"), "{report}");
     node.call(&["config", "set", "gateway_listen", "127.0.0.1:0"]).unwrap();
     assert!(!node.repo().join("start.error").exists());
 }
@@ -149,7 +185,10 @@ fn an_unusable_value_blocks_no_other_change() {
         node.call(&["zone", "rm", "a.test"]).unwrap();
         let set = node.call(&["config", "set", "capacity", "1GiB"]).unwrap();
         assert_eq!(set["reload"]["applied"], serde_json::json!(["capacity"]), "{key}");
-        assert!(node.call(&["reload"]).unwrap_err().assert_code(2).contains(key));
+        assert_eq!(node.call(&["reload"]).unwrap()["needs_restart"], serde_json::json!([key]));
+        let again = node.call(&["config", "set", key, value]).unwrap();
+        assert_eq!(again["reload"]["needs_restart"], serde_json::json!([key]));
+        assert!(node.call(&["config", "check"]).unwrap_err().assert_code(2).contains(key));
         let doctor = node.command(&["doctor"]).output().unwrap();
         let text = String::from_utf8(doctor.stdout).unwrap();
         assert!(!doctor.status.success() && text.contains("cannot start with config.toml"), "{text}");
@@ -176,4 +215,64 @@ fn an_empty_alert_url_leaves_no_key_for_a_release_to_refuse() {
     write_settings(&node, "# Mine.\nalert_url = 'http://127.0.0.1:1/'\n");
     node.call(&["config", "set", "alert_url", ""]).unwrap();
     assert_eq!(fs::read_to_string(node.repo().join("config.toml")).unwrap(), "# Mine.\n");
+}
+
+#[test]
+fn zones_change_while_a_file_of_another_setting_is_missing() {
+    let node = start();
+    let deny = node.file("deny");
+    fs::write(&deny, "").unwrap();
+    node.call(&["config", "set", "gateway_deny_file", deny.to_str().unwrap()]).unwrap();
+    fs::remove_file(&deny).unwrap();
+    let has_zone = || node.call(&["zone", "list"]).unwrap().to_string().contains("a.test");
+    node.call(&["zone", "add", "a.test", "--origin", "http://127.0.0.1:1"]).unwrap();
+    assert!(has_zone());
+    let removed = node.command(&["zone", "rm", "a.test"]).output().unwrap();
+    let stderr = String::from_utf8_lossy(&removed.stderr);
+    assert!(removed.status.success() && stderr.contains("gateway_deny_file"), "{stderr}");
+    assert!(!has_zone());
+    node.call(&["reload"]).unwrap_err().assert_code(2);
+}
+
+#[test]
+fn a_service_starts_despite_a_misspelt_key_unless_that_may_protect_content() {
+    let mut node = start();
+    node.stop().unwrap();
+    write_settings(&node, &format!("{GOOD}gatway_rate = 5\n"));
+    assert!(start_as_service(&mut node));
+    node.stop().unwrap();
+    write_settings(&node, &format!("{GOOD}gateway_deny_fiel = 'deny'\n"));
+    assert!(!start_as_service(&mut node));
+}
+
+#[test]
+fn a_service_goes_back_from_a_valid_limit_with_which_it_cannot_start() {
+    let mut node = start();
+    node.stop().unwrap();
+    write_settings(&node, &format!("{GOOD}max_open_files = 20\n"));
+    assert!(start_as_service(&mut node));
+    let doctor = String::from_utf8(node.command(&["doctor"]).output().unwrap().stdout).unwrap();
+    assert!(doctor.contains("runs with earlier settings"), "{doctor}");
+}
+
+#[test]
+fn a_busy_admin_listener_is_named() {
+    let other = TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut node = Node::new(&["--admin-listen", &other.local_addr().unwrap().to_string()]).unwrap();
+    node.start_daemon().unwrap_err();
+    assert!(node.log().contains("--admin-listen"), "{}", node.log());
+}
+
+#[test]
+fn listeners_that_swap_their_ports_wait_for_a_restart() {
+    let node = start();
+    let free = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let [first, second] = free.map(|listener| listener.local_addr().unwrap());
+    let reload = |http, https| {
+        let acme = "domains = '127.0.0.1'\nacme_directory = 'https://127.0.0.1:1/'";
+        write_settings(&node, &format!("gateway_listen = '{http}'\ntls_listen = '{https}'\n{acme}\n"));
+        node.call(&["reload"]).unwrap()["needs_restart"].clone()
+    };
+    assert_eq!(reload(first, second), serde_json::json!([]));
+    assert_eq!(reload(second, first), serde_json::json!(["gateway_listen", "tls_listen"]));
 }

@@ -1,7 +1,7 @@
 //! Applies changes of the configuration file to the running node.
 
 use pop_config::internal::origin_of;
-use pop_config::{Config, Origin, SETTINGS, SettingsChange};
+use pop_config::{Config, Origin, SETTINGS, SettingsChange, ZonePolicy};
 use pop_net::PeerSettings;
 use pop_retrieval::Retriever;
 use pop_retrieval::upstream::UpstreamClient;
@@ -113,12 +113,26 @@ fn read_zone_change(node: &NodeState, before: &Config) -> Option<SettingsChange>
         _ => false,
     };
     let change = before.reload(&node.repo, is_of_zones).ok().filter(|change| !change.applied.is_empty())?;
+    // A new zone may be meant only for the private address or the list that waits.
+    let is_gateway_waiting = change.needs_restart.iter().any(|key| needs_generation(key));
+    if is_gateway_waiting && !only_restricts_zones(before, &change.running) {
+        return None;
+    }
     let mut alone = Config::default();
     // Without a listener, the check would log that the zones have no effect.
     alone.gateway_listen = before.gateway_listen;
     alone.zones.clone_from(&change.running.zones);
     alone.zone_policy.clone_from(&change.running.zone_policy);
     alone.check_consistency().is_ok().then_some(change)
+}
+
+/// Returns whether `next` differs from `before` only by removed zones, and by zones that need signed URLs.
+fn only_restricts_zones(before: &Config, next: &Config) -> bool {
+    next.zones.iter().all(|zone| {
+        let policy = |config: &Config| config.zone_policy.get(&zone.label()).cloned().unwrap_or_default();
+        let next_policy: ZonePolicy = policy(next);
+        next_policy.signed || (before.zones.contains(zone) && next_policy == policy(before))
+    })
 }
 
 /// Passes new settings to the parts of the node.

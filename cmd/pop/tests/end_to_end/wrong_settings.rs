@@ -235,6 +235,17 @@ fn zones_change_while_a_file_of_another_setting_is_missing() {
 }
 
 #[test]
+fn no_zone_becomes_public_while_a_setting_of_the_gateway_waits() {
+    let node = start();
+    node.call(&["zone", "add", "old.test", "--origin", "http://127.0.0.1:1"]).unwrap();
+    node.call(&["config", "set", "gateway_allow_file", node.file("missing").to_str().unwrap()]).unwrap();
+    let zones = || node.call(&["zone", "list"]).unwrap().to_string();
+    node.call(&["zone", "rm", "old.test"]).unwrap();
+    node.call(&["zone", "add", "new.test", "--origin", "http://127.0.0.1:1"]).unwrap_err().assert_code(2);
+    assert!(!zones().contains(".test"), "{}", zones());
+}
+
+#[test]
 fn a_service_starts_despite_a_misspelt_key_unless_that_may_protect_content() {
     let mut node = start();
     node.stop().unwrap();

@@ -77,16 +77,6 @@ impl Layers {
         environment: &[(String, String)],
         flags: &[(&str, String)],
     ) -> Result<Self, ConfigError> {
-        Self::skipping(file, environment, flags, |_| false)
-    }
-
-    /// Like [`Self::new`], but skips an unknown key of the file if `may_be_misspelt` is true for the most similar setting.
-    pub(super) fn skipping(
-        file: Option<&str>,
-        environment: &[(String, String)],
-        flags: &[(&str, String)],
-        may_be_misspelt: fn(&str) -> bool,
-    ) -> Result<Self, ConfigError> {
         let mut layers = Self { values: BTreeMap::new(), misspelt: misspelt_variables(environment) };
         for row in SETTINGS {
             layers.set(row, Origin::Default, Some(row.default.to_owned()));
@@ -94,12 +84,7 @@ impl Layers {
         if let Some(text) = file {
             let document = document::parse(text)?;
             for (key, item) in document.iter() {
-                let row = match find_setting(key, "config.toml") {
-                    Err(ConfigError::UnknownKey { nearest: Some(meant), .. }) if may_be_misspelt(meant) => {
-                        continue;
-                    }
-                    found => found?,
-                };
+                let row = find_setting(key, "config.toml")?;
                 let line = item.span().map(|span| document::line_at(document.raw(), span.start));
                 let has_tables = key == tables::KEY && item.is_table_like();
                 let tables = has_tables.then(|| read_tables(item, document.raw())).transpose()?;

@@ -442,7 +442,7 @@ impl Config {
     /// # Errors
     /// The file cannot be read, or a source has an unknown key or an invalid value.
     pub fn load(repo: &Path, flags: &[(&str, String)]) -> Result<Self, ConfigError> {
-        internal::load_replacing(repo, flags, |_| false, |_, _| None)
+        internal::load_replacing(repo, flags, |_, _| None)
     }
 
     /// Returns whether the configuration file, the environment or a flag sets `key`. Otherwise, the setting has its
@@ -490,21 +490,19 @@ pub mod internal {
     pub use crate::zone_policy::{is_outside, published_options, without_origins};
 
     /// Loads the settings like [`Config::load`]. `replace` gets each text of the file and each default, and may return another.
-    /// An unknown key of the file is skipped if `may_be_misspelt` is true for the most similar setting.
     ///
     /// # Errors
     /// As [`Config::load`].
     pub fn load_replacing(
         repo: &Path,
         flags: &[(&str, String)],
-        may_be_misspelt: fn(&str) -> bool,
         replace: impl Fn(&SettingInfo, &str) -> Option<String>,
     ) -> Result<Config, ConfigError> {
         let text = document::read(&repo.join("config.toml"))?;
         let environment: Vec<_> = std::env::vars_os()
             .map(|(name, value)| (name.to_string_lossy().into(), value.to_string_lossy().into()))
             .collect();
-        let mut layers = Layers::skipping(text.as_deref(), &environment, flags, may_be_misspelt)?;
+        let mut layers = Layers::new(text.as_deref(), &environment, flags)?;
         layers.replace(replace);
         let mut config = Config::from_layers(&layers)?;
         config.resolve_paths(repo);

@@ -144,9 +144,8 @@ impl<'a> StartAttempt<'a> {
         if last.pid != pid && !is_service {
             return None;
         }
-        // A misspelt `gateway_deny_file` must not start the node without its list.
-        let is_harmless = |meant: &str| rules::rule(meant) == Some(rules::Rule::Always);
-        let earlier = load_replacing(self.repo, self.flags, is_harmless, |setting, new| {
+        // An unknown key prevents this, because it may be meant as a deny list or a spending limit.
+        let earlier = load_replacing(self.repo, self.flags, |setting, new| {
             last.settings
                 .get(setting.key)
                 .filter(|earlier| rules::may_go_back(setting, earlier, new))

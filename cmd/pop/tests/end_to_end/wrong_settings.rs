@@ -246,13 +246,10 @@ fn no_zone_becomes_public_while_a_setting_of_the_gateway_waits() {
 }
 
 #[test]
-fn a_service_starts_despite_a_misspelt_key_unless_that_may_protect_content() {
+fn a_service_does_not_start_with_an_unknown_key_that_may_protect_content() {
     let mut node = start();
     node.stop().unwrap();
-    write_settings(&node, &format!("{GOOD}gatway_rate = 5\n"));
-    assert!(start_as_service(&mut node));
-    node.stop().unwrap();
-    write_settings(&node, &format!("{GOOD}gateway_deny_fiel = 'deny'\n"));
+    write_settings(&node, &format!("{GOOD}deny_file = 'deny'\n"));
     assert!(!start_as_service(&mut node));
 }
 

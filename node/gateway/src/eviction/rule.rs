@@ -1,7 +1,7 @@
 //! The rule that decides which connections give way at the limit, and in which order.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
@@ -193,7 +193,12 @@ pub(super) fn rank(candidates: &[Candidate]) -> Vec<(u64, EvictReason)> {
 /// Returns the connections that give way in one step for lack of memory: the first eighth of the slow transfers, which hold
 /// the most, or else of the idle connections. The next measurement shows whether that was enough.
 pub(super) fn choose_for_memory(candidates: &[Candidate]) -> Vec<(u64, EvictReason)> {
+    // A fast client with a large HTTP/2 window lets the node wait for seconds. Unlike at other limits, no visitor waits here.
+    let is_fast =
+        |candidate: &&Candidate| candidate.progress.is_transfer() && candidate.progress.average >= MIN_RATE;
+    let fast: HashSet<u64> = candidates.iter().filter(is_fast).map(|candidate| candidate.id).collect();
     let mut victims = rank(candidates);
+    victims.retain(|(id, _)| !fast.contains(id));
     let has_slow = victims.iter().any(|(_, reason)| *reason == EvictReason::Slow);
     let wanted = if has_slow { EvictReason::Slow } else { EvictReason::Idle };
     victims.retain(|(_, reason)| *reason == wanted);
@@ -257,6 +262,13 @@ mod tests {
             let victims = choose_for_memory(&candidates(rows));
             assert_eq!(Vec::from_iter(victims.iter().map(|(id, _)| *id)), *expected, "{rows:?}");
         }
+    }
+
+    #[test]
+    fn a_pause_of_a_fast_client_does_not_make_it_give_way_for_memory() {
+        let mut paused = candidates(&[(1, Transfer, 9, 0)]);
+        paused[0].progress.average = 500_000;
+        assert_eq!(choose_for_memory(&paused), []);
     }
 
     #[test]

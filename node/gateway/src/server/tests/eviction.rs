@@ -113,10 +113,17 @@ async fn without_memory_slow_clients_give_way_and_visitors_are_served() {
     let _slow = send_from(&server, 2, &get("/endless")).await;
     server.wait_for_metric("pop_gateway_connections", 2.0).await;
     server.state.limits.overload.set(true);
-    tokio::select! {
-        () = server.state.client_limits.watch_memory() => unreachable!("it never returns"),
-        () = server.wait_for_metric("pop_gateway_connections", 1.0) => {}
-    }
+    // Its first bytes have filled the buffers of the socket, and count for its average until two periods have passed.
+    let mut now = std::time::Instant::now();
+    with_timeout(async {
+        while evicted(&server, "slow") < 1.0 {
+            server.state.client_limits.open.free_memory(&server.state.reporter.metrics, now);
+            now += Duration::from_secs(20);
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    })
+    .await;
+    server.wait_for_metric("pop_gateway_connections", 1.0).await;
     assert!(server.request(&get_and_close("/")).await.starts_with("HTTP/1.1 200 "));
     assert_eq!(evicted(&server, "slow"), 1.0);
 }

@@ -13,6 +13,7 @@ mod generation;
 mod handover;
 mod http2_streams;
 mod joined_writes;
+mod list_checks;
 mod metered_stream;
 mod relay;
 mod request_body;
@@ -37,8 +38,8 @@ use futures::future::BoxFuture;
 use http::request::Parts;
 use http::{HeaderMap, Request, Response};
 use pop_platform::internal::KeptSockets;
+use pop_serving::ListError;
 use pop_serving::internal::ContentLists;
-use pop_serving::{DenyList, ListError};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -55,10 +56,11 @@ use crate::headers;
 use crate::metrics::GatewayMetrics;
 use crate::peer::Peer;
 use crate::request::host;
-use crate::route::{Router, VariantSearch};
+use crate::route::Router;
 use crate::server::access_log::AccessLogger;
 use crate::server::client_limits::ClientLimits;
 use crate::server::generation::{HTTP, HTTPS, Newest, Signals, TlsSetup};
+use crate::server::list_checks::{check_lists, reload_lists};
 use crate::server::metered_stream::request_record::RequestLog;
 use crate::server::request_id::RequestIds;
 use crate::settings::{AcmeOptions, GatewaySettings, Limits};
@@ -270,9 +272,11 @@ impl GatewayServer {
         stop: CancellationToken,
         drain: Box<dyn FnOnce() -> Duration + Send>,
     ) {
+        // Before the first request, which could otherwise get a variant of a denied file.
+        let search = check_lists(&self.gateway, None).await;
         let upkeep = futures::future::join3(
             state.client_limits.watch_memory(),
-            reload_lists(Arc::clone(&self.gateway)),
+            reload_lists(Arc::clone(&self.gateway), search),
             crate::cache_sizes::follow_shares(self.gateway, signals.replaced.clone()),
         );
         let lists = stop.run_until_cancelled(upkeep);
@@ -292,28 +296,6 @@ impl GatewayServer {
         if let Some(log_writer) = log_writer {
             let _ = tokio::time::timeout(ABORT_TIMEOUT, log_writer).await;
         }
-    }
-}
-
-/// Loads the deny and allow lists again whenever their files change, and denies the compressed variants of denied files. No
-/// request waits for this.
-async fn reload_lists(gateway: Arc<GatewayState>) {
-    let mut search: Option<VariantSearch> = None;
-    while !gateway.lists.is_empty() {
-        if search.is_none() && gateway.settings.lists.deny.is_some() {
-            search = gateway.router.variant_search();
-        }
-        let gateway = Arc::clone(&gateway);
-        let check = move || {
-            gateway.lists.reload_changed();
-            if let Some(search) = &mut search {
-                search(&gateway.lists);
-            }
-            search
-        };
-        // If this fails, the loaded lists still apply.
-        search = tokio::task::spawn_blocking(check).await.ok().flatten();
-        tokio::time::sleep(DenyList::CHECK_INTERVAL).await;
     }
 }
 

@@ -40,7 +40,7 @@ fn the_variants_of_a_file_are_refused_while_its_cid_is_denied() {
     assert_eq!(served(&node), 1);
     node.stop().unwrap();
     node.start_daemon().unwrap();
-    wait_for_status(&node, &cids, 410);
+    assert_eq!(cids.each_ref().map(|cid| status(&node, "127.0.0.1", &format!("/ipfs/{cid}"))), [410; 3]);
 
     fs::write(&list, "# nothing").unwrap();
     wait_for_status(&node, &cids, 200);

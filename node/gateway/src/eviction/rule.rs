@@ -54,6 +54,8 @@ pub(crate) struct Observation {
 pub(crate) struct History {
     last: Observation,
     since: Instant,
+    /// When the rate was last at least [`MIN_RATE`], or began anew.
+    slow_since: Instant,
     /// It begins anew with each activity and request.
     rate: RateWindow,
     average: RateWindow,
@@ -74,6 +76,8 @@ pub(crate) struct Progress {
     rate: u64,
     /// The rate over a longer time, whatever the connection did in it.
     average: u64,
+    /// The time for which the rate has been below [`MIN_RATE`].
+    slow_time: Duration,
 }
 
 /// A connection as the rule sees it.
@@ -89,7 +93,7 @@ pub(super) struct Candidate {
 impl History {
     pub(crate) fn new(now: Instant) -> Self {
         let window = RateWindow::new(0, now);
-        Self { last: Observation::default(), since: now, rate: window, average: window }
+        Self { last: Observation::default(), since: now, slow_since: now, rate: window, average: window }
     }
 
     /// Adds an observation and returns the progress up to it.
@@ -97,13 +101,19 @@ impl History {
         if seen.activity != self.last.activity || seen.requests != self.last.requests {
             self.last = seen;
             self.since = now;
+            self.slow_since = now;
             self.rate = RateWindow::new(seen.bytes, now);
+        }
+        let rate = self.rate.measure(seen.bytes, RATE_PERIOD, now);
+        if rate >= MIN_RATE {
+            self.slow_since = now;
         }
         Progress {
             activity: seen.activity,
             duration: now.saturating_duration_since(self.since),
-            rate: self.rate.measure(seen.bytes, RATE_PERIOD, now),
+            rate,
             average: self.average.measure(seen.bytes, AVERAGE_PERIOD, now),
+            slow_time: now.saturating_duration_since(self.slow_since),
         }
     }
 }
@@ -133,6 +143,12 @@ impl Progress {
     /// Returns whether the connection holds buffers for a client that it waits for.
     pub(super) fn is_transfer(self) -> bool {
         self.activity == Activity::Transfer
+    }
+
+    /// Returns whether the connection is a transfer that is fast apart from short pauses. The average alone would count the
+    /// bytes that have only filled the buffers of a stalled client for as long as the node tries to free memory.
+    fn is_fast_transfer(self) -> bool {
+        self.is_transfer() && self.average >= MIN_RATE && self.slow_time < AVERAGE_PERIOD
     }
 
     /// Returns why the connection may be evicted, if it may. `holds_most` is whether its address has more than half of all.
@@ -194,8 +210,7 @@ pub(super) fn rank(candidates: &[Candidate]) -> Vec<(u64, EvictReason)> {
 /// the most, or else of the idle connections. The next measurement shows whether that was enough.
 pub(super) fn choose_for_memory(candidates: &[Candidate]) -> Vec<(u64, EvictReason)> {
     // A fast client with a large HTTP/2 window lets the node wait for seconds. Unlike at other limits, no visitor waits here.
-    let is_fast =
-        |candidate: &&Candidate| candidate.progress.is_transfer() && candidate.progress.average >= MIN_RATE;
+    let is_fast = |candidate: &&Candidate| candidate.progress.is_fast_transfer();
     let fast: HashSet<u64> = candidates.iter().filter(is_fast).map(|candidate| candidate.id).collect();
     let mut victims = rank(candidates);
     victims.retain(|(id, _)| !fast.contains(id));
@@ -218,7 +233,7 @@ mod tests {
         let candidate = |(id, &(address, activity, seconds, rate)): (u64, &Row)| {
             let duration = Duration::from_secs(seconds);
             let network = (address > 0).then(|| IpAddr::from([192, 0, 2, address]));
-            let progress = Progress { activity, duration, rate, average: rate };
+            let progress = Progress { activity, duration, rate, average: rate, slow_time: Duration::ZERO };
             Candidate { id, network, age: duration, progress }
         };
         (0..).zip(rows).map(candidate).collect()
@@ -269,6 +284,19 @@ mod tests {
         let mut paused = candidates(&[(1, Transfer, 9, 0)]);
         paused[0].progress.average = 500_000;
         assert_eq!(choose_for_memory(&paused), []);
+    }
+
+    #[test]
+    fn the_bytes_that_fill_the_buffers_of_a_stalled_client_do_not_keep_its_memory() {
+        let start = Instant::now();
+        let mut history = History::new(start);
+        let mut stalled = candidates(&[(1, Transfer, 9, 0)]);
+        let evicted_at = (1..60).find(|&second| {
+            let seen = Observation { activity: Transfer, requests: 100, bytes: 6_000_000 + second };
+            stalled[0].progress = history.observe(seen, start + Duration::from_secs(second));
+            !choose_for_memory(&stalled).is_empty()
+        });
+        assert_eq!(evicted_at, Some(16));
     }
 
     #[test]

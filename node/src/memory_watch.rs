@@ -20,8 +20,9 @@ use crate::tasks::Tasks;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The pause while more is in use. A fast origin fills caches within a second.
 const SHORT_INTERVAL: Duration = Duration::from_millis(200);
-/// The time after which the limit of the control group is read again, because it can change while the node runs.
-const BUDGET_LIFETIME: Duration = Duration::from_secs(30);
+/// The time after which the limit of the control group is read again, because it can change while the node runs. Until
+/// then, the caches may grow beyond a lower limit, at which the kernel kills the node.
+const BUDGET_LIFETIME: Duration = Duration::from_secs(2);
 
 /// The function that makes the allocator of this process return its unused pages.
 static RELEASE_PAGES: OnceLock<fn()> = OnceLock::new();
@@ -98,6 +99,8 @@ async fn watch_memory(node: NodeState) {
             node.memory.gateway.send_replace(shares.gateway);
             pop_zones::internal::set_entry_memory(&node.zones, shares.entries.as_usize());
             pop_zones::internal::set_fill_memory(&node.zones, shares.fills.as_usize());
+            pop_zones::internal::set_compression_memory(&node.zones, shares.compression.as_usize());
+            pop_zones::internal::set_relay_buffer(&node.zones, shares.relay_buffer.as_usize());
         }
         if is_tight && let Some(release) = RELEASE_PAGES.get() {
             release();

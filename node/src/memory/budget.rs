@@ -20,6 +20,10 @@ const ENTRIES: ByteCount = mib(24);
 const MIN_ENTRIES: ByteCount = mib(1);
 /// The least memory for bodies that zones are storing, so that a node under pressure still stores a few at once.
 const MIN_FILLS: ByteCount = mib(8);
+/// The full size of the memory in which zones compress.
+const COMPRESSION: ByteCount = mib(128);
+/// The full size of each of the buffers through which a relayed response passes.
+const RELAY_BUFFER: ByteCount = ByteCount::new(64 << 10);
 /// The full size of the cache of a state database.
 const STATE: ByteCount = mib(24);
 
@@ -46,6 +50,10 @@ pub(crate) struct Shares {
     pub(crate) entries: ByteCount,
     /// The bodies that zones store while they arrive. It has no full size, because zones limit their number too.
     pub(crate) fills: ByteCount,
+    /// The encoders of zones, with the bodies that they compress.
+    pub(crate) compression: ByteCount,
+    /// Each buffer for a response from an origin. It is no sum, because a response that has begun cannot wait for memory.
+    pub(crate) relay_buffer: ByteCount,
     /// The cache of each state database.
     pub(crate) state: ByteCount,
 }
@@ -114,6 +122,8 @@ impl Shares {
             },
             entries: elastic(ENTRIES).max(MIN_ENTRIES),
             fills: ByteCount::new((budget.spare().get() / 4) >> halvings).max(MIN_FILLS),
+            compression: fixed(COMPRESSION),
+            relay_buffer: fixed(RELAY_BUFFER),
             state: fixed(STATE),
         }
     }
@@ -175,6 +185,15 @@ mod tests {
         {
             let shares = Shares::of(Budget { size: mib(size), source: ControlGroup }, halvings);
             assert_eq!(shares.fills, mib(expected), "{size} MiB, {halvings}");
+        }
+    }
+
+    #[test]
+    fn compression_and_relaying_follow_the_budget() {
+        for (size, compression, buffer) in [(128, 16, 8), (320, 64, 32), (576, 128, 64), (4096, 128, 64)] {
+            let shares = Shares::of(Budget { size: mib(size), source: Setting }, 0);
+            assert_eq!(shares.compression, mib(compression), "{size} MiB");
+            assert_eq!(shares.relay_buffer.get() >> 10, buffer, "{size} MiB");
         }
     }
 

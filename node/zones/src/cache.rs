@@ -21,6 +21,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::body_guards::BodyGuards;
 use crate::buffer::Buffers;
+use crate::compression_memory::CompressionMemory;
 use crate::entries::Entries;
 use crate::entry::Entry;
 use crate::fair_limiter::FairLimiter;
@@ -54,9 +55,6 @@ const MAX_LOADS: usize = 16;
 /// The number of different refs whose use is counted in one second: more than a node can send.
 const MAX_USES: usize = 1 << 18;
 
-/// The memory in MiB for bodies that are being compressed. Further ones wait.
-pub(crate) const COMPRESSION_MIB: usize = 128;
-
 /// The state of the cache.
 pub(crate) struct Cache {
     pub(crate) store: Store,
@@ -71,7 +69,7 @@ pub(crate) struct Cache {
     pub(crate) name: HeaderValue,
     pub(crate) fills: FairLimiter,
     pub(crate) tunnels: FairLimiter,
-    pub(crate) compression_mib: Semaphore,
+    pub(crate) compression: Arc<CompressionMemory>,
     pub(crate) index_memory: IndexMemory,
     pub(crate) buffers: Buffers,
     /// Whether `stale-while-revalidate` and `stale-if-error` apply in spite of `s-maxage`.
@@ -135,7 +133,7 @@ impl Cache {
             name: fields::value(format!("pop-{:016x}", RandomState::new().hash_one(()))),
             fills: FairLimiter::new(MAX_FILLS),
             tunnels: FairLimiter::new(MAX_TUNNELS),
-            compression_mib: Semaphore::new(COMPRESSION_MIB),
+            compression: CompressionMemory::new(),
             index_memory: IndexMemory::new(),
             buffers: Buffers::new(pool.clone(), tasks.clone(), stop.clone()),
             settings: AtomicU64::new(0),

@@ -35,9 +35,8 @@ pub(crate) async fn compress(cache: &Cache, request: &ZoneRequest, reply: &mut R
     let Some(encoding) = encoding else { return Ok(()) };
     let deadline = Instant::now() + MAX_WAIT;
     let memory = (size.unwrap_or(*SIZES.end()) >> 20) + ENCODER_MIB;
-    let permit = cache.compression_mib.acquire_many(memory.try_into().unwrap_or(u32::MAX));
-    let permit = timeout_at(deadline, permit).await;
-    let plain = if permit.is_ok() { read_in_time(&mut reply.body, deadline).await? } else { None };
+    let permit = timeout_at(deadline, cache.compression.reserve(memory)).await.ok().flatten();
+    let plain = if permit.is_some() { read_in_time(&mut reply.body, deadline).await? } else { None };
     match plain {
         Some(plain) if SIZES.contains(&ByteCount::of(&plain).get()) => {
             let packed = cache.pool.run(move || encoding.compress(&plain, false)).await?;

@@ -15,6 +15,7 @@ mod cache;
 mod claim;
 mod comparison;
 mod compress;
+mod compression_memory;
 mod download;
 mod endless;
 mod entries;
@@ -78,8 +79,8 @@ pub mod internal {
     pub use crate::zones::probes::{probe_doubtful_origins, unconfirmed_errors};
     pub use crate::zones::registries::{is_for_registry, registries_route};
     pub use crate::zones::{
-        alias_target, find_rule, remote_holders, set_entry_memory, set_eviction_guards, set_fill_memory,
-        unmatched_rules, zone_claims, zone_counters,
+        alias_target, find_rule, remote_holders, set_compression_memory, set_entry_memory,
+        set_eviction_guards, set_fill_memory, set_relay_buffer, unmatched_rules, zone_claims, zone_counters,
     };
 }
 

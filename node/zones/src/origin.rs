@@ -12,6 +12,7 @@ mod mirror;
 mod pool;
 mod probe;
 mod replay;
+mod short_reads;
 mod tls;
 mod turns;
 mod verify;
@@ -80,6 +81,8 @@ pub(crate) struct OriginClient {
 /// The current pools.
 struct Pools {
     created: Instant,
+    /// The size of the read buffers of their connections.
+    buffer_size: usize,
     by_key: HashMap<PoolKey, Arc<ConnectionPool>>,
 }
 
@@ -87,7 +90,7 @@ impl OriginClient {
     pub(crate) fn new(requests: FairLimiter) -> Self {
         Self {
             tls: OnceCell::new(),
-            pools: Mutex::new(Pools::new()),
+            pools: Mutex::new(Pools::new(short_reads::MAX_BUFFER)),
             logins: Arc::new(LoginConnections::new(requests.clone())),
             login_origins: LoginOrigins::new(turns::MAX_LOGINS),
             requests,
@@ -140,6 +143,15 @@ impl OriginClient {
         result
     }
 
+    /// Sets the size of the read buffers in bytes. If that changes it, later requests get new connections.
+    pub(crate) fn set_buffer_size(&self, wanted: usize) {
+        let size = short_reads::buffer_size(wanted);
+        let mut pools = self.pools.lock();
+        if pools.buffer_size != size {
+            *pools = Pools::new(size);
+        }
+    }
+
     /// Returns the current pool for a key. The connections of an earlier one are closed after their responses.
     async fn client(&self, key: PoolKey) -> Result<Arc<ConnectionPool>, Failure> {
         let load = async || {
@@ -148,21 +160,29 @@ impl OriginClient {
         let trusting = if key.pins.is_empty() { Some(self.tls.get_or_try_init(load).await?) } else { None };
         let mut pools = self.pools.lock();
         if pools.created.elapsed() >= POOL_AGE || pools.by_key.len() > MAX_POOLS {
-            *pools = Pools::new();
+            *pools = Pools::new(pools.buffer_size);
         }
         let max_idle = MAX_IDLE.min(self.requests.limit() / 8);
+        let buffer_size = pools.buffer_size;
         let create = |key: &PoolKey| {
             let tls = trusting.cloned().unwrap_or_else(|| tls::with_pins(key.pins.clone()));
             let logins = Arc::clone(&self.logins);
-            Arc::new(ConnectionPool::new(key.clone(), &self.shaper.read(), &tls, max_idle, logins))
+            Arc::new(ConnectionPool::new(
+                key.clone(),
+                &self.shaper.read(),
+                &tls,
+                max_idle,
+                buffer_size,
+                logins,
+            ))
         };
         Ok(Arc::clone(pools.by_key.entry(key).or_insert_with_key(create)))
     }
 }
 
 impl Pools {
-    fn new() -> Self {
-        Self { created: Instant::now(), by_key: HashMap::new() }
+    fn new(buffer_size: usize) -> Self {
+        Self { created: Instant::now(), buffer_size, by_key: HashMap::new() }
     }
 }
 

@@ -17,7 +17,8 @@ use pop_gateway::hosts::Body;
 use pop_gateway::internal::Encoding;
 use pop_serving::internal::coding_weight;
 
-use crate::cache::{COMPRESSION_MIB, Cache};
+use crate::cache::Cache;
+use crate::compression_memory::CompressionPermit;
 use crate::rules::compression::{self, SIZES};
 use crate::rules::{entity_tags, fields};
 
@@ -29,9 +30,6 @@ const MAX_INPUT: usize = 64 << 10;
 const MAX_SURE_FLUSH: usize = 16 << 10;
 
 type BodyError = Box<dyn std::error::Error + Send + Sync>;
-
-/// One MiB of the memory for compression, which is enough for an encoder. Dropping it releases it.
-struct EncoderPermit(Arc<Cache>);
 
 /// A body that is compressed with gzip as it arrives.
 struct GzipBody {
@@ -48,7 +46,7 @@ struct StreamEncoder {
     gzip: GzEncoder<Vec<u8>>,
     /// Whether `gzip` has got bytes since its last flush.
     is_dirty: bool,
-    _permit: EncoderPermit,
+    _permit: CompressionPermit,
 }
 
 /// The reason why an encoder has stopped to read.
@@ -80,7 +78,7 @@ pub(crate) fn compress_unstored(
     if accepted != Some(Encoding::Gzip) {
         return response;
     }
-    let Some(permit) = EncoderPermit::try_acquire(cache) else { return response };
+    let Some(permit) = cache.compression.try_reserve_stream() else { return response };
     compression::mark_encoded(response.headers_mut(), Encoding::Gzip);
     entity_tags::mark_streamed(response.headers_mut());
     response.map(|plain| {
@@ -88,24 +86,6 @@ pub(crate) fn compress_unstored(
         let encoder = StreamEncoder { plain, input: Bytes::new(), gzip, is_dirty: false, _permit: permit };
         Body::new(GzipBody { encoder: Some(encoder), ending: None })
     })
-}
-
-impl EncoderPermit {
-    /// Returns a permit if half of the memory stays free, so that slow clients cannot keep it from stored responses.
-    fn try_acquire(cache: &Arc<Cache>) -> Option<Self> {
-        let permit = cache.compression_mib.try_acquire().ok()?;
-        if cache.compression_mib.available_permits() < COMPRESSION_MIB / 2 {
-            return None;
-        }
-        permit.forget();
-        Some(Self(Arc::clone(cache)))
-    }
-}
-
-impl Drop for EncoderPermit {
-    fn drop(&mut self) {
-        self.0.compression_mib.add_permits(1);
-    }
 }
 
 impl StreamEncoder {

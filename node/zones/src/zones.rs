@@ -430,6 +430,16 @@ pub fn set_fill_memory(zones: &Zones, size: usize) {
     zones.cache.set_fill_memory(size);
 }
 
+/// Sets the memory for compression, in bytes. Without any left, a response that is stored waits, and others stay plain.
+pub fn set_compression_memory(zones: &Zones, size: usize) {
+    zones.cache.compression.set_size(size);
+}
+
+/// Sets the size of the buffers in which responses arrive from origins, in bytes. It applies to later requests.
+pub fn set_relay_buffer(zones: &Zones, size: usize) {
+    zones.cache.upstream.origin.set_buffer_size(size);
+}
+
 /// Returns the name of each zone with its path, whether it is for the cluster, and its counters.
 pub fn zone_counters(zones: &Zones) -> Vec<(String, bool, Arc<HostCounters>)> {
     let of = |zone: &ActiveZone| (zone.config.label(), zone.is_for_cluster(), Arc::clone(&zone.counters));

@@ -12,6 +12,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto;
+use pop_units::ByteCount;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Interval, MissedTickBehavior, interval_at};
 
@@ -48,6 +49,12 @@ const CONNECTION_WINDOW: u32 = 2 * MAX_STREAMS * STREAM_WINDOW;
 /// The maximum number of bytes that an HTTP/2 stream buffers before they are sent.
 const STREAM_SEND_BUFFER: usize = 64 * 1024;
 
+/// The same number on a node with little memory.
+const MIN_STREAM_SEND_BUFFER: usize = 8 * 1024;
+
+/// The number of full buffers of streams that equal the memory for waiting data.
+const BUFFERED_STREAMS: usize = 512;
+
 /// The maximum number of streams that a client may reset before they are accepted. More indicate an attack
 /// (CVE-2023-44487).
 const MAX_RESET_STREAMS: usize = 20;
@@ -61,7 +68,9 @@ pub(super) trait ReadWrite: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> ReadWrite for S {}
 
 /// Returns the hyper configuration for HTTP/1 and HTTP/2 connections.
-fn http_builder(executor: StreamExecutor) -> auto::Builder<StreamExecutor> {
+fn http_builder(executor: StreamExecutor, send_memory: ByteCount) -> auto::Builder<StreamExecutor> {
+    let send_buffer =
+        (send_memory.as_usize() / BUFFERED_STREAMS).clamp(MIN_STREAM_SEND_BUFFER, STREAM_SEND_BUFFER);
     let mut builder = auto::Builder::new(executor);
     // `ConnectionTimeouts` limits the time for a head; hyper's timeout also includes the time between requests.
     builder.http1().header_read_timeout(None).max_buf_size(HTTP1_BUFFER).writev(true);
@@ -71,7 +80,7 @@ fn http_builder(executor: StreamExecutor) -> auto::Builder<StreamExecutor> {
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_header_list_size(u32::try_from(MAX_HEAD).unwrap_or(u32::MAX))
-        .max_send_buf_size(STREAM_SEND_BUFFER)
+        .max_send_buf_size(send_buffer)
         .max_pending_accept_reset_streams(MAX_RESET_STREAMS)
         .max_local_error_reset_streams(MAX_RESET_STREAMS);
     builder
@@ -117,7 +126,7 @@ async fn serve_http(
     upgrade: Option<&PendingUpgrade>,
 ) {
     let executor = stream_executor(&state, &stats, info);
-    let builder = http_builder(executor.clone());
+    let builder = http_builder(executor.clone(), state.limits.send_memory);
     let stream = JoinedWrites::new(stream);
     let sender = stream.sender();
     let stream = RequestLines::new(stream);

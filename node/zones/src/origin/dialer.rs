@@ -44,6 +44,8 @@ pub(super) struct Dialer {
     connector: HttpsConnector<Connector>,
     reach: Reach,
     protocol: HttpVersion,
+    /// The size of the buffers in which a response arrives, in bytes.
+    pub(super) buffer_size: usize,
 }
 
 /// A connection on which no HTTP was sent yet.
@@ -91,6 +93,7 @@ impl Dialer {
         tls: ClientConfig,
         tls_name: Option<&str>,
         protocol: HttpVersion,
+        buffer_size: usize,
     ) -> Self {
         let mut https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
         if let Some(name) = tls_name.and_then(|name| name.to_owned().try_into().ok()) {
@@ -101,7 +104,7 @@ impl Dialer {
             HttpVersion::Http1 => https.enable_http1().wrap_connector(tcp),
             HttpVersion::Http2 => https.enable_http2().wrap_connector(tcp),
         };
-        Self { connector, reach, protocol }
+        Self { connector, reach, protocol, buffer_size }
     }
 
     /// Opens a connection. Cancel safe.

@@ -8,12 +8,14 @@ use http::uri::PathAndQuery;
 use http::{HeaderMap, Request, Response, header};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{Builder, SendRequest};
+use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use pop_gateway::hosts::Body;
 use tokio::time::{Instant, sleep};
 
 use super::connection::Reach;
 use super::dialer::{Dialed, Dialer, OriginServer, SendError};
+use super::short_reads::{MAX_BUFFER, ShortReads};
 use crate::rules::fields;
 
 /// How long an unused connection is kept.
@@ -24,8 +26,6 @@ const MARGIN: Duration = Duration::from_secs(1);
 const JUST_USED: Duration = Duration::from_secs(1);
 /// How often expired connections are closed.
 const EXPIRY_PERIOD: Duration = Duration::from_secs(1);
-/// The size of the read buffer of a connection, which also limits the head of a response.
-const BUFFER: usize = 64 << 10;
 /// The number of header lines of a response.
 const MAX_HEADERS: usize = 1000;
 
@@ -57,8 +57,9 @@ impl Http1Connection {
     /// Opens a connection. Cancel safe.
     pub(super) async fn open(dialer: &Dialer, server: &OriginServer) -> Result<Self, SendError> {
         let Dialed { stream, reach } = dialer.dial(server).await?;
+        let stream = TokioIo::new(ShortReads::new(TokioIo::new(stream), dialer.buffer_size));
         let (mut sender, driver) = Builder::new()
-            .max_buf_size(BUFFER)
+            .max_buf_size(MAX_BUFFER)
             .max_headers(MAX_HEADERS)
             // A proxy repairs these two forms (RFC 9112 §5.1 and §5.2).
             .allow_spaces_after_header_name_in_responses(true)

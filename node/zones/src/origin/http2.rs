@@ -28,6 +28,8 @@ use crate::rules::fields;
 const MAX_STREAMS: u16 = 100;
 /// The bytes of one response that can wait in memory. At 50 ms to the origin, a stream reaches 10 MB/s.
 const STREAM_WINDOW: u32 = 512 << 10;
+/// The same in read buffers, which are smaller on a node with little memory.
+const WINDOW_BUFFERS: usize = 8;
 /// The size of the head of a response, as for HTTP/1.1.
 const MAX_HEAD: u32 = 64 << 10;
 /// The number of connections that are tried for a request that none of them has processed.
@@ -164,11 +166,13 @@ impl Http2Connection {
     /// refused, or would wait for a stream that never ends.
     async fn open(dialer: &Dialer, server: &OriginServer) -> Result<Self, SendError> {
         let Dialed { stream, reach } = dialer.dial(server).await?;
+        let window =
+            u32::try_from(WINDOW_BUFFERS * dialer.buffer_size).unwrap_or(u32::MAX).min(STREAM_WINDOW);
         let mut builder = Builder::new(TokioExecutor::new());
         builder
             .initial_max_send_streams(0_usize)
-            .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(2 * u32::from(MAX_STREAMS) * STREAM_WINDOW)
+            .initial_stream_window_size(window)
+            .initial_connection_window_size(2 * u32::from(MAX_STREAMS) * window)
             .max_header_list_size(MAX_HEAD);
         let (sender, mut driver) = builder.handshake::<_, Body>(stream).await.map_err(SendError::unsent)?;
         let deadline = Instant::now() + CONNECT_TIMEOUT;

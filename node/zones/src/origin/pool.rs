@@ -94,10 +94,19 @@ impl ConnectionPool {
         shaper: &Shaper,
         tls: &ClientConfig,
         max_idle: usize,
+        buffer_size: usize,
         logins: Arc<LoginConnections>,
     ) -> Self {
-        let dial =
-            |protocol| Dialer::new(shaper.clone(), key.reach, tls.clone(), key.tls_name.as_deref(), protocol);
+        let dial = |protocol| {
+            Dialer::new(
+                shaper.clone(),
+                key.reach,
+                tls.clone(),
+                key.tls_name.as_deref(),
+                protocol,
+                buffer_size,
+            )
+        };
         let dialer = dial(HttpVersion::Http1);
         let http2 = key.is_http2.then(|| Http2Connections::new(dial(HttpVersion::Http2)));
         let probe_dialer = if key.is_http2 { dial(HttpVersion::Http2) } else { dialer.clone() };

@@ -15,6 +15,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::Zones;
+use crate::compression_memory::COMPRESSION_MIB;
 
 const TEXT: &str = "content-type: text/html";
 
@@ -177,5 +178,5 @@ async fn streams_take_at_most_half_of_the_memory() {
     let responses: Vec<_> = (0..COMPRESSION_MIB).map(|_| fixture.respond(200, TEXT).1).collect();
     assert_eq!(responses.iter().filter(|response| is_compressed(response)).count(), COMPRESSION_MIB / 2);
     drop(responses);
-    assert_eq!(fixture.cache.compression_mib.available_permits(), COMPRESSION_MIB);
+    assert!(is_compressed(&fixture.respond(200, TEXT).1));
 }

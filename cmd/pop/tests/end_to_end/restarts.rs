@@ -51,9 +51,8 @@ fn read_response(mut client: TcpStream) -> HttpResponse {
     HttpResponse::parse(&bytes, false).unwrap()
 }
 
-#[test]
-fn no_request_fails_during_restarts() {
-    let node = Node::start(&FLAGS).unwrap();
+/// Runs `action` while a client requests a page of the node again and again. Fails if a request fails.
+pub(crate) fn under_load<T>(node: &Node, action: impl FnOnce() -> T) -> T {
     let gateway = node.gateway().unwrap();
     let path = format!("/ipfs/{}/page", node.publish_bytes("page", b"hello").unwrap());
     let is_done = AtomicBool::new(false);
@@ -69,11 +68,21 @@ fn no_request_fails_during_restarts() {
     thread::scope(|scope| {
         let stop = StopLoad(&is_done);
         let client = scope.spawn(load);
+        let result = action();
+        drop(stop);
+        assert!(client.join().unwrap() > 0);
+        result
+    })
+}
+
+#[test]
+fn no_request_fails_during_restarts() {
+    let node = Node::start(&FLAGS).unwrap();
+    let gateway = node.gateway().unwrap();
+    under_load(&node, || {
         for _ in 0..3 {
             node.call(&["restart"]).unwrap();
         }
-        drop(stop);
-        assert!(client.join().unwrap() > 0);
     });
     assert_eq!(node.gateway().unwrap(), gateway);
 }

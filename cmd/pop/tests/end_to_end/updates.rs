@@ -17,6 +17,7 @@ use tempfile::TempDir;
 
 use crate::MIB;
 use crate::market::start_market;
+use crate::restarts::under_load;
 
 /// The seed of the key that signs valid releases.
 const KEY: u8 = 1;
@@ -154,7 +155,7 @@ fn a_version_that_fails_at_its_start_passes_the_sockets_to_the_previous_one() {
     let _stop = StopOnDrop(&node);
     configure(&server, KEY, |args| drop(node.call(args).unwrap()));
     let gateway = node.gateway().unwrap();
-    let error = node.call(&["update"]).unwrap_err();
+    let error = under_load(&node, || node.call(&["update"]).unwrap_err());
     let message = error.assert_code(1);
     assert!(message.contains("version 9.0.0 does not start"), "{message}");
     assert_eq!(pop_testkit::http::get(gateway, "/.pop/ready").unwrap().head.status, 200);

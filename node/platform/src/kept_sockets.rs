@@ -6,8 +6,11 @@ mod exec;
 mod tests;
 
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// The most clients that are taken from a socket that closes. Further ones are reset, because a start needs descriptors too.
+const MAX_MOVED_CLIENTS: usize = 512;
 
 /// The listening sockets of one node. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -57,6 +60,21 @@ impl KeptSockets {
         Ok(duplicate)
     }
 
+    /// Accepts the clients that wait at the socket of this name that [`Self::tcp`] would close for `address`. Returns the
+    /// non-blocking connections that a socket for `address` would have got too, and closes the others.
+    pub fn take_backlog(&self, name: &'static str, address: SocketAddr) -> Vec<TcpStream> {
+        let sockets = self.lock();
+        let is_replaced = |kept: &&KeptSocket| {
+            kept.name == name && !kept.is_claimed && kept.address != address && kept.has_port(address.port())
+        };
+        let Some(kept) = sockets.iter().find(is_replaced) else { return Vec::new() };
+        let waiting = kept.listener.incoming().take(MAX_MOVED_CLIENTS).map_while(Result::ok);
+        waiting
+            .filter(|stream| stream.local_addr().is_ok_and(|local| covers(address.ip(), local.ip())))
+            .filter(|stream| stream.set_nonblocking(true).is_ok())
+            .collect()
+    }
+
     /// Closes the sockets of this name for any other configured address. Their duplicates stay open.
     pub fn retain(&self, name: &'static str, address: Option<SocketAddr>) {
         self.lock().retain(|kept| kept.name != name || Some(kept.address) == address);
@@ -90,4 +108,10 @@ impl KeptSockets {
     fn lock(&self) -> MutexGuard<'_, Vec<KeptSocket>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns whether a socket that is bound to `bound` gets the connections to `local`. `[::]` stands for both IP versions.
+fn covers(bound: IpAddr, local: IpAddr) -> bool {
+    let local = local.to_canonical();
+    bound == local || (bound.is_unspecified() && (bound.is_ipv6() || local.is_ipv4()))
 }

@@ -52,6 +52,21 @@ fn an_unclaimed_socket_leaves_its_port_to_another_server() {
 }
 
 #[test]
+fn a_waiting_client_moves_only_to_an_address_that_it_could_have_reached() {
+    for (next, expected) in [("0.0.0.0", 1), ("::", 1), ("127.0.0.1", 1), ("127.0.0.2", 0), ("::1", 0)] {
+        let sockets = KeptSockets::default();
+        let listener = claim(&sockets, "http");
+        let next = SocketAddr::new(next.parse().unwrap(), port_of(&listener));
+        let _client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        assert!(sockets.take_backlog("http", next).is_empty(), "a server still uses the socket");
+        sockets.release_claims();
+        assert!(sockets.take_backlog("https", next).is_empty());
+        assert!(sockets.take_backlog("http", any_port()).is_empty());
+        assert_eq!(sockets.take_backlog("http", next).len(), expected, "{next}");
+    }
+}
+
+#[test]
 fn an_inherited_socket_is_adopted_once() {
     let listener = TcpListener::bind(any_port()).unwrap();
     let port = port_of(&listener);

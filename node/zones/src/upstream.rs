@@ -279,6 +279,11 @@ impl Upstream {
                     *zone.state.holders_missing.lock() = None;
                 }
                 let is_unsent = sent.as_ref().is_err_and(|failed| failed.is_unsent);
+                if is_unsent && !zone.origins.is_empty() {
+                    // As if the holder were not connected, so that the caller asks the origin.
+                    zone.pause_member(holder);
+                    continue;
+                }
                 let sent = sent.map_err(|failed| failed.failure);
                 // A holder may have passed the request on before its connection ended.
                 may_repeat &= is_unsent || (is_repeatable && matches!(sent, Err(Failure::Unreachable)));

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -38,6 +38,11 @@ pub(crate) struct AcceptGate {
     is_closing: AtomicBool,
     is_paused: watch::Sender<bool>,
     connections: Mutex<Connections>,
+    /// The milliseconds below which the durations of requests are measured. Zero until the first hand-over.
+    limit_ms: AtomicU64,
+    longest_ms: AtomicU64,
+    /// The clients that have waited at a socket that was replaced by one with the same port.
+    moved_clients: Mutex<Vec<std::net::TcpStream>>,
 }
 
 /// A guard that keeps a connection in the list of its gate.
@@ -49,6 +54,11 @@ pub(crate) struct Registration<'a> {
 impl AcceptGate {
     /// Accepts the next connection, unless the listeners are paused. Clients then wait in the backlog. Cancel safe.
     pub(crate) async fn accept(&self, listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
+        if let Some(stream) = self.take_moved_client(listener) {
+            // Like a client that has left the backlog.
+            let peer = stream.peer_addr().map_err(|_| io::ErrorKind::ConnectionAborted)?;
+            return Ok((TcpStream::from_std(stream)?, peer));
+        }
         let mut is_paused = self.is_paused.subscribe();
         loop {
             let is_open = !*is_paused.borrow_and_update();
@@ -58,6 +68,34 @@ impl AcceptGate {
                 accepted = listener.accept(), if is_open => return accepted,
             }
         }
+    }
+
+    /// Makes [`Self::accept`] return these non-blocking connections first, for the listener with their port.
+    pub(crate) fn add_moved_clients(&self, streams: Vec<std::net::TcpStream>) {
+        self.moved_clients.lock().unwrap_or_else(PoisonError::into_inner).extend(streams);
+    }
+
+    /// Forgets the requests that have ended, and from now on measures those that take less than `limit`.
+    pub(crate) fn measure(&self, limit: Duration) {
+        self.longest_ms.store(0, Ordering::Relaxed);
+        self.limit_ms.store(to_millis(limit), Ordering::Relaxed);
+    }
+
+    /// Records how long a complete request has taken. Calls `duration` only if requests are measured.
+    pub(crate) fn record_duration(&self, duration: impl FnOnce() -> Duration) {
+        let limit = self.limit_ms.load(Ordering::Relaxed);
+        if limit == 0 {
+            return;
+        }
+        let taken = to_millis(duration());
+        if taken < limit && taken > self.longest_ms.load(Ordering::Relaxed) {
+            self.longest_ms.fetch_max(taken, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns the longest measured duration.
+    pub(crate) fn longest(&self) -> Duration {
+        Duration::from_millis(self.longest_ms.load(Ordering::Relaxed))
     }
 
     /// Returns whether responses tell their clients to use the connection no further.
@@ -105,6 +143,14 @@ impl AcceptGate {
         self.lock().values_mut().filter_map(check).min()
     }
 
+    fn take_moved_client(&self, listener: &TcpListener) -> Option<std::net::TcpStream> {
+        let mut streams = self.moved_clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let port = |address: io::Result<SocketAddr>| address.ok().map(|address| address.port());
+        let index =
+            streams.iter().position(|stream| port(stream.local_addr()) == port(listener.local_addr()))?;
+        Some(streams.remove(index))
+    }
+
     fn lock(&self) -> MutexGuard<'_, Connections> {
         self.connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -115,5 +161,28 @@ impl Drop for Registration<'_> {
         let removed = self.gate.lock().remove(&self.key);
         // After the lock is released, because the counters can own the records of requests.
         drop(removed);
+    }
+}
+
+fn to_millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_moved_client_is_accepted_once_by_the_listener_with_its_port() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let other = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let gate = AcceptGate::default();
+        gate.add_moved_clients(vec![listener.accept().await.unwrap().0.into_std().unwrap()]);
+        assert!(gate.accept(&other).now_or_never().is_none());
+        assert_eq!(gate.accept(&listener).await.unwrap().1, client.local_addr().unwrap());
+        assert!(gate.accept(&listener).now_or_never().is_none());
     }
 }

@@ -158,7 +158,9 @@ pub mod internal {
     pub use crate::route::host_table::{Claim, ClaimSource, HostTable, Owner};
     pub use crate::route::{Route, Router, VariantSearch};
     pub use crate::secret_file::SecretFile;
-    pub use crate::server::{Generations, bind_next, cancel_hand_over, hand_over};
+    pub use crate::server::{
+        Generations, OtherRequests, begin_hand_over, bind_next, cancel_hand_over, hand_over,
+    };
     pub use crate::tail::Tail;
     pub use crate::tls::sharing::{CertificatePeers, CertificateSharing};
     pub use crate::tls::status::{certificate_sharing, hold_orders};

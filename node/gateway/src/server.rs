@@ -69,7 +69,7 @@ use crate::tls::{self, Acceptor, CertificateRenewal, Certificates, TlsError};
 
 pub(crate) use crate::server::accept::listen;
 pub use crate::server::generation::Generations;
-pub use crate::server::handover::{cancel_hand_over, hand_over};
+pub use crate::server::handover::{OtherRequests, begin_hand_over, cancel_hand_over, hand_over};
 
 /// The time limit for closing connections after they are aborted.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures::FutureExt;
+use pop_gateway::internal::{OtherRequests, begin_hand_over, cancel_hand_over, hand_over};
 use pop_rpc::internal::{RunningCalls, Starting};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -25,6 +26,31 @@ pub(super) enum Handover {
     Stop,
 }
 
+/// The requests of the other members of the cluster to a node.
+struct FromMembers<'a>(&'a NodeState);
+
+impl OtherRequests for FromMembers<'_> {
+    fn is_active(&self) -> bool {
+        self.0.roster.links().has_members()
+    }
+
+    fn measure(&self, limit: Duration) {
+        self.0.trade.member_requests().measure(limit);
+    }
+
+    fn set_paused(&self, is_paused: bool) {
+        self.0.trade.member_requests().set_paused(is_paused);
+    }
+
+    fn youngest(&self) -> Option<Duration> {
+        self.0.trade.member_requests().youngest()
+    }
+
+    fn longest(&self) -> Duration {
+        self.0.trade.member_requests().longest()
+    }
+}
+
 /// Prepares the requested stop or restart. Returns `None` if the restart is called off, and the node serves as usual.
 pub(super) async fn follow_request(node: &NodeState) -> Option<Handover> {
     let drain = node.stop.borrow().map_or(Duration::ZERO, |request| request.drain);
@@ -32,9 +58,7 @@ pub(super) async fn follow_request(node: &NodeState) -> Option<Handover> {
     // The settings or the program can have changed during the wait.
     let Err(error) = check_start::check_restart(node).await else { return Some(Handover::Ready(starting)) };
     node.trade.cancel_restart();
-    if let Some(gateway) = node.recorder.gateway() {
-        pop_gateway::internal::cancel_hand_over(gateway);
-    }
+    cancel_hand_over(node.recorder.gateway(), &FromMembers(node));
     // A request to stop that has come during the check stays.
     node.stop.send_if_modified(|request| request.take_if(|request| request.restart).is_some());
     tracing::error!(%error, "the restart is called off, because the node would not start");
@@ -56,20 +80,19 @@ pub(super) async fn wait_for_handover(node: &NodeState, drain: Duration) -> Hand
 async fn finish_work(node: &NodeState, drain: Duration) -> Starting {
     let began = Instant::now();
     tracing::info!(drain = %pop_units::HumanDuration::new(drain), "restarting");
+    begin_hand_over(node.recorder.gateway(), &FromMembers(node));
     pause_gateway(node, began, drain).await;
     // Not earlier, because commands should work during a long wait for a download.
     let starting = Starting::mark(&node.repo);
     while !let_commands_finish(&node.calls).await && began.elapsed() < drain {
         // A slow command has begun during the search, and visitors must not wait for it.
-        if let Some(gateway) = node.recorder.gateway() {
-            pop_gateway::internal::cancel_hand_over(gateway);
-        }
+        cancel_hand_over(node.recorder.gateway(), &FromMembers(node));
         pause_gateway(node, began, drain).await;
     }
     starting
 }
 
-/// Waits for the running transfers and calls, and then for a moment at which the gateway can stop.
+/// Waits for the running transfers and calls, and then for a moment without requests of visitors or members.
 async fn pause_gateway(node: &NodeState, began: Instant, drain: Duration) {
     let transfers_and_calls = async {
         node.trade.finish_transfers().await;
@@ -79,10 +102,7 @@ async fn pause_gateway(node: &NodeState, began: Instant, drain: Duration) {
     };
     // The stop ends those that take longer.
     let other_work = timeout(drain.saturating_sub(began.elapsed()), transfers_and_calls).map(drop).boxed();
-    match node.recorder.gateway() {
-        Some(gateway) => pop_gateway::internal::hand_over(gateway, began, drain, other_work).await,
-        None => other_work.await,
-    }
+    hand_over(node.recorder.gateway(), &FromMembers(node), began, drain, other_work).await;
 }
 
 /// Gives the commands that are already connected a moment for their calls. Returns false if a call still runs.

@@ -77,6 +77,7 @@ pub mod internal {
     pub use crate::cluster::profile::{MemberProfile, to_member_name};
     pub use crate::cluster::roster::{Roster, RosterEntry};
     pub use crate::restart::EndlessResponse;
+    pub use crate::shared::MemberRequests;
 }
 
 /// The interval at which expired retrievals are discarded. They expire after days.

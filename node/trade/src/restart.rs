@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::Trade;
+use crate::shared::MemberRequests;
 
 /// The interval at which the deals are counted.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -13,18 +14,23 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 pub struct EndlessResponse;
 
 impl Trade {
+    /// Returns the requests of members, which a restart pauses and waits for.
+    #[doc(hidden)]
+    pub fn member_requests(&self) -> &MemberRequests {
+        &self.shared.member_requests
+    }
+
     /// Accepts all deals again after [`Self::finish_transfers`].
     #[doc(hidden)]
     pub fn cancel_restart(&self) {
         self.shared.is_restarting.store(false, Ordering::Relaxed);
     }
 
-    /// Rejects new deals of nodes outside the cluster, and waits until no deal and no download of a member is running.
-    /// Cancel safe.
+    /// Rejects new deals of nodes outside the cluster, and waits until no deal is running. Cancel safe.
     #[doc(hidden)]
     pub async fn finish_transfers(&self) {
         self.shared.is_restarting.store(true, Ordering::Relaxed);
-        while self.deals_served() > 0 || !self.shared.member_downloads.is_empty() {
+        while self.deals_served() > 0 {
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }

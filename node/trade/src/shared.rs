@@ -6,8 +6,10 @@ mod background;
 mod fair_semaphore;
 mod frames;
 mod legacy;
+mod member_requests;
 mod peer_limits;
 
+pub use self::member_requests::MemberRequests;
 pub use self::peer_limits::{RemotePeer, StreamLimits};
 
 use std::collections::HashMap;
@@ -57,8 +59,8 @@ pub(crate) struct Shared {
     pub(crate) draining: CancellationToken,
     /// Whether the node waits to restart. It then accepts only the deals of its cluster.
     pub(crate) is_restarting: AtomicBool,
-    /// The responses to members that have an end, which a restart waits for.
-    pub(crate) member_downloads: TaskTracker,
+    /// The requests of members whose responses have an end, which a restart waits for.
+    pub(crate) member_requests: Arc<MemberRequests>,
     pub(crate) tasks: TaskTracker,
     /// The running deals in both directions.
     pub(crate) active_deals: Arc<ActiveDeals>,
@@ -98,7 +100,7 @@ impl Shared {
             stop,
             draining,
             is_restarting: AtomicBool::new(false),
-            member_downloads: TaskTracker::new(),
+            member_requests: Arc::default(),
             tasks,
             active_deals,
             usage_turn: Semaphore::new(1),

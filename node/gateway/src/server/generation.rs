@@ -155,8 +155,11 @@ impl Generations {
             Err(ServeError::Listen { source, .. }) => Err(source),
             Err(error) => Err(std::io::Error::other(error)),
         };
+        let waiting = self.sockets.take_backlog(name, address);
         let listener = self.sockets.tcp(name, address, bind).and_then(TcpListener::from_std);
-        listener.map_err(|source| ServeError::Listen { address, source })
+        let listener = listener.map_err(|source| ServeError::Listen { address, source })?;
+        self.metrics.gate().add_moved_clients(waiting);
+        Ok(listener)
     }
 }
 

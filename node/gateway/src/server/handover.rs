@@ -2,7 +2,7 @@
 //!
 //! The listening sockets stay open, so a client that connects during a pause only waits. If a request outlasts the pause,
 //! the gateway accepts again for a while, and tries anew. The last pause, after the drain time, also waits for the requests
-//! that have not had that time themselves.
+//! that are likely to end soon, judged by those that have ended during the hand-over. It does not wait for a long poll.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -32,6 +32,49 @@ const TICK: Duration = Duration::from_millis(10);
 /// The time for endless responses and idle connections to close after a hand-over.
 pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_millis(400);
 
+/// The requests that reach the node past its gateway, and take part in the search.
+pub trait OtherRequests: Sync {
+    /// Returns whether such requests can arrive.
+    fn is_active(&self) -> bool;
+
+    /// Forgets the requests that have ended, and from now on measures those that take less than `limit`.
+    fn measure(&self, limit: Duration);
+
+    /// Sets whether new requests wait at their senders. Those on their way still arrive.
+    fn set_paused(&self, is_paused: bool);
+
+    /// Returns the age of the youngest request with an end that is in progress.
+    fn youngest(&self) -> Option<Duration>;
+
+    /// Returns the longest measured duration.
+    fn longest(&self) -> Duration;
+}
+
+/// What a check finds out about the requests.
+#[derive(Clone, Copy, Debug)]
+struct RequestAges {
+    /// The age of the youngest request in progress.
+    youngest: Option<Duration>,
+    /// The longest duration below [`MAX_LAST_PAUSE`] of a request that has ended during the hand-over.
+    longest: Duration,
+}
+
+impl RequestAges {
+    fn check(gate: &AcceptGate, others: &dyn OtherRequests) -> Self {
+        let own = gate.check_requests(Instant::now().into_std());
+        Self {
+            youngest: own.into_iter().chain(others.youngest()).min(),
+            longest: gate.longest().max(others.longest()),
+        }
+    }
+
+    /// Returns whether requests are in progress, and each has had the drain time or is unlikely to end soon.
+    fn is_overdue(self, drain: Duration) -> bool {
+        let expected = (self.longest * 3 / 2).max(MAX_PAUSE);
+        self.youngest.is_some_and(|age| age >= expected.min(drain))
+    }
+}
+
 /// The phase of a hand-over. Times count from its beginning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -46,11 +89,10 @@ enum Phase {
 }
 
 impl Phase {
-    /// Returns the phase at the time `now`. The first pause that ends after `drain` is the last. `youngest` is the age of
-    /// the youngest request in progress.
-    fn next(self, now: Duration, drain: Duration, youngest: Option<Duration>) -> Self {
-        let is_busy = youngest.is_some();
-        let are_all_old = youngest.is_some_and(|age| age >= drain);
+    /// Returns the phase at the time `now`. The first pause that ends after `drain` is the last.
+    fn next(self, now: Duration, drain: Duration, ages: RequestAges) -> Self {
+        let is_busy = ages.youngest.is_some();
+        let are_all_old = ages.is_overdue(drain);
         match self {
             Self::Notice { since } if now >= since + NOTICE => Self::Paused { since: now, last_busy: now },
             Self::Paused { last_busy, .. } if !is_busy && now >= last_busy + QUIET => Self::Done,
@@ -67,57 +109,75 @@ impl Phase {
         }
     }
 
-    fn apply(self, gate: &AcceptGate) {
-        gate.set_closing(!matches!(self, Self::Serving { .. }));
+    fn apply(self, gate: &AcceptGate, others: &dyn OtherRequests) {
+        let is_closing = !matches!(self, Self::Serving { .. });
+        gate.set_closing(is_closing);
         gate.set_paused(matches!(self, Self::Paused { .. } | Self::Done));
+        // Already during the notice, so that the requests on their way arrive before the pause.
+        others.set_paused(is_closing);
     }
 }
 
-/// A guard that lets the gateway serve as usual if a hand-over is cancelled.
-struct ResumeOnDrop<'a>(Option<&'a AcceptGate>);
+/// A guard that lets the node serve as usual if a hand-over is cancelled.
+struct ResumeOnDrop<'a> {
+    /// `None` once the hand-over has finished.
+    gate: Option<&'a AcceptGate>,
+    others: &'a dyn OtherRequests,
+}
 
 impl Drop for ResumeOnDrop<'_> {
     fn drop(&mut self) {
-        if let Some(gate) = self.0 {
-            Phase::Serving { since: Duration::ZERO }.apply(gate);
+        if let Some(gate) = self.gate {
+            Phase::Serving { since: Duration::ZERO }.apply(gate, self.others);
         }
     }
 }
 
+/// Begins to measure how long requests take, for the last pause of [`hand_over`].
+pub fn begin_hand_over(gateway: Option<&GatewayMetrics>, others: &dyn OtherRequests) {
+    if let Some(gateway) = gateway {
+        gateway.gate().measure(MAX_LAST_PAUSE);
+    }
+    others.measure(MAX_LAST_PAUSE);
+}
+
 /// Serves until `other_work` has ended, and then until no request with an end is in progress. Once `drain` has passed since
-/// `began`, waits only for younger requests. The gateway with these metrics then accepts no connection, and stops without its
-/// delay. Dropping the future lets it serve as usual.
+/// `began`, waits only for requests that are likely to end soon. The gateway with these metrics then accepts no connection, and
+/// stops without its delay. Dropping the future lets the node serve as usual.
 pub fn hand_over<'a>(
-    metrics: &'a GatewayMetrics,
+    gateway: Option<&'a GatewayMetrics>,
+    others: &'a dyn OtherRequests,
     began: Instant,
     drain: Duration,
     other_work: BoxFuture<'a, ()>,
 ) -> BoxFuture<'a, ()> {
-    let gate = metrics.gate();
     let search = async move {
-        let mut resume = ResumeOnDrop(Some(gate));
+        let unused = AcceptGate::default();
+        let gate = gateway.map_or(&unused, GatewayMetrics::gate);
+        let mut resume = ResumeOnDrop { gate: Some(gate), others };
         // The age of the running requests must count from here, or they would seem young after a long `other_work`.
         gate.check_requests(Instant::now().into_std());
         other_work.await;
         let since = began.elapsed();
-        let mut phase = if gate.has_connections() {
+        let mut phase = if gate.has_connections() || others.is_active() {
             Phase::Notice { since }
         } else {
             Phase::Paused { since, last_busy: since }
         };
         while phase != Phase::Done {
-            phase.apply(gate);
+            phase.apply(gate, others);
             tokio::time::sleep(TICK).await;
-            phase = phase.next(began.elapsed(), drain, gate.check_requests(Instant::now().into_std()));
+            phase = phase.next(began.elapsed(), drain, RequestAges::check(gate, others));
         }
-        resume.0.take();
+        resume.gate.take();
     };
     search.boxed()
 }
 
-/// Lets the gateway with these metrics serve as usual after [`hand_over`].
-pub fn cancel_hand_over(metrics: &GatewayMetrics) {
-    Phase::Serving { since: Duration::ZERO }.apply(metrics.gate());
+/// Lets the node serve as usual after [`hand_over`].
+pub fn cancel_hand_over(gateway: Option<&GatewayMetrics>, others: &dyn OtherRequests) {
+    let unused = AcceptGate::default();
+    Phase::Serving { since: Duration::ZERO }.apply(gateway.map_or(&unused, GatewayMetrics::gate), others);
 }
 
 impl OpenConnection for ConnectionStats {
@@ -137,7 +197,41 @@ impl OpenConnection for ConnectionStats {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::AtomicBool;
+
     use super::*;
+
+    /// One request of a member, which takes 4 s like the one before it.
+    struct MemberRequest {
+        began: Instant,
+        is_paused: AtomicBool,
+    }
+
+    impl MemberRequest {
+        fn begin() -> Self {
+            Self { began: Instant::now(), is_paused: AtomicBool::new(false) }
+        }
+    }
+
+    impl OtherRequests for MemberRequest {
+        fn is_active(&self) -> bool {
+            true
+        }
+
+        fn measure(&self, _limit: Duration) {}
+
+        fn set_paused(&self, is_paused: bool) {
+            self.is_paused.store(is_paused, Ordering::Relaxed);
+        }
+
+        fn youngest(&self) -> Option<Duration> {
+            Some(self.began.elapsed()).filter(|age| *age < self.longest())
+        }
+
+        fn longest(&self) -> Duration {
+            Duration::from_secs(4)
+        }
+    }
 
     #[test]
     fn the_gateway_stops_in_a_quiet_pause_or_after_the_drain_time() {
@@ -160,25 +254,55 @@ mod tests {
             (paused(10_300, 10_400), 10_410, true, paused(10_300, 10_410)),
             (paused(10_300, 10_890), 10_900, true, Phase::Done),
         ] {
-            let youngest = is_busy.then_some(ms(now));
-            assert_eq!(phase.next(ms(now), ms(10_000), youngest), expected, "{phase:?} at {now}");
+            let ages = RequestAges { youngest: is_busy.then_some(ms(now)), longest: Duration::ZERO };
+            assert_eq!(phase.next(ms(now), ms(10_000), ages), expected, "{phase:?} at {now}");
         }
     }
 
     #[test]
-    fn the_last_pause_waits_only_for_requests_that_have_not_had_the_drain_time() {
+    fn the_last_pause_waits_only_for_requests_that_are_likely_to_end() {
         let ms = Duration::from_millis;
         let paused = |last_busy| Phase::Paused { since: ms(30_300), last_busy: ms(last_busy) };
-        for (now, youngest, expected) in [
-            (30_900, Some(1700), paused(30_900)),
-            (35_000, Some(5800), paused(35_000)),
-            (35_000, None, paused(34_990)),
-            (30_900, Some(30_000), Phase::Done),
-            (40_300, Some(11_000), Phase::Done),
+        for (now, youngest, longest, expected) in [
+            // A long poll among fast requests.
+            (30_890, Some(5890), 20, paused(30_890)),
+            (30_900, Some(5900), 20, Phase::Done),
+            (30_900, Some(590), 20, paused(30_900)),
+            (30_910, Some(600), 20, Phase::Done),
+            // Overlapping requests of up to 4 s.
+            (30_900, Some(1700), 4000, paused(30_900)),
+            (35_000, Some(5800), 4000, paused(35_000)),
+            (35_200, Some(6000), 4000, Phase::Done),
+            (35_000, None, 4000, paused(34_990)),
+            (30_900, Some(30_000), 9000, Phase::Done),
+            (40_300, Some(11_000), 9000, Phase::Done),
         ] {
-            let next = paused(now - 10).next(ms(now), ms(30_000), youngest.map(ms));
-            assert_eq!(next, expected, "{youngest:?} at {now}");
+            let ages = RequestAges { youngest: youngest.map(ms), longest: ms(longest) };
+            assert_eq!(paused(now - 10).next(ms(now), ms(30_000), ages), expected, "{ages:?} at {now}");
         }
+    }
+
+    #[test]
+    fn only_requests_that_fit_into_the_last_pause_are_measured() {
+        let gate = AcceptGate::default();
+        let record = |seconds| gate.record_duration(|| Duration::from_secs(seconds));
+        record(9);
+        gate.measure(MAX_LAST_PAUSE);
+        for seconds in [2, 4, 25, 3] {
+            record(seconds);
+        }
+        assert_eq!(gate.longest(), Duration::from_secs(4));
+        gate.measure(MAX_LAST_PAUSE);
+        assert_eq!(gate.longest(), Duration::ZERO);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_without_a_gateway_waits_for_the_request_of_a_member() {
+        let request = MemberRequest::begin();
+        hand_over(None, &request, request.began, Duration::from_secs(30), std::future::ready(()).boxed())
+            .await;
+        assert_eq!(request.began.elapsed().as_secs(), 4);
+        assert!(request.is_paused.load(Ordering::Relaxed));
     }
 
     #[test]
@@ -214,15 +338,26 @@ mod tests {
         assert!(stats.is_busy(Duration::ZERO));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn only_a_finished_hand_over_leaves_the_listeners_paused() {
         let metrics = GatewayMetrics::new();
-        let search = || hand_over(&metrics, Instant::now(), Duration::ZERO, std::future::ready(()).boxed());
+        let request = MemberRequest::begin();
+        let search = || {
+            hand_over(
+                Some(&metrics),
+                &request,
+                Instant::now(),
+                Duration::ZERO,
+                std::future::ready(()).boxed(),
+            )
+        };
         assert!(search().now_or_never().is_none());
+        assert!(!request.is_paused.load(Ordering::Relaxed));
         assert!(!metrics.gate().is_paused() && !metrics.gate().is_closing());
         search().await;
         assert!(metrics.gate().is_paused() && metrics.gate().is_closing());
-        cancel_hand_over(&metrics);
+        cancel_hand_over(Some(&metrics), &request);
+        assert!(!request.is_paused.load(Ordering::Relaxed));
         assert!(!metrics.gate().is_paused() && !metrics.gate().is_closing());
     }
 }

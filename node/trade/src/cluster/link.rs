@@ -29,7 +29,7 @@ const SERVER_PING_INTERVAL: Duration = Duration::from_secs(120);
 /// The time in which a member that has become reachable connects over TCP too.
 const SETTLE: Duration = Duration::from_secs(3);
 /// The size of the buffer for the first bytes of a member. Larger reads bypass it.
-const GREETING_BUFFER: usize = 64;
+pub(super) const GREETING_BUFFER: usize = 64;
 /// The largest window of HTTP/2, so that slow readers cannot stop the other responses of a connection.
 const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 /// The maximum size of the headers of a message: more than the gateway and its clients for origins accept.

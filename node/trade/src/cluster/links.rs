@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all, poll_fn};
+use futures::io::{AsyncBufReadExt, BufReader};
 use http::{HeaderValue, Request, Response, Uri};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Body, Incoming};
-use hyper::client::conn::http2::SendRequest;
 use hyper_util::rt::TokioIo;
 use parking_lot::{Mutex, RwLock};
 use pop_dag::{Block, Codec};
@@ -20,13 +20,15 @@ use pop_net::{NetEvent, PeerId, Stream};
 use pop_records::Records;
 use pop_retrieval::ContentSource;
 use pop_wire::RECORDS;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tokio_util::compat::FuturesAsyncReadCompatExt;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::link::{BULK, ConnectionKind, MemberLink, MemberRelation, PLAIN, Spawner, StreamReservation};
+use super::link::{
+    BULK, ConnectionKind, GREETING_BUFFER, MemberLink, MemberRelation, PLAIN, Spawner, StreamReservation,
+};
 use super::message::{MemberBody, seal_request, seal_response, unseal_request, unseal_response};
 use super::record_sync::{RecordLink, receive_records};
 use super::source::EveryMember;
@@ -34,7 +36,7 @@ use super::upload::{cancel_unless_complete, cancellable_body};
 use super::{MEMBERS, SharedCache};
 use crate::restart::EndlessResponse;
 use crate::router::{InboundProtocol, Router};
-use crate::shared::RemotePeer;
+use crate::shared::{RemotePeer, Shared};
 
 /// The header that names the service for a request.
 const SERVICE: &str = "pop-service";
@@ -42,6 +44,11 @@ const SERVICE: &str = "pop-service";
 const MAX_CALL: usize = 1 << 20;
 /// The number of own tasks at which substreams with records are rejected. A member needs only one.
 const MAX_TASKS: usize = 1 << 16;
+/// The number of connections that are tried for a request. Only a request shows that the member has closed one.
+const MAX_ATTEMPTS: usize = 3;
+
+/// The place for the permit of the stream that carries a request. Both bodies keep it.
+type PermitSlot = Arc<Mutex<Option<OwnedSemaphorePermit>>>;
 
 /// The function that answers the requests for a service.
 type Service =
@@ -183,9 +190,8 @@ impl MemberLinks {
         let member = self.0.cache.peer(number).ok_or(io::ErrorKind::NotConnected)?;
         let bulk_permit = Arc::clone(&self.0.bulk_requests).try_acquire_owned().ok().filter(|_| is_bulk);
         let kind = if bulk_permit.is_some() { BULK } else { PLAIN };
-        let StreamReservation { sender, permit } =
-            self.reserve(member, kind).boxed().await.map_err(unsent_error)?;
-        let permits = Arc::new((permit, bulk_permit));
+        let reservation = self.reserve(member, kind).boxed().await.map_err(unsent_error)?;
+        let permits = Arc::new((PermitSlot::default(), bulk_permit));
         let abandoned = CancellationToken::new();
         let guard = abandoned.clone().drop_guard();
         let mut request = seal_request(request);
@@ -194,7 +200,8 @@ impl MemberLinks {
                 GuardedBody::new(cancellable_body(body, abandoned), Arc::clone(&permits)).boxed_unsync()
             });
         }
-        let response = send_request(sender, service, request).boxed().await?;
+        let request = to_service(service, request)?;
+        let response = self.send_reserved(member, kind, reservation, &permits.0, request).boxed().await?;
         Ok(response.map(|body| GuardedBody::new(cancel_unless_complete(body, guard), permits).boxed_unsync()))
     }
 
@@ -282,9 +289,40 @@ impl MemberLinks {
         service: &'static str,
         request: Request<MemberBody>,
     ) -> io::Result<Response<MemberBody>> {
-        let StreamReservation { sender, permit } = self.reserve(member, PLAIN).await?;
-        let response = send_request(sender, service, request).await?;
+        let reservation = self.reserve(member, PLAIN).await?;
+        let request = to_service(service, request)?;
+        let permit = PermitSlot::default();
+        let response = self.send_reserved(member, PLAIN, reservation, &permit, request).boxed().await?;
         Ok(response.map(|body| GuardedBody::new(body, permit).boxed_unsync()))
+    }
+
+    /// Sends a request on a reserved stream, or on another one if the member has closed that connection before.
+    async fn send_reserved(
+        &self,
+        member: PeerId,
+        kind: ConnectionKind,
+        mut reservation: StreamReservation,
+        permit: &PermitSlot,
+        mut request: Request<MemberBody>,
+    ) -> io::Result<Response<MemberBody>> {
+        let mut attempts = 0;
+        loop {
+            let mut sender = reservation.sender;
+            *permit.lock() = Some(reservation.permit);
+            let mut failed = match sender.try_send_request(request).await {
+                Ok(response) => return Ok(unseal_response(response)),
+                Err(failed) => failed,
+            };
+            let unsent = failed.take_message();
+            let error = io::Error::other(failed.into_error());
+            let Some(unsent) = unsent else { return Err(error) };
+            attempts += 1;
+            if attempts == MAX_ATTEMPTS {
+                return Err(unsent_error(error));
+            }
+            request = unsent;
+            reservation = self.reserve(member, kind).boxed().await.map_err(unsent_error)?;
+        }
     }
 
     /// Reserves a stream for a request, once the member has the records of this node.
@@ -322,17 +360,39 @@ impl MemberLinks {
         }
     }
 
-    /// Serves the requests of a member until it is removed. When the shutdown begins, only the running ones are finished.
+    /// Serves the requests of a member until it is removed. During a pause for a restart, the connection waits.
     fn accept(self, kind: ConnectionKind, peer: RemotePeer, stream: Stream) -> BoxFuture<'static, ()> {
         let Some(link) = self.link(&peer.id) else { return std::future::ready(()).boxed() };
+        let stop = link.spawner.stop.clone();
+        let serve = async move {
+            let mut stream = BufReader::with_capacity(GREETING_BUFFER, stream);
+            if wait_for_turn(&self.0.cache.client.shared, &mut stream).await {
+                self.serve_connection(&link, kind, peer, stream).await;
+            }
+        };
+        stop.run_until_cancelled_owned(serve).map(drop).boxed()
+    }
+
+    /// Serves a connection. When the shutdown or a pause for a restart begins, only the running requests are finished.
+    fn serve_connection(
+        self,
+        link: &MemberLink,
+        kind: ConnectionKind,
+        peer: RemotePeer,
+        stream: BufReader<Stream>,
+    ) -> BoxFuture<'static, ()> {
         let links = self.clone();
         let service =
             hyper::service::service_fn(move |request| links.clone().answer(peer.id, request).boxed());
         let mut connection =
             Box::pin(link.server(kind).serve_connection(TokioIo::new(stream.compat()), service));
-        let mut draining = self.0.cache.client.shared.draining.clone().cancelled_owned().boxed().fuse();
+        let shared = Arc::clone(&self.0.cache.client.shared);
+        let closing = async move {
+            shared.draining.run_until_cancelled(shared.member_requests.wait_for_pause(true)).await;
+        };
+        let mut closing = closing.boxed().fuse();
         let serve = poll_fn(move |context| {
-            if draining.poll_unpin(context).is_ready() {
+            if closing.poll_unpin(context).is_ready() {
                 connection.as_mut().graceful_shutdown();
             }
             connection.poll_unpin(context).map(|ended| {
@@ -341,7 +401,7 @@ impl MemberLinks {
                 }
             })
         });
-        link.spawner.stop.clone().run_until_cancelled_owned(serve).map(drop).boxed()
+        serve.boxed()
     }
 
     /// Passes a request to its service.
@@ -355,29 +415,37 @@ impl MemberLinks {
         let service = service.ok_or(io::ErrorKind::Unsupported)?;
         request.extensions_mut().insert(self.0.cache.relation(&member));
         let request = unseal_request(request.map(|body| body.map_err(io::Error::other).boxed_unsync()));
-        let download = self.0.cache.client.shared.member_downloads.token();
+        let download = self.0.cache.client.shared.member_requests.begin();
         let response = seal_response(service(request).await?);
         let download = response.extensions().get::<EndlessResponse>().is_none().then_some(download);
         Ok(response.map(|body| GuardedBody::new(body, download).boxed_unsync()))
     }
 }
 
-/// Sends a request to a service.
-async fn send_request(
-    mut sender: SendRequest<MemberBody>,
-    service: &'static str,
-    mut request: Request<MemberBody>,
-) -> io::Result<Response<MemberBody>> {
+/// Waits for the end of a pause for a restart. The member sends no request before it is greeted. Returns false if the shutdown
+/// begins or the member gives up. Cancel safe.
+async fn wait_for_turn(shared: &Shared, stream: &mut BufReader<Stream>) -> bool {
+    let closed = async {
+        if stream.fill_buf().await.is_ok_and(|bytes| !bytes.is_empty()) {
+            std::future::pending::<()>().await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = shared.draining.cancelled() => false,
+        () = shared.member_requests.wait_for_pause(false) => true,
+        () = closed => false,
+    }
+}
+
+/// Addresses a request to a service.
+fn to_service(service: &'static str, mut request: Request<MemberBody>) -> io::Result<Request<MemberBody>> {
     // HTTP/2 requires a scheme and an authority.
     let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
     let url = Uri::builder().scheme("http").authority("member").path_and_query(path).build();
     *request.uri_mut() = url.map_err(io::Error::other)?;
     request.headers_mut().insert(SERVICE, HeaderValue::from_static(service));
-    sender.try_send_request(request).await.map(unseal_response).map_err(|mut failed| {
-        let is_unsent = failed.take_message().is_some();
-        let error = io::Error::other(failed.into_error());
-        if is_unsent { unsent_error(error) } else { error }
-    })
+    Ok(request)
 }
 
 /// Marks an error as one before which nothing was sent to the member.

@@ -233,6 +233,8 @@ impl RequestRecord {
         }
         if let Some(reason) = aborted {
             self.reporter.metrics.count_aborted(reason);
+        } else {
+            self.reporter.metrics.gate().record_duration(|| self.began.elapsed());
         }
         if let Some(root) = &self.served_root
             && self.sent > 0

@@ -18,6 +18,7 @@ mod cache;
 mod challenges;
 mod client;
 mod config;
+mod earlier;
 mod host_certificates;
 mod lookup;
 mod members;
@@ -45,7 +46,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use self::cache::AcmeCache;
+use self::cache::{AcmeCache, read_certificates_in};
 pub(crate) use self::challenges::Challenges;
 use self::client::AuthorityClient;
 pub(super) use self::config::AcmeConfig;
@@ -107,6 +108,7 @@ impl AcmeRenewal {
         provider: Arc<CryptoProvider>,
         store: Arc<CertificateStore>,
     ) -> Result<Self, TlsError> {
+        let storages = earlier::storages(cache, config.options.shared_storage.as_deref());
         let cache = AcmeCache::open(cache, &config)?;
         let certificates =
             Certificates::new(Arc::clone(&store), Some(config.domains.clone()), &config.options.excluded);
@@ -134,8 +136,11 @@ impl AcmeRenewal {
             is_requested: false,
             hosts: HostCertificates::default(),
         };
-        renewal.stored =
-            renewal.cache.read_all_certificates().filter_map(|pem| renewal.parse(&pem).ok()).collect();
+        let stored = read_certificates_in(renewal.cache.folder());
+        renewal.stored = stored.iter().filter_map(|pem| renewal.parse(pem).ok()).collect();
+        let now = SystemTime::now();
+        let fallbacks = earlier::read_certificates(&storages, &renewal.cache, |pem| renewal.parse(pem), now);
+        renewal.store.set_fallbacks(fallbacks, now);
         renewal.load_cached_certificate();
         renewal.hosts = HostCertificates::new(&renewal);
         Ok(renewal)

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
+use std::time::SystemTime;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use rustls::client::verify_server_name;
@@ -19,6 +20,16 @@ pub struct CertificateStore {
     hosts: ArcSwap<HashMap<String, Arc<Self>>>,
     /// The name for clients that send none.
     default_name: OnceLock<String>,
+    fallbacks: OnceLock<Fallbacks>,
+}
+
+/// The certificates for names that have no other.
+#[derive(Debug)]
+struct Fallbacks {
+    /// The preferred one comes first.
+    certificates: Vec<Arc<Certificate>>,
+    /// A time at which they were all valid.
+    valid_at: SystemTime,
 }
 
 impl CertificateStore {
@@ -37,10 +48,33 @@ impl CertificateStore {
         self.hosts.store(Arc::new(hosts));
     }
 
-    /// Returns the certificate for a server name in lower case: its own, unless the gateway's covers it for longer.
+    /// Sets certificates that are valid `now`, the preferred one first. The default name and the single names use them while
+    /// they have no other, or one that has expired by `now`. Only the first call has an effect.
+    pub fn set_fallbacks(&self, certificates: Vec<Certificate>, now: SystemTime) {
+        let certificates = certificates.into_iter().map(Arc::new).collect();
+        let _ = self.fallbacks.set(Fallbacks { certificates, valid_at: now });
+    }
+
+    /// Returns the certificate for a server name in lower case.
     pub fn certificate_for(&self, name: Option<&str>) -> Option<Arc<Certificate>> {
+        let default_name = self.default_name.get().map(String::as_str);
+        let Some(name) = name.or(default_name) else { return self.current.load_full() };
+        let regular = self.regular_certificate_for(name);
+        if let Some(fallbacks) = self.fallbacks.get()
+            && !regular
+                .as_ref()
+                .is_some_and(|found| found.valid_until > fallbacks.valid_at && found.covers(name))
+            && (default_name == Some(name) || self.hosts.load().contains_key(name))
+            && let Some(fallback) = fallbacks.certificates.iter().find(|fallback| fallback.covers(name))
+        {
+            return Some(Arc::clone(fallback));
+        }
+        regular
+    }
+
+    /// Returns the certificate of a name, unless the gateway's covers it for longer.
+    fn regular_certificate_for(&self, name: &str) -> Option<Arc<Certificate>> {
         let main = self.current.load_full();
-        let Some(name) = name.or(self.default_name.get().map(String::as_str)) else { return main };
         let Some(own) = self.hosts.load().get(name).and_then(|store| store.current.load_full()) else {
             return main;
         };

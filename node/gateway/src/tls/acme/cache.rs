@@ -32,8 +32,7 @@ impl AcmeCache {
     pub(super) fn open(cache: &Path, config: &AcmeConfig) -> Result<Self, TlsError> {
         let shared = config.options.shared_storage.as_deref();
         let folder = shared.unwrap_or(cache).join(folder_name(&config.directory));
-        let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder);
-        created.map_err(|source| TlsError::File { path: folder.clone(), source })?;
+        create_private_folder(&folder).map_err(|source| TlsError::File { path: folder.clone(), source })?;
         // The two folders can be new. The node may lack the permission to read the one that contains them.
         folder.ancestors().take(2).for_each(|created| _ = sync_parent(created));
         let cache = Self { folder, prefix: String::new() };
@@ -122,11 +121,9 @@ impl AcmeCache {
         read_if_exists(&self.certificate_path())
     }
 
-    /// Reads all certificates in the folder, for whichever names they were ordered. Skips files that cannot be read.
-    pub(super) fn read_all_certificates(&self) -> impl Iterator<Item = Vec<u8>> {
-        let files = std::fs::read_dir(&self.folder).into_iter().flatten().flatten();
-        let files = files.filter(|file| file.file_name().to_string_lossy().ends_with(CERTIFICATE));
-        files.filter_map(|file| read_file(&file.path(), MAX_FILE).ok())
+    /// Returns the folder of the authority.
+    pub(super) fn folder(&self) -> &Path {
+        &self.folder
     }
 
     /// Stores the ACME account.
@@ -144,6 +141,18 @@ impl AcmeCache {
         let path = self.account_path();
         std::fs::remove_file(&path).map_err(|source| TlsError::File { path, source })
     }
+}
+
+/// Reads all certificates in the folder of an authority, for whichever names they were ordered. Skips files that cannot be read.
+pub(super) fn read_certificates_in(folder: &Path) -> Vec<Vec<u8>> {
+    let files = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let files = files.filter(|file| file.file_name().to_string_lossy().ends_with(CERTIFICATE));
+    files.filter_map(|file| read_file(&file.path(), MAX_FILE).ok()).collect()
+}
+
+/// Creates a folder that only its owner can use, unless it exists.
+pub(super) fn create_private_folder(folder: &Path) -> std::io::Result<()> {
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)
 }
 
 /// Returns the name of the folder for a certificate authority, given its ACME directory URL.

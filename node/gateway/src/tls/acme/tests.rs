@@ -134,6 +134,32 @@ async fn a_cached_certificate_is_used_for_the_names_that_it_covers() {
 }
 
 #[tokio::test]
+async fn a_certificate_of_another_authority_or_folder_is_used_until_a_new_one_is_issued() {
+    let [own, first, second] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let start_with = |url: &str, storage: Option<&Path>| {
+        let mut source = settings(own.path(), &[NAME]);
+        if let CertificateSource::Acme { directory, .. } = &mut source {
+            *directory = format!("https://127.0.0.1:1/{url}");
+        }
+        let options = AcmeOptions { shared_storage: storage.map(Path::to_owned), ..AcmeOptions::default() };
+        let (acceptor, renewal) = Acceptor::with_acme(&source, &options).unwrap();
+        let CertificateRenewal::Acme(renewal) = renewal else { panic!("an authority is asked") };
+        (acceptor, *renewal)
+    };
+    let [staging, kept, new] = [(); 3].map(|()| test_certificate(|_| {}));
+    start_with("staging", None).1.install(&format!("{}{}", staging.key, staging.chain)).unwrap();
+    start_with("right", Some(first.path())).1.install(&format!("{}{}", kept.key, kept.chain)).unwrap();
+    for (url, storage) in [("wrong", Some(first.path())), ("right", Some(second.path())), ("right", None)] {
+        let (acceptor, renewal) = start_with(url, storage);
+        assert!(handshake(&acceptor, trusting_client(&kept.chain)).await.0.is_ok(), "{url} {storage:?}");
+        assert!(renewal.is_due(), "{url} {storage:?}");
+    }
+    let (acceptor, mut renewal) = start_with("new", None);
+    renewal.install(&format!("{}{}", new.key, new.chain)).unwrap();
+    assert!(handshake(&acceptor, trusting_client(&new.chain)).await.0.is_ok());
+}
+
+#[tokio::test]
 async fn only_challenges_get_the_challenge_certificate() {
     let folder = tempfile::tempdir().unwrap();
     let (acceptor, renewal) = start(folder.path());

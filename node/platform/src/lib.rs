@@ -9,6 +9,7 @@ mod descriptors;
 mod durable_file;
 mod group;
 mod kept_sockets;
+mod log_file;
 mod memory_limits;
 mod name_services;
 pub mod process;
@@ -43,6 +44,7 @@ pub mod internal {
     };
     pub use crate::group::SystemGroup;
     pub use crate::kept_sockets::KeptSockets;
+    pub use crate::log_file::open_log_file;
     pub use crate::memory_limits::{control_group_memory, machine_memory};
     pub use crate::name_services::use_built_in_name_services;
 }

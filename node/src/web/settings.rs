@@ -73,12 +73,8 @@ pub(crate) fn needs_restart(key: &str, before: &Config, next: &Config) -> bool {
                 || (shares_certificates && next.gateway_listen.is_none())
         }
         "tls_listen" => overlap(https(before), https(next)),
-        // The stored certificates belong to one authority and one folder, so a typing mistake would end HTTPS at once.
+        // Another authority or folder replaces all certificates, which a typing mistake must not do at once.
         "acme_directory" | "acme_storage" if !before.domains.is_empty() => true,
-        // Opening a pipe waits for its reader, and all further changes would wait too.
-        "access_log" => next.access_log.as_ref().is_some_and(|path| {
-            path.metadata().is_ok_and(|found| std::os::unix::fs::FileTypeExt::is_fifo(&found.file_type()))
-        }),
         "gateway_deny_file" => before.ipfs == IpfsMode::Share,
         "domains" => shares_certificates || before.rpc_browser_listen.is_some(),
         _ => shares_certificates && (key.starts_with("tls_") || key.starts_with("acme_")),

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pop_dag::Buf;
+use pop_platform::internal::open_log_file;
 use pop_units::ByteCount;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -122,31 +123,33 @@ impl LogOutput {
 /// A log file that is recreated after log rotation has renamed it.
 struct RotatedFile {
     path: PathBuf,
-    file: File,
+    /// `None` while the file is a pipe that has had no reader.
+    file: Option<File>,
     checked: Instant,
 }
 
 impl RotatedFile {
     /// Opens a file for appending, and creates it if it does not exist.
     fn open(path: &Path) -> io::Result<Self> {
-        let file = File::options().append(true).create(true).open(path)?;
+        let file = open_log_file(path)?;
         Ok(Self { path: path.to_owned(), file, checked: Instant::now() })
     }
 
     /// Writes complete lines, to a new file if the current one was rotated.
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        if self.checked.elapsed() >= ROTATION_CHECK_INTERVAL {
+        if self.file.is_none() || self.checked.elapsed() >= ROTATION_CHECK_INTERVAL {
             if self.is_rotated()? {
                 *self = Self::open(&self.path)?;
             }
             self.checked = Instant::now();
         }
-        self.file.write_all(bytes)
+        self.file.as_mut().ok_or_else(|| io::Error::other("no program reads the pipe"))?.write_all(bytes)
     }
 
-    /// Returns whether the file was renamed or removed, so that its path refers to another file or to none.
+    /// Returns whether the file was renamed or removed, so that its path refers to another file or to none, or is not open.
     fn is_rotated(&self) -> io::Result<bool> {
-        let open_file = self.file.metadata()?;
+        let Some(file) = &self.file else { return Ok(true) };
+        let open_file = file.metadata()?;
         match std::fs::metadata(&self.path) {
             Ok(at_path) => Ok((at_path.dev(), at_path.ino()) != (open_file.dev(), open_file.ino())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
@@ -196,6 +199,20 @@ mod tests {
         file.write(b"three\n").unwrap();
         assert_eq!(std::fs::read_to_string(&old).unwrap(), "before\none\n");
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "two\nthree\n");
+    }
+
+    #[test]
+    fn a_pipe_is_written_once_it_has_a_reader() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("pipe");
+        pop_platform::create_fifo(&path).unwrap();
+        let mut file = RotatedFile::open(&path).unwrap();
+        file.write(b"lost\n").unwrap_err();
+        let mut reader = File::options().read(true).write(true).open(&path).unwrap();
+        file.write(b"one\n").unwrap();
+        let mut line = [0; 4];
+        io::Read::read_exact(&mut reader, &mut line).unwrap();
+        assert_eq!(&line, b"one\n");
     }
 
     #[tokio::test]

@@ -52,7 +52,7 @@ async fn read_input<T: Send + 'static>(
         let input: Box<dyn Read> = if path == Path::new("-") {
             Box::new(io::stdin())
         } else {
-            Box::new(pop_text::open(&path, limit)?)
+            Box::new(pop_text::internal::open_waiting(&path, limit)?)
         };
         read(Limited::new(input, limit))
     };

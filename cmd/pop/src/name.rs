@@ -91,7 +91,9 @@ pub(crate) async fn run(command: NameCommand, context: &Context) -> Result<(), E
         NameCommand::Import { file, name } => {
             let name = name.unwrap_or_else(|| name_in_file_name(&file));
             let path = file.clone();
-            let read = blocking::run_blocking(move || pop_text::open(&path, MAX_RECORD)?.into_bytes());
+            let read = blocking::run_blocking(move || {
+                pop_text::internal::open_waiting(&path, MAX_RECORD)?.into_bytes()
+            });
             let record = read.await.map_err(|error| errors::file_error(&file, &error))?;
             let imported = client.name_import(NameImportParams { name, record }).await?;
             output

@@ -117,7 +117,9 @@ pub(crate) fn check_header(path: &str, text: &str) -> Option<Finding> {
 }
 
 /// Exceptions from the rule against clocks and tasks below the task layer: a file and the allowed call.
-const ALLOWED_CALLS: [(&str, &str); 3] = [
+const ALLOWED_CALLS: [(&str, &str); 4] = [
+    // The standard library has no read with a timeout for a pipe.
+    ("node/text/src/pipe.rs", "thread::sleep"),
     // Opening a database must wait until sled has released the lock of the previous instance.
     ("exchange/store/src/state/files.rs", "thread::sleep"),
     // sled has threads of its own, and one of them fails without waking the callers.

@@ -9,6 +9,7 @@
 
 mod error_chain;
 mod lines;
+mod pipe;
 mod reloading_file;
 mod secret;
 #[cfg(test)]
@@ -19,15 +20,28 @@ use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
 pub use crate::lines::{Line, LineReader};
+use crate::pipe::Wait;
 pub use crate::secret::{MAX_SECRET_FILE, Passphrase, read_token};
 
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
+    use std::fs::File;
+    use std::path::Path;
+
+    use crate::Limited;
     pub use crate::error_chain::error_chain;
     pub use crate::reloading_file::{
         FileError, ReloadPolicy, ReloadResult, ReloadingFile, is_world_accessible, read_file,
     };
+
+    /// Like [`crate::open`], but waits for a pipe or a terminal without a limit, for an argument of a command.
+    ///
+    /// # Errors
+    /// The file cannot be opened or is too large.
+    pub fn open_waiting(path: &Path, limit: u64) -> std::io::Result<Limited<File>> {
+        crate::limit_file(File::open(path)?, limit)
+    }
 }
 
 /// An input that fails when it has more bytes than its limit.
@@ -36,12 +50,14 @@ pub struct Limited<R> {
     input: R,
     limit: u64,
     read: u64,
+    /// Set for a pipe or a device whose reads do not block.
+    wait: Option<Wait>,
 }
 
 impl<R: Read> Limited<R> {
     /// Limits an input to `limit` bytes.
     pub const fn new(input: R, limit: u64) -> Self {
-        Self { input, limit, read: 0 }
+        Self { input, limit, read: 0, wait: None }
     }
 
     /// Returns the unchanged bytes of the input.
@@ -58,18 +74,29 @@ impl<R: Read> Limited<R> {
 impl<R: Read> Read for Limited<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let allowed = self.limit.saturating_sub(self.read).saturating_add(1);
-        let count = self.input.by_ref().take(allowed).read(buffer)?;
+        let wait = self.wait.as_mut().filter(|_| !buffer.is_empty());
+        let mut input = self.input.by_ref().take(allowed);
+        let count = match wait {
+            Some(wait) => wait.read(|| input.read(buffer))?,
+            None => input.read(buffer)?,
+        };
         self.read = self.read.saturating_add(u64::try_from(count).unwrap_or(u64::MAX));
         if self.read > self.limit { Err(too_large(self.limit)) } else { Ok(count) }
     }
 }
 
-/// Opens a file of at most `limit` bytes. A device or a pipe has no size, and fails when more is read from it.
+/// Opens a file of at most `limit` bytes. A device or a pipe has no size, and fails when more is read from it. Reading
+/// also fails if it has not ended after a minute, or if a pipe has no writer.
 ///
 /// # Errors
 /// The file cannot be opened or is too large.
 pub fn open(path: &Path, limit: u64) -> io::Result<Limited<File>> {
-    let file = File::open(path)?;
+    let (file, wait) = Wait::open(path)?;
+    Ok(Limited { wait, ..limit_file(file, limit)? })
+}
+
+/// Limits an open file, and fails at once if it is larger.
+fn limit_file(file: File, limit: u64) -> io::Result<Limited<File>> {
     let metadata = file.metadata()?;
     if metadata.is_file() && metadata.len() > limit {
         return Err(too_large(limit));

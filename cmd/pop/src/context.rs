@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use pop_config::ConfigError;
+use pop_config::internal::line_of_key;
 use pop_node::config::Config;
 use pop_rpc::Error;
 
@@ -22,6 +24,17 @@ pub(crate) struct Context {
 impl Context {
     /// Loads the settings of the repo.
     pub(crate) fn load_config(&self) -> Result<Config, Error> {
-        Config::load(&self.repo, &[]).map_err(|error| config_error(&error))
+        Config::load(&self.repo, &[]).map_err(|error| {
+            let shown = config_error(&error);
+            // The other errors name their line themselves.
+            if let ConfigError::UnknownKey { key, .. } = &error
+                && let Some(line) = line_of_key(&self.repo, key)
+            {
+                return shown.with_hint(format!(
+                    "correct line {line} of config.toml; `pop start --help` explains all settings"
+                ));
+            }
+            shown
+        })
     }
 }

@@ -25,6 +25,7 @@ mod setting;
 mod units;
 mod zone;
 mod zone_policy;
+mod zone_removal;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -483,11 +484,20 @@ pub mod internal {
     use crate::layer::Layers;
     use crate::{Config, ConfigError, SettingInfo, document};
 
+    pub use crate::check::check_new_files;
     pub use crate::repo::restore_marker::RestoreMarker;
     pub use crate::zone::{find_zone, matches_wildcard, socket_path};
     pub use crate::zone_policy::fingerprint::parse_fingerprint;
     pub use crate::zone_policy::request_headers::read_request_headers;
     pub use crate::zone_policy::{is_outside, published_options, without_origins};
+    pub use crate::zone_removal::{load_zones, read_zone_removal};
+
+    /// Returns the line of `config.toml` that has a key. Blocks the thread.
+    pub fn line_of_key(repo: &Path, key: &str) -> Option<usize> {
+        let parsed = document::parse(&document::read(&repo.join("config.toml")).ok()??).ok()?;
+        let span = parsed.key(key)?.span()?;
+        Some(document::line_at(parsed.raw(), span.start))
+    }
 
     /// Loads the settings like [`Config::load`]. `replace` gets each text of the file and each default, and may return another.
     ///

@@ -4,6 +4,7 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
 use pop_config::identity_seed::DerivedKeys;
@@ -106,7 +107,7 @@ pub(super) fn check_next_start(node: &NodeState, next: &Config) -> Result<(), Er
         own.iter().any(|own| own.kind == listener.kind && own.address.port() == port)
             || (listener.kind == SocketType::STREAM && node.sockets.holds_port(port))
     };
-    super::check(&node.repo, next).map_err(|error| refusal(&error))?;
+    check_change(&node.repo, &running, next)?;
     // The node has shown that it starts with its own limit.
     if next.max_open_files != running.max_open_files {
         check_file_limit(next).map_err(|error| refusal(&error))?;
@@ -114,8 +115,15 @@ pub(super) fn check_next_start(node: &NodeState, next: &Config) -> Result<(), Er
     open_and_bind(&node.repo, next, is_own).map_err(|error| refusal(&error))
 }
 
+/// Checks the settings that a node with those in `running` is to get, and the files that it would read. Blocks the thread.
+pub(super) fn check_change(repo: &Path, running: &Config, next: &Config) -> Result<(), Error> {
+    pop_config::internal::check_new_files(running, next)
+        .map_err(|error| refusal(&DaemonError::from(error)))?;
+    super::check(repo, next).map_err(|error| refusal(&error))
+}
+
 /// Returns the error with which a running node refuses settings.
-pub(super) fn refusal(error: &DaemonError) -> Error {
+fn refusal(error: &DaemonError) -> Error {
     Error::of(ErrorCode::Usage, error).with_hint(format!("the node keeps its settings; {}", error.hint()))
 }
 
@@ -226,10 +234,13 @@ fn check_files(repo: &Path, config: &Config) -> Result<(), DaemonError> {
     Ok(())
 }
 
-/// Checks that this process can append to a file, or create it. Opening it would create it, or wait for a pipe's reader.
+/// Checks that this process can append to a file, or create it. Opening it would create it, or end the input of a pipe's reader.
 fn check_appendable(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Err(Errno::ISDIR.into());
+    }
+    if path.symlink_metadata().is_ok_and(|found| found.file_type().is_socket()) {
+        return Err(io::Error::other("it is a socket"));
     }
     let allowed = match (accessat(CWD, path, Access::WRITE_OK, AtFlags::EACCESS), path.parent()) {
         (Err(Errno::NOENT), Some(folder)) => {

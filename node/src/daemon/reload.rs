@@ -1,13 +1,13 @@
 //! Applies changes of the configuration file to the running node.
 
-use pop_config::internal::origin_of;
+use pop_config::internal::{origin_of, read_zone_removal};
 use pop_config::{Config, Origin, SETTINGS, SettingsChange, ZonePolicy};
 use pop_net::PeerSettings;
 use pop_retrieval::Retriever;
 use pop_retrieval::upstream::UpstreamClient;
 use pop_rpc::{Error, ErrorCode, ReloadResult};
 
-use super::check_start::{check_next_start, refusal};
+use super::check_start::{check_change, check_next_start};
 use super::start::{relay_mode, store_options};
 use crate::dns_discovery::split_bootstrap;
 use crate::node::NodeState;
@@ -97,7 +97,7 @@ fn read_change(node: &NodeState, before: &Config, group: GatewayGroup) -> Result
     {
         return read_change(node, before, GatewayGroup::Waits);
     }
-    super::check(&node.repo, &change.next).map_err(|error| refusal(&error))?;
+    check_change(&node.repo, before, &change.next)?;
     if !change.applied.is_empty() && !change.needs_restart.is_empty() {
         // For example, a node that pays for missing content until its restart must not lose its spending limit.
         change.running.check_consistency().map_err(|error| invalid(&error).with_hint("run `pop restart`"))?;
@@ -112,7 +112,13 @@ fn read_zone_change(node: &NodeState, before: &Config) -> Option<SettingsChange>
         "signing_key_file" => next.signing_key_file.as_ref().is_some_and(|path| path.is_file()),
         _ => false,
     };
-    let change = before.reload(&node.repo, is_of_zones).ok().filter(|change| !change.applied.is_empty())?;
+    let Ok(change) = before.reload(&node.repo, is_of_zones) else {
+        // A key that cannot be read may be meant to protect a zone, so none is added or changed.
+        return read_zone_removal(before, &node.repo);
+    };
+    if change.applied.is_empty() {
+        return None;
+    }
     // A new zone may be meant only for the private address or the list that waits.
     let is_gateway_waiting = change.needs_restart.iter().any(|key| needs_generation(key));
     if is_gateway_waiting && !only_restricts_zones(before, &change.running) {

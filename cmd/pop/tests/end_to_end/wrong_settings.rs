@@ -122,6 +122,15 @@ fn no_request_fails_for_a_wrong_value_of_any_setting() {
             try_wrong_value(&node, setting.key, wrong_value(setting.key, &taken));
         }
         try_wrong_value(&node, "max_open_files", Some("20"));
+        let pipe = node.file("pipe");
+        pop_platform::create_fifo(&pipe).unwrap();
+        for key in SETTINGS.iter().map(|setting| setting.key).filter(|key| key.ends_with("_file")) {
+            try_wrong_value(&node, key, pipe.to_str());
+        }
+        for path in ["/dev/zero", "/"] {
+            try_wrong_value(&node, "gateway_deny_file", Some(path));
+        }
+        try_wrong_value(&node, "access_log", Some("/"));
         for status in [200, 401, 404] {
             let reply = Reply { status, ..Reply::ok(b"<html>no</html>".to_vec()) };
             let chain = HttpServer::start(move |_| reply.clone()).unwrap();
@@ -232,6 +241,32 @@ fn zones_change_while_a_file_of_another_setting_is_missing() {
     assert!(removed.status.success() && stderr.contains("gateway_deny_file"), "{stderr}");
     assert!(!has_zone());
     node.call(&["reload"]).unwrap_err().assert_code(2);
+}
+
+#[test]
+fn zones_are_only_removed_while_another_setting_cannot_be_parsed() {
+    let node = start();
+    for mistake in ["capasity = '1GiB'", "capacity = '?'"] {
+        write_settings(&node, GOOD);
+        node.call(&["zone", "add", "a.test", "--origin", "http://127.0.0.1:1"]).unwrap();
+        let settings = fs::read_to_string(node.repo().join("config.toml")).unwrap();
+        write_settings(&node, &format!("{mistake}\n{settings}"));
+        let refused =
+            node.command(&["zone", "add", "b.test", "--origin", "http://127.0.0.1:1"]).output().unwrap();
+        assert!(String::from_utf8_lossy(&refused.stderr).contains("line 1"), "{refused:?}");
+        node.call(&["zone", "rm", "a.test"]).unwrap();
+        assert!(!node.call(&["zone", "list"]).unwrap().to_string().contains(".test"), "{mistake}");
+    }
+}
+
+#[test]
+fn a_restart_does_not_wait_for_the_reader_of_the_access_log() {
+    let node = start();
+    let pipe = node.file("pipe");
+    pop_platform::create_fifo(&pipe).unwrap();
+    node.call(&["config", "set", "access_log", pipe.to_str().unwrap()]).unwrap();
+    node.call(&["restart"]).unwrap();
+    assert_eq!(http::get(node.gateway().unwrap(), "/.pop/ready").unwrap().head.status, 200);
 }
 
 #[test]

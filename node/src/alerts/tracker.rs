@@ -11,9 +11,11 @@ const END_DELAY: Duration = Duration::from_secs(15);
 const MAX_END_DELAY: Duration = Duration::from_secs(3600);
 /// How long a node needs after its start to find its problems again.
 const START_DELAY: Duration = Duration::from_secs(60);
-/// The time between two messages about one kind of problem, once its burst is used up.
-const MESSAGE_INTERVAL: Duration = Duration::from_secs(300);
-/// The number of messages about one kind of problem that need not wait.
+/// The time between two beginnings of one kind of problem, once their burst is used up. An outage must not wait longer.
+const BEGIN_INTERVAL: Duration = Duration::from_secs(15);
+/// The same for ends. It also limits a problem that keeps returning, because that cannot begin before it has ended.
+const END_INTERVAL: Duration = Duration::from_secs(300);
+/// The number of beginnings, and of ends, of one kind of problem that need not wait.
 const BURST: u32 = 6;
 /// The maximum number of messages that wait for the receiver. The oldest ones are dropped.
 const MAX_WAITING: usize = 100;
@@ -70,9 +72,13 @@ struct History {
 pub(super) struct Tracker {
     journal: Journal,
     histories: BTreeMap<Key, History>,
-    /// For each kind, the time at which its whole burst is available again.
-    rested_at: BTreeMap<String, Duration>,
+    beginnings: Allowance,
+    ends: Allowance,
 }
+
+/// For each kind, the time at which its whole burst of messages is available again.
+#[derive(Default)]
+struct Allowance(BTreeMap<String, Duration>);
 
 impl Default for History {
     fn default() -> Self {
@@ -104,7 +110,7 @@ impl Tracker {
         }
         self.forget_absent(now);
         for (kind, problems) in begun {
-            if self.take_turn(kind, now) {
+            if self.beginnings.take_turn(kind, BEGIN_INTERVAL, now) {
                 let keys: Vec<Key> = problems.iter().map(|problem| problem.key.clone()).collect();
                 let details = problems.first().map(|first| (first.message.clone(), first.next_step.clone()));
                 self.queue(Alert { details, ..Alert::about(kind, &keys, now_s) });
@@ -112,7 +118,7 @@ impl Tracker {
             }
         }
         for (kind, keys) in self.ended(now) {
-            if self.take_turn(&kind, now) {
+            if self.ends.take_turn(&kind, END_INTERVAL, now) {
                 self.queue(Alert::about(&kind, &keys, now_s));
                 for key in keys {
                     self.journal.open.remove(&key);
@@ -156,23 +162,25 @@ impl Tracker {
         ended
     }
 
-    /// Returns whether an alert of this kind is allowed, and counts it. Problems that must wait share a later alert.
-    fn take_turn(&mut self, kind: &str, now: Duration) -> bool {
-        let rested_at = self.rested_at.entry(kind.to_owned()).or_default();
-        let next = (*rested_at).max(now) + MESSAGE_INTERVAL;
-        let is_allowed = next <= now + MESSAGE_INTERVAL * BURST;
-        if is_allowed {
-            *rested_at = next;
-        }
-        is_allowed
-    }
-
     fn queue(&mut self, alert: Alert) {
         if self.journal.waiting.len() >= MAX_WAITING {
             self.journal.waiting.pop_front();
             self.journal.dropped = self.journal.dropped.saturating_add(1);
         }
         self.journal.waiting.push_back(alert);
+    }
+}
+
+impl Allowance {
+    /// Returns whether an alert of this kind is allowed, and counts it. Problems that must wait share a later alert.
+    fn take_turn(&mut self, kind: &str, interval: Duration, now: Duration) -> bool {
+        let rested_at = self.0.entry(kind.to_owned()).or_default();
+        let next = (*rested_at).max(now) + interval;
+        let is_allowed = next <= now + interval * BURST;
+        if is_allowed {
+            *rested_at = next;
+        }
+        is_allowed
     }
 }
 

@@ -68,7 +68,7 @@ fn a_thousand_problems_share_a_few_alerts() {
         tracker.observe(&problems[..count], Duration::from_secs(seconds), seconds);
     }
     let alerts = tracker.journal.waiting;
-    assert_eq!(alerts.len(), 7);
+    assert_eq!(alerts.len(), 16);
     assert_eq!(alerts.iter().map(|alert| alert.count).sum::<usize>(), 1000);
     assert!(alerts.iter().all(|alert| alert.names.len() == MAX_NAMES));
 }
@@ -76,6 +76,15 @@ fn a_thousand_problems_share_a_few_alerts() {
 #[test]
 fn a_problem_that_keeps_returning_stays_open() {
     assert_eq!(run(&[(30, "a"), (100, "")].repeat(100)).waiting.len(), 7);
+}
+
+#[test]
+fn flapping_does_not_delay_the_beginning_of_another_problem() {
+    let mut steps = [(10, "a"), (10, "b"), (70, "")].repeat(3);
+    steps.push((7, "c"));
+    let last = run(&steps).waiting.pop_back().unwrap();
+    assert_eq!(last.names, ["c"]);
+    assert_eq!(last.created_s, 276);
 }
 
 #[test]

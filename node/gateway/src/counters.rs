@@ -4,20 +4,24 @@ mod comparisons;
 mod failures;
 mod frequent;
 mod miss_cause;
+mod served_clients;
 mod wait;
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use http::StatusCode;
+use pop_limiter::client_network;
 use pop_rpc::RequestCounts;
 use pop_units::ByteCount;
 
 use self::comparisons::Comparisons;
 pub use self::comparisons::{Comparison, Visit};
-pub use self::failures::{FailedResponse, FailureKind, Outcomes};
+pub use self::failures::{FailedResponse, FailureKind, Outcomes, RefusedAtLimit};
 pub use self::frequent::{Frequent, FrequentText};
 pub use self::miss_cause::MissCause;
+use self::served_clients::{ServedClients, is_isolated};
 pub(crate) use self::wait::Wait;
 
 /// How the figures count a response. The server finds it as an extension, which `CacheStatus::apply` sets.
@@ -64,6 +68,7 @@ struct Tally {
     outcomes: Outcomes,
     /// The number of requests at that call.
     judged: u64,
+    served: ServedClients,
     top: TopLists,
     comparisons: Comparisons,
 }
@@ -98,8 +103,22 @@ impl TopLists {
 impl HostCounters {
     /// Counts the head of a response.
     pub fn count_response(&self, status: StatusCode, result: CacheResult, path: &str) {
-        let Tally { total, top, .. } = &mut *self.lock();
+        self.count_response_to(None, status, result, path);
+    }
+
+    /// The same for a client that may be known.
+    pub(crate) fn count_response_to(
+        &self,
+        client: Option<IpAddr>,
+        status: StatusCode,
+        result: CacheResult,
+        path: &str,
+    ) {
+        let Tally { total, top, served, .. } = &mut *self.lock();
         total.requests += 1;
+        if let Some(client) = client.filter(|_| status.as_u16() < 400) {
+            served.add(client_network(client), total.requests);
+        }
         total.hits += u64::from(result == CacheResult::Hit);
         total.from_members += u64::from(matches!(result, CacheResult::MemberMiss | CacheResult::MemberHit));
         total.member_hits += u64::from(result == CacheResult::MemberHit);
@@ -126,9 +145,15 @@ impl HostCounters {
 
     /// Returns the responses and their failures since the previous call.
     pub fn take_outcomes(&self) -> Outcomes {
-        let Tally { total, outcomes, judged, .. } = &mut *self.lock();
+        let Tally { total, outcomes, judged, served, .. } = &mut *self.lock();
+        outcomes.served.extend(served.since(*judged));
         outcomes.responses += total.requests.saturating_sub(std::mem::replace(judged, total.requests));
         std::mem::take(outcomes)
+    }
+
+    /// Returns whether other clients were served after this number of responses, so that the errors of one are its own.
+    pub fn is_serving_others(&self, client: IpAddr, responses: u64) -> bool {
+        is_isolated(client_network(client), false, self.lock().served.since(responses))
     }
 
     /// Counts the bytes of its body that were sent.

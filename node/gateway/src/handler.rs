@@ -101,7 +101,7 @@ async fn respond(
     }
     peer.add_to(&mut head.extensions);
     let preconditions = plain.as_ref().map(PlainRequest::preconditions);
-    let wait = route.counters.as_ref().map(|counters| Wait::for_head(counters, &head));
+    let wait = route.counters.as_ref().map(|counters| Wait::for_head(counters, &head, visitor.client));
     // Boxed, so that the future of a prepared response stays small.
     let mut response = match &route.target {
         Target::Site(site) => Box::pin(site::respond(state, site, visitor, head)).await,

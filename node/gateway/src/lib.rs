@@ -138,7 +138,7 @@ pub mod internal {
     pub use crate::compression::Encoding;
     pub use crate::counters::{
         CacheResult, Comparison, FailedResponse, FailureKind, Frequent, FrequentText, HostCounters,
-        MissCause, Outcomes, TopLists, Visit,
+        MissCause, Outcomes, RefusedAtLimit, TopLists, Visit,
     };
     pub use crate::extensions::{
         ClientConnection, LINK_PATH, LoginChallenge, OriginSocket, Relayed, UpgradeOffer, WebSocketRequest,

@@ -75,7 +75,7 @@ pub(super) fn responses_finding(name: &str, share: FailedShare) -> Finding {
         FailureKind::OriginLimit => "with 429 from the origin",
         FailureKind::GatewayLimit => "with 429 from the limits of this node",
         FailureKind::Aborted => "with a body that was cut off",
-        FailureKind::Abandoned => "because the visitor left after a long wait",
+        FailureKind::Abandoned => "because the visitor waited too long",
     };
     let next_step = match kind {
         FailureKind::ServerError | FailureKind::Aborted | FailureKind::Abandoned => {

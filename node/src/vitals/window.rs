@@ -51,11 +51,12 @@ impl Window {
         let mut sum = Outcomes::default();
         self.readings.iter().for_each(|reading| sum.merge(reading));
         sum.judge_abandoned();
+        // One client and one broken URL count neither for nor against the others.
+        sum.remove_worst_client();
         let failed = sum.failed();
         // A body can fail long after its head was counted.
         let responses = sum.responses.max(failed);
-        // One broken URL and one limited client count neither for nor against the others.
-        let isolated = sum.of_worst_path() + sum.of_worst_client();
+        let isolated = sum.of_worst_path();
         let general = failed.saturating_sub(isolated);
         let Threshold { count, percent } = if self.outage.is_some() { CONTINUE } else { BEGIN };
         let is_general = general >= count && general * 100 >= responses.saturating_sub(isolated) * percent;
@@ -70,8 +71,7 @@ impl Window {
             if self.outage.is_some() { CONTINUE_FOR_PATH } else { BEGIN_FOR_PATH };
         let troubled: u64 = self.readings.iter().map(|reading| u64::from(reading.has_trouble())).sum();
         let failed = sum.of_worst_path();
-        let judged = responses.saturating_sub(sum.of_worst_client());
-        troubled.min(failed) >= count && failed * 100 >= judged * percent
+        troubled.min(failed) >= count && failed * 100 >= responses * percent
     }
 
     pub(super) const fn outage(&self) -> Option<FailedShare> {
@@ -104,7 +104,7 @@ mod tests {
             let client = if let Common::Client(client) = common { client } else { [8, 8, 8, number] };
             let failure = match status.try_into() {
                 Ok(status) => FailedResponse::of_head(status, result, &path, IpAddr::from(client)),
-                Err(_) => Some(FailedResponse::of_body(Some(&path))),
+                Err(_) => Some(FailedResponse::of_body(Some(&path), IpAddr::from(client))),
             };
             if let Some(failure) = failure {
                 outcomes.add(failure);
@@ -136,6 +136,29 @@ mod tests {
             let mut window = Window::default();
             window.push(reading(good, bad, status, result, common));
             assert_eq!(window.outage().map(|share| share.kind), expected, "{good} {bad} {status} {common:?}");
+        }
+    }
+
+    #[test]
+    fn one_address_causes_no_outage_while_others_are_served() {
+        let public = Common::Client([8, 8, 8, 8]);
+        let private = Common::Client([10, 0, 0, 1]);
+        for (status, common, others, is_outage) in [
+            (429, public, 0, false),
+            (429, private, 0, true),
+            (429, private, 1, false),
+            (500, public, 0, true),
+            (500, public, 1, false),
+            (0, public, 1, false),
+            (500, private, 1, true),
+            (500, private, 2, false),
+            (500, Common::Nothing, 2, true),
+        ] {
+            let mut outcomes = reading(20, 200, status, CacheResult::None, common);
+            outcomes.served.extend((0..others).map(|last: u8| IpAddr::from([9, 9, 9, last])));
+            let mut window = Window::default();
+            window.push(outcomes);
+            assert_eq!(window.outage().is_some(), is_outage, "{status} {common:?} {others}");
         }
     }
 

@@ -2,7 +2,7 @@
 
 use http::{HeaderValue, Response, StatusCode, header};
 use pop_gateway::hosts::Body;
-use pop_gateway::internal::text_error;
+use pop_gateway::internal::{RefusedAtLimit, text_error};
 
 /// The `Retry-After` value for a request that a zone has rejected, in seconds.
 const RETRY_AFTER: u64 = 5;
@@ -55,6 +55,9 @@ impl Failure {
         };
         let is_rejected = matches!(self, Self::Busy | Self::Silent);
         let mut response = text_error(status, self.to_string(), is_rejected.then_some(RETRY_AFTER));
+        if matches!(self, Self::Busy) {
+            response.extensions_mut().insert(RefusedAtLimit);
+        }
         let headers = response.headers_mut();
         if matches!(self, Self::Denied { status: StatusCode::METHOD_NOT_ALLOWED, .. }) {
             headers.insert(header::ALLOW, HeaderValue::from_static("GET, HEAD, OPTIONS"));

@@ -1,16 +1,19 @@
 //! The responses of a site or a zone that have failed its visitors.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 
 use http::StatusCode;
-use pop_limiter::is_public_address;
+use pop_limiter::client_network;
 
 use super::CacheResult;
+use super::served_clients::is_isolated;
 
-/// The number of culprits that are counted between two readings. One that causes most failures is among the first.
-const MAX_CULPRITS: usize = 32;
+/// The number of clients that are told apart between two readings. One that causes most failures is among the first.
+const MAX_CLIENTS: usize = 8;
+/// The same for the paths of each.
+const MAX_PATHS: usize = 32;
 
 /// The way in which a response has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,22 +26,29 @@ pub enum FailureKind {
     GatewayLimit,
     /// The content has failed after the head was sent.
     Aborted,
-    /// The client has given up after a long wait for the node or the origin.
+    /// The client has given up after a long wait for the node or the origin, or its body has stalled.
     Abandoned,
 }
 
-/// What can explain many failures without an outage, as a hash.
+/// An extension of a response with which a handler refuses a request at one of its limits.
+#[derive(Clone, Copy, Debug)]
+pub struct RefusedAtLimit;
+
+/// The client of a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Culprit {
-    Path(u64),
-    Client(u64),
+struct FailedClient {
+    network: IpAddr,
+    /// Whether a limit has refused it.
+    is_limited: bool,
 }
 
 /// One failed response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FailedResponse {
     kind: FailureKind,
-    culprit: Option<Culprit>,
+    /// The hash of the path, if that can explain the failure.
+    path: Option<u64>,
+    client: FailedClient,
 }
 
 /// The responses of a period, and their failures.
@@ -46,17 +56,23 @@ pub struct FailedResponse {
 pub struct Outcomes {
     /// The number of all responses.
     pub responses: u64,
+    /// The networks of a few clients that got a good one.
+    pub served: BTreeSet<IpAddr>,
     failures: Failures,
     /// They count as failures only after [`Self::judge_abandoned`].
     abandoned: Failures,
     late_answers: u64,
 }
 
-/// The numbers of failures by their kind and by their culprit.
+/// The failures by their client. `None` stands for all further ones.
 #[derive(Clone, Debug, Default)]
-struct Failures {
+struct Failures(BTreeMap<Option<FailedClient>, FailureCounts>);
+
+/// The numbers of failures by their kind and by their path.
+#[derive(Clone, Debug, Default)]
+struct FailureCounts {
     kinds: BTreeMap<FailureKind, u64>,
-    culprits: BTreeMap<Culprit, u64>,
+    paths: BTreeMap<u64, u64>,
 }
 
 impl FailedResponse {
@@ -64,41 +80,40 @@ impl FailedResponse {
     #[inline]
     pub fn of_head(status: StatusCode, result: CacheResult, path: &str, client: IpAddr) -> Option<Self> {
         match status.as_u16() {
-            429 => {
-                let is_own = result == CacheResult::None;
-                let kind = if is_own { FailureKind::GatewayLimit } else { FailureKind::OriginLimit };
-                // A private address is probably a proxy, behind which all visitors share one limit.
-                let culprit = if is_public_address(client.to_canonical()) {
-                    Some(Culprit::Client(hash(&pop_limiter::client_network(client))))
-                } else {
-                    Culprit::of_path(path).filter(|_| !is_own)
-                };
-                Some(Self { kind, culprit })
+            429 if result == CacheResult::None => {
+                Some(Self::new(FailureKind::GatewayLimit, None, client).at_limit())
             }
+            429 => Some(Self::new(FailureKind::OriginLimit, Some(path), client).at_limit()),
             // 501 answers the methods of scanners.
-            500 | 502.. => Some(Self { kind: FailureKind::ServerError, culprit: Culprit::of_path(path) }),
+            500 | 502.. => Some(Self::new(FailureKind::ServerError, Some(path), client)),
             _ => None,
         }
     }
 
     /// Returns the failure of a body. `path` is `None` if it is not known.
-    pub fn of_body(path: Option<&str>) -> Self {
-        Self { kind: FailureKind::Aborted, culprit: path.and_then(Culprit::of_path) }
+    pub fn of_body(path: Option<&str>, client: IpAddr) -> Self {
+        Self::new(FailureKind::Aborted, path, client)
     }
-}
 
-impl Culprit {
-    /// Returns `None` for the start page, whose failure is an outage.
-    fn of_path(path: &str) -> Option<Self> {
-        (path != "/").then(|| Self::Path(hash(&path)))
+    /// Returns the same failure, caused by a limit.
+    pub(crate) const fn at_limit(mut self) -> Self {
+        self.client.is_limited = true;
+        self
+    }
+
+    fn new(kind: FailureKind, path: Option<&str>, client: IpAddr) -> Self {
+        // The failure of the start page is an outage.
+        let path = path.filter(|path| *path != "/").map(|path| hash(&path));
+        Self { kind, path, client: FailedClient { network: client_network(client), is_limited: false } }
     }
 }
 
 impl Outcomes {
     /// Returns the outcomes of a gateway that has refused some of these connections and requests.
     pub fn of_refusals(responses: u64, refused: u64) -> Self {
-        let kinds = [(FailureKind::GatewayLimit, refused)].into();
-        Self { responses, failures: Failures { kinds, culprits: BTreeMap::new() }, ..Self::default() }
+        let counts =
+            FailureCounts { kinds: [(FailureKind::GatewayLimit, refused)].into(), paths: BTreeMap::new() };
+        Self { responses, failures: Failures([(None, counts)].into()), ..Self::default() }
     }
 
     /// Counts a failure, but not its response.
@@ -124,9 +139,25 @@ impl Outcomes {
         }
     }
 
+    /// Removes the failures of the client that has most, with their responses, as far as they concern only that client.
+    pub fn remove_worst_client(&mut self) {
+        let clients = &mut self.failures.0;
+        let worst =
+            clients.iter().filter_map(|(client, counts)| Some((counts.count(), (*client)?.network))).max();
+        let Some((_, network)) = worst else { return };
+        for is_limited in [false, true] {
+            if is_isolated(network, is_limited, self.served.iter().copied())
+                && let Some(counts) = clients.remove(&Some(FailedClient { network, is_limited }))
+            {
+                self.responses = self.responses.saturating_sub(counts.count());
+            }
+        }
+    }
+
     /// Adds the counts of another period.
     pub fn merge(&mut self, other: &Self) {
         self.responses += other.responses;
+        self.served.extend(other.served.iter().copied());
         self.failures.merge(&other.failures);
         self.abandoned.merge(&other.abandoned);
         self.late_answers += other.late_answers;
@@ -144,47 +175,56 @@ impl Outcomes {
 
     /// Returns the failures of the path that fails most.
     pub fn of_worst_path(&self) -> u64 {
-        self.failures.most(|culprit| matches!(culprit, Culprit::Path(_)))
-    }
-
-    /// Returns the failures of the client that is limited most.
-    pub fn of_worst_client(&self) -> u64 {
-        self.failures.most(|culprit| matches!(culprit, Culprit::Client(_)))
+        self.failures.sum().paths.into_values().max().unwrap_or(0)
     }
 
     /// Returns the most frequent kind of failure.
     pub fn main_kind(&self) -> Option<FailureKind> {
-        self.failures.kinds.iter().max_by_key(|(_, count)| **count).map(|(kind, _)| *kind)
+        self.failures.sum().kinds.into_iter().max_by_key(|(_, count)| *count).map(|(kind, _)| kind)
     }
 }
 
 impl Failures {
     fn add(&mut self, failure: FailedResponse) {
-        *self.kinds.entry(failure.kind).or_default() += 1;
-        if let Some(culprit) = failure.culprit
-            && (self.culprits.len() < MAX_CULPRITS || self.culprits.contains_key(&culprit))
+        let has_room = self.0.len() < MAX_CLIENTS || self.0.contains_key(&Some(failure.client));
+        let counts = self.0.entry(has_room.then_some(failure.client)).or_default();
+        *counts.kinds.entry(failure.kind).or_default() += 1;
+        if let Some(path) = failure.path
+            && (counts.paths.len() < MAX_PATHS || counts.paths.contains_key(&path))
         {
-            *self.culprits.entry(culprit).or_default() += 1;
+            *counts.paths.entry(path).or_default() += 1;
         }
     }
 
     fn merge(&mut self, other: &Self) {
+        for (client, counts) in &other.0 {
+            self.0.entry(*client).or_default().merge(counts);
+        }
+    }
+
+    fn count(&self) -> u64 {
+        self.0.values().map(FailureCounts::count).sum()
+    }
+
+    fn sum(&self) -> FailureCounts {
+        let mut sum = FailureCounts::default();
+        self.0.values().for_each(|counts| sum.merge(counts));
+        sum
+    }
+}
+
+impl FailureCounts {
+    fn merge(&mut self, other: &Self) {
         for (kind, count) in &other.kinds {
             *self.kinds.entry(*kind).or_default() += count;
         }
-        for (culprit, count) in &other.culprits {
-            *self.culprits.entry(*culprit).or_default() += count;
+        for (path, count) in &other.paths {
+            *self.paths.entry(*path).or_default() += count;
         }
     }
 
     fn count(&self) -> u64 {
         self.kinds.values().sum()
-    }
-
-    /// Returns the highest count among the culprits of one sort.
-    fn most(&self, is_of_sort: fn(Culprit) -> bool) -> u64 {
-        let counts = self.culprits.iter().filter(|(culprit, _)| is_of_sort(**culprit));
-        counts.map(|(_, count)| *count).max().unwrap_or(0)
     }
 }
 

@@ -1,5 +1,6 @@
 //! The time for which a visitor waits for the node or an origin. A visitor who leaves after a long one got no service.
 
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -9,12 +10,15 @@ use axum::body::Body;
 use bytes::Bytes;
 use http::request::Parts;
 use http_body::{Frame, SizeHint};
+use tokio::time::{Sleep, sleep};
 
 use super::{FailedResponse, HostCounters};
 use crate::extensions::UploadState;
 
 /// The wait from which a client that leaves is not merely impatient.
 const LONG_WAIT: Duration = Duration::from_secs(10);
+/// The wait after which a body of a declared length counts as abandoned although its client stays. Any other can be a long poll.
+const STALL: Duration = Duration::from_secs(20);
 
 /// A guard for the waits of one request. Dropping it during a long wait counts the request as abandoned.
 pub(crate) struct Wait {
@@ -25,37 +29,63 @@ pub(crate) struct Wait {
     /// The time until the end of an upload does not count, because its client may be the slow one.
     upload: Option<Arc<UploadState>>,
     has_head: bool,
+    /// Whether it was counted as abandoned.
+    is_counted: bool,
 }
 
 /// A body that waits whenever it is asked for data and has none.
 struct WatchedBody {
     inner: Body,
     wait: Wait,
+    has_length: bool,
+    /// The end of [`STALL`] for the current wait.
+    stall: Option<Pin<Box<Sleep>>>,
 }
 
 impl Wait {
     /// Begins the wait for the head of a response.
-    pub(crate) fn for_head(counters: &Arc<HostCounters>, request: &Parts) -> Self {
+    pub(crate) fn for_head(counters: &Arc<HostCounters>, request: &Parts, client: IpAddr) -> Self {
         Self {
             counters: Arc::clone(counters),
-            failure: FailedResponse::of_body(Some(request.uri.path())),
+            failure: FailedResponse::of_body(Some(request.uri.path()), client),
             since: Some(Instant::now()),
             upload: request.extensions.get::<Arc<UploadState>>().cloned(),
             has_head: false,
+            is_counted: false,
         }
     }
 
     /// Returns the same body, whose waits count. `failure` names its path.
-    pub(crate) fn watch_body(counters: &Arc<HostCounters>, failure: FailedResponse, inner: Body) -> Body {
-        let wait =
-            Self { counters: Arc::clone(counters), failure, since: None, upload: None, has_head: true };
-        Body::new(WatchedBody { inner, wait })
+    pub(crate) fn watch_body(
+        counters: &Arc<HostCounters>,
+        failure: FailedResponse,
+        inner: Body,
+        has_length: bool,
+    ) -> Body {
+        let wait = Self {
+            counters: Arc::clone(counters),
+            failure,
+            since: None,
+            upload: None,
+            has_head: true,
+            is_counted: false,
+        };
+        Body::new(WatchedBody { inner, wait, has_length, stall: None })
     }
 
     /// Ends the wait, because its answer has come.
     pub(crate) fn end(&mut self, is_success: bool) {
         if self.take_is_long() && is_success {
             self.counters.lock().outcomes.add_late_answer();
+        }
+    }
+
+    /// Counts the request as abandoned, at most once.
+    fn count_abandoned(&mut self) {
+        if !std::mem::replace(&mut self.is_counted, true) {
+            let outcomes = &mut self.counters.lock().outcomes;
+            outcomes.responses += u64::from(!self.has_head);
+            outcomes.add_abandoned(self.failure);
         }
     }
 
@@ -70,9 +100,7 @@ impl Wait {
 impl Drop for Wait {
     fn drop(&mut self) {
         if self.take_is_long() {
-            let outcomes = &mut self.counters.lock().outcomes;
-            outcomes.responses += u64::from(!self.has_head);
-            outcomes.add_abandoned(self.failure);
+            self.count_abandoned();
         }
     }
 }
@@ -88,8 +116,13 @@ impl http_body::Body for WatchedBody {
         let polled = Pin::new(&mut self.inner).poll_frame(context);
         if let Poll::Ready(frame) = &polled {
             self.wait.end(!matches!(frame, Some(Err(_))));
+            self.stall = None;
         } else if self.wait.since.is_none() {
             self.wait.since = Some(Instant::now());
+            self.stall = self.has_length.then(|| Box::pin(sleep(STALL)));
+        }
+        if self.stall.take_if(|stall| stall.as_mut().poll(context).is_ready()).is_some() {
+            self.wait.count_abandoned();
         }
         polled
     }
@@ -109,6 +142,8 @@ mod tests {
 
     use super::*;
 
+    const CLIENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+
     /// Returns the responses and the failures.
     fn counted(counters: &HostCounters) -> (u64, u64) {
         let mut outcomes = counters.take_outcomes();
@@ -117,7 +152,7 @@ mod tests {
     }
 
     fn wait_of(counters: &Arc<HostCounters>, seconds: u64) -> Wait {
-        let mut wait = Wait::for_head(counters, &http::Request::new(()).into_parts().0);
+        let mut wait = Wait::for_head(counters, &http::Request::new(()).into_parts().0, CLIENT);
         wait.since = Instant::now().checked_sub(Duration::from_secs(seconds));
         wait
     }
@@ -141,12 +176,26 @@ mod tests {
         assert_eq!(counted(&counters), (1, 0));
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn only_a_stalled_body_of_a_declared_length_fails_while_its_client_waits() {
+        for (has_length, failed) in [(true, 1), (false, 0)] {
+            let counters = Arc::<HostCounters>::default();
+            let stalled = Body::from_stream(futures::stream::pending::<std::io::Result<Bytes>>());
+            let mut body =
+                Wait::watch_body(&counters, FailedResponse::of_body(None, CLIENT), stalled, has_length);
+            let frame = std::future::poll_fn(|context| Pin::new(&mut body).poll_frame(context));
+            assert!(tokio::time::timeout(STALL * 3, frame).await.is_err());
+            assert_eq!(counted(&counters).1, failed);
+        }
+    }
+
     #[test]
     fn a_body_waits_only_while_it_has_no_data() {
         let stalled = Body::from_stream(futures::stream::pending::<std::io::Result<Bytes>>());
         for (inner, failed) in [(stalled, 1), (Body::from("data"), 0)] {
             let counters = Arc::<HostCounters>::default();
-            let mut body = WatchedBody { inner, wait: wait_of(&counters, 20) };
+            let mut body =
+                WatchedBody { inner, wait: wait_of(&counters, 20), has_length: false, stall: None };
             let _ = Pin::new(&mut body).poll_frame(&mut Context::from_waker(std::task::Waker::noop()));
             drop(body);
             assert_eq!(counted(&counters).1, failed);

@@ -13,7 +13,7 @@ use pop_dag::Cid;
 use pop_units::ByteCount;
 
 use crate::cache_status::own_cache_status;
-use crate::counters::{CacheResult, FailedResponse, HostCounters, Wait};
+use crate::counters::{CacheResult, FailedResponse, HostCounters, RefusedAtLimit, Wait};
 use crate::extensions::LINK_PATH;
 use crate::extensions::{HealthCheck, ServedRoot};
 use crate::headers::is_endless;
@@ -172,16 +172,18 @@ impl RequestRecord {
         let target = self.target.take();
         if let Some(counters) = &self.counters {
             let path = target.as_ref().map_or("", PathAndQuery::path);
-            counters.count_response(response.status(), self.result, path);
+            counters.count_response_to(Some(self.client), response.status(), self.result, path);
             if let Some(failure) = FailedResponse::of_head(response.status(), self.result, path, self.client)
             {
-                counters.count_failure(failure);
+                let is_at_limit = response.extensions().get::<RefusedAtLimit>().is_some();
+                counters.count_failure(if is_at_limit { failure.at_limit() } else { failure });
             } else if self.result.is_miss() {
-                let failure = FailedResponse::of_body(Some(path));
+                let failure = FailedResponse::of_body(Some(path), self.client);
                 self.body_failure = Some(Box::new(failure));
                 if !is_endless(response.headers(), response.body()) {
+                    let has_length = response.headers().contains_key(header::CONTENT_LENGTH);
                     let body = std::mem::take(response.body_mut());
-                    *response.body_mut() = Wait::watch_body(counters, failure, body);
+                    *response.body_mut() = Wait::watch_body(counters, failure, body, has_length);
                 }
             }
         }
@@ -228,7 +230,7 @@ impl RequestRecord {
                 && self.status.is_some_and(|status| status.is_success())
             {
                 let known = self.body_failure.as_deref().copied();
-                counters.count_failure(known.unwrap_or_else(|| FailedResponse::of_body(None)));
+                counters.count_failure(known.unwrap_or_else(|| FailedResponse::of_body(None, self.client)));
             }
         }
         if let Some(reason) = aborted {

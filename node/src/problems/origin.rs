@@ -36,10 +36,13 @@ pub(super) fn finding(zone: &ZoneEntry) -> Option<Finding> {
             } else {
                 "this origin".to_owned()
             };
-            warning(
+            let finding = warning(
                 format!("the origin of the zone {name} {state}: {error}"),
                 format!("check that {failed} runs, and that this machine reaches it"),
-            )
+            );
+            // Such an origin answers, so its failures reach the visitors instead of a fallback origin.
+            let is_answering = zone.origin_cause == Some(OriginCause::Other) && zone.saved_pulls.is_none();
+            if is_answering { Finding { status: CheckStatus::Error, ..finding } } else { finding }
         }
     })
 }
@@ -99,6 +102,7 @@ mod tests {
             let found = finding(&zone);
             assert_eq!(found.is_some(), expected.is_some(), "{cause:?}");
             if let Some((found, (message, step))) = found.zip(expected) {
+                assert_eq!(found.status == CheckStatus::Error, cause == OriginCause::Other);
                 assert_eq!(found.message, format!("{message}: {ERROR}"));
                 assert!(found.next_step.as_ref().unwrap().contains(step), "{found:?}");
             }

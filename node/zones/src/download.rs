@@ -13,11 +13,15 @@ use hyper::body::{Body as _, Frame};
 use pop_gateway::hosts::Body;
 use pop_serving::internal::BodyKey;
 use pop_units::ByteCount;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::failure::Failure;
 use crate::fair_limiter::PermitGuard;
+use crate::state::BodyFlow;
 use crate::zone::ActiveZone;
+
+/// The pause in a body after which a probe shows whether all bodies of its origin stall.
+const LONG_PAUSE: Duration = Duration::from_secs(5);
 
 /// A body that is being received.
 pub(crate) struct Download {
@@ -34,6 +38,8 @@ pub(crate) struct Download {
     cipher: Option<(BodyKey, u64)>,
     trailers: Option<HeaderMap>,
     silence: Duration,
+    /// Whether pauses are normal, as in an event stream.
+    is_stream: bool,
     sender: BodySender,
 }
 
@@ -47,7 +53,13 @@ pub(crate) struct BodySender {
 }
 
 impl Download {
-    pub(crate) fn new(body: Body, expected: Option<u64>, silence: Duration, sender: BodySender) -> Self {
+    pub(crate) fn new(
+        body: Body,
+        expected: Option<u64>,
+        silence: Duration,
+        is_stream: bool,
+        sender: BodySender,
+    ) -> Self {
         Self {
             body,
             expected,
@@ -57,6 +69,7 @@ impl Download {
             cipher: None,
             trailers: None,
             silence,
+            is_stream,
             sender,
         }
     }
@@ -120,6 +133,7 @@ impl Download {
             let received = self.receive().await.map_err(|failure| self.sender.on_failure(failure))?;
             if (received.is_none() || self.expected == Some(0)) && self.sender.member.is_none() {
                 self.sender.zone.state.cuts_in_a_row.store(0, Ordering::Relaxed);
+                *self.sender.zone.state.bodies.lock() = BodyFlow::Normal;
             }
             let Some(data) = received else { break };
             self.unread = data;
@@ -154,8 +168,17 @@ impl Download {
     }
 
     async fn receive(&mut self) -> Result<Option<Bytes>, Failure> {
-        let frame =
-            tokio::time::timeout(self.silence, self.body.frame()).await.map_err(|_| Failure::TimedOut)?;
+        let pause = if self.is_stream { self.silence } else { self.silence.min(LONG_PAUSE) };
+        let early = timeout(pause, self.body.frame()).await;
+        let frame = match early {
+            Ok(frame) => frame,
+            Err(_) if pause == self.silence => return Err(Failure::TimedOut),
+            Err(_) => {
+                self.sender.on_pause();
+                let rest = self.silence.saturating_sub(pause);
+                timeout(rest, self.body.frame()).await.map_err(|_| Failure::TimedOut)?
+            }
+        };
         let frame = frame.transpose().map_err(|error| to_failure(&error));
         let Some(frame) = frame? else {
             return if self.expected.unwrap_or(0) == 0 { Ok(None) } else { Err(Failure::WrongLength) };
@@ -179,6 +202,14 @@ impl Download {
 }
 
 impl BodySender {
+    /// Notes a long pause in a body, if a probe can ask its origin for another.
+    fn on_pause(&self) {
+        let mut bodies = self.zone.state.bodies.lock();
+        if self.member.is_none() && self.zone.behaviour.is_proxy && *bodies == BodyFlow::Normal {
+            *bodies = BodyFlow::Paused;
+        }
+    }
+
     /// Counts the failure of a body, and returns it. After that of a member, another source is worth a try, as after a cut.
     fn on_failure(&self, failure: Failure) -> Failure {
         let Some(member) = self.member else {

@@ -13,6 +13,8 @@ const PROBE_PERIOD: Duration = Duration::from_secs(1);
 const PROBES: u8 = 4;
 /// How long requests may get no answer at all before the origin may hang. A zone's timeout would show that too late.
 const LONG_WAIT: Duration = Duration::from_secs(5);
+/// How long a request may wait behind another one before a probe without a response shows a failure.
+const MAX_QUEUE_TIME: Duration = Duration::from_secs(10);
 
 /// What the last requests have shown about an origin.
 #[derive(Debug, Default)]
@@ -20,6 +22,8 @@ pub(crate) struct OriginHealth {
     answered: Option<Instant>,
     /// When the first request after the last answer was sent.
     asked: Option<Instant>,
+    /// When the second one began to wait.
+    queued: Option<Instant>,
     timeouts: Option<Timeouts>,
     /// The end of the current period, and the number of its probes.
     probes: Option<(Instant, u8)>,
@@ -68,8 +72,23 @@ impl OriginHealth {
         self.asked.is_some_and(|asked| now >= asked + LONG_WAIT)
     }
 
+    /// Returns whether requests wait unusually long. A single one may use most of its `timeout`: it can keep the only thread of
+    /// a healthy origin busy.
+    pub(crate) fn is_overdue(&self, timeout: Duration, now: Instant) -> bool {
+        self.queued.is_some_and(|queued| now >= queued + MAX_QUEUE_TIME)
+            || self.asked.is_some_and(|asked| now.saturating_duration_since(asked) >= timeout / 6 * 5)
+    }
+
+    /// Notes a request that waits for the origin, or for the response to another request.
+    pub(crate) fn on_further_request(&mut self, now: Instant) {
+        if self.asked.is_some() {
+            self.queued.get_or_insert(now);
+        }
+    }
+
     /// Returns whether a request may be sent, and counts it if it is a probe.
     pub(crate) fn admit(&mut self, now: Instant) -> bool {
+        self.on_further_request(now);
         self.asked.get_or_insert(now);
         if !self.is_silent(now) {
             return true;
@@ -118,6 +137,19 @@ mod tests {
         assert!(health.may_hang(later));
         health.on_answer(later);
         assert!(!health.may_hang(later + LONG_WAIT));
+    }
+
+    #[test]
+    fn a_single_request_is_overdue_later_than_one_behind_it() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        for (requests, now, is_overdue) in
+            [(&[0][..], 49, false), (&[0], 50, true), (&[0, 20], 29, false), (&[0, 20, 29], 30, true)]
+        {
+            let mut health = OriginHealth::default();
+            assert!(requests.iter().all(|sent| health.admit(at(*sent))));
+            assert_eq!(health.is_overdue(Duration::from_secs(60), at(now)), is_overdue, "{requests:?} {now}");
+        }
     }
 
     #[test]

@@ -21,6 +21,7 @@ mod endless;
 mod entries;
 mod entry;
 mod explain;
+mod failed_pages;
 mod failover;
 mod failure;
 mod fair_limiter;

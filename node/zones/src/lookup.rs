@@ -302,6 +302,7 @@ impl<'a> Lookup<'a> {
             drop(waiter);
             return self.fetch(found, None).await.map(Some);
         }
+        self.request.zone.state.health.lock().on_further_request(std::time::Instant::now());
         let failure = match deadline {
             Some(deadline) => timeout_at(deadline, waiter.wait()).await.map_err(|_| Failure::Busy)?,
             None => waiter.wait().await,

@@ -39,6 +39,7 @@ use self::dialer::UnixSocket;
 pub(crate) use self::exchange::RequestBody;
 use self::exchange::exchange;
 use self::pool::{ConnectionPool, LoginConnections, PoolKey};
+use self::probe::note_page;
 pub(crate) use self::probe::{needs_probe, probe_origins};
 use self::turns::{LoginOrigins, Turns};
 use crate::failure::Failure;
@@ -140,6 +141,7 @@ impl OriginClient {
             Err(_) if !is_read => {}
             Ok(_) | Err(_) => zone.state.health.lock().on_answer(now),
         }
+        note_page(request, result.as_ref().map(Response::status), path, now);
         result
     }
 

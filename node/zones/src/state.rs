@@ -9,6 +9,7 @@ use http::StatusCode;
 use parking_lot::Mutex;
 use pop_rpc::OriginCause;
 
+use crate::failed_pages::FailedPages;
 use crate::failover::Failover;
 use crate::health::OriginHealth;
 use crate::origin_addresses::OriginAddresses;
@@ -27,6 +28,8 @@ pub(crate) struct ZoneState {
     pub(crate) broken_path: Mutex<Option<u64>>,
     /// The number of the last bodies that were all cut off, whose heads were good.
     pub(crate) cuts_in_a_row: AtomicU64,
+    pub(crate) failed_pages: Mutex<FailedPages>,
+    pub(crate) bodies: Mutex<BodyFlow>,
     /// Why the last request to the origin got no response.
     pub(crate) last_error: Mutex<Option<OriginError>>,
     /// The failure with which the origin has answered a probe for its start page. A good response ends it.
@@ -45,6 +48,17 @@ pub(crate) struct ZoneState {
     paused: Mutex<HashMap<u32, Instant>>,
     /// When this node last checked whether it reaches an origin that a member does not.
     checked: Mutex<Option<Instant>>,
+}
+
+/// What is known about the bodies of an origin since the last whole one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum BodyFlow {
+    #[default]
+    Normal,
+    /// A body has paused for long, as that of a long poll does too.
+    Paused,
+    /// That of a probe has stalled as well.
+    Stalled,
 }
 
 /// The time of a probe.
@@ -87,6 +101,8 @@ impl ZoneState {
             errors_in_a_row: AtomicU64::new(0),
             broken_path: Mutex::default(),
             cuts_in_a_row: AtomicU64::new(0),
+            failed_pages: Mutex::default(),
+            bodies: Mutex::default(),
             last_error: Mutex::default(),
             start_page_error: Mutex::default(),
             is_known: AtomicBool::new(false),

@@ -430,13 +430,13 @@ impl Upstream {
         let body_sender = BodySender { zone: Arc::clone(&request.zone), member, permit };
         let is_from_member = member.is_some();
         // A member reports a silent origin itself.
-        let silence =
-            if is_open_stream(&head.headers) { STREAM_SILENCE } else { self.silence(&request.zone) };
+        let is_stream = is_open_stream(&head.headers);
+        let silence = if is_stream { STREAM_SILENCE } else { self.silence(&request.zone) };
         let silence = silence + if is_from_member { self.limits.member } else { Duration::ZERO };
         Reply {
             status: head.status,
             headers: head.headers,
-            body: Download::new(body, expected, silence, body_sender),
+            body: Download::new(body, expected, silence, is_stream, body_sender),
             received: SystemTime::now(),
             sender: if is_from_member { Sender::Member } else { Sender::Origin },
             refusal: None,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use http::{HeaderMap, HeaderName, Method, Uri};
 use pop_config::internal::{matches_wildcard, parse_fingerprint, read_request_headers, without_origins};
@@ -17,7 +17,7 @@ use crate::key::{Key, short_hash};
 use crate::policy::{PathRule, PathRules};
 use crate::rules::segments;
 use crate::source::Source;
-use crate::state::{ZoneState, ZoneTally};
+use crate::state::{BodyFlow, ZoneState, ZoneTally};
 
 /// How long the origins of a zone with a policy may be silent, unless it says so.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -233,6 +233,18 @@ impl ActiveZone {
         self.state.pause_member(member);
     }
 
+    /// Returns what is wrong with an origin that does send responses.
+    pub(crate) fn response_fault(&self) -> Option<String> {
+        if let Some(status) = *self.state.start_page_error.lock() {
+            return Some(format!("its start page answers {status}"));
+        }
+        if *self.state.bodies.lock() == BodyFlow::Stalled {
+            return Some("its responses stall after their heads".to_owned());
+        }
+        let is_outage = self.state.failed_pages.lock().are_outage(&self.counters, Instant::now());
+        is_outage.then(|| "its last pages have all failed".to_owned())
+    }
+
     /// Returns the setting with the counters.
     pub(crate) fn describe(&self) -> ZoneEntry {
         let mut entry = ZoneEntry::default();
@@ -262,10 +274,9 @@ impl ActiveZone {
         let error = self.state.last_error.lock().clone();
         entry.origin_cause = error.as_ref().map(|error| error.cause);
         entry.origin_error = error.map(|error| error.message);
-        let start_page_error = *self.state.start_page_error.lock();
-        if let Some(status) = start_page_error.filter(|_| entry.origin_error.is_none()) {
+        if let Some(fault) = self.response_fault().filter(|_| entry.origin_error.is_none()) {
             entry.origin_cause = Some(pop_rpc::OriginCause::Other);
-            entry.origin_error = Some(format!("its start page answers {status}"));
+            entry.origin_error = Some(fault);
         }
         entry
     }

@@ -8,7 +8,8 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use http::{Method, Request, StatusCode};
+use http::{HeaderValue, Method, Request, StatusCode};
+use http_body_util::BodyExt;
 use pop_gateway::hosts::Body;
 use pop_rpc::OriginCause;
 
@@ -16,8 +17,12 @@ use super::checks::check_request;
 use super::exchange::{NoResponse, RequestBody, exchange, to_no_response};
 use super::pool::{ConnectionPool, PoolKey};
 use super::{OriginClient, for_origin, report};
+use crate::failed_pages::{FailedPage, PublicRequest};
 use crate::failure::Failure;
+use crate::request::ZoneRequest;
+use crate::rules::terms::is_open_stream;
 use crate::source::{Source, web_url};
+use crate::state::BodyFlow;
 use crate::zone::ActiveZone;
 
 /// How long a probe waits for each connection or response.
@@ -28,6 +33,12 @@ const ERROR_LIFETIME: Duration = Duration::from_secs(60);
 const ERRORS_IN_A_ROW: u64 = 3;
 /// The file that shows whether more than the start page fails. Any site expects requests for it, and a 404 is a good answer.
 const SECOND_PAGE: &str = "robots.txt";
+/// The length of the longest path that is kept for a probe.
+const MAX_PATH: usize = 1024;
+/// The number of bytes after which the body of a probe has not stalled.
+const MAX_BODY: usize = 256 << 10;
+/// The time that a request may take in a zone without a timeout of its own.
+const USUAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The result of a probe, with the status of the response if that is a failure.
 type Probed = Result<Option<StatusCode>, NoResponse>;
@@ -38,7 +49,48 @@ pub(crate) fn needs_probe(zone: &ActiveZone) -> bool {
     let is_unknown = !zone.state.is_known.load(Ordering::Relaxed)
         && !zone.is_remote()
         && zone.source.as_mirror().is_none();
-    is_unknown || has_failed(zone)
+    is_unknown || is_in_doubt(zone)
+}
+
+/// Notes the result of a visitor's request to an HTTP origin. `path` is the hash of its path.
+pub(super) fn note_page(
+    request: &ZoneRequest,
+    result: Result<StatusCode, &Failure>,
+    path: u64,
+    now: Instant,
+) {
+    let zone = &request.zone;
+    if !zone.behaviour.is_proxy {
+        return;
+    }
+    match result {
+        Ok(status) if is_failure(status) => {}
+        // A web server sends this one also while the application behind it is down.
+        Ok(status) if status.is_redirection() && request.target.path() == zone.config.path() => return,
+        Ok(_) => {
+            zone.state.failed_pages.lock().clear();
+            return;
+        }
+        Err(Failure::Unreachable | Failure::TimedOut) => {}
+        Err(_) => return,
+    }
+    // A request without a response may have crashed or blocked the origin.
+    let public = result.ok().and_then(|_| to_public_request(request));
+    let page = FailedPage { path, request: public, time: now, responses: zone.counters.total().requests };
+    zone.state.failed_pages.lock().add(page, request.client);
+}
+
+/// Returns what a probe repeats of a request, if that is safe and has nothing private.
+fn to_public_request(request: &ZoneRequest) -> Option<PublicRequest> {
+    let zone = &request.zone;
+    let path = request.target.path();
+    let is_public = request.uses_cache()
+        && !request.traits.has_credential
+        && request.target.query().is_none()
+        && !zone.policy.signed;
+    // A probe does not ask for the visitor's host of a wildcard.
+    let is_repeatable = path.len() <= MAX_PATH && !zone.config.name().starts_with("*.");
+    (is_public && is_repeatable).then(|| PublicRequest { path: path.to_owned(), is_https: request.is_https })
 }
 
 /// Probes the origins of a zone, and records the result in its state. Cancel safe.
@@ -47,6 +99,8 @@ pub(crate) async fn probe_origins(origins: Arc<OriginClient>, zone: Arc<ActiveZo
         // Its holders probe the origin, and report it.
         zone.state.errors_in_a_row.store(0, Ordering::Relaxed);
         zone.state.cuts_in_a_row.store(0, Ordering::Relaxed);
+        zone.state.failed_pages.lock().clear();
+        *zone.state.bodies.lock() = BodyFlow::Normal;
         expire_error(&zone);
         return;
     }
@@ -55,7 +109,7 @@ pub(crate) async fn probe_origins(origins: Arc<OriginClient>, zone: Arc<ActiveZo
     let Ok(client) = origins.client(PoolKey::of(&zone, Some(name))).await else { return };
     let Ok(own_headers) = zone.request_headers().await else { return };
     let head = check_request(&zone, name, own_headers);
-    let sends_request = matches!(zone.source, Source::Http) && has_failed(&zone);
+    let sends_request = matches!(zone.source, Source::Http) && is_in_doubt(&zone);
     // All at once, so that the timeouts of several origins do not add up.
     let mut probes = Vec::new();
     for origin in &zone.origins {
@@ -63,17 +117,47 @@ pub(crate) async fn probe_origins(origins: Arc<OriginClient>, zone: Arc<ActiveZo
     }
     let results = join_all(probes).await;
     // A visitor may have got a good response while the probe waited.
-    let is_outdated = sends_request && !has_failed(&zone);
-    if !is_outdated && !results.iter().any(|result| has_failure(result, &Failure::TrafficCap)) {
-        record(&zone, &results, sends_request);
+    let is_outdated = sends_request && !is_in_doubt(&zone);
+    let has_any = |failure: Failure| results.iter().any(|result| has_failure(result, &failure));
+    if is_outdated
+        || has_any(Failure::TrafficCap)
+        || (sends_request && has_any(Failure::TimedOut) && may_be_busy(&zone))
+    {
+        return;
+    }
+    record(&zone, &results, sends_request);
+    let answering = results.iter().position(|result| sends_request && matches!(result, Ok(None)));
+    if let Some(origin) = answering.and_then(|index| zone.origins.get(index)) {
+        probe_body(&client, &zone, origin, &head).await;
+        repeat_pages(&client, &zone, origin, &head).await;
     }
 }
 
+/// Returns whether visitors have got failures from the origin.
 fn has_failed(zone: &ActiveZone) -> bool {
     zone.state.last_error.lock().is_some()
         || zone.state.start_page_error.lock().is_some()
         || zone.state.failures_in_a_row() >= ERRORS_IN_A_ROW
-        || (matches!(zone.source, Source::Http) && zone.state.health.lock().may_hang(Instant::now()))
+}
+
+fn is_in_doubt(zone: &ActiveZone) -> bool {
+    let now = Instant::now();
+    has_failed(zone)
+        || *zone.state.bodies.lock() != BodyFlow::Normal
+        || zone.state.failed_pages.lock().are_general(&zone.counters, now)
+        || (matches!(zone.source, Source::Http) && zone.state.health.lock().may_hang(now))
+}
+
+/// Returns whether the origin may leave a probe unanswered because it works on a visitor's request.
+fn may_be_busy(zone: &ActiveZone) -> bool {
+    !has_failed(zone)
+        && zone.state.cuts_in_a_row.load(Ordering::Relaxed) == 0
+        && !zone.state.health.lock().is_overdue(zone.timeout.unwrap_or(USUAL_TIMEOUT), Instant::now())
+}
+
+/// Returns whether a status shows a failure. A server answers 501 to a method that it lacks.
+const fn is_failure(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 429 | 500 | 502..)
 }
 
 fn has_failure(result: &Probed, failure: &Failure) -> bool {
@@ -121,14 +205,67 @@ async fn probe(
     if matches!(ask(client, zone, &head).await, Ok(None)) { Ok(None) } else { result }
 }
 
+/// Reads the start page after a pause in a visitor's body, and records whether it stalls too.
+async fn probe_body(client: &ConnectionPool, zone: &ActiveZone, origin: &str, head: &Request<()>) {
+    if *zone.state.bodies.lock() == BodyFlow::Normal {
+        return;
+    }
+    let has_stalled = start_page_stalls(client, zone, origin, head).await;
+    let mut bodies = zone.state.bodies.lock();
+    // A visitor may have got a whole body in the meantime.
+    *bodies = if has_stalled && *bodies != BodyFlow::Normal { BodyFlow::Stalled } else { BodyFlow::Normal };
+}
+
+async fn start_page_stalls(
+    client: &ConnectionPool,
+    zone: &ActiveZone,
+    origin: &str,
+    head: &Request<()>,
+) -> bool {
+    let Ok(url) = zone.url_at(origin, zone.config.path()) else { return false };
+    let head = for_origin(zone, head, origin, url);
+    let empty = RequestBody::new(Body::empty());
+    let Ok(response) = exchange(client, || head.clone(), &empty, true, TIMEOUT).await else { return false };
+    if is_open_stream(response.headers()) {
+        return false;
+    }
+    let mut body = response.into_body();
+    let end = Instant::now() + TIMEOUT;
+    let mut size = 0;
+    while size < MAX_BODY && Instant::now() < end {
+        match tokio::time::timeout(TIMEOUT, body.frame()).await {
+            Ok(Some(Ok(frame))) => size += frame.data_ref().map_or(0, bytes::Bytes::len),
+            Ok(_) => break,
+            Err(_) => return true,
+        }
+    }
+    false
+}
+
+/// Requests the pages that have failed for visitors, until one works.
+async fn repeat_pages(client: &ConnectionPool, zone: &ActiveZone, origin: &str, head: &Request<()>) {
+    if !zone.state.failed_pages.lock().are_general(&zone.counters, Instant::now()) {
+        return;
+    }
+    let requests: Vec<PublicRequest> = zone.state.failed_pages.lock().requests().cloned().collect();
+    for request in requests {
+        let Ok(url) = zone.url_at(origin, &request.path) else { continue };
+        let mut head = for_origin(zone, head, origin, url);
+        // Otherwise, a redirect to HTTPS would pass for a recovery.
+        let scheme = HeaderValue::from_static(if request.is_https { "https" } else { "http" });
+        head.headers_mut().entry("x-forwarded-proto").or_insert(scheme);
+        if matches!(ask(client, zone, &head).await, Ok(None)) {
+            zone.state.failed_pages.lock().clear();
+            return;
+        }
+    }
+}
+
 /// Sends one request of a probe, and reads only the head of its response.
 async fn ask(client: &ConnectionPool, zone: &ActiveZone, head: &Request<()>) -> Probed {
     let body = RequestBody::new(Body::empty());
     match exchange(client, || head.clone(), &body, true, TIMEOUT).await {
-        // A server without `HEAD` answers 501.
-        Ok(response) => {
-            Ok(Some(response.status()).filter(|status| matches!(status.as_u16(), 429 | 500 | 502..)))
-        }
+        Ok(response) => Ok(Some(response.status()).filter(|status| is_failure(*status))),
         // A healthy gRPC server may reset the stream.
         Err(error) if zone.policy.http2 && error.is_reset => Ok(None),
         Err(error) => Err(error),

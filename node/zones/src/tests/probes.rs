@@ -77,17 +77,39 @@ async fn a_good_response_during_a_probe_outweighs_it() {
 }
 
 #[tokio::test]
-async fn an_origin_that_hangs_is_an_error_before_any_request_has_timed_out() {
-    let origin = Origin::new().await;
-    let node = Node::new(&origin);
-    let sent = Instant::now().checked_sub(Duration::from_secs(5)).unwrap();
-    assert!(zone_of(&node).state.health.lock().admit(sent));
-    let probe = begin_probe(&node);
-    origin.answer(500, "", "").await;
-    let _unanswered = origin.next().await;
-    tokio::time::pause();
-    soon(probe).await.unwrap();
-    assert_eq!(node.zones.stats()[0].origin_error.as_deref(), Some("no response within 10 s"));
+async fn a_silent_probe_is_an_error_only_if_more_than_one_request_waits() {
+    for (waiting, error) in [(1, None), (2, Some("no response within 10 s"))] {
+        let origin = Origin::new().await;
+        let node = Node::new(&origin);
+        let sent = Instant::now().checked_sub(Duration::from_secs(10)).unwrap();
+        assert!((0..waiting).all(|_| zone_of(&node).state.health.lock().admit(sent)));
+        let probe = begin_probe(&node);
+        origin.answer(500, "", "").await;
+        let _unanswered = origin.next().await;
+        tokio::time::pause();
+        soon(probe).await.unwrap();
+        tokio::time::resume();
+        assert_eq!(node.zones.stats()[0].origin_error.as_deref(), error);
+    }
+}
+
+#[tokio::test]
+async fn a_good_start_page_does_not_end_the_doubt_about_other_pages() {
+    for (targets, repeated, is_in_doubt) in [
+        (["/a", "/b", "/c"], &[("GET /a ", 500), ("GET /b ", 500), ("GET /c ", 500)][..], true),
+        (["/a", "/b", "/c"], &[("GET /a ", 500), ("GET /b ", 200)], false),
+        (["/a?token=1", "/b", "/c?token=2"], &[("GET /b ", 500)], true),
+    ] {
+        let (origin, node) = after_errors(targets).await;
+        let probe = begin_probe(&node);
+        origin.answer(302, "", "").await;
+        for &(request, status) in repeated {
+            let head = origin.answer(status, "", "").await;
+            assert!(head.starts_with(request), "{head}");
+        }
+        soon(probe).await.unwrap();
+        assert_eq!(needs_probe(&zone_of(&node)), is_in_doubt, "{targets:?} {repeated:?}");
+    }
 }
 
 #[tokio::test]

@@ -42,7 +42,7 @@ pub async fn probe_doubtful_origins(zones: &Zones) {
 pub fn unconfirmed_errors(zones: &Zones) -> BTreeSet<(String, String)> {
     let is_unconfirmed = |zone: &ActiveZone| {
         let is_single = zone.state.last_error.lock().as_ref().is_some_and(|error| !error.is_confirmed);
-        is_single && zone.state.start_page_error.lock().is_none() && !zone.state.is_origin_silent()
+        is_single && zone.response_fault().is_none() && !zone.state.is_origin_silent()
     };
     let table = zones.table.read();
     let found = table.handlers.iter().map(|handler| &handler.zone).filter(|zone| is_unconfirmed(zone));

@@ -10,9 +10,7 @@ use std::time::Duration;
 const NONBLOCK: i32 = if cfg!(target_os = "linux") { 0o4000 } else { 0o4 };
 /// The pause between two attempts to read.
 const INTERVAL: Duration = Duration::from_millis(5);
-/// How long a pipe may be without a writer. A script can start the writer just after the reader.
-const WRITER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The limit for all waits together. The writer may ask a person for a passphrase.
+/// The limit for all waits together. The writer may start later, or ask a person for a passphrase.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The time that the reader of a pipe or a device has waited.
@@ -20,6 +18,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) struct Wait {
     /// Whether this is a pipe that has given no byte. Its end then means that it has no writer, and not that it is empty.
     needs_writer: bool,
+    /// How long the pipe may be without a writer.
+    writer_timeout: Duration,
     waited: Duration,
 }
 
@@ -30,7 +30,10 @@ impl Wait {
         let flags = if path.is_file() { 0 } else { NONBLOCK };
         let file = File::options().read(true).custom_flags(flags).open(path)?;
         let kind = file.metadata()?.file_type();
-        let wait = Self { needs_writer: kind.is_fifo(), waited: Duration::ZERO };
+        // Only a pipe with a name can get another writer, and not one of a shell, like `/dev/fd/63`.
+        let writer_timeout =
+            if kind.is_fifo() && path.canonicalize().is_ok() { TIMEOUT } else { Duration::ZERO };
+        let wait = Self { needs_writer: kind.is_fifo(), writer_timeout, waited: Duration::ZERO };
         Ok((file, (!kind.is_file()).then_some(wait)))
     }
 
@@ -38,7 +41,7 @@ impl Wait {
     pub(crate) fn read(&mut self, mut read: impl FnMut() -> io::Result<usize>) -> io::Result<usize> {
         loop {
             let (timeout, cause) = match read() {
-                Ok(0) if self.needs_writer => (WRITER_TIMEOUT, "no program writes to this pipe"),
+                Ok(0) if self.needs_writer => (self.writer_timeout, "no program writes to this pipe"),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     (TIMEOUT, "this pipe or device has not ended in time")
                 }
@@ -76,7 +79,8 @@ mod tests {
 
     #[test]
     fn a_silent_writer_is_not_waited_for_without_end() {
-        let mut wait = Wait { needs_writer: true, waited: TIMEOUT.saturating_sub(INTERVAL) };
+        let mut wait =
+            Wait { needs_writer: true, writer_timeout: TIMEOUT, waited: TIMEOUT.saturating_sub(INTERVAL) };
         let error = wait.read(|| Err(ErrorKind::WouldBlock.into())).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::TimedOut);
     }

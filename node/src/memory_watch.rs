@@ -101,6 +101,7 @@ async fn watch_memory(node: NodeState) {
             pop_zones::internal::set_fill_memory(&node.zones, shares.fills.as_usize());
             pop_zones::internal::set_compression_memory(&node.zones, shares.compression.as_usize());
             pop_zones::internal::set_relay_buffer(&node.zones, shares.relay_buffer.as_usize());
+            pop_zones::internal::set_burst(&node.zones, shares.burst);
         }
         if is_tight && let Some(release) = RELEASE_PAGES.get() {
             release();

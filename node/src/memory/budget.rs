@@ -3,6 +3,7 @@
 use pop_gateway::internal::GatewayMemory;
 use pop_platform::internal::{control_group_memory, machine_memory};
 use pop_units::ByteCount;
+use pop_zones::internal::MAX_BURST;
 
 /// The memory that no share includes: the pages of the binary, stacks, and the tables of an idle node.
 const BASE: ByteCount = mib(64);
@@ -54,6 +55,8 @@ pub(crate) struct Shares {
     pub(crate) compression: ByteCount,
     /// Each buffer for a response from an origin. It is no sum, because a response that has begun cannot wait for memory.
     pub(crate) relay_buffer: ByteCount,
+    /// The number of misses of a zone that begin at once.
+    pub(crate) burst: usize,
     /// The cache of each state database.
     pub(crate) state: ByteCount,
 }
@@ -124,6 +127,7 @@ impl Shares {
             fills: ByteCount::new((budget.spare().get() / 4) >> halvings).max(MIN_FILLS),
             compression: fixed(COMPRESSION),
             relay_buffer: fixed(RELAY_BUFFER),
+            burst: MAX_BURST * (spare.as_usize() >> 20) / (AMPLE.as_usize() >> 20),
             state: fixed(STATE),
         }
     }

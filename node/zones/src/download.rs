@@ -15,6 +15,7 @@ use pop_serving::internal::BodyKey;
 use pop_units::ByteCount;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::burst_queue::BurstPermit;
 use crate::failure::Failure;
 use crate::fair_limiter::PermitGuard;
 use crate::state::BodyFlow;
@@ -50,6 +51,7 @@ pub(crate) struct BodySender {
     pub(crate) member: Option<u32>,
     /// The permit of the request, which counts while the body arrives at the pace of its sender.
     pub(crate) permit: Option<PermitGuard>,
+    pub(crate) burst_permit: Option<Arc<BurstPermit>>,
 }
 
 impl Download {
@@ -60,6 +62,10 @@ impl Download {
         is_stream: bool,
         sender: BodySender,
     ) -> Self {
+        // A stream is quiet most of the time, and thousands of them begin after a restart.
+        if let Some(permit) = sender.burst_permit.as_ref().filter(|_| is_stream) {
+            permit.release();
+        }
         Self {
             body,
             expected,

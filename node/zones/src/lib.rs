@@ -11,6 +11,7 @@ mod as_sent;
 mod behaviour;
 mod body_guards;
 mod buffer;
+mod burst_queue;
 mod cache;
 mod claim;
 mod comparison;
@@ -71,6 +72,7 @@ mod zones;
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::burst_queue::MAX_BURST;
     pub use crate::claim::ZoneClaim;
     pub use crate::endless::{end_endless_on_stop, is_endless_for_member};
     pub use crate::members::{Asker, ClusterLinks, KnownMember};
@@ -80,7 +82,7 @@ pub mod internal {
     pub use crate::zones::probes::{probe_doubtful_origins, unconfirmed_errors};
     pub use crate::zones::registries::{is_for_registry, registries_route};
     pub use crate::zones::{
-        alias_target, find_rule, remote_holders, set_compression_memory, set_entry_memory,
+        alias_target, find_rule, remote_holders, set_burst, set_compression_memory, set_entry_memory,
         set_eviction_guards, set_fill_memory, set_relay_buffer, unmatched_rules, zone_claims, zone_counters,
     };
 }

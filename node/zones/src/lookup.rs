@@ -230,10 +230,13 @@ impl<'a> Lookup<'a> {
     /// Answers a request that needs the origin, but does not wait long for one that is known to be silent. Returns
     /// `None` if the request must look again.
     async fn miss(&mut self, found: &Found, may_wait: bool) -> Result<Option<Response<Body>>, Failure> {
-        self.trace = Trace::forwarded(found.reason);
         let cache = self.cache;
         let zone = &self.request.zone;
         let is_silent = zone.state.is_origin_silent();
+        if !is_silent && cache.upstream.queue(self.request).await {
+            return Ok(None);
+        }
+        self.trace = Trace::forwarded(found.reason);
         let stale = found.entry.as_ref().and_then(|_| self.replacement(&Failure::TimedOut));
         if stale.is_some()
             && (zone.state.has_origin_timed_out() || cache.flights.has_timed_out(&self.request.key))

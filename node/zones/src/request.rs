@@ -10,6 +10,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, head
 use pop_gateway::internal::{FileSource, HandlerContext, UpgradeOffer, Visitor, WebSocketRequest};
 
 use crate::as_sent::AsSent;
+use crate::burst_queue::BurstPermit;
 use crate::failure::Failure;
 use crate::fair_limiter::FairPermit;
 use crate::key::Key;
@@ -106,6 +107,8 @@ pub(crate) struct ZoneRequest {
     pub(crate) client: Option<IpAddr>,
     /// Its place in the zone's share, which counts while it waits for the origin or one of its fetches runs.
     pub(crate) permit: OnceLock<Arc<FairPermit>>,
+    /// Its place in a burst of misses, which the body of its response keeps.
+    pub(crate) burst_permit: OnceLock<Arc<BurstPermit>>,
 }
 
 impl ZoneRequest {
@@ -245,6 +248,7 @@ impl ZoneRequest {
             is_read_with_body: false,
             needs_origin: AtomicBool::new(false),
             permit: OnceLock::new(),
+            burst_permit: OnceLock::new(),
             is_bypass: false,
             login: None,
             zone,

@@ -1,14 +1,15 @@
 //! What a zone learns while it runs. A change of the settings keeps it.
 
 use std::collections::HashMap;
-use std::sync::Once;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
 use http::StatusCode;
 use parking_lot::Mutex;
 use pop_rpc::OriginCause;
 
+use crate::burst_queue::BurstQueue;
 use crate::failed_pages::FailedPages;
 use crate::failover::Failover;
 use crate::health::OriginHealth;
@@ -22,6 +23,7 @@ const MEMBER_PAUSE: Duration = Duration::from_secs(10);
 pub(crate) struct ZoneState {
     pub(crate) failover: Mutex<Failover>,
     pub(crate) health: Mutex<OriginHealth>,
+    pub(crate) burst: Arc<BurstQueue>,
     /// The number of the last requests to the origin that have all failed.
     pub(crate) errors_in_a_row: AtomicU64,
     /// The hash of their path, if they all have the same one and it is not the start page.
@@ -98,6 +100,7 @@ impl ZoneState {
             failover: Mutex::new(Failover::new(origins)),
             holders_missing: Mutex::default(),
             health: Mutex::default(),
+            burst: Arc::default(),
             errors_in_a_row: AtomicU64::new(0),
             broken_path: Mutex::default(),
             cuts_in_a_row: AtomicU64::new(0),

@@ -4,7 +4,7 @@
 mod ask_member;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
 use futures::future::join_all;
@@ -16,6 +16,7 @@ use pop_records::Records;
 use pop_rpc::OriginCause;
 use tokio::time::timeout;
 
+use crate::burst_queue::MAX_BURST;
 use crate::download::{BodySender, Download};
 use crate::failure::Failure;
 use crate::fair_limiter::{FairLimiter, PermitGuard};
@@ -56,6 +57,8 @@ pub(crate) struct Upstream {
     pub(crate) holders: Holders,
     /// The requests that wait for a response from here, or store one.
     pub(crate) requests: FairLimiter,
+    /// The number of misses of a zone that begin at once.
+    pub(crate) burst: AtomicUsize,
     pub(crate) origin: Arc<OriginClient>,
     limits: Limits,
     records: Records,
@@ -96,6 +99,7 @@ impl Upstream {
             holders: Holders::default(),
             origin: Arc::new(OriginClient::new(requests.clone())),
             requests,
+            burst: AtomicUsize::new(MAX_BURST),
             limits,
             records,
         }
@@ -131,6 +135,23 @@ impl Upstream {
         }
         let permit = self.requests.try_acquire_for(request.zone.id, request.client).ok_or(Failure::Busy)?;
         Ok(PermitGuard::new(request.permit.get_or_init(|| Arc::new(permit))))
+    }
+
+    /// Gives a miss its place in a burst, once. Returns whether it had to wait, so that the cache may have changed. Cancel safe.
+    pub(crate) async fn queue(&self, request: &ZoneRequest) -> bool {
+        if request.burst_permit.get().is_some() {
+            return false;
+        }
+        let queue = &request.zone.state.burst;
+        let limit = self.burst.load(Ordering::Relaxed);
+        let at_once = queue.try_acquire(limit, request.client);
+        let has_waited = at_once.is_none();
+        let permit = match at_once {
+            Some(permit) => permit,
+            None => Box::pin(queue.acquire(limit, request.client)).await,
+        };
+        request.burst_permit.get_or_init(|| Arc::new(permit));
+        has_waited
     }
 
     /// Returns the order of the other members of this place that serve a zone, for a key.
@@ -427,7 +448,8 @@ impl Upstream {
         let is_empty = method == Method::HEAD || matches!(head.status.as_u16(), 204 | 304);
         let expected = if is_empty { Some(0) } else { content_length(&head.headers) };
         let permit = request.permit.get().map(PermitGuard::new);
-        let body_sender = BodySender { zone: Arc::clone(&request.zone), member, permit };
+        let burst_permit = request.burst_permit.get().cloned();
+        let body_sender = BodySender { zone: Arc::clone(&request.zone), member, permit, burst_permit };
         let is_from_member = member.is_some();
         // A member reports a silent origin itself.
         let is_stream = is_open_stream(&head.headers);

@@ -435,6 +435,11 @@ pub fn set_compression_memory(zones: &Zones, size: usize) {
     zones.cache.compression.set_size(size);
 }
 
+/// Sets the number of misses of a zone that begin at once. Further ones wait a moment.
+pub fn set_burst(zones: &Zones, count: usize) {
+    zones.cache.upstream.burst.store(count, std::sync::atomic::Ordering::Relaxed);
+}
+
 /// Sets the size of the buffers in which responses arrive from origins, in bytes. It applies to later requests.
 pub fn set_relay_buffer(zones: &Zones, size: usize) {
     zones.cache.upstream.origin.set_buffer_size(size);

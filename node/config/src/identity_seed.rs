@@ -105,7 +105,8 @@ fn derive_secret(seed: &Keypair, usage: &str, ordinal: u32) -> Option<Zeroizing<
 /// Reads a seed from a file. It is not text, so its bytes are used as they are.
 fn read_seed(path: &Path) -> Result<Zeroizing<[u8; SEED_SIZE]>, IdentitySeedError> {
     let limit = u64::try_from(SEED_SIZE).unwrap_or(u64::MAX);
-    let bytes = pop_text::open(path, limit).and_then(Limited::into_bytes).map(Zeroizing::new);
+    let bytes =
+        pop_text::internal::open_secret(path, limit).and_then(Limited::into_bytes).map(Zeroizing::new);
     let bytes = bytes.map_err(|source| match source.kind() {
         ErrorKind::FileTooLarge => IdentitySeedError::Invalid(path.to_owned()),
         _ => IdentitySeedError::Unreadable { path: path.to_owned(), source },

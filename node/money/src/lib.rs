@@ -351,7 +351,8 @@ fn read_passphrase() -> Result<Option<Passphrase>, PaymentSetupError> {
     }
     let Some(path) = variable("POP_WALLET_PASSPHRASE_FILE") else { return Ok(None) };
     let shown = path.to_string_lossy().into_owned();
-    let read = pop_text::open(Path::new(&path), Passphrase::MAX_FILE).and_then(Passphrase::read);
+    let read =
+        pop_text::internal::open_secret(Path::new(&path), Passphrase::MAX_FILE).and_then(Passphrase::read);
     let given = read.map_err(|source| PaymentSetupError::Passphrase { path: shown.clone(), source })?;
     given.map(Some).ok_or(PaymentSetupError::NoPassphrase(shown))
 }
@@ -364,7 +365,8 @@ fn protection(passphrase: Option<&str>) -> KeyProtection {
 /// Reads the access token for the API of a remote chain.
 fn read_chain_token(path: &Path) -> Result<Token, PaymentSetupError> {
     let shown = path.display().to_string();
-    let token = pop_text::open(path, pop_text::MAX_SECRET_FILE).and_then(pop_text::read_token);
+    let token =
+        pop_text::internal::open_secret(path, pop_text::MAX_SECRET_FILE).and_then(pop_text::read_token);
     let token = token.map_err(|source| PaymentSetupError::Secret { path: shown.clone(), source })?;
     token.and_then(|token| Token::new(&token)).ok_or(PaymentSetupError::NoToken(shown))
 }

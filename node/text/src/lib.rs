@@ -18,6 +18,7 @@ mod tests;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
+use std::time::Duration;
 
 pub use crate::lines::{Line, LineReader};
 use crate::pipe::Wait;
@@ -34,6 +35,14 @@ pub mod internal {
     pub use crate::reloading_file::{
         FileError, ReloadPolicy, ReloadResult, ReloadingFile, is_world_accessible, read_file,
     };
+
+    /// Like [`crate::open`], but waits a minute for the writer of a pipe, for a secret that a start reads once.
+    ///
+    /// # Errors
+    /// The file cannot be opened or is too large.
+    pub fn open_secret(path: &Path, limit: u64) -> std::io::Result<Limited<File>> {
+        crate::open_within(path, limit, crate::pipe::TIMEOUT)
+    }
 
     /// Like [`crate::open`], but waits for a pipe or a terminal without a limit, for an argument of a command.
     ///
@@ -91,7 +100,12 @@ impl<R: Read> Read for Limited<R> {
 /// # Errors
 /// The file cannot be opened or is too large.
 pub fn open(path: &Path, limit: u64) -> io::Result<Limited<File>> {
-    let (file, wait) = Wait::open(path)?;
+    open_within(path, limit, pipe::WRITER_TIMEOUT)
+}
+
+/// Opens a file, and lets reads wait this long for the writer of a pipe.
+fn open_within(path: &Path, limit: u64, writer_timeout: Duration) -> io::Result<Limited<File>> {
+    let (file, wait) = Wait::open(path, writer_timeout)?;
     Ok(Limited { wait, ..limit_file(file, limit)? })
 }
 

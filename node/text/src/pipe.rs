@@ -10,8 +10,10 @@ use std::time::Duration;
 const NONBLOCK: i32 = if cfg!(target_os = "linux") { 0o4000 } else { 0o4 };
 /// The pause between two attempts to read.
 const INTERVAL: Duration = Duration::from_millis(5);
-/// The limit for all waits together. The writer may start later, or ask a person for a passphrase.
-const TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a pipe may be without a writer, unless it has a secret for the start. Commands that check the settings wait too.
+pub(crate) const WRITER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The limit for all waits together. The writer may ask a person for a passphrase.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The time that the reader of a pipe or a device has waited.
 #[derive(Debug)]
@@ -25,14 +27,14 @@ pub(crate) struct Wait {
 
 impl Wait {
     /// Opens a file without waiting for a writer. A regular file needs no [`Wait`].
-    pub(crate) fn open(path: &Path) -> io::Result<(File, Option<Self>)> {
+    pub(crate) fn open(path: &Path, writer_timeout: Duration) -> io::Result<(File, Option<Self>)> {
         // With the flag, a regular file cannot be opened while a file server has a lease on it.
         let flags = if path.is_file() { 0 } else { NONBLOCK };
         let file = File::options().read(true).custom_flags(flags).open(path)?;
         let kind = file.metadata()?.file_type();
         // Only a pipe with a name can get another writer, and not one of a shell, like `/dev/fd/63`.
         let writer_timeout =
-            if kind.is_fifo() && path.canonicalize().is_ok() { TIMEOUT } else { Duration::ZERO };
+            if kind.is_fifo() && path.canonicalize().is_ok() { writer_timeout } else { Duration::ZERO };
         let wait = Self { needs_writer: kind.is_fifo(), writer_timeout, waited: Duration::ZERO };
         Ok((file, (!kind.is_file()).then_some(wait)))
     }

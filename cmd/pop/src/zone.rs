@@ -324,11 +324,7 @@ async fn change_zones<T>(
     let knows_policies = daemon.is_none_or(|daemon| daemon.settings.0.contains_key("zone_policy"));
     let file = LockedConfigFile::lock(&config::config_path(context)?);
     let file = file.map_err(|error| write_error(&error))?;
-    // A mistake in another setting must not keep a zone online.
-    let (loaded, mistake) = match context.load_config() {
-        Ok(loaded) => (loaded, None),
-        Err(error) => (internal::load_zones(&context.repo).ok_or_else(|| error.clone())?, Some(error)),
-    };
+    let loaded = context.load_config()?;
     let is_overridden = |key: &&str| internal::origin_of(&loaded, key) == Origin::Environment;
     if let Some(key) = ["zones", "zone_policy"].into_iter().find(is_overridden) {
         let message = format!("the variable POP_{} overrides the zones of config.toml", key.to_uppercase());
@@ -343,9 +339,6 @@ async fn change_zones<T>(
     let result = change(&mut config)?;
     // Removals can repair a file step by step.
     if config.zones.len() >= before.zones.len() {
-        if let Some(mistake) = mistake {
-            return Err(mistake);
-        }
         config.check_consistency().map_err(|error| usage_error(&error))?;
     }
     if !knows_policies && config.zone_policy != ZonePolicies::default() {

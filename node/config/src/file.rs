@@ -9,10 +9,10 @@ use pop_text::Limited;
 use toml_edit::{Array, DocumentMut, Item, value};
 
 use super::file_lock::FileLock;
-use super::layer::{Layers, find_setting};
+use super::layer::find_setting;
 use super::units::add_missing_unit;
 use super::zone_policy::tables;
-use super::{Config, ConfigError, SETTINGS, SettingInfo, Zone, ZonePolicies, document};
+use super::{ConfigError, SETTINGS, SettingInfo, Zone, ZonePolicies, document};
 
 /// How long a change waits for other changes: enough for hundreds of them on a slow disk.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -82,12 +82,7 @@ impl LockedConfigFile {
         let text = zones.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
         self.edit(|document| {
             tables::write(document, policies);
-            set_value(document, find_file_setting("zones")?, |_| Ok(text))?;
-            // In a file with a mistake, a missing key does not show that the last zone was removed.
-            if !document.contains_key("zones") && !can_be_loaded(document) {
-                document["zones"] = value(Array::new());
-            }
-            Ok(())
+            set_value(document, find_file_setting("zones")?, |_| Ok(text)).map(drop)
         })
     }
 
@@ -178,11 +173,6 @@ pub fn remove_in_file(path: &Path, key: &str, text: &str) -> Result<String, Writ
             None => Ok(kept.join(" ")),
         }
     })
-}
-
-/// Returns whether all keys of a document are known, and all values can be parsed.
-fn can_be_loaded(document: &DocumentMut) -> bool {
-    Layers::new(Some(&document.to_string()), &[], &[]).and_then(|layers| Config::from_layers(&layers)).is_ok()
 }
 
 /// Returns the setting for a key in the configuration file. The key may contain dashes instead of underscores.

@@ -25,7 +25,6 @@ mod setting;
 mod units;
 mod zone;
 mod zone_policy;
-mod zone_removal;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -490,7 +489,6 @@ pub mod internal {
     pub use crate::zone_policy::fingerprint::parse_fingerprint;
     pub use crate::zone_policy::request_headers::read_request_headers;
     pub use crate::zone_policy::{is_outside, published_options, without_origins};
-    pub use crate::zone_removal::{load_zones, read_zone_removal};
 
     /// Returns the line of `config.toml` that has a key. Blocks the thread.
     pub fn line_of_key(repo: &Path, key: &str) -> Option<usize> {

@@ -230,14 +230,7 @@ pub(super) async fn on_started(node: &NodeState) {
 
 /// Records applied settings. A fallback ends once the node has all settings of its file.
 pub(super) async fn on_reloaded(node: &NodeState, change: &SettingsChange) {
-    let repo = node.repo.clone();
-    // Zones can be removed while the rest of the file cannot be parsed.
-    let has_ended = change.needs_restart.is_empty()
-        && in_effect(node).is_some()
-        && node.pool.run(move || Config::load(&repo, &[]).is_ok()).await.unwrap_or_default();
-    if has_ended {
-        node.fallback_cause.send_replace(None);
-    }
+    let has_ended = change.needs_restart.is_empty() && node.fallback_cause.send_replace(None).is_some();
     if has_ended || change.applied.iter().any(|key| rules::rule(key).is_some()) {
         on_started(node).await;
     }

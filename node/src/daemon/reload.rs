@@ -1,6 +1,6 @@
 //! Applies changes of the configuration file to the running node.
 
-use pop_config::internal::{origin_of, read_zone_removal};
+use pop_config::internal::origin_of;
 use pop_config::{Config, Origin, SETTINGS, SettingsChange, ZonePolicy};
 use pop_net::PeerSettings;
 use pop_retrieval::Retriever;
@@ -112,13 +112,8 @@ fn read_zone_change(node: &NodeState, before: &Config) -> Option<SettingsChange>
         "signing_key_file" => next.signing_key_file.as_ref().is_some_and(|path| path.is_file()),
         _ => false,
     };
-    let Ok(change) = before.reload(&node.repo, is_of_zones) else {
-        // A key that cannot be read may be meant to protect a zone, so none is added or changed.
-        return read_zone_removal(before, &node.repo);
-    };
-    if change.applied.is_empty() {
-        return None;
-    }
+    // A file that cannot be parsed removes no zone either: a mistyped name looks removed, and another zone may take its paths.
+    let change = before.reload(&node.repo, is_of_zones).ok().filter(|change| !change.applied.is_empty())?;
     // A new zone may be meant only for the private address or the list that waits.
     let is_gateway_waiting = change.needs_restart.iter().any(|key| needs_generation(key));
     if is_gateway_waiting && !only_restricts_zones(before, &change.running) {

@@ -244,18 +244,17 @@ fn zones_change_while_a_file_of_another_setting_is_missing() {
 }
 
 #[test]
-fn zones_are_only_removed_while_another_setting_cannot_be_parsed() {
+fn a_mistyped_zone_is_not_removed_while_another_setting_cannot_be_parsed() {
     let node = start();
     for mistake in ["capasity = '1GiB'", "capacity = '?'"] {
         write_settings(&node, GOOD);
         node.call(&["zone", "add", "a.test", "--origin", "http://127.0.0.1:1"]).unwrap();
         let settings = fs::read_to_string(node.repo().join("config.toml")).unwrap();
-        write_settings(&node, &format!("{mistake}\n{settings}"));
-        let refused =
-            node.command(&["zone", "add", "b.test", "--origin", "http://127.0.0.1:1"]).output().unwrap();
+        write_settings(&node, &format!("{mistake}\n{}", settings.replace("a.test", "a.tset")));
+        let refused = node.command(&["zone", "rm", "a.test"]).output().unwrap();
         assert!(String::from_utf8_lossy(&refused.stderr).contains("line 1"), "{refused:?}");
-        node.call(&["zone", "rm", "a.test"]).unwrap();
-        assert!(!node.call(&["zone", "list"]).unwrap().to_string().contains(".test"), "{mistake}");
+        node.call(&["reload"]).unwrap_err().assert_code(2);
+        assert!(node.call(&["zone", "list"]).unwrap().to_string().contains("a.test"), "{mistake}");
     }
 }
 

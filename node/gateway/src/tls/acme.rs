@@ -108,8 +108,9 @@ impl AcmeRenewal {
         provider: Arc<CryptoProvider>,
         store: Arc<CertificateStore>,
     ) -> Result<Self, TlsError> {
-        let storages = earlier::storages(cache, config.options.shared_storage.as_deref());
-        let cache = AcmeCache::open(cache, &config)?;
+        let own_folder = cache;
+        let cache = AcmeCache::open(own_folder, &config)?;
+        let other_folders = earlier::other_folders(own_folder, cache.folder());
         let certificates =
             Certificates::new(Arc::clone(&store), Some(config.domains.clone()), &config.options.excluded);
         let sharing = certificate_sharing(&certificates);
@@ -139,7 +140,7 @@ impl AcmeRenewal {
         let stored = read_certificates_in(renewal.cache.folder());
         renewal.stored = stored.iter().filter_map(|pem| renewal.parse(pem).ok()).collect();
         let now = SystemTime::now();
-        let fallbacks = earlier::read_certificates(&storages, &renewal.cache, |pem| renewal.parse(pem), now);
+        let fallbacks = earlier::read_certificates(&other_folders, |pem| renewal.parse(pem), now);
         renewal.store.set_fallbacks(fallbacks, now);
         renewal.load_cached_certificate();
         renewal.hosts = HostCertificates::new(&renewal);

@@ -1,7 +1,6 @@
 //! The certificates that were stored with another `acme_directory` or `acme_storage`. Handshakes use them while a name has
 //! none from the configured authority, so a wrong value does not end HTTPS. They never delay an order, and no member gets them.
 
-use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -9,53 +8,58 @@ use pop_http_server::internal::{Certificate, MAX_FILE, TlsError};
 use pop_platform::internal::{PRIVATE_MODE, replace_file};
 use pop_text::internal::read_file;
 
-use super::cache::{AcmeCache, read_certificates_in};
+use super::cache::{create_private_folder, read_certificates_in};
 
-/// The file in the node's own folder that lists the shared folders that it has used, the latest first.
-const STORAGES: &str = "storages.json";
+/// The file in the node's own folder that lists the folders of the authorities that it has used, the latest first.
+const USED: &str = "authorities.json";
 /// The number of folders in that list. A further one replaces the oldest.
-const MAX_STORAGES: usize = 8;
+const MAX_USED: usize = 8;
 
-/// Returns the folders that can have certificates: the node's `own`, and all shared ones. Records the one that is `shared` now.
-pub(super) fn storages(own: &Path, shared: Option<&Path>) -> Vec<PathBuf> {
-    let path = own.join(STORAGES);
-    let listed = read_file(&path, MAX_FILE).ok().and_then(|json| serde_json::from_slice(&json).ok());
+/// Records that the folder of the authority is `current`, and returns those of the others. The one that was used last comes
+/// first, but staging authorities come after all others, because clients do not trust them.
+pub(super) fn other_folders(own: &Path, current: &Path) -> Vec<PathBuf> {
+    let listed =
+        read_file(&own.join(USED), MAX_FILE).ok().and_then(|json| serde_json::from_slice(&json).ok());
     let mut folders: Vec<PathBuf> = listed.unwrap_or_default();
-    if let Some(shared) = shared
-        && folders.first().is_none_or(|latest| latest != shared)
-    {
-        folders.retain(|folder| folder != shared);
-        folders.insert(0, shared.to_owned());
-        folders.truncate(MAX_STORAGES);
+    if folders.first().is_none_or(|latest| latest != current) {
+        folders.retain(|folder| folder != current);
+        folders.insert(0, current.to_owned());
+        folders.truncate(MAX_USED);
         if let Err(error) = store(own, &folders) {
             tracing::warn!(%error, "cannot record the folder for certificates");
         }
     }
-    folders.push(own.to_owned());
+    // Earlier releases keep no list.
+    for entry in current.parent().into_iter().chain([own]).flat_map(std::fs::read_dir).flatten().flatten() {
+        if !folders.contains(&entry.path()) {
+            folders.push(entry.path());
+        }
+    }
+    folders.retain(|folder| folder != current);
+    folders.sort_by_key(|folder| {
+        folder.file_name().is_some_and(|name| name.to_string_lossy().contains("staging"))
+    });
     folders
 }
 
-/// Reads the valid certificates in `storages`, except those of `current`. The preferred one comes first: the latest, unless it
-/// is from a staging authority, which clients do not trust.
+/// Reads the certificates that are valid `now`, in the order of their folders.
 pub(super) fn read_certificates(
-    storages: &[PathBuf],
-    current: &AcmeCache,
+    folders: &[PathBuf],
     parse: impl Fn(&[u8]) -> Result<Certificate, TlsError>,
     now: SystemTime,
 ) -> Vec<Certificate> {
     let mut found = Vec::new();
-    let authorities = storages.iter().flat_map(std::fs::read_dir).flatten().flatten();
-    for authority in authorities.filter(|authority| authority.path() != current.folder()) {
-        let is_staging = authority.file_name().to_string_lossy().contains("staging");
-        let parsed = read_certificates_in(&authority.path()).into_iter().filter_map(|pem| parse(&pem).ok());
-        let valid = parsed.filter(|parsed| (parsed.valid_from..parsed.valid_until).contains(&now));
-        found.extend(valid.map(|certificate| (is_staging, certificate)));
+    for folder in folders {
+        let parsed = read_certificates_in(folder).into_iter().filter_map(|pem| parse(&pem).ok());
+        let mut valid =
+            Vec::from_iter(parsed.filter(|parsed| (parsed.valid_from..parsed.valid_until).contains(&now)));
+        valid.sort_by_key(|certificate| std::cmp::Reverse(certificate.valid_until));
+        found.append(&mut valid);
     }
-    found.sort_by_key(|(is_staging, certificate)| (*is_staging, Reverse(certificate.valid_from)));
-    found.into_iter().map(|(_, certificate)| certificate).collect()
+    found
 }
 
 fn store(own: &Path, folders: &[PathBuf]) -> std::io::Result<()> {
-    super::cache::create_private_folder(own)?;
-    replace_file(&own.join(STORAGES), &serde_json::to_vec(folders)?, PRIVATE_MODE)
+    create_private_folder(own)?;
+    replace_file(&own.join(USED), &serde_json::to_vec(folders)?, PRIVATE_MODE)
 }

@@ -157,6 +157,10 @@ async fn a_certificate_of_another_authority_or_folder_is_used_until_a_new_one_is
     let (acceptor, mut renewal) = start_with("new", None);
     renewal.install(&format!("{}{}", new.key, new.chain)).unwrap();
     assert!(handshake(&acceptor, trusting_client(&new.chain)).await.0.is_ok());
+    // The certificate that was in use last stays, although another one is newer.
+    drop(start_with("right", Some(first.path())));
+    let (acceptor, _renewal) = start_with("third", None);
+    assert!(handshake(&acceptor, trusting_client(&kept.chain)).await.0.is_ok());
 }
 
 #[tokio::test]

@@ -243,7 +243,8 @@ async fn pebble_issues_and_renews_a_certificate() {
     // After a restart the cached certificate is used, without the authority.
     pebble.stop();
     for file in ["account.json", "certificate.pem"] {
-        let folder = std::fs::read_dir(folder.path()).unwrap().next().unwrap().unwrap().path();
+        let mut entries = std::fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().path());
+        let folder = entries.find(|entry| entry.is_dir()).unwrap();
         let meta = std::fs::metadata(folder.join(file)).unwrap();
         assert_eq!(meta.permissions().mode() & 0o777, 0o600, "{file}");
     }

@@ -4,10 +4,11 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::{BoxFuture, poll_fn};
 use futures::io::{AsyncBufReadExt, BufReader};
 use hyper::client::conn::http2::SendRequest;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -117,6 +118,18 @@ pub(super) struct Spawner {
     pub(super) stop: CancellationToken,
 }
 
+/// The executor for a connection to a member, whose two main tasks take turns.
+///
+/// One task of hyper queues a request and then checks the connection, while another reads and writes. A `GOAWAY` that is read
+/// between those steps would report a request as refused that the member may still process, and the request would be repeated.
+#[derive(Clone)]
+struct ClientSpawner {
+    spawner: Spawner,
+    turn: Arc<parking_lot::Mutex<()>>,
+    /// Whether the handshake has spawned the task that reads and writes, which is the first.
+    has_started: Arc<AtomicBool>,
+}
+
 impl MemberLink {
     pub(super) fn new(number: u32, peer: PeerId, name: &str, spawner: &Spawner) -> Self {
         Self {
@@ -156,7 +169,12 @@ impl MemberLink {
         if stream.fill_buf().await?.is_empty() {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let (sender, connection) = hyper::client::conn::http2::Builder::new(self.spawner.clone())
+        let executor = ClientSpawner {
+            spawner: self.spawner.clone(),
+            turn: Arc::default(),
+            has_started: Arc::default(),
+        };
+        let (sender, connection) = hyper::client::conn::http2::Builder::new(executor.clone())
             .timer(TokioTimer::new())
             .keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(kind.silence)
@@ -169,7 +187,7 @@ impl MemberLink {
             .await
             .map_err(io::Error::other)?;
         // Its requests report the error.
-        self.spawner.spawn(connection);
+        self.spawner.spawn(executor.in_turns(connection));
         let streams = Arc::new(Semaphore::new(kind.requests.into()));
         let connection = OpenConnection { sender, streams, failures, opened };
         let reservation = connection.reserve().expect("a new connection has room");
@@ -200,6 +218,28 @@ impl OpenConnection {
     fn reserve(&self) -> Option<StreamReservation> {
         let permit = Arc::clone(&self.streams).try_acquire_owned().ok()?;
         Some(StreamReservation { sender: self.sender.clone(), permit })
+    }
+}
+
+impl ClientSpawner {
+    fn in_turns<F: Future + Send + 'static>(&self, task: F) -> BoxFuture<'static, ()> {
+        let turn = Arc::clone(&self.turn);
+        let mut task = task.map(drop).boxed();
+        let polled = poll_fn(move |context| {
+            let _turn = turn.lock();
+            task.poll_unpin(context)
+        });
+        polled.boxed()
+    }
+}
+
+impl<F: Future + Send + 'static> hyper::rt::Executor<F> for ClientSpawner {
+    fn execute(&self, task: F) {
+        if self.has_started.swap(true, Ordering::Relaxed) {
+            self.spawner.spawn(cancellable_task(task));
+        } else {
+            self.spawner.spawn(self.in_turns(task));
+        }
     }
 }
 

@@ -6,12 +6,13 @@ use std::time::Duration;
 use http::{HeaderName, HeaderValue, Method, Request, Response, header};
 use parking_lot::RwLock;
 use pop_gateway::hosts::Body;
+use pop_rpc::OriginCause;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::failure::Failure;
 use crate::login::Login;
 use crate::members::{ClusterLinks, KnownMember};
-use crate::origin::RequestBody;
+use crate::origin::{ReplayBudget, RequestBody, is_refusal, report};
 use crate::request::{ISOLATED_SUFFIX, LOGIN_PARAMETER, MEMBER_HEADER, WEB_SOCKET};
 use crate::rules::fields;
 use crate::rules::terms::is_open_stream;
@@ -68,13 +69,13 @@ pub(crate) struct NeedsIsolation;
 /// The reason why a holder has sent no response.
 pub(crate) struct HolderFailure {
     pub(crate) failure: Failure,
-    /// Whether the holder cannot have got any of the request.
+    /// Whether the holder cannot have processed any of the request, and the body is whole.
     pub(crate) is_unsent: bool,
 }
 
 /// The way to the members of the cluster, once the node has set it.
 #[derive(Default)]
-pub(crate) struct Holders(pub(crate) RwLock<Option<Arc<dyn ClusterLinks>>>);
+pub(crate) struct Holders(pub(crate) RwLock<Option<Arc<dyn ClusterLinks>>>, ReplayBudget);
 
 impl Holders {
     pub(crate) fn members(&self) -> Vec<KnownMember> {
@@ -94,6 +95,18 @@ impl Holders {
             members.iter().find(|member| member.id == *id).map_or(id, |member| &member.name).clone()
         };
         zone.holders.iter().map(name).collect()
+    }
+
+    /// Reports that no holder has a response for a zone. `was_asked` is whether one may have processed the request.
+    pub(crate) fn report_failure(&self, zone: &ActiveZone, was_asked: bool, has_logins: bool) {
+        let names = self.names(zone).join(", ");
+        if was_asked {
+            let other = if has_logins { ", or needs an upgrade for its Windows logins" } else { "" };
+            let message = format!("its holder {names} cannot get a response from the origin{other}");
+            report(zone, OriginCause::Unreachable, message);
+        } else {
+            report(zone, OriginCause::NoHolder, format!("its holder {names} is not connected"));
+        }
     }
 
     /// Returns the numbers of the other holders that can be asked: first those that have not failed, and of them the near ones.
@@ -153,14 +166,18 @@ impl Holders {
             && !is_open_stream(headers)
             && headers.get(header::ACCEPT).is_none_or(|wanted| wanted != "text/event-stream");
         body.restart();
-        let mut response = links.send_to_holder(holder, head.map(|()| Body::new(body.clone())), is_bulk);
+        let (replay, sent) = self.1.record(Body::new(body.clone()));
+        let mut response = links.send_to_holder(holder, head.map(|()| sent), is_bulk);
         loop {
             let since = body.active();
             let failure = match timeout_at(since + silence, &mut response).await {
                 Ok(Ok(response)) => return Ok(response),
                 Ok(Err(error)) => {
                     tracing::debug!(holder, %error, "cannot ask a holder");
-                    if error.kind() == std::io::ErrorKind::NotConnected {
+                    let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<hyper::Error>());
+                    let is_unprocessed =
+                        error.kind() == std::io::ErrorKind::NotConnected || cause.is_some_and(is_refusal);
+                    if is_unprocessed && body.rewind(&replay) {
                         return Err(HolderFailure { failure: Failure::Unreachable, is_unsent: true });
                     }
                     Failure::Unreachable

@@ -38,9 +38,11 @@ use self::connection::is_local;
 use self::dialer::UnixSocket;
 pub(crate) use self::exchange::RequestBody;
 use self::exchange::exchange;
+pub(crate) use self::http2::is_refusal;
 use self::pool::{ConnectionPool, LoginConnections, PoolKey};
 use self::probe::note_page;
 pub(crate) use self::probe::{needs_probe, probe_origins};
+pub(crate) use self::replay::ReplayBudget;
 use self::turns::{LoginOrigins, Turns};
 use crate::failure::Failure;
 use crate::fair_limiter::FairLimiter;
@@ -141,7 +143,7 @@ impl OriginClient {
             Err(_) if !is_read => {}
             Ok(_) | Err(_) => zone.state.health.lock().on_answer(now),
         }
-        note_page(request, result.as_ref().map(Response::status), path, now);
+        note_page(request, result.as_ref().map(Response::status), now);
         result
     }
 

@@ -13,7 +13,6 @@ use parking_lot::RwLock;
 use pop_gateway::hosts::Body;
 use pop_gateway::internal::{OriginSocket, Sender};
 use pop_records::Records;
-use pop_rpc::OriginCause;
 use tokio::time::timeout;
 
 use crate::burst_queue::MAX_BURST;
@@ -24,7 +23,7 @@ use crate::holders::{Holders, NeedsIsolation, PASS_HEADER, PassKind};
 use crate::key::Key;
 use crate::limits::Limits;
 use crate::members::{MemberOrder, Members};
-use crate::origin::{OriginClient, RequestBody, report};
+use crate::origin::{OriginClient, RequestBody};
 use crate::reply::Reply;
 use crate::request::{MEMBER_HEADER, ZoneRequest};
 use crate::rules::range::content_length;
@@ -284,6 +283,7 @@ impl Upstream {
     ) -> Result<(u32, Response<Body>), Option<Failure>> {
         let zone = &request.zone;
         let mut failure = None;
+        let mut was_asked = false;
         let count = if request.sends_body() { 1 } else { usize::MAX };
         let has_logins = self.has_known_logins(zone);
         let mut head = head.clone();
@@ -305,6 +305,7 @@ impl Upstream {
                     zone.pause_member(holder);
                     continue;
                 }
+                was_asked |= !is_unsent;
                 let sent = sent.map_err(|failed| failed.failure);
                 // A holder may have passed the request on before its connection ended.
                 may_repeat &= is_unsent || (is_repeatable && matches!(sent, Err(Failure::Unreachable)));
@@ -328,14 +329,7 @@ impl Upstream {
             }
         }
         if zone.origins.is_empty() {
-            let names = self.holders.names(zone).join(", ");
-            if failure.is_some() {
-                let other = if has_logins { ", or needs an upgrade for its Windows logins" } else { "" };
-                let message = format!("its holder {names} cannot get a response from the origin{other}");
-                report(zone, OriginCause::Unreachable, message);
-            } else {
-                report(zone, OriginCause::NoHolder, format!("its holder {names} is not connected"));
-            }
+            self.holders.report_failure(zone, was_asked, has_logins);
             zone.counters.count_origin(|counts| counts.origin_errors += 1);
         }
         Err(failure)

@@ -1,5 +1,6 @@
 //! One request to one origin, with its deadline.
 
+use std::collections::VecDeque;
 use std::error::Error;
 use std::io;
 use std::pin::Pin;
@@ -18,6 +19,7 @@ use tokio::time::{Instant, timeout_at};
 use super::dialer::SendError;
 use super::http2;
 use super::pool::ConnectionPool;
+use super::replay::Replay;
 use super::tls::RefusedCertificate;
 use crate::failure::Failure;
 
@@ -27,6 +29,8 @@ pub(crate) struct RequestBody(Arc<Mutex<Sending>>);
 
 struct Sending {
     body: Body,
+    /// The frames that a holder has refused. They come before the rest of `body`.
+    returned: VecDeque<Frame<Bytes>>,
     /// When the origin has last got something.
     active: Instant,
     state: BodyState,
@@ -73,7 +77,25 @@ impl NoResponse {
 
 impl RequestBody {
     pub(crate) fn new(body: Body) -> Self {
-        Self(Arc::new(Mutex::new(Sending { body, active: Instant::now(), state: BodyState::Flowing })))
+        Self(Arc::new(Mutex::new(Sending {
+            body,
+            returned: VecDeque::new(),
+            active: Instant::now(),
+            state: BodyState::Flowing,
+        })))
+    }
+
+    /// Ends the attempt that `replay` has recorded, and takes back what it has read. Returns whether the body is whole again.
+    pub(crate) fn rewind(&self, replay: &Replay) -> bool {
+        let Some(read) = replay.take_read() else { return false };
+        let mut sending = self.0.lock();
+        for frame in read.into_iter().rev() {
+            sending.returned.push_front(frame);
+        }
+        if sending.state == BodyState::Awaited {
+            sending.state = BodyState::Flowing;
+        }
+        true
     }
 
     /// Notes that a request with this body begins.
@@ -112,6 +134,13 @@ impl HttpBody for RequestBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         let mut sending = self.0.lock();
+        if let Some(frame) = sending.returned.pop_front() {
+            sending.active = Instant::now();
+            return Poll::Ready(Some(Ok(frame)));
+        }
+        if sending.state == BodyState::Ended {
+            return Poll::Ready(None);
+        }
         sending.state = BodyState::Awaited;
         let frame = ready!(Pin::new(&mut sending.body).poll_frame(context));
         sending.active = Instant::now();
@@ -124,7 +153,8 @@ impl HttpBody for RequestBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.0.lock().body.is_end_stream()
+        let sending = self.0.lock();
+        sending.returned.is_empty() && sending.body.is_end_stream()
     }
 }
 
@@ -183,4 +213,31 @@ pub(super) fn to_no_response(error: &SendError) -> NoResponse {
     };
     let is_reset = reason.downcast_ref::<hyper::Error>().is_some_and(http2::is_reset);
     NoResponse { failure, is_unsent: error.is_unsent, is_reset, ..described }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::stream;
+    use http_body_util::BodyExt;
+
+    use super::*;
+    use crate::origin::replay::ReplayBudget;
+
+    #[tokio::test]
+    async fn a_refused_body_is_whole_again_and_its_attempt_gets_no_more() {
+        let parts = [b"one".to_vec(), b"two".to_vec()].map(Ok::<_, io::Error>);
+        let body = RequestBody::new(Body::from_stream(stream::iter(parts)));
+        let budget = ReplayBudget::default();
+        // The third poll finds the end.
+        for polls in [0, 1, 3, 1] {
+            let (replay, mut refused) = budget.record(Body::new(body.clone()));
+            for _ in 0..polls {
+                refused.frame().await.transpose().unwrap();
+            }
+            assert!(body.rewind(&replay));
+            assert!(refused.frame().await.unwrap().is_err());
+            assert!(!body.is_end_stream());
+        }
+        assert_eq!(body.collect().await.unwrap().to_bytes(), "onetwo");
+    }
 }

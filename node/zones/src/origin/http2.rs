@@ -211,9 +211,9 @@ async fn until_unused(streams: Arc<Semaphore>, limit: usize, was_used: Arc<Atomi
     }
 }
 
-/// Returns whether the origin has said that it has not processed a request (RFC 9113 §8.7). nginx does so for the last requests
+/// Returns whether the server has said that it has not processed a request (RFC 9113 §8.7). nginx does so for the last requests
 /// of each connection.
-fn is_refusal(error: &hyper::Error) -> bool {
+pub(crate) fn is_refusal(error: &hyper::Error) -> bool {
     remote_cause(error).is_some_and(|cause| {
         cause.reason()
             == Some(if cause.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM })

@@ -1,4 +1,4 @@
-//! The body of a request that can be sent again, because an HTTP/2 origin may refuse a request after parts of it are written.
+//! The body of a request that can be sent again, because an HTTP/2 server may refuse a request after parts of it are written.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -9,14 +9,20 @@ use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame};
 use parking_lot::Mutex;
 use pop_gateway::hosts::Body;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The number of bytes that are kept. A refusal arrives within a round trip, in which the origin's window lets less pass.
 const MAX_KEPT: usize = 1 << 20;
+/// The number of bytes that are kept for all requests of one [`ReplayBudget`].
+const MAX_KEPT_TOGETHER: usize = 8 << 20;
 
 type BodyError = Box<dyn std::error::Error + Send + Sync>;
 
+/// The memory for the copies of several bodies.
+pub(crate) struct ReplayBudget(Arc<Semaphore>);
+
 /// A body with a copy of what its current attempt has read. Dropping it ends the copy.
-pub(super) struct Replay(Arc<Mutex<Recording>>);
+pub(crate) struct Replay(Arc<Mutex<Recording>>);
 
 struct Recording {
     source: Body,
@@ -27,6 +33,8 @@ struct Recording {
     /// The frames that it has read, unless there are too many or the source has failed.
     read: Option<Vec<Frame<Bytes>>>,
     size: usize,
+    /// The part of a budget that `read` takes, if there is a budget.
+    share: Option<OwnedSemaphorePermit>,
 }
 
 struct AttemptBody {
@@ -34,11 +42,34 @@ struct AttemptBody {
     attempt: usize,
 }
 
+impl Default for ReplayBudget {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(MAX_KEPT_TOGETHER)))
+    }
+}
+
+impl ReplayBudget {
+    /// Returns the copy of a body, and the body for its only attempt.
+    pub(crate) fn record(&self, source: Body) -> (Replay, Body) {
+        let replay = Replay::new(source);
+        replay.0.lock().share = Arc::clone(&self.0).try_acquire_many_owned(0).ok();
+        let body = Body::new(AttemptBody { recording: Arc::clone(&replay.0), attempt: 0 });
+        (replay, body)
+    }
+}
+
 impl Replay {
     pub(super) fn new(source: Body) -> Self {
         let read = Some(Vec::new());
-        let recording =
-            Recording { source, has_ended: false, attempt: 0, ahead: VecDeque::new(), read, size: 0 };
+        let recording = Recording {
+            source,
+            has_ended: false,
+            attempt: 0,
+            ahead: VecDeque::new(),
+            read,
+            size: 0,
+            share: None,
+        };
         Self(Arc::new(Mutex::new(recording)))
     }
 
@@ -54,6 +85,13 @@ impl Replay {
         Some(Body::new(AttemptBody { recording: Arc::clone(&self.0), attempt: recording.attempt }))
     }
 
+    /// Returns the frames that the attempt has read, unless some are lost. Its body fails from now on.
+    pub(super) fn take_read(&self) -> Option<Vec<Frame<Bytes>>> {
+        let mut recording = self.0.lock();
+        recording.attempt += 1;
+        recording.read.take()
+    }
+
     /// Returns whether no attempt has read anything from the source.
     pub(super) fn is_untouched(&self) -> bool {
         let recording = self.0.lock();
@@ -63,21 +101,35 @@ impl Replay {
 
 impl Drop for Replay {
     fn drop(&mut self) {
-        self.0.lock().read = None;
+        self.0.lock().forget();
     }
 }
 
 impl Recording {
     fn keep(&mut self, frame: &Frame<Bytes>) {
         // Each frame counts, so that empty ones are bounded too.
-        self.size =
-            self.size.saturating_add(size_of::<Frame<Bytes>>() + frame.data_ref().map_or(0, Bytes::len));
-        let Some(read) = self.read.as_mut().filter(|_| self.size <= MAX_KEPT) else {
-            self.read = None;
-            return;
-        };
+        let size = size_of::<Frame<Bytes>>() + frame.data_ref().map_or(0, Bytes::len);
+        self.size = self.size.saturating_add(size);
+        if self.size > MAX_KEPT || !self.reserve(size) {
+            self.forget();
+        }
+        let Some(read) = &mut self.read else { return };
         read.extend(frame.data_ref().cloned().map(Frame::data));
         read.extend(frame.trailers_ref().cloned().map(Frame::trailers));
+    }
+
+    /// Takes bytes from the budget, and returns whether it had them.
+    fn reserve(&mut self, size: usize) -> bool {
+        let Some(share) = &mut self.share else { return true };
+        let Ok(size) = u32::try_from(size) else { return false };
+        let Ok(more) = Arc::clone(share.semaphore()).try_acquire_many_owned(size) else { return false };
+        share.merge(more);
+        true
+    }
+
+    fn forget(&mut self) {
+        self.read = None;
+        self.share = None;
     }
 }
 
@@ -101,7 +153,7 @@ impl HttpBody for AttemptBody {
         };
         match &next {
             Some(Ok(frame)) => recording.keep(frame),
-            Some(Err(_)) => recording.read = None,
+            Some(Err(_)) => recording.forget(),
             None => recording.has_ended = true,
         }
         Poll::Ready(next.map(|frame| frame.map_err(Into::into)))
@@ -135,6 +187,21 @@ mod tests {
             assert_eq!(replay.attempt().unwrap().collect().await.unwrap().to_bytes(), "onetwo");
         }
         assert!(first.frame().await.unwrap().is_err());
+    }
+
+    #[tokio::test]
+    async fn a_body_beyond_the_budget_is_sent_whole_but_not_kept() {
+        let budget = ReplayBudget(Arc::new(Semaphore::new(3000)));
+        let send = async || {
+            let (replay, sent) = budget.record(body([vec![0; 1000], vec![1; 1000]]));
+            assert_eq!(sent.collect().await.unwrap().to_bytes().len(), 2000);
+            replay
+        };
+        let first = send().await;
+        assert!(send().await.take_read().is_none());
+        assert_eq!(first.take_read().unwrap().len(), 2);
+        drop(first);
+        assert_eq!(budget.0.available_permits(), 3000);
     }
 
     #[tokio::test]

@@ -9,49 +9,39 @@ use std::time::{Duration, Instant};
 use pop_gateway::internal::HostCounters;
 use pop_limiter::client_network;
 
-/// The number of different paths whose failures are more than broken URLs.
-const PATHS: usize = 3;
-/// How long they must have failed. The first probe ends a burst sooner.
-const MIN_AGE: Duration = Duration::from_secs(15);
-/// How long the last failure counts if no probe can show a recovery.
-const LIFETIME: Duration = Duration::from_secs(60);
+/// The number of different URLs whose failures are more than broken links.
+const URLS: usize = 3;
+/// The time from the first failure to the last from which they are more than a burst.
+const MIN_DURATION: Duration = Duration::from_secs(15);
+/// How long the last failure counts. No probe repeats a visitor's URL, which may work only once.
+const LIFETIME: Duration = Duration::from_secs(180);
 
-/// The last failures with different paths, the latest last.
+/// The last failures with different URLs, the latest last.
 #[derive(Debug, Default)]
 pub(crate) struct FailedPages {
     pages: VecDeque<FailedPage>,
-    /// The time of the first failure.
-    began: Option<Instant>,
+    first: Option<FailedPage>,
     /// The network of the client, if all failures had the same.
     only_client: Option<IpAddr>,
 }
 
 /// A request that has failed.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct FailedPage {
-    /// The hash of its path.
-    pub(crate) path: u64,
-    /// `None` if a probe must not repeat it.
-    pub(crate) request: Option<PublicRequest>,
+    /// The hash of its path and query. `None` for a write, which differs from all others by its body.
+    pub(crate) url: Option<u64>,
     pub(crate) time: Instant,
     /// The number of the zone's responses until then.
     pub(crate) responses: u64,
 }
 
-/// All that a probe repeats of a read without a query or a credential.
-#[derive(Clone, Debug)]
-pub(crate) struct PublicRequest {
-    pub(crate) path: String,
-    pub(crate) is_https: bool,
-}
-
 impl FailedPages {
     pub(crate) fn add(&mut self, page: FailedPage, client: Option<IpAddr>) {
         let client = client.map(client_network);
-        self.only_client = client.filter(|_| self.began.is_none() || self.only_client == client);
-        self.began.get_or_insert(page.time);
-        self.pages.retain(|known| known.path != page.path);
-        if self.pages.len() == PATHS {
+        self.only_client = client.filter(|_| self.first.is_none() || self.only_client == client);
+        self.first.get_or_insert(page);
+        self.pages.retain(|known| page.url.is_none() || known.url != page.url);
+        if self.pages.len() == URLS {
             self.pages.pop_front();
         }
         self.pages.push_back(page);
@@ -62,24 +52,13 @@ impl FailedPages {
         *self = Self::default();
     }
 
-    /// Returns whether neither one URL nor one client explains the failures, and they are current.
-    pub(crate) fn are_general(&self, counters: &HostCounters, now: Instant) -> bool {
-        let Some((first, last)) = self.pages.front().zip(self.pages.back()) else { return false };
-        // A single page may be broken for good.
-        let can_probe = self.requests().count() > 1;
-        self.pages.len() == PATHS
-            && (can_probe || now < last.time + LIFETIME)
-            && !self.only_client.is_some_and(|client| counters.is_serving_others(client, first.responses))
-    }
-
-    /// Returns whether they have also lasted.
+    /// Returns whether the failures have lasted, are current, and neither one URL nor one client explains them.
     pub(crate) fn are_outage(&self, counters: &HostCounters, now: Instant) -> bool {
-        self.began.is_some_and(|began| now >= began + MIN_AGE) && self.are_general(counters, now)
-    }
-
-    /// Returns the requests that a probe may repeat.
-    pub(crate) fn requests(&self) -> impl Iterator<Item = &PublicRequest> {
-        self.pages.iter().filter_map(|page| page.request.as_ref())
+        let Some((first, last)) = self.first.zip(self.pages.back()) else { return false };
+        self.pages.len() == URLS
+            && last.time >= first.time + MIN_DURATION
+            && now < last.time + LIFETIME
+            && !self.only_client.is_some_and(|client| counters.is_serving_others(client, first.responses))
     }
 }
 
@@ -88,26 +67,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn three_paths_are_an_outage_however_slowly_they_fail() {
+    fn three_urls_are_an_outage_however_slowly_they_fail() {
         let start = Instant::now();
-        for (paths, gap, is_public, later, is_outage) in [
-            (&[1, 2, 3][..], 20, true, 0, true),
-            (&[1, 2, 1, 3], 3600, false, 0, true),
-            (&[1, 2, 1, 2], 20, true, 0, false),
-            (&[1, 2, 3], 0, true, 14, false),
-            (&[1, 2, 3], 0, true, 9000, true),
-            (&[1, 2, 3], 0, false, 59, true),
-            (&[1, 2, 3], 0, false, 60, false),
+        // The URL 0 stands for a write.
+        for (urls, gap, later, is_outage) in [
+            (&[1, 2, 3][..], 20, 0, true),
+            (&[1, 2, 1, 3], 3600, 0, true),
+            (&[1, 2, 1, 2], 20, 0, false),
+            (&[0, 0, 0], 20, 0, true),
+            (&[1, 2, 3], 7, 60, false),
+            (&[1, 2, 3], 20, 179, true),
+            (&[1, 2, 3], 20, 180, false),
         ] {
             let mut pages = FailedPages::default();
             let mut time = start;
-            for &path in paths {
+            for &url in urls {
                 time += Duration::from_secs(gap);
-                let request = is_public.then(|| PublicRequest { path: format!("/{path}"), is_https: false });
-                pages.add(FailedPage { path, request, time, responses: 0 }, Some(IpAddr::from([8, 8, 8, 8])));
+                let page = FailedPage { url: (url != 0).then_some(url), time, responses: 0 };
+                pages.add(page, Some(IpAddr::from([8, 8, 8, 8])));
             }
             let now = time + Duration::from_secs(later);
-            assert_eq!(pages.are_outage(&HostCounters::default(), now), is_outage, "{paths:?} {gap} {later}");
+            assert_eq!(pages.are_outage(&HostCounters::default(), now), is_outage, "{urls:?} {gap} {later}");
         }
     }
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use http::{HeaderValue, Method, Request, StatusCode};
+use http::{Method, Request, StatusCode};
 use http_body_util::BodyExt;
 use pop_gateway::hosts::Body;
 use pop_rpc::OriginCause;
@@ -17,8 +17,9 @@ use super::checks::check_request;
 use super::exchange::{NoResponse, RequestBody, exchange, to_no_response};
 use super::pool::{ConnectionPool, PoolKey};
 use super::{OriginClient, for_origin, report};
-use crate::failed_pages::{FailedPage, PublicRequest};
+use crate::failed_pages::FailedPage;
 use crate::failure::Failure;
+use crate::key::short_hash;
 use crate::request::ZoneRequest;
 use crate::rules::terms::is_open_stream;
 use crate::source::{Source, web_url};
@@ -33,8 +34,6 @@ const ERROR_LIFETIME: Duration = Duration::from_secs(60);
 const ERRORS_IN_A_ROW: u64 = 3;
 /// The file that shows whether more than the start page fails. Any site expects requests for it, and a 404 is a good answer.
 const SECOND_PAGE: &str = "robots.txt";
-/// The length of the longest path that is kept for a probe.
-const MAX_PATH: usize = 1024;
 /// The number of bytes after which the body of a probe has not stalled.
 const MAX_BODY: usize = 256 << 10;
 /// The time that a request may take in a zone without a timeout of its own.
@@ -52,13 +51,8 @@ pub(crate) fn needs_probe(zone: &ActiveZone) -> bool {
     is_unknown || is_in_doubt(zone)
 }
 
-/// Notes the result of a visitor's request to an HTTP origin. `path` is the hash of its path.
-pub(super) fn note_page(
-    request: &ZoneRequest,
-    result: Result<StatusCode, &Failure>,
-    path: u64,
-    now: Instant,
-) {
+/// Notes the result of a visitor's request to an HTTP origin.
+pub(super) fn note_page(request: &ZoneRequest, result: Result<StatusCode, &Failure>, now: Instant) {
     let zone = &request.zone;
     if !zone.behaviour.is_proxy {
         return;
@@ -74,23 +68,9 @@ pub(super) fn note_page(
         Err(Failure::Unreachable | Failure::TimedOut) => {}
         Err(_) => return,
     }
-    // A request without a response may have crashed or blocked the origin.
-    let public = result.ok().and_then(|_| to_public_request(request));
-    let page = FailedPage { path, request: public, time: now, responses: zone.counters.total().requests };
+    let url = request.method.is_safe().then(|| short_hash(request.target.as_str().as_bytes()));
+    let page = FailedPage { url, time: now, responses: zone.counters.total().requests };
     zone.state.failed_pages.lock().add(page, request.client);
-}
-
-/// Returns what a probe repeats of a request, if that is safe and has nothing private.
-fn to_public_request(request: &ZoneRequest) -> Option<PublicRequest> {
-    let zone = &request.zone;
-    let path = request.target.path();
-    let is_public = request.uses_cache()
-        && !request.traits.has_credential
-        && request.target.query().is_none()
-        && !zone.policy.signed;
-    // A probe does not ask for the visitor's host of a wildcard.
-    let is_repeatable = path.len() <= MAX_PATH && !zone.config.name().starts_with("*.");
-    (is_public && is_repeatable).then(|| PublicRequest { path: path.to_owned(), is_https: request.is_https })
 }
 
 /// Probes the origins of a zone, and records the result in its state. Cancel safe.
@@ -129,7 +109,6 @@ pub(crate) async fn probe_origins(origins: Arc<OriginClient>, zone: Arc<ActiveZo
     let answering = results.iter().position(|result| sends_request && matches!(result, Ok(None)));
     if let Some(origin) = answering.and_then(|index| zone.origins.get(index)) {
         probe_body(&client, &zone, origin, &head).await;
-        repeat_pages(&client, &zone, origin, &head).await;
     }
 }
 
@@ -144,7 +123,7 @@ fn is_in_doubt(zone: &ActiveZone) -> bool {
     let now = Instant::now();
     has_failed(zone)
         || *zone.state.bodies.lock() != BodyFlow::Normal
-        || zone.state.failed_pages.lock().are_general(&zone.counters, now)
+        || zone.state.failed_pages.lock().are_outage(&zone.counters, now)
         || (matches!(zone.source, Source::Http) && zone.state.health.lock().may_hang(now))
 }
 
@@ -240,25 +219,6 @@ async fn start_page_stalls(
         }
     }
     false
-}
-
-/// Requests the pages that have failed for visitors, until one works.
-async fn repeat_pages(client: &ConnectionPool, zone: &ActiveZone, origin: &str, head: &Request<()>) {
-    if !zone.state.failed_pages.lock().are_general(&zone.counters, Instant::now()) {
-        return;
-    }
-    let requests: Vec<PublicRequest> = zone.state.failed_pages.lock().requests().cloned().collect();
-    for request in requests {
-        let Ok(url) = zone.url_at(origin, &request.path) else { continue };
-        let mut head = for_origin(zone, head, origin, url);
-        // Otherwise, a redirect to HTTPS would pass for a recovery.
-        let scheme = HeaderValue::from_static(if request.is_https { "https" } else { "http" });
-        head.headers_mut().entry("x-forwarded-proto").or_insert(scheme);
-        if matches!(ask(client, zone, &head).await, Ok(None)) {
-            zone.state.failed_pages.lock().clear();
-            return;
-        }
-    }
 }
 
 /// Sends one request of a probe, and reads only the head of its response.

@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use super::*;
+use crate::failed_pages::FailedPage;
 use crate::origin::{needs_probe, probe_origins};
 use crate::zone::ActiveZone;
 use crate::zones::probes::take_due;
@@ -94,22 +95,22 @@ async fn a_silent_probe_is_an_error_only_if_more_than_one_request_waits() {
 }
 
 #[tokio::test]
-async fn a_good_start_page_does_not_end_the_doubt_about_other_pages() {
-    for (targets, repeated, is_in_doubt) in [
-        (["/a", "/b", "/c"], &[("GET /a ", 500), ("GET /b ", 500), ("GET /c ", 500)][..], true),
-        (["/a", "/b", "/c"], &[("GET /a ", 500), ("GET /b ", 200)], false),
-        (["/a?token=1", "/b", "/c?token=2"], &[("GET /b ", 500)], true),
-    ] {
-        let (origin, node) = after_errors(targets).await;
-        let probe = begin_probe(&node);
-        origin.answer(302, "", "").await;
-        for &(request, status) in repeated {
-            let head = origin.answer(status, "", "").await;
-            assert!(head.starts_with(request), "{head}");
-        }
-        soon(probe).await.unwrap();
-        assert_eq!(needs_probe(&zone_of(&node)), is_in_doubt, "{targets:?} {repeated:?}");
+async fn failed_pages_outlast_a_good_start_page_and_end_with_a_good_response_for_a_visitor() {
+    let origin = Origin::new().await;
+    let node = Node::new(&origin);
+    let time = Instant::now().checked_sub(Duration::from_secs(15)).unwrap();
+    zone_of(&node).state.failed_pages.lock().add(FailedPage { url: None, time, responses: 0 }, None);
+    for target in ["/index.php?title=a", "/index.php?title=b"] {
+        let request = node.begin(target, "");
+        origin.answer(500, "", "").await;
+        assert_eq!(finish(request).await.status, 500);
     }
+    let probe = begin_probe(&node);
+    origin.answer(302, "", "").await;
+    soon(probe).await.unwrap();
+    assert_eq!(node.zones.stats()[0].origin_error.as_deref(), Some("its last pages have all failed"));
+    assert_eq!(node.fill(&origin, "/good", "", "text").await.status, 200);
+    assert_eq!(node.zones.stats()[0].origin_error, None);
 }
 
 #[tokio::test]

@@ -114,7 +114,7 @@ impl HostCounters {
         result: CacheResult,
         path: &str,
     ) {
-        let Tally { total, top, served, .. } = &mut *self.lock();
+        let Tally { total, top, served, outcomes, .. } = &mut *self.lock();
         total.requests += 1;
         if let Some(client) = client.filter(|_| status.as_u16() < 400) {
             served.add(client_network(client), total.requests);
@@ -132,6 +132,9 @@ impl HostCounters {
         total.misses += u64::from(result.is_miss());
         if matches!(result, CacheResult::Miss | CacheResult::MemberMiss) {
             top.misses.add(path, 1);
+            if status.as_u16() < 400 {
+                outcomes.add_fetched(path);
+            }
         }
         if status.as_u16() >= 400 {
             top.errors.add(&format!("{} {path}", status.as_str()), 1);

@@ -47,6 +47,8 @@ impl Window {
         if u32::try_from(self.readings.len()) == Ok(READINGS) {
             self.readings.pop_front();
         }
+        // No outage begins only because good responses leave the window.
+        let may_be_outage = self.outage.is_some() || reading.has_trouble();
         self.readings.push_back(reading);
         let mut sum = Outcomes::default();
         self.readings.iter().for_each(|reading| sum.merge(reading));
@@ -56,13 +58,16 @@ impl Window {
         let failed = sum.failed();
         // A body can fail long after its head was counted.
         let responses = sum.responses.max(failed);
-        let isolated = sum.of_worst_path();
+        let isolated = sum.of_worst_url();
         let general = failed.saturating_sub(isolated);
         let Threshold { count, percent } = if self.outage.is_some() { CONTINUE } else { BEGIN };
         let is_general = general >= count && general * 100 >= responses.saturating_sub(isolated) * percent;
-        let is_outage = is_general || self.is_only_path_failing(&sum, responses);
-        self.outage =
-            sum.main_kind().filter(|_| is_outage).map(|kind| FailedShare { failed, responses, kind });
+        let is_outage = may_be_outage && (is_general || self.is_only_path_failing(&sum, responses));
+        // An outage that fades keeps the last figures that show one.
+        if !is_outage || failed >= BEGIN.count {
+            self.outage =
+                sum.main_kind().filter(|_| is_outage).map(|kind| FailedShare { failed, responses, kind });
+        }
     }
 
     /// Returns whether one path fails steadily while hardly anything succeeds, as in an API with a single URL.
@@ -83,7 +88,7 @@ impl Window {
 mod tests {
     use std::net::IpAddr;
 
-    use pop_gateway::internal::{CacheResult, FailedResponse};
+    use pop_gateway::internal::{CacheResult, FailedResponse, HostCounters};
 
     use super::*;
 
@@ -159,6 +164,38 @@ mod tests {
             let mut window = Window::default();
             window.push(outcomes);
             assert_eq!(window.outage().is_some(), is_outage, "{status} {common:?} {others}");
+        }
+    }
+
+    #[test]
+    fn an_excused_address_causes_no_outage_when_the_good_responses_leave_the_window() {
+        let mut window = Window::default();
+        for number in 0..READINGS * 2 {
+            let bad = if number < 5 { 4 } else { 0 };
+            let mut outcomes = reading(0, bad, 500, CacheResult::Miss, Common::Client([8, 8, 8, 8]));
+            outcomes.served.extend((number == 0).then_some(IpAddr::from([9, 9, 9, 9])));
+            window.push(outcomes);
+            assert_eq!(window.outage(), None, "{number}");
+        }
+    }
+
+    #[test]
+    fn the_queries_of_a_path_are_one_url_only_while_the_origin_serves_another_path() {
+        for (good_path, result, is_outage) in [
+            ("/page", CacheResult::Miss, false),
+            ("/page", CacheResult::Hit, true),
+            ("/page", CacheResult::MemberHit, true),
+            ("/index.php", CacheResult::Miss, true),
+        ] {
+            let counters = HostCounters::default();
+            counters.count_response(200.try_into().unwrap(), result, good_path);
+            let mut outcomes = counters.take_outcomes();
+            for url in ["/index.php?a", "/index.php?b", "/index.php?c", "/index.php?d"] {
+                outcomes.merge(&reading(4, 1, 500, CacheResult::Miss, Common::Path(url)));
+            }
+            let mut window = Window::default();
+            window.push(outcomes);
+            assert_eq!(window.outage().is_some(), is_outage, "{good_path} {result:?}");
         }
     }
 

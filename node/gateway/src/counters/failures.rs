@@ -12,7 +12,7 @@ use super::served_clients::is_isolated;
 
 /// The number of clients that are told apart between two readings. One that causes most failures is among the first.
 const MAX_CLIENTS: usize = 8;
-/// The same for the paths of each.
+/// The same for the paths and the URLs of each.
 const MAX_PATHS: usize = 32;
 
 /// The way in which a response has failed.
@@ -46,9 +46,17 @@ struct FailedClient {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FailedResponse {
     kind: FailureKind,
-    /// The hash of the path, if that can explain the failure.
-    path: Option<u64>,
+    /// `None` if it cannot explain the failure.
+    target: Option<Target>,
     client: FailedClient,
+}
+
+/// The hashes of what a request has asked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Target {
+    path: u64,
+    /// The path with its query.
+    url: u64,
 }
 
 /// The responses of a period, and their failures.
@@ -58,6 +66,8 @@ pub struct Outcomes {
     pub responses: u64,
     /// The networks of a few clients that got a good one.
     pub served: BTreeSet<IpAddr>,
+    /// The hashes of a few paths for which the origin has sent a good one.
+    fetched_paths: BTreeSet<u64>,
     failures: Failures,
     /// They count as failures only after [`Self::judge_abandoned`].
     abandoned: Failures,
@@ -68,31 +78,32 @@ pub struct Outcomes {
 #[derive(Clone, Debug, Default)]
 struct Failures(BTreeMap<Option<FailedClient>, FailureCounts>);
 
-/// The numbers of failures by their kind and by their path.
+/// The numbers of failures by their kind, their path and their URL.
 #[derive(Clone, Debug, Default)]
 struct FailureCounts {
     kinds: BTreeMap<FailureKind, u64>,
     paths: BTreeMap<u64, u64>,
+    urls: BTreeMap<u64, u64>,
 }
 
 impl FailedResponse {
-    /// Returns the failure that the head of a response is, if it is one.
+    /// Returns the failure that the head of a response is, if it is one. `url` is the path with its query.
     #[inline]
-    pub fn of_head(status: StatusCode, result: CacheResult, path: &str, client: IpAddr) -> Option<Self> {
+    pub fn of_head(status: StatusCode, result: CacheResult, url: &str, client: IpAddr) -> Option<Self> {
         match status.as_u16() {
             429 if result == CacheResult::None => {
                 Some(Self::new(FailureKind::GatewayLimit, None, client).at_limit())
             }
-            429 => Some(Self::new(FailureKind::OriginLimit, Some(path), client).at_limit()),
+            429 => Some(Self::new(FailureKind::OriginLimit, Some(url), client).at_limit()),
             // 501 answers the methods of scanners.
-            500 | 502.. => Some(Self::new(FailureKind::ServerError, Some(path), client)),
+            500 | 502.. => Some(Self::new(FailureKind::ServerError, Some(url), client)),
             _ => None,
         }
     }
 
-    /// Returns the failure of a body. `path` is `None` if it is not known.
-    pub fn of_body(path: Option<&str>, client: IpAddr) -> Self {
-        Self::new(FailureKind::Aborted, path, client)
+    /// Returns the failure of a body. `url` is `None` if it is not known.
+    pub fn of_body(url: Option<&str>, client: IpAddr) -> Self {
+        Self::new(FailureKind::Aborted, url, client)
     }
 
     /// Returns the same failure, caused by a limit.
@@ -101,24 +112,36 @@ impl FailedResponse {
         self
     }
 
-    fn new(kind: FailureKind, path: Option<&str>, client: IpAddr) -> Self {
-        // The failure of the start page is an outage.
-        let path = path.filter(|path| *path != "/").map(|path| hash(&path));
-        Self { kind, path, client: FailedClient { network: client_network(client), is_limited: false } }
+    fn new(kind: FailureKind, url: Option<&str>, client: IpAddr) -> Self {
+        let target = url.and_then(|url| {
+            let path = url.split_once('?').map_or(url, |(path, _)| path);
+            // The failure of the start page is an outage.
+            (path != "/").then(|| Target { path: hash(&path), url: hash(&url) })
+        });
+        Self { kind, target, client: FailedClient { network: client_network(client), is_limited: false } }
     }
 }
 
 impl Outcomes {
     /// Returns the outcomes of a gateway that has refused some of these connections and requests.
     pub fn of_refusals(responses: u64, refused: u64) -> Self {
-        let counts =
-            FailureCounts { kinds: [(FailureKind::GatewayLimit, refused)].into(), paths: BTreeMap::new() };
+        let counts = FailureCounts {
+            kinds: [(FailureKind::GatewayLimit, refused)].into(),
+            ..FailureCounts::default()
+        };
         Self { responses, failures: Failures([(None, counts)].into()), ..Self::default() }
     }
 
     /// Counts a failure, but not its response.
     pub fn add(&mut self, failure: FailedResponse) {
         self.failures.add(failure);
+    }
+
+    /// Notes a good response of the origin. Of two paths, one differs from that which fails.
+    pub(super) fn add_fetched(&mut self, path: &str) {
+        if self.fetched_paths.len() < 2 {
+            self.fetched_paths.insert(hash(&path));
+        }
     }
 
     /// Counts a request that its client has given up after a long wait.
@@ -158,6 +181,7 @@ impl Outcomes {
     pub fn merge(&mut self, other: &Self) {
         self.responses += other.responses;
         self.served.extend(other.served.iter().copied());
+        self.fetched_paths.extend(other.fetched_paths.iter().copied());
         self.failures.merge(&other.failures);
         self.abandoned.merge(&other.abandoned);
         self.late_answers += other.late_answers;
@@ -178,6 +202,14 @@ impl Outcomes {
         self.failures.sum().paths.into_values().max().unwrap_or(0)
     }
 
+    /// Returns the failures of the URL that fails most. The queries of a path are one URL while the origin serves another path.
+    pub fn of_worst_url(&self) -> u64 {
+        let FailureCounts { paths, urls, .. } = self.failures.sum();
+        let excused =
+            paths.into_iter().filter(|(path, _)| self.fetched_paths.iter().any(|good| good != path));
+        excused.map(|(_, count)| count).chain(urls.into_values()).max().unwrap_or(0)
+    }
+
     /// Returns the most frequent kind of failure.
     pub fn main_kind(&self) -> Option<FailureKind> {
         self.failures.sum().kinds.into_iter().max_by_key(|(_, count)| *count).map(|(kind, _)| kind)
@@ -189,10 +221,11 @@ impl Failures {
         let has_room = self.0.len() < MAX_CLIENTS || self.0.contains_key(&Some(failure.client));
         let counts = self.0.entry(has_room.then_some(failure.client)).or_default();
         *counts.kinds.entry(failure.kind).or_default() += 1;
-        if let Some(path) = failure.path
-            && (counts.paths.len() < MAX_PATHS || counts.paths.contains_key(&path))
-        {
-            *counts.paths.entry(path).or_default() += 1;
+        let Some(Target { path, url }) = failure.target else { return };
+        for (known, key) in [(&mut counts.paths, path), (&mut counts.urls, url)] {
+            if known.len() < MAX_PATHS || known.contains_key(&key) {
+                *known.entry(key).or_default() += 1;
+            }
         }
     }
 
@@ -220,6 +253,9 @@ impl FailureCounts {
         }
         for (path, count) in &other.paths {
             *self.paths.entry(*path).or_default() += count;
+        }
+        for (url, count) in &other.urls {
+            *self.urls.entry(*url).or_default() += count;
         }
     }
 

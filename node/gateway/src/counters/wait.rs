@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use axum::body::Body;
 use bytes::Bytes;
 use http::request::Parts;
+use http::uri::PathAndQuery;
 use http_body::{Frame, SizeHint};
 use tokio::time::{Sleep, sleep};
 
@@ -47,7 +48,7 @@ impl Wait {
     pub(crate) fn for_head(counters: &Arc<HostCounters>, request: &Parts, client: IpAddr) -> Self {
         Self {
             counters: Arc::clone(counters),
-            failure: FailedResponse::of_body(Some(request.uri.path()), client),
+            failure: FailedResponse::of_body(request.uri.path_and_query().map(PathAndQuery::as_str), client),
             since: Some(Instant::now()),
             upload: request.extensions.get::<Arc<UploadState>>().cloned(),
             has_head: false,

@@ -173,12 +173,12 @@ impl RequestRecord {
         if let Some(counters) = &self.counters {
             let path = target.as_ref().map_or("", PathAndQuery::path);
             counters.count_response_to(Some(self.client), response.status(), self.result, path);
-            if let Some(failure) = FailedResponse::of_head(response.status(), self.result, path, self.client)
-            {
+            let url = target.as_ref().map_or("", PathAndQuery::as_str);
+            if let Some(failure) = FailedResponse::of_head(response.status(), self.result, url, self.client) {
                 let is_at_limit = response.extensions().get::<RefusedAtLimit>().is_some();
                 counters.count_failure(if is_at_limit { failure.at_limit() } else { failure });
             } else if self.result.is_miss() {
-                let failure = FailedResponse::of_body(Some(path), self.client);
+                let failure = FailedResponse::of_body(Some(url), self.client);
                 self.body_failure = Some(Box::new(failure));
                 if !is_endless(response.headers(), response.body()) {
                     let has_length = response.headers().contains_key(header::CONTENT_LENGTH);

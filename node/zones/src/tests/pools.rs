@@ -91,6 +91,8 @@ async fn start(options: &str) -> ([Backend; 2], Node) {
     let first = Backend::new("first").await;
     let second = Backend::new("second").await;
     let node = Node::new(&first.origin);
+    // The round at the start finds no pool, so it does not race with the test.
+    tokio::task::yield_now().await;
     set_policy(
         &node,
         &first.origin,
@@ -181,6 +183,7 @@ async fn a_grpc_server_that_rejects_checks_is_in_but_a_dead_or_frozen_one_is_out
         let first = grpc_origin("first", on_first_check).await;
         let second = grpc_origin("second", on_second_check).await;
         let node = Node::new(&first);
+        tokio::task::yield_now().await;
         let policy =
             format!("{{{option} 'http2': true, 'balance': true, 'fallback_origins': ['{}']}}", second.url());
         set_policy(&node, &first, &policy);

@@ -17,13 +17,13 @@ const PERIOD: Duration = Duration::from_secs(2);
 const MAX_ZONES: usize = 64;
 
 impl Zones {
-    /// Checks origins until the future is dropped.
+    /// Checks origins until the future is dropped. The first round begins at once, because a restart forgets which are out.
     pub(super) async fn check_origins_when_due(&self) {
         let mut rounds = interval_at(Instant::now() + PERIOD, PERIOD);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            rounds.tick().await;
             self.check_all_origins().await;
+            rounds.tick().await;
         }
     }
 

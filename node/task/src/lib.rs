@@ -3,10 +3,17 @@
 mod keyed_semaphore;
 mod name_locks;
 mod pool;
+mod task_lock;
 
 pub use self::keyed_semaphore::{KeyedPermit, KeyedSemaphore};
 pub use self::name_locks::{NameLock, NameLocks};
 pub use self::pool::{Cancel, CancelGuard, Pool, PoolClosed};
+
+/// Items for the other crates of this workspace. They can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::task_lock::TaskLock;
+}
 
 /// Returns the system time as a Unix timestamp in seconds.
 pub fn unix_seconds() -> u64 {

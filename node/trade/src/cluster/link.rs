@@ -4,15 +4,15 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::{BoxFuture, poll_fn};
 use futures::io::{AsyncBufReadExt, BufReader};
 use hyper::client::conn::http2::SendRequest;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use pop_net::{PeerId, Stream};
+use pop_task::internal::TaskLock;
 use pop_wire::{MEMBER_BULK, MEMBER_HTTP};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
@@ -119,15 +119,10 @@ pub(super) struct Spawner {
 }
 
 /// The executor for a connection to a member, whose two main tasks take turns.
-///
-/// One task of hyper queues a request and then checks the connection, while another reads and writes. A `GOAWAY` that is read
-/// between those steps would report a request as refused that the member may still process, and the request would be repeated.
 #[derive(Clone)]
 struct ClientSpawner {
     spawner: Spawner,
-    turn: Arc<parking_lot::Mutex<()>>,
-    /// Whether the handshake has spawned the task that reads and writes, which is the first.
-    has_started: Arc<AtomicBool>,
+    lock: TaskLock,
 }
 
 impl MemberLink {
@@ -169,11 +164,7 @@ impl MemberLink {
         if stream.fill_buf().await?.is_empty() {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let executor = ClientSpawner {
-            spawner: self.spawner.clone(),
-            turn: Arc::default(),
-            has_started: Arc::default(),
-        };
+        let executor = ClientSpawner { spawner: self.spawner.clone(), lock: TaskLock::default() };
         let (sender, connection) = hyper::client::conn::http2::Builder::new(executor.clone())
             .timer(TokioTimer::new())
             .keep_alive_interval(PING_INTERVAL)
@@ -187,7 +178,7 @@ impl MemberLink {
             .await
             .map_err(io::Error::other)?;
         // Its requests report the error.
-        self.spawner.spawn(executor.in_turns(connection));
+        self.spawner.spawn(executor.lock.around(connection));
         let streams = Arc::new(Semaphore::new(kind.requests.into()));
         let connection = OpenConnection { sender, streams, failures, opened };
         let reservation = connection.reserve().expect("a new connection has room");
@@ -221,24 +212,12 @@ impl OpenConnection {
     }
 }
 
-impl ClientSpawner {
-    fn in_turns<F: Future + Send + 'static>(&self, task: F) -> BoxFuture<'static, ()> {
-        let turn = Arc::clone(&self.turn);
-        let mut task = task.map(drop).boxed();
-        let polled = poll_fn(move |context| {
-            let _turn = turn.lock();
-            task.poll_unpin(context)
-        });
-        polled.boxed()
-    }
-}
-
 impl<F: Future + Send + 'static> hyper::rt::Executor<F> for ClientSpawner {
     fn execute(&self, task: F) {
-        if self.has_started.swap(true, Ordering::Relaxed) {
-            self.spawner.spawn(cancellable_task(task));
+        if self.lock.take_first() {
+            self.spawner.spawn(self.lock.around(task));
         } else {
-            self.spawner.spawn(self.in_turns(task));
+            self.spawner.spawn(cancellable_task(task));
         }
     }
 }

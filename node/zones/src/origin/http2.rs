@@ -11,10 +11,10 @@ use futures::future::{BoxFuture, Shared, WeakShared};
 use http::uri::Authority;
 use http::{HeaderValue, Request, Response, Uri, Version, header};
 use hyper::client::conn::http2::{Builder, SendRequest};
-use hyper_util::rt::TokioExecutor;
 use parking_lot::Mutex;
 use pop_gateway::hosts::Body;
 use pop_limiter::internal::GuardedBody;
+use pop_task::internal::TaskLock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 
@@ -161,6 +161,20 @@ impl Http2Connections {
     }
 }
 
+/// The executor for a connection, whose two main tasks take turns.
+#[derive(Clone)]
+struct ClientExecutor(TaskLock);
+
+impl<F: Future + Send + 'static> hyper::rt::Executor<F> for ClientExecutor {
+    fn execute(&self, task: F) {
+        if self.0.take_first() {
+            tokio::spawn(self.0.around(task));
+        } else {
+            tokio::spawn(futures::FutureExt::map(task, drop));
+        }
+    }
+}
+
 impl Http2Connection {
     /// Opens a connection, and waits for the origin's limit of streams. Otherwise, a request beyond a low limit would be
     /// refused, or would wait for a stream that never ends.
@@ -168,7 +182,8 @@ impl Http2Connection {
         let Dialed { stream, reach } = dialer.dial(server).await?;
         let window =
             u32::try_from(WINDOW_BUFFERS * dialer.buffer_size).unwrap_or(u32::MAX).min(STREAM_WINDOW);
-        let mut builder = Builder::new(TokioExecutor::new());
+        let lock = TaskLock::default();
+        let mut builder = Builder::new(ClientExecutor(lock.clone()));
         builder
             .initial_max_send_streams(0_usize)
             .initial_stream_window_size(window)
@@ -192,11 +207,12 @@ impl Http2Connection {
         let streams = Arc::new(Semaphore::new(limit));
         let was_used = Arc::new(AtomicBool::new(true));
         let unused = until_unused(Arc::clone(&streams), limit, Arc::clone(&was_used));
+        let driver = lock.around(driver);
         // The end of the driver stops new requests, and the connection closes after its last stream.
         tokio::spawn(async move {
             tokio::select! {
                 biased;
-                _ = driver => {}
+                () = driver => {}
                 () = unused => {}
             }
         });

@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use pop_gateway::internal::{OtherRequests, begin_hand_over, cancel_hand_over, hand_over};
 use pop_rpc::internal::{RunningCalls, Starting};
+use pop_trade::internal::member_requests;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{check_start, fallback};
@@ -35,19 +36,19 @@ impl OtherRequests for FromMembers<'_> {
     }
 
     fn measure(&self, limit: Duration) {
-        self.0.trade.member_requests().measure(limit);
+        member_requests(&self.0.trade).measure(limit);
     }
 
     fn set_paused(&self, is_paused: bool) {
-        self.0.trade.member_requests().set_paused(is_paused);
+        member_requests(&self.0.trade).set_paused(is_paused);
     }
 
     fn youngest(&self) -> Option<Duration> {
-        self.0.trade.member_requests().youngest()
+        member_requests(&self.0.trade).youngest()
     }
 
     fn longest(&self) -> Duration {
-        self.0.trade.member_requests().longest()
+        member_requests(&self.0.trade).longest()
     }
 }
 

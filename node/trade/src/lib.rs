@@ -76,7 +76,7 @@ pub mod internal {
     pub use crate::cluster::link::MemberRelation;
     pub use crate::cluster::profile::{MemberProfile, to_member_name};
     pub use crate::cluster::roster::{Roster, RosterEntry};
-    pub use crate::restart::EndlessResponse;
+    pub use crate::restart::{EndlessResponse, member_requests};
     pub use crate::shared::MemberRequests;
 }
 

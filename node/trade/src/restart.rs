@@ -13,13 +13,12 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 #[derive(Clone, Copy, Debug)]
 pub struct EndlessResponse;
 
-impl Trade {
-    /// Returns the requests of members, which a restart pauses and waits for.
-    #[doc(hidden)]
-    pub fn member_requests(&self) -> &MemberRequests {
-        &self.shared.member_requests
-    }
+/// Returns the requests of members, which a restart pauses and waits for.
+pub fn member_requests(trade: &Trade) -> &MemberRequests {
+    &trade.shared.member_requests
+}
 
+impl Trade {
     /// Accepts all deals again after [`Self::finish_transfers`].
     #[doc(hidden)]
     pub fn cancel_restart(&self) {

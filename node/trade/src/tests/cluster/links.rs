@@ -103,7 +103,7 @@ async fn the_body_of_a_member_that_stops_ends_with_an_error() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_waits_at_its_sender_during_a_pause_for_a_restart() {
     let (a, b) = pair().await;
-    let requests = b.node.trade.member_requests();
+    let requests = crate::restart::member_requests(&b.node.trade);
     requests.set_paused(true);
     let mut waiting = Box::pin(a.get(1, "echo"));
     assert!(tokio::time::timeout(std::time::Duration::from_millis(100), &mut waiting).await.is_err());

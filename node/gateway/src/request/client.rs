@@ -8,19 +8,15 @@ use std::net::IpAddr;
 
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
-/// The headers that proxies add.
-static PROXY_HEADERS: [HeaderName; 6] = [
-    header::FORWARDED,
-    header::VIA,
-    HeaderName::from_static("x-forwarded-for"),
-    HeaderName::from_static("x-forwarded-host"),
-    HeaderName::from_static("x-forwarded-proto"),
-    HeaderName::from_static("x-real-ip"),
-];
-
 /// Returns whether a proxy has forwarded the request, according to its headers.
 pub(crate) fn came_through_proxy(headers: &HeaderMap) -> bool {
-    headers.keys().any(|name| PROXY_HEADERS.contains(name))
+    // Every request passes here. A match on texts compares their lengths first, and so skips most names at once.
+    headers.keys().map(HeaderName::as_str).any(|name| {
+        matches!(
+            name,
+            "forwarded" | "via" | "x-forwarded-for" | "x-forwarded-host" | "x-forwarded-proto" | "x-real-ip"
+        )
+    })
 }
 
 /// Returns whether a browser reports that a page of another origin initiated the request, for example through a link or

@@ -34,33 +34,50 @@ use crate::tls::Challenges;
 const READY_PATH: &str = "/.pop/ready";
 
 /// Handles an HTTP request. Errors are converted to responses.
-pub(crate) async fn handle(state: Arc<GatewayState>, request: Request<Body>, peer: Peer) -> Response<Body> {
+///
+/// Each hit allocates and copies this future. So it is no `async fn`, which would hold the request twice, and what only other
+/// requests need is boxed.
+pub(crate) fn handle(
+    state: Arc<GatewayState>,
+    request: Request<Body>,
+    peer: Peer,
+) -> impl Future<Output = Response<Body>> {
     let (mut head, body) = request.into_parts();
-    if let Some(challenges) = &state.challenges
-        && let Some(token) = Challenges::requested_token(&head)
-        && let Some(response) = Box::pin(challenges.respond(token, &head)).await
-    {
-        return response;
-    }
-    if head.uri.path() == READY_PATH && matches!(head.method, Method::GET | Method::HEAD) {
-        let response = readiness(state.content.hosts().is_none_or(|hosts| hosts.is_ready()));
-        return if head.method == Method::HEAD { remove_body(response) } else { response };
-    }
-    let visitor = find_visitor(&state, &head, peer.address);
-    let hosted = find_route(&state, &visitor, &head);
-    let route = hosted.as_ref().unwrap_or(&state.own_route);
-    let mut response = match route.filters.on_request(&state.filters, &visitor, &mut head).await {
-        Ok(()) => respond(&state, route, &visitor, &peer, head, body).await,
-        Err(error) if route.is_gateway() => {
-            own_paths::finish(&state, &head, route.refusal(error, &visitor, &head))
+    async move {
+        if let Some(challenges) = &state.challenges
+            && let Some(token) = Challenges::requested_token(&head)
+            && let Some(response) = Box::pin(challenges.respond(token, &head)).await
+        {
+            return response;
         }
-        Err(error) => route.refusal(error, &visitor, &head),
-    };
-    route.filters.on_response(&mut response);
-    if let Some(counters) = &route.counters {
-        response.extensions_mut().insert(Arc::clone(counters));
+        if head.uri.path() == READY_PATH && matches!(head.method, Method::GET | Method::HEAD) {
+            let response = readiness(state.content.hosts().is_none_or(|hosts| hosts.is_ready()));
+            return if head.method == Method::HEAD { remove_body(response) } else { response };
+        }
+        let visitor = find_visitor(&state, &head, peer.address);
+        let hosted = find_route(&state, &visitor, &head);
+        let route = hosted.as_ref().unwrap_or(&state.own_route);
+        let mut response =
+            if let Err(error) = route.filters.on_request(&state.filters, &visitor, &mut head).await {
+                let refusal = route.refusal(error, &visitor, &head);
+                if route.is_gateway() { own_paths::finish(&state, &head, refusal) } else { refusal }
+            } else {
+                let plain = PlainRequest::new(&state, route, &visitor, &peer, &head, &body);
+                if let Some(plain) = &plain
+                    && let Some(response) = plain.respond(&head).await
+                {
+                    response
+                } else {
+                    peer.add_to(&mut head.extensions);
+                    Box::pin(call_target(&state, route, &visitor, plain, head, body)).await
+                }
+            };
+        route.filters.on_response(&mut response);
+        if let Some(counters) = &route.counters {
+            response.extensions_mut().insert(Arc::clone(counters));
+        }
+        response
     }
-    response
 }
 
 /// Returns the counters of the site or zone that a request is for.
@@ -84,25 +101,18 @@ fn find_route(state: &GatewayState, visitor: &Visitor, head: &Parts) -> Option<A
     (!is_peer).then_some(route)
 }
 
-/// Answers a request that the filters have passed, with a prepared response if there is one.
-async fn respond(
+/// Answers a request that the filters have passed, and prepares the response for the next one if it is `plain`.
+async fn call_target(
     state: &Arc<GatewayState>,
-    route: &Arc<Route>,
+    route: &Route,
     visitor: &Visitor,
-    peer: &Peer,
-    mut head: Parts,
+    plain: Option<PlainRequest<'_>>,
+    head: Parts,
     body: Body,
 ) -> Response<Body> {
-    let plain = PlainRequest::new(state, route, visitor, peer, &head, &body);
-    if let Some(plain) = &plain
-        && let Some(response) = plain.respond(&head).await
-    {
-        return response;
-    }
-    peer.add_to(&mut head.extensions);
     let preconditions = plain.as_ref().map(PlainRequest::preconditions);
     let wait = route.counters.as_ref().map(|counters| Wait::for_head(counters, &head, visitor.client));
-    // Boxed, so that the future of a prepared response stays small.
+    // Boxed, so that no target needs the memory of the largest.
     let mut response = match &route.target {
         Target::Site(site) => Box::pin(site::respond(state, site, visitor, head)).await,
         Target::Handler(handler) => {

@@ -2,15 +2,17 @@
 
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use axum::body::Body;
+use futures::future::BoxFuture;
 use http::header::{CONNECTION, RETRY_AFTER, TE};
-use http::{HeaderValue, Request, Response, StatusCode, Version};
+use http::request::Parts;
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
+use hyper::upgrade::OnUpgrade;
 use pop_limiter::{Meter, RemoteEndpoint, client_network};
 use tracing::Instrument;
 
@@ -55,61 +57,91 @@ pub(super) struct RequestContext {
     pub(super) began: Instant,
 }
 
+/// What the server keeps of a request until its response begins.
+struct Exchange {
+    record: Box<RequestRecord>,
+    id: HeaderValue,
+    client: IpAddr,
+    method: Method,
+    accepts_trailers: bool,
+    meter: Option<Meter>,
+    /// The upgrade that the client asks for, if the connection supports it.
+    upgrade: Option<(Upgrade, OnUpgrade)>,
+}
+
 impl RequestContext {
     /// Returns the handler's response to a request, or an error response if the request exceeds a limit. The returned
     /// body records how the response ends.
-    pub(super) async fn respond(
+    ///
+    /// Each hit allocates and copies this future. So it is no `async fn`, which would hold the request several times.
+    pub(super) fn respond(
         self,
         mut request: Request<Incoming>,
         logins: ClientConnection,
-    ) -> Result<Response<ResponseBody>, Infallible> {
-        let upgrade = self.upgrade.as_ref().zip(requested_upgrade(&request));
-        let upgrade = upgrade.map(|(pending, kind)| (pending, kind, hyper::upgrade::on(&mut request)));
+    ) -> impl Future<Output = Result<Response<ResponseBody>, Infallible>> {
+        let upgrade = requested_upgrade(&request).filter(|_| self.upgrade.is_some());
+        let upgrade = upgrade.map(|kind| (kind, hyper::upgrade::on(&mut request)));
         let (mut parts, body) = request.into_parts();
+        let mut exchange = self.begin(&parts, upgrade);
+        // Wrapped before the request can be rejected, so that an unread body is detected in that case, too.
+        let body = request_body::wrap(&mut parts, body, &self.connection_stats, exchange.meter.clone());
+        async move {
+            self.connection_stats.wait_for_response_capacity().await;
+            let response = match self.check_limits(&parts, exchange.client, exchange.upgrade.is_some()) {
+                Ok(permits) => {
+                    exchange.record.set_permits(permits);
+                    let upload = parts.extensions.get::<Arc<UploadState>>().cloned();
+                    let response = self.call_handler(Request::from_parts(parts, body), logins, &exchange);
+                    match upload {
+                        // Boxed, so that other requests do not reserve memory for its timer.
+                        Some(upload) => {
+                            Box::pin(self.watch_upload(response, &upload, &mut exchange.record)).await
+                        }
+                        None => response.await,
+                    }
+                }
+                Err(rejection) => {
+                    // Small, and must be sent even if the traffic cap is reached.
+                    exchange.meter = None;
+                    self.reject(rejection, &parts)
+                }
+            };
+            Ok(self.finish(exchange, response))
+        }
+    }
+
+    fn begin(&self, parts: &Parts, upgrade: Option<(Upgrade, OnUpgrade)>) -> Exchange {
         let state = &self.state;
         let id = state.request_ids.get_or_generate(&parts.headers);
         let client = state.handler.client_address(&parts.headers, self.info.peer.ip());
-        let head = RequestHead { parts: &parts, id: &id, client, began: self.began };
-        let mut record =
+        let head = RequestHead { parts, id: &id, client, began: self.began };
+        let record =
             RequestRecord::new(&state.reporter, &self.connection_stats, self.stream_stats.clone(), head);
-        let accepts_trailers =
-            parts.version == Version::HTTP_11 && has_directive(&parts.headers, &TE, "trailers");
-        let delivery = Delivery { method: parts.method.clone(), accepts_trailers, stop: &state.stop };
-        // Wrapped before the request can be rejected, so that an unread body is detected in that case, too.
-        let mut meter = meter_for(state, client);
-        let body = request_body::wrap(&mut parts, body, &self.connection_stats, meter.clone());
-        self.connection_stats.wait_for_response_capacity().await;
-        let mut response = match self.check_limits(&parts, client, upgrade.is_some()) {
-            Ok(permits) => {
-                record.set_permits(permits);
-                let mut request = Request::from_parts(parts, body);
-                if self.info.is_tls {
-                    request.extensions_mut().insert(RequestTransport { is_tls: true });
-                }
-                let peer = self.peer(logins);
-                if let Some((_, kind, _)) = upgrade {
-                    request.extensions_mut().insert(kind);
-                }
-                match request.extensions().get::<Arc<UploadState>>().cloned() {
-                    // Boxed, so that other requests do not reserve memory for its timer.
-                    Some(upload) => {
-                        Box::pin(self.call_with_upload(request, peer, &id, &upload, &mut record)).await
-                    }
-                    None => self.call_handler(request, peer, &id).await,
-                }
-            }
-            Err(rejection) => {
-                // Small, and must be sent even if the traffic cap is reached.
-                meter = None;
-                let mut response = state.handler.reject(rejection.into());
-                if let Some(counters) = state.handler.find_counters(&parts, self.info.peer.ip()) {
-                    response.extensions_mut().insert(counters);
-                }
-                response
-            }
-        };
+        Exchange {
+            record,
+            id,
+            client,
+            method: parts.method.clone(),
+            accepts_trailers: parts.version == Version::HTTP_11
+                && has_directive(&parts.headers, &TE, "trailers"),
+            meter: meter_for(state, client),
+            upgrade,
+        }
+    }
+
+    fn reject(&self, rejection: Rejection, parts: &Parts) -> Response<Body> {
+        let mut response = self.state.handler.reject(rejection.into());
+        if let Some(counters) = self.state.handler.find_counters(parts, self.info.peer.ip()) {
+            response.extensions_mut().insert(counters);
+        }
+        response
+    }
+
+    /// Adds the server's headers to a response, records its head, and wraps its body.
+    fn finish(self, exchange: Exchange, mut response: Response<Body>) -> Response<ResponseBody> {
+        let Exchange { mut record, id, client, method, accepts_trailers, meter, upgrade } = exchange;
         self.apply_extensions(&response, &mut record);
-        if let Some((pending, kind, stream)) = upgrade
+        if let Some((pending, (kind, stream))) = self.upgrade.as_ref().zip(upgrade)
             && response.extensions().get::<Upgrade>() == Some(&kind)
         {
             record.keep_upgrade_permit();
@@ -117,14 +149,15 @@ impl RequestContext {
             pending.set(AcceptedUpgrade { kind, client, stream, origin: response.extensions_mut().remove() });
         }
         response.headers_mut().insert(X_REQUEST_ID, id);
-        if (self.is_last || state.is_stopping())
+        if (self.is_last || self.state.is_stopping())
             && self.stream_stats.is_none()
             && response.extensions().get::<Upgrade>().is_none()
         {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         record.set_response(&mut response);
-        Ok(ResponseBody::wrap(response, &delivery, self.stream_stats, record, meter))
+        let delivery = Delivery { method, accepts_trailers, stop: &self.state.stop };
+        ResponseBody::wrap(response, &delivery, self.stream_stats, record, meter)
     }
 
     /// Lifts the limits that the handler has declared not to apply to its response.
@@ -148,23 +181,31 @@ impl RequestContext {
     }
 
     /// Calls the handler, in a tracing span with the request ID if spans are enabled.
-    async fn call_handler(&self, request: Request<Body>, peer: Peer, id: &HeaderValue) -> Response<Body> {
-        let span = tracing::debug_span!("request", id = id.to_str().unwrap_or_default());
-        let response = Arc::clone(&self.state.handler).handle(request, peer);
-        if span.is_disabled() { response.await } else { response.instrument(span).await }
+    fn call_handler(
+        &self,
+        mut request: Request<Body>,
+        logins: ClientConnection,
+        exchange: &Exchange,
+    ) -> BoxFuture<'static, Response<Body>> {
+        if self.info.is_tls {
+            request.extensions_mut().insert(RequestTransport { is_tls: true });
+        }
+        if let Some((kind, _)) = exchange.upgrade {
+            request.extensions_mut().insert(kind);
+        }
+        let span = tracing::debug_span!("request", id = exchange.id.to_str().unwrap_or_default());
+        let response = Arc::clone(&self.state.handler).handle(request, self.peer(logins));
+        if span.is_disabled() { response } else { Box::pin(response.instrument(span)) }
     }
 
-    /// Calls the handler for a request with a body. If a slow client keeps the handler of a route waiting, the request counts
-    /// as a connection, and may take any time.
-    async fn call_with_upload(
+    /// Waits for the response to a request with a body. If a slow client keeps the handler of a route waiting, the request
+    /// counts as a connection, and may take any time.
+    async fn watch_upload(
         &self,
-        request: Request<Body>,
-        peer: Peer,
-        id: &HeaderValue,
+        mut response: BoxFuture<'static, Response<Body>>,
         upload: &UploadState,
         record: &mut RequestRecord,
     ) -> Response<Body> {
-        let mut response = pin!(self.call_handler(request, peer, id));
         let mut period = self.state.client_limits.slow_upload_time();
         loop {
             if let Ok(response) = tokio::time::timeout(period, response.as_mut()).await {
@@ -196,7 +237,7 @@ impl RequestContext {
     /// Checks the size of the request head and the traffic cap, and acquires the permits for the request.
     fn check_limits(
         &self,
-        parts: &http::request::Parts,
+        parts: &Parts,
         client: IpAddr,
         is_upgrade: bool,
     ) -> Result<RequestPermits, Rejection> {

@@ -290,3 +290,12 @@ async fn missing_blocks_of_a_prepared_file_are_retrieved_only_for_clients_that_m
     assert_eq!(content.request_count(), 0);
     assert!(get(&state, "GET", &path, &[("range", "bytes=5-")]).await.2 == data[5..]);
 }
+
+/// The allocator takes a slower path above 1 KiB.
+#[tokio::test]
+async fn the_future_of_a_request_is_small() {
+    let response =
+        handle(gateway(MemoryBlocks::new()), request("GET", "/ipfs/bafkqaaa", &[]), Peer::at(LOCAL));
+    assert!(size_of_val(&response) <= 1024, "{}", size_of_val(&response));
+    assert_eq!(response.await.status(), StatusCode::OK);
+}

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt, stream};
 use http::StatusCode;
 use hyper::body::Body as _;
 use pop_gateway::hosts::Body;
@@ -81,11 +81,7 @@ impl Buffers {
         if length == Some(0) {
             return Ok(Upload { body: Body::empty(), length });
         }
-        let pieces = stream::unfold(spool, |mut spool| async move {
-            let piece = spool.next_piece().await;
-            Some((piece, spool))
-        });
-        Ok(Upload { body: Body::new(SpooledBody::new(pieces.boxed(), length.or(declared))), length })
+        Ok(Upload { body: into_body(spool, length.or(declared)), length })
     }
 
     /// Returns the same body, which a task reads at the pace of the origin. Dropping the result ends the task.
@@ -94,7 +90,12 @@ impl Buffers {
             return body;
         }
         let declared = body.size_hint().exact();
-        let spool = Spool::new(Arc::clone(&self.disk), zone, body);
+        let mut spool = Spool::new(Arc::clone(&self.disk), zone, body);
+        // A short page has arrived with its head. Without a task, it also leaves in the same write.
+        while spool.is_receiving() && !spool.is_memory_full() && spool.receive().now_or_never().is_some() {}
+        if spool.whole_length().is_some() {
+            return into_body(spool, declared);
+        }
         let (sender, mut receiver) = mpsc::channel(1);
         let stop = self.stop.clone();
         self.tasks.spawn(async move {
@@ -108,6 +109,15 @@ impl Buffers {
         let pieces = stream::poll_fn(move |context| receiver.poll_recv(context));
         Body::new(SpooledBody::new(pieces.boxed(), declared))
     }
+}
+
+/// Returns a body that empties the spool at the pace of its reader.
+fn into_body(spool: Spool, length: Option<u64>) -> Body {
+    let pieces = stream::unfold(spool, |mut spool| async move {
+        let piece = spool.next_piece().await;
+        Some((piece, spool))
+    });
+    Body::new(SpooledBody::new(pieces.boxed(), length))
 }
 
 /// Fills the spool from the origin and empties it to the client, until the client has the last piece or has left.

@@ -166,6 +166,14 @@ async fn an_error_of_the_origin_follows_its_data() {
 }
 
 #[tokio::test]
+async fn a_page_that_has_arrived_needs_no_task() {
+    let buffers = buffers(LIMITS);
+    let body = buffers.read_ahead(1, whole_body(b"page"));
+    assert!(buffers.tasks.is_empty());
+    assert_eq!(read(body).await, b"page");
+}
+
+#[tokio::test]
 async fn the_client_gets_each_byte_while_the_origin_is_silent() {
     let buffers = buffers(LIMITS);
     let (_feed, body) = open_body(b"a");

@@ -1,12 +1,14 @@
 //! HTTP/1.1 connections to origins, and those among them that wait for a request.
 
 use std::collections::{HashMap, VecDeque};
+use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use http::uri::PathAndQuery;
 use http::{HeaderMap, Request, Response, header};
 use hyper::body::Incoming;
+use hyper::client::conn::TrySendError;
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
@@ -28,6 +30,9 @@ const JUST_USED: Duration = Duration::from_secs(1);
 const EXPIRY_PERIOD: Duration = Duration::from_secs(1);
 /// The number of header lines of a response.
 const MAX_HEADERS: usize = 1000;
+
+/// The head of the response to a request, or the error with the request if none of it was written.
+pub(super) type SendResult = Result<Response<Incoming>, TrySendError<Request<Body>>>;
 
 /// An open connection. Dropping it closes the connection after its response.
 pub(super) struct Http1Connection {
@@ -54,9 +59,14 @@ struct IdleState {
 }
 
 impl Http1Connection {
-    /// Opens a connection. Cancel safe.
-    pub(super) async fn open(dialer: &Dialer, server: &OriginServer) -> Result<Self, SendError> {
-        let Dialed { stream, reach } = dialer.dial(server).await?;
+    /// Opens a connection, and sends its first request. If the future is dropped, the connection is closed.
+    pub(super) async fn open(
+        dialer: &Dialer,
+        server: &OriginServer,
+        request: Request<Body>,
+    ) -> Result<(Self, SendResult), SendError> {
+        // Boxed, so that a request that waits for its response does not keep the memory of the handshake.
+        let Dialed { stream, reach } = Box::pin(dialer.dial(server)).await?;
         let stream = TokioIo::new(ShortReads::new(TokioIo::new(stream), dialer.buffer_size));
         let (mut sender, driver) = Builder::new()
             .max_buf_size(MAX_BUFFER)
@@ -67,10 +77,26 @@ impl Http1Connection {
             .handshake(stream)
             .await
             .map_err(SendError::unsent)?;
-        // The task ends with the connection.
-        tokio::spawn(driver.with_upgrades());
-        sender.ready().await.map_err(SendError::unsent)?;
-        Ok(Self { sender, reach, answered: Instant::now(), announced: None })
+        // The connection gets a task only if it outlasts the head. Each change of tasks can wake a thread, which an origin
+        // that closes after each response, like gunicorn, would cost on every request.
+        let mut driver = Box::pin(driver.with_upgrades());
+        let result = {
+            let mut head = pin!(sender.try_send_request(request));
+            tokio::select! {
+                biased;
+                _ = &mut driver => {
+                    // This fails a request that the connection has not taken.
+                    drop(driver);
+                    head.await
+                }
+                result = &mut head => {
+                    // The task ends with the connection.
+                    tokio::spawn(driver);
+                    result
+                }
+            }
+        };
+        Ok((Self { sender, reach, answered: Instant::now(), announced: None }, result))
     }
 
     /// Notes the head of a response, and returns the response with its [`Reach`].
@@ -111,6 +137,9 @@ impl IdleConnections {
 
     /// Keeps a connection from the end of its response on.
     pub(super) fn keep(self: &Arc<Self>, server: OriginServer, mut connection: Http1Connection) {
+        if connection.sender.is_closed() {
+            return;
+        }
         if connection.sender.is_ready() {
             self.insert(server, connection);
             return;

@@ -142,11 +142,13 @@ impl ConnectionPool {
                 None => None,
             };
             let is_new = kept.is_none();
-            let mut connection = match kept {
-                Some(connection) => connection,
-                None => Box::pin(Http1Connection::open(&self.dialer, &server)).await?,
+            let (mut connection, sent) = match kept {
+                Some(mut connection) => {
+                    let sent = connection.sender.try_send_request(request).await;
+                    (connection, sent)
+                }
+                None => Box::pin(Http1Connection::open(&self.dialer, &server, request)).await?,
             };
-            let sent = connection.sender.try_send_request(request).await;
             let mut error = match sent {
                 Ok(response) => {
                     let response = connection.on_response(response);

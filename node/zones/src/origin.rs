@@ -202,6 +202,7 @@ async fn try_origins(
     let zone = &request.zone;
     let is_read = body.is_none();
     let body = RequestBody::new(body.unwrap_or_default());
+    checks::wait_for_first_checks(zone).await;
     let mut turns = Turns::new(request, &origins.login_origins, is_read);
     let mut outcome = Err(Failure::Unreachable);
     // The operator must see it if several origins fail.

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use http::StatusCode;
 use parking_lot::Mutex;
 use pop_rpc::OriginCause;
+use tokio_util::sync::CancellationToken;
 
 use crate::burst_queue::BurstQueue;
 use crate::failed_pages::FailedPages;
@@ -22,6 +23,8 @@ const MEMBER_PAUSE: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(crate) struct ZoneState {
     pub(crate) failover: Mutex<Failover>,
+    /// Cancelled when requests need not wait for the first checks of a pool any longer.
+    pub(crate) first_checks: CancellationToken,
     pub(crate) health: Mutex<OriginHealth>,
     pub(crate) burst: Arc<BurstQueue>,
     /// The number of the last requests to the origin that have all failed.
@@ -98,6 +101,7 @@ impl ZoneState {
     pub(crate) fn new(origins: usize) -> Self {
         Self {
             failover: Mutex::new(Failover::new(origins)),
+            first_checks: CancellationToken::new(),
             holders_missing: Mutex::default(),
             health: Mutex::default(),
             burst: Arc::default(),

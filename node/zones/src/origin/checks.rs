@@ -20,6 +20,18 @@ use crate::zone::{ActiveZone, OriginHost};
 /// How long a check waits for the head of a response.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long requests wait for the first checks of a zone.
+const FIRST_WAIT: Duration = Duration::from_millis(500);
+
+/// Waits briefly for the first checks of a zone that has any, because a start does not know which origins are out. Cancel safe.
+pub(super) async fn wait_for_first_checks(zone: &ActiveZone) {
+    let first_checks = &zone.state.first_checks;
+    if zone.is_checked() && !first_checks.is_cancelled() {
+        let _ = Box::pin(tokio::time::timeout(FIRST_WAIT, first_checks.cancelled())).await;
+        first_checks.cancel();
+    }
+}
+
 /// Checks all origins of a zone at once, and names those that fail in its last error. Cancel safe.
 pub(crate) async fn check_origins(origins: Arc<OriginClient>, zone: Arc<ActiveZone>) {
     let name = zone.config.name().trim_start_matches("*.");
@@ -32,6 +44,7 @@ pub(crate) async fn check_origins(origins: Arc<OriginClient>, zone: Arc<ActiveZo
         checks.push(check_and_record(&client, &zone, index, origin, &head));
     }
     let errors: Vec<NoResponse> = join_all(checks).await.into_iter().flatten().collect();
+    zone.state.first_checks.cancel();
     if let Some(first) = errors.first() {
         let messages: Vec<_> = errors.iter().map(|error| error.message.as_str()).collect();
         report(&zone, first.cause, messages.join("; "));

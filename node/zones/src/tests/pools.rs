@@ -144,6 +144,14 @@ async fn a_change_that_gets_503_is_not_repeated() {
 }
 
 #[tokio::test]
+async fn the_first_request_waits_for_the_first_checks() {
+    let ([first, _second], node) = start("'balance': true, 'health_path': '/up'").await;
+    first.answer_with(500);
+    let (names, ()) = tokio::join!(biased; names(&node, "POST /", ""), node.zones.check_all_origins());
+    assert_eq!(names, "second second second second");
+}
+
+#[tokio::test]
 async fn without_checks_every_status_is_a_response() {
     let ([first, second], node) = start("'timeout': '1m'").await;
     first.answer_with(503);

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,8 +18,10 @@ use tokio::time::{Instant, timeout, timeout_at};
 pub const MAX_BURST: usize = 768;
 /// How long a request counts.
 const COUNTED: Duration = Duration::from_secs(1);
-/// The wait after which a request begins in any case.
-const MAX_WAIT: Duration = Duration::from_secs(5);
+/// The wait after which a request begins out of turn, unless its zone would refuse it.
+const WAIT: Duration = Duration::from_secs(5);
+/// The number of such waits after which it tries in any case.
+const MAX_WAITS: u32 = 4;
 
 /// The requests of a zone that have just begun, and those that wait for them.
 #[derive(Debug, Default)]
@@ -60,9 +63,15 @@ impl BurstQueue {
         may_begin.then(|| self.add(&mut young, network))
     }
 
-    /// Waits for a permit, in the order of the calls, but not for long. Cancel safe.
-    pub(crate) async fn acquire(self: &Arc<Self>, limit: usize, client: Option<IpAddr>) -> BurstPermit {
-        let in_turn = async {
+    /// Waits for a permit, in the order of the calls, but not for long. `has_share` says whether the zone would admit the
+    /// request now. Cancel safe.
+    pub(crate) async fn acquire(
+        self: &Arc<Self>,
+        limit: usize,
+        client: Option<IpAddr>,
+        has_share: impl Fn() -> bool,
+    ) -> BurstPermit {
+        let mut in_turn = pin!(async {
             let _head = self.head.lock().await;
             loop {
                 if let Some(permit) = self.try_acquire(limit, client) {
@@ -71,9 +80,15 @@ impl BurstQueue {
                 let oldest = self.young.lock().by_number.values().next().map(|request| request.counts_until);
                 let _ = timeout_at(oldest.unwrap_or_else(Instant::now), self.has_room.notified()).await;
             }
-        };
-        let permit = timeout(MAX_WAIT, in_turn).await;
-        permit.unwrap_or_else(|_| self.add(&mut self.young.lock(), client.map(client_network)))
+        });
+        for _ in 0..MAX_WAITS {
+            match timeout(WAIT, &mut in_turn).await {
+                Ok(permit) => return permit,
+                Err(_) if has_share() => break,
+                Err(_) => {}
+            }
+        }
+        self.add(&mut self.young.lock(), client.map(client_network))
     }
 
     fn add(self: &Arc<Self>, young: &mut YoungRequests, network: Option<IpAddr>) -> BurstPermit {
@@ -127,18 +142,21 @@ mod tests {
         assert!(queue.try_acquire(1, client(1)).is_none());
         assert!(queue.try_acquire(1, client(0)).is_none());
         assert!(queue.try_acquire(1, client(2)).is_some());
-        let mut waiting = Box::pin(queue.acquire(1, client(1)));
+        let mut waiting = Box::pin(queue.acquire(1, client(1), || true));
         assert!(waiting.as_mut().now_or_never().is_none());
         drop(first);
         assert!(waiting.now_or_never().is_some());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn slow_requests_delay_others_by_a_second_each_and_by_five_at_most() {
-        let queue = Arc::<BurstQueue>::default();
-        let start = Instant::now();
-        let begin = async || (queue.acquire(1, client(1)).await, start.elapsed().as_secs());
-        let begun = join_all((0..8).map(|_| begin())).await;
-        assert_eq!(Vec::from_iter(begun.iter().map(|(_, waited)| *waited)), [0, 1, 2, 3, 4, 5, 5, 5]);
+    async fn slow_requests_delay_others_by_a_second_each_and_longer_only_instead_of_a_refusal() {
+        for (has_share, longest) in [(true, 5), (false, 20)] {
+            let queue = Arc::<BurstQueue>::default();
+            let start = Instant::now();
+            let begin = async || (queue.acquire(1, client(1), || has_share).await, start.elapsed().as_secs());
+            let begun = join_all((0..24).map(|_| begin())).await;
+            let expected = Vec::from_iter((0..24).map(|place| place.min(longest)));
+            assert_eq!(Vec::from_iter(begun.iter().map(|(_, waited)| *waited)), expected);
+        }
     }
 }

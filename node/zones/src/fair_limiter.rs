@@ -84,6 +84,11 @@ impl FairLimiter {
         let state = Mutex::new(PermitState::Held);
         Some(FairPermit { limiter: self.clone(), zone, client, state, guards: Mutex::new(0) })
     }
+
+    /// Returns whether [`Self::try_acquire_for`] would return a permit.
+    pub(crate) fn has_room(&self, zone: u64, client: Option<IpAddr>) -> bool {
+        self.0.lock().has_room(zone, client.map(client_network))
+    }
 }
 
 impl HeldPermits {

@@ -145,9 +145,10 @@ impl Upstream {
         let limit = self.burst.load(Ordering::Relaxed);
         let at_once = queue.try_acquire(limit, request.client);
         let has_waited = at_once.is_none();
+        let has_share = || self.requests.has_room(request.zone.id, request.client);
         let permit = match at_once {
             Some(permit) => permit,
-            None => Box::pin(queue.acquire(limit, request.client)).await,
+            None => Box::pin(queue.acquire(limit, request.client, has_share)).await,
         };
         request.burst_permit.get_or_init(|| Arc::new(permit));
         has_waited

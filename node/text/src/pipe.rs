@@ -6,8 +6,8 @@ use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::Duration;
 
-/// `O_NONBLOCK` of Linux, or of macOS and the BSDs. The standard library does not name it.
-const NONBLOCK: i32 = if cfg!(target_os = "linux") { 0o4000 } else { 0o4 };
+use rustix::fs::OFlags;
+
 /// The pause between two attempts to read.
 const INTERVAL: Duration = Duration::from_millis(5);
 /// How long a pipe may be without a writer, unless it has a secret for the start. Commands that check the settings wait too.
@@ -29,8 +29,8 @@ impl Wait {
     /// Opens a file without waiting for a writer. A regular file needs no [`Wait`].
     pub(crate) fn open(path: &Path, writer_timeout: Duration) -> io::Result<(File, Option<Self>)> {
         // With the flag, a regular file cannot be opened while a file server has a lease on it.
-        let flags = if path.is_file() { 0 } else { NONBLOCK };
-        let file = File::options().read(true).custom_flags(flags).open(path)?;
+        let flags = if path.is_file() { OFlags::empty() } else { OFlags::NONBLOCK };
+        let file = File::options().read(true).custom_flags(flags.bits().cast_signed()).open(path)?;
         let kind = file.metadata()?.file_type();
         // Only a pipe with a name can get another writer, and not one of a shell, like `/dev/fd/63`.
         let writer_timeout =

@@ -97,7 +97,8 @@ impl Config {
         !self.price.is_free() && self.chain == ChainChoice::Local && self.chain_listen.is_none()
     }
 
-    /// Returns the key and a warning for each setting that differs from its default, but belongs to a feature that is off.
+    /// Returns the key and a warning for each setting that differs from its default, but belongs to a feature that is off
+    /// or can never work.
     pub(super) fn idle_settings(&self) -> Vec<(&'static str, String)> {
         let has_rate = self.up_limit.is_some() || self.down_limit.is_some();
         let features: [(&[&str], bool, &str); 7] = [
@@ -131,7 +132,8 @@ impl Config {
             let is_idle = !self.has_same_value(&defaults, key) && !is_used_elsewhere(key);
             is_idle.then(|| (key, format!("{key} ({}) has no effect without {needs}", self.origin(key))))
         };
-        SETTINGS.iter().map(|setting| setting.key).filter_map(warning).collect()
+        let unusable = self.check_acme_directory().err().map(|error| ("acme_directory", error.to_string()));
+        SETTINGS.iter().map(|setting| setting.key).filter_map(warning).chain(unusable).collect()
     }
 
     /// Checks that all settings are set on which others depend.

@@ -8,6 +8,7 @@
 //! `POP_*` variables that match no setting are ignored, because some have other uses (`POP_REPO`,
 //! `POP_WALLET_PASSPHRASE`). One that differs from a setting in a single letter causes a warning.
 
+mod acme_directory;
 mod alert_url;
 mod check;
 mod document;
@@ -483,6 +484,7 @@ pub mod internal {
     use crate::layer::Layers;
     use crate::{Config, ConfigError, SettingInfo, document};
 
+    pub use crate::acme_directory::check_new_acme_directory;
     pub use crate::check::check_new_files;
     pub use crate::repo::restore_marker::RestoreMarker;
     pub use crate::zone::{find_zone, matches_wildcard, socket_path};

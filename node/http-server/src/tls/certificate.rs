@@ -5,13 +5,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use pop_text::internal::read_file;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use x509_parser::extensions::GeneralName;
 
-use super::{TlsError, invalid_content};
+use super::{MAX_FILE, TlsError, invalid_content};
 
 /// The remaining validity below which a certificate causes a warning.
 const EXPIRY_WARNING: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -91,6 +92,30 @@ impl Certificate {
                 error => invalid_content(key.path, format!("the key cannot be used: {error}")),
             })?;
         Ok(Self { key: Arc::new(certified), valid_from, valid_until, names })
+    }
+
+    /// Reads a certificate chain and its key from files. Blocks the thread.
+    ///
+    /// # Errors
+    /// A file cannot be read or is invalid.
+    pub fn read(chain: &Path, key: &Path, provider: &CryptoProvider) -> Result<Self, TlsError> {
+        let chain_pem = read_file(chain, MAX_FILE)?;
+        let key_pem = read_file(key, MAX_FILE)?;
+        Self::parse(PemFile::new(chain, &chain_pem), PemFile::new(key, &key_pem), provider)
+    }
+
+    /// Returns whether `now` is within the validity.
+    pub fn is_valid(&self, now: SystemTime) -> bool {
+        (self.valid_from..self.valid_until).contains(&now)
+    }
+
+    /// Checks that `now` is within the validity of the certificate, which is from the file `chain`.
+    ///
+    /// # Errors
+    /// The certificate is expired or not yet valid.
+    pub fn check_validity(&self, chain: &Path, now: SystemTime) -> Result<(), TlsError> {
+        let reason = self.validity_warning(now).filter(|_| !self.is_valid(now));
+        reason.map_or(Ok(()), |reason| Err(invalid_content(chain, reason)))
     }
 
     /// Returns whether the certificate is for a name in lower case or an IP address.

@@ -1,22 +1,21 @@
 //! A certificate from files, which are reloaded when they change.
 //!
 //! Tools write the certificate and the key one after the other, so errors are reported only if they persist. The loaded
-//! certificate stays in use until there is a valid new pair.
+//! certificate stays in use until there is a valid new pair. A pair that is expired or not yet valid waits while the loaded
+//! certificate is valid.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use pop_text::internal::{
-    ReloadPolicy, ReloadResult, ReloadingFile, error_chain, is_world_accessible, read_file,
-};
+use pop_text::internal::{ReloadPolicy, ReloadResult, ReloadingFile, error_chain, is_world_accessible};
 use rustls::crypto::CryptoProvider;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
-use super::certificate::{Certificate, PemFile};
+use super::TlsError;
+use super::certificate::Certificate;
 use super::certificate_store::CertificateStore;
-use super::{MAX_FILE, TlsError};
 
 /// The interval between checks for changed files.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -34,6 +33,8 @@ pub struct CertificateFiles {
     store: Arc<CertificateStore>,
     on_problem: ProblemReport,
     certificate: Certificate,
+    /// A newer certificate that was outside of its validity when it was read.
+    waiting: Option<Certificate>,
     warned: Option<SystemTime>,
 }
 
@@ -57,7 +58,7 @@ impl CertificateFiles {
         }
         store.set_certificate(certificate.clone());
         info!(names = certificate.names.join(" "), "certificate loaded");
-        Ok(Self { files, provider, store, on_problem, certificate, warned: None })
+        Ok(Self { files, provider, store, on_problem, certificate, waiting: None, warned: None })
     }
 
     /// Checks the certificate files for changes until `stop` is cancelled.
@@ -86,7 +87,7 @@ impl CertificateFiles {
 
     /// Checks the certificate files once, and logs the result and any warning about the validity.
     fn check_and_log(&mut self, now: SystemTime) {
-        match self.reload_if_changed() {
+        match self.reload_at(now) {
             ReloadResult::Unchanged | ReloadResult::Pending => {}
             ReloadResult::Loaded(()) => {
                 info!(names = self.certificate.names.join(" "), "new certificate loaded")
@@ -109,21 +110,47 @@ impl CertificateFiles {
 
     /// Checks the certificate files once. If they have changed, loads the certificate and uses it for new handshakes.
     pub fn reload_if_changed(&mut self) -> ReloadResult<(), TlsError> {
+        self.reload_at(SystemTime::now())
+    }
+
+    /// Does the work of [`Self::reload_if_changed`] at the time `now`.
+    pub(super) fn reload_at(&mut self, now: SystemTime) -> ReloadResult<(), TlsError> {
+        let is_working = self.certificate.is_valid(now);
         match self.files.check(|paths| read_certificate(paths, &self.provider)) {
-            ReloadResult::Unchanged => ReloadResult::Unchanged,
+            ReloadResult::Unchanged => match self.waiting.take_if(|next| !is_working || next.is_valid(now)) {
+                Some(next) => self.replace(next),
+                None => ReloadResult::Unchanged,
+            },
             ReloadResult::Pending => ReloadResult::Pending,
-            ReloadResult::Failed(error) => {
-                let reason = format!("the new certificate files cannot be used: {}", error_chain(&error));
-                self.report(Some(&reason));
-                ReloadResult::Failed(error)
-            }
-            ReloadResult::Loaded(certificate) => {
-                self.report(None);
-                self.store.set_certificate(certificate.clone());
-                (self.certificate, self.warned) = (certificate, None);
-                ReloadResult::Loaded(())
-            }
+            ReloadResult::Failed(error) => self.refuse(error),
+            ReloadResult::Loaded(next) => match next.check_validity(self.files.path(), now) {
+                Err(error) if is_working => {
+                    self.waiting = Some(next);
+                    self.refuse(error)
+                }
+                Ok(()) | Err(_) => self.replace(next),
+            },
         }
+    }
+
+    /// Uses `next` for new handshakes.
+    fn replace(&mut self, next: Certificate) -> ReloadResult<(), TlsError> {
+        let lost: Vec<_> = self.certificate.names.iter().filter(|name| !next.covers(name)).collect();
+        if !lost.is_empty() {
+            warn!(file = %self.files.path().display(), names = ?lost, "the new certificate lacks names of the old one");
+        }
+        self.report(None);
+        self.store.set_certificate(next.clone());
+        self.certificate = next;
+        self.waiting = None;
+        self.warned = None;
+        ReloadResult::Loaded(())
+    }
+
+    /// Reports why the current certificate stays.
+    fn refuse(&self, error: TlsError) -> ReloadResult<(), TlsError> {
+        self.report(Some(&format!("the new certificate files cannot be used: {}", error_chain(&error))));
+        ReloadResult::Failed(error)
     }
 
     /// Sets or removes the problem of all names of the current certificate.
@@ -134,7 +161,5 @@ impl CertificateFiles {
 
 /// Reads the certificate file and the key file.
 fn read_certificate([chain, key]: &[PathBuf; 2], provider: &CryptoProvider) -> Result<Certificate, TlsError> {
-    let (chain_pem, key_pem) = (read_file(chain, MAX_FILE)?, read_file(key, MAX_FILE)?);
-    let chain = PemFile::new(chain, &chain_pem);
-    Certificate::parse(chain, PemFile::new(key, &key_pem), provider)
+    Certificate::read(chain, key, provider)
 }

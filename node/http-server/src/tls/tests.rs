@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use pop_text::internal::error_chain;
+use pop_text::internal::{ReloadResult, error_chain};
 use rcgen::{CertificateParams, KeyPair};
 use tempfile::TempDir;
 
@@ -94,6 +94,39 @@ fn an_expired_certificate_is_used_with_a_warning() {
     assert!(loaded.validity_warning(day(55)).unwrap().contains("expires on"));
     assert!(loaded.validity_warning(day(60)).unwrap().contains("expired on"));
     assert!(loaded.validity_warning(SystemTime::UNIX_EPOCH).unwrap().contains("not valid before"));
+}
+
+#[test]
+fn new_files_outside_of_their_validity_wait_while_the_certificate_is_valid() {
+    let start = |year| rcgen::date_time_ymd(year, 1, 1);
+    let valid = |from, until| {
+        test_certificate(|params| {
+            params.not_before = start(from);
+            params.not_after = start(until);
+        })
+    };
+    // The old certificate is valid from 2010 to 2020, and the files change in 2012.
+    for (from, until, cause, used_in) in
+        [(2001, 2002, "expired on", 2020), (2015, 2030, "not valid before", 2015)]
+    {
+        let files = Files::of(&valid(2010, 2020));
+        let store = Arc::new(CertificateStore::default());
+        let chain = files.chain();
+        let key = files.key();
+        let mut watched =
+            CertificateFiles::load(&chain, &key, crypto_provider(), Arc::clone(&store), Box::new(|_, _| ()))
+                .unwrap();
+        let served_until = || store.certificate_for(None).unwrap().valid_until;
+        let next = Files::of(&valid(from, until));
+        std::fs::rename(next.chain(), chain).unwrap();
+        std::fs::rename(next.key(), key).unwrap();
+        let ReloadResult::Failed(error) = watched.reload_at(start(2012).into()) else { panic!("{cause}") };
+        assert!(error.to_string().contains(cause), "{error}");
+        assert!(matches!(watched.reload_at(start(2014).into()), ReloadResult::Unchanged));
+        assert_eq!(served_until(), SystemTime::from(start(2020)));
+        assert!(matches!(watched.reload_at(start(used_in).into()), ReloadResult::Loaded(())));
+        assert_eq!(served_until(), SystemTime::from(start(until)));
+    }
 }
 
 #[test]

@@ -3,9 +3,9 @@
 use std::time::{Duration, SystemTime};
 
 use pop_config::Config;
-use pop_gateway::internal::hold_orders;
-use pop_gateway::{CertificateState as State, CertificateStatus, Certificates};
-use pop_rpc::{CertificateEntry, CertificateState, Error, ErrorCode, Finding, Result};
+use pop_gateway::internal::{check_replacement, hold_orders};
+use pop_gateway::{CertificateState as State, CertificateStatus, Certificates, TlsError};
+use pop_rpc::{CertificateEntry, CertificateState, CheckStatus, Error, ErrorCode, Finding, Result};
 use pop_task::unix_seconds;
 use tokio::time::{sleep, timeout};
 
@@ -20,6 +20,8 @@ const ROUTING_DELAY: Duration = Duration::from_secs(8);
 /// The longest wait for a node to become ready. One that never does may still be reachable.
 const MAX_READY_WAIT: Duration = Duration::from_secs(60);
 const READY_INTERVAL: Duration = Duration::from_millis(500);
+/// The number of names that a warning spells out, so that it stays readable.
+const MAX_SHOWN_NAMES: usize = 5;
 
 /// Delays the first orders of a node with probes until a load balancer can pass the authority's connections to it. A failed
 /// validation would cost minutes.
@@ -83,6 +85,40 @@ pub(crate) fn list_files(config: &Config) -> Vec<CertificateEntry> {
     let files = config.tls_cert_file.as_ref().zip(config.tls_key_file.as_ref());
     let statuses = files.and_then(|(chain, key)| pop_gateway::check_certificate_files(chain, key).ok());
     statuses.into_iter().flatten().map(to_entry).collect()
+}
+
+/// Checks that the settings `next` do not replace a valid certificate by one that is expired or not yet valid. Blocks the thread.
+pub(crate) fn check_next(node: &NodeState, next: &Config) -> Result<()> {
+    find_lost_names(node, next).map(drop).map_err(|error| {
+        Error::of(ErrorCode::Usage, &error).with_hint(
+            "the node keeps its certificate; put a valid one in tls_cert_file, or check the clock of this machine",
+        )
+    })
+}
+
+/// Returns a warning if the settings `next` take the certificate from names that have one. Blocks the thread.
+pub(crate) fn lost_names_warning(node: &NodeState, next: &Config) -> Option<Finding> {
+    let lost = find_lost_names(node, next).ok().filter(|lost| !lost.is_empty())?;
+    let (shown, others) = lost.split_at(lost.len().min(MAX_SHOWN_NAMES));
+    let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    Some(Finding {
+        check: "https".to_owned(),
+        status: CheckStatus::Warning,
+        message: format!(
+            "the new certificate in tls_cert_file lacks {}{more}, so HTTPS visitors of these names will fail",
+            shown.join(", ")
+        ),
+        next_step: Some("if the names are still in use, set a certificate that covers them".to_owned()),
+    })
+}
+
+/// Compares the certificate files of `next` with the certificates in use. Blocks the thread.
+fn find_lost_names(node: &NodeState, next: &Config) -> std::result::Result<Vec<String>, TlsError> {
+    let files = next.tls_cert_file.as_ref().zip(next.tls_key_file.as_ref());
+    // A pipe would make the caller wait, and lose its content.
+    let files = files.filter(|(chain, key)| chain.is_file() && key.is_file());
+    let Some((current, (chain, key))) = node.certificates.get().zip(files) else { return Ok(Vec::new()) };
+    check_replacement(&current, chain, key)
 }
 
 fn to_entry(status: CertificateStatus) -> CertificateEntry {

@@ -14,10 +14,13 @@ use crate::problems;
 /// Checks the settings that a restart would use, and the sites and zones. Cancel safe.
 pub(crate) async fn check_all(node: &NodeState) -> Vec<Finding> {
     let config = node.settings.borrow().clone();
-    let repo = node.repo.clone();
+    let checked = node.clone();
     let check = move || {
-        let next = config.reload(&repo, |_, _| false).map(|change| change.next);
-        next.unwrap_or(config).settings_without_effect(&repo)
+        let next = config.reload(&checked.repo, |_, _| false).map(|change| change.next);
+        let next = next.unwrap_or(config);
+        let mut findings = next.settings_without_effect(&checked.repo);
+        findings.extend(crate::certificates::lost_names_warning(&checked, &next));
+        findings
     };
     // Fails only if the node is stopping.
     let mut findings = node.pool.run(check).await.unwrap_or_default();

@@ -129,6 +129,9 @@ async fn check(context: &Context) -> Result<(), Error> {
             local?;
         }
         verdict?;
+        if let Ok(client) = Client::open(&context.repo).await {
+            reload::warn_of_lost_names(&client, context).await;
+        }
     } else if let Err(error) = pop_node::internal::check_resources(&context.repo, &local?) {
         // The node may start later, as another user or on another machine.
         let message = format!("a start by this user would fail: {}; {}", daemon_error(&error), error.hint());

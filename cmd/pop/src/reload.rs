@@ -1,5 +1,7 @@
 //! `reload`: makes the daemon apply the changes of `config.toml`.
 
+use std::time::Duration;
+
 use pop_rpc::internal::is_starting;
 use pop_rpc::{Client, Error, ErrorCode, Finding, NoParams, ReloadResult};
 
@@ -9,6 +11,11 @@ use crate::errors::{commands_with_repo, daemon_error};
 use crate::output::{fields, print_note, print_warning};
 use crate::paths::command_for;
 use crate::released::is_unknown_call;
+
+/// The daemon's check for names that new certificate files lack.
+const LOST_NAMES: &str = "https";
+/// The longest wait for that check. It needs the daemon's pool, which may wait for a disk that only a restart brings back.
+const LOST_NAMES_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns whether the daemon could start with the file. Returns `None` if none runs, or if its version cannot tell.
 pub(crate) async fn ask_daemon(context: &Context) -> Option<Result<(), Error>> {
@@ -22,6 +29,7 @@ pub(crate) async fn ask_daemon(context: &Context) -> Option<Result<(), Error>> {
 /// Runs `pop reload`.
 pub(crate) async fn run(context: &Context) -> Result<(), Error> {
     let client = client::connect(&context.repo).await?;
+    warn_of_lost_names(&client, context).await;
     let result = client.reload(NoParams {}).await?;
     if let Some(Err(error)) = ask_daemon(context).await {
         // The daemon applies changed zones also from a file that it refuses. Without such a change, it says so.
@@ -36,7 +44,7 @@ pub(crate) async fn run(context: &Context) -> Result<(), Error> {
         );
     }
     context.output.show(&result, |result| text(result, context));
-    warn_of_no_effect(&client, |_| true, context).await;
+    warn_of_no_effect(&client, |check| check != LOST_NAMES, context).await;
     Ok(())
 }
 
@@ -49,6 +57,7 @@ pub(crate) async fn after_change(keys: &[&str], context: &Context) -> Option<Rel
     let reloaded = async {
         // A daemon that is starting has already read the file.
         let client = if is_starting(repo) { client::connect(repo).await } else { Client::open(repo).await }?;
+        warn_of_lost_names(&client, context).await;
         Ok::<_, Error>((client.reload(NoParams {}).await?, client))
     };
     let is_concerned = |check: &str| keys.contains(&check) || (check == "sites" && keys.contains(&"zones"));
@@ -89,6 +98,12 @@ pub(crate) async fn warn_of_other_settings(context: &Context) {
     if let Some(Err(error)) = ask_daemon(context).await {
         warn_of_refusal("the zones are applied, but another setting cannot be used", &error, context);
     }
+}
+
+/// Warns of names that new certificate files lack. The daemon can tell that only until it uses the files.
+pub(crate) async fn warn_of_lost_names(client: &Client, context: &Context) {
+    let warning = warn_of_no_effect(client, |check| check == LOST_NAMES, context);
+    let _ = tokio::time::timeout(LOST_NAMES_TIMEOUT, warning).await;
 }
 
 /// Prints why the daemon does not take the file, and the next step.

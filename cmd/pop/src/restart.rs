@@ -41,6 +41,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(10);
 /// Runs `pop restart`.
 pub(crate) async fn run(context: &Context) -> Result<(), Error> {
     let daemon = RunningDaemon::find(&context.repo).await?;
+    crate::reload::warn_of_lost_names(&daemon.client, context).await;
     check_settings(&daemon.client, context).await?;
     let pong = daemon.restart(&context.repo).await?;
     client::check_no_fallback(&context.repo, daemon.pid)?;

@@ -163,5 +163,5 @@ pub mod internal {
     };
     pub use crate::tail::Tail;
     pub use crate::tls::sharing::{CertificatePeers, CertificateSharing};
-    pub use crate::tls::status::{certificate_sharing, hold_orders};
+    pub use crate::tls::status::{certificate_sharing, check_replacement, hold_orders};
 }

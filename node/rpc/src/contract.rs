@@ -299,7 +299,7 @@ contract! {
         chain_advance = "pop_chainAdvance", ChainAdvanceParams => ChainInfo;
         /// Returns the configuration of the daemon.
         config_show = "pop_configShow", NoParams => EffectiveConfig;
-        /// Returns the settings, sites and zones that have no effect. A check is named after its setting, or is `sites` or `gateway`.
+        /// Returns the settings, sites and zones that have no effect. A check is named after its setting, or is `sites` or `gateway`. `https` names the hosts that new certificate files lack.
         config_warnings = "pop_configWarnings", NoParams => Vec<crate::Finding>;
         /// Fails if the daemon could not start with the configuration file, and changes nothing. Returns the warnings of `pop_configWarnings`.
         config_check = "pop_configCheck", NoParams => Vec<crate::Finding>;

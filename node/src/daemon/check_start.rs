@@ -108,6 +108,10 @@ pub(super) fn check_next_start(node: &NodeState, next: &Config) -> Result<(), Er
             || (listener.kind == SocketType::STREAM && node.sockets.holds_port(port))
     };
     check_change(&node.repo, &running, next)?;
+    // A start accepts these two mistakes, but HTTPS would fail after it.
+    pop_config::internal::check_new_acme_directory(&running, next)
+        .map_err(|error| refusal(&DaemonError::from(error)))?;
+    crate::certificates::check_next(node, next)?;
     // The node has shown that it starts with its own limit.
     if next.max_open_files != running.max_open_files {
         check_file_limit(next).map_err(|error| refusal(&error))?;

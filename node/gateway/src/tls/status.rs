@@ -1,10 +1,11 @@
 //! The state of the certificate of each name, and requests to order one at once.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
-use pop_http_server::internal::CertificateStore;
+use pop_http_server::internal::{Certificate, CertificateStore, TlsError, crypto_provider};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -277,6 +278,22 @@ impl Certificates {
 /// Returns the side of these certificates that the other members of a cluster see.
 pub fn certificate_sharing(certificates: &Certificates) -> &Arc<CertificateSharing> {
     &certificates.0.sharing
+}
+
+/// Checks the certificate in files as a replacement of `current`. Returns the names that would lose their valid certificate.
+/// Blocks the thread.
+///
+/// # Errors
+/// The files cannot be used, or their certificate is expired or not yet valid while a current one is valid.
+pub fn check_replacement(current: &Certificates, chain: &Path, key: &Path) -> Result<Vec<String>, TlsError> {
+    let next = Certificate::read(chain, key, &crypto_provider())?;
+    let mut working = current.list();
+    working.retain(|status| matches!(status.state, CertificateState::Valid | CertificateState::Expiring));
+    if !working.is_empty() {
+        next.check_validity(chain, SystemTime::now())?;
+    }
+    let names = working.into_iter().map(|status| status.name);
+    Ok(names.filter(|name| !next.covers(name) && !current.is_excluded(name)).collect())
 }
 
 /// Makes automatic orders wait, or lets them go on. Requested orders never wait, and certificates of members are still adopted.

@@ -79,3 +79,38 @@ fn doctor_reports_an_expired_certificate_file_of_a_stopped_node() {
     fs::write(node.repo().join("config.toml"), settings).unwrap();
     assert!(text(&node, &["doctor"]).contains("the certificate for www.example is expired"));
 }
+
+#[test]
+fn new_settings_keep_a_valid_certificate_from_an_expired_one_and_warn_of_lost_names() {
+    let mut node = Node::new(&[]).unwrap();
+    let [valid, expired, other] = ["valid.pem", "expired.pem", "other.pem"].map(|name| node.file(name));
+    certificate_flags(&valid, 2200);
+    certificate_flags(&expired, 2020);
+    let key = rcgen::KeyPair::generate().unwrap();
+    let params = rcgen::CertificateParams::new(vec!["other.example".to_owned()]).unwrap();
+    fs::write(&other, params.self_signed(&key).unwrap().pem() + &key.serialize_pem()).unwrap();
+    fs::create_dir_all(node.repo()).unwrap();
+    let settings = node.repo().join("config.toml");
+    let select = |file: &Path| {
+        let listeners = "gateway_listen = '127.0.0.1:0'\ntls_listen = '127.0.0.1:0'";
+        fs::write(&settings, format!("{listeners}\ntls_cert_file = {file:?}\ntls_key_file = {file:?}\n"))
+            .unwrap();
+    };
+    select(&valid);
+    node.start_daemon().unwrap();
+    let served = || node.call(&["certificate", "list"]).unwrap().to_string();
+    let before = served();
+
+    select(&expired);
+    assert!(text(&node, &["reload"]).contains("expired on"));
+    for command in [&["config", "check"][..], &["restart"]] {
+        assert!(node.call(command).unwrap_err().assert_code(2).contains("expired on"), "{command:?}");
+    }
+    assert_eq!(served(), before);
+
+    select(&other);
+    for command in [&["config", "check"][..], &["reload"]] {
+        assert!(text(&node, command).contains("lacks www.example"), "{command:?}");
+    }
+    assert!(served().contains("other.example"));
+}

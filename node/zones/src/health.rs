@@ -15,6 +15,9 @@ const PROBES: u8 = 4;
 const LONG_WAIT: Duration = Duration::from_secs(5);
 /// How long a request may wait behind another one before a probe without a response shows a failure.
 const MAX_QUEUE_TIME: Duration = Duration::from_secs(10);
+/// The same for a single request, whatever the zone's timeout. The first probe of an origin that hangs does not end sooner, and
+/// with a second one the alert would take about a minute.
+const MAX_BUSY_TIME: Duration = Duration::from_secs(25);
 
 /// What the last requests have shown about an origin.
 #[derive(Debug, Default)]
@@ -72,11 +75,11 @@ impl OriginHealth {
         self.asked.is_some_and(|asked| now >= asked + LONG_WAIT)
     }
 
-    /// Returns whether requests wait unusually long. A single one may use most of its `timeout`: it can keep the only thread of
-    /// a healthy origin busy.
-    pub(crate) fn is_overdue(&self, timeout: Duration, now: Instant) -> bool {
+    /// Returns whether requests wait unusually long. A single one gets more time: it can keep the only thread of a healthy
+    /// origin busy.
+    pub(crate) fn is_overdue(&self, now: Instant) -> bool {
         self.queued.is_some_and(|queued| now >= queued + MAX_QUEUE_TIME)
-            || self.asked.is_some_and(|asked| now.saturating_duration_since(asked) >= timeout / 6 * 5)
+            || self.asked.is_some_and(|asked| now >= asked + MAX_BUSY_TIME)
     }
 
     /// Notes a request that waits for the origin, or for the response to another request.
@@ -144,11 +147,11 @@ mod tests {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         for (requests, now, is_overdue) in
-            [(&[0][..], 49, false), (&[0], 50, true), (&[0, 20], 29, false), (&[0, 20, 29], 30, true)]
+            [(&[0][..], 24, false), (&[0], 25, true), (&[0, 5], 14, false), (&[0, 5, 14], 15, true)]
         {
             let mut health = OriginHealth::default();
             assert!(requests.iter().all(|sent| health.admit(at(*sent))));
-            assert_eq!(health.is_overdue(Duration::from_secs(60), at(now)), is_overdue, "{requests:?} {now}");
+            assert_eq!(health.is_overdue(at(now)), is_overdue, "{requests:?} {now}");
         }
     }
 

@@ -36,8 +36,6 @@ const ERRORS_IN_A_ROW: u64 = 3;
 const SECOND_PAGE: &str = "robots.txt";
 /// The number of bytes after which the body of a probe has not stalled.
 const MAX_BODY: usize = 256 << 10;
-/// The time that a request may take in a zone without a timeout of its own.
-const USUAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The result of a probe, with the status of the response if that is a failure.
 type Probed = Result<Option<StatusCode>, NoResponse>;
@@ -131,7 +129,7 @@ fn is_in_doubt(zone: &ActiveZone) -> bool {
 fn may_be_busy(zone: &ActiveZone) -> bool {
     !has_failed(zone)
         && zone.state.cuts_in_a_row.load(Ordering::Relaxed) == 0
-        && !zone.state.health.lock().is_overdue(zone.timeout.unwrap_or(USUAL_TIMEOUT), Instant::now())
+        && !zone.state.health.lock().is_overdue(Instant::now())
 }
 
 /// Returns whether a status shows a failure. A server answers 501 to a method that it lacks.

@@ -78,11 +78,12 @@ async fn a_good_response_during_a_probe_outweighs_it() {
 }
 
 #[tokio::test]
-async fn a_silent_probe_is_an_error_only_if_more_than_one_request_waits() {
-    for (waiting, error) in [(1, None), (2, Some("no response within 10 s"))] {
+async fn a_silent_probe_is_an_error_only_after_a_long_wait_or_with_a_second_request() {
+    let silent = Some("no response within 10 s");
+    for (waiting, seconds, error) in [(1, 10, None), (1, 25, silent), (2, 10, silent)] {
         let origin = Origin::new().await;
         let node = Node::new(&origin);
-        let sent = Instant::now().checked_sub(Duration::from_secs(10)).unwrap();
+        let sent = Instant::now().checked_sub(Duration::from_secs(seconds)).unwrap();
         assert!((0..waiting).all(|_| zone_of(&node).state.health.lock().admit(sent)));
         let probe = begin_probe(&node);
         origin.answer(500, "", "").await;

@@ -65,7 +65,7 @@ pub(super) fn serve(node: &NodeState) {
         let draining = draining.clone();
         let request = with_asker(request).map(Body::new);
         async move {
-            let response = zones.respond_as_holder(request).await;
+            let response = zones.respond_as_holder(request).await?;
             Ok(to_member_response(response, draining))
         }
     });

@@ -46,7 +46,7 @@ impl ClusterLinks for MemoryLinks {
     ) -> BoxFuture<'static, std::io::Result<Response<Body>>> {
         let holder = self.holder.clone().unwrap();
         request.extensions_mut().insert(INVITED);
-        Box::pin(async move { Ok(holder.respond_as_holder(request).await) })
+        Box::pin(async move { holder.respond_as_holder(request).await })
     }
 }
 
@@ -116,14 +116,8 @@ impl Pair {
     /// Publishes `a.example` with a policy at the holder, and copies its record to the remote member.
     pub(super) async fn new(policy: &str) -> Self {
         let origin = Origin::new().await;
-        let holder = Node::new(&origin);
-        let links = Arc::new(MemoryLinks { holder: None });
-        let published = ClusterZones::new(&holder.zones, HOLDER.to_owned(), true, links);
-        set_policy(&holder, &origin, policy);
-        assert!(published.publish().await.unwrap());
-
+        let (holder, links) = start_holder(&origin, policy).await;
         let remote = Node::new(&origin);
-        let links = Arc::new(MemoryLinks { holder: Some(published) });
         let following = ClusterZones::new(&remote.zones, "remote".to_owned(), true, links);
         remote.zones.set_zones(&[]);
         for record in holder.zones.cache.records.list(FOLDER) {
@@ -132,6 +126,16 @@ impl Pair {
         following.follow();
         Self { origin, holder, remote }
     }
+}
+
+/// Returns a holder that has published `a.example`, and the links to it.
+async fn start_holder(origin: &Origin, policy: &str) -> (Node, Arc<dyn ClusterLinks>) {
+    let holder = Node::new(origin);
+    let links = Arc::new(MemoryLinks { holder: None });
+    let published = ClusterZones::new(&holder.zones, HOLDER.to_owned(), true, links);
+    set_policy(&holder, origin, policy);
+    assert!(published.publish().await.unwrap());
+    (holder, Arc::new(MemoryLinks { holder: Some(published) }))
 }
 
 #[tokio::test]
@@ -197,6 +201,20 @@ async fn a_post_that_was_not_sent_waits_for_a_restarting_holder() {
     assert_eq!(&body, b"data");
     exchange.answer(200, "", "done").await;
     assert_eq!(finish(request).await.text(), "done");
+}
+
+#[tokio::test]
+async fn a_read_that_the_restart_of_its_holder_cuts_off_is_repeated() {
+    let Pair { origin, holder, remote } = Pair::new("{'cluster': true}").await;
+    let request = remote.begin("/poll", "");
+    let _unanswered = origin.next().await;
+    let (_restarted, links) = start_holder(&origin, "{'cluster': true}").await;
+    *remote.zones.cache.upstream.holders.0.write() = Some(links);
+    soon(holder.zones.close()).await;
+    let repeated = origin.next().await;
+    assert_eq!(remote.zones.stats()[0].origin_error, None);
+    repeated.answer(200, "", "event").await;
+    assert_eq!(finish(request).await.text(), "event");
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! The zones for a whole cluster: publishing those of this node, and serving those of the other members.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -15,6 +16,7 @@ use crate::holders::PASS_HEADER;
 use crate::members::ClusterLinks;
 use crate::published::{self, FOLDER, Publication};
 use crate::purge;
+use crate::request::MEMBER_HEADER;
 use crate::zone::Role;
 
 /// A handle to the zones of a node as a member of a cluster. Clones share them.
@@ -114,15 +116,23 @@ impl ClusterZones {
     }
 
     /// Answers a request that a member has sent with [`ClusterLinks::send_to_holder`]. If the future is dropped, a fetch goes on.
-    pub async fn respond_as_holder(&self, mut request: Request<Body>) -> Response<Body> {
+    ///
+    /// # Errors
+    /// The zones were closed before a read had its response. The member repeats a request that fails, but would take a 503 for
+    /// a failure of the origin.
+    pub async fn respond_as_holder(&self, mut request: Request<Body>) -> io::Result<Response<Body>> {
         match self.zones.find_for_member(&mut request).filter(|found| found.zone.role == Role::Holder) {
             Some(handler) if request.headers().contains_key(PASS_HEADER) => {
-                handler.pass_for_member(request).await
+                Ok(handler.pass_for_member(request).await)
             }
             Some(handler) if matches!(request.method().as_str(), "GET" | "HEAD") => {
-                handler.respond_to_member(request.map(drop)).await
+                let response = handler.respond_to_member(request.map(drop)).await;
+                if self.zones.cache.stop.is_cancelled() && !response.headers().contains_key(MEMBER_HEADER) {
+                    return Err(io::Error::other("the holder is stopping"));
+                }
+                Ok(response)
             }
-            Some(_) | None => empty(StatusCode::NOT_FOUND),
+            Some(_) | None => Ok(empty(StatusCode::NOT_FOUND)),
         }
     }
 

@@ -170,7 +170,7 @@ async fn a_page_that_has_arrived_needs_no_task() {
     let buffers = buffers(LIMITS);
     let body = buffers.read_ahead(1, whole_body(b"page"));
     assert!(buffers.tasks.is_empty());
-    assert_eq!(read(body).await, b"page");
+    assert_eq!(read(body).await, "page");
 }
 
 #[tokio::test]

@@ -25,10 +25,11 @@ const SHORT_INTERVAL: Duration = Duration::from_millis(200);
 const BUDGET_LIFETIME: Duration = Duration::from_secs(2);
 
 /// The function that makes the allocator of this process return its unused pages.
-static RELEASE_PAGES: OnceLock<fn()> = OnceLock::new();
+static RELEASE_PAGES: OnceLock<fn(bool)> = OnceLock::new();
 
-/// Sets the function that makes the global allocator return its unused pages to the system. Only the first call counts.
-pub fn set_page_release(release: fn()) {
+/// Sets the function that makes the global allocator return its unused pages to the system. Its argument says whether it must
+/// keep none until the next call. Only the first call of this function counts.
+pub fn set_page_release(release: fn(bool)) {
     let _ = RELEASE_PAGES.set(release);
 }
 
@@ -81,6 +82,7 @@ async fn watch_memory(node: NodeState) {
     let mut budget = node.memory.status.borrow().budget;
     let mut found_at = Instant::now();
     let mut applied = None;
+    let mut was_short = false;
     loop {
         let now = Instant::now();
         let configured = node.settings.borrow().max_memory;
@@ -103,9 +105,13 @@ async fn watch_memory(node: NodeState) {
             pop_zones::internal::set_relay_buffer(&node.zones, shares.relay_buffer.as_usize());
             pop_zones::internal::set_burst(&node.zones, shares.burst);
         }
-        if is_tight && let Some(release) = RELEASE_PAGES.get() {
-            release();
+        let is_short = is_tight || status.halvings > 0;
+        if (is_tight || is_short != was_short)
+            && let Some(release) = RELEASE_PAGES.get()
+        {
+            release(is_short);
         }
+        was_short = is_short;
         node.traffic.overload().set(verdict == Verdict::Reject);
         let before = node.memory.status.send_replace(status);
         if verdict == Verdict::LimitTooLow && before.verdict != verdict {

@@ -4,13 +4,23 @@
 #![expect(unsafe_code, reason = "the crate mimalloc does not wrap these functions")]
 
 use std::alloc::{GlobalAlloc, Layout};
+use std::ffi::{c_int, c_long};
+use std::sync::LazyLock;
 
 use mimalloc::MiMalloc;
 
 unsafe extern "C" {
     fn mi_malloc(size: usize) -> *mut u8;
     fn mi_collect(force: bool);
+    fn mi_option_get(option: c_int) -> c_long;
+    fn mi_option_set(option: c_int, value: c_long);
 }
+
+/// `mi_option_purge_delay`: the milliseconds for which mimalloc keeps a page that has become free.
+const PURGE_DELAY: c_int = 15;
+/// Its value at the start of the process.
+// SAFETY: The function takes no pointer, and any thread may call it at any time.
+static USUAL_PURGE_DELAY: LazyLock<c_long> = LazyLock::new(|| unsafe { mi_option_get(PURGE_DELAY) });
 
 /// [`MiMalloc`] with a short way for ordinary alignments. Its function for any alignment takes a slow path for a quarter of
 /// the allocations of a request.
@@ -46,14 +56,33 @@ unsafe impl GlobalAlloc for Allocator {
 }
 
 /// Makes mimalloc return its unused pages to the system. By itself, it does so only during later allocations.
-pub(crate) fn release_pages() {
-    // SAFETY: The function takes no pointer, and any thread may call it at any time.
-    unsafe { mi_collect(true) }
+///
+/// With `is_short`, it also returns each further page at once, until the next call. Otherwise, the buffers of encoders that have
+/// ended in the last second can exceed all memory that is in use.
+pub(crate) fn release_pages(is_short: bool) {
+    let usual = *USUAL_PURGE_DELAY;
+    // SAFETY: The functions take no pointer. Other threads only read the option, and work with either value.
+    unsafe {
+        // Without a delay, mimalloc does not look for pages that wait.
+        mi_option_set(PURGE_DELAY, usual);
+        mi_collect(true);
+        mi_option_set(PURGE_DELAY, if is_short { 0 } else { usual });
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The number of the option is not exported. No other option has this default.
+    #[test]
+    fn the_delay_is_zero_only_while_memory_is_short() {
+        for (is_short, delay) in [(true, 0), (false, 1000)] {
+            release_pages(is_short);
+            // SAFETY: The function takes no pointer.
+            assert_eq!(unsafe { mi_option_get(PURGE_DELAY) }, delay);
+        }
+    }
 
     #[test]
     fn blocks_of_every_size_have_their_alignment() {

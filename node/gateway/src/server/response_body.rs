@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use axum::BoxError;
 use axum::body::Body;
 use bytes::Bytes;
-use http::{Method, Response, StatusCode, header};
+use http::{Method, Response, StatusCode, Version, header};
 use http_body::{Body as _, Frame, SizeHint};
 use pop_limiter::{Meter, ShapedBody};
 use pop_text::internal::error_chain;
@@ -105,9 +105,13 @@ impl ResponseBody {
         let length = response.headers().get(header::CONTENT_LENGTH);
         let length: Option<u64> = length.and_then(|length| length.to_str().ok()?.parse().ok());
         let (mut head, body) = response.into_parts();
+        // The version of an origin is not that of this hop. hyper lowers it for a client that needs that.
+        head.version = Version::HTTP_11;
         let is_chunked =
             delivery.accepts_trailers && !has_no_body && head.headers.contains_key(header::TRAILER);
-        if is_chunked {
+        // Over HTTP/2, a 204 that announces content is malformed.
+        let has_false_length = status == StatusCode::NO_CONTENT && length != Some(0);
+        if is_chunked || has_false_length {
             head.headers.remove(header::CONTENT_LENGTH);
         }
         let is_endless = length.is_none() && is_endless(&head.headers, &body);

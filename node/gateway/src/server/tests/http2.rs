@@ -64,6 +64,20 @@ async fn a_truncated_response_resets_only_its_stream() {
 }
 
 #[tokio::test]
+async fn a_204_has_neither_the_length_nor_the_version_of_its_origin() {
+    let respond = async |_| {
+        let response = Response::builder().status(204).version(http::Version::HTTP_10);
+        response.header("content-length", 2).body(Body::from("no")).unwrap()
+    };
+    let server = start(limits(), LogLineFormat::Json, respond).await;
+    let (send, _connection) = connect(&server).await;
+    let response = request(&send, "/").await.unwrap();
+    assert_eq!(response.status(), 204);
+    assert!(!response.headers().contains_key("content-length"));
+    assert!(server.request(&get_and_close("/")).await.starts_with("HTTP/1.1 204 "));
+}
+
+#[tokio::test]
 async fn a_stream_that_is_not_read_is_aborted_and_others_continue() {
     let mut limits = limits();
     limits.stall_timeout = Duration::from_millis(200);

@@ -16,7 +16,7 @@ use pop_units::ByteCount;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::burst_queue::BurstPermit;
-use crate::failure::Failure;
+use crate::failure::{Failure, UnconfirmedEnd};
 use crate::fair_limiter::PermitGuard;
 use crate::state::BodyFlow;
 use crate::zone::ActiveZone;
@@ -41,6 +41,8 @@ pub(crate) struct Download {
     silence: Duration,
     /// Whether pauses are normal, as in an event stream.
     is_stream: bool,
+    /// Whether the body goes to one client and is not stored, so that an [`UnconfirmedEnd`] is its end.
+    pub(crate) is_relayed: bool,
     sender: BodySender,
 }
 
@@ -76,6 +78,7 @@ impl Download {
             trailers: None,
             silence,
             is_stream,
+            is_relayed: false,
             sender,
         }
     }
@@ -185,8 +188,12 @@ impl Download {
                 timeout(rest, self.body.frame()).await.map_err(|_| Failure::TimedOut)?
             }
         };
-        let frame = frame.transpose().map_err(|error| to_failure(&error));
-        let Some(frame) = frame? else {
+        let frame = match frame.transpose() {
+            Ok(frame) => frame,
+            Err(error) if self.is_relayed && find_cause::<UnconfirmedEnd>(&error).is_some() => None,
+            Err(error) => return Err(to_failure(&error)),
+        };
+        let Some(frame) = frame else {
             return if self.expected.unwrap_or(0) == 0 { Ok(None) } else { Err(Failure::WrongLength) };
         };
         let data = frame.into_data().unwrap_or_else(|frame| {
@@ -228,14 +235,14 @@ impl BodySender {
     }
 }
 
-/// Returns the failure for the error of a body. Each body around the one that has failed wraps its error once more.
+/// Returns the failure for the error of a body.
 fn to_failure(error: &(dyn Error + 'static)) -> Failure {
-    let mut sources = std::iter::successors(Some(error), |&error| error.source());
-    if sources.any(|source| source.downcast_ref::<Failure>() == Some(&Failure::WrongDigest)) {
-        Failure::WrongDigest
-    } else {
-        Failure::WrongLength
-    }
+    if find_cause(error) == Some(&Failure::WrongDigest) { Failure::WrongDigest } else { Failure::WrongLength }
+}
+
+/// Returns the cause of a body's error that has a type. Each body around the one that has failed wraps its error once more.
+fn find_cause<'a, E: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a E> {
+    std::iter::successors(Some(error), |&error| error.source()).find_map(|cause| cause.downcast_ref())
 }
 
 /// Removes and returns at most `limit` bytes from the front.

@@ -40,6 +40,12 @@ pub(crate) enum Failure {
     Denied { status: StatusCode, why: String },
 }
 
+/// The error of a body that only the end of its connection delimits, if TLS has not confirmed that end. Clients take such a body
+/// as whole. A cache must not, because the origin may have crashed (RFC 9112 §9.8).
+#[derive(Debug, thiserror::Error)]
+#[error("the origin has closed its connection without close_notify")]
+pub(crate) struct UnconfirmedEnd;
+
 impl Failure {
     /// Returns the response for the client.
     pub(crate) fn to_response(&self) -> Response<Body> {

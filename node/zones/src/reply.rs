@@ -32,7 +32,8 @@ impl Reply {
     }
 
     /// Returns the response for a client.
-    pub(crate) fn into_response(self) -> Response<Body> {
+    pub(crate) fn into_response(mut self) -> Response<Body> {
+        self.body.is_relayed = true;
         let mut response = Response::new(self.body.into_body());
         *response.status_mut() = self.status;
         *response.headers_mut() = self.headers;

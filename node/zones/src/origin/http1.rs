@@ -1,12 +1,15 @@
 //! HTTP/1.1 connections to origins, and those among them that wait for a request.
 
 use std::collections::{HashMap, VecDeque};
+use std::error::Error as _;
+use std::io;
 use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use http::uri::PathAndQuery;
 use http::{HeaderMap, Request, Response, header};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::client::conn::TrySendError;
 use hyper::client::conn::http1::{Builder, SendRequest};
@@ -14,10 +17,12 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use pop_gateway::hosts::Body;
 use tokio::time::{Instant, sleep};
+use tower::BoxError;
 
 use super::connection::Reach;
 use super::dialer::{Dialed, Dialer, OriginServer, SendError};
 use super::short_reads::{MAX_BUFFER, ShortReads};
+use crate::failure::UnconfirmedEnd;
 use crate::rules::fields;
 
 /// How long an unused connection is kept.
@@ -104,7 +109,12 @@ impl Http1Connection {
         self.answered = Instant::now();
         self.announced = announced_timeout(response.headers());
         response.extensions_mut().insert(self.reach);
-        response.map(Body::new)
+        let is_delimited = [header::CONTENT_LENGTH, header::TRANSFER_ENCODING]
+            .iter()
+            .any(|name| response.headers().contains_key(name));
+        response.map(|body| {
+            if is_delimited { Body::new(body) } else { Body::new(body.map_err(mark_unconfirmed_end)) }
+        })
     }
 
     /// Returns how long the connection may stay unused.
@@ -195,6 +205,16 @@ async fn expire(idle: Weak<IdleConnections>) {
         if !idle.upgrade().is_some_and(|idle| idle.close_expired()) {
             return;
         }
+    }
+}
+
+/// Returns the error of a body that ends with its connection. Only TLS can call that end unexpected.
+fn mark_unconfirmed_end(error: hyper::Error) -> BoxError {
+    let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
+    if cause.is_some_and(|cause| cause.kind() == io::ErrorKind::UnexpectedEof) {
+        UnconfirmedEnd.into()
+    } else {
+        error.into()
     }
 }
 

@@ -114,15 +114,20 @@ async fn a_socket_of_this_process_gets_no_byte() {
     assert_eq!(soon(stream.read(&mut [0])).await.unwrap(), 0);
 }
 
-#[tokio::test]
-async fn only_a_pinned_certificate_is_accepted_and_a_refusal_names_its_fingerprint() {
+/// Returns an acceptor with a new certificate, and the fingerprint of that.
+fn self_signed_acceptor() -> (TlsAcceptor, String) {
     let made = rcgen::generate_simple_self_signed(["other.example".to_owned()]).unwrap();
     let fingerprint = hex::encode(sha256(made.cert.der()));
     let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
     let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
     let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let config = config.with_single_cert(vec![made.cert.der().clone()], key.into()).unwrap();
-    let acceptor = TlsAcceptor::from(Arc::new(config));
+    (TlsAcceptor::from(Arc::new(config)), fingerprint)
+}
+
+#[tokio::test]
+async fn only_a_pinned_certificate_is_accepted_and_a_refusal_names_its_fingerprint() {
+    let (acceptor, fingerprint) = self_signed_acceptor();
     let (origin, node) = start("{}").await;
     let zone = format!("a.example={}", origin.url().replace("http", "https"));
     tokio::spawn(async move {
@@ -147,5 +152,40 @@ async fn only_a_pinned_certificate_is_accepted_and_a_refusal_names_its_fingerpri
             fault.map(|fault| format!("the certificate {fault}; its fingerprint is sha256:{fingerprint}"));
         assert_eq!(found.origin_error, message);
         assert_eq!(found.origin_cause, fault.map(|_| OriginCause::UntrustedCertificate));
+    }
+}
+
+#[tokio::test]
+async fn a_body_that_ends_without_close_notify_is_relayed_but_not_stored() {
+    let (acceptor, fingerprint) = self_signed_acceptor();
+    let (origin, node) = start("{}").await;
+    let policies = serde_json::json!({"a.example": {"pinned_certificates": [fingerprint]}});
+    node.zones.set_policies(policies.to_string().parse().unwrap());
+    node.zones.set_zones(&[format!("a.example={}", origin.url().replace("http", "https")).parse().unwrap()]);
+    tokio::spawn(async move {
+        while let Ok((socket, _)) = origin.0.accept().await {
+            let Ok(stream) = acceptor.accept(socket).await else { continue };
+            let mut stream = BufReader::new(stream);
+            let mut head = String::new();
+            while stream.read_line(&mut head).await.unwrap_or(0) > 2 {}
+            let rest = match head.split(' ').nth(1) {
+                Some("/own") => "cache-control: no-store\r\n\r\npage",
+                Some("/chunks") => {
+                    "cache-control: no-store\r\ntransfer-encoding: chunked\r\n\r\n4\r\npage\r\n"
+                }
+                Some("/public") => "cache-control: max-age=60\r\n\r\npage",
+                _ => continue,
+            };
+            stream.write_all(format!("HTTP/1.1 200 X\r\n{rest}").as_bytes()).await.unwrap();
+            stream.flush().await.unwrap();
+        }
+    });
+    for (path, is_whole) in [("/own", true), ("/chunks", false), ("/public", false)] {
+        let answer = node.get(path, "").await;
+        assert_eq!(
+            answer.status == 200 && answer.body.is_some_and(|body| body == "page"),
+            is_whole,
+            "{path}"
+        );
     }
 }

@@ -9,10 +9,15 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 pub(crate) const COMPRESSION_MIB: usize = 128;
 /// The least size in MiB, of which a stream and a stored response each get one.
 const MIN_MIB: usize = 2;
+/// The number of responses that may wait, for each MiB of the size. Each of them holds buffers and a request of its zone's share.
+const WAITERS_PER_MIB: usize = 4;
+const MAX_WAITERS: usize = COMPRESSION_MIB * WAITERS_PER_MIB;
 
 /// A limit on the memory for compression, with one permit for each MiB.
 pub(crate) struct CompressionMemory {
     free: Semaphore,
+    /// One permit for each response that may wait at the full size.
+    places: Semaphore,
     sizes: Mutex<Sizes>,
 }
 
@@ -31,7 +36,11 @@ pub(crate) struct CompressionPermit {
 impl CompressionMemory {
     pub(crate) fn new() -> Arc<Self> {
         let sizes = Sizes { limit: COMPRESSION_MIB, issued: COMPRESSION_MIB };
-        Arc::new(Self { free: Semaphore::new(COMPRESSION_MIB), sizes: Mutex::new(sizes) })
+        Arc::new(Self {
+            free: Semaphore::new(COMPRESSION_MIB),
+            places: Semaphore::new(MAX_WAITERS),
+            sizes: Mutex::new(sizes),
+        })
     }
 
     /// Sets the size in bytes. Reservations that exist stay valid.
@@ -40,8 +49,13 @@ impl CompressionMemory {
         self.settle(0);
     }
 
-    /// Waits for memory for a stored response. It takes at most the half that streams leave. Cancel safe.
+    /// Waits for memory for a stored response, unless too many wait. It takes at most the half that streams leave. Cancel safe.
     pub(crate) async fn reserve(self: &Arc<Self>, mib: u64) -> Option<CompressionPermit> {
+        let _place = self.places.try_acquire().ok()?;
+        let waiters = MAX_WAITERS - self.places.available_permits();
+        if waiters > self.sizes.lock().limit * WAITERS_PER_MIB {
+            return None;
+        }
         let half = u32::try_from(self.half()).ok()?;
         let count = u32::try_from(mib).unwrap_or(half).min(half);
         self.free.acquire_many(count).await.ok().map(|permit| self.keep(permit))
@@ -103,6 +117,18 @@ mod tests {
         assert_eq!(memory.free.available_permits(), 16);
         memory.set_size(usize::MAX);
         assert_eq!(memory.free.available_permits(), COMPRESSION_MIB);
+    }
+
+    #[test]
+    fn only_a_few_responses_wait() {
+        let memory = CompressionMemory::new();
+        memory.set_size(2 << 20);
+        let _held = [(); 2].map(|()| memory.reserve(1).now_or_never().flatten().unwrap());
+        let mut waiting = Vec::from_iter((0..8).map(|_| Box::pin(memory.reserve(1))));
+        assert!(waiting.iter_mut().all(|waiter| waiter.now_or_never().is_none()));
+        assert!(memory.reserve(1).now_or_never().is_some_and(|permit| permit.is_none()));
+        waiting.pop();
+        assert!(memory.reserve(1).now_or_never().is_none());
     }
 
     #[test]

@@ -11,8 +11,10 @@ use pop_testkit::{HttpServer, Node, Reply, http, wait_for};
 
 use crate::probes::{admin_address, finding};
 
-/// The time in which a problem must show, and in which it must end.
+/// The time in which a problem must show.
 const DEADLINE: Duration = Duration::from_secs(60);
+/// The time in which it must end. On a slow machine, pages fail for over 15 s, which counts for 3 minutes without a visitor.
+const END_DEADLINE: Duration = Duration::from_secs(240);
 const LISTENERS: [&str; 4] = ["--gateway-listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0"];
 /// The kinds of problems that these outages can cause. Others, such as a full disk, depend on the machine.
 const KINDS: [&str; 4] = ["origin", "responses", "traffic", "limits"];
@@ -92,7 +94,7 @@ fn assert_end(node: &Node, kind: &str, name: &str) {
         let is_over = problems(node).is_empty() && has_event(node, &event);
         Ok((is_over && reports(node, kind) == [false; 2]).then_some(()))
     };
-    wait_for(name, DEADLINE, has_ended).unwrap();
+    wait_for(name, END_DEADLINE, has_ended).unwrap();
     assert_probes(node, true, name);
 }
 

@@ -64,6 +64,11 @@ impl FairLimiter {
         self.0.lock().limit
     }
 
+    /// Returns the number of permits that count.
+    pub(crate) fn total(&self) -> usize {
+        self.0.lock().total
+    }
+
     pub(crate) fn set_limit(&self, limit: usize) {
         self.0.lock().limit = limit;
     }

@@ -65,6 +65,7 @@ mod tunnel;
 mod unused_rules;
 mod upload;
 mod upstream;
+mod waiting_room;
 mod writer;
 mod zone;
 mod zones;

@@ -233,7 +233,7 @@ impl<'a> Lookup<'a> {
         let cache = self.cache;
         let zone = &self.request.zone;
         let is_silent = zone.state.is_origin_silent();
-        if !is_silent && cache.upstream.queue(self.request).await {
+        if !is_silent && cache.upstream.queue(self.request).await? {
             return Ok(None);
         }
         self.trace = Trace::forwarded(found.reason);

@@ -28,6 +28,7 @@ use crate::reply::Reply;
 use crate::request::{MEMBER_HEADER, ZoneRequest};
 use crate::rules::range::content_length;
 use crate::rules::terms::is_open_stream;
+use crate::waiting_room::WaitingRoom;
 use crate::zone::{ActiveZone, Role};
 use crate::{login, purge, upload};
 
@@ -58,6 +59,7 @@ pub(crate) struct Upstream {
     pub(crate) requests: FairLimiter,
     /// The number of misses of a zone that begin at once.
     pub(crate) burst: AtomicUsize,
+    waiting_room: WaitingRoom,
     pub(crate) origin: Arc<OriginClient>,
     limits: Limits,
     records: Records,
@@ -97,6 +99,7 @@ impl Upstream {
             members: RwLock::default(),
             holders: Holders::default(),
             origin: Arc::new(OriginClient::new(requests.clone())),
+            waiting_room: WaitingRoom::new(requests.clone()),
             requests,
             burst: AtomicUsize::new(MAX_BURST),
             limits,
@@ -133,13 +136,17 @@ impl Upstream {
             return Ok(PermitGuard::new(permit));
         }
         let permit = self.requests.try_acquire_for(request.zone.id, request.client).ok_or(Failure::Busy)?;
+        self.waiting_room.on_admission();
         Ok(PermitGuard::new(request.permit.get_or_init(|| Arc::new(permit))))
     }
 
     /// Gives a miss its place in a burst, once. Returns whether it had to wait, so that the cache may have changed. Cancel safe.
-    pub(crate) async fn queue(&self, request: &ZoneRequest) -> bool {
+    ///
+    /// # Errors
+    /// Too many misses wait.
+    pub(crate) async fn queue(&self, request: &ZoneRequest) -> Result<bool, Failure> {
         if request.burst_permit.get().is_some() {
-            return false;
+            return Ok(false);
         }
         let queue = &request.zone.state.burst;
         let limit = self.burst.load(Ordering::Relaxed);
@@ -148,10 +155,13 @@ impl Upstream {
         let has_share = || self.requests.has_room(request.zone.id, request.client);
         let permit = match at_once {
             Some(permit) => permit,
-            None => Box::pin(queue.acquire(limit, request.client, has_share)).await,
+            None => {
+                let turn = queue.acquire(limit, request.client, has_share);
+                Box::pin(self.waiting_room.wait(turn)).await.ok_or(Failure::Busy)?
+            }
         };
         request.burst_permit.get_or_init(|| Arc::new(permit));
-        has_waited
+        Ok(has_waited)
     }
 
     /// Returns the order of the other members of this place that serve a zone, for a key.

@@ -1,0 +1,89 @@
+//! The misses of all zones that wait in a burst queue. Each holds one of the gateway's requests, so they give way before the
+//! gateway has none left for hits and sites.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use tokio::sync::Notify;
+
+use crate::fair_limiter::FairLimiter;
+
+/// The waiting misses may exceed the limit on requests by one in this many. That limit is three quarters of the gateway's, so
+/// an eighth of the gateway's stays free.
+const EXCESS_DIVISOR: usize = 6;
+
+/// The number of waiting misses, beside the requests that have been admitted.
+pub(crate) struct WaitingRoom {
+    admitted: FairLimiter,
+    waiting: AtomicUsize,
+    is_needed: Notify,
+}
+
+/// The place of one miss. Dropping it frees it.
+struct Seat<'a>(&'a AtomicUsize);
+
+impl WaitingRoom {
+    pub(crate) fn new(admitted: FairLimiter) -> Self {
+        Self { admitted, waiting: AtomicUsize::new(0), is_needed: Notify::new() }
+    }
+
+    /// Returns the result of a wait, or `None` if the room is too full for it. Cancel safe.
+    pub(crate) async fn wait<T>(&self, wait: impl Future<Output = T>) -> Option<T> {
+        self.waiting.fetch_add(1, Ordering::Relaxed);
+        let _seat = Seat(&self.waiting);
+        let gives_way = async {
+            while !self.is_overfull() {
+                self.is_needed.notified().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            result = wait => Some(result),
+            () = gives_way => None,
+        }
+    }
+
+    /// Ends the newest wait if a request that has been admitted needs its place.
+    pub(crate) fn on_admission(&self) {
+        if self.waiting.load(Ordering::Relaxed) > 0 && self.is_overfull() {
+            self.is_needed.notify_last();
+        }
+    }
+
+    fn is_overfull(&self) -> bool {
+        let limit = self.admitted.limit();
+        let present = self.admitted.total().saturating_add(self.waiting.load(Ordering::Relaxed));
+        present > limit.saturating_add(limit / EXCESS_DIVISOR)
+    }
+}
+
+impl Drop for Seat<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_newest_wait_gives_way_to_a_request_that_is_admitted() {
+        let admitted = FairLimiter::new(6);
+        let room = WaitingRoom::new(admitted.clone());
+        let mut waits = Vec::from_iter((0..8).map(|_| Box::pin(room.wait(pending::<()>()))));
+        let mut remove_ended = || {
+            let ended = waits.iter_mut().position(|wait| wait.now_or_never() == Some(None));
+            ended.inspect(|index| drop(waits.remove(*index)))
+        };
+        assert_eq!([remove_ended(), remove_ended()], [Some(7), None]);
+        let permit = admitted.try_acquire(1).unwrap();
+        room.on_admission();
+        assert_eq!([remove_ended(), remove_ended()], [Some(6), None]);
+        drop(permit);
+        assert_eq!(Box::pin(room.wait(pending::<()>())).now_or_never(), None);
+    }
+}

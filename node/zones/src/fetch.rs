@@ -104,10 +104,6 @@ impl Fetch {
         }
         let is_suspect =
             self.stale.as_ref().is_some_and(|stale| stale.is_suspect(self.request.zone.behaviour));
-        if is_suspect {
-            // A member of an earlier release would confirm the entry from its own copy.
-            self.request.needs_origin.store(true, Ordering::Relaxed);
-        }
         let mut reply = self.send(self.stale.as_deref()).await?;
         self.cache.flights.forget(&self.request.key, RefusalScope::Single);
         if let Some(member) = reply.stale_from.filter(|_| self.request.zone.state.may_check_member()) {

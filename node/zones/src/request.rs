@@ -1,7 +1,6 @@
 //! A request for a zone, with the headers that the origin gets.
 
 use std::net::IpAddr;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use http::request::Parts;
@@ -26,8 +25,8 @@ pub(crate) const MEMBER_HEADER: HeaderName = HeaderName::from_static("pop-zone")
 /// The text between the ID of the zone and that of a login. Earlier releases would share the login's connection, and find no
 /// zone for such a value.
 pub(crate) const LOGIN_PARAMETER: &str = ";login=";
-/// The end of that header for a zone whose origin is known to log in connections. Earlier releases could answer with the page
-/// of a user, or act in the name of one, and find no zone for such a value.
+/// The end of that header for a zone whose origin may log in connections; for a holder, only once that is known. Earlier releases
+/// could answer with the page of a user, or act in the name of one, and find no zone for such a value.
 pub(crate) const ISOLATED_SUFFIX: &str = ";isolated";
 pub(crate) const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
 pub(crate) const WEB_SOCKET: HeaderValue = HeaderValue::from_static("websocket");
@@ -101,8 +100,6 @@ pub(crate) struct ZoneRequest {
     pub(crate) traits: RequestTraits,
     /// The gateway's access to stored files; `None` for the request of a member.
     pub(crate) files: Option<Arc<dyn FileSource>>,
-    /// Whether only the origin or its holders may answer it, because the copy of a member could be the page of a user.
-    pub(crate) needs_origin: AtomicBool,
     /// The address of the client, which a member reports for its own.
     pub(crate) client: Option<IpAddr>,
     /// Its place in the zone's share, which counts while it waits for the origin or one of its fetches runs.
@@ -246,7 +243,6 @@ impl ZoneRequest {
             client: None,
             as_sent: AsSent::default(),
             is_read_with_body: false,
-            needs_origin: AtomicBool::new(false),
             permit: OnceLock::new(),
             burst_permit: OnceLock::new(),
             is_bypass: false,

@@ -206,10 +206,8 @@ impl Upstream {
     }
 
     fn route_of(&self, request: &ZoneRequest) -> MemberOrder {
-        // A member of an earlier release goes on storing the pages of users, and its copies look like all others.
-        let is_direct = request.is_from_member()
-            || request.needs_origin.load(Ordering::Relaxed)
-            || self.has_known_logins(&request.zone);
+        // A member that has not heard of the logins yet may have the page of a user from a holder of an earlier release.
+        let is_direct = request.is_from_member() || self.has_known_logins(&request.zone);
         if is_direct { MemberOrder::default() } else { self.route(&request.zone, &request.key) }
     }
 

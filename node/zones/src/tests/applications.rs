@@ -25,7 +25,8 @@ impl Members for EarlierOwner {
         let mut body = self.body.lock();
         body.take_if(|_| request.method() == "DELETE");
         let mut response = Response::new(Body::empty());
-        if let Some(body) = body.clone() {
+        let finds_zone = request.headers()["pop-zone"].as_bytes().iter().all(u8::is_ascii_digit);
+        if let Some(body) = body.clone().filter(|_| finds_zone) {
             for (name, value) in self.headers.iter().chain(&[("pop-zone", "stored")]) {
                 response.headers_mut().insert(*name, value.parse().unwrap());
             }

@@ -89,6 +89,20 @@ async fn a_member_of_an_earlier_release_cannot_validate_an_earlier_entry() {
 }
 
 #[tokio::test]
+async fn a_member_of_an_earlier_release_supplies_no_copy_but_gets_invalidations() {
+    let origin = Origin::new().await;
+    let node = Node::new(&origin);
+    let headers = vec![("cache-control", "max-age=3600")];
+    let owner = Arc::new(EarlierOwner { headers, body: Mutex::new(Some("alice".to_owned())) });
+    node.zones.set_members(owner.clone());
+    assert_eq!(node.fill(&origin, "/x", FRESH, "nobody").await.text(), "nobody");
+    let change = node.send("POST /x", "", "");
+    origin.answer(200, "", "done").await;
+    assert_eq!(finish(change).await.status, 200);
+    assert_eq!(*owner.body.lock(), None);
+}
+
+#[tokio::test]
 async fn a_challenge_for_a_member_is_recorded() {
     let origin = Origin::new().await;
     let (nodes, _) = cluster(&origin, limits());

@@ -7,8 +7,8 @@ use pop_gateway::hosts::Body;
 use tokio::time::{sleep, timeout};
 
 use super::Upstream;
-use crate::request::MEMBER_HEADER;
-use crate::rules::fields::FORWARDED_HOST;
+use crate::request::{ISOLATED_SUFFIX, MEMBER_HEADER};
+use crate::rules::fields::{self, FORWARDED_HOST};
 use crate::zone::ActiveZone;
 
 /// How often a member is asked whether it is alive, while a request waits for it.
@@ -55,7 +55,10 @@ impl Upstream {
     async fn ask(&self, member: u32, zone: &ActiveZone, mut request: Request<()>) -> Option<Response<Body>> {
         let members = self.members.read().clone()?;
         let id = zone.id_for(request.method(), request.uri().path());
-        request.headers_mut().insert(MEMBER_HEADER, id.into());
+        // A member of an earlier release stores the pages of users, and its copies look like all others.
+        let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
+        let suffix = if is_read && zone.behaviour.has_logins { ISOLATED_SUFFIX } else { "" };
+        request.headers_mut().insert(MEMBER_HEADER, fields::value(format!("{id}{suffix}")));
         let response = members.send(member, request).await;
         response.inspect_err(|error| tracing::debug!(member, %error, "cannot ask a member")).ok()
     }

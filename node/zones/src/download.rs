@@ -41,9 +41,20 @@ pub(crate) struct Download {
     silence: Duration,
     /// Whether pauses are normal, as in an event stream.
     is_stream: bool,
-    /// Whether the body goes to one client and is not stored, so that an [`UnconfirmedEnd`] is its end.
-    pub(crate) is_relayed: bool,
+    pub(crate) end: BodyEnd,
     sender: BodySender,
+}
+
+/// What is known about the end of a body.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum BodyEnd {
+    /// An [`UnconfirmedEnd`] is a failure, if the body can have one.
+    #[default]
+    Strict,
+    /// An [`UnconfirmedEnd`] would be its end, here or on the member that sends it.
+    Open,
+    /// It has had one, so clients get it, but it is not stored.
+    Unconfirmed,
 }
 
 /// The origin or the member that sends a body.
@@ -78,7 +89,7 @@ impl Download {
             trailers: None,
             silence,
             is_stream,
-            is_relayed: false,
+            end: BodyEnd::Strict,
             sender,
         }
     }
@@ -190,7 +201,11 @@ impl Download {
         };
         let frame = match frame.transpose() {
             Ok(frame) => frame,
-            Err(error) if self.is_relayed && find_cause::<UnconfirmedEnd>(&error).is_some() => None,
+            Err(error) if self.end == BodyEnd::Open && find_cause::<UnconfirmedEnd>(&error).is_some() => {
+                self.end = BodyEnd::Unconfirmed;
+                self.body = Body::empty();
+                None
+            }
             Err(error) => return Err(to_failure(&error)),
         };
         let Some(frame) = frame else {

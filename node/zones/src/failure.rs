@@ -46,6 +46,10 @@ pub(crate) enum Failure {
 #[error("the origin has closed its connection without close_notify")]
 pub(crate) struct UnconfirmedEnd;
 
+/// An extension of a response whose body may turn out to have an [`UnconfirmedEnd`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OpenEnd;
+
 impl Failure {
     /// Returns the response for the client.
     pub(crate) fn to_response(&self) -> Response<Body> {

@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::cache::{Cache, Commit, CommitContent};
 use crate::compress::compress;
+use crate::download::BodyEnd;
 use crate::entry::Entry;
 use crate::failure::Failure;
 use crate::fill::Filler;
@@ -253,6 +254,8 @@ impl Fetch {
                 Err(Refusal::NoSpace)
             } else if size > Some(self.cache.max_body(true)) {
                 Err(Refusal::TooLarge)
+            } else if reply.body.end == BodyEnd::Unconfirmed {
+                Err(Refusal::UnconfirmedEnd)
             } else if refused == Some(Refusal::Withheld) {
                 Err(Refusal::Withheld)
             } else {
@@ -272,6 +275,10 @@ impl Fetch {
             && size <= Some(SMALL)
             && let Some(data) = self.read_small(&mut reply).await?
         {
+            if reply.body.end == BodyEnd::Unconfirmed {
+                reply.body.unread(data);
+                return Ok(self.pass(reply, Refusal::UnconfirmedEnd));
+            }
             let stored = key.map_or_else(|| data.clone(), |key| key.apply(0, &data));
             let parts =
                 Parts::new(Some(ByteCount::of(&data).get()), validator, key, self.saved_with_entry(&stored));
@@ -300,6 +307,7 @@ impl Fetch {
             && WantedRange::parse(conditions).is_some()
             && !conditions.contains_key(header::IF_RANGE);
         parts.state.lock().ignores_ranges = asked_for_range && reply.status != StatusCode::PARTIAL_CONTENT;
+        parts.state.lock().end = if size.is_none() { reply.body.end } else { BodyEnd::Strict };
         reply.body.encrypt(key, sent.start);
         reply.body = reply.body.narrow(claimed.start - sent.start, claimed.end - claimed.start);
         let entry = Entry::new(&self.request, status, &headers, freshness, Arc::clone(&parts));

@@ -11,7 +11,7 @@ use pop_units::ByteCount;
 use tokio::time::Instant;
 
 use crate::cache::{Cache, Commit, CommitContent};
-use crate::download::Download;
+use crate::download::{BodyEnd, Download};
 use crate::entry::Entry;
 use crate::failure::Failure;
 use crate::fair_limiter::FairPermit;
@@ -122,12 +122,20 @@ impl Filler {
                 data.ok_or(Failure::WrongRange)?;
                 continue;
             }
-            let is_too_large = size.is_none() && position > self.cache.max_body(false);
-            if is_too_large || !self.store_leaf(is_last).await? {
-                let refusal = if is_too_large { Refusal::TooLarge } else { Refusal::NoSpace };
-                self.cache.flights.set_refusal(&self.entry.key, Some(refusal));
+            let refusal = if size.is_none() && body.end == BodyEnd::Unconfirmed {
+                Some(Refusal::UnconfirmedEnd)
+            } else if size.is_none() && position > self.cache.max_body(false) {
+                Some(Refusal::TooLarge)
+            } else {
+                (!self.store_leaf(is_last).await?).then_some(Refusal::NoSpace)
+            };
+            if refusal.is_some() {
+                self.cache.flights.set_refusal(&self.entry.key, refusal);
                 self.give_up(body, position, is_last);
                 return Ok(());
+            }
+            if is_last {
+                self.entry.parts.state.lock().end = BodyEnd::Strict;
             }
             let is_slice_end = has_slices && position % self.cache.limits.slice == 0;
             let is_end = is_last

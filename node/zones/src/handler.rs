@@ -18,14 +18,14 @@ use pop_gateway::internal::{ForwardReason, HandlerContext, HostHandler, LoginCha
 use self::relay::ClientEncoding;
 use crate::cache::Cache;
 use crate::comparison::ComparedRequest;
-use crate::failure::Failure;
+use crate::failure::{Failure, OpenEnd};
 use crate::holders::{PASS_HEADER, PassKind};
 use crate::lookup::Lookup;
 use crate::policy::PathRule;
 use crate::request::{MEMBER_HEADER, WEB_SOCKET, ZoneRequest, ask_for_upgrade};
 use crate::rules::signature;
 use crate::trace::{Staleness, Trace, rule_path};
-use crate::upstream::{FAILED, HIT, PASSED, STALE, STORED, Upgraded};
+use crate::upstream::{FAILED, HIT, OPEN_END, PASSED, STALE, STORED, Upgraded};
 use crate::zone::ActiveZone;
 use crate::{login, purge};
 
@@ -304,6 +304,9 @@ fn to_member_response(result: Result<Response<Body>, Failure>, trace: Trace) -> 
     response.headers_mut().insert(MEMBER_HEADER, HeaderValue::from_static(kind));
     if (kind == STORED || kind == STALE) && trace.has_spared_origin() {
         response.headers_mut().append(MEMBER_HEADER, HeaderValue::from_static(HIT));
+    }
+    if response.extensions().get::<OpenEnd>().is_some() {
+        response.headers_mut().append(MEMBER_HEADER, HeaderValue::from_static(OPEN_END));
     }
     response
 }

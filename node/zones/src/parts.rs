@@ -19,7 +19,7 @@ use pop_store::internal::ObjectBody;
 use pop_units::ByteCount;
 use tokio::sync::Notify;
 
-use crate::download::Download;
+use crate::download::{BodyEnd, Download};
 use crate::failure::Failure;
 use crate::rules::range::{LEAF, round_up};
 
@@ -59,6 +59,8 @@ pub(crate) struct PartsState {
     pub(crate) ignores_ranges: bool,
     /// Whether the store takes no further parts.
     pub(crate) is_unstorable: bool,
+    /// The kind of the end. An open one becomes strict when the origin has confirmed it.
+    pub(crate) end: BodyEnd,
     /// The rest of a fill that could not be stored, with its offset, for the first reader that gets there.
     pub(crate) rest: Option<(u64, Box<Download>)>,
     /// What had arrived of a body without a validator when its fill stopped, for a reason other than the origin.

@@ -6,7 +6,8 @@ use http::{HeaderMap, Response, StatusCode};
 use pop_gateway::hosts::Body;
 use pop_gateway::internal::{Relayed, Sender};
 
-use crate::download::Download;
+use crate::download::{BodyEnd, Download};
+use crate::failure::OpenEnd;
 use crate::rules::freshness::{Refusal, RequestTraits};
 
 /// A response whose body has not been read.
@@ -32,12 +33,15 @@ impl Reply {
     }
 
     /// Returns the response for a client.
-    pub(crate) fn into_response(mut self) -> Response<Body> {
-        self.body.is_relayed = true;
+    pub(crate) fn into_response(self) -> Response<Body> {
+        let has_open_end = self.body.end != BodyEnd::Strict;
         let mut response = Response::new(self.body.into_body());
         *response.status_mut() = self.status;
         *response.headers_mut() = self.headers;
         response.extensions_mut().insert(Relayed);
+        if has_open_end {
+            response.extensions_mut().insert(OpenEnd);
+        }
         response
     }
 }

@@ -8,8 +8,9 @@ use http::{HeaderMap, Method, Response, StatusCode, header};
 use pop_gateway::hosts::{Body, StoredFileError};
 
 use crate::cache::Cache;
+use crate::download::BodyEnd;
 use crate::entry::Entry;
-use crate::failure::Failure;
+use crate::failure::{Failure, OpenEnd};
 use crate::parts::indexes;
 use crate::reader::Reader;
 use crate::reply::Reply;
@@ -26,7 +27,12 @@ pub(crate) struct Planned {
 
 impl Planned {
     pub(crate) fn new(request: &ZoneRequest, entry: &Entry, now: SystemTime) -> Self {
-        let (mut status, mut headers, size) = (entry.status, entry.headers(), entry.parts.state.lock().size);
+        let (size, end) = {
+            let state = entry.parts.state.lock();
+            (state.size, state.end)
+        };
+        let mut status = entry.status;
+        let mut headers = entry.headers();
         let (conditions, mut range) = (&request.conditions, 0..size.unwrap_or(u64::MAX));
         headers.insert(header::AGE, entry.freshness.age(now).as_secs().into());
         headers.extend(
@@ -46,6 +52,9 @@ impl Planned {
         }
         let mut head = Response::new(());
         (*head.status_mut(), *head.headers_mut()) = (status, headers);
+        if end != BodyEnd::Strict {
+            head.extensions_mut().insert(OpenEnd);
+        }
         Self { head, range: if request.method == Method::HEAD { 0..0 } else { range } }
     }
 

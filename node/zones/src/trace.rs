@@ -127,6 +127,7 @@ const fn cause_of_refusal(refusal: Refusal, has_cookie: bool) -> MissCause {
         Refusal::Request
         | Refusal::Status(_)
         | Refusal::UnrequestedPart
+        | Refusal::UnconfirmedEnd
         | Refusal::TimedOut
         | Refusal::Withheld => MissCause::Other,
     }

@@ -16,8 +16,8 @@ use pop_records::Records;
 use tokio::time::timeout;
 
 use crate::burst_queue::MAX_BURST;
-use crate::download::{BodySender, Download};
-use crate::failure::Failure;
+use crate::download::{BodyEnd, BodySender, Download};
+use crate::failure::{Failure, OpenEnd};
 use crate::fair_limiter::{FairLimiter, PermitGuard};
 use crate::holders::{Holders, NeedsIsolation, PASS_HEADER, PassKind};
 use crate::key::Key;
@@ -26,6 +26,7 @@ use crate::members::{MemberOrder, Members};
 use crate::origin::{OriginClient, RequestBody};
 use crate::reply::Reply;
 use crate::request::{MEMBER_HEADER, ZoneRequest};
+use crate::rules::freshness::Refusal;
 use crate::rules::range::content_length;
 use crate::rules::terms::is_open_stream;
 use crate::waiting_room::WaitingRoom;
@@ -42,6 +43,8 @@ pub(crate) const STALE: &str = "stale";
 pub(crate) const FAILED: &str = "failed";
 /// A second value of that header: the member needed no fetch. Earlier releases ignore it.
 pub(crate) const HIT: &str = "hit";
+/// A further value: the member cannot tell yet whether the body is whole, so no copy is stored. Earlier releases ignore it.
+pub(crate) const OPEN_END: &str = "open-end";
 /// The number of members that are tried for a read.
 const MAX_TRIED: usize = 2;
 /// After the origin was silent for a member, each further source gets one in this many parts of the usual time.
@@ -352,12 +355,18 @@ impl Upstream {
         mut response: Response<Body>,
         member: u32,
     ) -> Reply {
-        let is_hit = response.headers().get_all(MEMBER_HEADER).iter().any(|value| value == HIT);
+        let says = |word: &str| response.headers().get_all(MEMBER_HEADER).iter().any(|value| value == word);
+        let is_hit = says(HIT);
+        let has_open_end = says(OPEN_END);
+        if has_open_end {
+            response.extensions_mut().insert(OpenEnd);
+        }
         let kind = response.headers_mut().remove(MEMBER_HEADER).unwrap_or(HeaderValue::from_static(PASSED));
         let traits = if kind == PASSED { request.traits } else { request.traits.for_all_clients() };
         Reply {
             traits,
             sender: if is_hit { Sender::MemberCache } else { Sender::Member },
+            refusal: has_open_end.then_some(Refusal::UnconfirmedEnd),
             stale_from: (kind == STALE).then_some(member),
             ..self.reply(request, method, response, Some(member))
         }
@@ -458,10 +467,15 @@ impl Upstream {
         let is_stream = is_open_stream(&head.headers);
         let silence = if is_stream { STREAM_SILENCE } else { self.silence(&request.zone) };
         let silence = silence + if is_from_member { self.limits.member } else { Duration::ZERO };
+        let mut body = Download::new(body, expected, silence, is_stream, body_sender);
+        // The client of a mirror or a bucket would keep a part as the whole file.
+        if request.zone.behaviour.is_proxy && head.extensions.get::<OpenEnd>().is_some() {
+            body.end = BodyEnd::Open;
+        }
         Reply {
             status: head.status,
             headers: head.headers,
-            body: Download::new(body, expected, silence, is_stream, body_sender),
+            body,
             received: SystemTime::now(),
             sender: if is_from_member { Sender::Member } else { Sender::Origin },
             refusal: None,

@@ -10,9 +10,10 @@ use std::time::Duration;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, Request, Response, header};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::TrySendError;
 use hyper::client::conn::http1::{Builder, SendRequest};
+use hyper_rustls::MaybeHttpsStream;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use pop_gateway::hosts::Body;
@@ -22,7 +23,7 @@ use tower::BoxError;
 use super::connection::Reach;
 use super::dialer::{Dialed, Dialer, OriginServer, SendError};
 use super::short_reads::{MAX_BUFFER, ShortReads};
-use crate::failure::UnconfirmedEnd;
+use crate::failure::{OpenEnd, UnconfirmedEnd};
 use crate::rules::fields;
 
 /// How long an unused connection is kept.
@@ -43,6 +44,7 @@ pub(super) type SendResult = Result<Response<Incoming>, TrySendError<Request<Bod
 pub(super) struct Http1Connection {
     pub(super) sender: SendRequest<Body>,
     reach: Reach,
+    has_tls: bool,
     /// When the last response began. The origin's timer can start then, long before a slow client has read the body.
     answered: Instant,
     /// The timeout in `Keep-Alive` of the last response.
@@ -72,6 +74,7 @@ impl Http1Connection {
     ) -> Result<(Self, SendResult), SendError> {
         // Boxed, so that a request that waits for its response does not keep the memory of the handshake.
         let Dialed { stream, reach } = Box::pin(dialer.dial(server)).await?;
+        let has_tls = matches!(stream, MaybeHttpsStream::Https(_));
         let stream = TokioIo::new(ShortReads::new(TokioIo::new(stream), dialer.buffer_size));
         let (mut sender, driver) = Builder::new()
             .max_buf_size(MAX_BUFFER)
@@ -101,7 +104,7 @@ impl Http1Connection {
                 }
             }
         };
-        Ok((Self { sender, reach, answered: Instant::now(), announced: None }, result))
+        Ok((Self { sender, reach, has_tls, answered: Instant::now(), announced: None }, result))
     }
 
     /// Notes the head of a response, and returns the response with its [`Reach`].
@@ -112,9 +115,11 @@ impl Http1Connection {
         let is_delimited = [header::CONTENT_LENGTH, header::TRANSFER_ENCODING]
             .iter()
             .any(|name| response.headers().contains_key(name));
-        response.map(|body| {
-            if is_delimited { Body::new(body) } else { Body::new(body.map_err(mark_unconfirmed_end)) }
-        })
+        if is_delimited || !self.has_tls || response.body().is_end_stream() {
+            return response.map(Body::new);
+        }
+        response.extensions_mut().insert(OpenEnd);
+        response.map(|body| Body::new(body.map_err(mark_unconfirmed_end)))
     }
 
     /// Returns how long the connection may stay unused.

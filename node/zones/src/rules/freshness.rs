@@ -76,6 +76,8 @@ pub(crate) enum Refusal {
     Status(u16),
     #[error("the response has the status 206, and the request had no `Range`")]
     UnrequestedPart,
+    #[error("the body has no length and no chunks, and no `close_notify` of TLS has confirmed its end")]
+    UnconfirmedEnd,
     #[error("the response has no lifetime, and neither `ETag` nor `Last-Modified`")]
     NoLifetime,
     #[error("the body is too large for the space in the store")]

@@ -155,37 +155,72 @@ async fn only_a_pinned_certificate_is_accepted_and_a_refusal_names_its_fingerpri
     }
 }
 
-#[tokio::test]
-async fn a_body_that_ends_without_close_notify_is_relayed_but_not_stored() {
+/// Starts an HTTPS origin for the zones of some nodes. The path `/SIZE/WORDS` gets a body of that size without a length. It is
+/// public unless the words say `own`, and ends without `close_notify` unless they say `confirmed`.
+fn serve_without_length(origin: &Origin, nodes: &[Node], compresses: bool) {
     let (acceptor, fingerprint) = self_signed_acceptor();
-    let (origin, node) = start("{}").await;
-    let policies = serde_json::json!({"a.example": {"pinned_certificates": [fingerprint]}});
-    node.zones.set_policies(policies.to_string().parse().unwrap());
-    node.zones.set_zones(&[format!("a.example={}", origin.url().replace("http", "https")).parse().unwrap()]);
+    let policies =
+        serde_json::json!({"a.example": {"pinned_certificates": [fingerprint], "compress": compresses}});
+    let zone = format!("a.example={}", origin.url().replace("http", "https"));
+    for node in nodes {
+        node.zones.set_policies(policies.to_string().parse().unwrap());
+        node.zones.set_zones(&[zone.parse().unwrap()]);
+    }
+    let listener = Arc::clone(&origin.0);
     tokio::spawn(async move {
-        while let Ok((socket, _)) = origin.0.accept().await {
+        while let Ok((socket, _)) = listener.accept().await {
             let Ok(stream) = acceptor.accept(socket).await else { continue };
             let mut stream = BufReader::new(stream);
             let mut head = String::new();
             while stream.read_line(&mut head).await.unwrap_or(0) > 2 {}
-            let rest = match head.split(' ').nth(1) {
-                Some("/own") => "cache-control: no-store\r\n\r\npage",
-                Some("/chunks") => {
-                    "cache-control: no-store\r\ntransfer-encoding: chunked\r\n\r\n4\r\npage\r\n"
-                }
-                Some("/public") => "cache-control: max-age=60\r\n\r\npage",
-                _ => continue,
-            };
-            stream.write_all(format!("HTTP/1.1 200 X\r\n{rest}").as_bytes()).await.unwrap();
+            let path = head.split(' ').nth(1).unwrap_or_default();
+            let Some(size) = path.split('/').nth(1).and_then(|size| size.parse().ok()) else { continue };
+            let caching = if path.contains("own") { "no-store" } else { "max-age=60" };
+            let rest = if path.contains("chunks") { "transfer-encoding: chunked\r\n\r\n4" } else { "" };
+            let head = format!(
+                "HTTP/1.1 200 X\r\ncontent-type: text/plain\r\ncache-control: {caching}\r\n{rest}\r\n"
+            );
+            stream.write_all((head + &"x".repeat(size)).as_bytes()).await.unwrap();
             stream.flush().await.unwrap();
+            if path.contains("confirmed") {
+                stream.shutdown().await.unwrap();
+            }
         }
     });
-    for (path, is_whole) in [("/own", true), ("/chunks", false), ("/public", false)] {
-        let answer = node.get(path, "").await;
-        assert_eq!(
-            answer.status == 200 && answer.body.is_some_and(|body| body == "page"),
-            is_whole,
-            "{path}"
-        );
+}
+
+#[tokio::test]
+async fn a_body_that_ends_without_close_notify_reaches_its_client_and_no_member_stores_it() {
+    let origin = Origin::new().await;
+    let (nodes, _) = super::cluster::cluster(&origin, limits()).await;
+    serve_without_length(&origin, &nodes, false);
+    for (number, node) in nodes.iter().enumerate() {
+        for (size, words) in [(4, "own"), (0, ""), (4, ""), (MIB, ""), (MIB + 4, ""), (MIB + 4, "own")] {
+            let path = format!("/{size}/{words}{number}");
+            assert!(node.get(&path, "").await.is(200, "x".repeat(size).as_bytes()), "{path}");
+            for node in &nodes {
+                assert_eq!(node.count_stored(&path).await, 0, "{path}");
+            }
+        }
+    }
+    let cut = nodes[0].get("/4/own-chunks", "").await;
+    assert!(!cut.is(200, b"xxxx"));
+}
+
+#[tokio::test]
+async fn only_close_notify_makes_a_body_without_a_length_storable_also_if_it_is_compressed() {
+    for compresses in [false, true] {
+        let origin = Origin::new().await;
+        let nodes = [Node::new(&origin)];
+        serve_without_length(&origin, &nodes, compresses);
+        for size in [4000, MIB] {
+            for (words, count) in [("", 0), ("confirmed", 1)] {
+                let path = format!("/{size}/{words}");
+                let answer = nodes[0].get(&path, "accept-encoding: gzip").await;
+                assert!(answer.status == 200 && answer.body.is_some(), "{path}");
+                assert_eq!(answer.headers.contains_key("content-encoding"), compresses, "{path}");
+                assert_eq!(nodes[0].count_stored(&path).await, count, "{path}");
+            }
+        }
     }
 }

@@ -6,6 +6,7 @@ mod connection;
 mod dialer;
 mod exchange;
 mod follow;
+mod head_repair;
 mod http1;
 mod http2;
 mod mirror;

@@ -22,6 +22,7 @@ use tower::BoxError;
 
 use super::connection::Reach;
 use super::dialer::{Dialed, Dialer, OriginServer, SendError};
+use super::head_repair::{HeadExpectation, HeadRepair};
 use super::short_reads::{MAX_BUFFER, ShortReads};
 use crate::failure::{OpenEnd, UnconfirmedEnd};
 use crate::rules::fields;
@@ -45,6 +46,7 @@ pub(super) struct Http1Connection {
     pub(super) sender: SendRequest<Body>,
     reach: Reach,
     has_tls: bool,
+    expectation: HeadExpectation,
     /// When the last response began. The origin's timer can start then, long before a slow client has read the body.
     answered: Instant,
     /// The timeout in `Keep-Alive` of the last response.
@@ -75,7 +77,10 @@ impl Http1Connection {
         // Boxed, so that a request that waits for its response does not keep the memory of the handshake.
         let Dialed { stream, reach } = Box::pin(dialer.dial(server)).await?;
         let has_tls = matches!(stream, MaybeHttpsStream::Https(_));
-        let stream = TokioIo::new(ShortReads::new(TokioIo::new(stream), dialer.buffer_size));
+        let expectation = HeadExpectation::default();
+        expectation.set();
+        let stream = HeadRepair::new(TokioIo::new(stream), expectation.clone());
+        let stream = TokioIo::new(ShortReads::new(stream, dialer.buffer_size));
         let (mut sender, driver) = Builder::new()
             .max_buf_size(MAX_BUFFER)
             .max_headers(MAX_HEADERS)
@@ -104,7 +109,15 @@ impl Http1Connection {
                 }
             }
         };
-        Ok((Self { sender, reach, has_tls, answered: Instant::now(), announced: None }, result))
+        Ok((Self { sender, reach, has_tls, expectation, answered: Instant::now(), announced: None }, result))
+    }
+
+    /// Sends a further request.
+    pub(super) fn send(&mut self, request: Request<Body>) -> impl Future<Output = SendResult> + use<> {
+        if self.sender.is_ready() {
+            self.expectation.set();
+        }
+        self.sender.try_send_request(request)
     }
 
     /// Notes the head of a response, and returns the response with its [`Reach`].

@@ -144,7 +144,7 @@ impl ConnectionPool {
             let is_new = kept.is_none();
             let (mut connection, sent) = match kept {
                 Some(mut connection) => {
-                    let sent = connection.sender.try_send_request(request).await;
+                    let sent = connection.send(request).await;
                     (connection, sent)
                 }
                 None => Box::pin(Http1Connection::open(&self.dialer, &server, request)).await?,

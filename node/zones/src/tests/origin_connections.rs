@@ -114,6 +114,22 @@ async fn a_socket_of_this_process_gets_no_byte() {
     assert_eq!(soon(stream.read(&mut [0])).await.unwrap(), 0);
 }
 
+#[tokio::test]
+async fn a_repaired_response_is_not_stored_and_ends_its_connection() {
+    for response in [
+        "HTTP/1.1 200 X\r\ncache-control: max-age=60\r\ncache-control private\r\ncontent-length: 2\r\n\r\nhi",
+        "HTTP/1.1 200 X\r\ncdn-cache-control: max-age=60\r\na: \x01\r\ncontent-length: 2\r\n\r\nhi",
+        "HTTP/1.0 200 X\r\nconnection: keep-alive\r\ntransfer-encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\n\r\n",
+    ] {
+        let (origin, node) = start("{}").await;
+        let request = node.begin("/x", "");
+        let mut exchange = origin.next().await;
+        exchange.send(response.as_bytes()).await;
+        assert!(finish(request).await.is(200, b"hi"), "{response}");
+        assert_eq!(node.fill(&origin, "/x", FRESH, "new").await.text(), "new", "{response}");
+    }
+}
+
 /// Returns an acceptor with a new certificate, and the fingerprint of that.
 fn self_signed_acceptor() -> (TlsAcceptor, String) {
     let made = rcgen::generate_simple_self_signed(["other.example".to_owned()]).unwrap();

@@ -254,7 +254,7 @@ impl Fetch {
                 Err(Refusal::NoSpace)
             } else if size > Some(self.cache.max_body(true)) {
                 Err(Refusal::TooLarge)
-            } else if reply.body.end == BodyEnd::Unconfirmed {
+            } else if reply.has_doubtful_end() {
                 Err(Refusal::UnconfirmedEnd)
             } else if refused == Some(Refusal::Withheld) {
                 Err(Refusal::Withheld)

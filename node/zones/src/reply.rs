@@ -32,6 +32,11 @@ impl Reply {
         self.sender != Sender::Origin
     }
 
+    /// Returns whether the body may be cut off, and nothing will show whether it is.
+    pub(crate) fn has_doubtful_end(&self) -> bool {
+        self.body.end == BodyEnd::Unconfirmed || (self.body.end == BodyEnd::Open && self.is_from_member())
+    }
+
     /// Returns the response for a client.
     pub(crate) fn into_response(self) -> Response<Body> {
         let has_open_end = self.body.end != BodyEnd::Strict;

@@ -26,7 +26,6 @@ use crate::members::{MemberOrder, Members};
 use crate::origin::{OriginClient, RequestBody};
 use crate::reply::Reply;
 use crate::request::{MEMBER_HEADER, ZoneRequest};
-use crate::rules::freshness::Refusal;
 use crate::rules::range::content_length;
 use crate::rules::terms::is_open_stream;
 use crate::waiting_room::WaitingRoom;
@@ -357,8 +356,7 @@ impl Upstream {
     ) -> Reply {
         let says = |word: &str| response.headers().get_all(MEMBER_HEADER).iter().any(|value| value == word);
         let is_hit = says(HIT);
-        let has_open_end = says(OPEN_END);
-        if has_open_end {
+        if says(OPEN_END) {
             response.extensions_mut().insert(OpenEnd);
         }
         let kind = response.headers_mut().remove(MEMBER_HEADER).unwrap_or(HeaderValue::from_static(PASSED));
@@ -366,7 +364,6 @@ impl Upstream {
         Reply {
             traits,
             sender: if is_hit { Sender::MemberCache } else { Sender::Member },
-            refusal: has_open_end.then_some(Refusal::UnconfirmedEnd),
             stale_from: (kind == STALE).then_some(member),
             ..self.reply(request, method, response, Some(member))
         }

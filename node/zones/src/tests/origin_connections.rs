@@ -208,7 +208,7 @@ fn serve_without_length(origin: &Origin, nodes: &[Node], compresses: bool) {
 #[tokio::test]
 async fn a_body_that_ends_without_close_notify_reaches_its_client_and_no_member_stores_it() {
     let origin = Origin::new().await;
-    let (nodes, _) = super::cluster::cluster(&origin, limits()).await;
+    let (nodes, _) = super::cluster::cluster(&origin, limits());
     serve_without_length(&origin, &nodes, false);
     for (number, node) in nodes.iter().enumerate() {
         for (size, words) in [(4, "own"), (0, ""), (4, ""), (MIB, ""), (MIB + 4, ""), (MIB + 4, "own")] {

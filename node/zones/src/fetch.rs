@@ -249,19 +249,9 @@ impl Fetch {
         headers.remove(header::CONTENT_LENGTH);
         headers.remove(header::TRAILER);
         let refused = self.cache.flights.refusal(&self.request.key);
-        let admitted = self.admit(status, &headers, &reply).and_then(|freshness| {
-            if size != Some(0) && self.cache.is_full() {
-                Err(Refusal::NoSpace)
-            } else if size > Some(self.cache.max_body(true)) {
-                Err(Refusal::TooLarge)
-            } else if reply.has_doubtful_end() {
-                Err(Refusal::UnconfirmedEnd)
-            } else if refused == Some(Refusal::Withheld) {
-                Err(Refusal::Withheld)
-            } else {
-                Ok(freshness)
-            }
-        });
+        let admitted = self
+            .admit(status, &headers, &reply)
+            .and_then(|freshness| self.admit_body(&reply, size, refused).map(|()| freshness));
         let freshness = match admitted {
             Ok(freshness) => freshness,
             Err(refusal) => return Ok(self.pass(reply, refusal)),
@@ -360,6 +350,21 @@ impl Fetch {
             headers,
             ExchangeTimes { requested: self.requested, received: reply.received },
         )
+    }
+
+    /// Checks that a body of this size can be stored. `refused` is the last refusal for its URL.
+    fn admit_body(&self, reply: &Reply, size: Option<u64>, refused: Option<Refusal>) -> Result<(), Refusal> {
+        if size != Some(0) && self.cache.is_full() {
+            Err(Refusal::NoSpace)
+        } else if size > Some(self.cache.max_body(true)) {
+            Err(Refusal::TooLarge)
+        } else if reply.has_doubtful_end() {
+            Err(Refusal::UnconfirmedEnd)
+        } else if refused == Some(Refusal::Withheld) {
+            Err(Refusal::Withheld)
+        } else {
+            Ok(())
+        }
     }
 
     /// Adds an entry. While its body can still fail, the previous one stays behind it.

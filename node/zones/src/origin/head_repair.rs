@@ -1,7 +1,7 @@
 //! The repair of response heads that browsers and other proxies accept, and hyper refuses: a line that is no header, a control
 //! character in a value, and HTTP/1.0 with chunks.
 //!
-//! What was lost may have said `private`. So a repaired response gets `no-store`, and is the last one on its connection.
+//! What was lost may have said `private`. So a repaired response gets `Vary: *`, which no other header overrides, and is the last one on its connection.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -19,7 +19,7 @@ const VERSION_PREFIX: &[u8] = b"HTTP/1.";
 const FRAMING_HEADERS: [&str; 4] =
     ["content-length", "content-encoding", "content-range", "transfer-encoding"];
 /// The lines that a repaired head ends with.
-const ADDED_LINES: &[u8] = b"cache-control: no-store\r\nconnection: close\r\n";
+const ADDED_LINES: &[u8] = b"vary: *\r\nconnection: close\r\n";
 
 /// A connection to an origin that repairs the heads of responses.
 pub(super) struct HeadRepair<S> {
@@ -167,11 +167,12 @@ fn inspect(data: &[u8]) -> Start {
 fn repair(head: &[u8]) -> Option<Vec<u8>> {
     let mut lines = lines(head).map(without_ending).take_while(|line| !line.is_empty());
     let mut repaired = [b"HTTP/1.1", lines.next()?.get(VERSION_PREFIX.len() + 1..)?, b"\r\n"].concat();
+    let is_final = status(head).is_some_and(|status| !status.starts_with(b"1"));
     let mut is_kept = false;
     for line in lines {
         if !is_continuation(line) {
-            // It would take the place of `no-store`.
-            is_kept = has_name(line) && !begins_with(line, "cdn-cache-control");
+            // `Connection` could have `Vary` removed.
+            is_kept = has_name(line) && !(is_final && begins_with(line, "connection"));
         }
         let is_framing = FRAMING_HEADERS.iter().any(|name| begins_with(line.trim_ascii_start(), name));
         if is_framing && (!is_kept || has_control(line)) {
@@ -182,7 +183,7 @@ fn repair(head: &[u8]) -> Option<Vec<u8>> {
             repaired.extend(b"\r\n");
         }
     }
-    if status(head).is_some_and(|status| !status.starts_with(b"1")) {
+    if is_final {
         repaired.extend(ADDED_LINES);
     }
     repaired.extend(b"\r\n");
@@ -245,7 +246,7 @@ mod tests {
         tokio::spawn(async move { origin.write_all(response.as_bytes()).await.unwrap() });
         let mut text = String::new();
         HeadRepair::new(stream, expectation).read_to_string(&mut text).await.unwrap();
-        text.replace("\r\n", "|").replace("cache-control: no-store|connection: close|", "+|")
+        text.replace("\r\n", "|").replace("vary: *|connection: close|", "+|")
     }
 
     #[tokio::test]
@@ -255,7 +256,7 @@ mod tests {
             ("HTTP/1.0 200 OK|a: 1|stray| more|b: 2||body", "HTTP/1.1 200 OK|a: 1|b: 2|+||body"),
             ("HTTP/1.1 200 OK| first|: 1|a b: 2|ä: 3||", "HTTP/1.1 200 OK|+||"),
             ("HTTP/1.1 200 OK\na: 1\x012\r3\0\n\n\x01", "HTTP/1.1 200 OK|a: 1 2 3 |+||\x01"),
-            ("HTTP/1.1 200 OK|CDN-Cache-Control: max-age=9|stray||", "HTTP/1.1 200 OK|+||"),
+            ("HTTP/1.1 200 OK|Connection: Vary|stray||", "HTTP/1.1 200 OK|+||"),
             (
                 "HTTP/1.0 200 OK|Transfer-Encoding: chunked||0||",
                 "HTTP/1.1 200 OK|Transfer-Encoding: chunked|+||0||",

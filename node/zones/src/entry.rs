@@ -79,6 +79,10 @@ pub(crate) struct SavedEntry {
     pub(crate) is_login_safe: bool,
 }
 
+/// An extension of a response that may be the page of a user. See [`Entry::is_suspect`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Suspect;
+
 impl Entry {
     pub(crate) fn new(
         request: &ZoneRequest,
@@ -86,6 +90,7 @@ impl Entry {
         headers: &HeaderMap,
         freshness: Freshness,
         parts: Arc<Parts>,
+        is_login_safe: bool,
     ) -> Arc<Self> {
         let pieces = || {
             headers.iter().flat_map(|(name, value)| [name.as_str().as_bytes(), b":", value.as_bytes(), b"\n"])
@@ -104,7 +109,7 @@ impl Entry {
             unpurged_at: AtomicU64::new(u64::MAX),
             changed_at: AtomicU64::new(0),
             has_answered: AtomicBool::new(true),
-            is_login_safe: true,
+            is_login_safe,
             status,
             head,
             freshness,

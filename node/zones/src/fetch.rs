@@ -222,8 +222,10 @@ impl Fetch {
             validation::mark_private(&mut headers);
         }
         let headers = &headers;
-        let entry =
-            |freshness| Entry::new(&self.request, stale.status, headers, freshness, Arc::clone(&stale.parts));
+        let entry = |freshness| {
+            let parts = Arc::clone(&stale.parts);
+            Entry::new(&self.request, stale.status, headers, freshness, parts, reply.is_login_safe)
+        };
         match admitted {
             Ok(freshness) => {
                 let entry = entry(freshness);
@@ -272,7 +274,7 @@ impl Fetch {
             let stored = key.map_or_else(|| data.clone(), |key| key.apply(0, &data));
             let parts =
                 Parts::new(Some(ByteCount::of(&data).get()), validator, key, self.saved_with_entry(&stored));
-            let entry = Entry::new(&self.request, status, &headers, freshness, parts);
+            let entry = Entry::new(&self.request, status, &headers, freshness, parts, reply.is_login_safe);
             if self.cache.is_withheld(&entry) {
                 reply.body.unread(data);
                 return Ok(self.pass(reply, Refusal::Withheld));
@@ -300,7 +302,8 @@ impl Fetch {
         parts.state.lock().end = if size.is_none() { reply.body.end } else { BodyEnd::Strict };
         reply.body.encrypt(key, sent.start);
         reply.body = reply.body.narrow(claimed.start - sent.start, claimed.end - claimed.start);
-        let entry = Entry::new(&self.request, status, &headers, freshness, Arc::clone(&parts));
+        let entry =
+            Entry::new(&self.request, status, &headers, freshness, Arc::clone(&parts), reply.is_login_safe);
         let filler = Filler::new(&self.cache, &self.request, &entry, parts.claim(claimed), permit);
         self.insert(&entry, false);
         filler.spawn(Some(reply));

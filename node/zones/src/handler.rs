@@ -18,6 +18,7 @@ use pop_gateway::internal::{ForwardReason, HandlerContext, HostHandler, LoginCha
 use self::relay::ClientEncoding;
 use crate::cache::Cache;
 use crate::comparison::ComparedRequest;
+use crate::entry::Suspect;
 use crate::failure::{Failure, OpenEnd};
 use crate::holders::{PASS_HEADER, PassKind};
 use crate::lookup::Lookup;
@@ -25,7 +26,7 @@ use crate::policy::PathRule;
 use crate::request::{MEMBER_HEADER, WEB_SOCKET, ZoneRequest, ask_for_upgrade};
 use crate::rules::signature;
 use crate::trace::{Staleness, Trace, rule_path};
-use crate::upstream::{FAILED, HIT, OPEN_END, PASSED, STALE, STORED, Upgraded};
+use crate::upstream::{FAILED, HIT, ISOLATED, OPEN_END, PASSED, STALE, STORED, Upgraded};
 use crate::zone::ActiveZone;
 use crate::{login, purge};
 
@@ -307,6 +308,10 @@ fn to_member_response(result: Result<Response<Body>, Failure>, trace: Trace) -> 
     }
     if response.extensions().get::<OpenEnd>().is_some() {
         response.headers_mut().append(MEMBER_HEADER, HeaderValue::from_static(OPEN_END));
+        response.headers_mut().append(header::VARY, HeaderValue::from_static("*"));
+    }
+    if response.extensions().get::<Suspect>().is_none() {
+        response.headers_mut().append(MEMBER_HEADER, HeaderValue::from_static(ISOLATED));
     }
     response
 }

@@ -9,7 +9,7 @@ use pop_gateway::hosts::{Body, StoredFileError};
 
 use crate::cache::Cache;
 use crate::download::BodyEnd;
-use crate::entry::Entry;
+use crate::entry::{Entry, Suspect};
 use crate::failure::{Failure, OpenEnd};
 use crate::parts::indexes;
 use crate::reader::Reader;
@@ -54,6 +54,9 @@ impl Planned {
         (*head.status_mut(), *head.headers_mut()) = (status, headers);
         if end != BodyEnd::Strict {
             head.extensions_mut().insert(OpenEnd);
+        }
+        if entry.is_suspect(request.zone.behaviour) {
+            head.extensions_mut().insert(Suspect);
         }
         Self { head, range: if request.method == Method::HEAD { 0..0 } else { range } }
     }

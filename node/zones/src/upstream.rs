@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
 use futures::future::join_all;
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use parking_lot::RwLock;
 use pop_gateway::hosts::Body;
 use pop_gateway::internal::{OriginSocket, Sender};
@@ -26,6 +26,7 @@ use crate::members::{MemberOrder, Members};
 use crate::origin::{OriginClient, RequestBody};
 use crate::reply::Reply;
 use crate::request::{MEMBER_HEADER, ZoneRequest};
+use crate::rules::fields;
 use crate::rules::range::content_length;
 use crate::rules::terms::is_open_stream;
 use crate::waiting_room::WaitingRoom;
@@ -42,8 +43,11 @@ pub(crate) const STALE: &str = "stale";
 pub(crate) const FAILED: &str = "failed";
 /// A second value of that header: the member needed no fetch. Earlier releases ignore it.
 pub(crate) const HIT: &str = "hit";
-/// A further value: the member cannot tell yet whether the body is whole, so no copy is stored. Earlier releases ignore it.
+/// A further value: the member cannot tell yet whether the body is whole, so no copy is stored. Earlier releases ignore it, so
+/// the last `Vary` of such a response is `*`.
 pub(crate) const OPEN_END: &str = "open-end";
+/// A further value: no earlier release has handled the response, so it is not the page of a logged-in connection.
+pub(crate) const ISOLATED: &str = "isolated";
 /// The number of members that are tried for a read.
 const MAX_TRIED: usize = 2;
 /// After the origin was silent for a member, each further source gets one in this many parts of the usual time.
@@ -356,7 +360,9 @@ impl Upstream {
     ) -> Reply {
         let says = |word: &str| response.headers().get_all(MEMBER_HEADER).iter().any(|value| value == word);
         let is_hit = says(HIT);
+        let is_login_safe = says(ISOLATED) || !request.zone.behaviour.has_logins;
         if says(OPEN_END) {
+            fields::remove_last(response.headers_mut(), &header::VARY);
             response.extensions_mut().insert(OpenEnd);
         }
         let kind = response.headers_mut().remove(MEMBER_HEADER).unwrap_or(HeaderValue::from_static(PASSED));
@@ -364,6 +370,7 @@ impl Upstream {
         Reply {
             traits,
             sender: if is_hit { Sender::MemberCache } else { Sender::Member },
+            is_login_safe,
             stale_from: (kind == STALE).then_some(member),
             ..self.reply(request, method, response, Some(member))
         }
@@ -478,6 +485,7 @@ impl Upstream {
             refusal: None,
             stale_from: None,
             is_verbatim: true,
+            is_login_safe: true,
             traits: request.traits,
         }
     }

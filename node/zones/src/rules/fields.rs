@@ -119,3 +119,13 @@ pub(crate) fn remove_content_digests(headers: &mut HeaderMap) {
 pub(crate) fn value(text: String) -> HeaderValue {
     HeaderValue::try_from(text).expect("the text has no control characters")
 }
+
+/// Removes the last line of a header.
+pub(crate) fn remove_last(headers: &mut HeaderMap, name: &HeaderName) {
+    let mut values = Vec::from_iter(headers.get_all(name).iter().cloned());
+    values.pop();
+    headers.remove(name);
+    for value in values {
+        headers.append(name, value);
+    }
+}

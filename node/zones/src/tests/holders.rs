@@ -69,7 +69,8 @@ impl ClusterLinks for EarlierHolder {
         _: bool,
     ) -> BoxFuture<'static, std::io::Result<Response<Body>>> {
         let response = if request.headers()["pop-zone"].as_bytes().iter().all(u8::is_ascii_digit) {
-            Response::builder().header("pop-zone", "stored").body(Body::from("alice".to_owned()))
+            let stored = Response::builder().header("pop-zone", "stored");
+            stored.header("cache-control", "max-age=3600").body(Body::from("alice".to_owned()))
         } else {
             Response::builder().status(404).body(Body::empty())
         };
@@ -188,6 +189,18 @@ async fn after_a_challenge_only_a_holder_that_isolates_logins_answers() {
         *holders.0.write() = Some(earlier);
         assert_eq!(remote.get("/y", "").await.status, status);
     }
+}
+
+#[tokio::test]
+async fn a_copy_from_a_holder_of_an_earlier_release_is_no_hit_after_its_upgrade() {
+    let Pair { origin, holder: _holder, remote } = Pair::new("{'cluster': true}").await;
+    let holders = &remote.zones.cache.upstream.holders;
+    let earlier: Arc<dyn ClusterLinks> = Arc::new(EarlierHolder(holders.members()));
+    let upgraded = holders.0.write().replace(earlier);
+    assert_eq!(remote.get("/x", "").await.text(), "alice");
+    *holders.0.write() = upgraded;
+    assert_eq!(remote.fill(&origin, "/x", FRESH, "nobody").await.text(), "nobody");
+    assert_eq!(remote.get("/x", "").await.cache_status(), "pop; hit");
 }
 
 #[tokio::test]

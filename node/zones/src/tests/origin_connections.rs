@@ -214,7 +214,9 @@ async fn a_body_that_ends_without_close_notify_reaches_its_client_and_no_member_
     for (number, node) in nodes.iter().enumerate() {
         for (size, words) in [(4, "own"), (0, ""), (4, ""), (MIB, ""), (MIB + 4, ""), (MIB + 4, "own")] {
             let path = format!("/{size}/{words}{number}");
-            assert!(node.get(&path, "").await.is(200, "x".repeat(size).as_bytes()), "{path}");
+            let answer = node.get(&path, "").await;
+            assert!(answer.is(200, "x".repeat(size).as_bytes()), "{path}");
+            assert!(!answer.headers.contains_key("vary"), "{path}");
             for node in &nodes {
                 assert_eq!(node.count_stored(&path).await, 0, "{path}");
             }

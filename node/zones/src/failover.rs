@@ -19,6 +19,8 @@ struct Standing {
     failed: Option<Instant>,
     /// Whether its last check has failed.
     is_out: bool,
+    /// Whether any check has ended.
+    is_checked: bool,
     /// The number of its requests whose responses have not ended.
     outstanding: usize,
 }
@@ -56,7 +58,7 @@ impl Failover {
     /// Chooses the next origin for a request of a zone with checks, and counts the request until [`Self::release`].
     ///
     /// `preferred` comes first unless it is out. Then come the healthy ones: in their order, or with `is_balanced` by their
-    /// outstanding requests and in turn. One that is out is chosen only while none is healthy.
+    /// outstanding requests and in turn; those without a check yet come last. One that is out is chosen only while none is healthy.
     pub(crate) fn acquire(
         &mut self,
         is_balanced: bool,
@@ -71,7 +73,7 @@ impl Failover {
         let (index, origin) = usable.min_by_key(|(index, origin)| {
             let place =
                 if is_balanced { (origin.outstanding, (index + count - turn) % count) } else { (0, *index) };
-            (origin.is_out, preferred != Some(*index), origin.failed.is_some(), place)
+            (origin.is_out, preferred != Some(*index), !origin.is_checked, origin.failed.is_some(), place)
         })?;
         origin.outstanding += 1;
         self.turn = (index + 1) % count;
@@ -95,6 +97,7 @@ impl Failover {
     /// Records the result of a check. One that passes also makes up for a failed request.
     pub(crate) fn record_check(&mut self, index: usize, has_passed: bool) {
         if let Some(origin) = self.origins.get_mut(index) {
+            origin.is_checked = true;
             origin.is_out = !has_passed;
             origin.failed.take_if(|_| has_passed);
         }
@@ -124,6 +127,7 @@ mod tests {
     #[test]
     fn a_balanced_request_goes_to_the_healthy_origin_with_the_fewest_requests() {
         let mut failover = Failover::new(3);
+        (0..3).for_each(|index| failover.record_check(index, true));
         for (step, (event, preferred, tried, expected)) in [
             (Event::Nothing, None, vec![], Some(0)),
             (Event::Ends(0), None, vec![], Some(1)),
@@ -152,6 +156,17 @@ mod tests {
                 Event::Check(index, has_passed) => failover.record_check(index, has_passed),
             }
             assert_eq!(failover.acquire(true, preferred, &tried), expected, "step {step}");
+        }
+    }
+
+    #[test]
+    fn an_origin_whose_first_check_has_not_ended_comes_after_one_that_has_passed() {
+        for is_balanced in [false, true] {
+            let mut failover = Failover::new(2);
+            failover.record_check(1, true);
+            let chosen = [(); 3].map(|()| failover.acquire(is_balanced, None, &[]));
+            assert_eq!(chosen, [Some(1); 3]);
+            assert_eq!(failover.acquire(is_balanced, None, &[1]), Some(0));
         }
     }
 

@@ -92,6 +92,9 @@ async fn watch_memory(node: NodeState) {
             found_at = now;
         }
         let resident = resident_memory().unwrap_or_default();
+        if pop_zones::internal::has_waiting_misses(&node.zones) {
+            pressure.on_burst(now);
+        }
         let verdict = pressure.update(resident, budget.size, max_memory, now);
         let status = MemoryStatus { budget, halvings: pressure.halvings(), verdict };
         let shares = status.shares();
@@ -104,6 +107,7 @@ async fn watch_memory(node: NodeState) {
             pop_zones::internal::set_compression_memory(&node.zones, shares.compression.as_usize());
             pop_zones::internal::set_relay_buffer(&node.zones, shares.relay_buffer.as_usize());
             pop_zones::internal::set_burst(&node.zones, shares.burst);
+            pop_zones::internal::set_fitting_requests(&node.zones, shares.requests);
         }
         let is_short = is_tight || status.halvings > 0;
         if (is_tight || is_short != was_short)
@@ -113,6 +117,8 @@ async fn watch_memory(node: NodeState) {
         }
         was_short = is_short;
         node.traffic.overload().set(verdict == Verdict::Reject);
+        let ends_burst = matches!(verdict, Verdict::EndBurst | Verdict::Reject);
+        pop_zones::internal::allow_waiting_misses(&node.zones, !ends_burst);
         let before = node.memory.status.send_replace(status);
         if verdict == Verdict::LimitTooLow && before.verdict != verdict {
             tracing::warn!("{}; raise max_memory", too_low_message(resident));

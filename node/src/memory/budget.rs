@@ -25,6 +25,8 @@ const MIN_FILLS: ByteCount = mib(8);
 const COMPRESSION: ByteCount = mib(128);
 /// The full size of each of the buffers through which a relayed response passes.
 const RELAY_BUFFER: ByteCount = ByteCount::new(64 << 10);
+/// The memory for a request that waits for an origin, in bytes. Its two connections and its task take about 60 KiB.
+const REQUEST_MEMORY: usize = 80 << 10;
 /// The full size of the cache of a state database.
 const STATE: ByteCount = mib(24);
 
@@ -57,6 +59,8 @@ pub(crate) struct Shares {
     pub(crate) relay_buffer: ByteCount,
     /// The number of misses of a zone that begin at once.
     pub(crate) burst: usize,
+    /// The number of requests of all zones that wait for origins.
+    pub(crate) requests: usize,
     /// The cache of each state database.
     pub(crate) state: ByteCount,
 }
@@ -128,6 +132,7 @@ impl Shares {
             compression: fixed(COMPRESSION),
             relay_buffer: fixed(RELAY_BUFFER),
             burst: MAX_BURST * (spare.as_usize() >> 20) / (AMPLE.as_usize() >> 20),
+            requests: budget.spare().as_usize() / REQUEST_MEMORY,
             state: fixed(STATE),
         }
     }

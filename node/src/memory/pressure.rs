@@ -1,4 +1,4 @@
-//! The state machine that answers a lack of memory: first with smaller caches, and last by rejecting connections.
+//! The state machine that answers a lack of memory: first with smaller caches, then by ending a burst of misses, and last by rejecting connections.
 
 use std::time::{Duration, Instant};
 
@@ -10,11 +10,18 @@ const MAX_HALVINGS: u32 = 4;
 const GROW_AFTER: Duration = Duration::from_secs(10);
 /// The longest time for which connections are rejected. Memory that is still in use then is not that of passing clients.
 const MAX_REJECTION: Duration = Duration::from_secs(30);
+/// The time above the limit in which a burst of misses may pass by itself.
+const BURST_TIME: Duration = Duration::from_secs(5);
+/// The time after which the memory of a miss that has waited is free again.
+const BURST_LAG: Duration = Duration::from_secs(2);
 
 /// How a node treats new connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Serve,
+    /// It serves them, but no miss may wait in a burst.
+    EndBurst,
+    /// It rejects them, and no miss may wait.
     Reject,
     /// It serves although it is above `max_memory`, because rejecting would not end.
     LimitTooLow,
@@ -26,6 +33,8 @@ pub(crate) struct Pressure {
     halvings: u32,
     calm_since: Option<Instant>,
     rejecting_since: Option<Instant>,
+    /// When misses were last seen to wait in a burst.
+    burst_at: Option<Instant>,
     /// The value of `max_memory` that the node was well below, so that rejecting can bring it back there.
     reachable: Option<ByteCount>,
 }
@@ -34,6 +43,11 @@ impl Pressure {
     /// Returns how many times the caches are halved.
     pub(crate) const fn halvings(&self) -> u32 {
         self.halvings
+    }
+
+    /// Notes that misses wait in a burst. They give way before any visitor of another host does.
+    pub(crate) const fn on_burst(&mut self, now: Instant) {
+        self.burst_at = Some(now);
     }
 
     /// Takes a measurement of the resident memory.
@@ -56,7 +70,12 @@ impl Pressure {
         }
         let since = *self.rejecting_since.get_or_insert(now);
         if self.reachable == max_memory && now.duration_since(since) < MAX_REJECTION {
-            return Verdict::Reject;
+            let is_burst = self.burst_at.is_some_and(|at| now.duration_since(at) < BURST_LAG);
+            return match is_burst {
+                true if now.duration_since(since) < BURST_TIME => Verdict::Serve,
+                true => Verdict::EndBurst,
+                false => Verdict::Reject,
+            };
         }
         self.reachable = None;
         Verdict::LimitTooLow
@@ -82,7 +101,7 @@ pub(crate) const fn is_tight(resident: ByteCount, limit: ByteCount) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::Verdict::{LimitTooLow, Reject, Serve};
+    use super::Verdict::{EndBurst, LimitTooLow, Reject, Serve};
     use super::*;
 
     /// The second, the resident memory and `max_memory`, with the expected halvings and verdict.
@@ -102,6 +121,25 @@ mod tests {
     /// Returns the state of a node that was below a limit of 800, and has its smallest caches.
     fn shrunk() -> Pressure {
         Pressure { halvings: MAX_HALVINGS, reachable: Some(ByteCount::new(800)), ..Pressure::default() }
+    }
+
+    #[test]
+    fn a_burst_has_time_to_pass_and_is_ended_before_connections_are_rejected() {
+        let mut pressure = shrunk();
+        let (start, limit) = (Instant::now(), ByteCount::new(800));
+        for (second, has_burst, verdict) in [
+            (0, true, Serve),
+            (4, true, Serve),
+            (5, true, EndBurst),
+            (6, false, EndBurst),
+            (7, false, Reject),
+        ] {
+            let now = start + Duration::from_secs(second);
+            if has_burst {
+                pressure.on_burst(now);
+            }
+            assert_eq!(pressure.update(ByteCount::new(900), limit, Some(limit), now), verdict, "{second}");
+        }
     }
 
     #[test]

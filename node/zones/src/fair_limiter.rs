@@ -26,6 +26,8 @@ pub(crate) struct FairLimiter(Arc<Mutex<HeldPermits>>);
 #[derive(Debug, Default)]
 struct HeldPermits {
     limit: usize,
+    /// The number of permits that fit into memory. It applies if it is below the limit.
+    fitting: usize,
     total: usize,
     by_zone: HashMap<u64, usize>,
     by_client: HashMap<(u64, IpAddr), usize>,
@@ -57,7 +59,7 @@ enum PermitState {
 
 impl FairLimiter {
     pub(crate) fn new(limit: usize) -> Self {
-        Self(Arc::new(Mutex::new(HeldPermits { limit, ..HeldPermits::default() })))
+        Self(Arc::new(Mutex::new(HeldPermits { limit, fitting: usize::MAX, ..HeldPermits::default() })))
     }
 
     pub(crate) fn limit(&self) -> usize {
@@ -71,6 +73,10 @@ impl FairLimiter {
 
     pub(crate) fn set_limit(&self, limit: usize) {
         self.0.lock().limit = limit;
+    }
+
+    pub(crate) fn set_fitting(&self, count: usize) {
+        self.0.lock().fitting = count;
     }
 
     /// Returns a permit for the zone with this ID, unless it has its share.
@@ -98,13 +104,14 @@ impl FairLimiter {
 
 impl HeldPermits {
     fn has_room(&self, zone: u64, client: Option<IpAddr>) -> bool {
-        let few = (self.limit / FEW_DIVISOR).clamp(1, MAX_FEW);
+        let limit = self.limit.min(self.fitting);
+        let few = (limit / FEW_DIVISOR).clamp(1, MAX_FEW);
         let has_overdraft =
             client.is_some_and(|client| self.by_client.get(&(zone, client)).is_none_or(|count| *count < few));
         let factor = if has_overdraft { 3 } else { 2 };
-        let share = self.limit.saturating_sub(self.total).saturating_mul(factor);
+        let share = limit.saturating_sub(self.total).saturating_mul(factor);
         let own = self.by_zone.get(&zone).copied().unwrap_or(0);
-        own < share || own <= self.limit / GUARANTEED_DIVISOR
+        own < share || own <= limit / GUARANTEED_DIVISOR
     }
 
     fn add(&mut self, zone: u64, client: Option<IpAddr>) {

@@ -83,8 +83,9 @@ pub mod internal {
     pub use crate::zones::probes::{probe_doubtful_origins, unconfirmed_errors};
     pub use crate::zones::registries::{is_for_registry, registries_route};
     pub use crate::zones::{
-        alias_target, find_rule, remote_holders, set_burst, set_compression_memory, set_entry_memory,
-        set_eviction_guards, set_fill_memory, set_relay_buffer, unmatched_rules, zone_claims, zone_counters,
+        alias_target, allow_waiting_misses, find_rule, has_waiting_misses, remote_holders, set_burst,
+        set_compression_memory, set_entry_memory, set_eviction_guards, set_fill_memory, set_fitting_requests,
+        set_relay_buffer, unmatched_rules, zone_claims, zone_counters,
     };
 }
 

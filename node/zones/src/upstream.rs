@@ -65,7 +65,7 @@ pub(crate) struct Upstream {
     pub(crate) requests: FairLimiter,
     /// The number of misses of a zone that begin at once.
     pub(crate) burst: AtomicUsize,
-    waiting_room: WaitingRoom,
+    pub(crate) waiting_room: WaitingRoom,
     pub(crate) origin: Arc<OriginClient>,
     limits: Limits,
     records: Records,

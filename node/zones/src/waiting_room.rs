@@ -1,7 +1,7 @@
 //! The misses of all zones that wait in a burst queue. Each holds one of the gateway's requests, so they give way before the
 //! gateway has none left for hits and sites.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use tokio::sync::Notify;
 
@@ -15,6 +15,8 @@ const EXCESS_DIVISOR: usize = 6;
 pub(crate) struct WaitingRoom {
     admitted: FairLimiter,
     waiting: AtomicUsize,
+    /// Whether the node lacks the memory for any.
+    is_closed: AtomicBool,
     is_needed: Notify,
 }
 
@@ -23,7 +25,12 @@ struct Seat<'a>(&'a AtomicUsize);
 
 impl WaitingRoom {
     pub(crate) fn new(admitted: FairLimiter) -> Self {
-        Self { admitted, waiting: AtomicUsize::new(0), is_needed: Notify::new() }
+        Self {
+            admitted,
+            waiting: AtomicUsize::new(0),
+            is_closed: AtomicBool::new(false),
+            is_needed: Notify::new(),
+        }
     }
 
     /// Returns the result of a wait, or `None` if the room is too full for it. Cancel safe.
@@ -31,8 +38,12 @@ impl WaitingRoom {
         self.waiting.fetch_add(1, Ordering::Relaxed);
         let _seat = Seat(&self.waiting);
         let gives_way = async {
-            while !self.is_overfull() {
-                self.is_needed.notified().await;
+            loop {
+                let needed = self.is_needed.notified();
+                if self.is_closed.load(Ordering::Relaxed) || self.is_overfull() {
+                    return;
+                }
+                needed.await;
             }
         };
         tokio::select! {
@@ -44,8 +55,20 @@ impl WaitingRoom {
 
     /// Ends the newest wait if a request that has been admitted needs its place.
     pub(crate) fn on_admission(&self) {
-        if self.waiting.load(Ordering::Relaxed) > 0 && self.is_overfull() {
+        if !self.is_empty() && self.is_overfull() {
             self.is_needed.notify_last();
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiting.load(Ordering::Relaxed) == 0
+    }
+
+    /// Ends all waits and allows no new ones, or allows them again.
+    pub(crate) fn set_closed(&self, is_closed: bool) {
+        self.is_closed.store(is_closed, Ordering::Relaxed);
+        if is_closed {
+            self.is_needed.notify_waiters();
         }
     }
 
@@ -85,5 +108,8 @@ mod tests {
         assert_eq!([remove_ended(), remove_ended()], [Some(6), None]);
         drop(permit);
         assert_eq!(Box::pin(room.wait(pending::<()>())).now_or_never(), None);
+        room.set_closed(true);
+        assert_eq!(std::iter::from_fn(remove_ended).count(), 6);
+        assert!(room.is_empty());
     }
 }

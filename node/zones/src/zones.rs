@@ -435,6 +435,21 @@ pub fn set_compression_memory(zones: &Zones, size: usize) {
     zones.cache.compression.set_size(size);
 }
 
+/// Sets the number of requests to origins and members that fit into memory.
+pub fn set_fitting_requests(zones: &Zones, count: usize) {
+    zones.cache.upstream.requests.set_fitting(count);
+}
+
+/// Returns whether any miss waits for its turn in a burst.
+pub fn has_waiting_misses(zones: &Zones) -> bool {
+    !zones.cache.upstream.waiting_room.is_empty()
+}
+
+/// Sets whether misses may wait for their turn in a burst. If not, they are refused.
+pub fn allow_waiting_misses(zones: &Zones, is_allowed: bool) {
+    zones.cache.upstream.waiting_room.set_closed(!is_allowed);
+}
+
 /// Sets the number of misses of a zone that begin at once. Further ones wait a moment.
 pub fn set_burst(zones: &Zones, count: usize) {
     zones.cache.upstream.burst.store(count, std::sync::atomic::Ordering::Relaxed);

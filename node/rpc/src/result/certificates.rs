@@ -79,6 +79,7 @@ impl CertificateEntry {
             CertificateState::Expired => format!("expired for {time}"),
             CertificateState::NotYetValid => "not valid yet".to_owned(),
             CertificateState::Pending => "being ordered".to_owned(),
+            CertificateState::Missing if self.expires_s.is_some() => "unusable".to_owned(),
             CertificateState::Missing => "missing".to_owned(),
             CertificateState::Excluded => "excluded".to_owned(),
         }
@@ -93,12 +94,14 @@ impl CertificateEntry {
             CertificateState::Pending => "`pop certificate list` shows the outcome".to_owned(),
             CertificateState::NotYetValid => "check the clock of this machine".to_owned(),
             _ if self.automatic => format!("remove the cause, then run `pop certificate retry {name}`"),
-            CertificateState::Missing => format!("use certificate files that cover it; {EXCLUDE}"),
+            CertificateState::Missing if self.expires_s.is_none() => {
+                format!("use certificate files that cover it; {EXCLUDE}")
+            }
             _ => "replace the certificate files; the node loads them without a restart".to_owned(),
         };
         // A name that the node does not order may be meant for plain HTTP.
         if matches!(self.state, CertificateState::Expired | CertificateState::NotYetValid)
-            || self.state == CertificateState::Missing && self.automatic
+            || self.state == CertificateState::Missing && (self.automatic || self.expires_s.is_some())
         {
             status = CheckStatus::Error;
         }
@@ -149,5 +152,19 @@ mod tests {
             };
             assert_eq!(entry.problem(0).map(|finding| finding.status), expected, "{entry:?}");
         }
+    }
+
+    #[test]
+    fn a_certificate_that_clients_refuse_is_an_error() {
+        let entry = CertificateEntry {
+            name: "a.example".to_owned(),
+            state: CertificateState::Missing,
+            expires_s: Some(100),
+            error: Some("the cause".to_owned()),
+            ..CertificateEntry::default()
+        };
+        let finding = entry.problem(0).unwrap();
+        assert_eq!(finding.status, CheckStatus::Error);
+        assert_eq!(finding.message, "the certificate for a.example is unusable: the cause");
     }
 }

@@ -87,11 +87,11 @@ pub(crate) fn list_files(config: &Config) -> Vec<CertificateEntry> {
     statuses.into_iter().flatten().map(to_entry).collect()
 }
 
-/// Checks that the settings `next` do not replace a valid certificate by one that is expired or not yet valid. Blocks the thread.
+/// Checks that the settings `next` do not replace a valid certificate by one that clients would refuse. Blocks the thread.
 pub(crate) fn check_next(node: &NodeState, next: &Config) -> Result<()> {
     find_lost_names(node, next).map(drop).map_err(|error| {
         Error::of(ErrorCode::Usage, &error).with_hint(
-            "the node keeps its certificate; put a valid one in tls_cert_file, or check the clock of this machine",
+            "the node keeps its certificate; put a valid one with its full chain in tls_cert_file, or check the clock of this machine",
         )
     })
 }

@@ -15,7 +15,7 @@ pub mod internal {
     pub use crate::server::{Listener, Server};
     #[cfg(feature = "tls")]
     pub use crate::tls::{
-        CIPHER_SUITES, Certificate, CertificateFiles, CertificateStore, MAX_FILE, PemFile, TlsError,
-        crypto_provider, http1_config, invalid_content, server_config, tls_from_files,
+        CIPHER_SUITES, Certificate, CertificateFault, CertificateFiles, CertificateStore, MAX_FILE, PemFile,
+        TlsError, crypto_provider, http1_config, invalid_content, server_config, tls_from_files,
     };
 }

@@ -3,6 +3,7 @@
 mod certificate;
 mod certificate_files;
 mod certificate_store;
+mod chain;
 mod server_config;
 #[cfg(test)]
 mod tests;
@@ -20,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 pub use self::certificate::{Certificate, PemFile};
 pub use self::certificate_files::CertificateFiles;
 pub use self::certificate_store::CertificateStore;
+pub use self::chain::CertificateFault;
 pub use self::server_config::{CIPHER_SUITES, crypto_provider, http1_config, server_config};
 
 /// The maximum size in bytes of a file with certificates or keys, enough for thousands of them.

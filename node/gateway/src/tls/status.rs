@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
-use pop_http_server::internal::{Certificate, CertificateStore, TlsError, crypto_provider};
+use pop_http_server::internal::{Certificate, CertificateFault, CertificateStore, TlsError, crypto_provider};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -60,7 +60,7 @@ pub struct CertificateStatus {
     pub valid_until: Option<SystemTime>,
     /// Whether it is ordered from an ACME authority.
     pub is_automatic: bool,
-    /// The reason why there is no certificate, or no newer one.
+    /// The reason why there is no certificate or no newer one, or why clients refuse it.
     pub error: Option<String>,
     /// The time of the next attempt after that error.
     pub retry_at: Option<SystemTime>,
@@ -80,7 +80,7 @@ pub enum CertificateState {
     NotYetValid,
     /// There is none, and the first order has not ended.
     Pending,
-    /// There is none, because of an error.
+    /// There is none that clients accept, because of an error.
     Missing,
     /// There is none, because the settings exclude the name.
     Excluded,
@@ -178,6 +178,8 @@ impl Certificates {
     fn status_at(&self, name: String, now: SystemTime) -> CertificateStatus {
         let certificate = self.0.store.certificate_for(Some(&name)).filter(|found| found.covers(&name));
         let (is_excluded, has_files) = (self.is_excluded(&name), self.0.domains.is_none());
+        let fault = certificate.as_ref().filter(|_| has_files).and_then(|found| found.chain_fault(now));
+        let is_unusable = fault.as_ref().is_some_and(CertificateFault::is_fatal);
         let orders = self.0.orders.borrow();
         let problem = match &certificate {
             None if is_excluded => None,
@@ -189,6 +191,7 @@ impl Certificates {
         let state = match &certificate {
             Some(certificate) if now >= certificate.valid_until => CertificateState::Expired,
             Some(certificate) if now < certificate.valid_from => CertificateState::NotYetValid,
+            Some(_) if is_unusable => CertificateState::Missing,
             Some(certificate) if certificate.is_expiring(now) => CertificateState::Expiring,
             Some(_) => CertificateState::Valid,
             None if is_excluded => CertificateState::Excluded,
@@ -200,7 +203,7 @@ impl Certificates {
             state,
             valid_until: certificate.map(|certificate| certificate.valid_until),
             is_automatic: !has_files && !is_excluded && (problem.is_none() || retry_at.is_some()),
-            error: problem.map(|problem| problem.error),
+            error: problem.map(|problem| problem.error).or_else(|| fault.map(|fault| fault.to_string())),
             retry_at: retry_at.map(|time| if orders.is_requested(&name) { now } else { time }),
             name,
         }
@@ -284,13 +287,14 @@ pub fn certificate_sharing(certificates: &Certificates) -> &Arc<CertificateShari
 /// Blocks the thread.
 ///
 /// # Errors
-/// The files cannot be used, or their certificate is expired or not yet valid while a current one is valid.
+/// The files cannot be used, or clients would refuse their certificate while they accept a current one.
 pub fn check_replacement(current: &Certificates, chain: &Path, key: &Path) -> Result<Vec<String>, TlsError> {
     let next = Certificate::read(chain, key, &crypto_provider())?;
     let mut working = current.list();
     working.retain(|status| matches!(status.state, CertificateState::Valid | CertificateState::Expiring));
-    if !working.is_empty() {
-        next.check_validity(chain, SystemTime::now())?;
+    let now = SystemTime::now();
+    for served in working.iter().filter_map(|status| current.0.store.certificate_for(Some(&status.name))) {
+        next.check_replacement(&served, chain, now)?;
     }
     let names = working.into_iter().map(|status| status.name);
     Ok(names.filter(|name| !next.covers(name) && !current.is_excluded(name)).collect())

@@ -306,3 +306,30 @@ fn unusable_new_files_are_reported_until_they_are_replaced() {
     files.write(&test_certificate(|_| {}));
     assert_eq!(error(), None);
 }
+
+#[test]
+fn a_faulty_chain_is_refused_as_a_replacement_and_reported_after_a_start() {
+    let for_clients = test_certificate(|params| {
+        params.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ClientAuth];
+    });
+    let mut cut_off = test_certificate(|_| {});
+    cut_off.chain.push_str("-----BEG");
+    for (faulty, cause, state_at_start) in [
+        (for_clients, "serverAuth", CertificateState::Missing),
+        (cut_off, "cut off", CertificateState::Valid),
+    ] {
+        let files = Files::of(&test_certificate(|_| {}));
+        let (_, renewal) = files.acceptor().unwrap();
+        let CertificateRenewal::Files(mut watched, certificates) = renewal else {
+            panic!("files are watched")
+        };
+        files.write(&faulty);
+        assert!(matches!(watched.reload_if_changed(), ReloadResult::Failed(_)), "{cause}");
+        let refusal = status::check_replacement(&certificates, &files.chain(), &files.key()).unwrap_err();
+        assert!(refusal.to_string().contains(cause), "{refusal}");
+        let kept = certificates.list().remove(0);
+        let started = check_certificate_files(&files.chain(), &files.key()).unwrap().remove(0);
+        assert_eq!([kept.state, started.state], [CertificateState::Valid, state_at_start]);
+        assert!([kept, started].into_iter().all(|status| status.error.unwrap().contains(cause)), "{cause}");
+    }
+}

@@ -12,6 +12,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use x509_parser::extensions::GeneralName;
 
+use super::chain::{CertificateFault, ParsedChain};
 use super::{MAX_FILE, TlsError, invalid_content};
 
 /// The remaining validity below which a certificate causes a warning.
@@ -29,6 +30,7 @@ pub struct Certificate {
     pub valid_until: SystemTime,
     /// The DNS names in lower case, and the IP addresses.
     pub names: Vec<String>,
+    chain: Arc<ParsedChain>,
 }
 
 /// The content of a PEM file, with its path for error messages.
@@ -49,10 +51,7 @@ impl<'a> PemFile<'a> {
     /// # Errors
     /// A section is damaged. The error does not quote it, because it may be a key.
     pub fn sections<T: PemObject>(self) -> Result<Vec<T>, TlsError> {
-        // The text around the sections can have any encoding.
-        let text =
-            pop_text::decode(self.content).unwrap_or_else(|_| String::from_utf8_lossy(self.content).into());
-        let text: String = text.lines().flat_map(|line| [pop_text::trim(line), "\n"]).collect();
+        let text = self.text();
         T::pem_slice_iter(text.as_bytes()).collect::<Result<_, _>>().map_err(|error| {
             let cause = match error {
                 pem::Error::Base64Decode(_) => "a section is not base64",
@@ -60,6 +59,19 @@ impl<'a> PemFile<'a> {
             };
             invalid_content(self.path, format!("invalid PEM: {cause}"))
         })
+    }
+
+    /// Returns whether the file ends so early in a BEGIN line that [`Self::sections`] takes it for a comment.
+    fn is_cut_off(self) -> bool {
+        self.text().lines().rfind(|line| !line.is_empty()).is_some_and(|last| "-----BEGIN".starts_with(last))
+    }
+
+    /// Returns the content without blanks around its lines.
+    fn text(self) -> String {
+        // The text around the sections can have any encoding.
+        let text =
+            pop_text::decode(self.content).unwrap_or_else(|_| String::from_utf8_lossy(self.content).into());
+        text.lines().flat_map(|line| [pop_text::trim(line), "\n"]).collect()
     }
 }
 
@@ -70,11 +82,11 @@ impl Certificate {
     /// The chain or the key is invalid, or they do not match.
     pub fn parse(chain: PemFile<'_>, key: PemFile<'_>, provider: &CryptoProvider) -> Result<Self, TlsError> {
         let certificates: Vec<CertificateDer<'static>> = chain.sections()?;
-        let Some(first) = certificates.first() else {
+        let Some((first, rest)) = certificates.split_first() else {
             return Err(invalid_content(chain.path, "the file has no certificate"));
         };
-        let (valid_from, valid_until, names) =
-            parse_validity_and_names(first).map_err(|what| invalid_content(chain.path, what))?;
+        let (links, names) =
+            parse_chain(first, rest, chain.is_cut_off()).map_err(|what| invalid_content(chain.path, what))?;
         let private_key = key.sections::<PrivateKeyDer<'static>>()?.into_iter().next().ok_or_else(|| {
             invalid_content(
                 key.path,
@@ -91,7 +103,13 @@ impl Certificate {
                 }
                 error => invalid_content(key.path, format!("the key cannot be used: {error}")),
             })?;
-        Ok(Self { key: Arc::new(certified), valid_from, valid_until, names })
+        Ok(Self {
+            key: Arc::new(certified),
+            valid_from: links.validity().start,
+            valid_until: links.validity().end,
+            names,
+            chain: Arc::new(links),
+        })
     }
 
     /// Reads a certificate chain and its key from files. Blocks the thread.
@@ -104,18 +122,23 @@ impl Certificate {
         Self::parse(PemFile::new(chain, &chain_pem), PemFile::new(key, &key_pem), provider)
     }
 
-    /// Returns whether `now` is within the validity.
-    pub fn is_valid(&self, now: SystemTime) -> bool {
-        (self.valid_from..self.valid_until).contains(&now)
+    /// Returns why clients refuse the certificate `now`, apart from its own dates.
+    pub fn chain_fault(&self, now: SystemTime) -> Option<CertificateFault> {
+        self.chain.fault(None, now)
     }
 
-    /// Checks that `now` is within the validity of the certificate, which is from the file `chain`.
+    /// Checks that the certificate, which is from the file `chain`, can replace `current`.
     ///
     /// # Errors
-    /// The certificate is expired or not yet valid.
-    pub fn check_validity(&self, chain: &Path, now: SystemTime) -> Result<(), TlsError> {
-        let reason = self.validity_warning(now).filter(|_| !self.is_valid(now));
-        reason.map_or(Ok(()), |reason| Err(invalid_content(chain, reason)))
+    /// The certificate has a fault, and `current` has none or a lesser one.
+    pub fn check_replacement(&self, current: &Self, chain: &Path, now: SystemTime) -> Result<(), TlsError> {
+        let Some(fault) = self.date_fault(now).or_else(|| self.chain.fault(Some(&*current.chain), now))
+        else {
+            return Ok(());
+        };
+        let current_fault = current.date_fault(now).or_else(|| current.chain_fault(now));
+        let is_worse = current_fault.is_none_or(|current| fault.is_fatal() && !current.is_fatal());
+        if is_worse { Err(invalid_content(chain, fault.to_string())) } else { Ok(()) }
     }
 
     /// Returns whether the certificate is for a name in lower case or an IP address.
@@ -134,36 +157,37 @@ impl Certificate {
 
     /// Returns a warning if the certificate is expired, about to expire or not yet valid.
     pub fn validity_warning(&self, now: SystemTime) -> Option<String> {
-        let date = httpdate::fmt_http_date;
-        if now >= self.valid_until {
-            return Some(format!("the certificate expired on {}", date(self.valid_until)));
-        }
-        if now < self.valid_from {
-            return Some(format!("the certificate is not valid before {}", date(self.valid_from)));
+        if let Some(fault) = self.date_fault(now) {
+            return Some(fault.to_string());
         }
         let left = self.valid_until.duration_since(now).unwrap_or_default();
-        (left < EXPIRY_WARNING).then(|| format!("the certificate expires on {}", date(self.valid_until)))
+        (left < EXPIRY_WARNING)
+            .then(|| format!("the certificate expires on {}", httpdate::fmt_http_date(self.valid_until)))
+    }
+
+    /// Returns a fault if `now` is outside of the validity.
+    fn date_fault(&self, now: SystemTime) -> Option<CertificateFault> {
+        if now >= self.valid_until {
+            return Some(CertificateFault::Expired(self.valid_until.into()));
+        }
+        (now < self.valid_from).then(|| CertificateFault::NotYetValid(self.valid_from.into()))
     }
 }
 
-/// The start and the end of the validity, and the names.
-type ValidityAndNames = (SystemTime, SystemTime, Vec<String>);
-
-/// Parses a certificate in DER, and returns its validity and names.
-fn parse_validity_and_names(der: &[u8]) -> Result<ValidityAndNames, String> {
-    let (_, parsed) = x509_parser::parse_x509_certificate(der)
+/// Parses a leaf in DER and the certificates after it. Returns the chain, and the names of the leaf.
+fn parse_chain(
+    leaf: &[u8],
+    rest: &[CertificateDer<'_>],
+    is_cut_off: bool,
+) -> Result<(ParsedChain, Vec<String>), String> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(leaf)
         .map_err(|error| format!("the first certificate cannot be parsed: {error}"))?;
     let names = match parsed.subject_alternative_name() {
         Ok(Some(extension)) => extension.value.general_names.iter().filter_map(host_name).collect(),
         Ok(None) => Vec::new(),
         Err(error) => return Err(format!("the names of the first certificate cannot be parsed: {error}")),
     };
-    let validity = parsed.validity();
-    Ok((
-        from_unix_seconds(validity.not_before.timestamp()),
-        from_unix_seconds(validity.not_after.timestamp()),
-        names,
-    ))
+    Ok((ParsedChain::new(&parsed, rest, is_cut_off), names))
 }
 
 /// Returns a DNS name in lower case, or an IP address; `None` for other types of names.
@@ -176,10 +200,4 @@ fn host_name(name: &GeneralName<'_>) -> Option<String> {
         }
         _ => None,
     }
-}
-
-/// Converts a Unix timestamp in seconds. Times that are out of range become the Unix epoch.
-fn from_unix_seconds(seconds: i64) -> SystemTime {
-    let since = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
-    SystemTime::UNIX_EPOCH.checked_add(since).unwrap_or(SystemTime::UNIX_EPOCH)
 }

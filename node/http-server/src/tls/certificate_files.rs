@@ -1,8 +1,8 @@
 //! A certificate from files, which are reloaded when they change.
 //!
 //! Tools write the certificate and the key one after the other, so errors are reported only if they persist. The loaded
-//! certificate stays in use until there is a valid new pair. A pair that is expired or not yet valid waits while the loaded
-//! certificate is valid.
+//! certificate stays in use until there is a valid new pair. A pair that clients would refuse waits while the loaded
+//! certificate is better.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use super::certificate_store::CertificateStore;
 
 /// The interval between checks for changed files.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// The interval between warnings about an expired or expiring certificate.
+/// The interval between warnings about a faulty or expiring certificate.
 const WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// A function that is told for each name of the current certificate why new files cannot be used, or `None` once they can.
@@ -33,7 +33,7 @@ pub struct CertificateFiles {
     store: Arc<CertificateStore>,
     on_problem: ProblemReport,
     certificate: Certificate,
-    /// A newer certificate that was outside of its validity when it was read.
+    /// A newer certificate that clients would have refused when it was read.
     waiting: Option<Certificate>,
     warned: Option<SystemTime>,
 }
@@ -85,7 +85,7 @@ impl CertificateFiles {
         }
     }
 
-    /// Checks the certificate files once, and logs the result and any warning about the validity.
+    /// Checks the certificate files once, and logs the result and any warning about the certificate in use.
     fn check_and_log(&mut self, now: SystemTime) {
         match self.reload_at(now) {
             ReloadResult::Unchanged | ReloadResult::Pending => {}
@@ -102,7 +102,8 @@ impl CertificateFiles {
         }
         let is_due =
             self.warned.is_none_or(|last| now.duration_since(last).is_ok_and(|ago| ago >= WARNING_INTERVAL));
-        if let (true, Some(warning)) = (is_due, self.certificate.validity_warning(now)) {
+        let fault = self.certificate.chain_fault(now).map(|fault| fault.to_string());
+        if let (true, Some(warning)) = (is_due, fault.or_else(|| self.certificate.validity_warning(now))) {
             warn!(file = %self.files.path().display(), domains = ?self.certificate.names, "{warning}");
             self.warned = Some(now);
         }
@@ -115,21 +116,24 @@ impl CertificateFiles {
 
     /// Does the work of [`Self::reload_if_changed`] at the time `now`.
     pub(super) fn reload_at(&mut self, now: SystemTime) -> ReloadResult<(), TlsError> {
-        let is_working = self.certificate.is_valid(now);
         match self.files.check(|paths| read_certificate(paths, &self.provider)) {
-            ReloadResult::Unchanged => match self.waiting.take_if(|next| !is_working || next.is_valid(now)) {
-                Some(next) => self.replace(next),
-                None => ReloadResult::Unchanged,
-            },
+            ReloadResult::Unchanged => {
+                let ready = self.waiting.take_if(|next| {
+                    next.check_replacement(&self.certificate, self.files.path(), now).is_ok()
+                });
+                ready.map_or(ReloadResult::Unchanged, |next| self.replace(next))
+            }
             ReloadResult::Pending => ReloadResult::Pending,
             ReloadResult::Failed(error) => self.refuse(error),
-            ReloadResult::Loaded(next) => match next.check_validity(self.files.path(), now) {
-                Err(error) if is_working => {
-                    self.waiting = Some(next);
-                    self.refuse(error)
+            ReloadResult::Loaded(next) => {
+                match next.check_replacement(&self.certificate, self.files.path(), now) {
+                    Err(error) => {
+                        self.waiting = Some(next);
+                        self.refuse(error)
+                    }
+                    Ok(()) => self.replace(next),
                 }
-                Ok(()) | Err(_) => self.replace(next),
-            },
+            }
         }
     }
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use pop_text::internal::{ReloadResult, error_chain};
-use rcgen::{CertificateParams, KeyPair};
+use rcgen::{CertificateParams, CustomExtension, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair};
 use tempfile::TempDir;
 
 use super::*;
@@ -126,6 +126,91 @@ fn new_files_outside_of_their_validity_wait_while_the_certificate_is_valid() {
         assert_eq!(served_until(), SystemTime::from(start(2020)));
         assert!(matches!(watched.reload_at(start(used_in).into()), ReloadResult::Loaded(())));
         assert_eq!(served_until(), SystemTime::from(start(until)));
+    }
+}
+
+/// Returns a certificate in PEM for `key`, which also signs it. Its validity ends when the year `until` begins.
+fn link(
+    key: &KeyPair,
+    subject: &str,
+    issuer: &str,
+    until: i32,
+    change: fn(&mut CertificateParams),
+) -> String {
+    let named = |name: &str| {
+        let mut params = CertificateParams::new(vec![NAME.to_owned()]).unwrap();
+        params.distinguished_name.push(DnType::CommonName, name);
+        params
+    };
+    let mut params = named(subject);
+    params.not_after = rcgen::date_time_ymd(until, 1, 1);
+    change(&mut params);
+    params.signed_by(key, &Issuer::new(named(issuer), key)).unwrap().pem()
+}
+
+#[test]
+fn a_chain_that_clients_refuse_does_not_replace_a_better_one() {
+    let key = KeyPair::generate().unwrap();
+    let valid = |subject: &str, issuer: &str| link(&key, subject, issuer, 2030, |_| ());
+    let expired = |subject: &str, issuer: &str| link(&key, subject, issuer, 2010, |_| ());
+    let leaf = valid("leaf", "mid");
+    let full = leaf.clone() + &valid("mid", "root");
+    let early =
+        link(&key, "mid", "root", 2030, |params| params.not_before = rcgen::date_time_ymd(2025, 1, 1));
+    let client = link(&key, "leaf", "root", 2030, |params| {
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    });
+    let public = link(&key, "leaf", "other", 2030, |params| {
+        let timestamps = [1, 3, 6, 1, 4, 1, 11129, 2, 4, 2];
+        params.custom_extensions = vec![CustomExtension::from_oid_content(&timestamps, vec![4, 2, 0, 0])];
+    });
+    let with_root = valid("leaf", "root") + &valid("root", "root");
+    let garbage = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+    let cases = [
+        (&full, leaf.clone() + &expired("mid", "root"), Some("\"CN=mid\" expired on")),
+        (&full, leaf.clone() + &early, Some("\"CN=mid\" is not valid before")),
+        (
+            &full,
+            full.clone() + &expired("root", "top") + &valid("top", "top"),
+            Some("\"CN=root\" expired on"),
+        ),
+        (&full, client.clone(), Some("lacks serverAuth")),
+        (&full, leaf.clone(), Some("fullchain.pem instead of cert.pem")),
+        (&full, leaf.clone() + &valid("other", "root"), Some("\"CN=mid\" is missing")),
+        (&full, public.clone(), Some("\"CN=other\" is missing")),
+        (&full, full.clone() + "-", Some("cut off")),
+        (&full, full.clone() + "-----BEGIN ", Some("cut off")),
+        (&full, full.clone() + "-----BEGIN CERT", Some("invalid PEM")),
+        (&full, full.clone() + "-----BEGIN CERTIFICATE-----\nAAAA", Some("invalid PEM")),
+        (&full, full.clone() + garbage, Some("damaged")),
+        (&full, full.clone() + &expired("root", "top"), None),
+        (&full, full.clone() + &expired("root", "top") + &expired("top", "top"), None),
+        (&full, full.clone() + &expired("root", "root"), None),
+        (&full, full.clone() + &expired("mid", "root"), None),
+        (&full, full.clone() + &valid("root", "mid"), None),
+        (&full, valid("leaf", "leaf"), None),
+        (&full, valid("leaf", "root"), None),
+        (&full, public.clone() + &valid("other", "top"), None),
+        (&with_root, valid("leaf", "root"), None),
+        // The node has started with a faulty file.
+        (&public, public.clone(), None),
+        (&public, expired("leaf", "leaf"), Some("the certificate expired on")),
+        (&client, public.clone(), None),
+    ];
+    for (number, (current, next, cause)) in cases.into_iter().enumerate() {
+        let path = Path::new("chain.pem");
+        let key_pem = key.serialize_pem();
+        let parse = |chain: &str| {
+            let key = PemFile::new(path, key_pem.as_bytes());
+            Certificate::parse(PemFile::new(path, chain.as_bytes()), key, &crypto_provider())
+        };
+        let current = parse(current).unwrap();
+        let now = SystemTime::from(rcgen::date_time_ymd(2020, 1, 1));
+        let error = parse(&next).and_then(|next| next.check_replacement(&current, path, now)).err();
+        assert_eq!(error.is_some(), cause.is_some(), "case {number}: {error:?}");
+        if let Some((error, cause)) = error.zip(cause) {
+            assert!(error.to_string().contains(cause), "case {number}: {error}");
+        }
     }
 }
 

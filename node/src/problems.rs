@@ -66,11 +66,7 @@ impl Problem {
     /// Returns the problem of the origin of a zone, if it has one.
     pub(crate) fn of_origin(zone: &ZoneEntry) -> Option<Self> {
         zone.origin_error.as_ref()?;
-        let mut subject = zone.zone.clone();
-        if zone.path != "/" && zone.zone.contains('.') {
-            subject.push_str(&zone.path);
-        }
-        Some(Self { cause: ProblemCause::Origin(Box::new(zone.clone())), subject })
+        Some(Self { cause: ProblemCause::Origin(Box::new(zone.clone())), subject: zone_subject(zone) })
     }
 
     fn of_node(refusal: Refusal) -> Self {
@@ -224,6 +220,12 @@ pub(crate) fn find(node: &NodeState) -> Vec<Problem> {
     problems.sort_by_cached_key(Problem::key);
     problems.dedup_by_key(|problem| problem.key());
     problems
+}
+
+/// Returns the name of a zone with its path, under which it has its counters and its problems.
+pub(crate) fn zone_subject(zone: &ZoneEntry) -> String {
+    let has_path = zone.path != "/" && zone.zone.contains('.');
+    format!("{}{}", zone.zone, if has_path { zone.path.as_str() } else { "" })
 }
 
 /// Returns the zones, without the errors of origins that may concern only one URL.

@@ -2,8 +2,11 @@
 
 mod members;
 mod old_members;
+mod outage;
 mod removed;
 mod signed;
+
+use std::collections::BTreeSet;
 
 use futures::FutureExt;
 use pop_api_error::ApiError;
@@ -17,7 +20,7 @@ pub(crate) use self::members::{connect, to_member_body};
 use self::signed::SignedZones;
 use crate::daemon_error::DaemonError;
 use crate::node::{Component, DoctorReport, NodeState};
-use crate::problems::Problem;
+use crate::problems::{Problem, zone_subject};
 use crate::tasks::Tasks;
 
 /// The component for zones.
@@ -35,6 +38,7 @@ impl Component for ZonesComponent {
         removed::start(node, tasks)?;
         self.signed.start(node).await;
         members::serve(node);
+        outage::serve(node);
         tasks.spawn_endless("zones of the cluster", members::follow(node.clone()));
         let zones = node.zones.clone();
         tasks.spawn("zones", async move { zones.run().await });
@@ -61,7 +65,8 @@ impl Component for ZonesComponent {
     async fn diagnose(&self, node: &NodeState, diagnosis: &mut DoctorReport) {
         diagnosis.extend(self.signed.findings());
         pop_zones::internal::test_doubtful_buckets(&node.zones).await;
-        diagnosis.extend(check_origins(&crate::problems::zones_with_confirmed_errors(node)));
+        let outages = outage::find(node).await;
+        diagnosis.extend(check_origins(crate::problems::zones_with_confirmed_errors(node), &outages));
     }
 
     async fn close(&self, node: &NodeState) {
@@ -130,12 +135,22 @@ pub(crate) async fn purge_for_client(
     }
 }
 
-/// Returns a finding of `pop doctor` for each zone whose origin is failing, or that has reached a limit.
-fn check_origins(zones: &[ZoneEntry]) -> impl Iterator<Item = SubjectFinding> {
-    zones.iter().filter_map(|zone| {
-        let finding = match Problem::of_origin(zone) {
+/// Returns a finding of `pop doctor` for each zone whose origin is failing, or that has reached a limit. The failure is an error for
+/// the zones in `outages`.
+fn check_origins(zones: Vec<ZoneEntry>, outages: &BTreeSet<String>) -> impl Iterator<Item = SubjectFinding> {
+    zones.into_iter().filter_map(move |mut zone| {
+        let is_outage = outages.contains(&zone_subject(&zone));
+        // A holder knows of an origin that hangs before a request of this node has timed out.
+        if is_outage && zone.origin_error.is_none() && !zone.holders.is_empty() {
+            let holders = zone.holders.join(", ");
+            zone.origin_error = Some(format!("its holder {holders} cannot get a response from the origin"));
+        }
+        let finding = match Problem::of_origin(&zone) {
+            Some(problem) if is_outage => {
+                problem.finding().map(|finding| Finding { status: CheckStatus::Error, ..finding })
+            }
             Some(problem) => problem.finding(),
-            None => check_limits(zone),
+            None => check_limits(&zone),
         };
         Some(SubjectFinding::about(&zone.label, finding?))
     })
@@ -204,6 +219,25 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_outage_is_an_error_also_before_a_request_to_the_holder_has_failed() {
+        let outages = BTreeSet::from(["a.example/shop/".to_owned()]);
+        for (path, error, expected) in [
+            ("/shop/", Some("refused"), Some(CheckStatus::Error)),
+            ("/shop/", None, Some(CheckStatus::Error)),
+            ("/", Some("refused"), Some(CheckStatus::Warning)),
+            ("/", None, None),
+        ] {
+            let mut zone = ZoneEntry::default();
+            zone.zone = "a.example".to_owned();
+            zone.path = path.to_owned();
+            zone.holders = vec!["home".to_owned()];
+            zone.origin_error = error.map(str::to_owned);
+            let status = check_origins(vec![zone], &outages).next().map(|found| found.finding.status);
+            assert_eq!(status, expected, "{path} {error:?}");
+        }
+    }
+
+    #[test]
     fn a_failing_origin_is_a_warning_but_earlier_rejections_are_not() {
         for (rejected, error, expected) in [
             (0, None, None),
@@ -219,7 +253,8 @@ mod tests {
             zone.origin = "http://origin.example".to_owned();
             zone.rejected = rejected;
             zone.origin_error = error.map(str::to_owned);
-            let findings: Vec<_> = check_origins(&[zone]).map(|found| found.finding).collect();
+            let findings: Vec<_> =
+                check_origins(vec![zone], &BTreeSet::new()).map(|found| found.finding).collect();
             assert_eq!(findings.len(), expected.iter().len(), "{findings:?}");
             for (finding, (message, step)) in findings.iter().zip(expected) {
                 assert_eq!(

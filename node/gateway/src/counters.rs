@@ -10,6 +10,7 @@ mod wait;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use http::StatusCode;
 use pop_limiter::client_network;
@@ -22,7 +23,7 @@ pub use self::failures::{FailedResponse, FailureKind, Outcomes, RefusedAtLimit};
 pub use self::frequent::{Frequent, FrequentText};
 pub use self::miss_cause::MissCause;
 use self::served_clients::{ServedClients, is_isolated};
-pub(crate) use self::wait::Wait;
+pub(crate) use self::wait::{Wait, watch_head};
 
 /// How the figures count a response. The server finds it as an extension, which `CacheStatus::apply` sets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -68,6 +69,7 @@ struct Tally {
     outcomes: Outcomes,
     /// The number of requests at that call.
     judged: u64,
+    last_failure: Option<Instant>,
     served: ServedClients,
     top: TopLists,
     comparisons: Comparisons,
@@ -144,6 +146,18 @@ impl HostCounters {
     /// Counts that its head or its body is a failure.
     pub(crate) fn count_failure(&self, failure: FailedResponse) {
         self.lock().outcomes.add(failure);
+        if !failure.is_at_limit() {
+            self.note_failure();
+        }
+    }
+
+    /// Returns when a visitor last got an error or had waited too long. Refusals at a limit do not count.
+    pub fn last_failure(&self) -> Option<Instant> {
+        self.lock().last_failure
+    }
+
+    fn note_failure(&self) {
+        self.lock().last_failure = Some(Instant::now());
     }
 
     /// Returns the responses and their failures since the previous call.

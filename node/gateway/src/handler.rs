@@ -20,7 +20,7 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body::Body as _;
 
 use self::prepared::PlainRequest;
-use crate::counters::{HostCounters, Wait};
+use crate::counters::{HostCounters, Wait, watch_head};
 use crate::extensions::HealthCheck;
 use crate::peer::Peer;
 use crate::request::host_command::HostCommand;
@@ -116,8 +116,14 @@ async fn call_target(
     let mut response = match &route.target {
         Target::Site(site) => Box::pin(site::respond(state, site, visitor, head)).await,
         Target::Handler(handler) => {
-            Box::pin(forward::respond(Arc::clone(state), Arc::clone(handler), visitor.clone(), head, body))
-                .await
+            let response = Box::pin(forward::respond(
+                Arc::clone(state),
+                Arc::clone(handler),
+                visitor.clone(),
+                head,
+                body,
+            ));
+            watch_head(route.counters.as_deref(), response).await
         }
         Target::Refusal(error) => error.clone().into_response_for(&head.headers),
         Target::Gateway => Box::pin(own_paths::respond(state, visitor, head, body)).await,

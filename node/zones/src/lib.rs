@@ -80,7 +80,7 @@ pub mod internal {
     pub use crate::unused_rules::{UnusedRule, ZonesByPath, lost_bypasses, unused_rules};
     pub use crate::zones::buckets::{test_bucket, test_doubtful_buckets};
     pub use crate::zones::cluster::ClusterZones;
-    pub use crate::zones::probes::{probe_doubtful_origins, unconfirmed_errors};
+    pub use crate::zones::probes::{origin_downtimes, probe_doubtful_origins, unconfirmed_errors};
     pub use crate::zones::registries::{is_for_registry, registries_route};
     pub use crate::zones::{
         alias_target, allow_waiting_misses, find_rule, has_waiting_misses, remote_holders, set_burst,

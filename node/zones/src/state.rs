@@ -39,6 +39,8 @@ pub(crate) struct ZoneState {
     pub(crate) last_error: Mutex<Option<OriginError>>,
     /// The failure with which the origin has answered a probe for its start page. A good response ends it.
     pub(crate) start_page_error: Mutex<Option<StatusCode>>,
+    /// Since when all origins fail their probes or checks. A good response ends it.
+    pub(crate) down_since: Mutex<Option<Instant>>,
     /// Whether a request or a probe has shown the state of the origin.
     pub(crate) is_known: AtomicBool,
     /// The next probe, while one is needed.
@@ -112,6 +114,7 @@ impl ZoneState {
             bodies: Mutex::default(),
             last_error: Mutex::default(),
             start_page_error: Mutex::default(),
+            down_since: Mutex::default(),
             is_known: AtomicBool::new(false),
             next_probe: Mutex::default(),
             stale_warning: Once::new(),
@@ -129,6 +132,12 @@ impl ZoneState {
     /// Returns whether the last errors are those of the start page, or of several paths.
     pub(crate) fn has_general_errors(&self) -> bool {
         self.errors_in_a_row.load(Ordering::Relaxed) > 0 && self.broken_path.lock().is_none()
+    }
+
+    /// Records whether all origins have failed a probe or a check.
+    pub(crate) fn set_down(&self, is_down: bool) {
+        let mut since = self.down_since.lock();
+        *since = is_down.then(|| since.unwrap_or_else(Instant::now));
     }
 
     pub(crate) fn is_origin_silent(&self) -> bool {

@@ -224,6 +224,7 @@ impl ActiveZone {
         } else {
             self.state.errors_in_a_row.store(0, Ordering::Relaxed);
             *self.state.start_page_error.lock() = None;
+            self.state.set_down(false);
         }
     }
 

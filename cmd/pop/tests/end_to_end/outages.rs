@@ -199,6 +199,10 @@ fn check_probes_of_origins() {
     assert_eq!(reports(&node, "origin"), [true; 2]);
     assert_eq!(reports(&node, "responses"), [false; 2]);
     assert_probes(&node, true, "a dead origin");
+    assert_eq!(finding(&node, "origin")["status"], "warning");
+    assert_eq!(visit(&node, "dead.example", "/page"), 502);
+    let is_error = || Ok((finding(&node, "origin")["status"] == "error").then_some(()));
+    wait_for("the error after one visitor", DEADLINE, is_error).unwrap();
 
     let listener = std::os::unix::net::UnixListener::bind(node.file("s")).unwrap();
     // It ends with the tests.

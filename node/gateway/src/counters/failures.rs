@@ -112,6 +112,10 @@ impl FailedResponse {
         self
     }
 
+    pub(super) const fn is_at_limit(self) -> bool {
+        self.client.is_limited
+    }
+
     fn new(kind: FailureKind, url: Option<&str>, client: IpAddr) -> Self {
         let target = url.and_then(|url| {
             let path = url.split_once('?').map_or(url, |(path, _)| path);

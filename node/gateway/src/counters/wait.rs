@@ -11,7 +11,7 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::uri::PathAndQuery;
 use http_body::{Frame, SizeHint};
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Sleep, sleep, timeout};
 
 use super::{FailedResponse, HostCounters};
 use crate::extensions::UploadState;
@@ -84,6 +84,7 @@ impl Wait {
     /// Counts the request as abandoned, at most once.
     fn count_abandoned(&mut self) {
         if !std::mem::replace(&mut self.is_counted, true) {
+            self.counters.note_failure();
             let outcomes = &mut self.counters.lock().outcomes;
             outcomes.responses += u64::from(!self.has_head);
             outcomes.add_abandoned(self.failure);
@@ -137,6 +138,17 @@ impl http_body::Body for WatchedBody {
     }
 }
 
+/// Awaits the head of a response. A wait beyond [`STALL`] sets only the time of the last failure, because it can be a long poll.
+pub(crate) async fn watch_head<F: Future + Unpin>(counters: Option<&HostCounters>, mut head: F) -> F::Output {
+    if let Ok(response) = timeout(STALL, &mut head).await {
+        return response;
+    }
+    if let Some(counters) = counters {
+        counters.note_failure();
+    }
+    head.await
+}
+
 #[cfg(test)]
 mod tests {
     use http_body::Body as _;
@@ -187,6 +199,16 @@ mod tests {
             let frame = std::future::poll_fn(|context| Pin::new(&mut body).poll_frame(context));
             assert!(tokio::time::timeout(STALL * 3, frame).await.is_err());
             assert_eq!(counted(&counters).1, failed);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_wait_for_the_head_sets_only_the_time_of_the_last_failure() {
+        for (wait, is_noted) in [(STALL / 2, false), (STALL * 2, true)] {
+            let counters = HostCounters::default();
+            watch_head(Some(&counters), Box::pin(sleep(wait))).await;
+            assert_eq!(counters.last_failure().is_some(), is_noted);
+            assert_eq!(counted(&counters), (0, 0));
         }
     }
 

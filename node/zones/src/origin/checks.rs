@@ -45,6 +45,7 @@ pub(crate) async fn check_origins(origins: Arc<OriginClient>, zone: Arc<ActiveZo
     }
     let errors: Vec<NoResponse> = join_all(checks).await.into_iter().flatten().collect();
     zone.state.first_checks.cancel();
+    zone.state.set_down(!errors.is_empty() && errors.len() == zone.origins.len());
     if let Some(first) = errors.first() {
         let messages: Vec<_> = errors.iter().map(|error| error.message.as_str()).collect();
         report(&zone, first.cause, messages.join("; "));

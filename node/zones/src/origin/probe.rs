@@ -250,6 +250,7 @@ fn record(zone: &ActiveZone, results: &[Probed], has_sent_request: bool) {
     if zone.is_checked() {
         return;
     }
+    state.set_down(!results.is_empty() && results.iter().all(Result::is_err));
     let failed =
         zone.origins.iter().zip(results).find_map(|(origin, result)| Some((origin, result.as_ref().err()?)));
     if let Some((origin, error)) = failed {

@@ -1,11 +1,12 @@
 //! The choice of the zones whose origins are probed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use pop_rpc::OriginCause;
 
 use super::Zones;
 use crate::origin::{needs_probe, probe_origins};
@@ -47,6 +48,26 @@ pub fn unconfirmed_errors(zones: &Zones) -> BTreeSet<(String, String)> {
     let table = zones.table.read();
     let found = table.handlers.iter().map(|handler| &handler.zone).filter(|zone| is_unconfirmed(zone));
     found.map(|zone| (zone.config.name().to_owned(), zone.config.path().to_owned())).collect()
+}
+
+/// Returns the zones that reach none of their origins, by their names with their paths, and for how long that is known.
+///
+/// The zone of another member is among them only while no holder is connected.
+pub fn origin_downtimes(zones: &Zones) -> BTreeMap<String, Duration> {
+    let downtime = |zone: &ActiveZone| {
+        let since = if zone.is_remote() {
+            let error = zone.state.last_error.lock().clone()?;
+            let is_alone = error.cause == OriginCause::NoHolder
+                && zones.cache.upstream.holders.reachable(zone).is_empty();
+            is_alone.then_some(error.time)
+        } else {
+            let since = *zone.state.down_since.lock();
+            // The probe of a bucket or a mirror sends no request, so it does not show that they hang.
+            since.or_else(|| zone.state.is_origin_silent().then(Instant::now))
+        };
+        Some((zone.config.label(), since?.elapsed()))
+    };
+    zones.table.read().handlers.iter().filter_map(|handler| downtime(&handler.zone)).collect()
 }
 
 /// Returns at most `count` zones whose probes are due, those that have waited longest first, and plans their next probes.

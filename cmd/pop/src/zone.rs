@@ -315,7 +315,8 @@ fn is_empty(value: &Value) -> bool {
     value.as_str().is_none_or(str::is_empty)
 }
 
-/// Changes the zones in the file while no other command can, and applies them to the daemon.
+/// Changes the zones in the file while no other command can, and applies them to the daemon. A change that the daemon
+/// refuses is undone, unless it is one step in the repair of the zones.
 async fn change_zones<T>(
     daemon: Option<&RunningDaemon>,
     context: &Context,
@@ -346,19 +347,23 @@ async fn change_zones<T>(
     }
     file.set_zones(&config.zones, &config.zone_policy).map_err(|error| write_error(&error))?;
     let Some(daemon) = daemon else { return Ok(result) };
-    if excludes_earlier_daemon(&config) && !excludes_earlier_daemon(&before) {
-        // A daemon that refuses the file would refuse each later reload too. The lock stays, so that restoring the file
-        // undoes no change of another command.
-        if let Err(error) = daemon.client.reload(NoParams {}).await {
-            file.set_zones(&before.zones, &before.zone_policy).map_err(|error| write_error(&error))?;
-            return Err(error.with_hint(
-                "the change is not saved; if the node runs an earlier release, run `pop restart`, and repeat the command",
-            ));
+    // The lock stays, so that restoring the file undoes no change of another command.
+    if let Err(error) = daemon.client.reload(NoParams {}).await {
+        let is_new_option = excludes_earlier_daemon(&config) && !excludes_earlier_daemon(&before);
+        // Only a refusal shows that the daemon has applied nothing.
+        if !is_new_option && (error.code != ErrorCode::Usage || config.check_consistency().is_err()) {
+            return Err(error.with_hint("the change is saved; remove the cause, then run `pop reload`"));
         }
-    } else {
-        drop(file);
-        daemon.client.reload(NoParams {}).await?;
+        // A saved change would apply at the next reload, which an unrelated command can cause.
+        file.set_zones(&before.zones, &before.zone_policy).map_err(|error| write_error(&error))?;
+        let step = if is_new_option {
+            "if the node runs an earlier release, run `pop restart`"
+        } else {
+            "correct that setting or its file"
+        };
+        return Err(error.with_hint(format!("the change is not saved; {step}, and repeat the command")));
     }
+    drop(file);
     crate::reload::warn_of_other_settings(context).await;
     Ok(result)
 }

@@ -115,7 +115,7 @@ fn read_zone_change(node: &NodeState, before: &Config) -> Option<SettingsChange>
     // A file that cannot be parsed removes no zone either: a mistyped name looks removed, and another zone may take its paths.
     let change = before.reload(&node.repo, is_of_zones).ok().filter(|change| !change.applied.is_empty())?;
     // A new zone may be meant only for the private address or the list that waits.
-    let is_gateway_waiting = change.needs_restart.iter().any(|key| needs_generation(key));
+    let is_gateway_waiting = change.needs_restart.iter().any(|key| may_protect_zones(key));
     if is_gateway_waiting && !only_restricts_zones(before, &change.running) {
         return None;
     }
@@ -125,6 +125,20 @@ fn read_zone_change(node: &NodeState, before: &Config) -> Option<SettingsChange>
     alone.zones.clone_from(&change.running.zones);
     alone.zone_policy.clone_from(&change.running.zone_policy);
     alone.check_consistency().is_ok().then_some(change)
+}
+
+/// Returns whether a setting of the gateway can decide who gets the content of a zone. A new setting counts as one that can.
+fn may_protect_zones(key: &str) -> bool {
+    let unrelated = [
+        "gateway_connections",
+        "gateway_requests",
+        "gateway_rate",
+        "gateway_timeout",
+        "gateway_fetch",
+        "upload_",
+        "access_log",
+    ];
+    needs_generation(key) && !unrelated.iter().any(|prefix| key.starts_with(prefix))
 }
 
 /// Returns whether `next` differs from `before` only by removed zones, and by zones that need signed URLs.

@@ -232,6 +232,8 @@ fn zones_change_while_a_file_of_another_setting_is_missing() {
     fs::write(&deny, "").unwrap();
     node.call(&["config", "set", "gateway_deny_file", deny.to_str().unwrap()]).unwrap();
     fs::remove_file(&deny).unwrap();
+    // This setting waits for the file, but does not decide who gets a zone.
+    node.call(&["config", "set", "gateway_rate", "100"]).unwrap();
     let has_zone = || node.call(&["zone", "list"]).unwrap().to_string().contains("a.test");
     node.call(&["zone", "add", "a.test", "--origin", "http://127.0.0.1:1"]).unwrap();
     assert!(has_zone());
@@ -275,6 +277,10 @@ fn no_zone_becomes_public_while_a_setting_of_the_gateway_waits() {
     let zones = || node.call(&["zone", "list"]).unwrap().to_string();
     node.call(&["zone", "rm", "old.test"]).unwrap();
     node.call(&["zone", "add", "new.test", "--origin", "http://127.0.0.1:1"]).unwrap_err().assert_code(2);
+    assert!(!zones().contains(".test"), "{}", zones());
+    // The refused zone is not saved, so it does not apply with the repaired setting.
+    fs::write(node.file("missing"), "").unwrap();
+    node.call(&["reload"]).unwrap();
     assert!(!zones().contains(".test"), "{}", zones());
 }
 

@@ -277,6 +277,9 @@ fn for_origin(zone: &ActiveZone, head: &Request<()>, origin: &str, url: Uri) -> 
     if let Some(path) = socket_path(origin) {
         head.extensions_mut().insert(UnixSocket(path.into()));
     }
+    if zone.behaviour.is_proxy {
+        head.extensions_mut().insert(head_repair::AllowsRepair);
+    }
     if let Some(name) = &zone.client_address_header {
         set_client_address(head.headers_mut(), name);
     }

@@ -1,7 +1,8 @@
 //! The repair of response heads that browsers and other proxies accept, and hyper refuses: a line that is no header, a control
-//! character in a value, and HTTP/1.0 with chunks.
+//! character, a loose status line, and HTTP/1.0 with chunks.
 //!
-//! What was lost may have said `private`. So a repaired response gets `Vary: *`, which no other header overrides, and is the last one on its connection.
+//! What was lost may have said `private`. So a repaired response gets `Vary: *`, which no other header overrides.
+//! If a line was lost, the end of the body is in doubt, so the response is the last one on its connection.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -10,16 +11,21 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use http::Request;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::short_reads::MAX_BUFFER;
 
 const VERSION_PREFIX: &[u8] = b"HTTP/1.";
+const OLD_VERSION: &[u8] = b"HTTP/1.0";
 /// The headers without which a client would get other bytes than the origin has meant. Damage to them is not repaired.
 const FRAMING_HEADERS: [&str; 4] =
     ["content-length", "content-encoding", "content-range", "transfer-encoding"];
-/// The lines that a repaired head ends with.
-const ADDED_LINES: &[u8] = b"vary: *\r\nconnection: close\r\n";
+
+/// An extension of a request whose response may be repaired. A mirror or a bucket has none, because it stores files whatever
+/// their headers say.
+#[derive(Clone, Copy)]
+pub(super) struct AllowsRepair;
 
 /// A connection to an origin that repairs the heads of responses.
 pub(super) struct HeadRepair<S> {
@@ -45,8 +51,8 @@ enum Start {
 
 impl HeadExpectation {
     /// Call it before each request, when the last response has ended.
-    pub(super) fn set(&self) {
-        self.0.store(true, Ordering::Relaxed);
+    pub(super) fn set_for<B>(&self, request: &Request<B>) {
+        self.0.store(request.extensions().get::<AllowsRepair>().is_some(), Ordering::Relaxed);
     }
 
     fn clear(&self) {
@@ -147,7 +153,7 @@ fn inspect(data: &[u8]) -> Start {
     if !data.starts_with(VERSION_PREFIX) {
         return if VERSION_PREFIX.starts_with(data) { Start::Incomplete } else { Start::NotHttp };
     }
-    let is_old = data.starts_with(b"HTTP/1.0");
+    let is_old = data.starts_with(OLD_VERSION);
     let mut length = 0;
     let mut is_valid = true;
     for (number, line) in lines(data).take_while(|line| line.ends_with(b"\n")).enumerate() {
@@ -156,42 +162,62 @@ fn inspect(data: &[u8]) -> Start {
         if line.is_empty() {
             return Start::Head { length, is_valid };
         }
-        let is_in_place = has_name(line) || (number > 1 && is_continuation(line));
+        let is_in_place = if number == 0 {
+            is_status_line(line)
+        } else {
+            has_name(line) || (number > 1 && is_continuation(line))
+        };
         let is_unexpected = is_old && begins_with(line, "transfer-encoding");
-        is_valid &= number == 0 || (is_in_place && !has_control(line) && !is_unexpected);
+        is_valid &= is_in_place && !has_control(line) && !is_unexpected;
     }
     Start::Incomplete
 }
 
 /// Returns a complete head without its faults, unless one of them is in a header that frames the body.
 fn repair(head: &[u8]) -> Option<Vec<u8>> {
-    let mut lines = lines(head).map(without_ending).take_while(|line| !line.is_empty());
-    let mut repaired = [b"HTTP/1.1", lines.next()?.get(VERSION_PREFIX.len() + 1..)?, b"\r\n"].concat();
-    let is_final = status(head).is_some_and(|status| !status.starts_with(b"1"));
+    let code = status(head)?;
+    let is_final = !code.starts_with(b"1");
+    let mut repaired = [b"HTTP/1.1 ", code, b" \r\n"].concat();
+    let mut must_close = head.starts_with(OLD_VERSION);
     let mut is_kept = false;
-    for line in lines {
+    for line in lines(head).skip(1).map(without_ending).take_while(|line| !line.is_empty()) {
         if !is_continuation(line) {
-            // `Connection` could have `Vary` removed.
-            is_kept = has_name(line) && !(is_final && begins_with(line, "connection"));
+            is_kept = has_name(line);
         }
+        // It could have the added header removed.
+        is_kept &=
+            !(begins_with(line, "connection") && line.windows(4).any(|word| begins_with(word, "vary")));
         let is_framing = FRAMING_HEADERS.iter().any(|name| begins_with(line.trim_ascii_start(), name));
         if is_framing && (!is_kept || has_control(line)) {
             return None;
         }
+        must_close |= !is_kept;
         if is_kept {
             repaired.extend(line.iter().map(|byte| if is_control(*byte) { b' ' } else { *byte }));
             repaired.extend(b"\r\n");
         }
     }
     if is_final {
-        repaired.extend(ADDED_LINES);
+        repaired.extend(b"vary: *\r\n");
+    }
+    if is_final && must_close {
+        repaired.extend(b"connection: close\r\n");
     }
     repaired.extend(b"\r\n");
     Some(repaired)
 }
 
+/// Returns the three digits after the version.
 fn status(head: &[u8]) -> Option<&[u8]> {
-    head.get(b"HTTP/1.1 ".len()..b"HTTP/1.1 200".len())
+    let rest = lines(head).next()?.get(OLD_VERSION.len()..)?.strip_prefix(b" ")?.trim_ascii_start();
+    rest.get(..3).filter(|_| rest.iter().take_while(|byte| byte.is_ascii_digit()).count() == 3)
+}
+
+fn is_status_line(line: &[u8]) -> bool {
+    matches!(
+        line.get(OLD_VERSION.len()..),
+        Some([b' ', b'0'..=b'9', _, _] | [b' ', b'0'..=b'9', _, _, b' ', ..])
+    )
 }
 
 /// Returns whether another head follows this one.
@@ -241,7 +267,7 @@ mod tests {
     async fn read(response: &str, piece: usize) -> String {
         let (mut origin, stream) = tokio::io::duplex(piece);
         let expectation = HeadExpectation::default();
-        expectation.set();
+        expectation.set_for(&Request::builder().extension(AllowsRepair).body(()).unwrap());
         let response = response.replace('|', "\r\n");
         tokio::spawn(async move { origin.write_all(response.as_bytes()).await.unwrap() });
         let mut text = String::new();
@@ -253,15 +279,20 @@ mod tests {
     async fn only_invalid_heads_change_however_they_arrive() {
         let unchanged = |response| (response, response);
         for (response, expected) in [
-            ("HTTP/1.0 200 OK|a: 1|stray| more|b: 2||body", "HTTP/1.1 200 OK|a: 1|b: 2|+||body"),
-            ("HTTP/1.1 200 OK| first|: 1|a b: 2|ä: 3||", "HTTP/1.1 200 OK|+||"),
-            ("HTTP/1.1 200 OK\na: 1\x012\r3\0\n\n\x01", "HTTP/1.1 200 OK|a: 1 2 3 |+||\x01"),
-            ("HTTP/1.1 200 OK|Connection: Vary|stray||", "HTTP/1.1 200 OK|+||"),
+            ("HTTP/1.0 200 OK|a: 1|stray| more|b: 2||body", "HTTP/1.1 200 |a: 1|b: 2|+||body"),
+            ("HTTP/1.1 200 OK| first|: 1|a b: 2|ä: 3||", "HTTP/1.1 200 |+||"),
+            ("HTTP/1.1 200 OK\na: 1\x012\r3\0\n\n\x01", "HTTP/1.1 200 |a: 1 2 3 |vary: *||\x01"),
+            ("HTTP/1.1  200  OK||", "HTTP/1.1 200 |vary: *||"),
+            ("HTTP/1.1 404.3 Not Found||", "HTTP/1.1 404 |vary: *||"),
+            ("HTTP/1.1 200 O\x01K||", "HTTP/1.1 200 |vary: *||"),
+            unchanged("HTTP/1.1 2000 OK||"),
+            unchanged("HTTP/1.1 200||"),
+            ("HTTP/1.1 200 OK|Connection: Vary|stray||", "HTTP/1.1 200 |+||"),
             (
                 "HTTP/1.0 200 OK|Transfer-Encoding: chunked||0||",
-                "HTTP/1.1 200 OK|Transfer-Encoding: chunked|+||0||",
+                "HTTP/1.1 200 |Transfer-Encoding: chunked|+||0||",
             ),
-            ("HTTP/1.1 103 X|stray||HTTP/1.1 200 X|stray||", "HTTP/1.1 103 X||HTTP/1.1 200 X|+||"),
+            ("HTTP/1.1 103 X|stray||HTTP/1.1 200 X|stray||", "HTTP/1.1 103 ||HTTP/1.1 200 |+||"),
             unchanged("HTTP/1.0 200 OK|a : ä\t1| more||HTTP/1.1 200 OK|stray||"),
             unchanged("HTTP/1.1 101 X||HTTP/1.1 200 OK|stray||"),
             unchanged("HTTP/1.1 200 OK|Transfer-Encoding chunked||0||"),

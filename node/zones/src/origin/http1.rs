@@ -78,7 +78,7 @@ impl Http1Connection {
         let Dialed { stream, reach } = Box::pin(dialer.dial(server)).await?;
         let has_tls = matches!(stream, MaybeHttpsStream::Https(_));
         let expectation = HeadExpectation::default();
-        expectation.set();
+        expectation.set_for(&request);
         let stream = HeadRepair::new(TokioIo::new(stream), expectation.clone());
         let stream = TokioIo::new(ShortReads::new(stream, dialer.buffer_size));
         let (mut sender, driver) = Builder::new()
@@ -115,7 +115,7 @@ impl Http1Connection {
     /// Sends a further request.
     pub(super) fn send(&mut self, request: Request<Body>) -> impl Future<Output = SendResult> + use<> {
         if self.sender.is_ready() {
-            self.expectation.set();
+            self.expectation.set_for(&request);
         }
         self.sender.try_send_request(request)
     }

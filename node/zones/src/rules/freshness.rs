@@ -48,7 +48,7 @@ pub(crate) enum Refusal {
     Private,
     #[error("the response has `Set-Cookie`")]
     SetCookie,
-    #[error("the response has `Vary: *`")]
+    #[error("the response has `Vary: *`, which is also added to a head that had to be repaired")]
     VaryStar,
     #[error(
         "the request had `Authorization`, and the response lacks `public`, `s-maxage` and `must-revalidate`"

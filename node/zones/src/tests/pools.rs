@@ -91,7 +91,7 @@ async fn start(options: &str) -> ([Backend; 2], Node) {
     let first = Backend::new("first").await;
     let second = Backend::new("second").await;
     let node = Node::new(&first.origin);
-    // The round at the start finds no pool, so it does not race with the test.
+    // The round at the start finds no pool. The first checks begin when the test first waits.
     tokio::task::yield_now().await;
     set_policy(
         &node,
@@ -139,6 +139,8 @@ async fn a_read_that_gets_503_goes_on_and_the_last_error_is_relayed() {
 #[tokio::test]
 async fn a_change_that_gets_503_is_not_repeated() {
     let ([first, _second], node) = start("'balance': true").await;
+    let first_checks = node.zones.table.read().handlers[0].zone.state.first_checks.clone();
+    soon(first_checks.cancelled()).await;
     first.answer_with(503);
     assert_eq!(names(&node, "POST /", "").await, "first second second second");
 }
@@ -147,8 +149,7 @@ async fn a_change_that_gets_503_is_not_repeated() {
 async fn the_first_request_waits_for_the_first_checks() {
     let ([first, _second], node) = start("'balance': true, 'health_path': '/up'").await;
     first.answer_with(500);
-    let (names, ()) = tokio::join!(biased; names(&node, "POST /", ""), node.zones.check_all_origins());
-    assert_eq!(names, "second second second second");
+    assert_eq!(names(&node, "POST /", "").await, "second second second second");
 }
 
 #[tokio::test]

@@ -96,6 +96,12 @@ impl FairLimiter {
         Some(FairPermit { limiter: self.clone(), zone, client, state, guards: Mutex::new(0) })
     }
 
+    /// Returns whether more than half of all permits are held.
+    pub(crate) fn is_crowded(&self) -> bool {
+        let held = self.0.lock();
+        held.total > held.limit.min(held.fitting) / 2
+    }
+
     /// Returns whether [`Self::try_acquire_for`] would return a permit.
     pub(crate) fn has_room(&self, zone: u64, client: Option<IpAddr>) -> bool {
         self.0.lock().has_room(zone, client.map(client_network))

@@ -12,7 +12,7 @@ use pop_serving::internal::BodyKey;
 use pop_store::internal::{BodyKind, ObjectBody};
 use pop_units::ByteCount;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::cache::{Cache, Commit, CommitContent};
 use crate::compress::compress;
@@ -71,20 +71,37 @@ pub(crate) enum FetchOutcome {
 }
 
 impl Fetch {
-    /// Starts the task, which goes on if the returned future is dropped. It ends `flight` when the entry is there.
+    /// Starts the task, which goes on if the returned future is dropped, unless others need its place. It ends `flight` when the
+    /// entry is there.
     pub(crate) fn spawn(self, flight: Option<Flight>) -> impl Future<Output = Result<Fetched, Failure>> {
-        let (sender, receiver) = oneshot::channel();
+        let (mut sender, receiver) = oneshot::channel();
         if let Ok(permit) = self.cache.upstream.admit(&self.request) {
             Arc::clone(&self.cache).spawn(async move {
-                let result = self.run().await;
+                let result = tokio::select! {
+                    biased;
+                    result = self.run() => Some(result),
+                    () = self.give_way(&mut sender) => None,
+                };
                 drop(permit);
                 if let Some(flight) = flight {
-                    flight.end(result.as_ref().err().cloned());
+                    flight.end(result.as_ref().and_then(|result| result.as_ref().err().cloned()));
                 }
-                drop(sender.send(result));
+                drop(result.map(|result| sender.send(result)));
             });
         }
         async { receiver.await.unwrap_or(Err(Failure::Busy)) }
+    }
+
+    /// Returns when the client has left, the origin is slow, and permits are short. An origin that has recovered may never answer
+    /// the requests of its outage, which would keep the zone's share from new visitors until they time out.
+    async fn give_way<T>(&self, client: &mut oneshot::Sender<T>) {
+        client.closed().await;
+        loop {
+            sleep(self.cache.limits.hang).await;
+            if self.cache.upstream.requests.is_crowded() {
+                return;
+            }
+        }
     }
 
     /// Fetches the response. If the future is dropped before the head has arrived, the request to the origin ends.

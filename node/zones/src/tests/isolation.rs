@@ -63,6 +63,24 @@ async fn a_zone_gets_only_its_share_also_when_its_clients_leave() {
 }
 
 #[tokio::test]
+async fn slow_fetches_whose_clients_have_left_give_way_to_new_ones() {
+    let origin = Origin::new().await;
+    let limits = Limits { hang: Duration::from_millis(20), ..limits() };
+    let node = Node::with(&origin, limits, Options::default());
+    let requests = &node.zones.cache.upstream.requests;
+    requests.set_limit(6);
+    let mut unanswered = Vec::new();
+    for number in 0..4 {
+        let request = node.begin(&format!("/{number}"), "");
+        unanswered.push(origin.next().await);
+        request.abort();
+    }
+    eventually(|| requests.total() < 4).await;
+    assert_eq!(node.fill(&origin, "/new", FRESH, "new").await.text(), "new");
+    drop(unanswered);
+}
+
+#[tokio::test]
 async fn clients_that_do_not_read_a_stored_response_leave_the_share_to_others() {
     let origin = Origin::new().await;
     let node = Node::new(&origin);

@@ -53,28 +53,33 @@ pub(crate) struct BurstPermit {
 }
 
 impl BurstQueue {
-    /// Returns a permit if fewer than `limit` requests count, or none of this client.
-    pub(crate) fn try_acquire(self: &Arc<Self>, limit: usize, client: Option<IpAddr>) -> Option<BurstPermit> {
+    /// Returns a permit if fewer than `limit` requests count, or none of this client. `admit` tries to give the request its
+    /// place in the zone's share. If it has none, it waits while any request counts, because that one may end soon.
+    pub(crate) fn try_acquire(
+        self: &Arc<Self>,
+        limit: usize,
+        client: Option<IpAddr>,
+        admit: impl Fn() -> bool,
+    ) -> Option<BurstPermit> {
         let network = client.map(client_network);
         let mut young = self.young.lock();
         young.expire(Instant::now());
         let may_begin = young.by_number.len() < limit
             || (network.is_some() && young.by_number.values().all(|request| request.network != network));
-        may_begin.then(|| self.add(&mut young, network))
+        (may_begin && (young.by_number.is_empty() || admit())).then(|| self.add(&mut young, network))
     }
 
-    /// Waits for a permit, in the order of the calls, but not for long. `has_share` says whether the zone would admit the
-    /// request now. Cancel safe.
+    /// Waits for a permit, in the order of the calls, but not for long. Cancel safe.
     pub(crate) async fn acquire(
         self: &Arc<Self>,
         limit: usize,
         client: Option<IpAddr>,
-        has_share: impl Fn() -> bool,
+        admit: impl Fn() -> bool,
     ) -> BurstPermit {
         let mut in_turn = pin!(async {
             let _head = self.head.lock().await;
             loop {
-                if let Some(permit) = self.try_acquire(limit, client) {
+                if let Some(permit) = self.try_acquire(limit, client, &admit) {
                     return permit;
                 }
                 let oldest = self.young.lock().by_number.values().next().map(|request| request.counts_until);
@@ -84,7 +89,7 @@ impl BurstQueue {
         for _ in 0..MAX_WAITS {
             match timeout(WAIT, &mut in_turn).await {
                 Ok(permit) => return permit,
-                Err(_) if has_share() => break,
+                Err(_) if admit() => break,
                 Err(_) => {}
             }
         }
@@ -138,14 +143,25 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_the_further_requests_of_a_client_wait_for_room() {
         let queue = Arc::<BurstQueue>::default();
-        let first = queue.try_acquire(1, client(1)).unwrap();
-        assert!(queue.try_acquire(1, client(1)).is_none());
-        assert!(queue.try_acquire(1, client(0)).is_none());
-        assert!(queue.try_acquire(1, client(2)).is_some());
+        let first = queue.try_acquire(1, client(1), || true).unwrap();
+        assert!(queue.try_acquire(1, client(1), || true).is_none());
+        assert!(queue.try_acquire(1, client(0), || true).is_none());
+        assert!(queue.try_acquire(1, client(2), || true).is_some());
         let mut waiting = Box::pin(queue.acquire(1, client(1), || true));
         assert!(waiting.as_mut().now_or_never().is_none());
         drop(first);
         assert!(waiting.now_or_never().is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_without_a_share_waits_only_while_others_are_young() {
+        let queue = Arc::<BurstQueue>::default();
+        let first = queue.try_acquire(9, client(1), || false).unwrap();
+        assert!(queue.try_acquire(9, client(2), || false).is_none());
+        let start = Instant::now();
+        drop(queue.acquire(9, client(2), || false).await);
+        assert_eq!(start.elapsed(), COUNTED);
+        drop(first);
     }
 
     #[tokio::test(start_paused = true)]

@@ -101,11 +101,6 @@ impl FairLimiter {
         let held = self.0.lock();
         held.total > held.limit.min(held.fitting) / 2
     }
-
-    /// Returns whether [`Self::try_acquire_for`] would return a permit.
-    pub(crate) fn has_room(&self, zone: u64, client: Option<IpAddr>) -> bool {
-        self.0.lock().has_room(zone, client.map(client_network))
-    }
 }
 
 impl HeldPermits {

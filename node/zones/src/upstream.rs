@@ -156,13 +156,13 @@ impl Upstream {
         }
         let queue = &request.zone.state.burst;
         let limit = self.burst.load(Ordering::Relaxed);
-        let at_once = queue.try_acquire(limit, request.client);
+        let admit = || self.admit(request).is_ok();
+        let at_once = queue.try_acquire(limit, request.client, admit);
         let has_waited = at_once.is_none();
-        let has_share = || self.requests.has_room(request.zone.id, request.client);
         let permit = match at_once {
             Some(permit) => permit,
             None => {
-                let turn = queue.acquire(limit, request.client, has_share);
+                let turn = queue.acquire(limit, request.client, admit);
                 Box::pin(self.waiting_room.wait(turn)).await.ok_or(Failure::Busy)?
             }
         };

@@ -23,6 +23,8 @@ const SHORT_INTERVAL: Duration = Duration::from_millis(200);
 /// The time after which the limit of the control group is read again, because it can change while the node runs. Until
 /// then, the caches may grow beyond a lower limit, at which the kernel kills the node.
 const BUDGET_LIFETIME: Duration = Duration::from_secs(2);
+/// The time after which unused pages are returned even if memory is ample. An idle node would keep those of its last burst.
+const RELEASE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The function that makes the allocator of this process return its unused pages.
 static RELEASE_PAGES: OnceLock<fn(bool)> = OnceLock::new();
@@ -83,6 +85,7 @@ async fn watch_memory(node: NodeState) {
     let mut found_at = Instant::now();
     let mut applied = None;
     let mut was_short = false;
+    let mut released_at = found_at;
     loop {
         let now = Instant::now();
         let configured = node.settings.borrow().max_memory;
@@ -110,10 +113,11 @@ async fn watch_memory(node: NodeState) {
             pop_zones::internal::set_fitting_requests(&node.zones, shares.requests);
         }
         let is_short = is_tight || status.halvings > 0;
-        if (is_tight || is_short != was_short)
+        if (is_tight || is_short != was_short || now.duration_since(released_at) >= RELEASE_INTERVAL)
             && let Some(release) = RELEASE_PAGES.get()
         {
             release(is_short);
+            released_at = now;
         }
         was_short = is_short;
         node.traffic.overload().set(verdict == Verdict::Reject);

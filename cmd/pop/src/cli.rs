@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -172,12 +173,16 @@ pub(crate) fn run() -> ExitCode {
 
 /// Maximum number of threads for blocking work: more than all pools of the daemon use. Each thread costs some memory.
 const MAX_BLOCKING_THREADS: usize = 128;
+/// How long such a thread waits for work before it ends and gives up the pages of its heap. They take turns, so with tokio's 10 s,
+/// the periodic work of an idle node would keep all threads of a burst alive.
+const BLOCKING_THREAD_IDLE: Duration = Duration::from_millis(500);
 
 /// Creates the runtime and runs the command on it. Returns the exit code.
 fn dispatch(cli: Cli, output: Output) -> Result<ExitCode, Error> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .max_blocking_threads(MAX_BLOCKING_THREADS)
+        .thread_keep_alive(BLOCKING_THREAD_IDLE)
         .build()
         .map_err(|error| Error::of(ErrorCode::Internal, &error))?;
     let context = Context { repo: paths::repo_dir(cli.repo)?, output, verbose: cli.verbose };

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
-use futures::future::join_all;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use parking_lot::RwLock;
 use pop_gateway::hosts::Body;
@@ -430,27 +429,6 @@ impl Upstream {
         response.extensions_mut().clear();
         response.extensions_mut().insert(origin);
         Ok(Upgraded::Yes(response.map(|_| Body::empty())))
-    }
-
-    /// Makes the other members drop a URL: first the owner, so that no other gets a new copy from it. Returns whether
-    /// all have confirmed that they had no entry.
-    pub(crate) async fn invalidate(&self, zone: &ActiveZone, alias: &str, target: &str) -> bool {
-        let (MemberOrder { before, after }, mut far) =
-            (self.order(zone, &zone.key(alias, target)), self.holders.members());
-        far.retain(|member| {
-            member.is_reachable && !member.asker.is_near && (zone.is_for_cluster() || member.asker.has_seed)
-        });
-        let (members, mut is_unknown) =
-            ([before, after, far.iter().map(|member| member.number).collect()].concat(), true);
-        let invalidate = async |member: &u32| {
-            let response = self.ask_briefly(*member, zone, Method::DELETE, alias, target).await;
-            response.is_some_and(|response| response.status() == StatusCode::NOT_FOUND)
-        };
-        let (first, others) = members.split_at(members.len().min(1));
-        for group in [first, others] {
-            is_unknown &= !join_all(group.iter().map(&invalidate)).await.contains(&false);
-        }
-        is_unknown
     }
 
     fn reply(

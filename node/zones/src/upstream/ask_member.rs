@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use http::{Method, Request, Response};
+use futures::future::join_all;
+use http::{Method, Request, Response, StatusCode};
 use pop_gateway::hosts::Body;
 use tokio::time::{sleep, timeout};
 
 use super::Upstream;
+use crate::members::MemberOrder;
 use crate::request::{ISOLATED_SUFFIX, MEMBER_HEADER};
 use crate::rules::fields::{self, FORWARDED_HOST};
 use crate::zone::ActiveZone;
@@ -15,6 +17,27 @@ use crate::zone::ActiveZone;
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Upstream {
+    /// Makes the other members drop a URL: first the owner, so that no other gets a new copy from it. Returns whether
+    /// all have confirmed that they had no entry.
+    pub(crate) async fn invalidate(&self, zone: &ActiveZone, alias: &str, target: &str) -> bool {
+        let (MemberOrder { before, after }, mut far) =
+            (self.order(zone, &zone.key(alias, target)), self.holders.members());
+        far.retain(|member| {
+            member.is_reachable && !member.asker.is_near && (zone.is_for_cluster() || member.asker.has_seed)
+        });
+        let (members, mut is_unknown) =
+            ([before, after, far.iter().map(|member| member.number).collect()].concat(), true);
+        let invalidate = async |member: &u32| {
+            let response = self.ask_briefly(*member, zone, Method::DELETE, alias, target).await;
+            response.is_some_and(|response| response.status() == StatusCode::NOT_FOUND)
+        };
+        let (first, others) = members.split_at(members.len().min(1));
+        for group in [first, others] {
+            is_unknown &= !join_all(group.iter().map(&invalidate)).await.contains(&false);
+        }
+        is_unknown
+    }
+
     /// Sends a member a request that it answers without its origin.
     pub(crate) async fn ask_briefly(
         &self,

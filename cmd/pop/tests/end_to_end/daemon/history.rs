@@ -107,7 +107,7 @@ fn events_name_evictions_failed_fetches_and_warnings_without_addresses() {
         .unwrap_err();
     assert!(messages(&node, "failed_fetch")[0].starts_with(&format!("cannot fetch {UNKNOWN}: ")));
     let broken =
-        HttpServer::start(|_| Reply { headers: "not a header\r\n".to_owned(), ..Reply::status(200) })
+        HttpServer::start(|_| Reply { headers: "content-length: x\r\n".to_owned(), ..Reply::status(200) })
             .unwrap();
     node.call(&["zone", "add", "a.example", "--origin", &broken.url()]).unwrap();
     assert_eq!(zone_status(&node, "/secret"), 502);

@@ -126,7 +126,8 @@ mod tests {
     #[test]
     fn a_burst_has_time_to_pass_and_is_ended_before_connections_are_rejected() {
         let mut pressure = shrunk();
-        let (start, limit) = (Instant::now(), ByteCount::new(800));
+        let start = Instant::now();
+        let limit = ByteCount::new(800);
         for (second, has_burst, verdict) in [
             (0, true, Serve),
             (4, true, Serve),

@@ -23,6 +23,7 @@ mod origin;
 mod reload;
 pub mod repo;
 mod setting;
+mod spelling;
 mod units;
 mod zone;
 mod zone_policy;
@@ -487,6 +488,7 @@ pub mod internal {
     pub use crate::acme_directory::check_new_acme_directory;
     pub use crate::check::check_new_files;
     pub use crate::repo::restore_marker::RestoreMarker;
+    pub use crate::spelling::complete_origin;
     pub use crate::zone::{find_zone, matches_wildcard, socket_path};
     pub use crate::zone_policy::fingerprint::parse_fingerprint;
     pub use crate::zone_policy::request_headers::read_request_headers;

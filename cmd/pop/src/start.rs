@@ -1,5 +1,6 @@
 //! `start`: runs the daemon. Each setting of the node is a flag.
 
+mod default_listeners;
 mod detach;
 mod message;
 mod temp_dir;
@@ -28,6 +29,7 @@ use crate::update::{roll_back_after_error, roll_back_if_failing};
 
 /// The arguments of `pop start` and `pop relay`.
 #[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct StartArgs {
     /// Run the node in the background, and return when it is ready; it logs to pop.log in the repo
     #[arg(long)]
@@ -38,6 +40,9 @@ pub(crate) struct StartArgs {
     /// Use a temporary repo that is deleted when the node stops
     #[arg(long, env = "POP_TEMP_REPO", hide_env = true, value_parser = clap::builder::FalseyValueParser::new(), action = ArgAction::SetTrue)]
     temp_repo: bool,
+    /// Open the gateway on port 8080 and the probes on port 9090 of all addresses, unless a setting has another value
+    #[arg(long)]
+    default_listeners: bool,
     #[command(flatten)]
     settings: SettingFlags,
     /// Whether the command is `relay`.
@@ -201,6 +206,9 @@ async fn run_daemon(mut args: StartArgs, context: &Context) -> Result<(), Error>
     }
     let attempt = StartAttempt::new(&repo, &flags);
     let mut config = attempt.load(config_error)?;
+    if args.default_listeners {
+        default_listeners::apply(&mut config);
+    }
     // This comes before the first write that waits for the disk.
     create_repo_dir(&repo)?;
     // A new repo has had no directory to mark.

@@ -41,7 +41,7 @@ pub(crate) struct UpdateArgs {
     #[arg(long, value_name = "TIME", conflicts_with_all = ["check", "rollback"])]
     every: Option<HumanDuration>,
     /// Also check for an update after each HTTP POST to this address; the request body is ignored
-    #[arg(long, value_name = "ADDR", requires = "every")]
+    #[arg(long, value_name = "ADDR", requires = "every", value_parser = pop_config::internal::parse_listen_address)]
     webhook: Option<SocketAddr>,
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use toml_edit::{Item, Value};
 
 use super::setting::Setting;
+use super::spelling::{canonical_value, switch_value};
 use super::units::add_missing_unit;
 use super::zone_policy::tables;
 use super::{ConfigError, Origin, SETTINGS, SettingInfo, ZonePolicies, document};
@@ -62,7 +63,7 @@ pub(super) struct Layers {
 
 /// The value of a setting, and its source.
 struct LayeredValue {
-    /// `None` if the TOML value is neither a string, a number nor a list of them.
+    /// `None` if the TOML value is neither a string, a number, a list of them nor the boolean of a switch.
     text: Option<String>,
     /// The policies of zones, if the file has them as tables. As a text, they would be parsed and checked twice.
     tables: Option<ZonePolicies>,
@@ -88,7 +89,10 @@ impl Layers {
                 let line = item.span().map(|span| document::line_at(document.raw(), span.start));
                 let has_tables = key == tables::KEY && item.is_table_like();
                 let tables = has_tables.then(|| read_tables(item, document.raw())).transpose()?;
-                let text = item.as_value().and_then(value_text);
+                let text = match item.as_bool() {
+                    Some(is_on) => switch_value(row, is_on).map(str::to_owned),
+                    None => item.as_value().and_then(value_text),
+                };
                 layers.values.insert(row.key, LayeredValue { text, tables, origin: Origin::File, line });
             }
         }
@@ -128,7 +132,8 @@ impl Layers {
         if let Some(value) = tables.and_then(T::from_tables) {
             return Ok(value);
         }
-        let (text, _) = add_missing_unit(key, self.text(key)?);
+        let text = canonical_value(key, self.text(key)?);
+        let (text, _) = add_missing_unit(key, &text);
         T::parse(&crate::entry_points::expand(key, &text)).map_err(|why| self.bad_value(key, why))
     }
 

@@ -37,7 +37,7 @@ pub enum ParseZoneError {
     Name(String),
     /// The origin is not a plain HTTP URL. The message leaves it out, because it may contain a password.
     #[error(
-        "invalid origin: write a URL such as https://origin.example, without user name, password, query, comma or semicolon"
+        "invalid origin: write a URL such as https://origin.example or http://localhost:3000, without user name, password, query, comma or semicolon"
     )]
     Origin,
     /// The path is not a plain prefix.

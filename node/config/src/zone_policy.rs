@@ -273,7 +273,11 @@ impl ZonePolicy {
         for (index, rule) in rules.enumerate() {
             read_table::<ZoneRule>(rule.clone()).map_err(|error| error.in_rule(index))?;
         }
-        read_table(policy)
+        let mut policy: Self = read_table(policy)?;
+        for origin in &mut policy.fallback_origins {
+            *origin = crate::spelling::complete_origin(origin);
+        }
+        Ok(policy)
     }
 }
 

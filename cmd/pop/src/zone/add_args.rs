@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use pop_config::internal::read_request_headers;
+use pop_config::internal::{complete_origin, read_request_headers};
 use pop_node::config::{MirrorKind, Zone, ZonePolicy};
 use pop_rpc::{Error, ErrorCode};
 use pop_units::HumanDuration;
@@ -17,7 +17,7 @@ use crate::paths::to_absolute;
 pub(crate) struct AddArgs {
     /// Host name that clients ask for, like assets.example.org or '*.example.org'; with --path, a name without a dot applies to all hosts
     zone: String,
-    /// URL of the origin, like https://origin.example.org or unix:/run/app.sock; repeat for failover, in order
+    /// URL of the origin, like https://origin.example.org, localhost:3000 or unix:/run/app.sock; repeat for failover, in order
     #[arg(long, value_name = "URL", required = true)]
     origin: Vec<String>,
     /// Spread requests over all origins, instead of using them in order
@@ -105,8 +105,8 @@ impl AddArgs {
     /// Returns the zone, and its policy without rules.
     pub(super) fn into_zone(self) -> Result<(Zone, ZonePolicy), Error> {
         self.origin.iter().map(String::as_str).try_for_each(refuse_nginx_socket)?;
-        let origins = self.origin.into_iter().map(with_absolute_socket).collect::<Result<Vec<_>, _>>()?;
-        let mut origins = origins.into_iter();
+        let origins = self.origin.iter().map(|origin| with_absolute_socket(complete_origin(origin)));
+        let mut origins = origins.collect::<Result<Vec<_>, _>>()?.into_iter();
         let origin = origins.next().unwrap_or_default();
         let zone = Zone::new(&self.zone, &origin, self.path.as_deref(), self.share).map_err(|error| {
             let hint = "write https://BUCKET.s3.REGION.amazonaws.com or https://SERVER/BUCKET, and add --s3";
@@ -193,6 +193,14 @@ mod tests {
             "accept_purge": true, "s3": true, "s3_profile": "media", "s3_region": "auto",
         });
         assert_eq!(policy, serde_json::from_value::<ZonePolicy>(expected).unwrap());
+    }
+
+    #[test]
+    fn each_origin_may_be_a_port() {
+        let line = "add a.example --origin 3000 --origin app:3001";
+        let (zone, policy) = AddCommand::try_parse_from(line.split(' ')).unwrap().args.into_zone().unwrap();
+        assert_eq!(zone.origin(), "http://127.0.0.1:3000");
+        assert_eq!(policy.fallback_origins, ["http://app:3001"]);
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Subcommand;
+use pop_config::internal::{canonical_value, unset_in_file};
 use pop_node::config::{self, Config, LogLevel, SETTINGS};
 use pop_rpc::{Client, EffectiveConfig, Error, ErrorCode, NoParams};
 use serde_json::{Value, json};
@@ -33,6 +34,11 @@ pub(crate) enum ConfigCommand {
         key: String,
         /// The new value, with its unit, like 20GiB
         value: String,
+    },
+    /// Return a setting to its default, and apply that to the running node
+    Unset {
+        /// The name of the setting, like capacity
+        key: String,
     },
     /// Add to a setting that is a list, like bootstrap
     Add {
@@ -81,18 +87,13 @@ pub(crate) async fn run(command: ConfigCommand, context: &Context) -> Result<(),
             if let Some(warning) = setting.and_then(|setting| setting.warning(&value)) {
                 print_warning(&warning, context.output);
             }
-            let is_about_price =
-                setting.is_some_and(|setting| ["price", "chain", "chain_listen"].contains(&setting.key));
-            if is_about_price
-                && context.load_config().is_ok_and(|config| config.has_unpayable_price())
-                && !has_chain_override(context).await
-            {
-                print_warning(
-                    &format!("{}; {}", Config::UNPAYABLE_PRICE, Config::UNPAYABLE_PRICE_STEP),
-                    context.output,
-                );
-            }
-            show_value(&key, &value, context).await;
+            warn_of_unpayable_price(&key, context).await;
+            show_value(&key, &canonical_value(&key.replace('-', "_"), &value), context).await;
+        }
+        ConfigCommand::Unset { key } => {
+            let default = unset_in_file(&config_path(context)?, &key).map_err(|error| write_error(&error))?;
+            warn_of_unpayable_price(&key, context).await;
+            show_value(&key, default, context).await;
         }
         ConfigCommand::TestAlert => test_alert(context).await?,
         ConfigCommand::Add { key, value } => {
@@ -107,6 +108,20 @@ pub(crate) async fn run(command: ConfigCommand, context: &Context) -> Result<(),
         }
     }
     Ok(())
+}
+
+/// Warns if no other node can pay the price after a change of this setting.
+async fn warn_of_unpayable_price(key: &str, context: &Context) {
+    let is_about_price = ["price", "chain", "chain_listen"].contains(&key.replace('-', "_").as_str());
+    if is_about_price
+        && context.load_config().is_ok_and(|config| config.has_unpayable_price())
+        && !has_chain_override(context).await
+    {
+        print_warning(
+            &format!("{}; {}", Config::UNPAYABLE_PRICE, Config::UNPAYABLE_PRICE_STEP),
+            context.output,
+        );
+    }
 }
 
 /// Sends a test message to the URL in the settings.

@@ -21,7 +21,7 @@ use crate::{
 /// The help heading of the global options.
 const GLOBAL: &str = "Global options";
 
-/// Publish and retrieve content over a peer-to-peer network, free or paid.
+/// A content delivery network that you run yourself: one binary, on a server, at home or on Kubernetes.
 #[derive(Debug, Parser)]
 #[command(name = "pop", version, max_term_width = 100, propagate_version = false)]
 #[command(

@@ -7,7 +7,7 @@ use pop_config::internal::line_of_key;
 use pop_node::config::Config;
 use pop_rpc::Error;
 
-use crate::errors::config_error;
+use crate::errors::{config_error, setting_hint};
 use crate::output::Output;
 
 /// The global options, such as the repo and the output format.
@@ -30,9 +30,8 @@ impl Context {
             if let ConfigError::UnknownKey { key, .. } = &error
                 && let Some(line) = line_of_key(&self.repo, key)
             {
-                return shown.with_hint(format!(
-                    "correct line {line} of config.toml; `pop start --help` explains all settings"
-                ));
+                return shown
+                    .with_hint(format!("correct line {line} of config.toml; {}", setting_hint(&error)));
             }
             shown
         })

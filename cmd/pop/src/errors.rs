@@ -4,8 +4,9 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::process::ExitCode;
 
+use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue};
-use pop_node::config::{ConfigError, WriteError};
+use pop_node::config::{ConfigError, SETTINGS, WriteError};
 use pop_node::daemon::DaemonError;
 use pop_node::internal::check_inodes;
 use pop_rpc::{Error, ErrorCode, Finding};
@@ -39,10 +40,24 @@ pub(crate) fn interrupted_error() -> Error {
 
 /// Converts an error from loading the settings.
 pub(crate) fn config_error(error: &ConfigError) -> Error {
-    let hint = "`pop start --help` explains all settings";
     match error {
         ConfigError::Unreadable { .. } => Error::of(ErrorCode::Storage, error),
-        _ => Error::of(ErrorCode::Usage, error).with_hint(hint),
+        _ => Error::of(ErrorCode::Usage, error).with_hint(setting_hint(error)),
+    }
+}
+
+/// Returns the description of the setting that an error is about, or else the command that describes all.
+pub(crate) fn setting_hint(error: &ConfigError) -> String {
+    let key = match error {
+        ConfigError::BadValue { key, .. }
+        | ConfigError::NotInList { key, .. }
+        | ConfigError::NotAList(key) => Some(*key),
+        ConfigError::UnknownKey { nearest, .. } => *nearest,
+        _ => None,
+    };
+    match SETTINGS.iter().find(|row| Some(row.key) == key) {
+        Some(row) => format!("{}: {}", row.key, row.doc.trim().trim_end_matches('.').replace('\n', "")),
+        None => "`pop start --help` explains all settings".to_owned(),
     }
 }
 
@@ -138,7 +153,6 @@ pub(crate) fn report_usage_error(mut error: clap::Error, json: bool) -> ExitCode
 const SYNONYMS: &[(&str, &str)] = &[
     ("daemon", "start"),
     ("run", "start"),
-    ("serve", "start"),
     ("up", "start"),
     ("shutdown", "off"),
     ("quit", "off"),
@@ -150,7 +164,6 @@ const SYNONYMS: &[(&str, &str)] = &[
     ("swarm", "peers"),
     ("dial", "connect"),
     ("bootstrap", "connect"),
-    ("publish", "share"),
     ("send", "share"),
     ("upload", "add"),
     ("fetch", "get"),
@@ -173,9 +186,35 @@ const SYNONYMS: &[(&str, &str)] = &[
     ("upgrade", "update"),
 ];
 
-/// Reduces the suggestions in a usage error to one: the equivalent command, or else the most similar word, which the
-/// parser lists last.
+/// Names of jobs that are no commands, each with its purpose and the arguments of `pop` that do it.
+const JOBS: &[(&[&str], &str, &str)] = &[
+    (&["proxy", "reverse-proxy"], "to put an application on HTTPS", "serve app.example.org 3000"),
+    (&["deploy"], "to deploy a folder as a website", "serve www.example.org ./site"),
+    (&["publish"], "`pop share PATH` sends files; to publish a website", "serve www.example.org ./site"),
+    (&["purge"], "to remove a cached response", "zone purge www.example.org /app.js"),
+    (
+        &["tunnel"],
+        "to publish an application through a public server that runs `pop serve NAME`",
+        "serve app.example.org 3000 --join TICKET",
+    ),
+    (
+        &["mirror"],
+        "to mirror a container registry",
+        "zone add registry.example --kind oci --origin https://registry.example",
+    ),
+];
+
+/// Reduces the suggestions in a usage error to one: the command for a job, the equivalent command, or else the most similar
+/// word, which the parser lists last.
 fn keep_one_suggestion(error: &mut clap::Error) {
+    if let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand)
+        && let Some((_, purpose, args)) = JOBS.iter().find(|(names, ..)| names.contains(&word.as_str()))
+    {
+        let tip = StyledStr::from(format!("{purpose}, run: pop {args}"));
+        error.remove(ContextKind::SuggestedSubcommand);
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip]));
+        return;
+    }
     if let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand)
         && let Some((_, command)) = SYNONYMS.iter().find(|(other, _)| other == word)
     {

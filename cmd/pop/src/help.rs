@@ -7,9 +7,10 @@ use pop_node::config::SETTINGS;
 
 /// The purposes and the names of the commands, everyday ones first. The last group also gets all that are not named.
 const GROUPS: &[(&str, &str)] = &[
+    ("to host websites", "serve site zone"),
     ("to send files", "share get"),
     ("to run a node", "start off dashboard overview doctor config"),
-    ("to publish content", "add list ls cat rm site zone"),
+    ("to publish content", "add list ls cat rm"),
     ("to set up a node", "init restart reload service update backup restore repair"),
     ("to see what it does", "websites logs history stats events certificate"),
     ("for the network", "ping connect peers transfers relay cluster name"),
@@ -43,10 +44,16 @@ const EVERYDAY_SETTINGS: &[&str] =
 
 /// The examples for the help text of each command: arguments, and what they do.
 const EXAMPLES: &[(&str, &str, &str)] = &[
+    ("pop", "serve ./site", "serve a folder in the local network"),
+    ("pop", "serve www.example.org ./site", "host a website with HTTPS"),
+    ("pop", "serve app.example.org 3000", "put an application on HTTPS"),
+    ("pop", "zone add cdn.example.org --origin https://example.org", "cache a server"),
+    ("pop", "zone add hub.example --kind oci --origin https://ghcr.io", "mirror images"),
     ("pop", "share ./photos", "print a ticket for a directory"),
     ("pop", "get TICKET", "fetch it on another machine"),
-    ("pop", "start --detach", "run a node in the background"),
-    ("pop", "add ./site", "publish a directory on that node"),
+    ("serve", "serve ./site", "serve a folder in the local network"),
+    ("serve", "serve www.example.org ./site", "host a website with HTTPS"),
+    ("serve", "serve app.example.org 3000", "put an application on HTTPS"),
     ("share", "share ./photos", "print a ticket"),
     ("share", "share ./photos --private", "only for those who have the ticket"),
     ("share", "share ./photos --standalone", "without a daemon, until Ctrl-C"),
@@ -68,8 +75,11 @@ const EXAMPLES: &[(&str, &str, &str)] = &[
     ("cat", "cat CID/notes.txt", "print a file"),
     ("ls", "ls CID/photos", "list a directory"),
     ("config", "config set capacity 50GiB", "change a setting"),
+    ("config", "config unset capacity", "return to the default"),
     ("config", "config show --origin", "show where each value comes from"),
 ];
+/// The longest arguments with which the program's own examples are aligned, so that they fit into 80 columns.
+const MAX_ALIGNED_ARGS: usize = 30;
 
 /// Adds the groups, headings and examples to the help texts of the program.
 pub(crate) fn organize(program: Command) -> Command {
@@ -90,8 +100,13 @@ pub(crate) fn organize(program: Command) -> Command {
     let long = describe_all(&groups);
     let template =
         "{about-with-newline}\n{usage-heading} {usage}\n\n{before-help}Options:\n{options}{after-help}";
-    let program = program.help_template(template).before_help(short).before_long_help(long);
-    with_examples(program).mut_subcommands(|command| with_examples(with_headings(command)))
+    // The main jobs come first, so that they are on the first screen.
+    let jobs = format_examples("pop", MAX_ALIGNED_ARGS).unwrap_or_default();
+    program
+        .help_template(template)
+        .before_help(format!("{jobs}\n\n{short}"))
+        .before_long_help(format!("{jobs}\n\n{long}"))
+        .mut_subcommands(|command| with_examples(with_headings(command)))
 }
 
 /// Returns the visible commands of the group with these names.
@@ -138,12 +153,18 @@ fn with_headings(command: Command) -> Command {
 
 /// Adds the examples of a command before the end of its help text.
 fn with_examples(command: Command) -> Command {
-    let examples = || EXAMPLES.iter().filter(|(name, ..)| *name == command.get_name());
-    let Some(width) = examples().map(|(_, args, _)| args.len()).max() else { return command };
+    let Some(examples) = format_examples(command.get_name(), usize::MAX) else { return command };
+    let end = command.get_after_help().map(|end| format!("\n\n{end}")).unwrap_or_default();
+    command.after_help(format!("{examples}{end}"))
+}
+
+/// Formats the examples of a command, if it has any. Comments are aligned after arguments of at most `max_width` bytes.
+fn format_examples(command: &str, max_width: usize) -> Option<String> {
+    let examples = || EXAMPLES.iter().filter(|(name, ..)| *name == command);
+    let width = examples().map(|(_, args, _)| args.len()).filter(|width| *width <= max_width).max()?;
     let lines: String =
         examples().map(|(_, args, effect)| format!("\n  pop {args:width$}  # {effect}")).collect();
-    let end = command.get_after_help().map(|end| format!("\n\n{end}")).unwrap_or_default();
-    command.after_help(format!("Examples:{lines}{end}"))
+    Some(format!("Examples:{lines}"))
 }
 
 #[cfg(test)]

@@ -136,6 +136,7 @@ fn errors_match_the_golden_file() {
         &["start", "--capacity", "20"],
         &["daemon"],
         &["balance"],
+        &["--json", "proxy"],
         &["demo", "/nowhere/at/all"],
         &["start", "--temp-repo", "--repo", "/nowhere"],
         &["start", "--eviction", "random"],
@@ -143,6 +144,33 @@ fn errors_match_the_golden_file() {
     ];
     let text: String = cases.iter().map(|args| transcript(repo.path(), args)).collect();
     compare("errors.txt", &text);
+}
+
+#[test]
+fn the_name_of_a_job_gets_one_tip_with_a_valid_command() {
+    let repo = tempfile::tempdir().unwrap();
+    for job in ["proxy", "reverse-proxy", "deploy", "publish", "purge", "tunnel", "mirror"] {
+        let output = pop(repo.path(), &[job]);
+        let text = String::from_utf8(output.stderr).unwrap();
+        assert_eq!((output.status.code(), text.matches("tip: ").count()), (Some(2), 1), "{text}");
+        let (_, command) = text.lines().find_map(|line| line.split_once(", run: pop ")).unwrap();
+        let args: Vec<_> = command.split(' ').chain(["--help"]).collect();
+        assert!(pop(repo.path(), &args).status.success(), "{command}");
+    }
+}
+
+#[test]
+fn the_first_screen_of_the_help_has_the_sentence_of_the_readme_and_the_main_jobs() {
+    let repo = tempfile::tempdir().unwrap();
+    let readme = std::fs::read_to_string(Path::new(TESTDATA).join("../../README.md")).unwrap().to_lowercase();
+    for flag in ["-h", "--help"] {
+        let help = String::from_utf8(pop(repo.path(), &[flag]).stdout).unwrap();
+        let screen: Vec<_> = help.lines().take(24).collect();
+        assert!(readme.contains(&screen[0].to_lowercase()), "{help}");
+        for start in ["  pop serve ", "  pop zone add ", "  pop share ", "  serve ", "  site ", "  zone "] {
+            assert!(screen.iter().any(|line| line.starts_with(start)), "{start}: {help}");
+        }
+    }
 }
 
 #[test]
@@ -189,6 +217,9 @@ fn settings_are_set_and_shown_without_a_daemon() {
     let shown = pop(repo.path(), &["--json", "config", "get", "max-price"]);
     assert_eq!(String::from_utf8_lossy(&shown.stdout), "{\"max_price\":\"0.01 FIL/GiB\"}\n");
     assert_eq!(pop(repo.path(), &["config", "show", "colour"]).status.code(), Some(2));
+    assert_eq!(pop(repo.path(), &["config", "unset", "capacity"]).stdout, b"capacity = 10GiB\n");
+    assert_eq!(pop(repo.path(), &["config", "unset", "colour"]).status.code(), Some(2));
+    assert_eq!(pop(repo.path(), &["config", "set", "mdns", "false"]).stdout, b"mdns = off\n");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! `init`: creates a repo. On a terminal, it asks for settings, also for those of an existing repo.
+//! `init`: creates a repo. On a terminal, it asks what the node is for and then for settings, also for those of an existing repo.
 //!
 //! It runs the daemon once, without peers, because only the daemon creates wallets and chains.
 
@@ -85,6 +85,12 @@ const QUESTIONS: [SettingQuestion; 7] = [
     },
 ];
 
+/// The first question.
+const PURPOSE_QUESTION: &str = "What is this node for?
+  1  a website or an application
+  2  sending files, or a node of the network
+1 or 2";
+
 /// The default of `max_price`: 0.01 FIL per GiB.
 const USUAL_MAX_PRICE: AttoFil = AttoFil::new(10_000_000_000_000_000);
 
@@ -127,6 +133,11 @@ pub(crate) async fn run(args: InitArgs, context: &Context) -> Result<(), Error> 
             Error::new(ErrorCode::Refused, format!("{} is already a repo", repo.display())).with_hint(hint)
         );
     }
+    if is_interactive && is_for_website(exists).await? {
+        // A repo from this command would take part in the network, unlike the one that `serve` creates.
+        crate::output::print(&serve_commands(&command_for(repo)));
+        return Ok(());
+    }
     let answers = if is_interactive { ask(repo, exists).await? } else { Answers::default() };
     start::create_repo(repo)?;
     for (key, value) in &answers.settings {
@@ -149,6 +160,27 @@ pub(crate) async fn run(args: InitArgs, context: &Context) -> Result<(), Error> 
         );
     }
     Ok(())
+}
+
+/// Asks what the node is for. For a repo that `exists`, the default leads to its settings.
+async fn is_for_website(exists: bool) -> Result<bool, Error> {
+    let answer = blocking::run_blocking(move || {
+        let check =
+            |text: &str| ["1", "2"].contains(&text).then_some(()).ok_or_else(|| "answer 1 or 2".to_owned());
+        prompt(PURPOSE_QUESTION, if exists { "2" } else { "1" }, check)
+    });
+    Ok(answer.await.map_err(|error| Error::of(ErrorCode::Internal, &error))? == "1")
+}
+
+/// Returns the commands that set up a website. `program` is their beginning.
+fn serve_commands(program: &str) -> String {
+    [
+        "one command sets it up; run it with your own name, and your folder or port:".to_owned(),
+        format!("  {program} serve www.example.org ./site  # a folder, with HTTPS"),
+        format!("  {program} serve app.example.org 3000    # an application, with HTTPS"),
+        format!("  {program} serve ./site                  # without a name, in the local network"),
+    ]
+    .join("\n")
 }
 
 /// Creates the keys of a new repo and prints its details, and how to start it if it is `is_manual`.

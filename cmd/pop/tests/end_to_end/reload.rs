@@ -117,6 +117,11 @@ fn each_setting_that_is_not_applied_is_named_and_an_invalid_file_changes_nothing
     }
     reload("").unwrap();
     assert_eq!(overview(&node)["capacity"], 10 * 1024 * MIB);
+    set(&node, "capacity", "1GiB");
+    assert_eq!(
+        node.call(&["config", "unset", "capacity"]).unwrap()["reload"]["applied"],
+        json!(["capacity"])
+    );
     for (key, value, words) in [
         ("max-price", "3 FIL/GiB", "overrides it"),
         ("regions", "Asia", "restart`  regions"),
@@ -128,6 +133,30 @@ fn each_setting_that_is_not_applied_is_named_and_an_invalid_file_changes_nothing
     }
 }
 
+/// Runs `pop init` on a terminal with these answers, and returns what the terminal shows.
+fn init_on_terminal(node: &Node, answers: &[u8]) -> String {
+    let mut script = Command::new("script");
+    script
+        .args(["-qefc", "exec \"$PROGRAM\" init", "/dev/null"])
+        .env("PROGRAM", node.command(&[]).get_program());
+    let script = script.env("POP_REPO", node.repo()).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut running = script.spawn().unwrap();
+    running.stdin.take().unwrap().write_all(answers).unwrap();
+    let output = running.wait_with_output().unwrap();
+    let shown = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success(), "{shown}");
+    shown
+}
+
+#[test]
+#[ignore = "needs the program script"]
+fn init_on_a_terminal_leaves_a_website_to_serve() {
+    let node = Node::new(&[]).unwrap();
+    let shown = init_on_terminal(&node, b"1\n");
+    assert!(shown.contains(" serve www.example.org ./site") && !shown.contains("regions"), "{shown}");
+    assert!(!node.repo().join("identity.key").exists());
+}
+
 #[test]
 #[ignore = "needs the program script"]
 fn init_on_a_terminal_changes_a_running_node() {
@@ -135,16 +164,8 @@ fn init_on_a_terminal_changes_a_running_node() {
     set(&node, "capacity", "3GiB");
     set(&node, "monthly_cap", "1TB");
     node.call(&["init"]).unwrap_err().assert_code(6);
-    let mut script = Command::new("script");
-    script
-        .args(["-qefc", "exec \"$PROGRAM\" init", "/dev/null"])
-        .env("PROGRAM", node.command(&[]).get_program());
-    let script = script.env("POP_REPO", node.repo()).stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut running = script.spawn().unwrap();
-    // The capacity stays, the first speed is refused, and the cap is removed.
-    running.stdin.take().unwrap().write_all(b"\nfast\n2MiB/s\nnone\n\n\n\n\n\n").unwrap();
-    let output = running.wait_with_output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    // The purpose and the capacity stay, the first speed is refused, and the cap is removed.
+    init_on_terminal(&node, b"\n\nfast\n2MiB/s\nnone\n\n\n\n\n\n");
     let state = overview(&node);
     assert_eq!(
         [&state["capacity"], &state["up_limit"], &state["monthly_cap"]],
@@ -161,6 +182,6 @@ fn a_restart_with_settings_that_cannot_start_leaves_the_node_running() {
         refused.code == Some(2) && refused.json.to_string().contains("tls_listen requires"),
         "{refused:?}"
     );
-    node.call(&["config", "set", "tls_listen", ""]).unwrap();
+    node.call(&["config", "unset", "tls_listen"]).unwrap();
     node.call(&["restart"]).unwrap();
 }

@@ -107,9 +107,9 @@ pub mod config {
     pub use pop_config::{
         AccessLogFormat, AlertUrl, ChainChoice, Config, ConfigCheckError, ConfigEntry, ConfigError,
         EncryptionChoice, FetchChoice, IpfsMode, LockedConfigFile, LogFormat, LogLevel, MirrorKind, Network,
-        Origin, ParseAlertUrlError, ParseZoneError, Percent, RoutingChoice, SETTINGS, SellChoice,
-        ServeChoice, SettingInfo, SwitchChoice, Toggle, WriteError, Zone, ZonePolicies, ZonePolicy,
-        ZonePolicyError, ZoneRule, add_in_file, remove_in_file, set_in_file, write_template,
+        Origin, ParseAlertUrlError, ParseZoneError, PeerAccess, Percent, RoutingChoice, SETTINGS, SellChoice,
+        ServeChoice, SettingInfo, SiteFolder, SwitchChoice, Toggle, WriteError, Zone, ZonePolicies,
+        ZonePolicy, ZonePolicyError, ZoneRule, add_in_file, remove_in_file, set_in_file, write_template,
     };
 }
 

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use pop_units::ConfiguredPrice;
 
-use super::{ChainChoice, Config, FetchChoice, IpfsMode, SETTINGS, SwitchChoice, Zone};
+use super::{ChainChoice, Config, FetchChoice, IpfsMode, PeerAccess, SETTINGS, SwitchChoice, Zone};
 use crate::repo::SystemGroup;
 
 /// An error for invalid or conflicting settings, or for a configured file that cannot be read.
@@ -84,6 +84,7 @@ impl Config {
         }
         self.check_requirements()?;
         self.check_conflicts()?;
+        self.check_peer_access()?;
         self.check_price()?;
         self.check_names()?;
         self.check_ipfs()?;
@@ -103,7 +104,11 @@ impl Config {
         let has_rate = self.up_limit.is_some() || self.down_limit.is_some();
         let features: [(&[&str], bool, &str); 7] = [
             (&["ipfs_bootstrap"], self.ipfs != IpfsMode::Off, "ipfs fetch or share"),
-            (&["gateway_", "upload_", "zones"], self.gateway_listen.is_some(), "gateway_listen"),
+            (
+                &["gateway_", "default_host", "upload_", "zones"],
+                self.gateway_listen.is_some(),
+                "gateway_listen",
+            ),
             (&["access_log_format", "access_log_hosts"], self.access_log.is_some(), "access_log"),
             (
                 &["acme_directory", "acme_profile", "acme_eab_", "acme_storage"],
@@ -281,6 +286,19 @@ impl Config {
         Ok(())
     }
 
+    /// Checks that no setting gives other peers what `peer_access` keeps from them.
+    fn check_peer_access(&self) -> Result<(), ConfigCheckError> {
+        let for_all = [
+            (self.ipfs == IpfsMode::Share, "ipfs share"),
+            (!self.index_publish.is_empty(), "index_publish"),
+            (self.relay == SwitchChoice::On, "relay on"),
+        ];
+        match for_all.into_iter().find(|(is_set, _)| *is_set && self.peer_access == PeerAccess::Members) {
+            Some((_, other)) => Err(ConfigCheckError::Excludes { key: "peer_access members", other }),
+            None => Ok(()),
+        }
+    }
+
     /// Checks that each entry point to the IPFS network names its peer.
     fn check_ipfs(&self) -> Result<(), ConfigCheckError> {
         let has_id = |address: &&multiaddr::Multiaddr| {
@@ -324,8 +342,10 @@ impl Config {
 
     /// Checks the syntax of host names and origins.
     fn check_names(&self) -> Result<(), ConfigCheckError> {
+        let default_host: Vec<String> = self.default_host.iter().cloned().collect();
         let lists = [
             ("gateway_hosts", &self.gateway_hosts),
+            ("default_host", &default_host),
             ("dashboard_hosts", &self.dashboard_hosts),
             ("domains", &self.domains),
         ];

@@ -23,6 +23,8 @@ mod origin;
 mod reload;
 pub mod repo;
 mod setting;
+mod site_folder;
+mod source_file;
 mod spelling;
 mod units;
 mod zone;
@@ -52,11 +54,12 @@ pub use network::Network;
 pub use origin::Origin;
 pub use pop_dns::{Location, ParseLocationError};
 pub use setting::{
-    AccessLogFormat, ChainChoice, EncryptionChoice, FetchChoice, IpfsMode, LogFormat, LogLevel, Percent,
-    RoutingChoice, SellChoice, ServeChoice, SwitchChoice, Toggle,
+    AccessLogFormat, ChainChoice, EncryptionChoice, FetchChoice, IpfsMode, LogFormat, LogLevel, PeerAccess,
+    Percent, RoutingChoice, SellChoice, ServeChoice, SwitchChoice, Toggle,
 };
 
 pub use reload::SettingsChange;
+pub use site_folder::SiteFolder;
 pub use zone::{ParseZoneError, Zone};
 pub use zone_policy::{MirrorKind, ZonePolicies, ZonePolicy, ZonePolicyError, ZoneRule};
 
@@ -75,6 +78,8 @@ macro_rules! settings {
             origins: BTreeMap<&'static str, Origin>,
             /// The warnings about values that may be read differently than they were meant.
             warnings: Vec<String>,
+            /// Whether `gateway_serve` is `none`, for which the released [`ServeChoice`] has no variant.
+            serves_only_hosts: bool,
         }
 
         /// The description of a setting: its key, default, and parser.
@@ -115,34 +120,44 @@ macro_rules! settings {
                     $( $name: layers.parse(stringify!($name))?, )*
                     origins: layers.origins(),
                     warnings: layers.warnings(),
+                    serves_only_hosts: layers.parse::<String>(SERVE_KEY)? == setting::SERVE_NONE,
                 })
             }
 
             /// Sets a setting to the value and the source that it has in `other`.
             pub(crate) fn copy_setting(&mut self, other: &Self, key: &'static str) {
                 $( if key == stringify!($name) { self.$name.clone_from(&other.$name); } )*
+                if key == SERVE_KEY {
+                    self.serves_only_hosts = other.serves_only_hosts;
+                }
                 self.origins.insert(key, other.origin(key));
             }
 
             /// Returns whether a setting has the same text in `other`. Equal values are not formatted, because that takes
             /// long for thousands of zones.
             pub(crate) fn has_same_value(&self, other: &Self, key: &str) -> bool {
+                if key == SERVE_KEY && self.serves_only_hosts != other.serves_only_hosts {
+                    return false;
+                }
                 $( if key == stringify!($name) {
                     return self.$name == other.$name || self.$name.to_text() == other.$name.to_text();
                 } )*
                 true
             }
 
-            /// Resolves all relative paths against `folder`.
-            fn resolve_paths(&mut self, folder: &Path) {
-                $( self.$name.resolve_path(folder); )*
+            /// Resolves all relative paths against the repo, and those of the file against its `folder`.
+            fn resolve_paths(&mut self, repo: &Path, folder: &Path) {
+                $(
+                    let is_from_file = self.origin(stringify!($name)) == Origin::File;
+                    self.$name.resolve_path(if is_from_file { folder } else { repo });
+                )*
             }
 
             /// Returns the value of every setting as a string, with its source.
             pub fn entries(&self) -> Vec<ConfigEntry> {
                 vec![$( ConfigEntry {
                     key: stringify!($name),
-                    value: self.$name.to_text(),
+                    value: self.newer_word(stringify!($name)).unwrap_or_else(|| self.$name.to_text()),
                     is_list: <$type as Setting>::IS_LIST,
                     origin: self.origin(stringify!($name)),
                 }, )*]
@@ -152,6 +167,7 @@ macro_rules! settings {
 }
 
 const LIVE: bool = true;
+const SERVE_KEY: &str = "gateway_serve";
 
 settings! {
     /// Multiaddrs to listen on.
@@ -167,6 +183,9 @@ settings! {
     allow_peer: Vec<PeerRule> = "" => LIVE;
     /// Blocklist of peer IDs and IP networks: this node neither dials nor accepts these nodes.
     block_peer: Vec<PeerRule> = "" => LIVE;
+    /// Nodes that get content and disk space from this node: all, or members (only those of its cluster; the node then
+    /// announces no content, and is no relay).
+    peer_access: PeerAccess = "all";
     /// File with a seed of 32 random bytes that several nodes share. Each node derives its keys from the seed and its
     /// identity_ordinal; random keys when empty.
     identity_seed_file: Option<PathBuf> = "";
@@ -280,8 +299,12 @@ settings! {
     settlement_listen: Option<SocketAddr> = "";
     /// Address of the HTTP gateway; off when empty.
     gateway_listen: Option<SocketAddr> = "" => LIVE;
-    /// What the gateway serves: full, trustless (blocks and CARs only), or auto: full on loopback, trustless elsewhere.
+    /// What the gateway serves: full, trustless (blocks and CARs only), none (only sites and zones), or auto: full on
+    /// loopback, trustless elsewhere.
     gateway_serve: ServeChoice = "auto" => LIVE;
+    /// Site or zone that answers requests for an IP address, localhost, a name without a dot, or a name that ends in .local;
+    /// none when empty.
+    default_host: Option<String> = "", "NAME" => LIVE;
     /// Host names under which each CID has its own web origin, like CID.ipfs.localhost.
     gateway_hosts: Vec<String> = "localhost" => LIVE;
     /// Domains whose DNSLink content the gateway serves to every client.
@@ -308,6 +331,9 @@ settings! {
     gateway_deny_file: Option<PathBuf> = "" => LIVE;
     /// File with the only CIDs and paths that the gateway serves; no restriction when empty.
     gateway_allow_file: Option<PathBuf> = "" => LIVE;
+    /// Sites that the node deploys from directories at the start and on each reload, each as NAME=DIRECTORY[;watch]. With watch,
+    /// each request gets the current files.
+    sites: Vec<SiteFolder> = "" => LIVE;
     /// HTTP servers that the gateway caches, each as NAME=ORIGIN[;path=/PREFIX/][;share]; `pop zone add` writes this setting.
     zones: Vec<Zone> = "" => LIVE;
     /// Further origins, options and rules of zones; `pop zone add` and `pop zone rule` write this setting as TOML tables.
@@ -403,7 +429,8 @@ impl SettingInfo {
     /// # Errors
     /// The parser's error message.
     pub fn check(&self, text: &str) -> Result<(), String> {
-        (self.check)(&entry_points::expand(self.key, &units::add_missing_unit(self.key, text).0))
+        let text = spelling::canonical_value(self.key, text);
+        (self.check)(&entry_points::expand(self.key, &units::add_missing_unit(self.key, &text).0))
     }
 
     /// Returns a warning that says how `text` is read, if its unit is missing or ambiguous.
@@ -439,12 +466,32 @@ impl Default for Config {
 impl Config {
     /// Loads the configuration of a repository from its file, if there is one, the environment and `flags`.
     ///
-    /// Relative paths are resolved against the repository.
+    /// Relative paths are resolved against the repository, and those in the file of `pop start --config` against its folder.
     ///
     /// # Errors
     /// The file cannot be read, or a source has an unknown key or an invalid value.
     pub fn load(repo: &Path, flags: &[(&str, String)]) -> Result<Self, ConfigError> {
         internal::load_replacing(repo, flags, |_, _| None)
+    }
+
+    /// Loads the settings of the `external` file, or else of the repo's own, and adds the other sources.
+    fn load_sources(
+        repo: &Path,
+        external: Option<&Path>,
+        environment: &[(String, String)],
+        flags: &[(&str, String)],
+        replace: impl Fn(&SettingInfo, &str) -> Option<String>,
+    ) -> Result<Self, ConfigError> {
+        let named = |error: ConfigError| source_file::name_in_error(error, external);
+        let text = source_file::read_text(repo, external).map_err(named)?;
+        let mut layers = Layers::new(text.as_deref(), environment, flags).map_err(named)?;
+        layers.replace(replace);
+        let mut config = Self::from_layers(&layers).map_err(named)?;
+        config.resolve_paths(repo, external.and_then(Path::parent).unwrap_or(repo));
+        if let Some(path) = external {
+            config.warnings = config.warnings.iter().map(|text| source_file::name_in(text, path)).collect();
+        }
+        Ok(config)
     }
 
     /// Returns whether the configuration file, the environment or a flag sets `key`. Otherwise, the setting has its
@@ -456,6 +503,11 @@ impl Config {
     /// Returns the source of the value of a setting.
     pub(crate) fn origin(&self, key: &str) -> Origin {
         self.origins.get(key).copied().unwrap_or(Origin::Default)
+    }
+
+    /// Returns the text of a setting whose released type cannot hold its value.
+    fn newer_word(&self, key: &str) -> Option<String> {
+        (self.serves_only_hosts && key == SERVE_KEY).then(|| setting::SERVE_NONE.to_owned())
     }
 
     /// Returns the configured limit on open files and sockets; `None` for as many as the system allows.
@@ -482,13 +534,16 @@ pub mod internal {
 
     use std::path::Path;
 
-    use crate::layer::Layers;
-    use crate::{Config, ConfigError, SettingInfo, document};
+    use crate::{Config, ConfigError, SettingInfo, document, source_file};
 
     pub use crate::acme_directory::check_new_acme_directory;
     pub use crate::check::check_new_files;
+    pub use crate::file::unset_in_file;
     pub use crate::repo::restore_marker::RestoreMarker;
-    pub use crate::spelling::complete_origin;
+    pub use crate::source_file::{
+        config_file, config_file_name, external_config_file, set_external_config_file,
+    };
+    pub use crate::spelling::{canonical_value, complete_origin, parse_listen_address};
     pub use crate::zone::{find_zone, matches_wildcard, socket_path};
     pub use crate::zone_policy::fingerprint::parse_fingerprint;
     pub use crate::zone_policy::request_headers::read_request_headers;
@@ -496,7 +551,7 @@ pub mod internal {
 
     /// Returns the line of `config.toml` that has a key. Blocks the thread.
     pub fn line_of_key(repo: &Path, key: &str) -> Option<usize> {
-        let parsed = document::parse(&document::read(&repo.join("config.toml")).ok()??).ok()?;
+        let parsed = document::parse(&document::read(&config_file(repo)).ok()??).ok()?;
         let span = parsed.key(key)?.span()?;
         Some(document::line_at(parsed.raw(), span.start))
     }
@@ -510,20 +565,36 @@ pub mod internal {
         flags: &[(&str, String)],
         replace: impl Fn(&SettingInfo, &str) -> Option<String>,
     ) -> Result<Config, ConfigError> {
-        let text = document::read(&repo.join("config.toml"))?;
-        let environment: Vec<_> = std::env::vars_os()
+        let external = source_file::read_record(repo)?;
+        Config::load_sources(repo, external.as_deref(), &environment(), flags, replace)
+    }
+
+    /// Loads the settings that a start has with this `external` file, or without one, whatever the repo has recorded.
+    ///
+    /// # Errors
+    /// As [`Config::load`], or the file does not exist.
+    pub fn load_for_start(
+        repo: &Path,
+        external: Option<&Path>,
+        flags: &[(&str, String)],
+    ) -> Result<Config, ConfigError> {
+        Config::load_sources(repo, external, &environment(), flags, |_, _| None)
+    }
+
+    fn environment() -> Vec<(String, String)> {
+        std::env::vars_os()
             .map(|(name, value)| (name.to_string_lossy().into(), value.to_string_lossy().into()))
-            .collect();
-        let mut layers = Layers::new(text.as_deref(), &environment, flags)?;
-        layers.replace(replace);
-        let mut config = Config::from_layers(&layers)?;
-        config.resolve_paths(repo);
-        Ok(config)
+            .collect()
     }
 
     /// Returns the source of the value of a setting. Unlike [`Config::entries`], it formats no value.
     pub fn origin_of(config: &Config, key: &str) -> super::Origin {
         config.origin(key)
+    }
+
+    /// Returns whether `gateway_serve` is `none`. The field of that name is then `Trustless`.
+    pub const fn serves_only_hosts(config: &Config) -> bool {
+        config.serves_only_hosts
     }
 
     /// Returns whether a running node applies a change of this setting without a restart.

@@ -53,6 +53,16 @@ pub(super) trait Element: FromStr<Err: fmt::Display> + fmt::Display + PartialEq 
     fn unit_warning(_text: &str) -> Option<String> {
         None
     }
+    /// Resolves a relative path in the value against `folder`, if it has one.
+    fn make_absolute(&mut self, _folder: &Path) {}
+}
+
+impl Element for super::SiteFolder {
+    const VALUE_NAME: &str = "NAME=DIR";
+
+    fn make_absolute(&mut self, folder: &Path) {
+        self.resolve_against(folder);
+    }
 }
 
 macro_rules! elements {
@@ -106,6 +116,12 @@ impl Element for ByteRate {
 impl<T: Element> Setting for Vec<T> {
     const VALUE_NAME: &str = T::VALUE_NAME;
     const IS_LIST: bool = true;
+
+    fn resolve_path(&mut self, folder: &Path) {
+        for element in self {
+            element.make_absolute(folder);
+        }
+    }
 
     /// Parses a list separated by commas, spaces or line breaks. Duplicates are dropped.
     fn parse(text: &str) -> Result<Self, String> {
@@ -184,7 +200,8 @@ plain! {
     "FORMAT": AccessLogFormat, LogFormat;
     "LEVEL": LogLevel;
     "local|URL": ChainChoice;
-    "MODE": FetchChoice, IpfsMode, RoutingChoice, SellChoice, ServeChoice, SwitchChoice;
+    "MODE": FetchChoice, IpfsMode, RoutingChoice, SellChoice, SwitchChoice;
+    "all|members": PeerAccess;
     "on|off": Toggle;
     "NUMBER": NonZeroUsize, u32;
     "PERCENT": PartsPerMillion, Percent<1>, Percent<50>;
@@ -193,6 +210,25 @@ plain! {
     "TEXT": String;
     "TIME": HumanDuration;
     "tls|noise": EncryptionChoice;
+}
+
+/// The value of `gateway_serve` for only sites and zones.
+pub(super) const SERVE_NONE: &str = "none";
+
+impl Setting for ServeChoice {
+    const VALUE_NAME: &str = "MODE";
+
+    /// Reads [`SERVE_NONE`] as the variant that serves the least. The configuration keeps the difference.
+    fn parse(text: &str) -> Result<Self, String> {
+        match pop_text::trim(text) {
+            SERVE_NONE => Ok(Self::Trustless),
+            word => Self::from_str(word).map_err(|error| format!("{error}, {SERVE_NONE}")),
+        }
+    }
+
+    fn to_text(&self) -> String {
+        self.to_string()
+    }
 }
 
 impl Setting for Option<ByteCount> {
@@ -368,8 +404,20 @@ words! {
         Auto = "auto",
         /// Files, directories, blocks and CARs.
         Full = "full",
-        /// Blocks and CARs.
+        /// Blocks and CARs. The setting `none` has this value too, although the gateway then serves only sites and zones.
         Trustless = "trustless",
+    }
+}
+
+words! {
+    /// The nodes that get content and disk space from a node.
+    ///
+    /// Exhaustive: `allow_peer` and `block_peer` select single nodes.
+    PeerAccess {
+        /// All that can connect.
+        All = "all",
+        /// The members of its cluster.
+        Members = "members",
     }
 }
 

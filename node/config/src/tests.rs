@@ -439,3 +439,31 @@ fn a_variable_overrides_the_tables_of_policies() {
         assert_eq!(read(file, environment, &[]).unwrap().zone_policy.to_string(), expected);
     }
 }
+
+#[test]
+fn gateway_serve_none_differs_from_trustless_in_its_text_and_at_a_reload() {
+    let repo = tempfile::tempdir().unwrap();
+    let write = |word: &str| {
+        std::fs::write(repo.path().join("config.toml"), format!("gateway_serve = '{word}'")).unwrap();
+    };
+    write("trustless");
+    let mut config = Config::load(repo.path(), &[]).unwrap();
+    for word in ["none", "trustless"] {
+        write(word);
+        let change = config.reload(repo.path(), |_, _| true).unwrap();
+        assert_eq!(change.applied, ["gateway_serve"]);
+        config = change.running;
+        assert_eq!(config.show().0["gateway_serve"].value, word);
+        assert_eq!(crate::internal::serves_only_hosts(&config), word == "none");
+    }
+}
+
+#[test]
+fn a_node_for_members_refuses_the_settings_that_serve_all_peers() {
+    let repo = tempfile::tempdir().unwrap();
+    for (key, value) in [("ipfs", "share"), ("index_publish", "https://index.example"), ("relay", "on")] {
+        let flags = [("peer_access", "members".to_owned()), (key, value.to_owned())];
+        let error = Config::load(repo.path(), &flags).unwrap().check_consistency().unwrap_err();
+        assert!(error.to_string().starts_with(&format!("peer_access members and {key}")), "{error}");
+    }
+}

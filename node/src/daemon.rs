@@ -136,7 +136,7 @@ impl Ready {
                 Some(endpoint) => format!("{} does not answer yet", endpoint.url()),
                 None => node.money.chain.id().to_string(),
             },
-            gateway: node.gateway.get(),
+            gateway: web::urls_at_start(node),
             admin: servers.admin,
             pages: servers.serving.as_ref().and_then(RpcServer::browser),
             interledger: servers.interledger,

@@ -248,6 +248,7 @@ mod tests {
         assert!(auto.note.as_ref().unwrap().contains("--gateway-serve full"));
         assert_eq!(auto.website_url(&root), None);
         assert_eq!(urls("0.0.0.0:8080", None, &[("gateway_serve", "trustless")]).note, None);
+        assert_eq!(urls("0.0.0.0:8080", None, &[("gateway_serve", "none")]).note, None);
         let full = urls("0.0.0.0:8080", None, &[("gateway_serve", "full")]);
         assert_eq!((full.note.is_none(), full.website_url(&root).is_some()), (true, true));
         assert_eq!(urls("127.0.0.1:8080", None, &[]).note, None);

@@ -39,6 +39,7 @@ use self::content::NodeContent;
 pub(crate) use self::reload::prepare_reload;
 use self::reload::{NextGateway, Reloader};
 use self::uploads::UploadService;
+use crate::gateway_urls::GatewayUrls;
 use crate::node::NodeState;
 use crate::tasks::Tasks;
 
@@ -56,6 +57,17 @@ const MAX_CLOSE: Duration = Duration::from_secs(15);
 pub(crate) fn check_files(config: &Config, repo: &Path) -> Result<(), ServeError> {
     let Some(settings) = settings::gateway_settings(config, repo) else { return Ok(()) };
     pop_gateway::check_with_acme(&settings, &settings::acme_options(config))
+}
+
+/// Returns the URLs that a start prints. Browsers do get pages from a node with sites or zones, so it has no note.
+pub(crate) fn urls_at_start(node: &NodeState) -> Option<GatewayUrls> {
+    let mut urls = node.gateway.get()?;
+    let has_sites =
+        !node.config.sites.is_empty() || !pop_sites::internal::served_names(&node.sites).is_empty();
+    if has_sites || !pop_zones::internal::zone_claims(&node.zones).is_empty() {
+        urls.note = None;
+    }
+    Some(urls)
 }
 
 /// A handle to the HTTP gateway, which a reload can switch on and off.

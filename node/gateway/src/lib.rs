@@ -155,7 +155,7 @@ pub mod internal {
     pub use crate::request::visitor::Visitor;
     pub use crate::response::error::text_error;
     pub use crate::route::handler::{FileSource, HandlerContext, HostHandler, OfferedEntry, ReuseOffer};
-    pub use crate::route::host_table::{Claim, ClaimSource, HostTable, Owner};
+    pub use crate::route::host_table::{Claim, ClaimSource, HostTable, Owner, is_local_host};
     pub use crate::route::{Route, Router, VariantSearch};
     pub use crate::secret_file::SecretFile;
     pub use crate::server::{

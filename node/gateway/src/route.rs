@@ -33,6 +33,11 @@ pub trait Router: Send + Sync + 'static {
     /// apply. Called once for each request, so it must not wait for I/O.
     fn route(&self, host: &str, path: &str) -> Option<Arc<Route>>;
 
+    /// Returns whether the gateway's own paths are off. Commands for hosts, uploads and connections of other nodes still work.
+    fn serves_only_hosts(&self) -> bool {
+        false
+    }
+
     /// Returns the gateway's shares of the node's memory, if the node has a budget.
     fn memory_shares(&self) -> Option<watch::Receiver<GatewayMemory>> {
         None

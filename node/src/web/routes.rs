@@ -3,8 +3,10 @@
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use http::StatusCode;
+use pop_config::Config;
 use pop_gateway::internal::{
     Claim, ClaimSource, GatewayMemory, HostTable, LINK_PATH, Owner, Route, Router, VariantSearch,
+    is_local_host,
 };
 use pop_sites::internal::{SiteRoute, served_names, site_route, subscribe_served, variant_search};
 use pop_zones::internal::{ZoneClaim, registries_route, zone_claims};
@@ -16,6 +18,9 @@ use crate::node::NodeState;
 pub(super) struct Routes {
     node: NodeState,
     gateway_hosts: Vec<String>,
+    /// The name that stands for the local hosts without a route of their own, in lower case.
+    default_host: Option<String>,
+    serves_only_hosts: bool,
     table: RwLock<Table>,
     link: Arc<Route>,
     /// The answer while the node does not know its sites. Any other could be wrong, and be cached by a browser.
@@ -47,12 +52,15 @@ struct SiteClaim {
 }
 
 impl Routes {
-    pub(super) fn new(node: &NodeState, gateway_hosts: Vec<String>) -> Self {
+    pub(super) fn new(node: &NodeState, config: &Config) -> Self {
+        let gateway_hosts = config.gateway_hosts.clone();
         let refusal = |status, message| Arc::new(Route::to_refusal(status, message));
         Self {
             node: node.clone(),
             table: RwLock::new(Table::read(node, &gateway_hosts)),
             gateway_hosts,
+            default_host: config.default_host.as_deref().map(str::to_ascii_lowercase),
+            serves_only_hosts: pop_config::internal::serves_only_hosts(config),
             link: Arc::new(crate::shares::links::route(node)),
             loading: refusal(StatusCode::SERVICE_UNAVAILABLE, "this server has not loaded its sites yet"),
             missing_preview: refusal(StatusCode::NOT_FOUND, "this preview does not exist, or has expired"),
@@ -60,7 +68,15 @@ impl Routes {
         }
     }
 
+    /// Returns the route of a host, or else that of the default host. The request keeps its own host in both cases.
     fn find(&self, table: &Table, host: &str, path: &str) -> Option<Arc<Route>> {
+        self.find_by_name(table, host, path).or_else(|| {
+            let name = self.default_host.as_deref().filter(|_| is_local_host(host))?;
+            self.find_by_name(table, name, path)
+        })
+    }
+
+    fn find_by_name(&self, table: &Table, host: &str, path: &str) -> Option<Arc<Route>> {
         let wildcard = match table.hosts.owner(host, path) {
             Some(Owner::Exact(claim)) => return claim.route(),
             Some(Owner::Wildcard(claim)) => Some(claim),
@@ -84,6 +100,10 @@ impl Routes {
 }
 
 impl Router for Routes {
+    fn serves_only_hosts(&self) -> bool {
+        self.serves_only_hosts
+    }
+
     fn memory_shares(&self) -> Option<watch::Receiver<GatewayMemory>> {
         Some(self.node.memory.gateway.subscribe())
     }

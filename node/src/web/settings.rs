@@ -51,7 +51,8 @@ pub(crate) fn gateway_settings(config: &Config, repo: &Path) -> Option<GatewaySe
 /// Returns whether a change of a setting needs a new generation of the gateway.
 pub(crate) fn needs_generation(key: &str) -> bool {
     let is_read_at_each_use = key == "gateway_fetch_spend";
-    let prefixes = ["gateway_", "upload_", "access_log", "tls_", "acme_", "domains", "https_redirect"];
+    let prefixes =
+        ["gateway_", "upload_", "access_log", "tls_", "acme_", "domains", "https_redirect", "default_host"];
     !is_read_at_each_use && prefixes.iter().any(|prefix| key.starts_with(prefix))
 }
 
@@ -101,9 +102,10 @@ fn gateway_limits(config: &Config) -> Limits {
     }
 }
 
-/// Returns the upload settings, or `None` for a public gateway without upload tokens, which accepts no uploads.
+/// Returns the upload settings, or `None` without upload tokens if the gateway is public or serves only sites and zones.
 fn upload_settings(config: &Config, is_local: bool) -> Option<UploadSettings> {
-    let is_allowed = is_local || config.upload_token_file.is_some();
+    let is_open = is_local && !pop_config::internal::serves_only_hosts(config);
+    let is_allowed = is_open || config.upload_token_file.is_some();
     is_allowed.then(|| UploadSettings {
         token_file: config.upload_token_file.clone(),
         max_size: config.upload_limit,

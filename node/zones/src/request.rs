@@ -335,8 +335,10 @@ impl ZoneRequest {
 
 /// Returns the alias in the headers that a node has prepared.
 pub(crate) fn alias_of<'a>(zone: &ActiveZone, headers: &'a HeaderMap) -> &'a str {
-    let host = headers.get(FORWARDED_HOST).and_then(|host| host.to_str().ok()?.split(':').next());
-    zone.alias(host.unwrap_or_default())
+    let authority = headers.get(FORWARDED_HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+    // The colons of an IPv6 address are in brackets.
+    let with_port = authority.rsplit_once(':').filter(|(_, port)| !port.ends_with(']'));
+    zone.alias(with_port.map_or(authority, |(host, _)| host))
 }
 
 /// Adds the headers that ask for an upgrade to a protocol.
@@ -377,6 +379,11 @@ fn describe_visitor(zone: &ActiveZone, visitor: &Visitor, headers: &mut HeaderMa
     headers
         .insert(FORWARDED_PROTO, HeaderValue::from_static(if visitor.is_https() { "https" } else { "http" }));
     if let Some(name) = zone.config.host() {
+        // The members refuse a host that the zone does not have.
+        if zone.is_for_cluster() && zone.is_default_for(visitor.host_name()) {
+            headers.insert(FORWARDED_HOST, fields::value(name.to_owned()));
+            return;
+        }
         let host = Some(zone.alias(visitor.host_name())).filter(|alias| !alias.is_empty()).unwrap_or(name);
         let usual = if visitor.is_https() { 443 } else { 80 };
         let port = visitor.port().filter(|port| *port != usual && zone.host != OriginHost::Own);

@@ -171,6 +171,14 @@ impl ActiveZone {
         self.hosts().any(|own| own == host || matches_wildcard(own, host))
     }
 
+    /// Returns whether a client's host can have reached this zone only through the setting `default_host`, and the zone has a
+    /// name that can replace it.
+    pub(crate) fn is_default_for(&self, host: &str) -> bool {
+        pop_gateway::internal::is_local_host(host)
+            && self.config.host().is_some_and(|name| !name.starts_with('*'))
+            && !self.has_host(host)
+    }
+
     /// Returns whether a path belongs to the zone. One with signed URLs also takes the other spellings of its paths, which
     /// it then refuses. Otherwise, they would reach the same files through a zone for the rest of the host.
     pub(crate) fn covers(&self, path: &str) -> bool {

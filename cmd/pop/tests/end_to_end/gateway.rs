@@ -5,6 +5,7 @@ mod fetch;
 mod import;
 mod live;
 mod local;
+mod only_hosts;
 mod quotas;
 mod ranges;
 mod web_socket;

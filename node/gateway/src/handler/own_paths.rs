@@ -26,8 +26,27 @@ pub(super) async fn respond(
     head: Parts,
     body: Body,
 ) -> Response<Body> {
+    if state.router.serves_only_hosts() && !works_without_own_paths(state, visitor, &head) {
+        return not_found_response(&head);
+    }
     let result = dispatch(state, visitor, &head, body).await;
     finish(state, &head, result.unwrap_or_else(|error| error.into_response_for(&head.headers)))
+}
+
+/// Returns whether a request is a command for a host, an upload, or the connection of another node. None of them reads content.
+fn works_without_own_paths(state: &GatewayState, visitor: &Visitor, head: &Parts) -> bool {
+    let is_upload = state.settings.uploads.is_some() && head.method == Method::POST && head.uri.path() == "/";
+    let is_peer = head.method == Method::GET && request::is_web_socket(head, visitor).unwrap_or(false);
+    is_upload || is_peer || HostCommand::from_request(head).is_some()
+}
+
+/// Returns a 404 that tells nothing about the node. It must not be stored, because the host can get a site at any time.
+fn not_found_response(head: &Parts) -> Response<Body> {
+    let mut response = Response::new(Body::from("not found\n"));
+    *response.status_mut() = StatusCode::NOT_FOUND;
+    let fields = [(header::CONTENT_TYPE, "text/plain"), (header::CACHE_CONTROL, "no-store")];
+    response.headers_mut().extend(fields.map(|(name, value)| (name, HeaderValue::from_static(value))));
+    if head.method == Method::HEAD { remove_body(response) } else { response }
 }
 
 /// Adds the headers that all responses for these paths have, and removes a body that must not be sent.

@@ -165,6 +165,14 @@ impl<C: Claim> HostTable<C> {
     }
 }
 
+/// Returns whether a host in lower case is an address, a name without a dot, or a name of mDNS. The public DNS has none of them.
+pub fn is_local_host(host: &str) -> bool {
+    match host.rsplit_once('.') {
+        Some((_, last)) => last == "local" || parse_address(host).is_some(),
+        None => !host.is_empty(),
+    }
+}
+
 impl<C: Claim> HostClaims<C> {
     fn new() -> Self {
         Self { own: PathClaims::new(), members: PathClaims::new(), site: None }

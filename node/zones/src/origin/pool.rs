@@ -75,6 +75,10 @@ impl PoolKey {
     pub(super) fn of(zone: &ActiveZone, visited: Option<&str>) -> Self {
         let tls_name = match &zone.host {
             OriginHost::Own => None,
+            // Clients choose such hosts freely, and each would get a pool.
+            OriginHost::Visitor if visited.is_some_and(|host| zone.is_default_for(host)) => {
+                zone.config.host()
+            }
             OriginHost::Visitor => visited,
             OriginHost::Fixed(name) => Some(name.as_str()),
         };

@@ -12,6 +12,7 @@ mod ls;
 mod names;
 mod output_target;
 mod put;
+mod readers;
 mod receivers;
 mod replicas;
 pub(crate) mod resolve;
@@ -27,6 +28,7 @@ pub(crate) use args::ContentCommand;
 pub(crate) use names::RootNames;
 pub(crate) use text::{format_age, format_count, format_span, format_speed, format_spent};
 
+use self::readers::Readers;
 use crate::client::{connect, finish};
 use crate::context::Context;
 use crate::interrupt::until_interrupted;
@@ -52,21 +54,33 @@ pub(crate) async fn run(command: ContentCommand, context: &Context) -> Result<Ex
     Ok(ExitCode::SUCCESS)
 }
 
+/// Returns whether a command can run with a temporary node. Without a repo of the user, it does so instead of using the system
+/// service, which would keep and publish the content.
+pub(crate) fn can_run_alone(command: &ContentCommand) -> bool {
+    let names_source = |target: &resolve::TypedTarget, peer: &Option<String>, providers: &[String]| {
+        let is_ticket = matches!(&target.content, Target::Ticket(_))
+            || matches!(&target.content, Target::Name(name) if name == "-");
+        is_ticket || target.has_ipfs_scheme || peer.is_some() || !providers.is_empty()
+    };
+    if let ContentCommand::Get(args) = command {
+        let is_alone = args.standalone || names_source(&args.target, &args.terms.peer, &args.terms.provider);
+        is_alone && !args.keep_only && args.depth.is_none()
+    } else if let ContentCommand::Ls { target, peer, provider, standalone, .. } = command {
+        *standalone || names_source(target, peer, provider)
+    } else if let ContentCommand::Cat { target, standalone, terms } = command {
+        *standalone || names_source(target, &terms.peer, &terms.provider)
+    } else {
+        matches!(command, ContentCommand::Share(_))
+    }
+}
+
 /// Runs a command that needs a daemon.
 async fn call_daemon(command: ContentCommand, context: &Context) -> Result<(), Error> {
     let output = context.output;
     match command {
         ContentCommand::Put(args) => put::run(args, context).await?,
         ContentCommand::Add { put, in_place, replication } => {
-            let added = share::add_content(
-                put::PutRequest::new(put, in_place, context).await?,
-                false,
-                &replication,
-                context,
-            )
-            .await
-            .map_err(|failure| failure.error)?;
-            output.show(&added, |added| text::format_added(added, &command_for(&context.repo)));
+            add(put::PutRequest::new(put, in_place, context).await?, &replication, context).await?;
         }
         ContentCommand::Share(_)
         | ContentCommand::Get(_)
@@ -87,8 +101,9 @@ async fn call_daemon(command: ContentCommand, context: &Context) -> Result<(), E
                 finish(client.commit_with(CommitParams::new(args.params(2)), args.options()).await?, output)
                     .await?;
             let names = RootNames::load(&client, output).await;
+            let readers = Readers::load(&client, output).await;
             output.show(&committed, |committed| {
-                text::format_committed(committed, &names, &command_for(&context.repo))
+                text::format_committed(committed, &names, readers, &command_for(&context.repo))
             });
         }
         ContentCommand::Dispatch { root, replication } => {
@@ -120,6 +135,22 @@ async fn call_daemon(command: ContentCommand, context: &Context) -> Result<(), E
             output.show(&stats, text::store);
         }
     }
+    Ok(())
+}
+
+/// Runs `pop add`.
+async fn add(
+    request: put::PutRequest,
+    replication: &args::ReplicationArgs,
+    context: &Context,
+) -> Result<(), Error> {
+    let added =
+        share::add_content(request, false, replication, context).await.map_err(|failure| failure.error)?;
+    let readers = match connect(&context.repo).await {
+        Ok(client) => Readers::load(&client, context.output).await,
+        Err(_) => Readers::All,
+    };
+    context.output.show(&added, |added| text::format_added(added, readers, &command_for(&context.repo)));
     Ok(())
 }
 

@@ -365,7 +365,12 @@ async fn replicate(
         _ => node.trade.dispatch_to(recipients, root, size, options, progress.clone()).await?,
     };
     let is_short = recipients == Recipients::Named && caches.len() < usize::from(requested);
-    if is_short && node.net.peers().await?.len() > caches.len() {
+    if node.config.peer_access == pop_config::PeerAccess::Members {
+        if caches.len() < usize::from(requested) {
+            progress
+                .note("dispatch", "copies go only to members of the cluster, because peer_access is members");
+        }
+    } else if is_short && node.net.peers().await?.len() > caches.len() {
         let note = "copies go only to nodes that you have named, and to those that they know";
         progress.note("dispatch", format!("{note}; --cache-rf {requested} asks any connected node"));
     }

@@ -8,7 +8,7 @@ use futures::FutureExt;
 use pop_config::identity_seed::{DerivedKeys, member_ids};
 use pop_config::internal::RestoreMarker;
 use pop_config::repo::{Repo, RepoError, RepoLock, SystemGroup};
-use pop_config::{Config, EncryptionChoice, IpfsMode, SwitchChoice};
+use pop_config::{Config, EncryptionChoice, IpfsMode, PeerAccess, SwitchChoice};
 use pop_content::internal::{StoreMarker, open_private_beside};
 use pop_content::private::PrivateContent;
 use pop_interledger as interledger;
@@ -317,6 +317,7 @@ pub(super) const fn network_mode(choice: SwitchChoice) -> pop_net::FeatureMode {
 pub(super) fn relay_mode(config: &Config) -> pop_net::FeatureMode {
     let is_limited = config.up_limit.is_some() || config.down_limit.is_some() || config.monthly_cap.is_some();
     match config.relay {
+        _ if config.peer_access == PeerAccess::Members => pop_net::FeatureMode::Off,
         SwitchChoice::Auto if is_limited => pop_net::FeatureMode::Off,
         choice => network_mode(choice),
     }
@@ -388,7 +389,7 @@ pub(super) async fn start_trade(
         Roster::register(&trade, &records, config.location.as_ref().map(ToString::to_string), &mut router);
     if let Some(interledger) = trade.interledger().cloned() {
         // The connector limits the rate of the packets of each account.
-        let protocol = InboundProtocol::new(INTERLEDGER, PACKETS).unpaced();
+        let protocol = InboundProtocol::new(INTERLEDGER, PACKETS).unpaced().open_to_strangers();
         router.serve(protocol, &interledger, |interledger, peer, stream| interledger.serve(peer.id, stream));
         router.observe(move |event| {
             if let NetEvent::Connected { peer, .. } = event {
@@ -438,6 +439,7 @@ mod tests {
         for (flags, expected) in [
             (vec![], FeatureMode::Auto),
             (vec![("peer_share", "50%")], FeatureMode::Auto),
+            (vec![("peer_access", "members")], FeatureMode::Off),
             (vec![("up_limit", "1MiB/s")], FeatureMode::Off),
             (vec![("down_limit", "1MiB/s")], FeatureMode::Off),
             (vec![("monthly_cap", "1TB")], FeatureMode::Off),

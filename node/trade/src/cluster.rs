@@ -68,7 +68,7 @@ pub struct SharedCache {
     seed: Vec<PeerId>,
     /// The IDs of the other members, in the order in which this process has learned of them. Their numbers follow the ordinals.
     invited: Mutex<Vec<PeerId>>,
-    members: Mutex<Cluster>,
+    members: Arc<Mutex<Cluster>>,
     /// Set when the node has started. Not a strong reference, because the host refers to this value.
     host: OnceLock<Weak<dyn ClusterHost>>,
     /// Requests for stored content have permits of their own. They never wait for other members, so members that ask each
@@ -137,9 +137,14 @@ impl SharedCache {
         let permits = || DealPermits { served: DealPool::new(DEALS), fetched: Semaphore::new(DEALS) };
         let (client, provider, (host, counters, invited)) =
             (Arc::clone(client), Arc::clone(provider), Default::default());
-        let members = Mutex::new(Cluster::new(local, seed.iter().copied()));
+        let members = Arc::new(Mutex::new(Cluster::new(local, seed.iter().copied())));
         let (stored, retrieved, tcp_turns) = (permits(), permits(), KeyedSemaphore::new(1));
         Self { client, provider, seed, invited, members, host, stored, retrieved, tcp_turns, counters }
+    }
+
+    /// Keeps content and disk space from all peers outside of the cluster.
+    pub(crate) fn restrict_to_members(&self) {
+        self.client.shared.restrict_to(&self.members);
     }
 
     /// Registers the protocols that members use. This must come before the provider, which serves the deals of all other peers.

@@ -21,7 +21,7 @@ pub(crate) mod tests;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pop_config::Config;
+use pop_config::{Config, PeerAccess};
 use pop_content::private::PrivateContent;
 use pop_dag::{Cid, Scope};
 use pop_interledger::Interledger;
@@ -151,7 +151,11 @@ impl Trade {
             PaymentState::new(shared, Arc::new(WalletPayments::new(wallet)), interledger, spending);
         // Limits copies for one peer to a quarter of the capacity per day.
         let quota = ByteCount::new(config.capacity.get() / 4);
-        Ok(Self::with_payments(payments, OfferState::new(price, unix_seconds()), quota, members))
+        let trade = Self::with_payments(payments, OfferState::new(price, unix_seconds()), quota, members);
+        if config.peer_access == PeerAccess::Members {
+            trade.cluster.restrict_to_members();
+        }
+        Ok(trade)
     }
 
     /// Creates the state of all sides. Blocks the thread.

@@ -27,6 +27,8 @@ pub struct InboundProtocol {
     id: &'static str,
     limiter: StreamLimiter,
     is_allowed: PeerFilter,
+    /// Whether it stays open to all peers if `peer_access` is `members`.
+    is_for_strangers: bool,
     is_paced: bool,
     /// Replaces the limit on the rate that the other protocols share.
     own_pacer: Option<Arc<StreamPacer>>,
@@ -51,12 +53,13 @@ pub struct Router {
 }
 
 impl InboundProtocol {
-    /// Creates a protocol that all peers may use within `limits`. Substreams wait if their peer opens too many per second.
+    /// Creates a protocol that all peers with access may use within `limits`. Substreams wait if their peer opens too many per second.
     pub fn new(id: &'static str, limits: StreamLimits) -> Self {
         Self {
             id,
             limiter: StreamLimiter::new(limits),
             is_allowed: Arc::new(|_| true),
+            is_for_strangers: false,
             is_paced: true,
             own_pacer: None,
         }
@@ -66,6 +69,12 @@ impl InboundProtocol {
     #[must_use]
     pub fn unpaced(self) -> Self {
         Self { is_paced: false, ..self }
+    }
+
+    /// Keeps the protocol open to all peers if `peer_access` is `members`. Its handler must then give them no content.
+    #[must_use]
+    pub fn open_to_strangers(self) -> Self {
+        Self { is_for_strangers: true, ..self }
     }
 
     /// Lets each peer open this many substreams per second, which do not count for other protocols.
@@ -132,7 +141,7 @@ impl Router {
                 let peer =
                     RemotePeer { id, network: address.map(client_network), transport: stream.transport() };
                 if self.route_stream(peer, &protocol, stream).is_none() {
-                    tracing::debug!(peer = %id, protocol, "substream rejected: a limit is reached");
+                    tracing::debug!(peer = %id, protocol, "substream rejected: a limit is reached, or the peer has no access");
                 }
             }
             event => self.observers.iter().for_each(|observer| observer(&event)),
@@ -143,6 +152,9 @@ impl Router {
     fn route_stream(&self, peer: RemotePeer, id: &str, stream: Stream) -> Option<()> {
         let is_match = |protocol: &InboundProtocol| protocol.id == id && (protocol.is_allowed)(&peer.id);
         let (protocol, handler) = self.routes.iter().find(|(protocol, _)| is_match(protocol))?;
+        if !protocol.is_for_strangers && !self.shared.has_access(&peer.id) {
+            return None;
+        }
         let is_open = protocol.is_paced || !self.shared.draining.is_cancelled();
         let permit = protocol.limiter.try_acquire(&peer).filter(|_| is_open)?;
         let pacer = protocol.own_pacer.as_ref().unwrap_or(&self.limits.streams);

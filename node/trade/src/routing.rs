@@ -48,7 +48,8 @@ pub(crate) fn register(client: &Arc<ClientState>, provider: &Arc<ProviderState>,
         deliveries: FairSemaphore::new(DELIVERIES, DELIVERIES_PER_NEIGHBOUR),
         clients: KeyedSemaphore::new(1),
     });
-    router.serve(InboundProtocol::new(OFFER, OFFERS), &state, queries::on_stream);
+    // The offers for this node's own queries arrive on it too.
+    router.serve(InboundProtocol::new(OFFER, OFFERS).open_to_strangers(), &state, queries::on_stream);
     router.serve_gossip(Box::new(move |gossip| {
         queries::answer_gossip_query(Arc::clone(&state), gossip).boxed()
     }));

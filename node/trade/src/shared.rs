@@ -13,12 +13,13 @@ pub use self::member_requests::MemberRequests;
 pub use self::peer_limits::{RemotePeer, StreamLimits};
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 
 use futures::FutureExt;
 use parking_lot::Mutex;
 use pop_content::private::PrivateContent;
+use pop_exchange::cluster::Cluster;
 use pop_net::{Keypair, NetHandle, PeerId};
 use pop_store::Store;
 use pop_task::{Pool, PoolClosed};
@@ -66,6 +67,8 @@ pub(crate) struct Shared {
     pub(crate) active_deals: Arc<ActiveDeals>,
     /// One permit for recording the use of a root. That waits for commits, and must not take all threads of the pool.
     pub(crate) usage_turn: Semaphore,
+    /// The members of the cluster, if only they get content and disk space. Set before the node serves peers.
+    only_members: OnceLock<Arc<Mutex<Cluster>>>,
     records: Mutex<HashMap<PeerId, PeerRecord>>,
 }
 
@@ -104,8 +107,24 @@ impl Shared {
             tasks,
             active_deals,
             usage_turn: Semaphore::new(1),
+            only_members: OnceLock::new(),
             records,
         })
+    }
+
+    /// Keeps content and disk space from all peers except those that are `members` at the time of their request.
+    pub(crate) fn restrict_to(&self, members: &Arc<Mutex<Cluster>>) {
+        self.only_members.get_or_init(|| Arc::clone(members));
+    }
+
+    /// Returns whether only members get content and disk space.
+    pub(crate) fn is_restricted(&self) -> bool {
+        self.only_members.get().is_some()
+    }
+
+    /// Returns whether a peer may get content and disk space, and learn what this node stores.
+    pub(crate) fn has_access(&self, peer: &PeerId) -> bool {
+        self.only_members.get().is_none_or(|members| members.lock().is_member(peer))
     }
 
     /// Records the result of a deal with a peer, and whether it failed because of the peer.

@@ -12,9 +12,9 @@ use serde::Serialize;
 
 use super::args::{PutArgs, ReplicationArgs, ShareArgs};
 use super::put::PutRequest;
+use super::readers::Readers;
 use super::receivers::{self, Receivers};
 use super::standalone::TemporaryNode;
-use super::text::PUBLIC;
 use super::{resolve, standalone};
 use crate::client::{connect, finish_with_cause};
 use crate::context::Context;
@@ -143,12 +143,7 @@ async fn share(
         return Err(CommandFailure::from(error).with_hint("share the path of the file or directory"));
     }
     // This is the first line, so that the user can still interrupt a share with the wrong access.
-    context.output.note(&match (is_private, &args.to[..]) {
-        (false, _) => format!("{PUBLIC}; for a private share, use --private"),
-        (true, []) if args.link => "private: only those who have this link can read it".to_owned(),
-        (true, []) => "private: only those who have this ticket can read it".to_owned(),
-        (true, _) => "private: only the named nodes can read it".to_owned(),
-    });
+    print_access(args, is_private, Readers::load(&client, context.output).await, context);
     let (cid, warnings) = match stored {
         Some(cid) => (cid, Vec::new()),
         None => {
@@ -187,6 +182,22 @@ async fn share(
     print_ticket(&shared, args, context);
     // Without the ticket, there is no receiver to wait for.
     Ok(receivers.filter(|_| output::stdout_error().is_none()))
+}
+
+/// Prints who can read a share.
+fn print_access(args: &ShareArgs, is_private: bool, readers: Readers, context: &Context) {
+    context.output.note(&match (is_private, &args.to[..]) {
+        (false, _) if args.link && readers.ticket_note().is_some() => {
+            format!("those who have this link can read it. Without the link: {}", readers.describe())
+        }
+        (false, _) => format!("{}; for a private share, use --private", readers.describe()),
+        (true, []) if args.link => "private: only those who have this link can read it".to_owned(),
+        (true, []) => "private: only those who have this ticket can read it".to_owned(),
+        (true, _) => "private: only the named nodes can read it".to_owned(),
+    });
+    if let Some(note) = readers.ticket_note().filter(|_| !args.link) {
+        context.output.note(note);
+    }
 }
 
 /// Prints a ticket or a link, and before it the warnings and where it works.

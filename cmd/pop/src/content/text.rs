@@ -13,11 +13,10 @@ use pop_rpc::{
 use pop_units::ByteCount;
 
 use super::names::{RootNames, join_names};
+use super::readers::Readers;
 use crate::output::{fields, percent, printable, table, unix_seconds};
 use crate::paths;
 
-/// Who can read public content. A node announces its roots to other nodes, so the CID is no secret.
-pub(super) const PUBLIC: &str = "public: anyone who can reach this node can find and read it";
 /// Maximum number of roots that `import` shows.
 const MAX_ROOTS: usize = 16;
 
@@ -36,11 +35,11 @@ pub(super) fn format_put(put: &PutResult) -> String {
 }
 
 /// Formats the result of `add`. It shows the CID of the root alone, because that is the one that other nodes find.
-pub(super) fn format_added(added: &AddResult, command: &str) -> String {
+pub(super) fn format_added(added: &AddResult, readers: Readers, command: &str) -> String {
     let root = added.committed.dispatched.root;
     let path = |entry: &pop_rpc::Entry| format!("{root}/{}", entry.key);
     let row = |entry: &pop_rpc::Entry| vec![entry.key.clone(), path(entry), entry.size.to_string()];
-    let mut rows = committed_rows(&added.committed, &RootNames::default(), command);
+    let mut rows = committed_rows(&added.committed, &RootNames::default(), readers, command);
     rows.extend(skipped_rows(added.excluded, added.skipped));
     let target = match &added.entries[..] {
         [one] => path(one),
@@ -95,16 +94,27 @@ pub(super) fn format_dispatched(dispatched: &DispatchResult, names: &RootNames) 
 }
 
 /// Formats the result of `commit`. `command` is the prefix of commands for the repo.
-pub(super) fn format_committed(committed: &CommitResult, names: &RootNames, command: &str) -> String {
-    fields(&committed_rows(committed, names, command))
+pub(super) fn format_committed(
+    committed: &CommitResult,
+    names: &RootNames,
+    readers: Readers,
+    command: &str,
+) -> String {
+    fields(&committed_rows(committed, names, readers, command))
 }
 
 /// Returns table rows with a committed root, its copies, and who can read it.
-fn committed_rows(committed: &CommitResult, names: &RootNames, command: &str) -> Vec<(&'static str, String)> {
+fn committed_rows(
+    committed: &CommitResult,
+    names: &RootNames,
+    readers: Readers,
+    command: &str,
+) -> Vec<(&'static str, String)> {
     let mut rows = dispatch_rows(&committed.dispatched, names);
     rows.extend(committed.website.iter().map(|url| ("website", url.clone())));
     let root = committed.dispatched.root;
-    rows.push(("access", format!("{PUBLIC}; to restrict that: {command} share {root} --private")));
+    let readers = readers.describe();
+    rows.push(("access", format!("{readers}; to restrict that: {command} share {root} --private")));
     rows.extend(committed.warnings.iter().map(|warning| ("warning", printable(warning))));
     rows
 }

@@ -5,6 +5,7 @@
 
 mod dht;
 mod names;
+mod peer_access;
 
 use std::fs;
 use std::sync::{Arc, Mutex};

@@ -86,7 +86,7 @@ impl Invitation {
 
 impl Roster {
     pub(super) fn register_joins(&self, router: &mut Router) {
-        router.serve(InboundProtocol::new(JOIN, LIMITS), self, Self::answer);
+        router.serve(InboundProtocol::new(JOIN, LIMITS).open_to_strangers(), self, Self::answer);
         let roster = self.clone();
         router.observe(move |event| {
             if let NetEvent::Connected { peer } = *event

@@ -70,7 +70,7 @@ impl OfferState {
 }
 
 /// Waits for a permit and creates the offer for a query of `client`, which has arrived directly or by `gossip`. Clients that have not
-/// paid yet get their offers more slowly while others pay.
+/// paid yet get their offers more slowly while others pay. For a client without access, this node has no content.
 ///
 /// # Errors
 /// This node is too busy.
@@ -81,6 +81,9 @@ pub(crate) async fn answer_query(
     client: PeerId,
     gossip: Option<GossipSource>,
 ) -> Result<Option<SignedOffer>, Elapsed> {
+    if !state.shared.has_access(&client) {
+        return Ok(None);
+    }
     let offers = &state.offers;
     if state.has_paid(&client) {
         let _permit = offers.payer_answers.acquire(client).await;

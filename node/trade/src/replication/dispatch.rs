@@ -19,7 +19,7 @@ use pop_net::{PeerId, PeerSummary};
 use pop_rpc::Reporter;
 use pop_units::{ByteCount, ReplicationFactor};
 use pop_wire::dispatch::{DispatchMessage, DispatchRequest};
-use pop_wire::{DISPATCH, ProofKey, PullToken, RequestId, query_topic};
+use pop_wire::{DISPATCH, ProofKey, PullToken, Reason, RequestId, query_topic};
 use tokio::time::{sleep_until, timeout};
 
 use super::error::{CopyError, DispatchError};
@@ -157,6 +157,7 @@ async fn find_candidates(
     allowed: Option<&HashSet<PeerId>>,
 ) -> Result<Vec<PeerCandidate>, DispatchError> {
     let mut peers = state.shared.net.peers().await.map_err(|_| DispatchError::Stopped)?;
+    peers.retain(|known| state.shared.has_access(&known.peer));
     peers.retain(|known| allowed.is_none_or(|allowed| allowed.contains(&known.peer)));
     let candidate = |peer: PeerSummary| {
         let record = state.shared.peer_record(&peer.peer);
@@ -217,6 +218,12 @@ pub(super) async fn request_copy(
     root: Cid,
     size: ByteCount,
 ) -> Result<ProvenCopy, CopyError> {
+    // Listed peers and earlier holders are asked although they are no candidates, and the request has the CID.
+    if !state.shared.has_access(&peer) {
+        return Err(CopyError::Refused(Reason::new(
+            "not a member of the cluster, and peer_access is members",
+        )));
+    }
     let now = Instant::now();
     let (token, key) = (PullToken::new(rand::random()), ProofKey::new(rand::random()));
     let time_limit = copy_timeout(size);

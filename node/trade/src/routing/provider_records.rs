@@ -36,6 +36,10 @@ pub(crate) async fn publish_to_dht(shared: Arc<Shared>) {
 /// Publishes the DHT records that are due, one after the other. Stops if no peer stores them, and continues with the
 /// next call.
 pub(crate) async fn publish_due(shared: &Shared, schedule: &mut PublicationSchedule) {
+    // Every peer can read the records.
+    if shared.is_restricted() {
+        return;
+    }
     let Ok(Ok(roots)) = shared.with_store(published_roots).await else { return };
     loop {
         let due = schedule.due_roots(&roots, Instant::now());

@@ -90,7 +90,8 @@ impl RunningDaemon {
             Some(pid) => Service::of_process(pid).await,
             None => None,
         };
-        let command = pid.and_then(|pid| SavedCommand::of_process(pid).ok());
+        let saved = pid.and_then(|pid| SavedCommand::of_process(pid).ok());
+        let command = saved.zip(client.daemon()).map(|(saved, user)| saved.with_user(user.uid(), user.gid()));
         Ok(Self { client, pid, service, command })
     }
 

@@ -217,6 +217,7 @@ StartLimitIntervalSec=0
 [Service]
 Type=exec
 ExecStart={command} start
+ExecReload={command} reload
 # SIGTERM drains paid deals for 30 s before the node closes its store.
 TimeoutStopSec=90
 Restart=on-failure
@@ -228,7 +229,7 @@ Environment=WATCHDOG_USEC=120000000
 NotifyAccess=main
 # The default signal would write the keys to a core dump.
 WatchdogSignal=SIGKILL
-NoNewPrivileges=yes
+# NoNewPrivileges would disable a capability from `setcap`, which ports below 1024 need.
 UMask=0077
 
 [Install]

@@ -11,6 +11,7 @@ use std::time::SystemTime;
 use clap::Args;
 use pop_node::internal::check_program;
 use pop_node::repo::{RepoError, read_format};
+use pop_platform::internal::copy_capabilities;
 use pop_rpc::{Error, ErrorCode};
 use pop_units::HumanDuration;
 use pop_update::{
@@ -21,6 +22,7 @@ use serde::Serialize;
 
 use crate::context::Context;
 use crate::output::print_note;
+use crate::paths::shell_quote;
 use crate::restart::RunningDaemon;
 
 /// The newest format of repos that the programs open which do not print it.
@@ -229,8 +231,21 @@ impl<'a> Updater<'a> {
         let staged = tokio::task::spawn_blocking(move || installation.stage(archive)).await;
         let staged = staged.map_err(|error| Error::of(ErrorCode::Internal, &error))?;
         let staged = staged.map_err(|error| install_error(&error))?;
+        self.keep_capabilities(staged.path())?;
         staged.check(version).await.map_err(|error| install_error(&error))?;
         self.installation.replace(staged, version).map_err(|error| install_error(&error))
+    }
+
+    /// Gives the new program the capabilities of the installed one, without which a node could not bind its ports again.
+    fn keep_capabilities(&self, staged: &Path) -> Result<(), Error> {
+        let program = self.installation.program();
+        copy_capabilities(program, staged).map_err(|error| {
+            let message =
+                format!("cannot give the capabilities of {} to the new version: {error}", program.display());
+            let command =
+                format!("sudo {} --repo {} update", shell_quote(program), shell_quote(&self.context.repo));
+            Error::new(ErrorCode::Refused, message).with_hint(format!("nothing was changed; run `{command}`"))
+        })
     }
 
     /// Restarts the running node, and restores the previous version if it does not become ready. Returns false if no node

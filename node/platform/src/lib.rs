@@ -1,10 +1,11 @@
 //! The system calls and the files in `/proc` that only Linux has, with what replaces them on macOS; the features of the
-//! processor; the groups of the system; the reserve of file descriptors; listening sockets that outlive a restart;
+//! processor; the users and groups of the system; the reserve of file descriptors; listening sockets that outlive a restart;
 //! and the durable replacement of files.
 //!
 //! On macOS, [`File::sync_all`] and [`File::sync_data`] use `F_FULLFSYNC`, which unlike `fsync` also empties the cache of
 //! the drive. So durable writes use these methods, and never `fsync` itself.
 
+mod capabilities;
 mod descriptors;
 mod durable_file;
 mod group;
@@ -14,6 +15,7 @@ mod memory_limits;
 mod name_services;
 pub mod process;
 pub mod processor;
+mod user;
 
 use std::fs::File;
 use std::io;
@@ -38,6 +40,7 @@ use self::portable as system;
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::capabilities::copy_capabilities;
     pub use crate::descriptors::SocketPurpose;
     pub use crate::durable_file::{
         DEFAULT_MODE, PRIVATE_MODE, replace_file, sync_parent, write_edited_file, write_private_file,
@@ -47,6 +50,7 @@ pub mod internal {
     pub use crate::log_file::open_log_file;
     pub use crate::memory_limits::{control_group_memory, machine_memory};
     pub use crate::name_services::use_built_in_name_services;
+    pub use crate::user::user_name;
 }
 
 /// Starts to write a range of a file to disk, without waiting. Pages that are already written leave the page cache. Does

@@ -16,6 +16,10 @@ pub struct SavedCommand {
     environment: Vec<(OsString, OsString)>,
     directory: PathBuf,
     log: Option<File>,
+    /// The user, if it is not that of this process.
+    user: Option<u32>,
+    /// The group of that user.
+    group: Option<u32>,
 }
 
 impl SavedCommand {
@@ -40,7 +44,20 @@ impl SavedCommand {
             directory: fs::read_link(format!("/proc/{pid}/cwd"))?,
             // This works for files and terminals, but not for sockets.
             log: File::options().append(true).open(format!("/proc/{pid}/fd/2")).ok(),
+            user: None,
+            group: None,
         })
+    }
+
+    /// Makes the command run as this user and group, if this process is root and that user is not.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_user(mut self, user: u32, group: u32) -> Self {
+        if user != 0 && rustix::process::geteuid().is_root() {
+            self.user = Some(user);
+            self.group = Some(group);
+        }
+        self
     }
 
     /// Starts `program` in the background with the saved arguments, environment and directory.
@@ -55,6 +72,9 @@ impl SavedCommand {
         let mut command = Command::new(program);
         command.args(&self.args).env_clear().envs(self.environment.iter().cloned());
         command.current_dir(&self.directory).stdin(Stdio::null()).stdout(log()?).stderr(log()?);
+        if let Some((user, group)) = self.user.zip(self.group) {
+            command.uid(user).gid(group);
+        }
         command.process_group(0).spawn().map(drop)
     }
 }

@@ -28,7 +28,7 @@ class Testbed(ExitStack):
 
     def environment(self) -> dict[str, str]:
         """Returns an environment with a new home, so that no cache, proxy or index of the user applies."""
-        return {"PATH": f"{self.venv / 'bin'}:{os.environ['PATH']}", "HOME": str(self.folder())}
+        return {"PATH": f"{self.venv / 'bin'}:{os.environ['PATH']}", "HOME": str(self.folder()), "POP_SYSTEM_REPO": ""}
 
     def run(self, *command: str | Path, **variables: str) -> str:
         env = self.environment() | variables

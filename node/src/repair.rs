@@ -1,6 +1,5 @@
 //! The repair of the state of both stores, while the node is stopped.
 
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use pop_content::internal::StoreMarker;
@@ -54,7 +53,7 @@ pub enum LostRows {
 /// Repairs the state of both stores of a repo. If that loses rows, it is done only with `accept_loss`. Blocks the thread.
 ///
 /// # Errors
-/// There is no repo, a node uses it, it belongs to another user, or an I/O error occurs.
+/// There is no repo, a node uses it, or an I/O error occurs.
 pub fn repair_repo(path: &Path, accept_loss: bool) -> Result<Vec<StoreRepair>, Error> {
     let private = path.join("private");
     let markers = [StoreMarker::of_main(path), StoreMarker::of_private(&private)];
@@ -64,7 +63,6 @@ pub fn repair_repo(path: &Path, accept_loss: bool) -> Result<Vec<StoreRepair>, E
         return Err(Error::new(ErrorCode::NotFound, format!("{} has no store to repair", path.display()))
             .with_hint("name the repo with --repo"));
     }
-    check_owner(path)?;
     let repo = Repo::open(path).map_err(repo_error)?;
     let _lock = repo.lock().map_err(repo_error)?;
     let repair = |(store, marker): &(&Path, StoreMarker)| -> Result<StoreRepair, Error> {
@@ -117,17 +115,6 @@ impl StoreRepair {
 
 fn has_store(path: &Path) -> bool {
     path.join("state").exists() || path.join("blocks").exists()
-}
-
-/// Refuses to write files as root that the node's own user could not change afterwards.
-fn check_owner(repo: &Path) -> Result<(), Error> {
-    let folders = [repo.join("state"), repo.join("blocks")];
-    let owner = folders.iter().find_map(|folder| folder.metadata().ok()).map_or(0, |found| found.uid());
-    if owner == 0 || !rustix::process::geteuid().is_root() {
-        return Ok(());
-    }
-    Err(Error::new(ErrorCode::Refused, format!("{} belongs to the user with the ID {owner}", repo.display()))
-        .with_hint(format!("run the command as that user, with `sudo -u '#{owner}'` before it")))
 }
 
 fn repo_error(error: RepoError) -> Error {

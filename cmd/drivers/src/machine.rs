@@ -122,7 +122,7 @@ impl Machine {
         command.args(["netns", "exec", &self.namespace]).args(line.split_whitespace());
         // Settings such as a proxy would lead out of the lab.
         command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
-        command.env("HOME", &self.folder).current_dir(&self.folder);
+        command.env("HOME", &self.folder).env("POP_SYSTEM_REPO", "").current_dir(&self.folder);
         command
     }
 

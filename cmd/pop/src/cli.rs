@@ -12,10 +12,11 @@ use pop_rpc::{Error, ErrorCode};
 use crate::context::Context;
 use crate::interrupt::until_interrupted;
 use crate::output::Output;
+use crate::paths::DefaultRepo;
 use crate::{
     accounts, backup, chain, cluster, config, connector, content, demo, doctor, errors, help, init, output,
-    paths, pay, peers, reconcile, restart, service, sim, site, start, transfers, unit_flags, update, wallet,
-    webhook, zone,
+    paths, pay, peers, reconcile, repo_owner, restart, service, sim, site, start, system_service, transfers,
+    unit_flags, update, wallet, webhook, zone,
 };
 
 /// The help heading of the global options.
@@ -185,7 +186,16 @@ fn dispatch(cli: Cli, output: Output) -> Result<ExitCode, Error> {
         .thread_keep_alive(BLOCKING_THREAD_IDLE)
         .build()
         .map_err(|error| Error::of(ErrorCode::Internal, &error))?;
-    let context = Context { repo: paths::repo_dir(cli.repo)?, output, verbose: cli.verbose };
+    let is_repo_named = cli.repo.as_ref().is_some_and(|repo| !repo.as_os_str().is_empty());
+    let default = default_repo(&cli.command);
+    let context = Context { repo: paths::repo_dir(cli.repo, default)?, output, verbose: cli.verbose };
+    if default == DefaultRepo::OwnOrService {
+        system_service::check_access(&context.repo)?;
+    }
+    // A node that restarts stays with the user that it has, because a refusal would take it down.
+    if opens_state(&cli.command) && restart::kept_sockets().is_empty() {
+        repo_owner::check_user(&context.repo)?;
+    }
     check_format(&cli.command, &context)?;
     let result = match cli.command {
         // These handle signals themselves.
@@ -211,24 +221,55 @@ fn dispatch(cli: Cli, output: Output) -> Result<ExitCode, Error> {
     // A blocked read of stdin must not delay the exit.
     runtime.shutdown_background();
     pop_node::log::flush_log();
-    result.map_err(|error| errors::with_repo(error, &context.repo))
+    result.map_err(|error| {
+        let error = errors::with_repo(repo_owner::explain_permissions(error, &context.repo), &context.repo);
+        if is_repo_named { error } else { system_service::explain(error, &context.repo) }
+    })
+}
+
+/// Returns the repo that a command uses if none is named. Commands that create a repo, or need no node, use the user's.
+fn default_repo(command: &Command) -> DefaultRepo {
+    let is_own = match command {
+        Command::Content(command) => command.can_run_alone(),
+        Command::Pay(command) => matches!(command, pay::PayCommand::Verify { .. }),
+        // Users update their own program with the settings in variables.
+        Command::Update(_) => !paths::service_repo().is_some_and(|repo| repo_owner::may_enter(&repo)),
+        command => matches!(
+            command,
+            Command::Init(_)
+                | Command::Start(_)
+                | Command::Relay(_)
+                | Command::Connector(_)
+                | Command::Service(_)
+                | Command::Restore(_)
+                | Command::Demo(_)
+                | Command::Sim(_)
+                | Command::Completions { .. }
+                | Command::Version
+        ),
+    };
+    if is_own { DefaultRepo::Own } else { DefaultRepo::OwnOrService }
+}
+
+/// Returns whether a command writes the keys or the state of the repo itself. The other commands call the daemon, or give
+/// their files to the owner of the repo.
+fn opens_state(command: &Command) -> bool {
+    match command {
+        Command::Start(args) | Command::Relay(args) => !args.is_temporary(),
+        Command::Service(command) => matches!(command, service::ServiceCommand::Install { .. }),
+        command => {
+            matches!(
+                command,
+                Command::Init(_) | Command::Connector(_) | Command::Restore(_) | Command::Repair(_)
+            )
+        }
+    }
 }
 
 /// Refuses a repo that a newer program has written, before a command reads its settings or writes to it. The other
 /// commands only call the daemon, which may be newer.
 fn check_format(command: &Command, context: &Context) -> Result<(), Error> {
-    let opens_repo = match command {
-        Command::Start(args) | Command::Relay(args) => !args.is_temporary(),
-        Command::Service(command) => matches!(command, service::ServiceCommand::Install { .. }),
-        command => matches!(
-            command,
-            Command::Init(_)
-                | Command::Connector(_)
-                | Command::Config(_)
-                | Command::Restore(_)
-                | Command::Repair(_)
-        ),
-    };
+    let opens_repo = opens_state(command) || matches!(command, Command::Config(_));
     match opens_repo.then(|| repo::check_format(&context.repo)) {
         // The command reports a repo that it cannot read.
         None | Some(Ok(()) | Err(RepoError::Io { .. })) => Ok(()),

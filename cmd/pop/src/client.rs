@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use crate::failure::CommandFailure;
 use crate::output::Output;
 use crate::progress::ProgressDisplay;
+use crate::repo_owner::explain_permissions;
 
 /// The interval at which the state of another process is polled.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -49,7 +50,7 @@ pub(crate) async fn connect(repo: &Path) -> Result<Client, Error> {
             Error::new(ErrorCode::NoDaemon, message)
                 .with_hint("if it is starting or stopping, try again in a few seconds")
         }
-        (ErrorCode::NoDaemon, None) => match last_start_error(repo) {
+        (ErrorCode::NoDaemon, None) => match start_error(repo) {
             Some(cause) => {
                 Error::new(ErrorCode::NoDaemon, format!("{error}; it has ended with an error: {cause}"))
                     .with_hint(step_after(&cause))
@@ -58,6 +59,11 @@ pub(crate) async fn connect(repo: &Path) -> Result<Client, Error> {
         },
         _ => error,
     })
+}
+
+/// Returns the error with which the node of `repo` has ended.
+pub(crate) fn start_error(repo: &Path) -> Option<Error> {
+    last_start_error(repo).map(|cause| explain_permissions(cause, repo))
 }
 
 /// Returns the next step for a node that has ended with the error `cause`.
@@ -76,7 +82,7 @@ pub(crate) fn check_no_fallback(repo: &Path, pid: Option<i32>) -> Result<(), Err
 
 /// Returns the error for a daemon that has ended instead of becoming ready, with the cause if it is known.
 pub(crate) fn ended_error(repo: &Path, what: &str) -> Error {
-    match last_start_error(repo) {
+    match start_error(repo) {
         Some(cause) => {
             Error::new(ErrorCode::NoDaemon, format!("{what}: {cause}")).with_hint(step_after(&cause))
         }

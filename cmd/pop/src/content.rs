@@ -54,26 +54,6 @@ pub(crate) async fn run(command: ContentCommand, context: &Context) -> Result<Ex
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns whether a command can run with a temporary node. Without a repo of the user, it does so instead of using the system
-/// service, which would keep and publish the content.
-pub(crate) fn can_run_alone(command: &ContentCommand) -> bool {
-    let names_source = |target: &resolve::TypedTarget, peer: &Option<String>, providers: &[String]| {
-        let is_ticket = matches!(&target.content, Target::Ticket(_))
-            || matches!(&target.content, Target::Name(name) if name == "-");
-        is_ticket || target.has_ipfs_scheme || peer.is_some() || !providers.is_empty()
-    };
-    if let ContentCommand::Get(args) = command {
-        let is_alone = args.standalone || names_source(&args.target, &args.terms.peer, &args.terms.provider);
-        is_alone && !args.keep_only && args.depth.is_none()
-    } else if let ContentCommand::Ls { target, peer, provider, standalone, .. } = command {
-        *standalone || names_source(target, peer, provider)
-    } else if let ContentCommand::Cat { target, standalone, terms } = command {
-        *standalone || names_source(target, &terms.peer, &terms.provider)
-    } else {
-        matches!(command, ContentCommand::Share(_))
-    }
-}
-
 /// Runs a command that needs a daemon.
 async fn call_daemon(command: ContentCommand, context: &Context) -> Result<(), Error> {
     let output = context.output;

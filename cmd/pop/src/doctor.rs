@@ -70,7 +70,7 @@ fn check_silent(repo: &Path, error: Error) -> Diagnosis {
 fn check_stopped(repo: &Path) -> Diagnosis {
     let mut diagnosis = pop_node::doctor::check_stopped(repo);
     let finding = diagnosis.findings.iter_mut().find(|finding| finding.check == "node");
-    if let Some((finding, cause)) = finding.zip(pop_node::internal::last_start_error(repo)) {
+    if let Some((finding, cause)) = finding.zip(client::start_error(repo)) {
         finding.message = format!("{}; it has ended with an error: {cause}", finding.message);
         finding.next_step = Some(client::step_after(&cause));
     }

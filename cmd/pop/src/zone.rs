@@ -249,7 +249,8 @@ async fn remove(name: &str, context: &Context) -> Result<(), Error> {
         if daemon.is_none() {
             let folder = pop_node::repo::Repo::removed_zones(&context.repo);
             let noted = std::fs::create_dir_all(&folder)
-                .and_then(|()| std::fs::write(folder.join(removed.name()), []));
+                .and_then(|()| crate::repo_owner::give_to_owner(&context.repo, &folder))
+                .and_then(|()| pop_platform::internal::write_edited_file(&folder.join(removed.name()), &[]));
             noted.map_err(|error| file_error(&folder, &error))?;
         }
         let others: Vec<_> =

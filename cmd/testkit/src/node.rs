@@ -224,6 +224,7 @@ impl Node {
     pub fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
         command.env_clear().envs(std::env::vars_os().filter(|(name, _)| name == "PATH" || name == "TMPDIR"));
+        command.env("POP_SYSTEM_REPO", "");
         command.env("HOME", &self.folder).env("POP_REPO", &self.repo).current_dir(&self.folder);
         // A program without optimization spends a third of its start on reading the authorities of the system.
         if let Some(package) = std::env::var_os("CARGO_MANIFEST_DIR").filter(|_| self.temporary.is_some()) {

@@ -130,6 +130,29 @@ pub(crate) enum ContentCommand {
     Store,
 }
 
+impl ContentCommand {
+    /// Returns whether the command can run with a temporary node. Without a repo of the user, it does so instead of using the system
+    /// service, which would keep and publish the content.
+    pub(crate) fn can_run_alone(&self) -> bool {
+        let names_source = |target: &TypedTarget, peer: &Option<String>, providers: &[String]| {
+            let is_ticket = matches!(&target.content, Target::Ticket(_))
+                || matches!(&target.content, Target::Name(name) if name == "-");
+            is_ticket || target.has_ipfs_scheme || peer.is_some() || !providers.is_empty()
+        };
+        if let Self::Get(args) = self {
+            let is_alone =
+                args.standalone || names_source(&args.target, &args.terms.peer, &args.terms.provider);
+            is_alone && !args.keep_only && args.depth.is_none()
+        } else if let Self::Ls { target, peer, provider, standalone, .. } = self {
+            *standalone || names_source(target, peer, provider)
+        } else if let Self::Cat { target, standalone, terms } = self {
+            *standalone || names_source(target, &terms.peer, &terms.provider)
+        } else {
+            matches!(self, Self::Share(_))
+        }
+    }
+}
+
 /// The arguments of `pop share`.
 #[derive(Debug, Args)]
 pub(crate) struct ShareArgs {

@@ -147,6 +147,35 @@ fn root_can_use_a_daemon_that_cannot_read_its_files() {
 }
 
 #[test]
+fn a_user_without_a_repo_controls_the_service_and_shares_nothing_through_it() {
+    let service = Node::start(&[]).unwrap();
+    fs::write(service.file("data"), "content").unwrap();
+    let run = |args: &[&str]| {
+        service.command(args).env_remove("POP_REPO").env("POP_SYSTEM_REPO", service.repo()).output().unwrap()
+    };
+    assert!(run(&["list"]).status.success());
+    let shared = run(&["share", "data"]);
+    assert_eq!(shared.status.code(), Some(3));
+    assert!(String::from_utf8_lossy(&shared.stderr).contains("has the service pop"), "{shared:?}");
+}
+
+#[test]
+#[ignore = "needs root, to be two users"]
+fn root_changes_the_settings_of_another_user_but_opens_no_state() {
+    let node = Node::new(&[]).unwrap();
+    fs::create_dir(node.repo()).unwrap();
+    chown(node.repo(), Some(1234), Some(1234)).unwrap();
+    for args in [&["start", "--detach"][..], &["init", "--yes"], &["repair"]] {
+        assert!(node.call(args).unwrap_err().assert_code(6).contains("belongs to the user"), "{args:?}");
+    }
+    node.call(&["config", "set", "capacity", "1GiB"]).unwrap();
+    node.call(&["zone", "add", "a.example.org", "--origin", "http://127.0.0.1:1"]).unwrap();
+    node.call(&["zone", "rm", "a.example.org"]).unwrap();
+    let foreign = Command::new("find").arg(node.repo()).args(["!", "-uid", "1234"]).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&foreign.stdout), "");
+}
+
+#[test]
 fn closing_the_terminal_stops_the_daemon_gracefully() {
     let mut node = Node::new(&[]).unwrap();
     node.start_daemon_with(|command| {

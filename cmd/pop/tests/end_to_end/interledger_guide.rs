@@ -32,7 +32,7 @@ fn commands() -> Vec<String> {
 fn shell(home: &Path, arguments: &str) -> Command {
     let mut shell = Command::new("/bin/sh");
     shell.arg("-c").arg(format!("exec \"$0\" --json {arguments}")).arg(env!("CARGO_BIN_EXE_pop"));
-    shell.env_clear().env("HOME", home).current_dir(home).stdin(Stdio::null());
+    shell.env_clear().env("HOME", home).env("POP_SYSTEM_REPO", "").current_dir(home).stdin(Stdio::null());
     shell
 }
 

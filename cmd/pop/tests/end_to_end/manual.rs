@@ -105,6 +105,7 @@ fn follow(page: &str) -> Node {
     shell.args(["--net", "--pid", "--mount-proc", "--kill-child", "timeout", "240", "bash", "-c"]);
     shell.arg(PRELUDE.to_owned() + &examples.iter().enumerate().map(step).collect::<String>());
     shell.env_clear().env("PATH", format!("{}:{}", folder.display(), std::env::var("PATH").unwrap()));
+    shell.env("POP_SYSTEM_REPO", "");
     shell.env("HOME", user.file("")).env("TMPDIR", user.file("")).env("logs", logs.path());
     let result = shell.env("NO_COLOR", "1").current_dir(user.file("")).output().unwrap();
     let read = |number: usize| fs::read(logs.path().join(format!("{number:03}"))).ok();

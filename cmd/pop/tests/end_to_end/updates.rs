@@ -277,8 +277,12 @@ fn packages_refuse_updates_and_name_the_command() {
     let program = installation.folder.path().join("bin/pop");
     fs::rename(installation.program(), &program).unwrap();
     fs::write(share.join("update-command"), "apt upgrade pop\n").unwrap();
-    let output =
-        Command::new(program).env("HOME", installation.folder.path()).arg("update").output().unwrap();
+    let output = Command::new(program)
+        .env("HOME", installation.folder.path())
+        .env("POP_SYSTEM_REPO", "")
+        .arg("update")
+        .output()
+        .unwrap();
     assert_eq!(output.status.code(), Some(6));
     assert!(String::from_utf8_lossy(&output.stderr).contains("hint: update it with: apt upgrade pop"));
 }
@@ -353,6 +357,7 @@ fn the_service_is_installed_with_systemctl() {
     let run = |user: Option<u32>, args: &[&str]| {
         let mut command = Command::new(installation.program());
         command.env("HOME", folder).env("PATH", &path).env_remove("XDG_CONFIG_HOME").env_remove("POP_REPO");
+        command.env("POP_SYSTEM_REPO", "");
         if let Some(user) = user {
             command.uid(user).gid(user);
         }

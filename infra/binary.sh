@@ -30,3 +30,9 @@ install_stripped() {
     is_native "$1" || strip=$(architecture_of "$1")-linux-gnu-strip
     install -D -m755 -s --strip-program="$strip" "$1" "$2"
 }
+
+# Copies the manual into a folder, with the paths that its links expect. Call it in the top folder of the clone.
+install_manual() {
+    mkdir -p "$1"
+    git ls-files -z README.md docs infra/README.md | xargs -0 cp --parents --no-preserve=mode -t "$1"
+}

@@ -11,6 +11,18 @@ fail() {
     exit 1
 }
 
+# Writes what a URL has to standard output.
+download() {
+    if command -v curl >/dev/null; then
+        curl -fsSL --connect-timeout 30 --speed-time 60 "$1"
+    elif wget --version >/dev/null 2>&1; then
+        wget -q --timeout 60 --tries 1 -O - "$1"
+    else
+        # That of BusyBox, whose option for a timeout crashes on Debian.
+        timeout 1800 wget -q -O - "$1"
+    fi
+}
+
 # A function, so that a shell which receives only a part of this file runs nothing.
 main() {
     case ${1:-} in
@@ -40,24 +52,21 @@ main() {
 
     name=pop-@VERSION@-$target
     echo "downloading $url/$name.tar.gz" >&2
-    if command -v curl >/dev/null; then
-        curl -fsSL --connect-timeout 30 --speed-time 60 -o "$work/archive" "$url/$name.tar.gz"
-    elif wget --version >/dev/null 2>&1; then
-        wget -q --timeout 60 --tries 1 -O "$work/archive" "$url/$name.tar.gz"
-    else
-        # That of BusyBox, whose option for a timeout crashes on Debian.
-        timeout 1800 wget -q -O "$work/archive" "$url/$name.tar.gz"
-    fi || fail "cannot download $url/$name.tar.gz"
+    # Through a pipe, because a confined curl, like that of snap, may not write to hidden folders.
+    { download "$url/$name.tar.gz" || : >"$work/failed"; } | cat >"$work/archive" || fail "cannot write to $folder"
+    [ ! -e "$work/failed" ] || fail "cannot download $url/$name.tar.gz"
     [ "$(sha256sum <"$work/archive")" = "$sum  -" ] || fail "$name.tar.gz has a wrong checksum; nothing was installed"
     tar -xzf "$work/archive" -C "$work" "$name/pop" || fail "cannot unpack the archive in $folder"
     version=$("$work/$name/pop" --version) || fail "the program does not run in $folder; nothing was installed"
     [ ! -d "$folder/pop" ] || fail "$folder/pop is a folder; name another folder"
     mv -f "$work/$name/pop" "$folder/pop"
     echo "installed $version as $folder/pop"
-    case :$PATH: in
-    *:"$folder":*) ;;
-    *) echo "to run it as pop: export PATH=\"$folder:\$PATH\"" ;;
-    esac
+    first=$(command -v pop) || first=''
+    # The PATH can reach the new program through a link.
+    if [ -z "$first" ] || [ "$(readlink -f "$first")" != "$(readlink -f "$folder/pop")" ]; then
+        [ -z "$first" ] || echo "warning: the command pop runs another program, $first, which comes first in the PATH" >&2
+        echo "to run it as pop: export PATH=\"$folder:\$PATH\""
+    fi
 }
 
 main "$@"

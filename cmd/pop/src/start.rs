@@ -285,6 +285,10 @@ pub(crate) fn create_repo(repo: &Path) -> Result<(), Error> {
 
 /// Creates the repo directory, accessible only to its owner, unless it exists.
 fn create_repo_dir(repo: &Path) -> Result<(), Error> {
+    // This covers every command that runs a node. One that restarts stays with the user that it has.
+    if kept_sockets().is_empty() {
+        crate::repo_owner::check_user(repo)?;
+    }
     let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(repo);
     created.map_err(|error| Error::new(ErrorCode::Storage, errors::file_error(repo, &error).message))
 }

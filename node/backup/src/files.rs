@@ -6,7 +6,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Component, Path, PathBuf};
 
 use pop_config as config;
-use pop_config::internal::RestoreMarker;
+use pop_config::internal::{RestoreMarker, config_file, external_config_file};
 use pop_config::repo::{FORMAT_FILE, write_private_file};
 use pop_config::{Config, ConfigError, Origin};
 use pop_units::ByteCount;
@@ -19,7 +19,7 @@ use super::{BackupContent, RestoreError};
 const INCLUDED: [&str; 8] =
     ["identity.key", "config.toml", "chain.token", "rpc.token", "peers", "keystore", "acme", RESTORED];
 /// Those that are backed up in another form, or that only a running node needs.
-const EXCLUDED: [&str; 27] = [
+const EXCLUDED: [&str; 28] = [
     "alerts.json",
     "ipfs-announced",
     "ipfs-servers",
@@ -34,6 +34,7 @@ const EXCLUDED: [&str; 27] = [
     "identity.id",
     "config.created",
     "config.lost",
+    "config.path",
     "config.last-run",
     "start.error",
     "restart.error",
@@ -76,7 +77,8 @@ impl BackupContent {
     pub(super) fn add_files(&mut self, repo: &Path, config: &Config) -> io::Result<()> {
         let mut names: Vec<String> = INCLUDED.map(str::to_owned).into();
         while let Some(name) = names.pop() {
-            let path = repo.join(&name);
+            // The file of `pop start --config` becomes the `config.toml` of a restored repo.
+            let path = if name == "config.toml" { config_file(repo) } else { repo.join(&name) };
             let found = match fs::metadata(&path) {
                 // Also a link that leads nowhere, or in a circle.
                 Err(error) if error.kind() == io::ErrorKind::NotFound || path.is_symlink() => continue,
@@ -111,6 +113,7 @@ impl BackupContent {
         });
         self.left_out.extend(headers);
         let mut space = MAX_NAMED;
+        let is_external = external_config_file(repo).is_some();
         for entry in config.entries().into_iter().filter(|entry| entry.origin != Origin::Default) {
             let key = entry.key.to_owned();
             let is_in_config = entry.origin == Origin::File;
@@ -131,8 +134,15 @@ impl BackupContent {
                     }
                 }
             }
+            // In a restored repo, a relative path of that file would have another meaning.
+            let has_path = entry.key == "sites"
+                || config::SETTINGS.iter().any(|row| row.key == entry.key && row.is_path());
             // The running node has the identity settings even if `config.toml` has lost them.
-            if setting.copy.is_some() || !is_in_config || IDENTITY.contains(&entry.key) {
+            if setting.copy.is_some()
+                || (is_external && has_path)
+                || !is_in_config
+                || IDENTITY.contains(&entry.key)
+            {
                 self.settings.push(setting);
             }
         }

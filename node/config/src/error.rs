@@ -20,6 +20,13 @@ pub enum ConfigError {
     /// The file is not valid TOML.
     #[error("invalid TOML in config.toml: {0}")]
     Syntax(String),
+    /// The file of `pop start --config` is not valid TOML, or has an unknown key or an invalid value.
+    #[error("{message}")]
+    #[non_exhaustive]
+    InExternalFile {
+        /// The mistake, with the path of the file.
+        message: String,
+    },
     /// A source contains an unknown key.
     #[error("unknown key {key:?} in {origin}{}", nearest.map(|key| format!("; did you mean {key:?}?")).unwrap_or_default())]
     UnknownKey {

@@ -10,14 +10,15 @@ use toml_edit::{Array, DocumentMut, Item, value};
 
 use super::file_lock::FileLock;
 use super::layer::find_setting;
+use super::spelling::{canonical_value, split_elements};
 use super::units::add_missing_unit;
 use super::zone_policy::tables;
-use super::{ConfigError, SETTINGS, SettingInfo, Zone, ZonePolicies, document};
+use super::{ConfigError, SETTINGS, SettingInfo, Zone, ZonePolicies, document, source_file};
 
 /// How long a change waits for other changes: enough for hundreds of them on a slow disk.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The settings that the latest release does not know. It refuses a file with such a key, whatever its value.
-const UNRELEASED: [&str; 1] = ["alert_url"];
+const UNRELEASED: [&str; 4] = ["alert_url", "default_host", "peer_access", "sites"];
 
 /// An error from changing the configuration file.
 #[derive(Debug, thiserror::Error)]
@@ -26,6 +27,13 @@ pub enum WriteError {
     /// The key, the value or the file is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
+    /// The node reads the file of `pop start --config`, which is never written.
+    #[error("the settings of this node are in {}, which pop never changes; edit that file, then run `pop reload`", path.display())]
+    #[non_exhaustive]
+    ExternalFile {
+        /// That file.
+        path: PathBuf,
+    },
     /// The file cannot be read or written.
     #[error("{}", path.display())]
     Io {
@@ -49,8 +57,13 @@ impl LockedConfigFile {
     /// Waits until other changes of the file have ended. Blocks the thread.
     ///
     /// # Errors
-    /// The directory cannot be written, or another process holds the lock for a minute.
+    /// Another file replaces this one, the directory cannot be written, or another process holds the lock for a minute.
     pub fn lock(path: &Path) -> Result<Self, WriteError> {
+        if let Some(repo) = path.parent().filter(|_| path.ends_with(source_file::OWN_FILE))
+            && let Some(external) = source_file::read_record(repo)?
+        {
+            return Err(WriteError::ExternalFile { path: external });
+        }
         let lock = FileLock::acquire(path, LOCK_TIMEOUT);
         let lock = lock.map_err(|source| WriteError::Io { path: path.to_owned(), source })?;
         Ok(Self { path: path.to_owned(), _lock: lock })
@@ -142,6 +155,22 @@ pub fn set_in_file(path: &Path, key: &str, text: &str) -> Result<(), WriteError>
     LockedConfigFile::lock(path)?.set(key, text)
 }
 
+/// Removes one key from the configuration file, and returns its default.
+///
+/// # Errors
+/// The key is unknown, or the file cannot be read or written.
+pub fn unset_in_file(path: &Path, key: &str) -> Result<&'static str, WriteError> {
+    let row = find_file_setting(key)?;
+    LockedConfigFile::lock(path)?.edit(|document| {
+        if row.key == tables::KEY {
+            tables::write(document, &ZonePolicies::default());
+        } else {
+            remove_key(document, row.key);
+        }
+        Ok(row.default)
+    })
+}
+
 /// Adds elements to a list in the configuration file and returns the new list. If the file does not set the list, the
 /// elements are added to its default.
 ///
@@ -164,10 +193,12 @@ pub fn remove_in_file(path: &Path, key: &str, text: &str) -> Result<String, Writ
     if !row.is_list {
         return Err(ConfigError::NotAList(row.key).into());
     }
-    let removed: Vec<&str> = split_elements(text).collect();
+    let text = canonical_value(row.key, text);
+    let removed: Vec<&str> = split_elements(&text).collect();
     edit_value(&LockedConfigFile::lock(path)?, row, |old| {
+        let old = canonical_value(row.key, old);
         let (listed, kept): (Vec<&str>, Vec<&str>) =
-            split_elements(old).partition(|part| removed.contains(part));
+            split_elements(&old).partition(|part| removed.contains(part));
         match removed.iter().find(|part| !listed.contains(part)) {
             Some(missing) => Err(ConfigError::NotInList { key: row.key, value: (*missing).to_owned() }),
             None => Ok(kept.join(" ")),
@@ -253,12 +284,7 @@ fn parse_value(row: &SettingInfo, text: &str) -> Result<toml_edit::Value, Config
         origin: super::Origin::File,
         why,
     })?;
-    Ok(to_toml(row, &add_missing_unit(row.key, text).0))
-}
-
-/// Returns the elements of a list setting, which are separated by commas, spaces or line breaks.
-fn split_elements(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|c: char| c == ',' || pop_text::is_blank(c)).filter(|part| !part.is_empty())
+    Ok(to_toml(row, &add_missing_unit(row.key, &canonical_value(row.key, text)).0))
 }
 
 /// Converts the value of a setting to TOML: a string, or an array of strings for a list.

@@ -4,8 +4,7 @@ use std::path::Path;
 
 use pop_rpc::{CheckStatus, Finding};
 
-use super::layer::Layers;
-use super::{Config, ConfigEntry, ConfigError, Origin, SETTINGS, document};
+use super::{Config, ConfigEntry, ConfigError, Origin, SETTINGS, source_file};
 
 /// The differences between the settings of a running node and those that its next start would use.
 #[derive(Clone, Debug)]
@@ -78,9 +77,7 @@ impl Config {
 
     /// Loads the settings of the configuration file alone.
     fn load_file(repo: &Path) -> Result<Self, ConfigError> {
-        let text = document::read(&repo.join("config.toml"))?;
-        let mut config = Self::from_layers(&Layers::new(text.as_deref(), &[], &[])?)?;
-        config.resolve_paths(repo);
-        Ok(config)
+        let external = source_file::read_record(repo)?;
+        Self::load_sources(repo, external.as_deref(), &[], &[], |_, _| None)
     }
 }

@@ -38,6 +38,8 @@ const VARIABLES: &[&str] = &[
 pub struct SecretPaths {
     keys: Vec<PathBuf>,
     state: Vec<PathBuf>,
+    /// The repository, which can name a file with its settings.
+    repo: Option<PathBuf>,
 }
 
 impl SecretPaths {
@@ -60,7 +62,7 @@ impl SecretPaths {
         keys.extend(named.into_iter().flatten().cloned().chain(profile));
         keys.extend(policies().filter_map(|policy| policy.request_headers_file.clone()));
         keys.extend(VARIABLES.iter().filter_map(std::env::var_os).map(PathBuf::from));
-        Self { keys, state: in_repo(REPO_STATE) }
+        Self { keys, state: in_repo(REPO_STATE), repo: Some(repo.to_owned()) }
     }
 
     /// Finds the files that are at these paths now. Blocks the thread.
@@ -68,6 +70,9 @@ impl SecretPaths {
         let mut secrets = Secrets::default();
         self.keys.iter().for_each(|path| secrets.insert(path, true, 0));
         self.state.iter().for_each(|path| secrets.insert(path, false, 0));
+        if let Some(repo) = &self.repo {
+            secrets.insert(&pop_config::internal::config_file(repo), false, 0);
+        }
         secrets
     }
 }

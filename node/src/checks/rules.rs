@@ -86,9 +86,11 @@ impl Reach {
 fn check_settings(facts: &Facts) -> Finding {
     match &facts.settings_error {
         None => ok_finding("settings", "the settings are valid"),
-        Some(why) => {
-            error_finding("settings", why, format!("correct {}", facts.repo.join("config.toml").display()))
-        }
+        Some(why) => error_finding(
+            "settings",
+            why,
+            format!("correct {}", pop_config::internal::config_file(&facts.repo).display()),
+        ),
     }
 }
 

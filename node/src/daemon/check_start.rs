@@ -8,6 +8,7 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
 use pop_config::identity_seed::DerivedKeys;
+use pop_config::internal::config_file_name;
 use pop_config::repo::SystemGroup;
 use pop_config::{ChainChoice, Config, ConfigCheckError};
 use pop_net::Multiaddr;
@@ -177,8 +178,10 @@ async fn check_file_unless(
         match running.reload(&checked.repo, |_, _| false) {
             Ok(change) => check_next_start(&checked, &change.next).map(|()| Some(change.next)),
             Err(_) if is_for_other_program() => Ok(None),
-            Err(error) => Err(Error::of(ErrorCode::Usage, &error)
-                .with_hint("the node keeps its settings; correct config.toml")),
+            Err(error) => Err(Error::of(ErrorCode::Usage, &error).with_hint(format!(
+                "the node keeps its settings; correct {}",
+                config_file_name(&checked.repo)
+            ))),
         }
     });
     result.await.map_err(|error| Error::of(ErrorCode::Internal, &error))?

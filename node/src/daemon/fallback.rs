@@ -9,7 +9,7 @@ mod rules;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use pop_config::internal::{load_replacing, origin_of};
+use pop_config::internal::{config_file, load_replacing, origin_of};
 use pop_config::repo::{RepoError, check_format};
 use pop_config::{Config, ConfigError, Origin, SETTINGS, SettingsChange};
 use pop_platform::internal::write_edited_file;
@@ -160,7 +160,7 @@ impl<'a> StartAttempt<'a> {
     /// Writes the failure, and returns whether that has succeeded.
     fn record(&self, error: &Error, stage: Stage) -> bool {
         let failure = Failure { pid: std::process::id(), error: error.clone(), stage };
-        let is_ours = pop_rpc::is_repo(self.repo) || self.repo.join("config.toml").exists();
+        let is_ours = pop_rpc::is_repo(self.repo) || config_file(self.repo).exists();
         is_ours
             && !is_locked(self.repo)
             && check_format(self.repo).is_ok()

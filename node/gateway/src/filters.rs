@@ -8,6 +8,7 @@
 mod authority;
 pub(crate) mod https;
 mod networks;
+mod no_cache;
 mod noindex;
 mod password;
 pub(crate) mod private_caching;
@@ -128,6 +129,11 @@ impl Filters {
     /// Returns the filters for the gateway's own paths.
     pub(crate) fn for_gateway() -> Self {
         Self(vec![boxed(HttpsOnly::ReadsAndUploads)])
+    }
+
+    /// Adds the filter for a watched directory. It is the first, because a later one can make `Cache-Control` private.
+    pub(crate) fn add_no_cache(&mut self) {
+        self.0.insert(0, boxed(no_cache::NoCache));
     }
 
     /// Lets each filter decide about a request. Cancel safe.

@@ -55,7 +55,11 @@ pub(crate) fn handle(
             return if head.method == Method::HEAD { remove_body(response) } else { response };
         }
         let visitor = find_visitor(&state, &head, peer.address);
-        let hosted = find_route(&state, &visitor, &head);
+        let mut hosted = find_route(&state, &visitor, &head);
+        if let Some(outdated) = hosted.take_if(|route| route.update.is_some()) {
+            hosted =
+                Box::pin(outdated.wait_for_update()).await.or_else(|| find_route(&state, &visitor, &head));
+        }
         let route = hosted.as_ref().unwrap_or(&state.own_route);
         let mut response =
             if let Err(error) = route.filters.on_request(&state.filters, &visitor, &mut head).await {

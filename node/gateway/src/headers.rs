@@ -2,6 +2,9 @@
 
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 
+/// The `Cache-Control` of a site, which makes a deploy visible at once.
+pub(crate) const REVALIDATE: HeaderValue = HeaderValue::from_static("public, max-age=0, must-revalidate");
+
 /// The response headers that scripts from other origins may read.
 const EXPOSED: &str = "Accept-Ranges, Cache-Status, Content-Disposition, Content-Length, Content-Location, \
     Content-Range, Etag, Ipfs-Hash, Ipfs-Uri, Link, Location, Retry-After, Server-Timing, X-Chunked-Output, X-Ipfs-Path, \

@@ -5,8 +5,10 @@ pub(crate) mod host_table;
 mod slash_redirect;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
+use futures::future::BoxFuture;
 use http::request::Parts;
 use http::{Response, StatusCode};
 use pop_serving::internal::ContentLists;
@@ -23,6 +25,11 @@ use crate::request::visitor::Visitor;
 
 /// The `Retry-After` value of a host that the node cannot serve yet, in seconds.
 const RETRY_AFTER: u64 = 10;
+/// How long a request waits for the update of its route.
+const UPDATE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A function that brings a site up to date. Its future can be dropped.
+type RouteUpdate = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// A function that tells the lists which CIDs are compressed variants of denied files. It blocks the thread.
 pub type VariantSearch = Box<dyn FnMut(&ContentLists) + Send>;
@@ -58,6 +65,8 @@ pub struct Route {
     pub(crate) filters: Filters,
     /// The counters of the site or zone.
     pub(crate) counters: Option<Arc<HostCounters>>,
+    /// What a request waits for before it looks for its route again.
+    pub(crate) update: Option<RouteUpdate>,
 }
 
 /// What answers the requests that the filters have passed.
@@ -106,6 +115,28 @@ impl Route {
         Self::to_handler(Arc::new(SlashRedirect), FilterSettings::default(), None)
     }
 
+    /// Makes each request wait for `update`, and then look for its route again.
+    #[must_use]
+    pub fn after_update(self, update: impl Fn() -> BoxFuture<'static, ()> + Send + Sync + 'static) -> Self {
+        Self { update: Some(Box::new(update)), ..self }
+    }
+
+    /// Makes `no-cache` the default `Cache-Control` of a site.
+    #[must_use]
+    pub fn with_no_cache(mut self) -> Self {
+        self.filters.add_no_cache();
+        self
+    }
+
+    /// Waits for the update, if there is one. Returns a refusal if that takes too long, because the site may be outdated.
+    pub(crate) async fn wait_for_update(&self) -> Option<Arc<Self>> {
+        let update = self.update.as_ref()?;
+        let is_late = tokio::time::timeout(UPDATE_TIMEOUT, update()).await.is_err();
+        is_late.then(|| {
+            Arc::new(Self::to_refusal(StatusCode::SERVICE_UNAVAILABLE, "this site is being deployed"))
+        })
+    }
+
     /// Returns the route to the gateway's own paths.
     pub(crate) fn to_gateway() -> Self {
         Self {
@@ -121,7 +152,7 @@ impl Route {
             Target::Refusal(_) => usize::MAX,
             Target::Gateway => 0,
         };
-        Self { target, target_address, filters: Filters::new(&settings), settings, counters }
+        Self { target, target_address, filters: Filters::new(&settings), settings, counters, update: None }
     }
 
     /// Returns whether a response that was prepared on another route is also that of this route's target.

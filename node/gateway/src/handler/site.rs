@@ -22,7 +22,7 @@ use crate::counters::CacheResult;
 use crate::error::{ErrorCaching, HttpError};
 use crate::extensions::SentFile;
 use crate::filters::private_caching::CDN_CACHE_HEADERS;
-use crate::headers;
+use crate::headers::{self, REVALIDATE};
 use crate::hosts::ServedSite;
 use crate::request::content_request::{ContentRequest, Format, QueryParameters, UrlStyle};
 use crate::request::host::RequestHost;
@@ -32,8 +32,6 @@ use crate::response::file::{self, FileOverrides};
 use crate::response::redirects;
 use crate::state::GatewayState;
 
-/// The `Cache-Control` that makes a deploy visible at once.
-const REVALIDATE: HeaderValue = HeaderValue::from_static("public, max-age=0, must-revalidate");
 /// The `Retry-After` value if a file of the site cannot be retrieved, in seconds.
 const RETRY_AFTER: u64 = 5;
 

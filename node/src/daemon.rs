@@ -196,6 +196,11 @@ pub(crate) async fn supervise(
         if blueprint.has_control_api {
             fallback::on_started(&running.node).await;
         }
+        // Requests for these sites wait meanwhile. A cluster's records arrive only once the node runs.
+        tokio::select! {
+            _ = sites::deploy_declared(&running.node) => {}
+            () = stopping.wait_for(Option::is_some).map(drop) => {}
+        }
         let cause = loop {
             on_change(Some((&running.node, &running.ready)));
             let cause = tokio::select! {

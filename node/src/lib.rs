@@ -66,6 +66,7 @@ pub use self::ticket_reach::is_local_ticket;
 #[doc(hidden)]
 pub mod internal {
     pub use pop_content::output::check_writable;
+    pub use pop_sites::internal::DEPLOY_CHECK;
     pub use pop_zones::internal::{UnusedRule, ZonesByPath, lost_bypasses, unused_rules};
 
     pub use crate::alerts::send_test_alert;
@@ -80,6 +81,7 @@ pub mod internal {
     pub use crate::repair::{LostRows, StoreRepair, repair_repo};
     pub use crate::resources::is_disk_full;
     pub use crate::shares::is_spooled;
+    pub use crate::sites::check_site_folders;
     pub use crate::sled_panics::log_sled_panics;
     pub use crate::store_health::check_inodes;
 }

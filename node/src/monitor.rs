@@ -244,6 +244,9 @@ impl NodeStatus for NodeMonitor {
         }
         problems.extend(self.node.store_faults.list().iter().map(StoreFault::message));
         problems.extend(check_records(&self.node));
+        if pop_sites::internal::is_deploying_at_start(&self.node.sites) {
+            problems.push("the node is deploying its sites".to_owned());
+        }
         problems.extend(self.lock_latest().problems.clone());
         let mut shortages = self.node.vitals.shortages(Instant::now());
         // The clients that hold the descriptors would move to the next member, and take that out too.

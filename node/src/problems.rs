@@ -48,7 +48,7 @@ pub(crate) enum ProblemCause {
     MissingMember { has_seed: bool },
     /// The origin of a zone cannot be reached, or its start page fails.
     Origin(Box<ZoneEntry>),
-    /// The node cannot get the current version of a site, or a conflict leaves none.
+    /// The node cannot get the current version of a site, a conflict leaves none, or its directory cannot be deployed.
     MissingSite(Box<Finding>),
     /// The node cannot read or store its records or accounts.
     Records(Box<Finding>),
@@ -277,7 +277,8 @@ pub(crate) fn of_sites(node: &NodeState) -> Vec<Problem> {
         cause: ProblemCause::MissingSite(Box::new(finding)),
         subject,
     };
-    pop_sites::internal::failing_sites(&node.sites).into_iter().map(problem).collect()
+    let undeployed = pop_sites::internal::failed_folders(&node.sites);
+    pop_sites::internal::failing_sites(&node.sites).into_iter().chain(undeployed).map(problem).collect()
 }
 
 /// Returns a problem if the node has no gateway, and has sites, or zones that no other member serves.

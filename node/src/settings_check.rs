@@ -26,6 +26,8 @@ pub(crate) async fn check_all(node: &NodeState) -> Vec<Finding> {
     let mut findings = node.pool.run(check).await.unwrap_or_default();
     findings.extend(check_hosts(node).into_iter().map(|found| found.finding));
     findings.extend(pop_sites::internal::halted_findings(&node.sites));
+    findings.extend(pop_sites::internal::failed_folders(&node.sites).into_iter().map(|(_, finding)| finding));
+    findings.extend(pop_sites::internal::left_behind_findings(&node.sites));
     findings
 }
 

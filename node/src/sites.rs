@@ -1,7 +1,16 @@
 //! The sites of a node as a component: the task that keeps their versions stored, their checks, and their readiness.
 
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::path::Path;
+
+use pop_config::{Config, ConfigCheckError, SiteFolder};
+use pop_rpc::Finding;
 use pop_rpc::internal::SubjectFinding;
 use pop_sites::Sites;
+use pop_sites::internal::{
+    FolderSource, check_folder, declare_folders, deploy_folders, folder_finding, left_behind_findings,
+};
 
 use crate::daemon_error::DaemonError;
 use crate::node::{Component, DoctorReport, NodeParts, NodeState};
@@ -26,8 +35,56 @@ pub(crate) fn open(node: &NodeParts) -> Sites {
     .with_temp_dir(node.repo.join("tmp"))
 }
 
+/// Passes the setting `sites` to the sites. [`deploy_declared`] must follow.
+pub(crate) fn declare(node: &NodeState) {
+    let folders = node.settings.borrow().sites.clone();
+    let source = |folder: &SiteFolder| FolderSource {
+        site: folder.name().to_owned(),
+        directory: folder.directory().to_owned(),
+        is_watched: folder.is_watched(),
+        secrets: node.secret_paths(),
+        refusal: node.free_site_name(folder.name()).err(),
+    };
+    declare_folders(&node.sites, folders.iter().map(source).collect());
+}
+
+/// Deploys the declared sites whose files have changed. Returns whether one has got a new version. A failure becomes a problem
+/// of its site. The work continues if the future is dropped.
+pub(crate) async fn deploy_declared(node: &NodeState) -> bool {
+    let is_in_cluster =
+        node.trade.cluster().is_some() || node.roster.members().iter().any(|member| !member.is_own);
+    deploy_folders(&node.sites, is_in_cluster).await
+}
+
+/// Returns an error for each directory of the setting `sites` that is missing or empty. One that this user may not read
+/// passes, because the node can run as another. Blocks the thread.
+pub fn check_site_folders(config: &Config) -> Vec<Finding> {
+    let is_forbidden = |folder: &SiteFolder| {
+        folder.directory().read_dir().is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
+    };
+    let check = |folder: &SiteFolder| {
+        let error = check_folder(folder.directory()).err()?;
+        Some(folder_finding(folder.name(), &error))
+    };
+    config.sites.iter().filter(|folder| !is_forbidden(folder)).filter_map(check).collect()
+}
+
 impl Component for SitesComponent {
+    /// A missing directory is no error here, because the node must start and serve the last version.
+    fn check_settings(&self, config: &Config, _repo: &Path) -> Result<(), DaemonError> {
+        let wrong = |why: String| DaemonError::from(ConfigCheckError::Wrong { key: "sites", why });
+        let mut names = BTreeSet::new();
+        for folder in &config.sites {
+            let name = pop_sites::parse_name(folder.name()).map_err(|error| wrong(error.0.message))?;
+            if !names.insert(name) {
+                return Err(wrong(format!("{} is listed twice: remove one", folder.name())));
+            }
+        }
+        Ok(())
+    }
+
     async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError> {
+        declare(node);
         tasks.spawn("sites", node.sites.clone().run(tasks.workers.clone()));
         Ok(())
     }
@@ -46,5 +103,10 @@ impl Component for SitesComponent {
         let finding = |problem: Problem| Some(SubjectFinding::about(&problem.subject, problem.finding()?));
         diagnosis.extend(problems::of_sites(node).into_iter().filter_map(finding));
         diagnosis.extend(pop_sites::internal::site_findings(&node.sites).await);
+        diagnosis.findings.extend(left_behind_findings(&node.sites));
+    }
+
+    fn diagnose_stopped(&self, config: &Config, _repo: &Path) -> Vec<Finding> {
+        check_site_folders(config)
     }
 }

@@ -243,9 +243,14 @@ impl Sites {
     /// Removes an alias, or a site with all its versions, aliases and previews. If the future is dropped, it may still be removed.
     ///
     /// # Errors
-    /// The site does not exist, or the store fails.
+    /// The site does not exist or is in the setting `sites`, or the store fails.
     pub async fn remove(&self, site: &str) -> Result<SiteRemoval> {
         let (site, records) = (parse_name(site)?, &self.0.parts.records);
+        // It would come back, and without its password.
+        if self.is_declared(&site) {
+            return Err(ApiError::new(ErrorCode::Refused, format!("{site} is in the setting sites"))
+                .with_hint("take it out of that setting, and run `pop reload`"));
+        }
         let lock = self.lock(&site).await;
         let is_alias = self.load(&site).stamp.is_none() && self.alias_target(&site).is_some();
         if is_alias {

@@ -20,6 +20,9 @@ mod deploy;
 mod file_removal;
 mod file_tree;
 mod findings;
+mod folder_scan;
+mod folder_state;
+mod folders;
 mod history;
 mod host_files;
 mod leftovers;
@@ -47,6 +50,12 @@ pub mod internal {
     pub use crate::denied_variants::variant_search;
     pub use crate::file_removal::remove_file;
     pub use crate::findings::{failing_sites, halted_findings, site_findings};
+    pub use crate::folder_scan::check_folder;
+    pub use crate::folder_state::FolderSource;
+    pub use crate::folders::{
+        DEPLOY_CHECK, declare_folders, deploy_folders, failed_folders, folder_finding, is_deploying_at_start,
+        left_behind_findings,
+    };
     pub use crate::rollback::rollback_keeping_access;
     pub use crate::routes::{SiteRoute, served_names, site_route, subscribe_served};
     pub use crate::sites::{site_access, site_counters, site_history};

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use futures::FutureExt;
 use http::StatusCode;
 use pop_gateway::internal::Route;
 use pop_task::unix_seconds;
@@ -25,15 +26,48 @@ impl SiteRoute {
     }
 }
 
-/// Returns the names of all sites, previews and aliases that the records have at this moment. Some may have no version.
+/// Returns the names of all sites, previews and aliases that the records and the settings have at this moment. Some may have no version.
 pub fn served_names(sites: &Sites) -> BTreeSet<String> {
-    sites.names().into_iter().chain(sites.aliases().into_keys()).collect()
+    let mut declared: Vec<String> = sites.0.folders.read().declared.keys().cloned().collect();
+    declared.retain(|site| sites.is_declared(site));
+    sites.names().into_iter().chain(sites.aliases().into_keys()).chain(declared).collect()
 }
 
 /// Returns the route for one of these names, unless it has no version and no conflict. Does not block.
 pub fn site_route(sites: &Sites, host: &str) -> Option<SiteRoute> {
+    if let Some(route) = declared_route(sites, host) {
+        return Some(SiteRoute { route: Arc::new(route), expires: None });
+    }
     let Some(current) = sites.current_under(host) else { return halted_route(sites, host) };
     Some(SiteRoute { route: Arc::new(Route::to_site(current.site)), expires: current.expires })
+}
+
+/// Returns the route of a site of the setting `sites`. Its requests wait for the first deploy, and for a watched directory.
+fn declared_route(sites: &Sites, host: &str) -> Option<Route> {
+    let (delays_requests, is_watched) = sites
+        .0
+        .folders
+        .read()
+        .served(host)
+        .map(|folder| (folder.delays_requests(), folder.source.is_watched))?;
+    let route = match sites.current_under(host) {
+        Some(current) if is_watched => Route::to_site(current.site).with_no_cache(),
+        Some(current) => Route::to_site(current.site),
+        None => Route::to_refusal(StatusCode::SERVICE_UNAVAILABLE, "this site could not be deployed"),
+    };
+    if !delays_requests {
+        return Some(route);
+    }
+    let sites = sites.clone();
+    let host = host.to_owned();
+    Some(route.after_update(move || {
+        let sites = sites.clone();
+        let host = host.clone();
+        async move {
+            sites.update_folder(&host, false).await;
+        }
+        .boxed()
+    }))
 }
 
 /// Returns the refusal for a site that serves nothing because of a conflict. Without it, a wildcard zone or the gateway would

@@ -25,6 +25,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::announced::AnnouncedBundle;
 use crate::bundle;
+use crate::folder_state::Folders;
 use crate::history::{Bundle, FOLDER, History, Version, folder, seen};
 use crate::seen::Seen;
 
@@ -60,6 +61,7 @@ pub(crate) struct SharedSites {
     /// A site is locked during a deploy and while its bundles are released, so a new bundle is not taken for an old one.
     pub(crate) locks: NameLocks,
     pub(crate) states: RwLock<HashMap<String, SiteState>>,
+    pub(crate) folders: RwLock<Folders>,
     roots: watch::Sender<BTreeMap<String, Cid>>,
     host_names: watch::Sender<BTreeSet<String>>,
     /// Marked after the version in `states` was dropped for a site, which the table of routes must then read again.
@@ -113,6 +115,7 @@ impl Sites {
             parts,
             locks: NameLocks::default(),
             states: RwLock::default(),
+            folders: RwLock::default(),
             roots: watch::Sender::default(),
             host_names: watch::Sender::default(),
             served_changed: watch::Sender::default(),
@@ -240,6 +243,11 @@ impl Sites {
         let mut names = self.names();
         names.retain(|site| self.is_halted(site));
         names
+    }
+
+    /// Returns whether the setting `sites` has this site.
+    pub(crate) fn is_declared(&self, site: &str) -> bool {
+        self.0.folders.read().served(site).is_some()
     }
 
     pub(crate) fn is_halted(&self, site: &str) -> bool {

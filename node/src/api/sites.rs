@@ -61,7 +61,7 @@ impl NodeState {
     }
 
     /// Parses the name of a site, and fails if the gateway uses it for something else.
-    fn free_site_name(&self, site: &str) -> Result<String> {
+    pub(crate) fn free_site_name(&self, site: &str) -> Result<String> {
         let site = pop_sites::parse_name(site)?;
         if self.settings.borrow().gateway_hosts.iter().any(|host| host.eq_ignore_ascii_case(&site)) {
             let error = ApiError::new(ErrorCode::Usage, format!("{site} is a name of the gateway itself"));

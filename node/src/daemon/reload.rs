@@ -1,6 +1,6 @@
 //! Applies changes of the configuration file to the running node.
 
-use pop_config::internal::origin_of;
+use pop_config::internal::{config_file_name, origin_of};
 use pop_config::{Config, Origin, SETTINGS, SettingsChange, ZonePolicy};
 use pop_net::PeerSettings;
 use pop_retrieval::Retriever;
@@ -35,7 +35,7 @@ pub(crate) async fn reload(node: &NodeState) -> Result<ReloadResult, Error> {
     // In a task, so that a cancelled call does not apply half of the changes.
     let node = node.clone();
     let task = tokio::spawn(async move {
-        let _reloading = node.reloading.lock().await;
+        let reloading = node.reloading.lock().await;
         let mut change = read(&node, GatewayGroup::Applies).await?;
         let outcome = apply(&node, &change).await?;
         if let Outcome::GatewayRefused(cause) = outcome {
@@ -45,6 +45,13 @@ pub(crate) async fn reload(node: &NodeState) -> Result<ReloadResult, Error> {
             apply(&node, &change).await?;
         }
         super::fallback::on_reloaded(&node, &change).await;
+        crate::sites::declare(&node);
+        // A restart does not wait for the deploys.
+        drop(reloading);
+        // A failure is among the warnings about settings. As an error, it would make commands undo their unrelated changes.
+        if crate::sites::deploy_declared(&node).await && !change.applied.contains(&"sites") {
+            change.applied.push("sites");
+        }
         let mut result = ReloadResult::default();
         let is_fixed = |origin| matches!(origin, Origin::Flag | Origin::Environment);
         let keys = SETTINGS.iter().map(|setting| setting.key);
@@ -59,9 +66,10 @@ pub(crate) async fn reload(node: &NodeState) -> Result<ReloadResult, Error> {
 }
 
 /// Returns the error for settings that the node cannot take.
-fn invalid(error: &dyn std::error::Error) -> Error {
+fn invalid(node: &NodeState, error: &dyn std::error::Error) -> Error {
+    let file = config_file_name(&node.repo);
     Error::of(ErrorCode::Usage, error)
-        .with_hint("the node keeps its settings; correct config.toml, then run `pop reload`")
+        .with_hint(format!("the node keeps its settings; correct {file}, then run `pop reload`"))
 }
 
 /// Runs [`read_change`] in the pool, and [`read_zone_change`] if that fails.
@@ -89,7 +97,7 @@ fn read_change(node: &NodeState, before: &Config, group: GatewayGroup) -> Result
             && !needs_restart(key, before, next)
             && (key != "bootstrap" || names(next) == names(before))
     };
-    let change = before.reload(&node.repo, is_live).map_err(|error| invalid(&error))?;
+    let change = before.reload(&node.repo, is_live).map_err(|error| invalid(node, &error))?;
     let has_gateway_key = |keys: &[&str]| keys.iter().any(|key| needs_generation(key));
     // A setting that is meant for a new, private address must not apply on the old, public one.
     if has_gateway_key(&change.applied)
@@ -100,7 +108,10 @@ fn read_change(node: &NodeState, before: &Config, group: GatewayGroup) -> Result
     check_change(&node.repo, before, &change.next)?;
     if !change.applied.is_empty() && !change.needs_restart.is_empty() {
         // For example, a node that pays for missing content until its restart must not lose its spending limit.
-        change.running.check_consistency().map_err(|error| invalid(&error).with_hint("run `pop restart`"))?;
+        change
+            .running
+            .check_consistency()
+            .map_err(|error| invalid(node, &error).with_hint("run `pop restart`"))?;
     }
     Ok(change)
 }
@@ -159,7 +170,7 @@ async fn apply(node: &NodeState, change: &SettingsChange) -> Result<Outcome, Err
     // First, because nothing else may change if it fails.
     let gateway = match crate::web::prepare_reload(node, change).await {
         Ok(gateway) => gateway,
-        Err(error) => return Ok(Outcome::GatewayRefused(invalid(&error))),
+        Err(error) => return Ok(Outcome::GatewayRefused(invalid(node, &error))),
     };
     node.settings.send_replace(config.clone());
     if let Some(activation) = gateway {

@@ -1,0 +1,72 @@
+//! What a node has in memory about the sites of its setting `sites`.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Instant;
+
+use pop_api_error::ApiError;
+use pop_content::secrets::SecretPaths;
+use tokio::sync::Mutex;
+
+/// A site that the settings declare, and the directory with its files.
+pub struct FolderSource {
+    /// The name of the site.
+    pub site: String,
+    /// The absolute path of the directory.
+    pub directory: PathBuf,
+    /// Whether each request waits for the changes of the directory.
+    pub is_watched: bool,
+    /// The files to leave out.
+    pub secrets: SecretPaths,
+    /// Why the node cannot give a site this name.
+    pub refusal: Option<ApiError>,
+}
+
+/// The state of all declared sites.
+#[derive(Default)]
+pub(crate) struct Folders {
+    pub(crate) declared: BTreeMap<String, Folder>,
+    /// The locks of the sites that were just taken out of the setting, whose last deploys can still run.
+    pub(crate) ending: Vec<Arc<Mutex<LastCheck>>>,
+    /// The sites that were taken out of the setting but not removed, with the numbers of their versions at that time.
+    pub(crate) left_behind: BTreeMap<String, u64>,
+    /// Whether the deploys of the node's start have ended.
+    pub(crate) has_started: bool,
+}
+
+/// The state of one declared site.
+pub(crate) struct Folder {
+    pub(crate) source: Arc<FolderSource>,
+    /// Whether no check of the directory has ended yet.
+    pub(crate) is_pending: bool,
+    /// Why the site lacks the files that the directory had at the last check.
+    pub(crate) failure: Option<ApiError>,
+    /// Locked during a check and its deploy.
+    pub(crate) last_check: Arc<Mutex<LastCheck>>,
+}
+
+/// The last comparison of a directory with its site.
+#[derive(Default)]
+pub(crate) struct LastCheck {
+    /// Its beginning. It has seen every write that had ended by then.
+    pub(crate) begun: Option<Instant>,
+    /// The fingerprint of files whose deploy has failed, and the error. Requests do not try these files again.
+    pub(crate) failed: Option<(u64, ApiError)>,
+    /// The warnings of the last deploy, so that they are logged once.
+    pub(crate) warnings: Vec<String>,
+}
+
+impl Folders {
+    /// Returns a declared site, unless the node uses its name for something else.
+    pub(crate) fn served(&self, site: &str) -> Option<&Folder> {
+        self.declared.get(site).filter(|folder| folder.source.refusal.is_none())
+    }
+}
+
+impl Folder {
+    /// Returns whether a request waits for a check of the directory.
+    pub(crate) fn delays_requests(&self) -> bool {
+        self.is_pending || self.source.is_watched
+    }
+}

@@ -1,0 +1,310 @@
+//! Keeps the sites of the setting `sites` equal to their directories.
+//!
+//! A row for each site has the fingerprints of the files that were deployed last. Only other files cause a deploy, so a
+//! rollback, or the deploy of another member, lasts until the directory changes.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use pop_api_error::{ApiError, Result};
+use pop_content::internal::delete_root;
+use pop_rpc::{CheckStatus, Finding, Reporter};
+use pop_store::{Batch, Store};
+use serde::{Deserialize, Serialize};
+
+use crate::deploy::DeploySource;
+use crate::folder_scan::{Scan, hash_content, scan};
+use crate::folder_state::{Folder, FolderSource, LastCheck};
+use crate::history::folder;
+use crate::sites::{Sites, record_error};
+
+/// The name of the check in the findings about declared sites.
+pub const DEPLOY_CHECK: &str = "deploy";
+/// The table with a [`Deployed`] in JSON for the name of each site.
+const DEPLOYED: &str = "sites/folders";
+/// The number of versions that a watched site keeps. Running requests can still read the one before the current one.
+const WATCHED_VERSIONS: usize = 2;
+
+/// The last deploy of a directory.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Deployed {
+    /// The fingerprint of the sizes and times.
+    metadata: u64,
+    /// That of the bytes, for a protected site. Each of its deploys has a new key, and would be a new version.
+    content: Option<u64>,
+    is_watched: bool,
+    version: u64,
+    /// Whether the setting has made all versions up to this one.
+    is_own: bool,
+}
+
+/// Replaces the declared sites. Requests for a new one wait for its first deploy. Does not block.
+pub fn declare_folders(sites: &Sites, sources: Vec<FolderSource>) {
+    let mut folders = sites.0.folders.write();
+    let mut earlier = std::mem::take(&mut folders.declared);
+    if earlier.is_empty() && sources.is_empty() {
+        return;
+    }
+    for source in sources {
+        let site = source.site.clone();
+        let source = Arc::new(source);
+        let state = match earlier.remove(&site) {
+            Some(known) => Folder { source, ..known },
+            None => Folder { source, is_pending: true, failure: None, last_check: Arc::default() },
+        };
+        folders.left_behind.remove(&site);
+        folders.declared.insert(site, state);
+    }
+    folders.ending.extend(earlier.into_values().map(|ended| ended.last_check));
+    drop(folders);
+    sites.0.served_changed.send_replace(());
+}
+
+/// Deploys the declared sites whose files have changed, and ends those that were taken out of the setting. Returns whether a
+/// site has got a new version. The work continues if the future is dropped.
+pub async fn deploy_folders(sites: &Sites, is_in_cluster: bool) -> bool {
+    let owned = sites.clone();
+    let work = async move {
+        // First, so that no failing deploy delays the end of a site.
+        if let Err(error) = owned.end_undeclared(is_in_cluster).await {
+            tracing::warn!(%error, "cannot remove the sites that were taken out of the setting");
+        }
+        let names: Vec<String> = owned.0.folders.read().declared.keys().cloned().collect();
+        let mut has_changed = false;
+        for site in names {
+            has_changed |= owned.update_folder(&site, true).await;
+        }
+        owned.0.folders.write().has_started = true;
+        has_changed
+    };
+    sites.run_detached(work).await
+}
+
+/// Returns whether the deploys of the node's start are still running. Does not block.
+pub fn is_deploying_at_start(sites: &Sites) -> bool {
+    let folders = sites.0.folders.read();
+    !folders.has_started && !folders.declared.is_empty()
+}
+
+/// Returns each declared site whose last deploy has failed, with its finding. Does not block.
+pub fn failed_folders(sites: &Sites) -> Vec<(String, Finding)> {
+    let folders = sites.0.folders.read();
+    let mut failed = Vec::new();
+    for (site, state) in &folders.declared {
+        failed.extend(state.failure.as_ref().map(|error| (site.clone(), folder_finding(site, error))));
+    }
+    failed
+}
+
+/// Returns the finding for a declared site that cannot be deployed.
+pub fn folder_finding(site: &str, error: &ApiError) -> Finding {
+    let hint = error.0.hint.as_ref().map(|hint| format!("{hint}; ")).unwrap_or_default();
+    Finding {
+        check: DEPLOY_CHECK.to_owned(),
+        status: CheckStatus::Error,
+        message: format!("cannot deploy {site}: {}", error.0.message),
+        next_step: Some(format!("{hint}correct the directory or the setting sites, then run `pop reload`")),
+    }
+}
+
+/// Returns a warning for each site that was taken out of the setting, but is served as before. Does not block.
+pub fn left_behind_findings(sites: &Sites) -> Vec<Finding> {
+    let left = sites.0.folders.read().left_behind.clone();
+    let is_served =
+        |site: &str, number: u64| sites.load(site).current().is_some_and(|current| current.number == number);
+    let served = left.iter().filter(|(site, number)| is_served(site, **number));
+    served
+        .map(|(site, _)| Finding {
+            check: DEPLOY_CHECK.to_owned(),
+            status: CheckStatus::Warning,
+            message: format!("{site} is not in the setting sites, but is still served"),
+            next_step: Some(format!("to remove it with all its versions, run `pop site rm {site}`")),
+        })
+        .collect()
+}
+
+impl Sites {
+    /// Runs work in a task that ends when the node stops, and returns false in that case.
+    async fn run_detached(&self, work: impl Future<Output = bool> + Send + 'static) -> bool {
+        let task = self.0.tasks.spawn(self.0.stop.clone().run_until_cancelled_owned(work));
+        task.await.ok().flatten().unwrap_or(false)
+    }
+
+    /// Waits until a site has the files that its directory has now, or their deploy has failed. Returns whether this call has
+    /// made a new version. Requests that wait at the same time share one check. Cancel safe.
+    pub(crate) async fn update_folder(&self, site: &str, is_reload: bool) -> bool {
+        let asked = Instant::now();
+        let lock = self.0.folders.read().declared.get(site).map(|state| Arc::clone(&state.last_check));
+        let Some(lock) = lock else { return false };
+        let mut last = lock.lock_owned().await;
+        let is_checked = last.begun.is_some_and(|begun| begun > asked);
+        let is_due = |state: &&Folder| is_reload || (state.delays_requests() && !is_checked);
+        let source =
+            self.0.folders.read().declared.get(site).filter(is_due).map(|state| Arc::clone(&state.source));
+        let Some(source) = source else { return false };
+        if is_reload {
+            last.failed = None;
+        }
+        let sites = self.clone();
+        self.run_detached(async move {
+            last.begun = Some(Instant::now());
+            let outcome = sites.check_and_deploy(&source, &mut last).await;
+            sites.record_outcome(&source.site, outcome.clone().err());
+            outcome.unwrap_or(false)
+        })
+        .await
+    }
+
+    /// Ends the wait for the first check of a site, and keeps and logs a failure.
+    fn record_outcome(&self, site: &str, failure: Option<ApiError>) {
+        let mut folders = self.0.folders.write();
+        let Some(state) = folders.declared.get_mut(site) else { return };
+        let was_pending = std::mem::take(&mut state.is_pending);
+        let earlier = std::mem::replace(&mut state.failure, failure.clone());
+        drop(folders);
+        if was_pending {
+            self.0.served_changed.send_replace(());
+        }
+        if let Some(error) = failure.filter(|error| earlier.as_ref() != Some(error)) {
+            tracing::warn!(site, %error, "cannot deploy a site from its directory");
+        }
+    }
+
+    /// Deploys a directory if it has changed. Returns whether that has made a new version.
+    async fn check_and_deploy(&self, source: &FolderSource, last: &mut LastCheck) -> Result<bool> {
+        if let Some(refusal) = &source.refusal {
+            return Err(refusal.clone());
+        }
+        let site = source.site.clone();
+        let directory = source.directory.clone();
+        let read = move |store: &Store| -> Result<(Scan, Option<Deployed>)> {
+            let row = store.state().get(DEPLOYED, site.as_bytes())?;
+            Ok((scan(&directory)?, row.and_then(|row| serde_json::from_slice(&row).ok())))
+        };
+        let (found, deployed) = self.with_store(read).await?;
+        let is_same =
+            |row: Deployed| row.metadata == found.fingerprint && row.is_watched == source.is_watched;
+        if deployed.is_some_and(is_same) && self.served(&source.site).is_some() {
+            return Ok(false);
+        }
+        if let Some((fingerprint, error)) = &last.failed
+            && *fingerprint == found.fingerprint
+        {
+            return Err(error.clone());
+        }
+        tokio::time::sleep(found.unsettled).await;
+        let outcome = self.deploy_folder(source, found.fingerprint, deployed, last).await;
+        last.failed = outcome.clone().err().map(|error| (found.fingerprint, error));
+        outcome
+    }
+
+    /// Deploys a directory with the fingerprint `metadata`, and writes its row.
+    async fn deploy_folder(
+        &self,
+        source: &FolderSource,
+        metadata: u64,
+        deployed: Option<Deployed>,
+        last: &mut LastCheck,
+    ) -> Result<bool> {
+        let site = source.site.as_str();
+        self.0.parts.records.caught_up().await;
+        let before = self.load(site).current_or_last();
+        let content = if before.is_some_and(|version| version.bundle.key.is_some()) {
+            let directory = source.directory.clone();
+            Some(self.0.parts.pool.run(move || hash_content(&directory)).await??)
+        } else {
+            None
+        };
+        let is_watched = source.is_watched;
+        let same = deployed
+            .filter(|row| content.is_some() && row.content == content && row.is_watched == is_watched);
+        if let Some(row) = same.filter(|_| self.served(site).is_some()) {
+            self.write_row(site, Some(Deployed { metadata, ..row })).await?;
+            return Ok(false);
+        }
+        let files = DeploySource::Directory(source.directory.clone(), source.secrets.clone());
+        let change = Box::pin(self.deploy(site, files, is_watched, Reporter::mute())).await?;
+        for warning in change.warnings.iter().filter(|warning| !last.warnings.contains(warning)) {
+            tracing::warn!(site, "{warning}");
+        }
+        last.warnings = change.warnings;
+        let is_own = before
+            .is_none_or(|before| deployed.is_some_and(|row| row.is_own && row.version == before.number));
+        let version = change.current.version;
+        self.write_row(site, Some(Deployed { metadata, content, is_watched, version, is_own })).await?;
+        if is_watched && let Err(error) = self.drop_earlier_versions(site).await {
+            tracing::warn!(site, %error, "cannot delete the earlier versions of a watched site");
+        }
+        Ok(change.changed)
+    }
+
+    /// Shortens the history of a watched site, and deletes the files that only the dropped versions had.
+    async fn drop_earlier_versions(&self, site: &str) -> Result<()> {
+        let lock = self.lock(site).await;
+        let versions = self.load(site).versions;
+        self.0.parts.records.trim(&folder(site), WATCHED_VERSIONS).await.map_err(record_error)?;
+        self.update_pins(site);
+        drop(lock);
+        self.release(site).await?;
+        let sites = self.clone();
+        self.with_store(move |store| {
+            for root in versions.iter().map(|version| version.bundle.root.0) {
+                if store.ref_meta(&root)?.is_some_and(|found| !found.pinned)
+                    && sites.check_unused(&root).is_ok()
+                {
+                    delete_root(store, &root)?;
+                }
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Removes each site that has a row but is not declared, unless more than the work of the setting would be lost.
+    async fn end_undeclared(&self, is_in_cluster: bool) -> Result<()> {
+        let ending = std::mem::take(&mut self.0.folders.write().ending);
+        for lock in ending {
+            drop(lock.lock().await);
+        }
+        for (key, value) in self.with_store(|store| Ok(store.state().scan(DEPLOYED, &[])?)).await? {
+            let site = String::from_utf8_lossy(&key).into_owned();
+            if self.0.folders.read().declared.contains_key(&site) {
+                continue;
+            }
+            let row: Option<Deployed> = serde_json::from_slice(&value).ok();
+            let current = self.load(&site).current();
+            if let Some(current) = current {
+                // A member can declare the site too, and a site that has lost its password would come back public.
+                let may_remove = !is_in_cluster
+                    && row.is_some_and(|row| row.is_own && row.version == current.number)
+                    && current.bundle.key.is_none()
+                    && self.aliases_of(&site).is_empty()
+                    && self.previews_of(&site).is_empty();
+                if may_remove && self.remove(&site).await.is_ok() {
+                    tracing::info!(site, "site removed, because it is not in the setting sites");
+                } else {
+                    tracing::warn!(
+                        site,
+                        "a site that is not in the setting sites is served until `pop site rm`"
+                    );
+                    self.0.folders.write().left_behind.insert(site.clone(), current.number);
+                }
+            }
+            self.write_row(&site, None).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes or deletes the row of a site.
+    async fn write_row(&self, site: &str, row: Option<Deployed>) -> Result<()> {
+        let key = site.to_owned();
+        let batch = match row {
+            Some(row) => {
+                let value = serde_json::to_vec(&row).expect("numbers and booleans have a JSON form");
+                Batch::new().put(DEPLOYED, key, value)
+            }
+            None => Batch::new().delete(DEPLOYED, key),
+        };
+        self.with_store(move |store| Ok(store.state().apply(batch.use_reserve())?)).await
+    }
+}

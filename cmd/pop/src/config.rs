@@ -137,6 +137,7 @@ async fn test_alert(context: &Context) -> Result<(), Error> {
 /// Runs `pop config check`. A running daemon decides, because it has its own rights, flags and variables.
 async fn check(context: &Context) -> Result<(), Error> {
     let local = check_locally(context);
+    let folders = local.as_ref().map(pop_node::internal::check_site_folders).unwrap_or_default();
     let mut text = "the settings are valid";
     if let Some(verdict) = reload::ask_daemon(context).await {
         // The daemon does not know the variables of this command.
@@ -153,7 +154,8 @@ async fn check(context: &Context) -> Result<(), Error> {
         print_warning(&message, context.output);
         text = "the settings are consistent, but the node cannot start yet";
     }
-    let path = context.repo.join("config.toml");
+    reload::fail_on(&folders, ErrorCode::Usage)?;
+    let path = pop_config::internal::config_file(&context.repo);
     context.output.show(&json!({ "ok": true, "file": path.to_string_lossy() }), |_| text.to_owned());
     Ok(())
 }

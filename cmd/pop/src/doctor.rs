@@ -44,8 +44,9 @@ async fn with_settings_check(mut diagnosis: Diagnosis, context: &Context) -> Dia
         && let Ok(Some(Err(error))) =
             tokio::time::timeout(SETTINGS_TIMEOUT, reload::ask_daemon(context)).await
     {
+        let file = pop_config::internal::config_file_name(&context.repo);
         finding.status = CheckStatus::Error;
-        finding.message = format!("the node cannot start with config.toml: {}", error.message);
+        finding.message = format!("the node cannot start with {file}: {}", error.message);
         finding.next_step = error.hint.as_deref().map(str::to_owned);
     }
     diagnosis

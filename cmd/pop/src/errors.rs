@@ -65,6 +65,7 @@ pub(crate) fn setting_hint(error: &ConfigError) -> String {
 pub(crate) fn write_error(error: &WriteError) -> Error {
     match error {
         WriteError::Config(error) => config_error(error),
+        WriteError::ExternalFile { .. } => Error::of(ErrorCode::Refused, error),
         _ => Error::of(ErrorCode::Storage, error),
     }
 }

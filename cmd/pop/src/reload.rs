@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use pop_config::internal::config_file_name;
+use pop_node::internal::DEPLOY_CHECK;
 use pop_rpc::internal::is_starting;
-use pop_rpc::{Client, Error, ErrorCode, Finding, NoParams, ReloadResult};
+use pop_rpc::{CheckStatus, Client, Error, ErrorCode, Finding, NoParams, ReloadResult};
 
 use crate::client;
 use crate::context::Context;
@@ -43,9 +45,28 @@ pub(crate) async fn run(context: &Context) -> Result<(), Error> {
             context,
         );
     }
-    context.output.show(&result, |result| text(result, context));
-    warn_of_no_effect(&client, |check| check != LOST_NAMES, context).await;
-    Ok(())
+    // The daemon of an earlier version lacks the method.
+    let findings = client.config_warnings(NoParams {}).await.unwrap_or_default();
+    let (failed, others): (Vec<Finding>, Vec<Finding>) = findings
+        .into_iter()
+        .partition(|found| found.check == DEPLOY_CHECK && found.status == CheckStatus::Error);
+    let outcome = fail_on(&failed, ErrorCode::BadInput);
+    if outcome.is_ok() {
+        context.output.show(&result, |result| text(result, context));
+    } else {
+        note_applied(&result, context);
+    }
+    print_findings(others, |check| check != LOST_NAMES, context);
+    outcome
+}
+
+/// Fails with the messages of all findings and the next step of the first, if there are any.
+pub(crate) fn fail_on(findings: &[Finding], code: ErrorCode) -> Result<(), Error> {
+    let Some(first) = findings.first() else { return Ok(()) };
+    let messages: Vec<&str> = findings.iter().map(|finding| finding.message.as_str()).collect();
+    let mut error = Error::new(code, messages.join("; "));
+    error.hint.clone_from(&first.next_step);
+    Err(error)
 }
 
 /// Applies the file after a command has changed `keys` in it, if a daemon runs. Says on stderr what the daemon has done.
@@ -60,7 +81,11 @@ pub(crate) async fn after_change(keys: &[&str], context: &Context) -> Option<Rel
         warn_of_lost_names(&client, context).await;
         Ok::<_, Error>((client.reload(NoParams {}).await?, client))
     };
-    let is_concerned = |check: &str| keys.contains(&check) || (check == "sites" && keys.contains(&"zones"));
+    let is_concerned = |check: &str| {
+        keys.contains(&check)
+            || (check == "sites" && keys.contains(&"zones"))
+            || (check == DEPLOY_CHECK && keys.contains(&"sites"))
+    };
     let (result, client) = match reloaded.await {
         Ok(reloaded) => reloaded,
         Err(error) if error.code == ErrorCode::NoDaemon => {
@@ -156,7 +181,7 @@ fn text(result: &ReloadResult, context: &Context) -> String {
         .map(|(name, keys)| (*name, keys.join(", ")))
         .collect();
     if rows.is_empty() {
-        "the node already uses the settings of config.toml".to_owned()
+        format!("the node already uses the settings of {}", config_file_name(&context.repo))
     } else {
         fields(&rows)
     }

@@ -1,16 +1,19 @@
 //! `start`: runs the daemon. Each setting of the node is a flag.
 
+mod config_file;
 mod default_listeners;
 mod detach;
 mod message;
 mod temp_dir;
 
+use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
-use pop_node::config::{Config, LockedConfigFile, LogLevel, SETTINGS, SettingInfo};
+use pop_config::internal::external_config_file;
+use pop_node::config::{Config, LockedConfigFile, LogLevel, SETTINGS, SettingInfo, SiteFolder};
 use pop_node::daemon::{Ready, Stopped};
 use pop_node::internal::{StartAttempt, run_with_sockets, set_next_program};
 use pop_rpc::internal::Starting;
@@ -34,6 +37,9 @@ pub(crate) struct StartArgs {
     /// Run the node in the background, and return when it is ready; it logs to pop.log in the repo
     #[arg(long)]
     detach: bool,
+    /// Read the settings from this file instead of config.toml in the repo; pop never changes it
+    #[arg(long, env = "POP_CONFIG", hide_env = true, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
+    config: Option<OsString>,
     /// Run as the background process of --detach
     #[arg(long, hide = true)]
     detached: bool,
@@ -57,6 +63,18 @@ impl StartArgs {
         self.settings.0.retain(|(key, _)| *key != "relay");
         self.settings.0.push(("relay", "on".to_owned()));
         self
+    }
+
+    /// Makes the node of `repo` read the file of `--config`, or its own. An empty value counts as none.
+    fn select_config_file(
+        &self,
+        repo: &Path,
+        flags: &[(&str, String)],
+        context: &Context,
+    ) -> Result<(), Error> {
+        let given = self.config.as_ref().filter(|file| !file.is_empty());
+        let file = given.map(|file| to_absolute(Path::new(file))).transpose()?;
+        config_file::select(repo, file.as_deref(), flags, create_repo_dir, context.output)
     }
 
     /// Returns whether the repo is deleted when the node stops.
@@ -124,6 +142,8 @@ impl SettingFlags {
             let is_path = SETTINGS.iter().any(|row| row.key == *key && row.is_path());
             if is_path && !["", "-"].contains(&value.as_str()) {
                 *value = to_absolute(Path::new(value))?.to_string_lossy().into_owned();
+            } else if *key == "sites" {
+                *value = with_absolute_directories(value)?;
             }
         }
         let is_set = |key: &str, flags: &[(&str, String)]| flags.iter().any(|(given, _)| *given == key);
@@ -142,10 +162,27 @@ impl SettingFlags {
     }
 }
 
+/// Returns a value of `sites` whose directories are absolute. An invalid element stays, so that loading it reports it.
+fn with_absolute_directories(text: &str) -> Result<String, Error> {
+    let mut sites = Vec::new();
+    for part in text.split(|letter: char| letter == ',' || letter.is_whitespace()) {
+        let Ok(mut site) = part.parse::<SiteFolder>() else {
+            sites.push(part.to_owned());
+            continue;
+        };
+        if site.directory().is_relative() {
+            site.resolve_against(&to_absolute(Path::new("."))?);
+        }
+        sites.push(site.to_string());
+    }
+    Ok(sites.join(" "))
+}
+
 /// Runs `pop start`.
-pub(crate) async fn run(args: StartArgs, context: &Context) -> Result<(), Error> {
+pub(crate) async fn run(mut args: StartArgs, context: &Context) -> Result<(), Error> {
     if !args.temp_repo
         && !args.is_relay
+        && args.config.is_none()
         && !["config.toml", "config.created"].iter().any(|name| context.repo.join(name).exists())
         && io::stderr().is_terminal()
         && !context.output.json
@@ -162,8 +199,9 @@ pub(crate) async fn run(args: StartArgs, context: &Context) -> Result<(), Error>
                 .with_hint("choose a directory for the node with --repo DIR"));
         }
         // Invalid settings must not create a repo.
-        let config = Config::load(&context.repo, &args.settings.into_flags(context)?)
-            .map_err(|error| config_error(&error))?;
+        let flags = std::mem::take(&mut args.settings).into_flags(context)?;
+        args.select_config_file(&context.repo, &flags, context)?;
+        let config = Config::load(&context.repo, &flags).map_err(|error| config_error(&error))?;
         create_repo(&context.repo)?;
         return until_interrupted(detach::run(&config, context)).await;
     }
@@ -204,6 +242,7 @@ async fn run_daemon(mut args: StartArgs, context: &Context) -> Result<(), Error>
     if let Some(installation) = &installation {
         set_next_program(installation.program());
     }
+    args.select_config_file(&repo, &flags, context)?;
     let attempt = StartAttempt::new(&repo, &flags);
     let mut config = attempt.load(config_error)?;
     if args.default_listeners {
@@ -270,11 +309,11 @@ fn print_ready(ready: &Ready, args: &StartArgs, context: &Context) {
 }
 
 /// Creates the repo directory, accessible only to its owner, and `config.toml` with the defaults. An existing
-/// directory or file is not changed.
+/// directory or file is not changed, and a repo whose node reads another file gets no `config.toml`.
 pub(crate) fn create_repo(repo: &Path) -> Result<(), Error> {
     create_repo_dir(repo)?;
     let path = repo.join("config.toml");
-    if path.exists() {
+    if path.exists() || external_config_file(repo).is_some() {
         return Ok(());
     }
     pop_node::internal::record_lost_settings(repo);

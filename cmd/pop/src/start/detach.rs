@@ -12,7 +12,7 @@ use std::path::Path;
 use std::process::Command;
 
 use pop_node::config::Config;
-use pop_node::internal::find_losses;
+use pop_node::internal::{DEPLOY_CHECK, find_losses};
 use pop_rpc::socket::is_locked;
 use pop_rpc::{Client, Error, ErrorCode};
 use serde::{Deserialize, Serialize};
@@ -52,7 +52,12 @@ pub(super) async fn run(config: &Config, context: &Context) -> Result<(), Error>
     // The node has written these warnings only to its log.
     reload::print_findings(find_losses(&context.repo, config, &started.peer_id), |_| true, context);
     if let Ok(client) = Client::open(&context.repo).await {
-        reload::warn_of_no_effect(&client, |check| ["gateway", "sites"].contains(&check), context).await;
+        reload::warn_of_no_effect(
+            &client,
+            |check| ["gateway", "sites", DEPLOY_CHECK].contains(&check),
+            context,
+        )
+        .await;
     }
     Ok(())
 }

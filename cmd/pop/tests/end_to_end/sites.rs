@@ -1,5 +1,6 @@
 //! Sites: deploys with the command and over HTTP, their versions and their pins.
 
+mod declared;
 mod durability;
 mod leaks;
 mod names;

@@ -1,0 +1,106 @@
+//! The setting `sites`, and the file of `pop start --config`.
+
+use std::fs;
+
+use pop_testkit::Node;
+use serde_json::json;
+
+use super::{GATEWAY, SITE, build, get, served};
+
+/// Starts a node whose `pop.toml` declares the site with `value`. The directory `dist` has version 1.
+fn start(value: &str) -> Node {
+    let mut node = Node::new(&[GATEWAY, ["--config", "pop.toml"]].concat()).unwrap();
+    build(&node, 1, &[]);
+    fs::write(node.file("pop.toml"), format!("sites = ['{SITE}={value}']\n")).unwrap();
+    node.start_daemon().unwrap();
+    node
+}
+
+fn versions(node: &Node) -> usize {
+    node.call(&["site", "history", SITE]).unwrap().as_array().unwrap().len()
+}
+
+/// Returns the message of a command that must fail.
+fn failure(node: &Node, args: &[&str]) -> String {
+    node.call(args).unwrap_err().json["error"]["message"].to_string()
+}
+
+#[test]
+fn a_missing_or_invalid_file_creates_no_repo() {
+    let node = Node::new(&[]).unwrap();
+    fs::write(node.file("wrong.toml"), "capacity = 'much'\n").unwrap();
+    for file in ["missing.toml", "wrong.toml"] {
+        assert!(failure(&node, &["start", "--config", file]).contains(file));
+        assert!(!node.repo().exists());
+    }
+}
+
+#[test]
+fn the_file_is_only_read_and_a_second_start_does_not_replace_it() {
+    let node = start("dist");
+    let text = fs::read(node.file("pop.toml")).unwrap();
+    assert!(failure(&node, &["start"]).contains("in use"));
+    for args in [&["config", "set", "capacity", "1GiB"][..], &["zone", "rm", "a.example"]] {
+        let message = failure(&node, args);
+        assert!(message.contains("pop.toml") && message.contains("reload"), "{message}");
+    }
+    assert_eq!(fs::read(node.file("pop.toml")).unwrap(), text);
+    assert!(!node.repo().join("config.toml").exists());
+    assert!(node.call(&["config", "show", "sites"]).unwrap().to_string().contains(SITE));
+}
+
+#[test]
+fn a_site_follows_its_directory_and_outlasts_its_loss() {
+    let mut node = start("./dist");
+    assert_eq!(served(&node), 1);
+    build(&node, 2, &[]);
+    assert_eq!(served(&node), 1);
+    assert_eq!(node.call(&["reload"]).unwrap()["applied"], json!(["sites"]));
+    assert_eq!(served(&node), 2);
+    fs::remove_dir_all(node.file("dist")).unwrap();
+    fs::create_dir(node.file("dist")).unwrap();
+    for args in [&["reload"][..], &["config", "check"]] {
+        assert!(failure(&node, args).contains("is empty"));
+    }
+    assert_eq!(served(&node), 2);
+    build(&node, 2, &[]);
+    node.stop().unwrap();
+    node.start_daemon().unwrap();
+    assert_eq!(served(&node), 2);
+    assert_eq!(versions(&node), 2);
+    fs::write(node.file("pop.toml"), "# No sites.\n").unwrap();
+    node.call(&["reload"]).unwrap();
+    assert_eq!(node.call(&["site", "list"]).unwrap(), json!([]));
+}
+
+#[test]
+fn a_protected_site_keeps_its_password_and_is_not_removed() {
+    let node = start("dist");
+    assert_eq!(served(&node), 1);
+    fs::write(node.file("password"), "0123456789abcdef").unwrap();
+    node.call(&["site", "deploy", SITE, "dist", "--password-file", "password"]).unwrap();
+    for _ in 0..2 {
+        build(&node, 2, &[]);
+        node.call(&["reload"]).unwrap();
+        assert_eq!(versions(&node), 3);
+    }
+    assert!(failure(&node, &["site", "rm", SITE]).contains("setting sites"));
+    fs::write(node.file("pop.toml"), "# No sites.\n").unwrap();
+    let reload = node.command(&["reload"]).output().unwrap();
+    assert!(String::from_utf8_lossy(&reload.stderr).contains("still served"), "{reload:?}");
+    assert_eq!(get(&node, "/").head.status, 401);
+}
+
+#[test]
+fn each_request_gets_the_files_of_a_watched_directory() {
+    let node = start("dist;watch");
+    for version in 1..=4 {
+        build(&node, version, &[]);
+        assert_eq!(served(&node), version);
+        assert_eq!(get(&node, &format!("/js/app.{}.js", version - 1)).head.status, 404);
+    }
+    assert_eq!(versions(&node), 2);
+    fs::write(node.file("dist/_headers"), "/js/*\n  Cache-Control: max-age=5\n").unwrap();
+    assert_eq!(get(&node, "/").head.header("cache-control"), Some("no-cache"));
+    assert_eq!(get(&node, "/js/app.4.js").head.header("cache-control"), Some("max-age=5"));
+}

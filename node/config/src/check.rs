@@ -128,6 +128,8 @@ impl Config {
             |zone: &Zone| self.zone_policy.get(&zone.label()).is_some_and(|policy| policy.cluster);
         let is_used_elsewhere = |key: &str| match key {
             "gateway_deny_file" => self.ipfs == IpfsMode::Share,
+            // A node may have it only as a precaution.
+            "gateway_serve" => self.serves_only_hosts,
             "zones" => self.zones.iter().all(is_published),
             _ => false,
         };

@@ -66,7 +66,9 @@ pub use self::ticket_reach::is_local_ticket;
 #[doc(hidden)]
 pub mod internal {
     pub use pop_content::output::check_writable;
+    pub use pop_limiter::is_public_address;
     pub use pop_sites::internal::DEPLOY_CHECK;
+    pub use pop_upstream::internal::{Visit, Visitor};
     pub use pop_zones::internal::{UnusedRule, ZonesByPath, lost_bypasses, unused_rules};
 
     pub use crate::alerts::send_test_alert;

@@ -61,6 +61,7 @@ mod routing;
 #[cfg(test)]
 mod testing;
 mod traversal;
+mod visitor;
 
 pub use self::base_url::{BaseUrl, ParseBaseUrlError};
 pub use self::error::{GatewayError, UpstreamError};
@@ -74,4 +75,5 @@ pub use self::traversal::{DagStore, OnProgress, Traversal};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::routing::http_address::parse_gateway_address;
+    pub use crate::visitor::{Visit, Visitor};
 }

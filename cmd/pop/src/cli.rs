@@ -83,6 +83,8 @@ enum Command {
     Doctor,
     #[command(flatten)]
     Content(content::ContentCommand),
+    /// Serve a folder or an application, with HTTPS if it has a name
+    Serve(crate::serve::ServeArgs),
     /// Deploy websites under host names
     #[command(subcommand)]
     Site(site::SiteCommand),
@@ -203,6 +205,9 @@ fn dispatch(cli: Cli, output: Output) -> Result<ExitCode, Error> {
         Command::Relay(args) => {
             runtime.block_on(start::run(args.for_relay(), &context)).map(|()| ExitCode::SUCCESS)
         }
+        Command::Serve(args) => {
+            runtime.block_on(crate::serve::run(args, &context)).map(|()| ExitCode::SUCCESS)
+        }
         Command::Demo(args) => runtime.block_on(demo::run(args, &context)).map(|()| ExitCode::SUCCESS),
         Command::Connector(args) => {
             runtime.block_on(connector::run(args, &context)).map(|()| ExitCode::SUCCESS)
@@ -231,6 +236,7 @@ fn dispatch(cli: Cli, output: Output) -> Result<ExitCode, Error> {
 fn default_repo(command: &Command) -> DefaultRepo {
     let is_own = match command {
         Command::Content(command) => command.can_run_alone(),
+        Command::Serve(args) => !args.uses_repo(),
         Command::Pay(command) => matches!(command, pay::PayCommand::Verify { .. }),
         // Users update their own program with the settings in variables.
         Command::Update(_) => !paths::service_repo().is_some_and(|repo| repo_owner::may_enter(&repo)),
@@ -269,7 +275,9 @@ fn opens_state(command: &Command) -> bool {
 /// Refuses a repo that a newer program has written, before a command reads its settings or writes to it. The other
 /// commands only call the daemon, which may be newer.
 fn check_format(command: &Command, context: &Context) -> Result<(), Error> {
-    let opens_repo = opens_state(command) || matches!(command, Command::Config(_));
+    let opens_repo = opens_state(command)
+        || matches!(command, Command::Config(_))
+        || matches!(command, Command::Serve(args) if args.uses_repo());
     match opens_repo.then(|| repo::check_format(&context.repo)) {
         // The command reports a repo that it cannot read.
         None | Some(Ok(()) | Err(RepoError::Io { .. })) => Ok(()),
@@ -300,6 +308,7 @@ async fn run_command(command: Command, context: &Context) -> Result<ExitCode, Er
         | Command::Relay(_)
         | Command::Connector(_)
         | Command::Demo(_)
+        | Command::Serve(_)
         | Command::Content(_) => {}
         Command::Peers(command) => peers::run(command, context).await?,
         Command::Transfers(args) => transfers::run(&args, context).await?,

@@ -107,7 +107,8 @@ async fn follow_requests(client: &Client, args: LogsArgs, output: Output) -> Res
     Ok(())
 }
 
-fn request_line(request: &LoggedRequest) -> String {
+/// Formats a request as one line.
+pub(crate) fn request_line(request: &LoggedRequest) -> String {
     let LoggedRequest { time, from, method, host, path, status, cache, bytes, .. } = request;
     let (millis, aborted) =
         (request.duration_s * 1000.0, request.aborted.as_ref().map(|why| format!("  aborted: {why}")));

@@ -42,6 +42,7 @@ mod reload;
 mod repair;
 mod repo_owner;
 mod restart;
+mod serve;
 mod service;
 mod shared_dir;
 mod sim;

@@ -35,6 +35,14 @@ pub(crate) fn kept_sockets() -> KeptSockets {
     SOCKETS.get_or_init(KeptSockets::default).clone()
 }
 
+/// A flag that [`replace_process`] adds to the arguments.
+static ADDED_FLAG: OnceLock<&'static str> = OnceLock::new();
+
+/// Makes [`replace_process`] add a flag, by which a command knows that it has done its first work already.
+pub(crate) fn add_flag_at_restart(flag: &'static str) {
+    ADDED_FLAG.get_or_init(|| flag);
+}
+
 /// How long a daemon that still runs may take to respond.
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -66,7 +74,12 @@ async fn check_settings(client: &Client, context: &Context) -> Result<(), Error>
 /// Replaces this process by `program`, with the same arguments and listening sockets. Returns only if that fails.
 pub(crate) fn replace_process(program: &Path) -> Error {
     pop_node::log::flush_log();
-    let error = kept_sockets().exec(program, std::env::args_os().skip(1));
+    let mut args: Vec<_> = std::env::args_os().skip(1).collect();
+    if let Some(flag) = ADDED_FLAG.get() {
+        let end_of_flags = args.iter().position(|arg| arg == "--").unwrap_or(args.len());
+        args.insert(end_of_flags, (*flag).into());
+    }
+    let error = kept_sockets().exec(program, args);
     errors::file_error(program, &error)
 }
 

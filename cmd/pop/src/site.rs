@@ -2,6 +2,8 @@
 
 mod deploy;
 
+use std::path::Path;
+
 use clap::{Args, Subcommand};
 use pop_rpc::internal::{NO_GATEWAY, delivery_warnings, unconfirmed_warning};
 use pop_rpc::{
@@ -149,6 +151,16 @@ pub(crate) async fn run(command: SiteCommand, context: &Context) -> Result<(), E
     }
     crate::reload::warn_of_no_effect(&client, |check| check == "sites", context).await;
     Ok(())
+}
+
+/// Deploys a folder like `site deploy` without options, so that the site keeps its protection. Prints no result.
+pub(crate) async fn deploy_folder(
+    site: &str,
+    folder: &Path,
+    client: &Client,
+    context: &Context,
+) -> Result<SiteChange, Error> {
+    DeployArgs::new(site.to_owned(), folder.to_owned()).deploy(client, context).await
 }
 
 /// Prints the result of a deploy, with the state of its certificate and the end of a preview.

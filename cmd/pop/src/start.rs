@@ -9,7 +9,7 @@ mod temp_dir;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 use std::os::unix::fs::DirBuilderExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use pop_config::internal::external_config_file;
@@ -31,7 +31,7 @@ use crate::restart::{kept_sockets, replace_process};
 use crate::update::{roll_back_after_error, roll_back_if_failing};
 
 /// The arguments of `pop start` and `pop relay`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct StartArgs {
     /// Run the node in the background, and return when it is ready; it logs to pop.log in the repo
@@ -54,9 +54,28 @@ pub(crate) struct StartArgs {
     /// Whether the command is `relay`.
     #[arg(skip)]
     is_relay: bool,
+    /// Gets the repo when the node is ready, instead of the message for the user.
+    #[arg(skip)]
+    on_ready: Option<oneshot::Sender<PathBuf>>,
 }
 
 impl StartArgs {
+    /// Returns the arguments for the node of `serve`. Without `repo`, it gets a temporary one. A repo keeps the file of an
+    /// earlier `--config`.
+    pub(crate) fn for_serve(
+        repo: Option<&Path>,
+        flags: Vec<(&'static str, String)>,
+        on_ready: oneshot::Sender<PathBuf>,
+    ) -> Self {
+        Self {
+            config: repo.and_then(external_config_file).map(PathBuf::into_os_string),
+            temp_repo: repo.is_none(),
+            settings: SettingFlags(flags),
+            on_ready: Some(on_ready),
+            ..Self::default()
+        }
+    }
+
     /// Makes the node a relay, regardless of its `relay` option.
     pub(crate) fn for_relay(mut self) -> Self {
         self.is_relay = true;
@@ -267,7 +286,7 @@ async fn run_daemon(mut args: StartArgs, context: &Context) -> Result<(), Error>
         // Without permission to write next to the program, there is nothing to confirm.
         let _ = updated.map(|installation| installation.confirm());
         // On its own thread, so that a blocked stdout does not block the daemon.
-        tokio::task::spawn_blocking(move || print_ready(&ready, &args, &context));
+        tokio::task::spawn_blocking(move || print_ready(&ready, args, &context));
         // The command ends when the daemon ends.
         std::future::pending().await
     };
@@ -292,7 +311,12 @@ async fn run_daemon(mut args: StartArgs, context: &Context) -> Result<(), Error>
 }
 
 /// Tells the user that the node is ready.
-fn print_ready(ready: &Ready, args: &StartArgs, context: &Context) {
+fn print_ready(ready: &Ready, args: StartArgs, context: &Context) {
+    if let Some(on_ready) = args.on_ready {
+        // The receiver may have been dropped.
+        let _ = on_ready.send(context.repo.clone());
+        return;
+    }
     let is_for_person = context.verbose == 0 && (args.detached || io::stdout().is_terminal());
     let rows = if is_for_person { message::summary(ready) } else { message::details(ready) };
     let next = if args.is_relay {
@@ -323,7 +347,7 @@ pub(crate) fn create_repo(repo: &Path) -> Result<(), Error> {
 }
 
 /// Creates the repo directory, accessible only to its owner, unless it exists.
-fn create_repo_dir(repo: &Path) -> Result<(), Error> {
+pub(crate) fn create_repo_dir(repo: &Path) -> Result<(), Error> {
     // This covers every command that runs a node. One that restarts stays with the user that it has.
     if kept_sockets().is_empty() {
         crate::repo_owner::check_user(repo)?;

@@ -3,6 +3,7 @@
 mod add_args;
 mod bucket;
 mod mirror;
+pub(crate) mod quiet;
 mod releases;
 mod rule;
 pub(crate) mod sign;

@@ -18,7 +18,7 @@ const NETLIFY_TOML: &str = "netlify.toml";
 const MAX_NETLIFY_TOML: u64 = 2 << 20;
 
 /// The arguments of `pop site deploy`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct DeployArgs {
     /// Host name of the site, like www.example.org
@@ -55,6 +55,11 @@ pub(crate) struct DeployArgs {
 }
 
 impl DeployArgs {
+    /// Returns the arguments of a deploy without options.
+    pub(super) fn new(site: String, directory: PathBuf) -> Self {
+        Self { site, directory, ..Self::default() }
+    }
+
     /// Sends the deploy to the daemon, and waits for it.
     pub(super) async fn deploy(self, client: &Client, context: &Context) -> Result<SiteChange, Error> {
         let Self { site, directory, no_fallback, signed, no_signed, .. } = self;

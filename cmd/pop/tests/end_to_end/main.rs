@@ -46,6 +46,7 @@ mod replication;
 mod repo_files;
 mod restarts;
 mod secrets;
+mod serve;
 mod settings;
 mod several_providers;
 mod sharing;

@@ -1,0 +1,114 @@
+//! `serve`: puts a folder or an application on the web with one command. It is a short way to `site deploy` and
+//! `zone add --app`, with the settings and the node that they need.
+
+mod config_file;
+mod foreground;
+mod observer;
+mod publish;
+mod report;
+mod request;
+mod settings;
+mod verdict;
+
+use std::path::Path;
+
+use clap::Args;
+use pop_rpc::internal::is_starting;
+use pop_rpc::socket::is_locked;
+use pop_rpc::{Client, Error, ErrorCode};
+
+use self::foreground::Job;
+use self::observer::Observer;
+use self::request::{Named, PathKind, Request};
+use crate::client::connect;
+use crate::context::Context;
+use crate::interrupt::until_interrupted;
+
+/// The arguments of `pop serve`.
+#[derive(Debug, Args)]
+#[command(override_usage = "pop serve [OPTIONS] [NAME] <TARGET>\n       pop serve [OPTIONS] <NAME>")]
+pub(crate) struct ServeArgs {
+    /// Host name, like www.example.org, which gets HTTPS. Without a name, TARGET is served to this network until Ctrl-C
+    #[arg(value_name = "NAME")]
+    first: String,
+    /// Folder, or application: a port, HOST:PORT, unix:PATH or a URL. With a name alone, the node serves the names of its
+    /// cluster
+    #[arg(value_name = "TARGET")]
+    second: Option<String>,
+    /// Port for plain HTTP, without a name or with one that ends in .localhost [default: 8080, or the next free one]
+    #[arg(long)]
+    port: Option<u16>,
+    /// First join a cluster with this ticket from `pop cluster invite`; its servers then receive the visitors
+    #[arg(long, value_name = "TICKET")]
+    join: Option<String>,
+    /// Run as the process that `pop restart` has started
+    #[arg(long, hide = true)]
+    restarted: bool,
+}
+
+impl ServeArgs {
+    /// Returns whether the command uses the repo, instead of a temporary one.
+    pub(crate) fn uses_repo(&self) -> bool {
+        self.restarted || matches!(self.to_request(), Ok(Request::Named(_)))
+    }
+
+    fn to_request(&self) -> Result<Request, Error> {
+        let request = request::parse(&self.first, self.second.as_deref(), path_kind)?;
+        request.with_options(self.port, self.join.clone())
+    }
+}
+
+/// Runs `pop serve`.
+pub(crate) async fn run(args: ServeArgs, context: &Context) -> Result<(), Error> {
+    if args.restarted {
+        // Publishing again would undo what other commands have changed since the first start.
+        return foreground::run(Job::Resume, context).await;
+    }
+    let named = match args.to_request()? {
+        Request::Unnamed { target, port } => {
+            return foreground::run(Job::Temporary { target, port }, context).await;
+        }
+        Request::Named(named) => named,
+    };
+    if let Some(client) = find_node(&context.repo).await? {
+        return until_interrupted(add_to_node(&client, &named, context)).await;
+    }
+    crate::repo_owner::check_user(&context.repo)?;
+    config_file::create_if_new(&named, context)?;
+    foreground::run(Job::Publish(named), context).await
+}
+
+/// Adds a name to a node that runs in another process. Fails unless the name becomes live.
+async fn add_to_node(client: &Client, named: &Named, context: &Context) -> Result<(), Error> {
+    let endpoint = publish::add_name(client, named, context).await?;
+    let outcome = Observer::new(client, &endpoint).await?.settle(context.output).await?;
+    if let Some(problem) = &outcome.problem {
+        let error = Error::new(ErrorCode::Refused, report::not_live(&endpoint, problem));
+        let step = &problem.next_step;
+        return Err(
+            error.with_hint(format!("{step}; the name stays set up, and this command checks it again"))
+        );
+    }
+    report::show(&endpoint, &outcome, context);
+    Ok(())
+}
+
+/// Connects to the node of a repo. Unlike [`connect`], it does not wait if none runs.
+async fn find_node(repo: &Path) -> Result<Option<Client>, Error> {
+    if is_starting(repo) || is_locked(repo) {
+        return connect(repo).await.map(Some);
+    }
+    match Client::open(repo).await {
+        Err(Error { code: ErrorCode::NoDaemon, hint: None, .. }) => Ok(None),
+        opened => opened.map(Some),
+    }
+}
+
+fn path_kind(path: &Path) -> PathKind {
+    match path.metadata() {
+        Ok(found) if found.is_dir() => PathKind::Folder,
+        Ok(_) => PathKind::File,
+        Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => PathKind::Forbidden,
+        Err(_) => PathKind::Missing,
+    }
+}

@@ -1,0 +1,248 @@
+//! Visits a published URL until it is live, and collects the facts for the verdict.
+
+use std::convert::Infallible;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::time::{Duration, Instant};
+
+use pop_node::internal::{Visit, Visitor};
+use pop_rpc::{CertificateParams, CertificateState, Client, Error, ErrorCode, NoParams, RequestsParams};
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::{sleep, timeout};
+
+use super::publish::{Endpoint, ip_of, other_members};
+use super::request::Target;
+use super::verdict::{Answer, Cause, Certificate, Content, Facts, Problem, judge};
+use crate::client::POLL_INTERVAL;
+use crate::output::{Output, unix_seconds};
+
+/// The start of the path of a check. A random number follows, by which the check is found among the node's requests.
+pub(super) const CHECK_PATH: &str = "/?pop-check=";
+/// The longest wait for a verdict, if the causes keep changing.
+const DEADLINE: Duration = Duration::from_secs(120);
+/// How long a cause lasts before it is shown as progress.
+const PROGRESS_DELAY: Duration = Duration::from_millis(1500);
+/// The longest pause between two checks.
+const MAX_PAUSE: Duration = Duration::from_secs(5);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The most addresses of a name that are tried.
+const MAX_ADDRESSES: usize = 4;
+/// How often the node's requests are read for a check. The node records a request only after its response.
+const LOG_READS: usize = 10;
+/// The node records requests only for a few seconds after each read.
+const RECORDING_INTERVAL: Duration = Duration::from_millis(500);
+const LOOPBACK: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
+
+/// The result of a check.
+#[derive(Debug)]
+pub(super) struct Outcome {
+    /// `None` if the name is live.
+    pub(super) problem: Option<Problem>,
+    /// The status of the response, if this node or its cluster has sent one.
+    pub(super) status: Option<u16>,
+}
+
+impl Outcome {
+    pub(super) fn cause(&self) -> Option<Cause> {
+        self.problem.as_ref().map(|problem| problem.cause)
+    }
+}
+
+/// The checks of one endpoint.
+pub(super) struct Observer<'a> {
+    client: &'a Client,
+    endpoint: &'a Endpoint,
+    host: &'a str,
+    /// Whether the host is this machine, whatever the DNS says.
+    is_local: bool,
+    visitor: Visitor,
+    began: Instant,
+    /// Whether a failed order may be older than the removal of its cause.
+    may_order_again: bool,
+}
+
+impl<'a> Observer<'a> {
+    pub(super) async fn new(client: &'a Client, endpoint: &'a Endpoint) -> Result<Self, Error> {
+        let host = endpoint.url.host_str().unwrap_or_default();
+        let is_local = host == "localhost" || host.ends_with(".localhost");
+        let roots = match &endpoint.roots {
+            // The file may be readable only for the node. The check then names the unknown issuer.
+            Some(path) => tokio::fs::read(path).await.unwrap_or_default(),
+            None => Vec::new(),
+        };
+        let visitor = Visitor::new(&roots, is_local.then_some(host))
+            .map_err(|reason| Error::new(ErrorCode::Internal, reason))?;
+        Ok(Self { client, endpoint, host, is_local, visitor, began: Instant::now(), may_order_again: true })
+    }
+
+    /// Checks until the name is live, or until a cause has outlasted its grace.
+    pub(super) async fn settle(&mut self, output: Output) -> Result<Outcome, Error> {
+        let deadline = Instant::now() + DEADLINE;
+        let mut since = Instant::now();
+        let mut last = None;
+        let mut shown = None;
+        loop {
+            let outcome = self.check().await?;
+            let Some(problem) = &outcome.problem else { return Ok(outcome) };
+            if last.replace(problem.cause).is_some_and(|last| last != problem.cause) {
+                since = Instant::now();
+            }
+            if since.elapsed() >= problem.cause.grace() || Instant::now() >= deadline {
+                return Ok(outcome);
+            }
+            if since.elapsed() >= PROGRESS_DELAY && shown.replace(problem.cause) != Some(problem.cause) {
+                output.note(&format!("waiting: {}", problem.message));
+            }
+            self.pause().await;
+        }
+    }
+
+    /// Waits before the next check: briefly at first, and longer while nothing happens.
+    pub(super) async fn pause(&self) {
+        sleep((self.began.elapsed() / 20).clamp(POLL_INTERVAL, MAX_PAUSE)).await;
+    }
+
+    async fn check(&mut self) -> Result<Outcome, Error> {
+        let mut facts = self.observe().await?;
+        match judge(&facts).map(|problem| problem.cause) {
+            Some(Cause::NoCertificate) if self.may_order_again => {
+                self.may_order_again = false;
+                let mut params = CertificateParams::default();
+                params.name = self.host.to_owned();
+                // The next observation has the result.
+                let _ = self.client.certificate_retry(params).await;
+                facts = self.observe().await?;
+            }
+            // Authorities limit failed orders, so a new failure is not repeated.
+            Some(Cause::Ordering) => self.may_order_again = false,
+            Some(Cause::NoRecord | Cause::LeadsElsewhere | Cause::PortClosed) => self.may_order_again = true,
+            Some(_) | None => {}
+        }
+        let status = if let Answer::Own { status, .. } = facts.answer { Some(status) } else { None };
+        Ok(Outcome { problem: judge(&facts), status })
+    }
+
+    async fn observe(&self) -> Result<Facts, Error> {
+        let endpoint = self.endpoint;
+        let port = endpoint.url.port_or_known_default().unwrap_or_default();
+        let resolved = self.resolve(port).await;
+        let members = if self.is_local { None } else { self.member_addresses().await? };
+        let is_member = members.iter().flatten().any(|ip| resolved.contains(ip));
+        let answer = if resolved.is_empty() {
+            Answer::NoConnection
+        } else {
+            self.visit(&resolved, port, is_member).await
+        };
+        let has_server = !endpoint.is_through_cluster || members.is_some();
+        let own = endpoint.addresses.iter().copied().filter(|_| !endpoint.is_through_cluster);
+        let content = match &endpoint.target {
+            Some(Target::Folder(folder)) => Content::Folder { has_index: folder.join("index.html").exists() },
+            Some(Target::Application(origin)) => Content::Application { origin: origin.clone() },
+            None => Content::Nothing,
+        };
+        Ok(Facts {
+            name: self.host.to_owned(),
+            port,
+            content,
+            has_server,
+            expected: own.chain(members.into_iter().flatten()).collect(),
+            resolved,
+            certificate: self.certificate().await?,
+            answer,
+        })
+    }
+
+    async fn resolve(&self, port: u16) -> Vec<IpAddr> {
+        if self.is_local {
+            return LOOPBACK.to_vec();
+        }
+        match timeout(LOOKUP_TIMEOUT, lookup_host(format!("{}:{port}", self.host))).await {
+            Ok(Ok(found)) => found.map(|address| address.ip()).collect(),
+            Ok(Err(_)) | Err(_) => Vec::new(),
+        }
+    }
+
+    /// Returns the addresses of the connected members that have a gateway, or `None` if there is no such member.
+    async fn member_addresses(&self) -> Result<Option<Vec<IpAddr>>, Error> {
+        let mut members = other_members(self.client).await?;
+        members.retain(|member| member.gateway && member.connected);
+        if members.is_empty() {
+            return Ok(None);
+        }
+        let mut peers = self.client.peers(NoParams {}).await?;
+        peers.retain(|peer| members.iter().any(|member| member.peer_id == peer.peer_id));
+        Ok(Some(peers.iter().flat_map(|peer| &peer.addresses).filter_map(|text| ip_of(text)).collect()))
+    }
+
+    async fn certificate(&self) -> Result<Certificate, Error> {
+        if self.endpoint.is_through_cluster || self.endpoint.url.scheme() != "https" {
+            return Ok(Certificate::Settled);
+        }
+        let entries = self.client.certificate_list(NoParams {}).await?;
+        let Some(entry) = entries.into_iter().find(|entry| entry.name == self.host) else {
+            return Ok(Certificate::Settled);
+        };
+        let is_due = entry.retry_s.is_some_and(|time| time <= unix_seconds());
+        Ok(match (entry.state, entry.error) {
+            (CertificateState::Valid | CertificateState::Expiring, _) => Certificate::Settled,
+            (CertificateState::Pending, _) => Certificate::Ordering,
+            _ if is_due => Certificate::Ordering,
+            (_, Some(reason)) => Certificate::Failed(reason),
+            (_, None) => Certificate::Settled,
+        })
+    }
+
+    /// Requests the first page. `is_member` tells whether the name has the address of another member.
+    async fn visit(&self, resolved: &[IpAddr], port: u16, is_member: bool) -> Answer {
+        // Without a random number, the check is still found by its path.
+        let path = format!("{CHECK_PATH}{:016x}", getrandom::u64().unwrap_or_default());
+        // A node without a gateway has no requests.
+        let cursor = self.client.requests(RequestsParams::default()).await.ok().map(|lines| lines.next);
+        let url = format!("{}{path}", self.endpoint.url.as_str().trim_end_matches('/'));
+        let visited = tokio::select! {
+            visited = self.visitor.get(&url) => visited,
+            never = self.keep_recording() => match never {},
+        };
+        match visited {
+            Ok(Visit { status, has_request_id, has_cache_status }) => {
+                if (is_member && has_request_id) || self.has_received(&path, cursor).await {
+                    Answer::Own { status, is_from_content: has_cache_status }
+                } else {
+                    Answer::Foreign
+                }
+            }
+            Err(reason) => {
+                for ip in resolved.iter().take(MAX_ADDRESSES) {
+                    if matches!(timeout(CONNECT_TIMEOUT, TcpStream::connect((*ip, port))).await, Ok(Ok(_))) {
+                        return Answer::Broken(reason);
+                    }
+                }
+                Answer::NoConnection
+            }
+        }
+    }
+
+    /// Keeps the node recording its requests while a slow application answers.
+    async fn keep_recording(&self) -> Infallible {
+        loop {
+            sleep(RECORDING_INTERVAL).await;
+            // A node without a gateway refuses this.
+            let _ = self.client.requests(RequestsParams::default()).await;
+        }
+    }
+
+    /// Returns whether the node has recorded a request for `path` after `cursor`.
+    async fn has_received(&self, path: &str, cursor: Option<u64>) -> bool {
+        let mut params = RequestsParams::default();
+        params.after = cursor;
+        for _ in 0..LOG_READS {
+            let Ok(lines) = self.client.requests(params.clone()).await else { return false };
+            if lines.requests.iter().any(|request| request.path == path) {
+                return true;
+            }
+            params.after = Some(lines.next);
+            sleep(POLL_INTERVAL).await;
+        }
+        false
+    }
+}

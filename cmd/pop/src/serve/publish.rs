@@ -1,0 +1,267 @@
+//! Gives a name its folder or application on a running node, and finds the URL at which visitors get it.
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use pop_node::config::{Zone, ZonePolicy};
+use pop_rpc::internal::unconfirmed_warning;
+use pop_rpc::{
+    Client, ClusterJoinParams, Error, ErrorCode, NamedMember, NoParams, PingParams, Pong, SiteAccess,
+    SiteParams,
+};
+use url::Url;
+
+use super::request::{Named, Target};
+use super::{config_file, settings};
+use crate::client::finish;
+use crate::context::Context;
+use crate::output::print_warning;
+use crate::zone::quiet;
+
+/// A published target, and the way of its visitors.
+#[derive(Debug)]
+pub(super) struct Endpoint {
+    pub(super) url: Url,
+    /// The URL for other machines in the network, if there is no name.
+    pub(super) network_url: Option<String>,
+    pub(super) target: Option<Target>,
+    /// Whether other members receive the visitors, instead of this node.
+    pub(super) is_through_cluster: bool,
+    /// The addresses of this machine.
+    pub(super) addresses: Vec<IpAddr>,
+    /// A file with further certificate authorities.
+    pub(super) roots: Option<PathBuf>,
+}
+
+/// The parts of a node's response to a ping that tell where it listens.
+struct Listeners {
+    http: Option<Url>,
+    https: Option<Url>,
+    network: Option<String>,
+    addresses: Vec<IpAddr>,
+}
+
+impl Listeners {
+    async fn of(client: &Client) -> Result<Self, Error> {
+        let Pong::Own { gateway, gateway_https, gateway_network, addresses, .. } =
+            client.ping(PingParams::default()).await?
+        else {
+            return Err(Error::new(ErrorCode::Internal, "the node has answered for another one"));
+        };
+        let parse = |url: Option<&str>| url.and_then(|url| Url::parse(url).ok());
+        let routed = parse(gateway_network.as_deref())
+            .and_then(|url| url.host_str()?.trim_matches(['[', ']']).parse::<IpAddr>().ok());
+        Ok(Self {
+            http: parse(gateway.as_deref()),
+            https: parse(gateway_https.as_deref()),
+            addresses: routed.into_iter().chain(addresses.iter().filter_map(|text| ip_of(text))).collect(),
+            network: gateway_network,
+        })
+    }
+}
+
+/// Returns the IP address of a multiaddr, unless it is that of a relay.
+pub(super) fn ip_of(multiaddr: &str) -> Option<IpAddr> {
+    multiaddr.split('/').nth(2).filter(|_| !multiaddr.contains("/p2p-circuit"))?.parse().ok()
+}
+
+/// Returns the other members of the node's cluster.
+pub(super) async fn other_members(client: &Client) -> Result<Vec<NamedMember>, Error> {
+    let cluster = client.cluster_with(NoParams {}).await?.options;
+    let mut members = cluster.roster.filter(|_| cluster.removed.is_none()).unwrap_or_default();
+    if let Pong::Own { peer_id, .. } = client.ping(PingParams::default()).await? {
+        members.retain(|member| member.peer_id != peer_id);
+    }
+    Ok(members)
+}
+
+/// Returns the endpoint of a temporary node, whose settings have the target.
+pub(super) async fn temporary_endpoint(client: &Client, target: &Target) -> Result<Endpoint, Error> {
+    let listeners = Listeners::of(client).await?;
+    Ok(Endpoint {
+        url: listeners.http.ok_or_else(|| no_listener("gateway_listen"))?,
+        network_url: listeners.network.map(|url| format!("{url}/")),
+        target: Some(target.clone()),
+        is_through_cluster: false,
+        addresses: listeners.addresses,
+        roots: None,
+    })
+}
+
+/// Joins the cluster, adds the missing settings, and publishes the target under the name.
+pub(super) async fn add_name(client: &Client, named: &Named, context: &Context) -> Result<Endpoint, Error> {
+    let replaced = find_replaced(client, named, context).await?;
+    if let Some(ticket) = &named.join {
+        join(client, ticket, context).await?;
+    }
+    let current = client.config_show(NoParams {}).await?;
+    let is_through_cluster = !named.is_local()
+        && named.target.is_some()
+        && !settings::has_https(&current)
+        && !other_members(client).await?.is_empty();
+    if !is_through_cluster {
+        let missing = settings::missing_for(named, &current)?;
+        config_file::apply(client, &missing, context).await?;
+        missing.iter().for_each(|(key, value)| context.output.note(&format!("set {key} = {value}")));
+    }
+    let name = &named.name;
+    match &named.target {
+        Some(Target::Folder(folder)) => deploy(client, name, folder, replaced, context).await?,
+        Some(Target::Application(origin)) => {
+            if matches!(replaced, Replaced::Site) {
+                client.site_rm(SiteParams { site: name.clone() }).await?;
+                context.output.note(&format!("removed the site {name} with its versions"));
+            }
+            quiet::put_application(name, origin, is_through_cluster, context).await?;
+        }
+        None => {}
+    }
+    let listeners = Listeners::of(client).await?;
+    let roots = Some(settings::text(&current, "acme_roots_file")).filter(|path| !path.is_empty());
+    Ok(Endpoint {
+        url: visitor_url(named, &listeners, is_through_cluster, context)?,
+        network_url: None,
+        target: named.target.clone(),
+        is_through_cluster,
+        addresses: listeners.addresses,
+        roots: roots.map(PathBuf::from),
+    })
+}
+
+/// Returns the URL of a name. Warns if the owner's gateway serves it in another way than the name suggests.
+fn visitor_url(
+    named: &Named,
+    listeners: &Listeners,
+    is_through_cluster: bool,
+    context: &Context,
+) -> Result<Url, Error> {
+    let name = &named.name;
+    let port =
+        |url: Option<&Url>, key| url.and_then(Url::port_or_known_default).ok_or_else(|| no_listener(key));
+    let text = if is_through_cluster {
+        format!("https://{name}/")
+    } else if named.is_local() {
+        if listeners.network.is_some() {
+            let warning = format!("other machines reach this gateway, and can ask it for {name} too");
+            print_warning(&warning, context.output);
+        }
+        format!("http://{name}:{}/", port(listeners.http.as_ref(), "gateway_listen")?)
+    } else {
+        let plain = port(listeners.http.as_ref(), "gateway_listen")?;
+        if plain != 80 {
+            context
+                .output
+                .note(&format!("plain HTTP stays on port {plain}; gateway_listen moves it to port 80"));
+        }
+        format!("https://{name}:{}/", port(listeners.https.as_ref(), "domains")?)
+    };
+    Url::parse(&text).map_err(|error| Error::of(ErrorCode::Usage, &error))
+}
+
+fn no_listener(key: &str) -> Error {
+    Error::new(ErrorCode::Refused, format!("an option or a variable of the node turns {key} off"))
+        .with_hint("start the node without it")
+}
+
+async fn join(client: &Client, ticket: &str, context: &Context) -> Result<(), Error> {
+    let was_member = !other_members(client).await?.is_empty();
+    let joining = async {
+        let watch = client.cluster_join(ClusterJoinParams::new(ticket.to_owned())).await?;
+        finish(watch, context.output).await
+    };
+    match joining.await {
+        Ok(joined) => {
+            context.output.note(&format!("joined the cluster as {}", joined.member));
+            Ok(())
+        }
+        Err(error) if was_member => Err(error
+            .with_hint("this node is in a cluster already; to publish through that one, leave out --join")),
+        Err(error) => Err(error),
+    }
+}
+
+/// The owner of a name that must give way to a target of the other kind.
+enum Replaced {
+    Nothing,
+    Site,
+    Application { origin: String, is_for_cluster: bool },
+}
+
+/// Finds what the target replaces. Fails if a protection or an option would be lost with it.
+async fn find_replaced(client: &Client, named: &Named, context: &Context) -> Result<Replaced, Error> {
+    let name = &named.name;
+    let refusal = |message: String, command: &str| {
+        let hint = format!("to replace it anyway, first run `pop {command} rm {name}`");
+        Err(Error::new(ErrorCode::Refused, message).with_hint(hint))
+    };
+    match &named.target {
+        Some(Target::Application(_)) => {
+            quiet::check_changeable(context).await?;
+            let sites = client.site_list_with(NoParams {}).await?;
+            let Some(site) = sites.iter().find(|site| site.params.site == *name) else {
+                return Ok(Replaced::Nothing);
+            };
+            if !matches!(site.options.access, Some(SiteAccess::Public)) {
+                return refusal(
+                    format!("{name} is a protected site, and the application would be public"),
+                    "site",
+                );
+            }
+            if site.options.aliases.is_some() {
+                return refusal(format!("{name} is a site with aliases, which would be lost"), "site");
+            }
+            Ok(Replaced::Site)
+        }
+        Some(Target::Folder(_)) => {
+            let zones = client.zone_list(NoParams {}).await?;
+            // The deploy refuses the zone of another member.
+            if !zones.iter().any(|zone| zone.label == *name && zone.holders.is_empty()) {
+                return Ok(Replaced::Nothing);
+            }
+            let config = context.load_config()?;
+            let policy = config.zone_policy.get(name).cloned().unwrap_or_default();
+            let mut plain = ZonePolicy::default();
+            plain.app = true;
+            plain.cluster = policy.cluster;
+            let is_plain = |zone: &&Zone| zone.label() == *name && !zone.is_shared() && policy == plain;
+            match config.zones.iter().find(is_plain) {
+                Some(zone) => Ok(Replaced::Application {
+                    origin: zone.origin().to_owned(),
+                    is_for_cluster: policy.cluster,
+                }),
+                None => {
+                    refusal(format!("{name} is a zone with its own options, which would be lost"), "zone")
+                }
+            }
+        }
+        None => Ok(Replaced::Nothing),
+    }
+}
+
+/// Deploys a folder. An application that it replaces comes back if the deploy fails.
+async fn deploy(
+    client: &Client,
+    name: &str,
+    folder: &Path,
+    replaced: Replaced,
+    context: &Context,
+) -> Result<(), Error> {
+    if matches!(replaced, Replaced::Application { .. }) {
+        quiet::remove(name, context).await?;
+    }
+    let deployed = crate::site::deploy_folder(name, folder, client, context).await;
+    if let Replaced::Application { origin, is_for_cluster } = replaced {
+        if deployed.is_ok() {
+            context.output.note(&format!("removed the zone {name} for {origin}"));
+        } else {
+            quiet::put_application(name, &origin, is_for_cluster, context).await?;
+        }
+    }
+    let change = deployed?;
+    // The verdict tells what the certificate lacks.
+    let warnings = change.warnings.into_iter().filter(|warning| !warning.starts_with("the certificate for "));
+    for warning in warnings.chain(unconfirmed_warning(&change.missing)) {
+        print_warning(&warning, context.output);
+    }
+    Ok(())
+}

@@ -1,0 +1,230 @@
+//! The settings that `serve` needs: those of a temporary node, of a new repo, and those that a node lacks for a name.
+
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+use pop_node::config::{ZonePolicies, ZonePolicy};
+use pop_rpc::{EffectiveConfig, Error, ErrorCode};
+use serde_json::Value;
+use url::Url;
+
+use super::request::{Named, TEMPORARY_NAME, Target};
+use crate::errors::file_error;
+use crate::restart::kept_sockets;
+
+/// Keys of settings with their values.
+pub(super) type Settings = Vec<(&'static str, String)>;
+
+/// The settings with which a node publishes only its sites and zones.
+const PRIVATE: [(&str, &str); 4] =
+    [("gateway_serve", "none"), ("peer_access", "members"), ("mdns", "off"), ("upnp", "off")];
+/// The further settings of a temporary node. A browser's open connections must not delay Ctrl-C.
+const TEMPORARY: [(&str, &str); 4] = [("listen", ""), ("nat", "off"), ("relay", "off"), ("drain", "1s")];
+/// The first of the ports that are tried for plain HTTP.
+const FIRST_PORT: u16 = 8080;
+/// The last of them.
+const LAST_PORT: u16 = 8179;
+/// All addresses of both IP versions. The gateway uses IPv4 alone if the system has no IPv6.
+const ANY: IpAddr = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
+
+/// Returns the flags of a temporary node. They leave the settings that `is_variable` names to the environment.
+pub(super) fn for_temporary_node(
+    target: &Target,
+    port: Option<u16>,
+    is_variable: fn(&str) -> bool,
+) -> Result<Settings, Error> {
+    let fixed = PRIVATE.into_iter().chain(TEMPORARY).filter(|(key, _)| !is_variable(key));
+    let mut flags: Settings = fixed.map(|(key, value)| (key, value.to_owned())).collect();
+    if port.is_some() || !is_variable("gateway_listen") {
+        let port = port.unwrap_or_else(|| free_port(Some(target)));
+        flags.push(("gateway_listen", SocketAddr::new(ANY, port).to_string()));
+    }
+    flags.push(("default_host", TEMPORARY_NAME.to_owned()));
+    let mut policies = ZonePolicies::default();
+    let mut sites = String::new();
+    let mut zones = String::new();
+    match target {
+        Target::Folder(folder) => {
+            let folder = folder.canonicalize().map_err(|error| file_error(folder, &error))?;
+            sites = format!("{TEMPORARY_NAME}={};watch", escape(&folder));
+        }
+        Target::Application(origin) => {
+            let mut policy = ZonePolicy::default();
+            policy.app = true;
+            policies.set(TEMPORARY_NAME, policy).map_err(|error| Error::of(ErrorCode::Usage, &error))?;
+            zones = format!("{TEMPORARY_NAME}={origin}");
+        }
+    }
+    // The empty ones keep variables from publishing more than the target.
+    flags.extend([("sites", sites), ("zones", zones), ("zone_policy", policies.to_string())]);
+    Ok(flags)
+}
+
+/// Returns the settings of a new repo, with those that its first name needs.
+pub(super) fn for_new_repo(mut needed: Settings) -> Settings {
+    needed.retain(|(key, _)| PRIVATE.iter().all(|(private, _)| private != key));
+    needed.extend(PRIVATE.map(|(key, value)| (key, value.to_owned())));
+    needed
+}
+
+/// Returns the settings that a node lacks to serve a name itself, in an order in which each step exposes nothing.
+///
+/// # Errors
+/// HTTPS would make content public that only this machine can read.
+pub(super) fn missing_for(named: &Named, current: &EffectiveConfig) -> Result<Settings, Error> {
+    let mut missing = Settings::new();
+    let gateway = address(current, "gateway_listen");
+    let serves_cids = text(current, "gateway_serve") != "none";
+    if gateway.is_none() {
+        let listen = if named.is_local() {
+            let port = named.port.unwrap_or_else(|| free_port(named.target.as_ref()));
+            SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port)
+        } else {
+            SocketAddr::new(ANY, 80)
+        };
+        missing.extend(serves_cids.then(|| ("gateway_serve", "none".to_owned())));
+        missing.push(("gateway_listen", listen.to_string()));
+    }
+    let domains = text(current, "domains");
+    if !named.is_local() && !has_https(current) {
+        // HTTPS serves the same content, so it must reach no further than the gateway does.
+        let ip = gateway.filter(|_| serves_cids).map_or(ANY, |gateway| gateway.ip());
+        let chosen = address(current, "tls_listen");
+        if ip.is_loopback() && !chosen.is_some_and(|chosen| chosen.ip().is_loopback()) {
+            let message = "HTTPS would make this node's content public by CID, because its gateway is only for this machine";
+            let hint = "run `pop config set gateway_serve none`, and repeat this command";
+            return Err(Error::new(ErrorCode::Refused, message).with_hint(hint));
+        }
+        let https = chosen.unwrap_or(SocketAddr::new(ip, 443));
+        missing.push(("domains", named.name.clone()));
+        missing.extend(chosen.is_none().then(|| ("tls_listen", https.to_string())));
+        if text(current, "https_redirect").is_empty() && https.port() != 0 {
+            missing.push(("https_redirect", https.port().to_string()));
+        }
+    } else if named.target.is_none()
+        && !domains.is_empty()
+        && !domains.split(' ').any(|name| name == named.name)
+    {
+        // Sites and zones get their certificates without this.
+        missing.push(("domains", format!("{domains} {}", named.name)));
+    }
+    let is_overridden = |key: &str| {
+        current.0.get(key).is_some_and(|value| matches!(value.origin.as_str(), "flag" | "environment"))
+    };
+    missing.retain(|(key, _)| !is_overridden(key));
+    Ok(missing)
+}
+
+/// Returns whether a node has certificates, or orders them.
+pub(super) fn has_https(current: &EffectiveConfig) -> bool {
+    ["domains", "tls_cert_file"].iter().any(|key| !text(current, key).is_empty())
+}
+
+/// Returns the value of a setting, with spaces between the elements of a list.
+pub(super) fn text(current: &EffectiveConfig, key: &str) -> String {
+    match current.0.get(key).map(|setting| &setting.value) {
+        Some(Value::Array(values)) => values.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(" "),
+        value => value.and_then(Value::as_str).unwrap_or_default().to_owned(),
+    }
+}
+
+fn address(current: &EffectiveConfig, key: &str) -> Option<SocketAddr> {
+    text(current, key).parse().ok()
+}
+
+/// Returns the port that this process has kept over a restart, or the first free one. It is never that of the application,
+/// which may start later.
+fn free_port(target: Option<&Target>) -> u16 {
+    let taken = match target {
+        Some(Target::Application(origin)) => Url::parse(origin).ok().and_then(|url| url.port()),
+        Some(Target::Folder(_)) | None => None,
+    };
+    let is_used = |ip: IpAddr, port: u16| {
+        TcpListener::bind((ip, port)).is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
+    };
+    let is_free = |port: &u16| {
+        Some(*port) != taken && !is_used(Ipv4Addr::UNSPECIFIED.into(), *port) && !is_used(ANY, *port)
+    };
+    let kept = (FIRST_PORT..=LAST_PORT).find(|port| kept_sockets().holds_port(*port));
+    kept.or_else(|| (FIRST_PORT..=LAST_PORT).find(is_free)).unwrap_or(0)
+}
+
+/// Writes a path for the setting `sites`.
+fn escape(path: &Path) -> String {
+    let escape_byte = |byte: &u8| {
+        if byte.is_ascii_alphanumeric() || b"/._-".contains(byte) {
+            char::from(*byte).to_string()
+        } else {
+            format!("%{byte:02X}")
+        }
+    };
+    path.as_os_str().as_bytes().iter().map(escape_byte).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use pop_rpc::ConfigValue;
+
+    use super::*;
+
+    /// Returns the missing settings for a file with `KEY=VALUE` words. A `!` before a key makes it a variable.
+    fn missing(name: &str, has_target: bool, file: &str) -> Option<String> {
+        let setting = |word: &str| {
+            let (key, value) = word.split_once('=').unwrap();
+            let origin = if key.starts_with('!') { "environment" } else { "file" }.to_owned();
+            (key.trim_start_matches('!').to_owned(), ConfigValue { value: value.into(), origin })
+        };
+        let current = EffectiveConfig(file.split_whitespace().map(setting).collect());
+        let target = has_target.then(|| Target::Folder("site".into()));
+        let named = Named { name: name.to_owned(), target, port: Some(81), join: None };
+        let words: Vec<_> =
+            missing_for(&named, &current).ok()?.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        Some(words.join(" "))
+    }
+
+    #[test]
+    fn a_public_name_gets_only_what_is_missing_and_exposes_nothing_else() {
+        let https = "domains=a.org tls_listen=[::]:443 https_redirect=443";
+        let all = format!("gateway_serve=none gateway_listen=[::]:80 {https}");
+        for (file, expected) in [
+            ("", Some(all.as_str())),
+            ("gateway_serve=full", Some(all.as_str())),
+            ("gateway_listen=127.0.0.1:8080", None),
+            ("gateway_listen=127.0.0.1:8080 gateway_serve=none", Some(https)),
+            ("gateway_listen=0.0.0.0:80", Some("domains=a.org tls_listen=0.0.0.0:443 https_redirect=443")),
+            ("gateway_listen=0.0.0.0:80 domains=b.org", Some("")),
+            ("gateway_listen=0.0.0.0:80 tls_cert_file=chain.pem", Some("")),
+            ("!gateway_listen=127.0.0.1:1 !tls_listen=127.0.0.1:2", Some("domains=a.org https_redirect=2")),
+            (
+                "!gateway_serve=full !https_redirect=",
+                Some("gateway_listen=[::]:80 domains=a.org tls_listen=[::]:443"),
+            ),
+        ] {
+            assert_eq!(missing("a.org", true, file).as_deref(), expected, "{file}");
+        }
+    }
+
+    #[test]
+    fn a_server_adds_its_name_to_the_domains_once() {
+        for (domains, expected) in [("b.org", "domains=b.org a.org"), ("a.org", "")] {
+            let file = format!("gateway_listen=[::]:80 domains={domains}");
+            assert_eq!(missing("a.org", false, &file).unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn a_local_name_gets_plain_http_on_loopback() {
+        assert_eq!(
+            missing("a.localhost", true, "").unwrap(),
+            "gateway_serve=none gateway_listen=127.0.0.1:81"
+        );
+        assert_eq!(missing("a.localhost", true, "gateway_listen=127.0.0.1:1").unwrap(), "");
+    }
+
+    #[test]
+    fn a_path_has_no_separator_of_the_setting() {
+        assert_eq!(escape(Path::new("/my site,1;2%")), "/my%20site%2C1%3B2%25");
+    }
+}

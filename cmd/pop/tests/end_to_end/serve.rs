@@ -1,0 +1,168 @@
+//! `pop serve`: a folder or an application with one command.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::net::{TcpListener, TcpStream};
+use std::path::PathBuf;
+use std::process::Child;
+
+use pop_testkit::http::HttpResponse;
+use pop_testkit::{HttpServer, Node, Reply, wait_for};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+
+use crate::daemon::TIMEOUT;
+
+/// A `pop serve` in the foreground, which is killed on drop.
+struct Foreground {
+    child: Child,
+    /// The document that it has printed.
+    result: Value,
+}
+
+impl Foreground {
+    fn start(user: &Node, args: &[&str]) -> Self {
+        fs::create_dir_all(user.file("tmp")).unwrap();
+        let mut command = user.command(&["--json", "serve"]);
+        command.args(args).env("TMPDIR", user.file("tmp"));
+        command.env("POP_GATEWAY_LISTEN", "127.0.0.1:0").env("POP_LISTEN", "/ip4/127.0.0.1/tcp/0");
+        command
+            .stdout(File::create(user.file("out")).unwrap())
+            .stderr(File::create(user.file("log")).unwrap());
+        let mut running = Self { child: command.spawn().unwrap(), result: Value::Null };
+        let read = || Ok(serde_json::from_slice::<Value>(&fs::read(user.file("out"))?).ok());
+        running.result = wait_for("result of serve", TIMEOUT, read).unwrap();
+        running
+    }
+
+    fn interrupt(mut self) {
+        kill_process(Pid::from_child(&self.child), Signal::INT).unwrap();
+        assert!(wait_for("end of serve", TIMEOUT, || Ok(self.child.try_wait()?)).unwrap().success());
+    }
+}
+
+impl Drop for Foreground {
+    fn drop(&mut self) {
+        // Both fail if the process has ended.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// Requests a path at the URL in a result of `serve`.
+fn get(result: &Value, path: &str) -> HttpResponse {
+    let host = result["url"].as_str().unwrap().split('/').nth(2).unwrap();
+    let port: u16 = host.rsplit(':').next().unwrap().parse().unwrap();
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    write!(stream, "GET {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n").unwrap();
+    let mut bytes = Vec::new();
+    std::io::copy(&mut stream, &mut bytes).unwrap();
+    HttpResponse::parse(&bytes, false).unwrap()
+}
+
+fn write_page(user: &Node, text: &str) -> PathBuf {
+    let folder = user.file("my site");
+    fs::create_dir_all(&folder).unwrap();
+    fs::write(folder.join("index.html"), text).unwrap();
+    folder
+}
+
+fn start_application() -> HttpServer {
+    HttpServer::start(|_| Reply::ok(b"application".to_vec())).unwrap()
+}
+
+#[test]
+fn a_folder_shows_its_changes_and_leaves_nothing() {
+    let user = Node::new(&[]).unwrap();
+    write_page(&user, "first");
+    let serve = Foreground::start(&user, &["my site"]);
+    assert_eq!(serve.result["live"], true, "{}", serve.result);
+    let page = get(&serve.result, "/");
+    assert_eq!(page.text(), "first");
+    assert!(page.head.header("cache-control").unwrap().contains("max-age=0"));
+    let cid = page.head.header("etag").unwrap().trim_matches('"');
+    assert_eq!(get(&serve.result, &format!("/ipfs/{cid}?format=raw")).head.status, 404);
+    write_page(&user, "the second");
+    wait_for("changed page", TIMEOUT, || Ok((get(&serve.result, "/").text() == "the second").then_some(())))
+        .unwrap();
+    serve.interrupt();
+    assert_eq!(fs::read_dir(user.file("tmp")).unwrap().count(), 0);
+    assert!(!user.repo().exists());
+}
+
+#[test]
+fn an_application_is_named_by_its_port() {
+    let user = Node::new(&[]).unwrap();
+    let application = start_application();
+    let serve =
+        Foreground::start(&user, &[application.url().trim_end_matches('/').rsplit(':').next().unwrap()]);
+    assert_eq!(serve.result["live"], true, "{}", serve.result);
+    assert_eq!(get(&serve.result, "/").text(), "application");
+}
+
+#[test]
+fn a_new_repo_is_private_and_a_restart_does_not_publish_again() {
+    let user = Node::new(&[]).unwrap();
+    let folder = write_page(&user, "first");
+    let serve = Foreground::start(&user, &["a.localhost", "my site"]);
+    assert_eq!(serve.result["live"], true, "{}", serve.result);
+    let settings = user.call(&["config", "show"]).unwrap();
+    let values = ["mdns", "upnp", "peer_access", "gateway_serve"].map(|key| settings[key].as_str().unwrap());
+    assert_eq!(values, ["off", "off", "members", "none"]);
+    fs::remove_dir_all(folder).unwrap();
+    user.call(&["restart"]).unwrap();
+    assert_eq!(get(&serve.result, "/").text(), "first");
+    serve.interrupt();
+}
+
+#[test]
+fn a_name_on_a_running_node_changes_its_kind_but_keeps_its_protection() {
+    let node = Node::start(&[]).unwrap();
+    let application = start_application();
+    let origin = application.url();
+    write_page(&node, "page");
+    for (target, text) in [("my site", "page"), (origin.as_str(), "application"), ("my site", "page")] {
+        let result = node.call(&["serve", "A.localhost", target, "--port", "0"]).unwrap();
+        assert_eq!(get(&result, "/").text(), text);
+    }
+    assert_eq!(node.call(&["config", "show"]).unwrap()["gateway_serve"], "none");
+
+    fs::write(node.file("password"), "correct horse battery").unwrap();
+    node.call(&["site", "deploy", "a.localhost", "my site", "--password-file", "password"]).unwrap();
+    assert_eq!(node.call(&["serve", "a.localhost", "my site"]).unwrap()["status"], 401);
+    assert!(node.call(&["serve", "a.localhost", &origin]).unwrap_err().assert_code(6).contains("protected"));
+
+    node.call(&["zone", "add", "b.localhost", "--origin", &origin, "--app", "--set-header", "X-Kept: 1"])
+        .unwrap();
+    let result = node.call(&["serve", "b.localhost", &origin]).unwrap();
+    assert_eq!(get(&result, "/").head.header("x-kept"), Some("1"));
+    assert!(node.call(&["serve", "b.localhost", "my site"]).unwrap_err().assert_code(6).contains("options"));
+}
+
+#[test]
+fn a_silent_application_and_a_missing_first_page_are_not_live() {
+    let node = Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap();
+    let silent = node.call(&["serve", "a.localhost", "unix:missing.sock"]).unwrap_err().assert_code(6);
+    assert!(silent.contains("does not answer"), "{silent}");
+    let folder = write_page(&node, "page");
+    fs::rename(folder.join("index.html"), folder.join("other.html")).unwrap();
+    let missing = node.call(&["serve", "b.localhost", "my site"]).unwrap_err().assert_code(6);
+    assert!(missing.contains("no index.html"), "{missing}");
+}
+
+#[test]
+fn a_port_of_another_program_leaves_no_settings() {
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = taken.local_addr().unwrap().port().to_string();
+    let args = ["serve", "a.localhost", "my site", "--port", &port];
+    let mut node = Node::new(&[]).unwrap();
+    write_page(&node, "page");
+    let refused = node.call(&args).unwrap_err();
+    assert_eq!(refused.json["error"]["message"], format!("another program uses port {port}"));
+    assert!(!node.repo().exists());
+
+    node.start_daemon().unwrap();
+    let before = fs::read(node.repo().join("config.toml")).unwrap();
+    assert!(node.call(&args).unwrap_err().assert_code(2).contains(&port));
+    assert_eq!(fs::read(node.repo().join("config.toml")).unwrap(), before);
+}

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Checks the Helm chart and the rules for Prometheus. It lints the chart, validates the rendered objects with the schemas of
 # three Kubernetes versions and with security policies, compares infra/kustomize/base with them, and runs the tests of the
-# alerts. It also lints infra/mirror-test and the checks of ACME and upgrades in infra/cluster-test, and checks their types.
+# alerts. It also lints infra/mirror-test and the checks of ACME and upgrades in infra/cluster-test, and checks their types,
+# and compares the Compose file with its guide.
 #
 #   infra/check.sh             checks everything
 #   infra/check.sh --install   only installs the tools
@@ -239,6 +240,11 @@ promtool check rules --lint-fatal infra/monitoring/alerts.yml >/dev/null
 promtool test rules infra/monitoring/alerts-test.yml >/dev/null
 if ! render_base | diff -u "$base" -; then
     echo "infra/kustomize/base differs from the chart; run infra/check.sh --write" >&2
+    exit 1
+fi
+# shellcheck disable=SC2016 # The backticks are Markdown.
+if ! sed -n '/^```yaml$/,/^```$/{/^```/!p}' docs/guides/containers.md | diff -u infra/compose/compose.yaml -; then
+    echo "docs/guides/containers.md must show infra/compose/compose.yaml" >&2
     exit 1
 fi
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)

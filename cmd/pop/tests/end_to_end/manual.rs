@@ -17,7 +17,7 @@ paste() {
     line=${1//TICKET/$(last 'popticket[0-9a-z]+')}
     script -qefc "${line//ROOT/$(last '^root +baf[0-9a-z]+')}" /dev/null >>"$log"
 }
-wait_for_ticket() { until grep -q 'popticket.*[[:space:]]' "$log"; do sleep 0.1; done; }
+wait_for_result() { until grep -qE 'popticket.*[[:space:]]| is (not )?live' "$log"; do sleep 0.1; done; }
 listeners() { cat /proc/net/tcp* | grep -c ' 0A ' || true; }
 serve() {
     before=$(listeners)
@@ -40,7 +40,7 @@ impl Example {
         let (command, comment) = self.command.split_once(" # ").unwrap_or((&self.command, ""));
         let quoted = format!("'{}'", command.replace('\'', r"'\''"));
         if comment.contains("until Ctrl-C") {
-            format!("paste {quoted} &\nwait_for_ticket")
+            format!("paste {quoted} &\nwait_for_result")
         } else if comment.starts_with("fails") {
             format!("if paste {quoted}; then exit 1; fi")
         } else if command.trim_end().ends_with('&') {

@@ -5,10 +5,7 @@ use std::path::{Path, PathBuf};
 
 use pop_node::config::{Zone, ZonePolicy};
 use pop_rpc::internal::unconfirmed_warning;
-use pop_rpc::{
-    Client, ClusterJoinParams, Error, ErrorCode, NamedMember, NoParams, PingParams, Pong, SiteAccess,
-    SiteParams,
-};
+use pop_rpc::{Client, ClusterJoinParams, Error, ErrorCode, NamedMember, NoParams, PingParams, Pong};
 use url::Url;
 
 use super::request::{Named, Target};
@@ -108,10 +105,6 @@ pub(super) async fn add_name(client: &Client, named: &Named, context: &Context) 
     match &named.target {
         Some(Target::Folder(folder)) => deploy(client, name, folder, replaced, context).await?,
         Some(Target::Application(origin)) => {
-            if matches!(replaced, Replaced::Site) {
-                client.site_rm(SiteParams { site: name.clone() }).await?;
-                context.output.note(&format!("removed the site {name} with its versions"));
-            }
             quiet::put_application(name, origin, is_through_cluster, context).await?;
         }
         None => {}
@@ -183,11 +176,10 @@ async fn join(client: &Client, ticket: &str, context: &Context) -> Result<(), Er
 /// The owner of a name that must give way to a target of the other kind.
 enum Replaced {
     Nothing,
-    Site,
     Application { origin: String, is_for_cluster: bool },
 }
 
-/// Finds what the target replaces. Fails if a protection or an option would be lost with it.
+/// Finds what the target replaces. Fails if files or an option would be lost with it.
 async fn find_replaced(client: &Client, named: &Named, context: &Context) -> Result<Replaced, Error> {
     let name = &named.name;
     let refusal = |message: String, command: &str| {
@@ -198,19 +190,10 @@ async fn find_replaced(client: &Client, named: &Named, context: &Context) -> Res
         Some(Target::Application(_)) => {
             quiet::check_changeable(context).await?;
             let sites = client.site_list_with(NoParams {}).await?;
-            let Some(site) = sites.iter().find(|site| site.params.site == *name) else {
-                return Ok(Replaced::Nothing);
-            };
-            if !matches!(site.options.access, Some(SiteAccess::Public)) {
-                return refusal(
-                    format!("{name} is a protected site, and the application would be public"),
-                    "site",
-                );
+            if sites.iter().any(|site| site.params.site == *name) {
+                return refusal(format!("{name} is a site, whose versions would be lost"), "site");
             }
-            if site.options.aliases.is_some() {
-                return refusal(format!("{name} is a site with aliases, which would be lost"), "site");
-            }
-            Ok(Replaced::Site)
+            Ok(Replaced::Nothing)
         }
         Some(Target::Folder(_)) => {
             let zones = client.zone_list(NoParams {}).await?;

@@ -152,7 +152,7 @@ pub(super) fn judge(facts: &Facts) -> Option<Problem> {
 /// Judges a response of this node or its cluster. A redirect or a demand for a login is a sign of life.
 fn judge_response(content: &Content, status: u16, is_from_content: bool) -> Option<Problem> {
     Some(match (content, status) {
-        (Content::Nothing, ..500) | (_, ..400 | 401 | 403) => return None,
+        (Content::Nothing, ..500) | (_, ..=399 | 401 | 403) => return None,
         (Content::Folder { has_index: false }, 404) => problem(
             Cause::NoIndex,
             "the folder has no index.html, so its files are served but the first page is missing",

@@ -116,12 +116,12 @@ fn a_new_repo_is_private_and_a_restart_does_not_publish_again() {
 }
 
 #[test]
-fn a_name_on_a_running_node_changes_its_kind_but_keeps_its_protection() {
+fn a_name_on_a_running_node_can_become_a_site_and_loses_no_protection_or_option() {
     let node = Node::start(&[]).unwrap();
     let application = start_application();
     let origin = application.url();
     write_page(&node, "page");
-    for (target, text) in [("my site", "page"), (origin.as_str(), "application"), ("my site", "page")] {
+    for (target, text) in [(origin.as_str(), "application"), ("my site", "page")] {
         let result = node.call(&["serve", "A.localhost", target, "--port", "0"]).unwrap();
         assert_eq!(get(&result, "/").text(), text);
     }
@@ -130,7 +130,7 @@ fn a_name_on_a_running_node_changes_its_kind_but_keeps_its_protection() {
     fs::write(node.file("password"), "correct horse battery").unwrap();
     node.call(&["site", "deploy", "a.localhost", "my site", "--password-file", "password"]).unwrap();
     assert_eq!(node.call(&["serve", "a.localhost", "my site"]).unwrap()["status"], 401);
-    assert!(node.call(&["serve", "a.localhost", &origin]).unwrap_err().assert_code(6).contains("protected"));
+    assert!(node.call(&["serve", "a.localhost", &origin]).unwrap_err().assert_code(6).contains("site rm"));
 
     node.call(&["zone", "add", "b.localhost", "--origin", &origin, "--app", "--set-header", "X-Kept: 1"])
         .unwrap();

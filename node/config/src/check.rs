@@ -1,12 +1,14 @@
 //! Checks for missing, conflicting and invalid settings.
 
+mod files;
+
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::os::unix::fs::FileTypeExt;
 use std::path::PathBuf;
 
 use pop_units::ConfiguredPrice;
 
+pub use self::files::check_new_files;
 use super::{ChainChoice, Config, FetchChoice, IpfsMode, PeerAccess, SETTINGS, SwitchChoice, Zone};
 use crate::repo::SystemGroup;
 
@@ -397,55 +399,6 @@ impl Config {
             Some(Ok(_)) | None => Ok(()),
         }
     }
-
-    /// Checks that the files that the settings name can be opened.
-    fn check_files(&self) -> Result<(), ConfigCheckError> {
-        for (key, path) in self.required_files() {
-            // Closing a pipe would end its writer, whose secret the start still needs.
-            let is_pipe = |path: &&PathBuf| path.metadata().is_ok_and(|found| found.file_type().is_fifo());
-            let Some(path) = path.as_ref().filter(|path| !is_pipe(path)) else { continue };
-            let unreadable = |source| ConfigCheckError::Unreadable { key, path: path.clone(), source };
-            pop_text::open(path, u64::MAX).map_err(unreadable)?;
-        }
-        Ok(())
-    }
-
-    /// Returns the settings whose files must exist.
-    fn required_files(&self) -> [(&'static str, &Option<PathBuf>); 9] {
-        [
-            ("identity_seed_file", &self.identity_seed_file),
-            ("gateway_deny_file", &self.gateway_deny_file),
-            ("gateway_allow_file", &self.gateway_allow_file),
-            ("upload_token_file", &self.upload_token_file),
-            ("signing_key_file", &self.signing_key_file),
-            ("acme_roots_file", &self.acme_roots_file),
-            ("acme_eab_key_file", &self.acme_eab_key_file),
-            ("tls_cert_file", &self.tls_cert_file),
-            ("tls_key_file", &self.tls_key_file),
-        ]
-    }
-}
-
-/// Checks that a running node gets no pipe, device or folder in place of a file that it reads. The check of its settings would
-/// wait for a pipe, and leave nothing in it for the start.
-///
-/// # Errors
-/// A setting that differs from `running` names such a thing, other than `/dev/null`.
-pub fn check_new_files(running: &Config, next: &Config) -> Result<(), ConfigCheckError> {
-    let optional = [("chain_token_file", &next.chain_token_file), ("geo_file", &next.geo_file)];
-    for (key, path) in next.required_files().into_iter().chain(optional) {
-        if let Some(path) = path
-            && !running.has_same_value(next, key)
-            && path.metadata().is_ok_and(|found| !found.is_file())
-            && !path.canonicalize().is_ok_and(|target| target.as_os_str() == "/dev/null")
-        {
-            return Err(ConfigCheckError::Wrong {
-                key,
-                why: format!("{} is not a regular file", path.display()),
-            });
-        }
-    }
-    Ok(())
 }
 
 /// Checks that no two zones have the same label, or the same host and path.

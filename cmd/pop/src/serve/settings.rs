@@ -47,7 +47,7 @@ pub(super) fn for_temporary_node(
     let mut zones = String::new();
     match target {
         Target::Folder(folder) => {
-            let folder = folder.canonicalize().map_err(|error| file_error(folder, &error))?;
+            let folder = std::path::absolute(folder).map_err(|error| file_error(folder, &error))?;
             sites = format!("{TEMPORARY_NAME}={};watch", escape(&folder));
         }
         Target::Application(origin) => {

@@ -3,10 +3,12 @@
 //! A row for each site has the fingerprints of the files that were deployed last. Only other files cause a deploy, so a
 //! rollback, or the deploy of another member, lasts until the directory changes.
 
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
-use pop_api_error::{ApiError, Result};
+use pop_api_error::{ApiError, Result, file_error};
 use pop_content::internal::delete_root;
 use pop_rpc::{CheckStatus, Finding, Reporter};
 use pop_store::{Batch, Store};
@@ -36,6 +38,9 @@ struct Deployed {
     version: u64,
     /// Whether the setting has made all versions up to this one.
     is_own: bool,
+    /// The first of the consecutive versions up to this one that `watch` has made.
+    #[serde(default)]
+    watched_from: Option<u64>,
 }
 
 /// Replaces the declared sites. Requests for a new one wait for its first deploy. Does not block.
@@ -162,7 +167,7 @@ impl Sites {
         let was_pending = std::mem::take(&mut state.is_pending);
         let earlier = std::mem::replace(&mut state.failure, failure.clone());
         drop(folders);
-        if was_pending {
+        if was_pending || earlier.is_some() != failure.is_some() {
             self.0.served_changed.send_replace(());
         }
         if let Some(error) = failure.filter(|error| earlier.as_ref() != Some(error)) {
@@ -177,11 +182,13 @@ impl Sites {
         }
         let site = source.site.clone();
         let directory = source.directory.clone();
-        let read = move |store: &Store| -> Result<(Scan, Option<Deployed>)> {
+        let read = move |store: &Store| -> Result<(Scan, PathBuf, Option<Deployed>)> {
+            // The scan and the deploy read the same directory, even if a link gets another target between them.
+            let target = directory.canonicalize().map_err(|error| file_error(&directory, "read", &error))?;
             let row = store.state().get(DEPLOYED, site.as_bytes())?;
-            Ok((scan(&directory)?, row.and_then(|row| serde_json::from_slice(&row).ok())))
+            Ok((scan(&target)?, target, row.and_then(|row| serde_json::from_slice(&row).ok())))
         };
-        let (found, deployed) = self.with_store(read).await?;
+        let (found, target, deployed) = self.with_store(read).await?;
         let is_same =
             |row: Deployed| row.metadata == found.fingerprint && row.is_watched == source.is_watched;
         if deployed.is_some_and(is_same) && self.served(&source.site).is_some() {
@@ -193,15 +200,16 @@ impl Sites {
             return Err(error.clone());
         }
         tokio::time::sleep(found.unsettled).await;
-        let outcome = self.deploy_folder(source, found.fingerprint, deployed, last).await;
+        let outcome = self.deploy_folder(source, &target, found.fingerprint, deployed, last).await;
         last.failed = outcome.clone().err().map(|error| (found.fingerprint, error));
         outcome
     }
 
-    /// Deploys a directory with the fingerprint `metadata`, and writes its row.
+    /// Deploys `target`, the resolved directory with the fingerprint `metadata`, and writes its row.
     async fn deploy_folder(
         &self,
         source: &FolderSource,
+        target: &Path,
         metadata: u64,
         deployed: Option<Deployed>,
         last: &mut LastCheck,
@@ -210,7 +218,7 @@ impl Sites {
         self.0.parts.records.caught_up().await;
         let before = self.load(site).current_or_last();
         let content = if before.is_some_and(|version| version.bundle.key.is_some()) {
-            let directory = source.directory.clone();
+            let directory = target.to_owned();
             Some(self.0.parts.pool.run(move || hash_content(&directory)).await??)
         } else {
             None
@@ -222,7 +230,7 @@ impl Sites {
             self.write_row(site, Some(Deployed { metadata, ..row })).await?;
             return Ok(false);
         }
-        let files = DeploySource::Directory(source.directory.clone(), source.secrets.clone());
+        let files = DeploySource::Directory(target.to_owned(), source.secrets.clone());
         let change = Box::pin(self.deploy(site, files, is_watched, Reporter::mute())).await?;
         for warning in change.warnings.iter().filter(|warning| !last.warnings.contains(warning)) {
             tracing::warn!(site, "{warning}");
@@ -231,17 +239,29 @@ impl Sites {
         let is_own = before
             .is_none_or(|before| deployed.is_some_and(|row| row.is_own && row.version == before.number));
         let version = change.current.version;
-        self.write_row(site, Some(Deployed { metadata, content, is_watched, version, is_own })).await?;
-        if is_watched && let Err(error) = self.drop_earlier_versions(site).await {
+        let watched_from = deployed
+            .filter(|row| row.version.saturating_add(u64::from(change.changed)) == version)
+            .and_then(|row| row.watched_from)
+            .or_else(|| change.changed.then_some(version))
+            .filter(|_| is_watched);
+        let row = Deployed { metadata, content, is_watched, version, is_own, watched_from };
+        self.write_row(site, Some(row)).await?;
+        if let Some(first) = watched_from
+            && let Err(error) = self.drop_earlier_versions(site, first..=version).await
+        {
             tracing::warn!(site, %error, "cannot delete the earlier versions of a watched site");
         }
         Ok(change.changed)
     }
 
-    /// Shortens the history of a watched site, and deletes the files that only the dropped versions had.
-    async fn drop_earlier_versions(&self, site: &str) -> Result<()> {
+    /// Shortens the history of a watched site, and deletes the files that only the dropped versions had. A history can
+    /// only lose its beginning, so one with a version outside `watched` stays whole.
+    async fn drop_earlier_versions(&self, site: &str, watched: RangeInclusive<u64>) -> Result<()> {
         let lock = self.lock(site).await;
         let versions = self.load(site).versions;
+        if versions.iter().any(|version| !watched.contains(&version.number)) {
+            return Ok(());
+        }
         self.0.parts.records.trim(&folder(site), WATCHED_VERSIONS).await.map_err(record_error)?;
         self.update_pins(site);
         drop(lock);

@@ -104,3 +104,34 @@ fn each_request_gets_the_files_of_a_watched_directory() {
     assert_eq!(get(&node, "/").head.header("cache-control"), Some("no-cache"));
     assert_eq!(get(&node, "/js/app.4.js").head.header("cache-control"), Some("max-age=5"));
 }
+
+#[test]
+fn a_watched_link_is_followed_to_its_new_target() {
+    let node = start("current;watch");
+    for version in 1..=2 {
+        build(&node, version, &[]);
+        let release = format!("release{version}");
+        fs::rename(node.file("dist"), node.file(&release)).unwrap();
+        std::os::unix::fs::symlink(&release, node.file("next")).unwrap();
+        fs::rename(node.file("next"), node.file("current")).unwrap();
+        assert_eq!(served(&node), version);
+    }
+}
+
+#[test]
+fn watching_deletes_no_version_that_it_has_not_made() {
+    for (first, deploys_by_command) in [("dist", false), ("dist;watch", true)] {
+        let node = start(first);
+        assert_eq!(served(&node), 1);
+        fs::write(node.file("pop.toml"), format!("sites = ['{SITE}=dist;watch']\n")).unwrap();
+        node.call(&["reload"]).unwrap();
+        for version in 2..=4 {
+            build(&node, version, &[]);
+            if deploys_by_command && version == 2 {
+                node.call(&["site", "deploy", SITE, "dist"]).unwrap();
+            }
+            assert_eq!(served(&node), version);
+        }
+        assert!(versions(&node) >= 4, "{first}");
+    }
+}

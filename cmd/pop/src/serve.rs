@@ -3,6 +3,7 @@
 
 mod config_file;
 mod foreground;
+mod names;
 mod observer;
 mod publish;
 mod report;
@@ -10,7 +11,10 @@ mod request;
 mod settings;
 mod verdict;
 
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::path::Path;
+use std::time::Duration;
 
 use clap::Args;
 use pop_rpc::internal::is_starting;
@@ -19,10 +23,13 @@ use pop_rpc::{Client, Error, ErrorCode};
 
 use self::foreground::Job;
 use self::observer::Observer;
-use self::request::{Named, PathKind, Request};
+use self::request::{Named, PathKind, Request, Target};
 use crate::client::connect;
 use crate::context::Context;
 use crate::interrupt::until_interrupted;
+
+/// The longest wait for a connection to a port of this machine.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The arguments of `pop serve`.
 #[derive(Debug, Args)]
@@ -60,11 +67,40 @@ impl ServeArgs {
 
 /// Runs `pop serve`.
 pub(crate) async fn run(args: ServeArgs, context: &Context) -> Result<(), Error> {
+    Box::pin(serve(args, context)).await.map_err(with_own_options)
+}
+
+/// Replaces the options of `pop start` in a hint, because `serve` lacks them.
+fn with_own_options(mut error: Error) -> Error {
+    error.hint = error.hint.map(|hint| {
+        hint.replace("--gateway-listen", "--port (for a public name, gateway_listen)")
+            .replace("--listen", "the variable POP_LISTEN, like POP_LISTEN=/ip4/0.0.0.0/tcp/41505")
+    });
+    error
+}
+
+/// Returns the origin for a bare port on which an application listens only with IPv6.
+fn ipv6_origin(text: &str) -> Option<String> {
+    let port: u16 = text.strip_prefix(':').unwrap_or(text).parse().ok()?;
+    let probe = |ip: IpAddr| TcpStream::connect_timeout(&SocketAddr::new(ip, port), PROBE_TIMEOUT);
+    let is_refused = probe(IpAddr::V4(Ipv4Addr::LOCALHOST))
+        .is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused);
+    (is_refused && probe(IpAddr::V6(Ipv6Addr::LOCALHOST)).is_ok()).then(|| format!("http://[::1]:{port}"))
+}
+
+async fn serve(args: ServeArgs, context: &Context) -> Result<(), Error> {
     if args.restarted {
         // Publishing again would undo what other commands have changed since the first start.
         return foreground::run(Job::Resume, context).await;
     }
-    let named = match args.to_request()? {
+    let mut request = args.to_request()?;
+    if let Request::Unnamed { target: Target::Application(origin), .. }
+    | Request::Named(Named { target: Some(Target::Application(origin)), .. }) = &mut request
+        && let Some(found) = ipv6_origin(args.second.as_deref().unwrap_or(&args.first))
+    {
+        *origin = found;
+    }
+    let named = match request {
         Request::Unnamed { target, port } => {
             return foreground::run(Job::Temporary { target, port }, context).await;
         }
@@ -108,7 +144,7 @@ fn path_kind(path: &Path) -> PathKind {
     match path.metadata() {
         Ok(found) if found.is_dir() => PathKind::Folder,
         Ok(_) => PathKind::File,
-        Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => PathKind::Forbidden,
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => PathKind::Forbidden,
         Err(_) => PathKind::Missing,
     }
 }

@@ -153,7 +153,7 @@ pub(crate) async fn run(command: SiteCommand, context: &Context) -> Result<(), E
     Ok(())
 }
 
-/// Deploys a folder like `site deploy` without options, so that the site keeps its protection. Prints no result.
+/// Deploys a folder like `site deploy --no-fallback`. The site keeps its protection. Prints no result.
 pub(crate) async fn deploy_folder(
     site: &str,
     folder: &Path,

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::observer::{CHECK_PATH, Observer};
 use super::publish::{self, Endpoint};
 use super::request::{Named, Target};
-use super::{report, settings};
+use super::{names, report, settings};
 use crate::context::Context;
 use crate::errors::commands_with_repo;
 use crate::logs::request_line;
@@ -91,7 +91,7 @@ async fn publish_and_follow(job: &Job, context: &Context) -> Result<(), Error> {
     let (endpoint, note) = match job {
         Job::Temporary { target, .. } => (
             publish::temporary_endpoint(&client, target).await?,
-            "everyone in this network can read it; Ctrl-C ends, and nothing is kept",
+            "everyone who can reach this machine can read it; Ctrl-C ends, and nothing is kept",
         ),
         Job::Publish(named) => (
             publish::add_name(&client, named, context).await?,
@@ -104,8 +104,12 @@ async fn publish_and_follow(job: &Job, context: &Context) -> Result<(), Error> {
             return Ok(());
         }
     };
-    if matches!(job, Job::Publish(_)) {
+    if let Job::Publish(named) = job {
         crate::restart::add_flag_at_restart("--restarted");
+        for other in names::list(&client).await?.iter().filter(|other| other.host != named.name) {
+            let warning = format!("the node also serves {}; `{}` removes it", other.host, other.removal);
+            print_warning(&commands_with_repo(&warning, &context.repo), context.output);
+        }
     }
     let checks = async {
         // A failed check is no reason to stop serving. It usually means that the node is stopping.

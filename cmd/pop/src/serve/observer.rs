@@ -9,7 +9,7 @@ use pop_rpc::{CertificateParams, CertificateState, Client, Error, ErrorCode, NoP
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
 
-use super::publish::{Endpoint, ip_of, other_members};
+use super::publish::{Endpoint, member_addresses};
 use super::request::Target;
 use super::verdict::{Answer, Cause, Certificate, Content, Facts, Problem, judge};
 use crate::client::POLL_INTERVAL;
@@ -126,7 +126,7 @@ impl<'a> Observer<'a> {
         let endpoint = self.endpoint;
         let port = endpoint.url.port_or_known_default().unwrap_or_default();
         let resolved = self.resolve(port).await;
-        let members = if self.is_local { None } else { self.member_addresses().await? };
+        let members = if self.is_local { None } else { member_addresses(self.client).await? };
         let is_member = members.iter().flatten().any(|ip| resolved.contains(ip));
         let answer = if resolved.is_empty() {
             Answer::NoConnection
@@ -160,18 +160,6 @@ impl<'a> Observer<'a> {
             Ok(Ok(found)) => found.map(|address| address.ip()).collect(),
             Ok(Err(_)) | Err(_) => Vec::new(),
         }
-    }
-
-    /// Returns the addresses of the connected members that have a gateway, or `None` if there is no such member.
-    async fn member_addresses(&self) -> Result<Option<Vec<IpAddr>>, Error> {
-        let mut members = other_members(self.client).await?;
-        members.retain(|member| member.gateway && member.connected);
-        if members.is_empty() {
-            return Ok(None);
-        }
-        let mut peers = self.client.peers(NoParams {}).await?;
-        peers.retain(|peer| members.iter().any(|member| member.peer_id == peer.peer_id));
-        Ok(Some(peers.iter().flat_map(|peer| &peer.addresses).filter_map(|text| ip_of(text)).collect()))
     }
 
     async fn certificate(&self) -> Result<Certificate, Error> {

@@ -9,7 +9,7 @@ use pop_rpc::{Client, ClusterJoinParams, Error, ErrorCode, NamedMember, NoParams
 use url::Url;
 
 use super::request::{Named, Target};
-use super::{config_file, settings};
+use super::{config_file, names, settings};
 use crate::client::finish;
 use crate::context::Context;
 use crate::output::print_warning;
@@ -58,18 +58,30 @@ impl Listeners {
 }
 
 /// Returns the IP address of a multiaddr, unless it is that of a relay.
-pub(super) fn ip_of(multiaddr: &str) -> Option<IpAddr> {
+fn ip_of(multiaddr: &str) -> Option<IpAddr> {
     multiaddr.split('/').nth(2).filter(|_| !multiaddr.contains("/p2p-circuit"))?.parse().ok()
 }
 
 /// Returns the other members of the node's cluster.
-pub(super) async fn other_members(client: &Client) -> Result<Vec<NamedMember>, Error> {
+async fn other_members(client: &Client) -> Result<Vec<NamedMember>, Error> {
     let cluster = client.cluster_with(NoParams {}).await?.options;
     let mut members = cluster.roster.filter(|_| cluster.removed.is_none()).unwrap_or_default();
     if let Pong::Own { peer_id, .. } = client.ping(PingParams::default()).await? {
         members.retain(|member| member.peer_id != peer_id);
     }
     Ok(members)
+}
+
+/// Returns the addresses of the connected members that have a gateway, or `None` if there is no such member.
+pub(super) async fn member_addresses(client: &Client) -> Result<Option<Vec<IpAddr>>, Error> {
+    let mut members = other_members(client).await?;
+    members.retain(|member| member.gateway && member.connected);
+    if members.is_empty() {
+        return Ok(None);
+    }
+    let mut peers = client.peers(NoParams {}).await?;
+    peers.retain(|peer| members.iter().any(|member| member.peer_id == peer.peer_id));
+    Ok(Some(peers.iter().flat_map(|peer| &peer.addresses).filter_map(|text| ip_of(text)).collect()))
 }
 
 /// Returns the endpoint of a temporary node, whose settings have the target.
@@ -88,20 +100,27 @@ pub(super) async fn temporary_endpoint(client: &Client, target: &Target) -> Resu
 /// Joins the cluster, adds the missing settings, and publishes the target under the name.
 pub(super) async fn add_name(client: &Client, named: &Named, context: &Context) -> Result<Endpoint, Error> {
     let replaced = find_replaced(client, named, context).await?;
-    if let Some(ticket) = &named.join {
-        join(client, ticket, context).await?;
-    }
     let current = client.config_show(NoParams {}).await?;
     let is_through_cluster = !named.is_local()
         && named.target.is_some()
         && !settings::has_https(&current)
-        && !other_members(client).await?.is_empty();
-    if !is_through_cluster {
-        let missing = settings::missing_for(named, &current)?;
-        config_file::apply(client, &missing, context).await?;
-        missing.iter().for_each(|(key, value)| context.output.note(&format!("set {key} = {value}")));
+        && (named.join.is_some() || !other_members(client).await?.is_empty());
+    let missing = if is_through_cluster { Vec::new() } else { settings::missing_for(named, &current)? };
+    if settings::opens_to_others(&missing) {
+        names::check_none_is_local(client).await?;
+    }
+    if let Some(ticket) = &named.join {
+        join(client, ticket, context).await?;
     }
     let name = &named.name;
+    if named.target.is_some() {
+        names::check_not_held(client, name).await?;
+    }
+    if is_through_cluster && let Some(servers) = member_addresses(client).await? {
+        names::check_not_served(client, name, &servers, &settings::text(&current, "acme_roots_file")).await?;
+    }
+    config_file::apply(client, &missing, context).await?;
+    missing.iter().for_each(|(key, value)| context.output.note(&format!("set {key} = {value}")));
     match &named.target {
         Some(Target::Folder(folder)) => deploy(client, name, folder, replaced, context).await?,
         Some(Target::Application(origin)) => {
@@ -121,7 +140,7 @@ pub(super) async fn add_name(client: &Client, named: &Named, context: &Context) 
     })
 }
 
-/// Returns the URL of a name. Warns if the owner's gateway serves it in another way than the name suggests.
+/// Returns the URL of a name. Notes if plain HTTP is not on its usual port.
 fn visitor_url(
     named: &Named,
     listeners: &Listeners,
@@ -134,10 +153,6 @@ fn visitor_url(
     let text = if is_through_cluster {
         format!("https://{name}/")
     } else if named.is_local() {
-        if listeners.network.is_some() {
-            let warning = format!("other machines reach this gateway, and can ask it for {name} too");
-            print_warning(&warning, context.output);
-        }
         format!("http://{name}:{}/", port(listeners.http.as_ref(), "gateway_listen")?)
     } else {
         let plain = port(listeners.http.as_ref(), "gateway_listen")?;
@@ -197,7 +212,7 @@ async fn find_replaced(client: &Client, named: &Named, context: &Context) -> Res
         }
         Some(Target::Folder(_)) => {
             let zones = client.zone_list(NoParams {}).await?;
-            // The deploy refuses the zone of another member.
+            // The zone of another member is refused later.
             if !zones.iter().any(|zone| zone.label == *name && zone.holders.is_empty()) {
                 return Ok(Replaced::Nothing);
             }

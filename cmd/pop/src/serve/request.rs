@@ -13,6 +13,9 @@ use crate::paths::{shell_quote, to_absolute};
 pub(super) const TEMPORARY_NAME: &str = "serve.localhost";
 /// The endings of names for which no authority issues certificates.
 const PRIVATE_ENDINGS: [&str; 3] = [".local", ".internal", ".home.arpa"];
+/// The endings of common files that are no top-level domains.
+const FILE_ENDINGS: [&str; 12] =
+    [".html", ".htm", ".css", ".js", ".json", ".php", ".txt", ".xml", ".pdf", ".png", ".jpg", ".svg"];
 
 /// The entry of the file system at a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,7 +93,9 @@ pub(super) fn parse(
             Ok(target) => return Ok(Request::Unnamed { target, port: None }),
             Err(error) => error,
         };
-        let is_path = first.contains('/') || kind_of(Path::new(first)) != PathKind::Missing;
+        let is_path = first.contains('/')
+            || FILE_ENDINGS.iter().any(|ending| first.to_lowercase().ends_with(ending))
+            || kind_of(Path::new(first)) != PathKind::Missing;
         return match parse_name(first) {
             Ok(name) if !is_path && name.ends_with(".localhost") => Err(usage(
                 format!("nothing to serve at {name}"),
@@ -106,6 +111,10 @@ pub(super) fn parse(
             (Ok(name), Ok(_)) => {
                 let hint = format!("run: pop serve {name} {}", shell_quote(Path::new(first)));
                 Err(usage("the name comes before the folder or application", hint))
+            }
+            (Err(_), Ok(_)) if second.parse::<u16>().is_ok() => {
+                let hint = format!("run: pop serve {} --port {second}", shell_quote(Path::new(first)));
+                Err(usage("the port for visitors needs --port", hint))
             }
             _ => Err(error),
         },
@@ -232,6 +241,8 @@ mod tests {
     fn a_mistake_is_named_with_the_next_step() {
         for (line, expected) in [
             ("dist", "there is no folder dist"),
+            ("about.html", "there is no folder about.html"),
+            ("./site 9000", "run: pop serve ./site --port 9000"),
             ("./3000", "there is no folder ./3000"),
             ("./example.org", "there is no folder ./example.org"),
             ("example.org/", "there is no folder example.org/"),

@@ -22,6 +22,18 @@ const PRIVATE: [(&str, &str); 4] =
     [("gateway_serve", "none"), ("peer_access", "members"), ("mdns", "off"), ("upnp", "off")];
 /// The further settings of a temporary node. A browser's open connections must not delay Ctrl-C.
 const TEMPORARY: [(&str, &str); 4] = [("listen", ""), ("nat", "off"), ("relay", "off"), ("drain", "1s")];
+/// The settings for HTTPS, which a temporary node does not use even if variables have them.
+const CERTIFICATES: [&str; 9] = [
+    "domains",
+    "acme_contact",
+    "acme_roots_file",
+    "acme_eab_id",
+    "acme_eab_key_file",
+    "tls_listen",
+    "https_redirect",
+    "tls_cert_file",
+    "tls_key_file",
+];
 /// The first of the ports that are tried for plain HTTP.
 const FIRST_PORT: u16 = 8080;
 /// The last of them.
@@ -41,6 +53,7 @@ pub(super) fn for_temporary_node(
         let port = port.unwrap_or_else(|| free_port(Some(target)));
         flags.push(("gateway_listen", SocketAddr::new(ANY, port).to_string()));
     }
+    flags.extend(CERTIFICATES.map(|key| (key, String::new())));
     flags.push(("default_host", TEMPORARY_NAME.to_owned()));
     let mut policies = ZonePolicies::default();
     let mut sites = String::new();
@@ -72,8 +85,13 @@ pub(super) fn for_new_repo(mut needed: Settings) -> Settings {
 /// Returns the settings that a node lacks to serve a name itself, in an order in which each step exposes nothing.
 ///
 /// # Errors
-/// HTTPS would make content public that only this machine can read.
+/// HTTPS would make content public that only this machine can read, or other machines could ask for a local name.
 pub(super) fn missing_for(named: &Named, current: &EffectiveConfig) -> Result<Settings, Error> {
+    if named.is_local() && is_reachable(current) {
+        let message = format!("other machines reach this node, and could read {} too", named.name);
+        let hint = "use another repo with --repo, whose gateway is only for this machine";
+        return Err(Error::new(ErrorCode::Refused, message).with_hint(hint));
+    }
     let mut missing = Settings::new();
     let gateway = address(current, "gateway_listen");
     let serves_cids = text(current, "gateway_serve") != "none";
@@ -115,6 +133,21 @@ pub(super) fn missing_for(named: &Named, current: &EffectiveConfig) -> Result<Se
     };
     missing.retain(|(key, _)| !is_overridden(key));
     Ok(missing)
+}
+
+/// Returns whether other machines can reach the gateway of a node, with plain HTTP or with HTTPS.
+fn is_reachable(current: &EffectiveConfig) -> bool {
+    let gateway = address(current, "gateway_listen");
+    let https = address(current, "tls_listen");
+    gateway.is_some_and(|gateway| !gateway.ip().is_loopback())
+        || (has_https(current) && !https.is_some_and(|https| https.ip().is_loopback()))
+}
+
+/// Returns whether these settings open a listener to other machines.
+pub(super) fn opens_to_others(missing: &Settings) -> bool {
+    missing
+        .iter()
+        .any(|(_, value)| value.parse::<SocketAddr>().is_ok_and(|listen| !listen.ip().is_loopback()))
 }
 
 /// Returns whether a node has certificates, or orders them.
@@ -221,6 +254,10 @@ mod tests {
             "gateway_serve=none gateway_listen=127.0.0.1:81"
         );
         assert_eq!(missing("a.localhost", true, "gateway_listen=127.0.0.1:1").unwrap(), "");
+        for file in ["gateway_listen=[::]:80", "gateway_listen=127.0.0.1:1 domains=a.org tls_listen=[::]:443"]
+        {
+            assert_eq!(missing("a.localhost", true, file), None, "{file}");
+        }
     }
 
     #[test]

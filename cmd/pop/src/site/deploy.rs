@@ -55,9 +55,9 @@ pub(crate) struct DeployArgs {
 }
 
 impl DeployArgs {
-    /// Returns the arguments of a deploy without options.
+    /// Returns the arguments of a deploy after which only the files of the directory are served.
     pub(super) fn new(site: String, directory: PathBuf) -> Self {
-        Self { site, directory, ..Self::default() }
+        Self { site, directory, no_fallback: true, ..Self::default() }
     }
 
     /// Sends the deploy to the daemon, and waits for it.

@@ -1,0 +1,86 @@
+//! The names that a node has already, and whether they allow another one.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use pop_node::internal::Visitor;
+use pop_rpc::{Client, Error, ErrorCode, NoParams};
+use tokio::net::lookup_host;
+use tokio::time::timeout;
+
+/// The longest wait for the cluster's response for a name that is not published yet.
+const VISIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A site, or a zone in the node's own settings.
+#[derive(Debug)]
+pub(super) struct Served {
+    pub(super) host: String,
+    /// The command that removes it.
+    pub(super) removal: String,
+}
+
+/// Returns the sites of a node and its own zones.
+pub(super) async fn list(client: &Client) -> Result<Vec<Served>, Error> {
+    let mut served = Vec::new();
+    for entry in client.site_list(NoParams {}).await? {
+        served.push(Served { removal: format!("pop site rm {}", entry.site), host: entry.site });
+    }
+    for entry in client.zone_list(NoParams {}).await? {
+        if entry.holders.is_empty() {
+            served.push(Served { removal: format!("pop zone rm {}", entry.label), host: entry.zone });
+        }
+    }
+    Ok(served)
+}
+
+/// Fails if the node has a name that is only for this machine.
+pub(super) async fn check_none_is_local(client: &Client) -> Result<(), Error> {
+    let served = list(client).await?;
+    let Some(Served { host, removal }) = served.iter().find(|entry| entry.host.ends_with(".localhost"))
+    else {
+        return Ok(());
+    };
+    let message = format!("a public name would let other machines read {host} too");
+    let hint = format!("run `{removal}` while the node runs, or use another repo with --repo");
+    Err(Error::new(ErrorCode::Refused, message).with_hint(hint))
+}
+
+/// Fails if another member has published a zone with this name.
+pub(super) async fn check_not_held(client: &Client, name: &str) -> Result<(), Error> {
+    let zones = client.zone_list(NoParams {}).await?;
+    match zones.iter().find(|zone| zone.label == name && !zone.holders.is_empty()) {
+        Some(zone) => Err(taken(name, &zone.holders.join(" and "))),
+        None => Ok(()),
+    }
+}
+
+/// Fails if one of the `servers` has content for a name that this node lacks. Members do not tell each other about the
+/// zones that only they serve, so it takes a visit to find one.
+pub(super) async fn check_not_served(
+    client: &Client,
+    name: &str,
+    servers: &[IpAddr],
+    roots_file: &str,
+) -> Result<(), Error> {
+    if list(client).await?.iter().any(|entry| entry.host == name) {
+        return Ok(());
+    }
+    let visit = async {
+        let mut addresses = lookup_host(format!("{name}:443")).await.ok()?;
+        let server = addresses.find(|address| servers.contains(&address.ip()))?;
+        let roots = tokio::fs::read(roots_file).await.unwrap_or_default();
+        let visitor = Visitor::new(&roots, None).ok()?;
+        let url = format!("https://{name}/");
+        let response = visitor.get(&url).await.ok()?;
+        (response.has_request_id && response.has_cache_status).then_some(server.ip())
+    };
+    match timeout(VISIT_TIMEOUT, Box::pin(visit)).await {
+        Ok(Some(server)) => Err(taken(name, &format!("the member at {server}"))),
+        Ok(None) | Err(_) => Ok(()),
+    }
+}
+
+fn taken(name: &str, member: &str) -> Error {
+    Error::new(ErrorCode::Refused, format!("the cluster serves {name} from {member}"))
+        .with_hint(format!("choose another name, or first run `pop zone rm {name}` there"))
+}

@@ -44,13 +44,17 @@ pub fn site_route(sites: &Sites, host: &str) -> Option<SiteRoute> {
 
 /// Returns the route of a site of the setting `sites`. Its requests wait for the first deploy, and for a watched directory.
 fn declared_route(sites: &Sites, host: &str) -> Option<Route> {
-    let (delays_requests, is_watched) = sites
+    let (delays_requests, is_watched, has_failed) = sites
         .0
         .folders
         .read()
         .served(host)
-        .map(|folder| (folder.delays_requests(), folder.source.is_watched))?;
+        .map(|folder| (folder.delays_requests(), folder.source.is_watched, folder.failure.is_some()))?;
     let route = match sites.current_under(host) {
+        _ if is_watched && has_failed => Route::to_refusal(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "the folder of this site is missing, is empty or cannot be deployed",
+        ),
         Some(current) if is_watched => Route::to_site(current.site).with_no_cache(),
         Some(current) => Route::to_site(current.site),
         None => Route::to_refusal(StatusCode::SERVICE_UNAVAILABLE, "this site could not be deployed"),

@@ -135,3 +135,22 @@ fn watching_deletes_no_version_that_it_has_not_made() {
         assert!(versions(&node) >= 4, "{first}");
     }
 }
+
+#[test]
+fn a_watched_site_is_refused_while_its_directory_is_missing_or_empty() {
+    let node = start("dist;watch");
+    assert_eq!(served(&node), 1);
+    for is_missing in [true, false] {
+        fs::remove_dir_all(node.file("dist")).unwrap();
+        if !is_missing {
+            fs::create_dir(node.file("dist")).unwrap();
+        }
+        let response = get(&node, "/");
+        assert_eq!(response.head.status, 503);
+        assert_eq!(response.head.header("cache-control"), Some("no-store"));
+        let text = response.text();
+        assert!(text.contains("folder of this site") && !text.contains("/dist"), "{text}");
+        build(&node, 2, &[]);
+        assert_eq!(served(&node), 2);
+    }
+}

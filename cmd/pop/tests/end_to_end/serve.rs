@@ -79,7 +79,7 @@ fn a_folder_shows_its_changes_and_leaves_nothing() {
     assert_eq!(serve.result["live"], true, "{}", serve.result);
     let page = get(&serve.result, "/");
     assert_eq!(page.text(), "first");
-    assert!(page.head.header("cache-control").unwrap().contains("max-age=0"));
+    assert!(page.head.header("cache-control").unwrap().contains("no-cache"));
     let cid = page.head.header("etag").unwrap().trim_matches('"');
     assert_eq!(get(&serve.result, &format!("/ipfs/{cid}?format=raw")).head.status, 404);
     write_page(&user, "the second");
@@ -130,7 +130,7 @@ fn a_name_on_a_running_node_can_become_a_site_and_loses_no_protection_or_option(
     fs::write(node.file("password"), "correct horse battery").unwrap();
     node.call(&["site", "deploy", "a.localhost", "my site", "--password-file", "password"]).unwrap();
     assert_eq!(node.call(&["serve", "a.localhost", "my site"]).unwrap()["status"], 401);
-    assert!(node.call(&["serve", "a.localhost", &origin]).unwrap_err().assert_code(6).contains("site rm"));
+    assert!(node.call(&["serve", "a.localhost", &origin]).unwrap_err().assert_code(6).contains("versions"));
 
     node.call(&["zone", "add", "b.localhost", "--origin", &origin, "--app", "--set-header", "X-Kept: 1"])
         .unwrap();

@@ -83,7 +83,10 @@ pub(crate) fn explain_permissions(error: Error, repo: &Path) -> Error {
     let user = rustix::process::geteuid().as_raw();
     let name = name_of(owner.uid());
     let path = shell_quote(repo);
-    let hint = if user != ROOT && user != owner.uid() {
+    let is_other_user = user != ROOT && user != owner.uid();
+    let hint = if is_other_user && is_service_repo(repo) {
+        format!("the repo belongs to the service's user {name}; run the command with sudo")
+    } else if is_other_user {
         format!(
             "the repo belongs to the user {name}; run the command with sudo, or take the repo over: `sudo chown -R {}: {path}`",
             name_of(user)

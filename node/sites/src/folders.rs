@@ -295,7 +295,10 @@ impl Sites {
             let current = self.load(&site).current();
             if let Some(current) = current {
                 // A member can declare the site too, and a site that has lost its password would come back public.
-                let may_remove = !is_in_cluster
+                // A start may only have been given no `--config`.
+                let has_started = self.0.folders.read().has_started;
+                let may_remove = has_started
+                    && !is_in_cluster
                     && row.is_some_and(|row| row.is_own && row.version == current.number)
                     && current.bundle.key.is_none()
                     && self.aliases_of(&site).is_empty()

@@ -99,6 +99,10 @@ pub(super) async fn temporary_endpoint(client: &Client, target: &Target) -> Resu
 
 /// Joins the cluster, adds the missing settings, and publishes the target under the name.
 pub(super) async fn add_name(client: &Client, named: &Named, context: &Context) -> Result<Endpoint, Error> {
+    if named.is_local() && !other_members(client).await?.is_empty() {
+        let message = format!("the other members of this node's cluster would serve {} too", named.name);
+        return Err(Error::new(ErrorCode::Refused, message).with_hint("use another repo with --repo"));
+    }
     let replaced = find_replaced(client, named, context).await?;
     let current = client.config_show(NoParams {}).await?;
     let is_through_cluster = !named.is_local()

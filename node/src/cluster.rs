@@ -95,7 +95,7 @@ pub(crate) async fn publish(node: &NodeState) -> Result<(), RecordError> {
         domain,
         http_port: config.gateway_listen.and_then(http_port),
         has_https: config.gateway_listen.is_some()
-            && (!config.domains.is_empty() || config.tls_cert_file.is_some())
+            && (pop_config::internal::orders_certificates(&config) || config.tls_cert_file.is_some())
             && config
                 .tls_listen
                 .is_none_or(|listen| listen.port() == dns::HTTPS_PORT && !listen.ip().is_loopback()),

@@ -35,7 +35,7 @@ impl Role {
         let config = node.settings.borrow().clone();
         let members = node.roster.members();
         let is_server = |member: &RosterEntry| {
-            !member.is_own && !member.relation.has_seed && member.profile.domain.is_some()
+            !member.is_own && !member.relation.has_seed && member.profile.is_web_server()
         };
         let has_gateway = config.gateway_listen.is_some();
         Self {

@@ -25,7 +25,7 @@ pub(crate) async fn run(command: CertificateCommand, context: &Context) -> Resul
     match command {
         CertificateCommand::List => {
             output.show(&client.certificate_list(NoParams {}).await?, |entries| match entries.as_slice() {
-                [] => "no certificates; set domains or tls_cert_file for HTTPS".to_owned(),
+                [] => "no certificates; set acme on, domains or tls_cert_file for HTTPS".to_owned(),
                 entries => {
                     let rows = entries.iter().map(|entry| (vec![entry.name.clone()], Some(entry)));
                     table_with_certificates(&["name"], rows)

@@ -1,12 +1,17 @@
-//! The check of `acme_directory`.
+//! Whether a node orders certificates, and the check of `acme_directory`.
 
-use crate::{Config, ConfigCheckError};
+use crate::{Config, ConfigCheckError, Toggle};
+
+/// Returns whether a node gets its certificates from an authority.
+pub fn orders_certificates(config: &Config) -> bool {
+    config.acme == Toggle::On || !config.domains.is_empty()
+}
 
 impl Config {
     /// Checks that an authority can be asked at `acme_directory`. It may be empty while no certificate is ordered.
     pub(super) fn check_acme_directory(&self) -> Result<(), ConfigCheckError> {
         let url = &self.acme_directory;
-        if is_https_url(url) || (url.is_empty() && self.domains.is_empty()) {
+        if is_https_url(url) || (url.is_empty() && !orders_certificates(self)) {
             return Ok(());
         }
         let why = format!(
@@ -20,9 +25,9 @@ impl Config {
 /// value, so the one with which the node runs prevents no restart.
 ///
 /// # Errors
-/// The value is no HTTPS URL, and it has changed, or `next` is the first to have `domains`.
+/// The value is no HTTPS URL, and it has changed, or `next` is the first to order certificates.
 pub fn check_new_acme_directory(running: &Config, next: &Config) -> Result<(), ConfigCheckError> {
-    let begins_orders = running.domains.is_empty() && !next.domains.is_empty();
+    let begins_orders = !orders_certificates(running) && orders_certificates(next);
     if begins_orders || next.acme_directory != running.acme_directory {
         next.check_acme_directory()?;
     }

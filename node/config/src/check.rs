@@ -9,7 +9,8 @@ use std::path::PathBuf;
 use pop_units::ConfiguredPrice;
 
 pub use self::files::check_new_files;
-use super::{ChainChoice, Config, FetchChoice, IpfsMode, PeerAccess, SETTINGS, SwitchChoice, Zone};
+use super::{ChainChoice, Config, FetchChoice, IpfsMode, PeerAccess, SETTINGS, SwitchChoice, Toggle, Zone};
+use crate::acme_directory::orders_certificates;
 use crate::repo::SystemGroup;
 
 /// An error for invalid or conflicting settings, or for a configured file that cannot be read.
@@ -114,8 +115,8 @@ impl Config {
             (&["access_log_format", "access_log_hosts"], self.access_log.is_some(), "access_log"),
             (
                 &["acme_directory", "acme_profile", "acme_eab_", "acme_storage"],
-                !self.domains.is_empty(),
-                "domains",
+                orders_certificates(self),
+                "domains or acme on",
             ),
             (
                 &["chain_token_file", "chain_confirmations"],
@@ -148,7 +149,7 @@ impl Config {
     /// Checks that all settings are set on which others depend.
     fn check_requirements(&self) -> Result<(), ConfigCheckError> {
         let gateway = self.gateway_listen.is_some();
-        let tls = !self.domains.is_empty() || self.tls_cert_file.is_some();
+        let has_own_certificate = !self.domains.is_empty() || self.tls_cert_file.is_some();
         let fetches = self.gateway_fetch != FetchChoice::Off;
         let needs_upstream = self.gateway_fetch == FetchChoice::Upstream;
         let pays = self.gateway_fetch == FetchChoice::Paid;
@@ -176,7 +177,7 @@ impl Config {
             (
                 self.interledger_listen.is_some_and(|address| !address.ip().is_loopback()),
                 "interledger_listen outside of loopback",
-                tls,
+                has_own_certificate,
                 "domains or tls_cert_file",
             ),
             (self.access_log.is_some(), "access_log", gateway, "gateway_listen"),
@@ -192,12 +193,6 @@ impl Config {
             // Any website that the operator visits can send requests to the gateway through the operator's browser.
             (pays, "gateway_fetch paid", self.max_spend_per_day.is_some(), "max_spend_per_day"),
             (fetches, "gateway_fetch", !self.gateway_fetch_for.is_empty(), "gateway_fetch_for"),
-            (self.tls_cert_file.is_some(), "tls_cert_file", self.tls_key_file.is_some(), "tls_key_file"),
-            (self.tls_key_file.is_some(), "tls_key_file", self.tls_cert_file.is_some(), "tls_cert_file"),
-            (self.tls_listen.is_some(), "tls_listen", tls, "domains or tls_cert_file"),
-            (self.https_redirect.is_some(), "https_redirect", tls, "domains or tls_cert_file"),
-            (self.acme_contact.is_some(), "acme_contact", !self.domains.is_empty(), "domains"),
-            (self.acme_roots_file.is_some(), "acme_roots_file", !self.domains.is_empty(), "domains"),
             (self.update_url.is_some(), "update_url", !self.update_key.is_empty(), "update_key"),
             (
                 self.rpc_browser_listen.is_some(),
@@ -212,10 +207,23 @@ impl Config {
                 "rpc_browser_listen",
             ),
         ];
-        match rows.into_iter().find(|(is_set, _, has, _)| *is_set && !*has) {
-            Some((_, key, _, needs)) => Err(ConfigCheckError::Needs { key, needs }),
-            None => Ok(()),
-        }
+        check_needs(&rows)?;
+        self.check_tls_requirements()
+    }
+
+    /// Checks the same for the settings of HTTPS.
+    fn check_tls_requirements(&self) -> Result<(), ConfigCheckError> {
+        let orders = orders_certificates(self);
+        let tls = orders || self.tls_cert_file.is_some();
+        check_needs(&[
+            (self.acme == Toggle::On, "acme on", self.gateway_listen.is_some(), "gateway_listen"),
+            (self.tls_cert_file.is_some(), "tls_cert_file", self.tls_key_file.is_some(), "tls_key_file"),
+            (self.tls_key_file.is_some(), "tls_key_file", self.tls_cert_file.is_some(), "tls_cert_file"),
+            (self.tls_listen.is_some(), "tls_listen", tls, "domains, acme on or tls_cert_file"),
+            (self.https_redirect.is_some(), "https_redirect", tls, "domains, acme on or tls_cert_file"),
+            (self.acme_contact.is_some(), "acme_contact", orders, "domains or acme on"),
+            (self.acme_roots_file.is_some(), "acme_roots_file", orders, "domains or acme on"),
+        ])
     }
 
     /// Checks that a price in another currency has exactly one exchange rate.
@@ -261,8 +269,9 @@ impl Config {
 
     /// Checks that no mutually exclusive settings are used together and that all listeners have different addresses.
     fn check_conflicts(&self) -> Result<(), ConfigCheckError> {
-        if !self.domains.is_empty() && self.tls_cert_file.is_some() {
-            return Err(ConfigCheckError::Excludes { key: "domains", other: "tls_cert_file" });
+        if orders_certificates(self) && self.tls_cert_file.is_some() {
+            let key = if self.domains.is_empty() { "acme" } else { "domains" };
+            return Err(ConfigCheckError::Excludes { key, other: "tls_cert_file" });
         }
         if self.chain != ChainChoice::Local && self.chain_listen.is_some() {
             return Err(ConfigCheckError::Needs { key: "chain_listen", needs: "chain local" });
@@ -318,7 +327,7 @@ impl Config {
     /// Checks that an external account is complete, and warns if the nodes of a cluster would each order a certificate.
     fn check_acme(&self) -> Result<(), ConfigCheckError> {
         let is_alone = self.identity_seed_file.is_some() && self.shared_cache == crate::SwitchChoice::Off;
-        if is_alone && !self.domains.is_empty() && self.acme_storage.is_none() {
+        if is_alone && orders_certificates(self) && self.acme_storage.is_none() {
             tracing::warn!(
                 "if other nodes of this cluster have the same domains, none may get a certificate: give them one folder as acme_storage"
             );
@@ -438,4 +447,12 @@ fn is_origin(origin: &str) -> bool {
             && !host.is_empty()
             && host.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || "-.:[]_".contains(c))
     })
+}
+
+/// Fails for the first row whose setting is set without what it needs. Each of the two names follows its condition.
+fn check_needs(rows: &[(bool, &'static str, bool, &'static str)]) -> Result<(), ConfigCheckError> {
+    match rows.iter().find(|(is_set, _, has, _)| *is_set && !*has) {
+        Some(&(_, key, _, needs)) => Err(ConfigCheckError::Needs { key, needs }),
+        None => Ok(()),
+    }
 }

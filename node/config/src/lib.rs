@@ -365,6 +365,8 @@ settings! {
     access_log_hosts: Toggle = "off" => LIVE;
     /// Domain names and IP addresses of this node, for which it obtains TLS certificates automatically.
     domains: Vec<String> = "" => LIVE;
+    /// Whether sites and zones get TLS certificates automatically even if domains is empty.
+    acme: Toggle = "off" => LIVE;
     /// ACME directory URL of the certificate authority.
     acme_directory: String = "https://acme-v02.api.letsencrypt.org/directory", "URL" => LIVE;
     /// Contact address for the certificate authority, like mailto:me@example.org.
@@ -381,7 +383,7 @@ settings! {
     acme_storage: Option<PathBuf> = "", "FOLDER" => LIVE;
     /// Sites and zones for which no certificate is ordered or reported as missing, like www.example.org or *.example.org.
     acme_exclude: Vec<String> = "", "NAMES" => LIVE;
-    /// Address for HTTPS; 0.0.0.0:443 when empty and domains or a certificate are set.
+    /// Address for HTTPS; 0.0.0.0:443 when empty and domains, acme or a certificate are set.
     tls_listen: Option<SocketAddr> = "" => LIVE;
     /// Public HTTPS port to which plain HTTP requests are redirected, usually 443; no redirect when empty.
     https_redirect: Option<NonZeroU16> = "" => LIVE;
@@ -536,7 +538,7 @@ pub mod internal {
 
     use crate::{Config, ConfigError, SettingInfo, document, source_file};
 
-    pub use crate::acme_directory::check_new_acme_directory;
+    pub use crate::acme_directory::{check_new_acme_directory, orders_certificates};
     pub use crate::check::check_new_files;
     pub use crate::file::unset_in_file;
     pub use crate::repo::restore_marker::RestoreMarker;

@@ -240,8 +240,9 @@ fn errors_for_conflicting_settings_name_both() {
         ),
         (&[gateway, ("gateway_fetch", "paid")], "gateway_fetch paid requires max_spend_per_day"),
         (&[gateway, ("tls_cert_file", existing_file)], "tls_cert_file requires tls_key_file"),
-        (&[gateway, ("tls_listen", "127.0.0.1:0")], "tls_listen requires domains or tls_cert_file"),
-        (&[gateway, ("https_redirect", "443")], "https_redirect requires domains or tls_cert_file"),
+        (&[gateway, ("tls_listen", "127.0.0.1:0")], "tls_listen requires domains, acme on or tls_cert_file"),
+        (&[gateway, ("https_redirect", "443")], "https_redirect requires domains, acme on or tls_cert_file"),
+        (&[("acme", "on")], "acme on requires gateway_listen"),
         (
             &[
                 gateway,

@@ -187,6 +187,8 @@ pub struct AcmeOptions {
     /// The sites and zones that need no certificate, so that none is ordered or reported as missing. `*.example.org` stands
     /// for all names below that one.
     pub excluded: Vec<String>,
+    /// Whether the gateway may lack domains of its own, so that only its sites and zones get certificates.
+    pub allows_no_domains: bool,
 }
 
 /// The credentials for external account binding (RFC 8555, section 7.3.4).

@@ -79,7 +79,7 @@ impl CertificatePeers for Peers {
             records.caught_up().await;
             let mut members = roster.members();
             members
-                .retain(|member| member.relation.has_seed || (is_common && member.profile.domain.is_some()));
+                .retain(|member| member.relation.has_seed || (is_common && member.profile.is_web_server()));
             let answers = roster
                 .call(members.iter().map(|member| member.peer).collect(), SERVICE, request, TIMEOUT)
                 .await;

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
+use pop_config::internal::orders_certificates;
 use pop_config::{AccessLogFormat, Config, FetchChoice, IpfsMode, Network, ServeChoice};
 use pop_gateway::GatewaySettings;
 use pop_gateway::settings::{
@@ -52,7 +53,7 @@ pub(crate) fn gateway_settings(config: &Config, repo: &Path) -> Option<GatewaySe
 pub(crate) fn needs_generation(key: &str) -> bool {
     let is_read_at_each_use = key == "gateway_fetch_spend";
     let prefixes =
-        ["gateway_", "upload_", "access_log", "tls_", "acme_", "domains", "https_redirect", "default_host"];
+        ["gateway_", "upload_", "access_log", "tls_", "acme", "domains", "https_redirect", "default_host"];
     !is_read_at_each_use && prefixes.iter().any(|prefix| key.starts_with(prefix))
 }
 
@@ -75,10 +76,10 @@ pub(crate) fn needs_restart(key: &str, before: &Config, next: &Config) -> bool {
         }
         "tls_listen" => overlap(https(before), https(next)),
         // Another authority or folder replaces all certificates, which a typing mistake must not do at once.
-        "acme_directory" | "acme_storage" if !before.domains.is_empty() => true,
+        "acme_directory" | "acme_storage" if orders_certificates(before) => true,
         "gateway_deny_file" => before.ipfs == IpfsMode::Share,
         "domains" => shares_certificates || before.rpc_browser_listen.is_some(),
-        _ => shares_certificates && (key.starts_with("tls_") || key.starts_with("acme_")),
+        _ => shares_certificates && (key.starts_with("tls_") || key.starts_with("acme")),
     }
 }
 
@@ -123,11 +124,11 @@ fn access_log_settings(config: &Config) -> Option<AccessLogSettings> {
     Some(AccessLogSettings { path: (to.as_os_str() != "-").then_some(to), format })
 }
 
-/// Returns the TLS settings, or `None` if neither certificate files nor domains are configured.
+/// Returns the TLS settings, or `None` if the node has no certificate files and orders none.
 fn tls_settings(config: &Config, repo: &Path) -> Option<TlsSettings> {
     let source = match (&config.tls_cert_file, &config.tls_key_file) {
         (Some(chain), Some(key)) => CertificateSource::Files { chain: chain.clone(), key: key.clone() },
-        (None, _) | (_, None) if config.domains.is_empty() => return None,
+        (None, _) | (_, None) if !orders_certificates(config) => return None,
         (None, _) | (_, None) => CertificateSource::Acme {
             domains: config.domains.clone(),
             directory: config.acme_directory.clone(),
@@ -145,6 +146,7 @@ pub(crate) fn acme_options(config: &Config) -> AcmeOptions {
     let mut options = AcmeOptions::default();
     options.profile.clone_from(&config.acme_profile);
     options.shared_storage.clone_from(&config.acme_storage);
+    options.allows_no_domains = orders_certificates(config);
     options.excluded.clone_from(&config.acme_exclude);
     let account = config.acme_eab_id.clone().zip(config.acme_eab_key_file.clone());
     options.external_account = account.map(|(id, file)| ExternalAccount::new(id, file));

@@ -165,7 +165,7 @@ fn visitor_url(
                 .output
                 .note(&format!("plain HTTP stays on port {plain}; gateway_listen moves it to port 80"));
         }
-        format!("https://{name}:{}/", port(listeners.https.as_ref(), "domains")?)
+        format!("https://{name}:{}/", port(listeners.https.as_ref(), "acme")?)
     };
     Url::parse(&text).map_err(|error| Error::of(ErrorCode::Usage, &error))
 }

@@ -54,6 +54,7 @@ pub(super) fn for_temporary_node(
         flags.push(("gateway_listen", SocketAddr::new(ANY, port).to_string()));
     }
     flags.extend(CERTIFICATES.map(|key| (key, String::new())));
+    flags.push(("acme", "off".to_owned()));
     flags.push(("default_host", TEMPORARY_NAME.to_owned()));
     let mut policies = ZonePolicies::default();
     let mut sites = String::new();
@@ -116,17 +117,21 @@ pub(super) fn missing_for(named: &Named, current: &EffectiveConfig) -> Result<Se
             return Err(Error::new(ErrorCode::Refused, message).with_hint(hint));
         }
         let https = chosen.unwrap_or(SocketAddr::new(ip, 443));
-        missing.push(("domains", named.name.clone()));
+        // The certificate of a site or a zone ends with it. A name in `domains` would be ordered for ever.
+        missing.push(match named.target {
+            Some(_) => ("acme", "on".to_owned()),
+            None => ("domains", named.name.clone()),
+        });
         missing.extend(chosen.is_none().then(|| ("tls_listen", https.to_string())));
         if text(current, "https_redirect").is_empty() && https.port() != 0 {
             missing.push(("https_redirect", https.port().to_string()));
         }
     } else if named.target.is_none()
-        && !domains.is_empty()
+        && text(current, "tls_cert_file").is_empty()
         && !domains.split(' ').any(|name| name == named.name)
     {
         // Sites and zones get their certificates without this.
-        missing.push(("domains", format!("{domains} {}", named.name)));
+        missing.push(("domains", format!("{domains} {}", named.name).trim_start().to_owned()));
     }
     let is_overridden = |key: &str| {
         current.0.get(key).is_some_and(|value| matches!(value.origin.as_str(), "flag" | "environment"))
@@ -152,7 +157,8 @@ pub(super) fn opens_to_others(missing: &Settings) -> bool {
 
 /// Returns whether a node has certificates, or orders them.
 pub(super) fn has_https(current: &EffectiveConfig) -> bool {
-    ["domains", "tls_cert_file"].iter().any(|key| !text(current, key).is_empty())
+    text(current, "acme") == "on"
+        || ["domains", "tls_cert_file"].iter().any(|key| !text(current, key).is_empty())
 }
 
 /// Returns the value of a setting, with spaces between the elements of a list.
@@ -219,20 +225,20 @@ mod tests {
 
     #[test]
     fn a_public_name_gets_only_what_is_missing_and_exposes_nothing_else() {
-        let https = "domains=a.org tls_listen=[::]:443 https_redirect=443";
+        let https = "acme=on tls_listen=[::]:443 https_redirect=443";
         let all = format!("gateway_serve=none gateway_listen=[::]:80 {https}");
         for (file, expected) in [
             ("", Some(all.as_str())),
             ("gateway_serve=full", Some(all.as_str())),
             ("gateway_listen=127.0.0.1:8080", None),
             ("gateway_listen=127.0.0.1:8080 gateway_serve=none", Some(https)),
-            ("gateway_listen=0.0.0.0:80", Some("domains=a.org tls_listen=0.0.0.0:443 https_redirect=443")),
+            ("gateway_listen=0.0.0.0:80", Some("acme=on tls_listen=0.0.0.0:443 https_redirect=443")),
             ("gateway_listen=0.0.0.0:80 domains=b.org", Some("")),
             ("gateway_listen=0.0.0.0:80 tls_cert_file=chain.pem", Some("")),
-            ("!gateway_listen=127.0.0.1:1 !tls_listen=127.0.0.1:2", Some("domains=a.org https_redirect=2")),
+            ("!gateway_listen=127.0.0.1:1 !tls_listen=127.0.0.1:2", Some("acme=on https_redirect=2")),
             (
                 "!gateway_serve=full !https_redirect=",
-                Some("gateway_listen=[::]:80 domains=a.org tls_listen=[::]:443"),
+                Some("gateway_listen=[::]:80 acme=on tls_listen=[::]:443"),
             ),
         ] {
             assert_eq!(missing("a.org", true, file).as_deref(), expected, "{file}");
@@ -241,8 +247,8 @@ mod tests {
 
     #[test]
     fn a_server_adds_its_name_to_the_domains_once() {
-        for (domains, expected) in [("b.org", "domains=b.org a.org"), ("a.org", "")] {
-            let file = format!("gateway_listen=[::]:80 domains={domains}");
+        for (domains, expected) in [("b.org", "domains=b.org a.org"), ("a.org", ""), ("", "domains=a.org")] {
+            let file = format!("gateway_listen=[::]:80 acme=on domains={domains}");
             assert_eq!(missing("a.org", false, &file).unwrap(), expected);
         }
     }

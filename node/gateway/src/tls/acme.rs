@@ -243,8 +243,8 @@ impl AcmeRenewal {
     }
 
     fn needs_certificate(&self) -> bool {
-        self.current.as_ref().is_none_or(|current| SystemTime::now() >= current.renewal_time())
-            || self.shared.is_exposed()
+        let is_due = self.current.as_ref().is_none_or(|current| SystemTime::now() >= current.renewal_time());
+        !self.config.domains.is_empty() && (is_due || self.shared.is_exposed())
     }
 
     fn next_order(&self) -> SystemTime {
@@ -429,7 +429,9 @@ impl AcmeRenewal {
     }
 
     fn covers_all_names(&self, certificate: &Certificate) -> bool {
-        self.config.domains.iter().all(|domain| certificate.names.contains(domain))
+        // A gateway without names would otherwise show the certificate of some site to every scanner.
+        !self.config.domains.is_empty()
+            && self.config.domains.iter().all(|domain| certificate.names.contains(domain))
     }
 }
 

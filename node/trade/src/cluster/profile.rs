@@ -36,6 +36,11 @@ pub struct MemberProfile {
 }
 
 impl MemberProfile {
+    /// Returns whether the member has a public name or serves HTTPS, so that it can need the certificates of the cluster.
+    pub const fn is_web_server(&self) -> bool {
+        self.domain.is_some() || self.has_https
+    }
+
     /// Reads the value of a record, whose texts are cleaned.
     pub(super) fn parse(value: &[u8]) -> Option<Self> {
         let profile: Self = serde_json::from_slice(value).ok()?;

@@ -37,7 +37,7 @@ const PUBLIC_AUTHORITIES: [&str; 8] = [
 /// The configuration of an ACME certificate.
 #[derive(Debug, Clone)]
 pub(crate) struct AcmeConfig {
-    /// The DNS names in lower case and the IP addresses, without duplicates.
+    /// The DNS names in lower case and the IP addresses, without duplicates. Empty for a gateway without names of its own.
     pub(super) domains: Vec<String>,
     /// The URL of the authority's directory.
     pub(super) directory: String,
@@ -63,8 +63,9 @@ impl AcmeConfig {
         roots: Option<&Path>,
         options: &AcmeOptions,
     ) -> Result<Self, TlsError> {
+        let has_only_hosts = domains.is_empty() && options.allows_no_domains;
         let config = Self {
-            domains: certifiable_names(domains)?,
+            domains: if has_only_hosts { Vec::new() } else { certifiable_names(domains)? },
             directory: directory.to_owned(),
             contact: contact.map(str::to_owned),
             roots: roots.map(Path::to_owned),

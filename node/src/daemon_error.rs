@@ -215,7 +215,7 @@ impl DaemonError {
             Self::NoRegion => "set at least one, like --regions Global",
             Self::Money(error) => money_hint(error),
             Self::Listen { source, .. } if source.kind() == std::io::ErrorKind::AddrInUse => {
-                "another program uses this port; choose another one with --listen"
+                "another program uses this port; choose another one with --listen, or like POP_LISTEN=/ip4/0.0.0.0/tcp/41506"
             }
             Self::Listen { address, .. } if is_ipv6(address) => {
                 "IPv6 may be disabled on this machine; leave the address out of --listen"
@@ -226,7 +226,7 @@ impl DaemonError {
             Self::Rpc(_) => "check the repository's permissions and --rpc-listen",
             Self::Dashboard(_) => "choose another address with --dashboard-listen",
             Self::Admin(_) => "choose another address with --admin-listen",
-            Self::Gateway(_) => "check --gateway-listen and the other settings of the gateway",
+            Self::Gateway(_) => "check gateway_listen and the other settings of the gateway",
             Self::Connector(ConnectorError::Address(_)) => "write --address like test.example.bob",
             Self::Connector(ConnectorError::Postgres(error)) => postgres_hint(error),
             Self::Connector(_) | Self::Names(_) => "check the directory `state` of the repo",

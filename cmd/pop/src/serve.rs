@@ -67,16 +67,7 @@ impl ServeArgs {
 
 /// Runs `pop serve`.
 pub(crate) async fn run(args: ServeArgs, context: &Context) -> Result<(), Error> {
-    Box::pin(serve(args, context)).await.map_err(with_own_options)
-}
-
-/// Replaces the options of `pop start` in a hint, because `serve` lacks them.
-fn with_own_options(mut error: Error) -> Error {
-    error.hint = error.hint.map(|hint| {
-        hint.replace("--gateway-listen", "--port (for a public name, gateway_listen)")
-            .replace("--listen", "the variable POP_LISTEN, like POP_LISTEN=/ip4/0.0.0.0/tcp/41505")
-    });
-    error
+    Box::pin(serve(args, context)).await
 }
 
 /// Returns the origin for a bare port on which an application listens only with IPv6.

@@ -118,6 +118,9 @@ pub struct SiteDeployOptions {
     /// The text of a `netlify.toml`, which is used instead of the one in the directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub netlify_toml: Option<String>,
+    /// Whether the deploy neither waits for the site's certificate, nor warns of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skip_certificate: Option<bool>,
 }
 
 /// Further options of a rollback.

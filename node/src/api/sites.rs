@@ -28,7 +28,11 @@ impl NodeState {
             self.free_site_name(&pop_sites::preview_host(&site, name)?)?;
         }
         let is_local = matches!(source, DeploySource::Directory(..));
+        let skips_certificate = options.skip_certificate == Some(true);
         let change = self.sites.deploy_with(&site, source, no_fallback, options, progress).await?;
+        if skips_certificate {
+            return Ok(self.with_site_url(change));
+        }
         Ok(self.after_deploy(change, is_local).await)
     }
 

@@ -105,16 +105,15 @@ impl<'a> Observer<'a> {
     async fn check(&mut self) -> Result<Outcome, Error> {
         let mut facts = self.observe().await?;
         match judge(&facts).map(|problem| problem.cause) {
-            Some(Cause::NoCertificate) if self.may_order_again => {
+            // By itself, the node finds a new name only after a moment. Authorities limit failed orders, so this is done once.
+            Some(Cause::Ordering | Cause::NoCertificate) if self.may_order_again => {
                 self.may_order_again = false;
                 let mut params = CertificateParams::default();
                 params.name = self.host.to_owned();
-                // The next observation has the result.
-                let _ = self.client.certificate_retry(params).await;
+                // The order goes on without this call, and the observations have its result.
+                let _ = timeout(PROGRESS_DELAY, self.client.certificate_retry(params)).await;
                 facts = self.observe().await?;
             }
-            // Authorities limit failed orders, so a new failure is not repeated.
-            Some(Cause::Ordering) => self.may_order_again = false,
             Some(Cause::NoRecord | Cause::LeadsElsewhere | Cause::PortClosed) => self.may_order_again = true,
             Some(_) | None => {}
         }

@@ -186,6 +186,8 @@ async fn join(client: &Client, ticket: &str, context: &Context) -> Result<(), Er
             context.output.note(&format!("joined the cluster as {}", joined.member));
             Ok(())
         }
+        // The same command runs again after each reboot, also while the server is unreachable.
+        Err(Error { code: ErrorCode::TimedOut, .. }) if was_member => Ok(()),
         Err(error) if was_member => Err(error
             .with_hint("this node is in a cluster already; to publish through that one, leave out --join")),
         Err(error) => Err(error),
@@ -260,9 +262,7 @@ async fn deploy(
         }
     }
     let change = deployed?;
-    // The verdict tells what the certificate lacks.
-    let warnings = change.warnings.into_iter().filter(|warning| !warning.starts_with("the certificate for "));
-    for warning in warnings.chain(unconfirmed_warning(&change.missing)) {
+    for warning in change.warnings.into_iter().chain(unconfirmed_warning(&change.missing)) {
         print_warning(&warning, context.output);
     }
     Ok(())

@@ -52,12 +52,15 @@ pub(crate) struct DeployArgs {
     /// Make the site public: stop requiring signed URLs or a password
     #[arg(long, visible_alias = "no-password", conflicts_with = "signed")]
     no_signed: bool,
+    /// Whether the caller follows the certificate itself.
+    #[arg(skip)]
+    skips_certificate: bool,
 }
 
 impl DeployArgs {
-    /// Returns the arguments of a deploy after which only the files of the directory are served.
+    /// Returns the arguments of a deploy for `serve`, after which only the files of the directory are served.
     pub(super) fn new(site: String, directory: PathBuf) -> Self {
-        Self { site, directory, no_fallback: true, ..Self::default() }
+        Self { site, directory, no_fallback: true, skips_certificate: true, ..Self::default() }
     }
 
     /// Sends the deploy to the daemon, and waits for it.
@@ -67,6 +70,7 @@ impl DeployArgs {
         (options.preview, options.expires) = (self.preview, self.expires);
         (options.strict, options.skip_invalid) =
             (self.strict.then_some(true), self.skip_invalid.then_some(true));
+        options.skip_certificate = self.skips_certificate.then_some(true);
         options.signed = (signed || no_signed).then_some(signed);
         if signed {
             // This also fails for a daemon that would ignore the option.

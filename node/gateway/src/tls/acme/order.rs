@@ -19,8 +19,10 @@ use super::client::AuthorityClient;
 use super::config::AcmeConfig;
 use super::renewal_time::Backoff;
 
-/// The policy for polling the validation of challenges and the issued certificate.
-const POLL_POLICY: RetryPolicy = RetryPolicy::new().timeout(Duration::from_secs(120));
+/// The policy for polling the validation of challenges and the issued certificate. The first visitor waits for both. The
+/// delay doubles after each poll.
+const POLL_POLICY: RetryPolicy =
+    RetryPolicy::new().initial_delay(Duration::from_millis(100)).timeout(Duration::from_secs(120));
 /// The profile that Let's Encrypt requires for IP addresses.
 const ADDRESS_PROFILE: &str = "shortlived";
 

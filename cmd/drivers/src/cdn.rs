@@ -3,7 +3,6 @@
 //! Each scenario builds its own network of namespaces, which has no way out.
 
 mod faults;
-mod internet;
 mod members;
 mod network;
 mod speed;

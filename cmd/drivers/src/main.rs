@@ -33,6 +33,7 @@ mod filecoin;
 mod files;
 mod flags;
 mod go_search;
+mod internet;
 mod ipfs;
 mod kubo;
 mod load;

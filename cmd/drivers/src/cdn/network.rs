@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use pop_testkit::{Nat, wait_for};
 use pop_units::ByteCount;
 
-use super::internet::{self, ACME_PORT};
+use crate::internet::{self, ACME_PORT};
 use crate::machine::{Machine, MachineLab, MachineNode, TIMEOUT};
 use crate::program::TerminateOnDrop;
 

@@ -5,9 +5,9 @@ use std::fs;
 use anyhow::{Context, Result, ensure};
 use pop_testkit::wait_for;
 
-use super::internet;
 use super::network::{CDN_NAME, CdnNetwork, ORIGIN_PORT, SITE};
 use crate::files;
+use crate::internet;
 use crate::machine::TIMEOUT;
 use crate::program::TerminateOnDrop;
 use crate::table::{MeasurementRow, RowLimit, measure_pairs, to_mib};

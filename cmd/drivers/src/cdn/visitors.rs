@@ -5,9 +5,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use pop_testkit::wait_for;
 
-use super::internet::ACME_PORT;
 use super::network::{CdnNetwork, SITE};
 use crate::files;
+use crate::internet::ACME_PORT;
 use crate::machine::TIMEOUT;
 use crate::program::TerminateOnDrop;
 use crate::table::{MeasurementRow, RowLimit, to_f64};

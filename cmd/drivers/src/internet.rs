@@ -1,4 +1,4 @@
-//! The services around the CDN: the name server of the parent zone, resolvers, a certificate authority, and locations.
+//! The services around public servers: the name server of the parent zone, resolvers, a certificate authority, and locations.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +11,7 @@ use crate::machine::Machine;
 use crate::program::{self, TerminateOnDrop};
 
 /// The port of pebble's ACME server. The next one is that of its management interface.
-pub(super) const ACME_PORT: u16 = 14000;
+pub(crate) const ACME_PORT: u16 = 14000;
 
 /// Writes `geo.mmdb`. Its arguments are pairs of an address and a country.
 const WRITE_GEO_FILE: &str = "
@@ -23,7 +23,7 @@ writer.to_db_file('geo.mmdb')
 ";
 
 /// Writes `geo.mmdb` with the countries of machines.
-pub(super) fn write_geo_file(folder: &Path, countries: &[(&Machine, &str)]) -> Result<()> {
+pub(crate) fn write_geo_file(folder: &Path, countries: &[(&Machine, &str)]) -> Result<()> {
     let mut command = Command::new("python3");
     command.args(["-c", WRITE_GEO_FILE]).current_dir(folder);
     for (machine, country) in countries {
@@ -33,7 +33,7 @@ pub(super) fn write_geo_file(folder: &Path, countries: &[(&Machine, &str)]) -> R
 }
 
 /// Starts gdnsd for `example.org`. Its files are in the folder `gdnsd-PORT`.
-pub(super) fn start_gdnsd(
+pub(crate) fn start_gdnsd(
     machine: &Machine,
     folder: &Path,
     port: u16,
@@ -53,14 +53,14 @@ pub(super) fn start_gdnsd(
 }
 
 /// Adds lines to the zone of the gdnsd on port 53.
-pub(super) fn add_records(machine: &Machine, folder: &Path, records: &str) -> Result<()> {
+pub(crate) fn add_records(machine: &Machine, folder: &Path, records: &str) -> Result<()> {
     let path = folder.join("gdnsd-53/zones/example.org");
     fs::write(&path, fs::read_to_string(&path)? + records + "\n")?;
     machine.run("gdnsdctl -c gdnsd-53 reload-zones").map(drop)
 }
 
 /// Starts unbound, which sends client subnets and varies the case of names, as public resolvers do.
-pub(super) fn start_unbound(machine: &Machine, folder: &Path, parent: &Machine) -> Result<TerminateOnDrop> {
+pub(crate) fn start_unbound(machine: &Machine, folder: &Path, parent: &Machine) -> Result<TerminateOnDrop> {
     let settings = format!(
         "server:\n interface: {}\n access-control: 11.0.0.0/8 allow\n do-ip6: no\n username: \"\"\n chroot: \"\"\n \
          directory: \"\"\n pidfile: \"\"\n use-syslog: no\n log-servfail: yes\n use-caps-for-id: yes\n \
@@ -76,7 +76,7 @@ pub(super) fn start_unbound(machine: &Machine, folder: &Path, parent: &Machine) 
 
 /// Starts pebble. Writes the certificate of its server to `pebble.pem`, its root to `root.pem`, and its intermediate
 /// certificate to `cert.pem`.
-pub(super) fn start_pebble(machine: &Machine, folder: &Path, resolver: &Machine) -> Result<TerminateOnDrop> {
+pub(crate) fn start_pebble(machine: &Machine, folder: &Path, resolver: &Machine) -> Result<TerminateOnDrop> {
     let (address, management) = (machine.address(), ACME_PORT + 1);
     let certified = rcgen::generate_simple_self_signed([address.to_string()])?;
     fs::write(folder.join("pebble.pem"), certified.cert.pem())?;

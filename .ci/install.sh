@@ -35,6 +35,11 @@ can_emulate_networks() {
     [ "$(id -u)" -eq 0 ] && [ -e /dev/net/tun ] && type ip nft miniupnpd >/dev/null 2>&1 && unshare --net true
 }
 
+can_emulate_servers() {
+    [ "$(id -u)" -eq 0 ] && [ -e /dev/net/tun ] && unshare --net true &&
+        need ip=iproute2 nft=nftables dnsmasq=dnsmasq-base pebble=pebble
+}
+
 can_inject_faults() {
     [ "$(id -u)" -eq 0 ] && need faketime=faketime mount=mount && unshare --mount true
 }

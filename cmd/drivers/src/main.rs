@@ -41,6 +41,7 @@ mod machine;
 mod market;
 mod program;
 mod raw_http;
+mod serve;
 mod soak;
 mod store_contents;
 mod table;
@@ -150,6 +151,9 @@ usage: cargo drivers COMMAND
   proxy-search      send random exchanges to an origin directly and through zones, and compare them; needs Go 1.25
       [--seed 1] [--exchanges 100000] [--duration TIME] [--replay CASE] [--jobs 16] [--timeout 30s]
       [--pop PATH] [--dir DIR]
+  serve             get from an empty home to HTTPS with `pop serve`, and compare the time with Caddy's; needs root and
+                    `apt-get install caddy curl dnsmasq-base iproute2 nftables pebble python3`
+      [--only mistakes,reboot,home,servers,speed] [--repeat 5] [--out target/serve] [--pop PATH] [--dir DIR] [--json]
   soak              run a cluster with a zone, a site, paid transfers and evictions, and kill and restart its nodes in
                     turn; --memory-limit puts each node into a cgroup of its own, which usually needs root
       [--minutes 30] [--kill-seconds 60] [--pace 1] [--warm-up-seconds 180] [--no-restarts] [--memory-limit SIZE]
@@ -186,6 +190,7 @@ fn main() -> ExitCode {
         ["ipfs", flags @ ..] => ipfs::run(flags),
         ["load", flags @ ..] => load::run(flags),
         ["proxy-search", flags @ ..] => go_search::run("proxy_search", flags),
+        ["serve", flags @ ..] => serve::run(flags),
         ["soak", flags @ ..] => soak::run(flags),
         ["websites", flags @ ..] => websites::run(flags),
         _ => {

@@ -162,6 +162,7 @@ pub mod internal {
         Generations, OtherRequests, begin_hand_over, bind_next, cancel_hand_over, hand_over,
     };
     pub use crate::tail::Tail;
+    pub use crate::tls::seed_tls_in_background;
     pub use crate::tls::sharing::{CertificatePeers, CertificateSharing};
     pub use crate::tls::status::{certificate_sharing, check_replacement, hold_orders};
 }

@@ -43,6 +43,13 @@ pub(crate) fn check(source: &CertificateSource, options: &AcmeOptions) -> Result
     }
 }
 
+/// Seeds the random numbers of TLS in the background. Their first use takes up to a tenth of a second, which a start can spend
+/// on other work.
+pub fn seed_tls_in_background() {
+    // The first handshake reports a failure.
+    drop(tokio::task::spawn_blocking(|| crypto_provider().secure_random.fill(&mut [0]).is_ok()));
+}
+
 /// An acceptor for TLS handshakes. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Acceptor {

@@ -33,6 +33,9 @@ async fn run_with_signals(
     mut ready: Option<oneshot::Sender<Ready>>,
     sockets: KeptSockets,
 ) -> Result<Stopped, DaemonError> {
+    if pop_config::internal::orders_certificates(&config) || config.tls_cert_file.is_some() {
+        pop_gateway::internal::seed_tls_in_background();
+    }
     let stop = watch::Sender::new(None);
     let signals = Signals::new().map_err(DaemonError::Signals)?;
     let mut signalled = JoinSet::new();

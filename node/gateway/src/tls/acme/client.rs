@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use http::StatusCode;
 use http::header::RETRY_AFTER;
-use http_body_util::Limited;
+use http::{HeaderValue, Method, StatusCode};
+use http_body_util::{Empty, Limited};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -23,6 +23,8 @@ use super::renewal_time::MAX_PAUSE;
 const MAX_RESPONSE: usize = 1 << 20;
 /// The timeout for one request to the authority.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// The header with the nonce for the next request (RFC 8555, section 6.5.1).
+const REPLAY_NONCE: &str = "replay-nonce";
 
 /// An HTTP client with a timeout and a limit on the size of responses. Clones share their state.
 #[derive(Clone)]
@@ -30,6 +32,8 @@ pub(super) struct AuthorityClient {
     client: Client<HttpsConnector<HttpConnector>, BodyWrapper<Bytes>>,
     /// The `Retry-After` of the last response that reported a rate limit or an overload.
     pause: Arc<Mutex<Option<Duration>>>,
+    /// The nonce of the last response, until the next request. The library drops it between the account and the order.
+    nonce: Arc<Mutex<Option<HeaderValue>>>,
 }
 
 impl AuthorityClient {
@@ -41,9 +45,17 @@ impl AuthorityClient {
             .map_err(std::io::Error::other)?
             .with_root_certificates(roots.unwrap_or_else(|| TrustedAuthorities::load().into_store()))
             .with_no_client_auth();
+        let mut tcp = HttpConnector::new();
+        tcp.enforce_http(false);
+        // The body of a request would otherwise wait a round trip behind its head.
+        tcp.set_nodelay(true);
         let connector = HttpsConnectorBuilder::new().with_tls_config(tls);
-        let connector = connector.https_only().enable_http1().enable_http2().build();
-        Ok(Self { client: Client::builder(TokioExecutor::new()).build(connector), pause: Arc::default() })
+        let connector = connector.https_only().enable_http1().enable_http2().wrap_connector(tcp);
+        Ok(Self {
+            client: Client::builder(TokioExecutor::new()).build(connector),
+            pause: Arc::default(),
+            nonce: Arc::default(),
+        })
     }
 
     /// Returns how long the authority has asked this client to stay away, which the errors of the library do not say.
@@ -56,11 +68,21 @@ type ResponseFuture = Pin<Box<dyn Future<Output = Result<BytesResponse, instant_
 
 impl HttpClient for AuthorityClient {
     fn request(&self, request: http::Request<BodyWrapper<Bytes>>) -> ResponseFuture {
-        let (response, pause) = (self.client.request(request), Arc::clone(&self.pause));
+        let unused = self.nonce.lock().unwrap_or_else(PoisonError::into_inner).take();
+        // ACME uses this method only to get a nonce.
+        if let Some(nonce) = unused.filter(|_| request.method() == Method::HEAD) {
+            let mut response = http::Response::new(Empty::<Bytes>::new());
+            response.headers_mut().insert(REPLAY_NONCE, nonce);
+            return Box::pin(std::future::ready(Ok(BytesResponse::from(response))));
+        }
+        let response = self.client.request(request);
+        let Self { pause, nonce, .. } = self.clone();
         Box::pin(async move {
             let response = tokio::time::timeout(REQUEST_TIMEOUT, response).await;
             let response = response.map_err(|error| instant_acme::Error::Other(Box::new(error)))?;
             let mut response = response.map_err(|error| instant_acme::Error::Other(Box::new(error)))?;
+            *nonce.lock().unwrap_or_else(PoisonError::into_inner) =
+                response.headers().get(REPLAY_NONCE).cloned();
             if let Some(delay) = retry_after(response.headers()) {
                 // The library panics on a time that is too large for the clock.
                 response.headers_mut().insert(RETRY_AFTER, delay.as_secs().into());

@@ -22,7 +22,7 @@ use super::renewal_time::Backoff;
 /// The policy for polling the validation of challenges and the issued certificate. The first visitor waits for both. The
 /// delay doubles after each poll.
 const POLL_POLICY: RetryPolicy =
-    RetryPolicy::new().initial_delay(Duration::from_millis(100)).timeout(Duration::from_secs(120));
+    RetryPolicy::new().initial_delay(Duration::from_millis(25)).timeout(Duration::from_secs(120));
 /// The profile that Let's Encrypt requires for IP addresses.
 const ADDRESS_PROFILE: &str = "shortlived";
 

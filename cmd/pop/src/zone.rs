@@ -336,6 +336,8 @@ async fn change_zones<T>(
     }
     // The other settings may be consistent only with the flags of the daemon.
     let mut config = Config::default();
+    // Without a listener, the check would log that the zones have no effect.
+    config.gateway_listen = loaded.gateway_listen;
     config.zones = loaded.zones;
     config.zone_policy = loaded.zone_policy;
     let before = config.clone();

@@ -65,6 +65,11 @@ impl<'a> Observer<'a> {
     pub(super) async fn new(client: &'a Client, endpoint: &'a Endpoint) -> Result<Self, Error> {
         let host = endpoint.url.host_str().unwrap_or_default();
         let is_local = host == "localhost" || host.ends_with(".localhost");
+        let has_failed = matches!(find_certificate(client, endpoint).await?, Certificate::Failed(_));
+        if endpoint.has_own_certificate() && !has_failed {
+            // By itself, the node finds a new name only after a moment.
+            request_order(client, host).await;
+        }
         let roots = match &endpoint.roots {
             // The file may be readable only for the node. The check then names the unknown issuer.
             Some(path) => tokio::fs::read(path).await.unwrap_or_default(),
@@ -72,7 +77,15 @@ impl<'a> Observer<'a> {
         };
         let visitor = Visitor::new(&roots, is_local.then_some(host))
             .map_err(|reason| Error::new(ErrorCode::Internal, reason))?;
-        Ok(Self { client, endpoint, host, is_local, visitor, began: Instant::now(), may_order_again: true })
+        Ok(Self {
+            client,
+            endpoint,
+            host,
+            is_local,
+            visitor,
+            began: Instant::now(),
+            may_order_again: has_failed,
+        })
     }
 
     /// Checks until the name is live, or until a cause has outlasted its grace.
@@ -105,13 +118,10 @@ impl<'a> Observer<'a> {
     async fn check(&mut self) -> Result<Outcome, Error> {
         let mut facts = self.observe().await?;
         match judge(&facts).map(|problem| problem.cause) {
-            // By itself, the node finds a new name only after a moment. Authorities limit failed orders, so this is done once.
             Some(Cause::Ordering | Cause::NoCertificate) if self.may_order_again => {
+                // Authorities limit failed orders, so a new failure is not repeated.
                 self.may_order_again = false;
-                let mut params = CertificateParams::default();
-                params.name = self.host.to_owned();
-                // The order goes on without this call, and the observations have its result.
-                let _ = timeout(PROGRESS_DELAY, self.client.certificate_retry(params)).await;
+                request_order(self.client, self.host).await;
                 facts = self.observe().await?;
             }
             Some(Cause::NoRecord | Cause::LeadsElsewhere | Cause::PortClosed) => self.may_order_again = true,
@@ -146,7 +156,7 @@ impl<'a> Observer<'a> {
             has_server,
             expected: own.chain(members.into_iter().flatten()).collect(),
             resolved,
-            certificate: self.certificate().await?,
+            certificate: find_certificate(self.client, endpoint).await?,
             answer,
         })
     }
@@ -159,24 +169,6 @@ impl<'a> Observer<'a> {
             Ok(Ok(found)) => found.map(|address| address.ip()).collect(),
             Ok(Err(_)) | Err(_) => Vec::new(),
         }
-    }
-
-    async fn certificate(&self) -> Result<Certificate, Error> {
-        if self.endpoint.is_through_cluster || self.endpoint.url.scheme() != "https" {
-            return Ok(Certificate::Settled);
-        }
-        let entries = self.client.certificate_list(NoParams {}).await?;
-        let Some(entry) = entries.into_iter().find(|entry| entry.name == self.host) else {
-            return Ok(Certificate::Settled);
-        };
-        let is_due = entry.retry_s.is_some_and(|time| time <= unix_seconds());
-        Ok(match (entry.state, entry.error) {
-            (CertificateState::Valid | CertificateState::Expiring, _) => Certificate::Settled,
-            (CertificateState::Pending, _) => Certificate::Ordering,
-            _ if is_due => Certificate::Ordering,
-            (_, Some(reason)) => Certificate::Failed(reason),
-            (_, None) => Certificate::Settled,
-        })
     }
 
     /// Requests the first page. `is_member` tells whether the name has the address of another member.
@@ -232,4 +224,32 @@ impl<'a> Observer<'a> {
         }
         false
     }
+}
+
+/// Makes the node order a missing certificate at once, and waits briefly for it.
+async fn request_order(client: &Client, name: &str) {
+    let mut params = CertificateParams::default();
+    name.clone_into(&mut params.name);
+    // The order goes on without this call, and the observations have its result.
+    let _ = timeout(PROGRESS_DELAY, client.certificate_retry(params)).await;
+}
+
+/// Returns the state of the certificate that this node has for an endpoint.
+async fn find_certificate(client: &Client, endpoint: &Endpoint) -> Result<Certificate, Error> {
+    if !endpoint.has_own_certificate() {
+        return Ok(Certificate::Settled);
+    }
+    let entries = client.certificate_list(NoParams {}).await?;
+    let Some(entry) = entries.into_iter().find(|entry| Some(entry.name.as_str()) == endpoint.url.host_str())
+    else {
+        return Ok(Certificate::Settled);
+    };
+    let is_due = entry.retry_s.is_some_and(|time| time <= unix_seconds());
+    Ok(match (entry.state, entry.error) {
+        (CertificateState::Valid | CertificateState::Expiring, _) => Certificate::Settled,
+        (CertificateState::Pending, _) => Certificate::Ordering,
+        _ if is_due => Certificate::Ordering,
+        (_, Some(reason)) => Certificate::Failed(reason),
+        (_, None) => Certificate::Settled,
+    })
 }

@@ -30,6 +30,13 @@ pub(super) struct Endpoint {
     pub(super) roots: Option<PathBuf>,
 }
 
+impl Endpoint {
+    /// Returns whether this node needs a certificate for the URL.
+    pub(super) fn has_own_certificate(&self) -> bool {
+        !self.is_through_cluster && self.url.scheme() == "https"
+    }
+}
+
 /// The parts of a node's response to a ping that tell where it listens.
 struct Listeners {
     http: Option<Url>,

@@ -14,6 +14,7 @@ pub mod hash;
 pub mod import;
 pub mod listing;
 pub mod ls;
+mod omissions;
 pub mod open_tx;
 pub mod output;
 pub mod private;
@@ -37,8 +38,16 @@ pub mod internal {
     //! Items for the other crates of pop, which can change in any release.
 
     pub use crate::deletion::{abort_retrievals, delete_root};
+    pub use crate::omissions::Omissions;
+    use crate::secrets::SecretPaths;
     pub use crate::space::open_private_beside;
     pub use crate::store_marker::StoreMarker;
+
+    /// Makes an import leave out further files.
+    pub const fn with_omissions(mut secrets: SecretPaths, omissions: Omissions) -> SecretPaths {
+        secrets.omissions = omissions;
+        secrets
+    }
 }
 
 /// Returns a random name for a staging area or a temporary file.

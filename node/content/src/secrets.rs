@@ -12,6 +12,8 @@ use std::path::{Path, PathBuf};
 
 use pop_config::Config;
 
+use crate::omissions::Omissions;
+
 /// Maximum size in bytes of a file that is compared with the keys.
 pub(super) const MAX_KEY: u64 = 64 << 10;
 /// The size in bytes below which a copy must also have the name of the key. An unrelated file could equal a short passphrase.
@@ -40,6 +42,7 @@ pub struct SecretPaths {
     state: Vec<PathBuf>,
     /// The repository, which can name a file with its settings.
     repo: Option<PathBuf>,
+    pub(crate) omissions: Omissions,
 }
 
 impl SecretPaths {
@@ -62,12 +65,17 @@ impl SecretPaths {
         keys.extend(named.into_iter().flatten().cloned().chain(profile));
         keys.extend(policies().filter_map(|policy| policy.request_headers_file.clone()));
         keys.extend(VARIABLES.iter().filter_map(std::env::var_os).map(PathBuf::from));
-        Self { keys, state: in_repo(REPO_STATE), repo: Some(repo.to_owned()) }
+        Self {
+            keys,
+            state: in_repo(REPO_STATE),
+            repo: Some(repo.to_owned()),
+            omissions: Omissions::default(),
+        }
     }
 
     /// Finds the files that are at these paths now. Blocks the thread.
     pub(super) fn load(&self) -> Secrets {
-        let mut secrets = Secrets::default();
+        let mut secrets = Secrets { omissions: self.omissions, ..Secrets::default() };
         self.keys.iter().for_each(|path| secrets.insert(path, true, 0));
         self.state.iter().for_each(|path| secrets.insert(path, false, 0));
         if let Some(repo) = &self.repo {
@@ -84,6 +92,7 @@ pub(super) struct Secrets {
     inodes: HashSet<(u64, u64)>,
     /// The names and the bytes of the keys.
     keys: Vec<(OsString, Vec<u8>)>,
+    omissions: Omissions,
 }
 
 impl Secrets {
@@ -96,7 +105,7 @@ impl Secrets {
             found.is_file() && self.keys.iter().any(|(_, key)| u64::try_from(key.len()) == Ok(found.len()));
         let is_secret = self.inodes.contains(&(found.dev(), found.ino()))
             || may_be_key && read_key(path).is_some_and(|bytes| self.is_key(path, &bytes));
-        is_secret.then_some("a secret of this node")
+        is_secret.then_some("a secret of this node").or_else(|| self.omissions.kind_of(path, found))
     }
 
     /// Returns whether the content of a file or pipe is a key.

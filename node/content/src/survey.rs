@@ -10,6 +10,7 @@ use pop_rpc::ErrorCode;
 use pop_task::Cancel;
 use pop_units::ByteCount;
 
+use super::omissions::is_forbidden;
 use super::secrets::Secrets;
 
 /// Maximum number of entries that are named in the warnings of one kind.
@@ -65,11 +66,6 @@ struct Warnings {
     more: u64,
 }
 
-fn is_forbidden(path: &Path) -> bool {
-    use rustix::fs::{Access, AtFlags, CWD, accessat};
-    accessat(CWD, path, Access::READ_OK, AtFlags::EACCESS) == Err(rustix::io::Errno::ACCESS)
-}
-
 impl Warnings {
     fn push(&mut self, warning: String) {
         if self.first.len() < MAX_NAMED { self.first.push(warning) } else { self.more += 1 }
@@ -112,7 +108,7 @@ impl Survey {
                     self.left_out.push(format!("left out {shown}, which is {kind}"));
                     return false;
                 }
-                if (found.is_file() || found.is_dir()) && is_forbidden(path) {
+                if is_forbidden(path, found) {
                     self.unreadable.push(path.display().to_string());
                     return false;
                 }
@@ -121,10 +117,12 @@ impl Survey {
                     self.left_out.push(format!("left out {shown}, which is not a regular file"));
                 }
                 if is_sensitive(path) {
-                    let option = if self.is_site { "" } else { "--exclude or " };
-                    self.sensitive.push(format!(
-                        "{shown} may contain secrets; {option}a .popignore file leaves it out"
-                    ));
+                    let step = if self.is_site {
+                        "it is published unless a .popignore file lists it"
+                    } else {
+                        "--exclude or a .popignore file leaves it out"
+                    };
+                    self.sensitive.push(format!("{shown} may contain secrets; {step}"));
                 }
                 if let Some(target) =
                     (found.is_symlink() && !self.is_site).then(|| fs::read_link(path).ok()).flatten()

@@ -16,7 +16,7 @@ use pop_rpc::ErrorCode;
 /// Maximum number of entries below a directory.
 const MAX_ENTRIES: usize = 2_000_000;
 /// The time within which two writes can give a file the same timestamp: two ticks of the kernel's slowest clock.
-const TICK: Duration = Duration::from_millis(20);
+pub(crate) const TICK: Duration = Duration::from_millis(20);
 /// The same on a file system that stores whole seconds.
 const COARSE_TICK: Duration = Duration::from_secs(2);
 /// The number of bytes that are hashed at a time.

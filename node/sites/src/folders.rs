@@ -6,16 +6,16 @@
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Instant, SystemTime};
 
 use pop_api_error::{ApiError, Result, file_error};
-use pop_content::internal::delete_root;
+use pop_content::internal::{Omissions, delete_root, with_omissions};
 use pop_rpc::{CheckStatus, Finding, Reporter};
 use pop_store::{Batch, Store};
 use serde::{Deserialize, Serialize};
 
 use crate::deploy::DeploySource;
-use crate::folder_scan::{Scan, hash_content, scan};
+use crate::folder_scan::{Scan, TICK, hash_content, scan};
 use crate::folder_state::{Folder, FolderSource, LastCheck};
 use crate::history::folder;
 use crate::sites::{Sites, record_error};
@@ -200,9 +200,24 @@ impl Sites {
             return Err(error.clone());
         }
         tokio::time::sleep(found.unsettled).await;
-        let outcome = self.deploy_folder(source, &target, found.fingerprint, deployed, last).await;
+        let begun = SystemTime::now();
+        let mut omissions =
+            Omissions { private_keys: true, unreadable: source.is_watched, changed_since: None };
+        let mut outcome =
+            self.deploy_folder(source, &target, omissions, found.fingerprint, deployed, last).await;
+        if outcome.is_err() && source.is_watched && self.has_changed(&target, &found).await? {
+            // One growing file must not take all pages down. The next check finds another fingerprint, and tries it again.
+            omissions.changed_since = begun.checked_sub(TICK);
+            outcome = self.deploy_folder(source, &target, omissions, found.fingerprint, deployed, last).await;
+        }
         last.failed = outcome.clone().err().map(|error| (found.fingerprint, error));
         outcome
+    }
+
+    /// Returns whether a directory has changed since a scan.
+    async fn has_changed(&self, directory: &Path, earlier: &Scan) -> Result<bool> {
+        let directory = directory.to_owned();
+        Ok(self.0.parts.pool.run(move || scan(&directory)).await??.fingerprint != earlier.fingerprint)
     }
 
     /// Deploys `target`, the resolved directory with the fingerprint `metadata`, and writes its row.
@@ -210,6 +225,7 @@ impl Sites {
         &self,
         source: &FolderSource,
         target: &Path,
+        omissions: Omissions,
         metadata: u64,
         deployed: Option<Deployed>,
         last: &mut LastCheck,
@@ -230,7 +246,8 @@ impl Sites {
             self.write_row(site, Some(Deployed { metadata, ..row })).await?;
             return Ok(false);
         }
-        let files = DeploySource::Directory(target.to_owned(), source.secrets.clone());
+        let files =
+            DeploySource::Directory(target.to_owned(), with_omissions(source.secrets.clone(), omissions));
         let change = Box::pin(self.deploy(site, files, is_watched, Reporter::mute())).await?;
         for warning in change.warnings.iter().filter(|warning| !last.warnings.contains(warning)) {
             tracing::warn!(site, "{warning}");

@@ -2,6 +2,7 @@
 
 use pop_api_error::{ApiError, Result};
 use pop_config::Zone;
+use pop_content::internal::{Omissions, with_omissions};
 use pop_content::secrets::SecretPaths;
 use pop_rpc::{
     ErrorCode, Extended, Reporter, SiteAlias, SiteAliasParams, SiteChange, SiteDeployOptions,
@@ -96,7 +97,12 @@ pub(super) async fn deploy(
     Extended { params, options }: Extended<SiteDeployParams, SiteDeployOptions>,
     progress: Reporter,
 ) -> Result<SiteChange> {
-    let source = DeploySource::Directory(node.resolve_path(&params.path)?, node.secret_paths());
+    let omissions =
+        Omissions { private_keys: options.skip_private_keys == Some(true), ..Omissions::default() };
+    let source = DeploySource::Directory(
+        node.resolve_path(&params.path)?,
+        with_omissions(node.secret_paths(), omissions),
+    );
     node.deploy_site(&params.site, source, params.no_fallback, options, progress).await
 }
 

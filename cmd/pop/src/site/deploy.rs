@@ -52,15 +52,15 @@ pub(crate) struct DeployArgs {
     /// Make the site public: stop requiring signed URLs or a password
     #[arg(long, visible_alias = "no-password", conflicts_with = "signed")]
     no_signed: bool,
-    /// Whether the caller follows the certificate itself.
+    /// Whether the caller is `serve`, which follows the certificate itself, and publishes no private key.
     #[arg(skip)]
-    skips_certificate: bool,
+    is_for_serve: bool,
 }
 
 impl DeployArgs {
     /// Returns the arguments of a deploy for `serve`, after which only the files of the directory are served.
     pub(super) fn new(site: String, directory: PathBuf) -> Self {
-        Self { site, directory, no_fallback: true, skips_certificate: true, ..Self::default() }
+        Self { site, directory, no_fallback: true, is_for_serve: true, ..Self::default() }
     }
 
     /// Sends the deploy to the daemon, and waits for it.
@@ -70,7 +70,8 @@ impl DeployArgs {
         (options.preview, options.expires) = (self.preview, self.expires);
         (options.strict, options.skip_invalid) =
             (self.strict.then_some(true), self.skip_invalid.then_some(true));
-        options.skip_certificate = self.skips_certificate.then_some(true);
+        options.skip_certificate = self.is_for_serve.then_some(true);
+        options.skip_private_keys = self.is_for_serve.then_some(true);
         options.signed = (signed || no_signed).then_some(signed);
         if signed {
             // This also fails for a daemon that would ignore the option.

@@ -182,3 +182,16 @@ fn a_port_of_another_program_leaves_no_settings() {
     assert!(node.call(&args).unwrap_err().assert_code(2).contains(&port));
     assert_eq!(fs::read(node.repo().join("config.toml")).unwrap(), before);
 }
+
+#[test]
+fn a_private_key_is_not_published() {
+    for args in [&["my site"][..], &["a.localhost", "my site"]] {
+        let user = Node::new(&[]).unwrap();
+        let folder = write_page(&user, "page");
+        fs::write(folder.join("key.pem"), "-----BEGIN PRIVATE KEY-----\n").unwrap();
+        fs::write(folder.join("cert.pem"), "-----BEGIN CERTIFICATE-----\n").unwrap();
+        let serve = Foreground::start(&user, args);
+        assert_eq!(["/key.pem", "/cert.pem"].map(|path| get(&serve.result, path).head.status), [404, 200]);
+        assert!(user.log().contains("key.pem, which is a private key"), "{}", user.log());
+    }
+}

@@ -154,3 +154,20 @@ fn a_watched_site_is_refused_while_its_directory_is_missing_or_empty() {
         assert_eq!(served(&node), 2);
     }
 }
+
+#[test]
+fn a_growing_file_does_not_take_a_watched_site_down() {
+    let node = start("dist;watch");
+    assert_eq!(served(&node), 1);
+    let file = fs::File::create(node.file("dist/film.part")).unwrap();
+    let mut size = 1_000_000;
+    std::thread::scope(|scope| {
+        let visitor = scope.spawn(|| (0..5).for_each(|_| assert_eq!(get(&node, "/").head.status, 200)));
+        while !visitor.is_finished() {
+            size += 1;
+            file.set_len(size).unwrap();
+            std::thread::yield_now();
+        }
+    });
+    assert_eq!(get(&node, "/film.part").head.header("content-length"), Some(size.to_string().as_str()));
+}

@@ -1,0 +1,97 @@
+//! Files that an import leaves out on request, beside the secrets of the node.
+
+use std::fs::{File, Metadata};
+use std::io::Read;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use rustix::fs::{Access, AtFlags, CWD, accessat};
+
+/// The extensions of files that are searched for a private key. SSH keys have none. A page may quote a key as an example.
+const KEY_EXTENSIONS: [&str; 3] = ["", "key", "pem"];
+/// The number of bytes that are searched. A key can follow a chain of certificates.
+const MAX_SEARCHED: u64 = 64 << 10;
+
+/// The further kinds of entries that an import leaves out, each with a warning.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Omissions {
+    /// Files with a private key in PEM.
+    pub private_keys: bool,
+    /// Entries that this user may not read.
+    pub unreadable: bool,
+    /// Files that have changed since this time.
+    pub changed_since: Option<SystemTime>,
+}
+
+impl Omissions {
+    /// Returns what an entry is, if it is left out. `found` is its metadata, without following a symlink.
+    pub(crate) fn kind_of(self, path: &Path, found: &Metadata) -> Option<&'static str> {
+        if self.private_keys && found.is_file() && is_private_key(path) {
+            Some("a private key")
+        } else if may_have_rules(path) {
+            None
+        } else if self.unreadable && is_forbidden(path, found) {
+            Some("not readable")
+        } else if found.is_file() && self.changed_since.is_some_and(|since| change_time(found) >= Some(since))
+        {
+            Some("being written")
+        } else {
+            None
+        }
+    }
+}
+
+/// Returns whether an entry is a file or a directory that this user may not read.
+pub(crate) fn is_forbidden(path: &Path, found: &Metadata) -> bool {
+    (found.is_file() || found.is_dir())
+        && accessat(CWD, path, Access::READ_OK, AtFlags::EACCESS) == Err(rustix::io::Errno::ACCESS)
+}
+
+/// Returns whether a file can say that others are private, so that an import must fail rather than go on without it.
+fn may_have_rules(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    name.starts_with(['.', '_']) || name == "netlify.toml"
+}
+
+fn is_private_key(path: &Path) -> bool {
+    let extension = path.extension().unwrap_or_default();
+    let begins_key =
+        |line: &str| line.contains("-----BEGIN ") && line.trim_end().ends_with("PRIVATE KEY-----");
+    let mut bytes = Vec::new();
+    KEY_EXTENSIONS.iter().any(|known| extension.eq_ignore_ascii_case(known))
+        && File::open(path).and_then(|file| file.take(MAX_SEARCHED).read_to_end(&mut bytes)).is_ok()
+        && String::from_utf8_lossy(&bytes).lines().any(begins_key)
+}
+
+fn change_time(found: &Metadata) -> Option<SystemTime> {
+    UNIX_EPOCH.checked_add(Duration::new(found.ctime().try_into().ok()?, found.ctime_nsec().try_into().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KEY: &str = "-----BEGIN CERTIFICATE-----\r\n-----BEGIN EC PRIVATE KEY-----\r\n";
+
+    #[test]
+    fn a_file_is_left_out_only_on_request_and_with_evidence() {
+        let keys = Omissions { private_keys: true, ..Omissions::default() };
+        let changed = |since| Omissions { changed_since: Some(since), ..Omissions::default() };
+        let folder = tempfile::tempdir().unwrap();
+        for (omissions, name, text, expected) in [
+            (Omissions::default(), "server.key", KEY, None),
+            (keys, "server.KEY", KEY, Some("a private key")),
+            (keys, "id_ecdsa", KEY, Some("a private key")),
+            (keys, "root.pem", "-----BEGIN CERTIFICATE-----\n", None),
+            (keys, "tutorial.html", KEY, None),
+            (changed(UNIX_EPOCH), "film.part", "", Some("being written")),
+            (changed(UNIX_EPOCH), "_headers", "", None),
+            (changed(SystemTime::now() + Duration::from_secs(3600)), "film.part", "", None),
+        ] {
+            let path = folder.path().join(name);
+            std::fs::write(&path, text).unwrap();
+            assert_eq!(omissions.kind_of(&path, &path.metadata().unwrap()), expected, "{name}");
+        }
+    }
+}

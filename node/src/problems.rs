@@ -133,6 +133,11 @@ impl Problem {
     pub(crate) fn log(&self) {
         let name = self.subject.as_str();
         match &self.cause {
+            ProblemCause::Certificate { entry, .. }
+                if entry.port_closed == Some(true) && entry.error.is_none() =>
+            {
+                tracing::warn!(domains = name, "port 443 seems closed for other machines");
+            }
             ProblemCause::Certificate { .. } => {
                 tracing::warn!(domains = name, "the certificate is missing, invalid or expires soon");
             }

@@ -18,7 +18,8 @@ use crate::{binary, program};
 /// The name of a scenario, and the function that runs it in a new network.
 type Scenario = (&'static str, fn(&mut ServeNetwork) -> Result<()>);
 
-const SCENARIOS: [Scenario; 4] = [
+const SCENARIOS: [Scenario; 5] = [
+    ("firewall", scenarios::open_firewall),
     ("mistakes", scenarios::correct_mistakes),
     ("reboot", scenarios::reboot),
     ("home", scenarios::publish_from_home),

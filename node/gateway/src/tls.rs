@@ -5,6 +5,7 @@
 //! connection keeps the certificate with which it was established.
 
 mod acme;
+mod closed_port;
 mod server_config;
 pub(crate) mod sharing;
 pub(crate) mod status;
@@ -57,6 +58,7 @@ pub(crate) struct Acceptor {
     certificates: Arc<CertificateStore>,
     /// `None` for a certificate from files.
     challenges: Option<Arc<Challenges>>,
+    pub(crate) closed_port: closed_port::ClosedPort,
 }
 
 impl Acceptor {
@@ -100,7 +102,8 @@ impl Acceptor {
             CertificateRenewal::Files(..) => None,
             CertificateRenewal::Acme(renewal) => Some(renewal.challenges()),
         };
-        Ok((Self { configs, certificates, challenges }, renewal))
+        let closed_port = renewal.certificates().closed_port().clone();
+        Ok((Self { configs, certificates, challenges, closed_port }, renewal))
     }
 
     /// Returns the configuration of a server for HTTP/1.1 that always has the same certificate as this acceptor.

@@ -11,6 +11,23 @@ const SITE: &str = "www.example.org";
 const APPLICATION: &str = "app.example.org";
 const LIVE: &str = "/ is live";
 
+/// A name with a certificate is not live while port 443 is closed for other machines.
+pub(super) fn open_firewall(network: &mut ServeNetwork) -> Result<()> {
+    let server = &network.server;
+    network.add_record(SITE, server)?;
+    server.run("nft add table ip firewall")?;
+    server.run("nft add chain ip firewall input { type filter hook input priority 0 ; }")?;
+    server.run("nft add rule ip firewall input iifname wan tcp dport 443 reject with tcp reset")?;
+    let _node = network.serve(
+        server,
+        &format!("{SITE} site"),
+        "is not live: port 443 is closed for other machines",
+    )?;
+    server.run("nft delete table ip firewall")?;
+    network.visit(SITE, server)?;
+    wait_for_output(server, LIVE)
+}
+
 /// A mistyped first name leaves nothing behind, and a silent application is not called live.
 pub(super) fn correct_mistakes(network: &mut ServeNetwork) -> Result<()> {
     let server = &network.server;

@@ -246,6 +246,7 @@ async fn find_certificate(client: &Client, endpoint: &Endpoint) -> Result<Certif
     };
     let is_due = entry.retry_s.is_some_and(|time| time <= unix_seconds());
     Ok(match (entry.state, entry.error) {
+        (CertificateState::Valid, _) if entry.port_closed == Some(true) => Certificate::IssuedPastClosedPort,
         (CertificateState::Valid | CertificateState::Expiring, _) => Certificate::Settled,
         (CertificateState::Pending, _) => Certificate::Ordering,
         _ if is_due => Certificate::Ordering,

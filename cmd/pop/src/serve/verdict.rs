@@ -23,6 +23,8 @@ pub(super) enum Content {
 pub(super) enum Certificate {
     /// It is valid, or is not this node's concern.
     Settled,
+    /// It is valid, but the authority has reached only port 80.
+    IssuedPastClosedPort,
     Ordering,
     Failed(String),
 }
@@ -104,11 +106,24 @@ fn problem(cause: Cause, message: impl Into<String>, next_step: impl Into<String
 pub(super) fn judge(facts: &Facts) -> Option<Problem> {
     let Facts { name, port, .. } = facts;
     let addresses = facts.resolved.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ");
+    // Behind a NAT, the machine does not know its public address.
+    let doubt = if facts.resolved.iter().any(|ip| ip.is_loopback() || facts.expected.contains(ip)) {
+        String::new()
+    } else {
+        format!(
+            "if {addresses} is another server, change the DNS record, or publish through it with --join; otherwise "
+        )
+    };
     let elsewhere = || {
         let message = format!("{name} leads to {addresses}, which is another server");
         problem(Cause::LeadsElsewhere, message, format!("replace its DNS records with {}", records(facts)))
     };
     Some(match (&facts.answer, &facts.certificate) {
+        (_, Certificate::IssuedPastClosedPort) => problem(
+            Cause::PortClosed,
+            "port 443 is closed for other machines: the authority has reached only port 80",
+            "open TCP port 443 in the firewall, then visit the URL from another machine",
+        ),
         (Answer::Own { status, is_from_content }, _) => {
             return judge_response(&facts.content, *status, *is_from_content);
         }
@@ -133,13 +148,15 @@ pub(super) fn judge(facts: &Facts) -> Option<Problem> {
         (Answer::NoConnection, _) => problem(
             Cause::PortClosed,
             format!("port {port} of {addresses} is closed"),
-            "open the TCP ports 80 and 443 in the firewall, or forward them in the router; behind a router, also try from \
-             another network",
+            format!(
+                "{doubt}open the TCP ports 80 and 443 in the firewall, or forward them in the router; behind a router or in \
+                 a container, also try from another network"
+            ),
         ),
         (Answer::Broken(_), Certificate::Failed(reason)) => problem(
             Cause::NoCertificate,
             format!("the authority has issued no certificate: {reason}"),
-            format!("remove the cause, then run `pop certificate retry {name}`"),
+            format!("{doubt}remove the cause, then run `pop certificate retry {name}`"),
         ),
         (Answer::Broken(reason), Certificate::Settled) => problem(
             Cause::BrokenConnection,
@@ -161,7 +178,11 @@ fn judge_response(content: &Content, status: u16, is_from_content: bool) -> Opti
         (Content::Application { origin }, 502..=504) => problem(
             Cause::SilentApplication,
             format!("the application at {origin} does not answer"),
-            "start it, or name the address on which it listens",
+            if origin.starts_with("unix:") {
+                "start it, and let the node's user write to the socket; the system service sees none in /tmp or a home"
+            } else {
+                "start it, or name the address on which it listens"
+            },
         ),
         (Content::Application { origin }, 400 | 421 | 500..) if is_from_content => problem(
             Cause::ErrorStatus,
@@ -244,6 +265,8 @@ mod tests {
             (OWN, OTHER, Ordering, Answer::NoConnection, Cause::LeadsElsewhere, OWN),
             (OWN, OTHER, Ordering, broken(), Cause::Ordering, "being ordered"),
             ("10.0.0.5", OTHER, failed(), Answer::NoConnection, Cause::PortClosed, "port 443"),
+            ("10.0.0.5", OTHER, failed(), broken(), Cause::NoCertificate, "change the DNS record"),
+            (OWN, OWN, Certificate::IssuedPastClosedPort, broken(), Cause::PortClosed, "other machines"),
             (OWN, OWN, failed(), broken(), Cause::NoCertificate, "rate limit"),
             (OWN, "127.0.0.1", Settled, broken(), Cause::BrokenConnection, "unknown issuer"),
         ] {

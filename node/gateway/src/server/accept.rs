@@ -172,6 +172,9 @@ fn spawn_connection(
 ) {
     // Responses are written in large pieces; Nagle's algorithm would only delay the last one.
     let _ = stream.set_nodelay(true);
+    if let Some(tls) = &tls {
+        tls.closed_port.on_connection(info.peer.ip(), || Some(stream.local_addr().ok()?.ip()));
+    }
     let stats = Arc::<ConnectionStats>::default();
     let stream = MeteredStream::new(stream, Arc::clone(&stats));
     let watched = WatchedConnection { stats: Arc::clone(&stats), limits: stream_limits(state, &stats, info) };

@@ -9,6 +9,7 @@ use pop_http_server::internal::{Certificate, CertificateFault, CertificateStore,
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::closed_port::ClosedPort;
 use super::sharing::CertificateSharing;
 use crate::hosts::HostNames;
 use crate::metrics::Sample;
@@ -27,6 +28,7 @@ struct Shared {
     orders: watch::Sender<Orders>,
     sharing: Arc<CertificateSharing>,
     retired: CancellationToken,
+    closed_port: ClosedPort,
 }
 
 /// What the task that renews certificates reports, and what it is asked to do.
@@ -64,6 +66,8 @@ pub struct CertificateStatus {
     pub error: Option<String>,
     /// The time of the next attempt after that error.
     pub retry_at: Option<SystemTime>,
+    /// Whether the authority could not connect to port 443, and no other machine has done so since.
+    pub is_port_closed: bool,
 }
 
 /// The state of the certificate for a name.
@@ -101,6 +105,7 @@ impl Certificates {
             orders: watch::Sender::default(),
             sharing: Arc::default(),
             retired: CancellationToken::new(),
+            closed_port: ClosedPort::default(),
         }))
     }
 
@@ -201,12 +206,17 @@ impl Certificates {
         let retry_at = problem.as_ref().and_then(|problem| problem.retry_at);
         CertificateStatus {
             state,
+            is_port_closed: self.0.closed_port.is_set(),
             valid_until: certificate.map(|certificate| certificate.valid_until),
             is_automatic: !has_files && !is_excluded && (problem.is_none() || retry_at.is_some()),
             error: problem.map(|problem| problem.error).or_else(|| fault.map(|fault| fault.to_string())),
             retry_at: retry_at.map(|time| if orders.is_requested(&name) { now } else { time }),
             name,
         }
+    }
+
+    pub(super) fn closed_port(&self) -> &ClosedPort {
+        &self.0.closed_port
     }
 
     /// Sets the source of the names of sites and zones. Only the first call has an effect.

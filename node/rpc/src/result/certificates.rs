@@ -24,6 +24,8 @@ results! {
         /// The time of the next attempt after that error, in seconds since 1970.
         pub retry_s: Option<u64>,
         ..default()
+        /// True if the authority could not connect to port 443, and no other machine has done so since. Otherwise absent.
+        pub port_closed: Option<bool>,
     }
 
     /// Further members of a version in the list of sites, or in a history.
@@ -89,6 +91,13 @@ impl CertificateEntry {
     pub fn problem(&self, now: u64) -> Option<Finding> {
         const EXCLUDE: &str = "if the name needs none from this node, add it to acme_exclude";
         let (name, mut status) = (&self.name, CheckStatus::Warning);
+        if self.port_closed == Some(true) && self.state == CertificateState::Valid && self.error.is_none() {
+            let message =
+                format!("the authority could not connect to port 443, and no visitor of {name} has since");
+            let next_step =
+                "open TCP port 443 in the firewall, then visit the name from another machine".to_owned();
+            return Some(Finding { check: "https".to_owned(), status, message, next_step: Some(next_step) });
+        }
         let next_step = match self.state {
             CertificateState::Valid | CertificateState::Excluded if self.error.is_none() => return None,
             CertificateState::Pending => "`pop certificate list` shows the outcome".to_owned(),

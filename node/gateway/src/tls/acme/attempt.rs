@@ -84,6 +84,7 @@ impl AcmeRenewal {
         let tries_both = std::mem::take(&mut self.is_requested) || self.backoff.failures == 0;
         let client = attempt.client.insert(AuthorityClient::new(self.config.load_roots()?, &self.provider)?);
         let account = order::load_or_create_account(&self.config, &self.cache, client).await?;
+        let mut is_https_closed = false;
         loop {
             // An order counts as failed until it has succeeded, because the process can end before it knows.
             let (now, reason) = (SystemTime::now(), "the last order was interrupted".to_owned());
@@ -97,8 +98,12 @@ impl AcmeRenewal {
                 order::order_certificate(&self.config, &account, &self.challenges, replaces, prefers_http)
                     .await;
             let Err(error @ OrderError::Validation { has_alternative: true, .. }) = result else {
+                if is_https_closed && result.is_ok() {
+                    self.certificates.closed_port().set();
+                }
                 return result;
             };
+            is_https_closed = matches!(error, OrderError::Validation { port: 443, is_unreachable: true, .. });
             self.backoff.prefers_http = !prefers_http;
             if !tries_both
                 || attempt.first_error.is_some()

@@ -32,7 +32,7 @@ pub(super) enum OrderError {
     #[error("request to the authority failed")]
     Request(#[from] instant_acme::Error),
     #[error("validation of {domain} failed on port {port}: {reason}")]
-    Validation { domain: String, port: u16, reason: String, has_alternative: bool },
+    Validation { domain: String, port: u16, reason: String, has_alternative: bool, is_unreachable: bool },
     #[error("the authorization for {domain} is {}", status_name(.status))]
     Authorization { domain: String, status: AuthorizationStatus },
     #[error("the authority supports neither TLS-ALPN-01 nor HTTP-01 for {domain}")]
@@ -200,7 +200,8 @@ async fn find_failed_challenge(order: &mut Order, has_alternative: bool) -> Opti
             let Some(problem) = &challenge.error else { continue };
             let port = if challenge.r#type == ChallengeType::Http01 { 80 } else { 443 };
             let reason = problem.detail.clone().unwrap_or_else(|| problem.to_string());
-            return Some(OrderError::Validation { domain, port, reason, has_alternative });
+            let is_unreachable = problem.r#type.as_deref() == Some("urn:ietf:params:acme:error:connection");
+            return Some(OrderError::Validation { domain, port, reason, has_alternative, is_unreachable });
         }
     }
     None

@@ -94,7 +94,8 @@ fn targets(config: &Config) -> Targets {
     let level = config.log_level.as_str();
     let quiet = if level == "trace" { "debug" } else { "warn" };
     let own: String = LOGGED_CRATES.split_whitespace().map(|name| format!(",pop_{name}={level}")).collect();
-    format!("{quiet},libp2p_kad=error{own}").parse().unwrap_or_default()
+    // The caller reports a certificate that it has refused, with the server's name.
+    format!("{quiet},libp2p_kad=error,rustls_platform_verifier=off{own}").parse().unwrap_or_default()
 }
 
 /// Writes the message or another field of an event as text.

@@ -153,7 +153,8 @@ usage: cargo drivers COMMAND
       [--pop PATH] [--dir DIR]
   serve             get from an empty home to HTTPS with `pop serve`, and compare the time with Caddy's; needs root and
                     `apt-get install caddy curl dnsmasq-base iproute2 nftables pebble python3`
-      [--only firewall,mistakes,reboot,home,servers,speed] [--repeat 5] [--out target/serve] [--pop PATH] [--dir DIR] [--json]
+      [--only firewall,mistakes,reboot,home,late-join,servers,speed] [--repeat 5] [--out target/serve]
+      [--pop PATH] [--dir DIR] [--json]
   soak              run a cluster with a zone, a site, paid transfers and evictions, and kill and restart its nodes in
                     turn; --memory-limit puts each node into a cgroup of its own, which usually needs root
       [--minutes 30] [--kill-seconds 60] [--pace 1] [--warm-up-seconds 180] [--no-restarts] [--memory-limit SIZE]

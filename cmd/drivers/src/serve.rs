@@ -18,11 +18,12 @@ use crate::{binary, program};
 /// The name of a scenario, and the function that runs it in a new network.
 type Scenario = (&'static str, fn(&mut ServeNetwork) -> Result<()>);
 
-const SCENARIOS: [Scenario; 5] = [
+const SCENARIOS: [Scenario; 6] = [
     ("firewall", scenarios::open_firewall),
     ("mistakes", scenarios::correct_mistakes),
     ("reboot", scenarios::reboot),
     ("home", scenarios::publish_from_home),
+    ("late-join", scenarios::join_late),
     ("servers", scenarios::add_second_server),
 ];
 /// The name of the comparison with Caddy.

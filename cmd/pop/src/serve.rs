@@ -5,14 +5,16 @@ mod config_file;
 mod foreground;
 mod names;
 mod observer;
+mod place;
 mod publish;
 mod report;
 mod request;
 mod settings;
 mod verdict;
+mod warnings;
 
 use std::io::ErrorKind;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::path::Path;
 use std::time::Duration;
 
@@ -70,13 +72,20 @@ pub(crate) async fn run(args: ServeArgs, context: &Context) -> Result<(), Error>
     Box::pin(serve(args, context)).await
 }
 
-/// Returns the origin for a bare port on which an application listens only with IPv6.
+/// Returns the origin for a bare port on which an application listens only with IPv6, or may do so later.
 fn ipv6_origin(text: &str) -> Option<String> {
     let port: u16 = text.strip_prefix(':').unwrap_or(text).parse().ok()?;
     let probe = |ip: IpAddr| TcpStream::connect_timeout(&SocketAddr::new(ip, port), PROBE_TIMEOUT);
     let is_refused = probe(IpAddr::V4(Ipv4Addr::LOCALHOST))
         .is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused);
-    (is_refused && probe(IpAddr::V6(Ipv6Addr::LOCALHOST)).is_ok()).then(|| format!("http://[::1]:{port}"))
+    if !is_refused {
+        return None;
+    }
+    let local: Vec<SocketAddr> = ("localhost", port).to_socket_addrs().into_iter().flatten().collect();
+    if local.iter().any(SocketAddr::is_ipv4) && local.iter().any(SocketAddr::is_ipv6) {
+        return Some(format!("http://localhost:{port}"));
+    }
+    probe(IpAddr::V6(Ipv6Addr::LOCALHOST)).is_ok().then(|| format!("http://[::1]:{port}"))
 }
 
 async fn serve(args: ServeArgs, context: &Context) -> Result<(), Error> {

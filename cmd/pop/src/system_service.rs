@@ -17,7 +17,7 @@ pub(crate) fn check_access(repo: &Path) -> Result<(), Error> {
     }
     let message = format!("this user may not control the service pop, whose repo is {}", repo.display());
     Err(Error::new(ErrorCode::NoDaemon, message).with_hint(
-        "run the command with sudo, or join the group that the service has in its setting rpc_group",
+        "run the command with sudo, or join the group that the service has in its setting rpc_group; for a node of your own, add --repo ~/.pop",
     ))
 }
 

@@ -87,6 +87,20 @@ pub(super) fn publish_from_home(network: &mut ServeNetwork) -> Result<()> {
     network.visit(APPLICATION, server)
 }
 
+/// A home that has tried to serve a name alone can still publish it through the server.
+pub(super) fn join_late(network: &mut ServeNetwork) -> Result<()> {
+    let home = network.add("home", Nat::Symmetric)?;
+    let server = &network.server;
+    network.add_record("eu.example.org", server)?;
+    network.add_record(APPLICATION, server)?;
+    let _application = start_application(&home)?;
+    let _server_node = network.serve(server, "eu.example.org", LIVE)?;
+    let args = format!("{APPLICATION} {APPLICATION_PORT}");
+    drop(network.serve(&home, &args, "with --join")?);
+    let _home_node = network.serve(&home, &format!("{args} --join {}", invite(network)?), LIVE)?;
+    network.visit(APPLICATION, server)
+}
+
 /// A second server gets the site of the first one with its certificate.
 pub(super) fn add_second_server(network: &mut ServeNetwork) -> Result<()> {
     let second = network.add("second", Nat::None)?;

@@ -47,7 +47,11 @@ fn start_error(error: &DaemonError, named: &Named) -> Error {
     let shown = daemon_error(error);
     let DaemonError::Bind { address, source, .. } = error else { return shown };
     let port = address.port();
-    if source.kind() == ErrorKind::PermissionDenied {
+    if source.kind() == ErrorKind::PermissionDenied && super::place::is_container() {
+        Error::new(shown.code, format!("this user may not use port {port}")).with_hint(
+            "start the container with --sysctl net.ipv4.ip_unprivileged_port_start=0, or give pop the capability CAP_NET_BIND_SERVICE",
+        )
+    } else if source.kind() == ErrorKind::PermissionDenied {
         let program = std::env::current_exe().map_or_else(|_| "pop".to_owned(), |path| shell_quote(&path));
         Error::new(shown.code, format!("this user may not use port {port}")).with_hint(format!(
             "run the command with sudo, or install the package, or give pop the right: \

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::observer::{CHECK_PATH, Observer};
 use super::publish::{self, Endpoint};
 use super::request::{Named, Target};
-use super::{names, report, settings};
+use super::{names, place, report, settings};
 use crate::context::Context;
 use crate::errors::commands_with_repo;
 use crate::logs::request_line;
@@ -91,13 +91,25 @@ async fn publish_and_follow(job: &Job, context: &Context) -> Result<(), Error> {
     let (endpoint, note) = match job {
         Job::Temporary { target, .. } => (
             publish::temporary_endpoint(&client, target).await?,
-            "everyone who can reach this machine can read it; Ctrl-C ends, and nothing is kept",
+            "everyone who can reach this machine can read it; Ctrl-C ends, and nothing is kept".to_owned(),
         ),
-        Job::Publish(named) => (
-            publish::add_name(&client, named, context).await?,
-            "Ctrl-C stops the node, and its repo keeps the name and the certificates; to run it also after a reboot, \
-             stop it and run `pop service install`, or use the package",
-        ),
+        Job::Publish(named) => {
+            let is_known = names::list(&client).await?.iter().any(|served| served.host == named.name);
+            let published = publish::add_name(&client, named, context).await;
+            crate::restart::add_flag_at_restart("--restarted");
+            match published {
+                Ok(endpoint) => (endpoint, place::reboot_note()),
+                // A container repeats its command at each start. One bad file must not take all its names down then.
+                Err(error)
+                    if is_known && !matches!(error.code, ErrorCode::NoDaemon | ErrorCode::Interrupted) =>
+                {
+                    report::show_unchanged(&named.name, &error, context);
+                    show_requests(&client, context.output).await;
+                    return Ok(());
+                }
+                Err(error) => return Err(error),
+            }
+        }
         Job::Resume => {
             context.output.note("the node runs again");
             show_requests(&client, context.output).await;
@@ -105,7 +117,6 @@ async fn publish_and_follow(job: &Job, context: &Context) -> Result<(), Error> {
         }
     };
     if let Job::Publish(named) = job {
-        crate::restart::add_flag_at_restart("--restarted");
         for other in names::list(&client).await?.iter().filter(|other| other.host != named.name) {
             let warning = format!("the node also serves {}; `{}` removes it", other.host, other.removal);
             print_warning(&commands_with_repo(&warning, &context.repo), context.output);
@@ -113,7 +124,7 @@ async fn publish_and_follow(job: &Job, context: &Context) -> Result<(), Error> {
     }
     let checks = async {
         // A failed check is no reason to stop serving. It usually means that the node is stopping.
-        if let Err(error) = check_until_live(&client, &endpoint, note, context).await
+        if let Err(error) = check_until_live(&client, &endpoint, &note, context).await
             && !matches!(error.code, ErrorCode::NoDaemon | ErrorCode::Interrupted)
         {
             print_warning(&format!("cannot check {}: {error}", endpoint.url), context.output);

@@ -66,18 +66,25 @@ pub(super) async fn check_not_served(
         return Ok(());
     }
     let visit = async {
-        let mut addresses = lookup_host(format!("{name}:443")).await.ok()?;
-        let server = addresses.find(|address| servers.contains(&address.ip()))?;
+        let server = find_server(name, servers).await?;
         let roots = tokio::fs::read(roots_file).await.unwrap_or_default();
         let visitor = Visitor::new(&roots, None).ok()?;
         let url = format!("https://{name}/");
         let response = visitor.get(&url).await.ok()?;
-        (response.has_request_id && response.has_cache_status).then_some(server.ip())
+        (response.has_request_id && response.has_cache_status).then_some(server)
     };
     match timeout(VISIT_TIMEOUT, Box::pin(visit)).await {
-        Ok(Some(server)) => Err(taken(name, &format!("the member at {server}"))),
+        Ok(Some(server)) => {
+            Err(taken(name, &format!("the member at {server}, or from one that `pop zone list` names there")))
+        }
         Ok(None) | Err(_) => Ok(()),
     }
+}
+
+/// Returns the one of the `servers` to which the DNS leads the visitors of a name.
+pub(super) async fn find_server(name: &str, servers: &[IpAddr]) -> Option<IpAddr> {
+    let addresses = timeout(VISIT_TIMEOUT, lookup_host((name, 0))).await.ok()?.ok()?;
+    addresses.map(|address| address.ip()).find(|ip| servers.contains(ip))
 }
 
 fn taken(name: &str, member: &str) -> Error {

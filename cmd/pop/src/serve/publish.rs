@@ -5,13 +5,16 @@ use std::path::{Path, PathBuf};
 
 use pop_node::config::{Zone, ZonePolicy};
 use pop_rpc::internal::unconfirmed_warning;
-use pop_rpc::{Client, ClusterJoinParams, Error, ErrorCode, NamedMember, NoParams, PingParams, Pong};
+use pop_rpc::{
+    Client, ClusterJoinParams, EffectiveConfig, Error, ErrorCode, NamedMember, NoParams, PingParams, Pong,
+};
 use url::Url;
 
 use super::request::{Named, Target};
-use super::{config_file, names, settings};
+use super::{config_file, names, settings, warnings};
 use crate::client::finish;
 use crate::context::Context;
+use crate::errors::commands_with_repo;
 use crate::output::print_warning;
 use crate::zone::quiet;
 
@@ -112,10 +115,7 @@ pub(super) async fn add_name(client: &Client, named: &Named, context: &Context) 
     }
     let replaced = find_replaced(client, named, context).await?;
     let current = client.config_show(NoParams {}).await?;
-    let is_through_cluster = !named.is_local()
-        && named.target.is_some()
-        && !settings::has_https(&current)
-        && (named.join.is_some() || !other_members(client).await?.is_empty());
+    let is_through_cluster = is_through_cluster(client, named, &current).await?;
     let missing = if is_through_cluster { Vec::new() } else { settings::missing_for(named, &current)? };
     if settings::opens_to_others(&missing) {
         names::check_none_is_local(client).await?;
@@ -132,6 +132,10 @@ pub(super) async fn add_name(client: &Client, named: &Named, context: &Context) 
     }
     config_file::apply(client, &missing, context).await?;
     missing.iter().for_each(|(key, value)| context.output.note(&format!("set {key} = {value}")));
+    let variables = context.load_config().map(|config| config.show()).ok();
+    for warning in warnings::of_settings(&current, variables.as_ref(), &missing) {
+        print_warning(&commands_with_repo(&warning, &context.repo), context.output);
+    }
     match &named.target {
         Some(Target::Folder(folder)) => deploy(client, name, folder, replaced, context).await?,
         Some(Target::Application(origin)) => {
@@ -149,6 +153,25 @@ pub(super) async fn add_name(client: &Client, named: &Named, context: &Context) 
         addresses: listeners.addresses,
         roots: roots.map(PathBuf::from),
     })
+}
+
+/// Returns whether other members receive the visitors of a name. A node at home can have HTTPS from an attempt without them.
+async fn is_through_cluster(
+    client: &Client,
+    named: &Named,
+    current: &EffectiveConfig,
+) -> Result<bool, Error> {
+    if named.is_local() || named.target.is_none() {
+        return Ok(false);
+    }
+    if named.join.is_some() {
+        return Ok(true);
+    }
+    if !settings::has_https(current) {
+        return Ok(!other_members(client).await?.is_empty());
+    }
+    let Some(servers) = member_addresses(client).await? else { return Ok(false) };
+    Ok(names::find_server(&named.name, &servers).await.is_some())
 }
 
 /// Returns the URL of a name. Notes if plain HTTP is not on its usual port.
@@ -269,6 +292,10 @@ async fn deploy(
         }
     }
     let change = deployed?;
+    if change.changed && change.current.version > 1 {
+        let note = format!("replaced the files of {name}; `pop site rollback {name}` undoes that");
+        context.output.note(&commands_with_repo(&note, &context.repo));
+    }
     for warning in change.warnings.into_iter().chain(unconfirmed_warning(&change.missing)) {
         print_warning(&warning, context.output);
     }

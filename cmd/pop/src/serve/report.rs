@@ -1,5 +1,6 @@
 //! What `serve` prints about its URL.
 
+use pop_rpc::Error;
 use serde_json::{Value, json};
 
 use super::observer::Outcome;
@@ -29,9 +30,19 @@ pub(super) fn show(endpoint: &Endpoint, outcome: &Outcome, context: &Context) {
         }
         Some(Target::Application(_)) if is_public => "everyone can reach the application; pop adds no login",
         Some(Target::Application(_) | Target::Folder(_)) => return,
+        None if outcome.problem.is_some() => "if the name is mistyped, run `pop config remove domains NAME`",
         None => "to let another machine publish through this server, run `pop cluster invite`",
     };
     context.output.note(&commands_with_repo(note, &context.repo));
+}
+
+/// Prints the result for a name whose earlier content stays, because its target cannot be published.
+pub(super) fn show_unchanged(name: &str, error: &Error, context: &Context) {
+    let problem = format!("{name} keeps its earlier content: {}", error.message);
+    let step = error.hint.as_deref().unwrap_or("remove the cause");
+    let step = commands_with_repo(&format!("{step}; repeat the command while this node runs"), &context.repo);
+    let document = json!({ "live": false, "problem": problem, "next_step": step });
+    context.output.show(&document, |_| format!("{}\nnext: {step}", output::printable(&problem)));
 }
 
 /// Prints a later verdict. With `--json`, it goes to stderr, because stdout has its document.

@@ -116,6 +116,12 @@ pub(super) fn missing_for(named: &Named, current: &EffectiveConfig) -> Result<Se
             let hint = "run `pop config set gateway_serve none`, and repeat this command";
             return Err(Error::new(ErrorCode::Refused, message).with_hint(hint));
         }
+        // A local name has left the gateway there, where no visitor finds the redirect.
+        let is_local_default =
+            |at: SocketAddr| at.ip().is_loopback() && (FIRST_PORT..=LAST_PORT).contains(&at.port());
+        if !serves_cids && chosen.is_none() && gateway.is_some_and(is_local_default) {
+            missing.push(("gateway_listen", SocketAddr::new(ANY, 80).to_string()));
+        }
         let https = chosen.unwrap_or(SocketAddr::new(ip, 443));
         // The certificate of a site or a zone ends with it. A name in `domains` would be ordered for ever.
         missing.push(match named.target {
@@ -231,7 +237,8 @@ mod tests {
             ("", Some(all.as_str())),
             ("gateway_serve=full", Some(all.as_str())),
             ("gateway_listen=127.0.0.1:8080", None),
-            ("gateway_listen=127.0.0.1:8080 gateway_serve=none", Some(https)),
+            ("gateway_listen=127.0.0.1:9000 gateway_serve=none", Some(https)),
+            ("gateway_listen=127.0.0.1:8080 gateway_serve=none", all.strip_prefix("gateway_serve=none ")),
             ("gateway_listen=0.0.0.0:80", Some("acme=on tls_listen=0.0.0.0:443 https_redirect=443")),
             ("gateway_listen=0.0.0.0:80 domains=b.org", Some("")),
             ("gateway_listen=0.0.0.0:80 tls_cert_file=chain.pem", Some("")),

@@ -27,7 +27,20 @@ pub(super) fn select(
             return Err(Error::new(ErrorCode::Refused, message).with_hint("stop it first with `pop off`"));
         }
         check_format(repo).map_err(|error| daemon_error(&DaemonError::from(error)))?;
-        load_for_start(repo, file, flags).map_err(|error| config_error(&error))?;
+        let next = load_for_start(repo, file, flags).map_err(|error| config_error(&error))?;
+        if let Ok(earlier) = load_for_start(repo, recorded.as_deref(), flags) {
+            let keys = pop_config::SETTINGS.iter().map(|setting| setting.key);
+            let lost: Vec<&str> = keys.filter(|key| earlier.is_set(key) && !next.is_set(key)).collect();
+            if !lost.is_empty() {
+                print_warning(
+                    &format!(
+                        "the file lacks settings of the last one, which return to their defaults: {}",
+                        lost.join(", ")
+                    ),
+                    output,
+                );
+            }
+        }
         create_dir(repo)?;
     } else if file.is_some() {
         return Ok(());

@@ -195,3 +195,18 @@ fn a_private_key_is_not_published() {
         assert!(user.log().contains("key.pem, which is a private key"), "{}", user.log());
     }
 }
+
+#[test]
+fn a_second_start_serves_the_earlier_files_if_the_folder_cannot_be_deployed() {
+    let user = Node::new(&[]).unwrap();
+    let folder = write_page(&user, "page");
+    Foreground::start(&user, &["a.localhost", "my site"]).interrupt();
+    fs::remove_file(folder.join("index.html")).unwrap();
+    let serve = Foreground::start(&user, &["a.localhost", "my site"]);
+    assert!(
+        serve.result["problem"].as_str().unwrap().contains("keeps its earlier content"),
+        "{}",
+        serve.result
+    );
+    assert_eq!(get(&user.call(&["site", "list"]).unwrap()[0], "/").text(), "page");
+}

@@ -1,4 +1,4 @@
-//! `service`: runs the node as a systemd service of this user, without root.
+//! `service`: runs the node as a systemd service of this user.
 
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
@@ -15,14 +15,18 @@ use crate::client::{self, START_TIMEOUT};
 use crate::context::Context;
 use crate::errors;
 use crate::output::fields;
-use crate::systemd::{Service, enable_lingering, is_lingering, user_systemctl};
+use crate::systemd::{Service, enable_lingering, is_lingering, is_root, user_systemctl};
 
-/// The service that runs the node.
-const NODE: &str = "pop.service";
-/// The service that updates the program.
-const UPDATES: &str = "pop-update.service";
 /// The pause between two questions to systemd while the node starts.
 const STATE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The names of a user's services.
+struct Units {
+    node: &'static str,
+    updates: &'static str,
+    /// The command that shows the log of the node.
+    log: &'static str,
+}
 
 /// The subcommands of `pop service`.
 #[derive(Debug, Subcommand)]
@@ -32,6 +36,9 @@ pub(crate) enum ServiceCommand {
         /// Also install updates once a day; needs the settings update_url and update_key
         #[arg(long)]
         update: bool,
+        /// Allow a service that runs as root, from each boot on
+        #[arg(long)]
+        as_root: bool,
     },
     /// Stop the service and remove it; the repo stays
     Uninstall,
@@ -54,11 +61,13 @@ struct ServiceStatus {
 
 /// Runs `pop service`.
 pub(crate) async fn run(command: ServiceCommand, context: &Context) -> Result<(), Error> {
-    check_systemd().await?;
     let folder = unit_folder()?;
+    let allows_root = matches!(command, ServiceCommand::Install { as_root: true, .. })
+        || folder.join(units().node).exists();
+    check_systemd(allows_root).await?;
     let is_removal = matches!(command, ServiceCommand::Uninstall);
     match command {
-        ServiceCommand::Install { update } => install(&folder, update, context).await?,
+        ServiceCommand::Install { update, .. } => install(&folder, update, context).await?,
         ServiceCommand::Uninstall => uninstall(&folder).await?,
         ServiceCommand::Status => {}
     }
@@ -70,7 +79,8 @@ pub(crate) async fn run(command: ServiceCommand, context: &Context) -> Result<()
 
 /// Returns whether systemd could run the node for this user, and does not yet.
 pub(crate) async fn can_install() -> bool {
-    check_systemd().await.is_ok() && unit_folder().is_ok_and(|folder| !folder.join(NODE).exists())
+    check_systemd(false).await.is_ok()
+        && unit_folder().is_ok_and(|folder| !folder.join(units().node).exists())
 }
 
 /// Installs the service, and lets it run without a login if the system allows that. Prints its state.
@@ -83,10 +93,10 @@ pub(crate) async fn start_at_boot(context: &Context) -> Result<(), Error> {
 }
 
 /// Checks that systemd can run services of this user.
-async fn check_systemd() -> Result<(), Error> {
-    if rustix::process::geteuid().is_root() {
+async fn check_systemd(allows_root: bool) -> Result<(), Error> {
+    if is_root() && !allows_root {
         return Err(Error::new(ErrorCode::Refused, "this command is for users without root").with_hint(
-            "install the Debian package, or the unit in infra/systemd, which runs the node as its own user",
+            "install the Debian package, or the unit in infra/systemd, which runs the node as its own user; `pop service install --as-root` runs this repo as root",
         ));
     }
     user_systemctl(&["show", "--property=Version"]).await.map(drop).map_err(|error| {
@@ -96,8 +106,24 @@ async fn check_systemd() -> Result<(), Error> {
     })
 }
 
+/// Returns the names of this user's services. Those of root must not hide the unit of the package.
+fn units() -> Units {
+    if is_root() {
+        Units {
+            node: "pop-root.service",
+            updates: "pop-root-update.service",
+            log: "journalctl --unit pop-root",
+        }
+    } else {
+        Units { node: "pop.service", updates: "pop-update.service", log: "journalctl --user --unit pop" }
+    }
+}
+
 /// Returns the folder for the systemd units of this user.
 fn unit_folder() -> Result<PathBuf, Error> {
+    if is_root() {
+        return Ok(PathBuf::from("/etc/systemd/system"));
+    }
     let config = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
     let config = config.or_else(|| Some(std::env::home_dir()?.join(".config")));
     let none = || Error::new(ErrorCode::Usage, "this user has no home directory");
@@ -106,7 +132,7 @@ fn unit_folder() -> Result<PathBuf, Error> {
 
 /// Writes the systemd units and starts the services. `with_updates` adds the service that installs updates.
 async fn install(folder: &Path, with_updates: bool, context: &Context) -> Result<(), Error> {
-    let node = Service::of_user(NODE);
+    let node = Service::of_user(units().node);
     let is_running = node.property("ActiveState").await? == "active";
     if !is_running && is_locked(&context.repo) {
         let message = format!("a node is already running for {}", context.repo.display());
@@ -119,25 +145,25 @@ async fn install(folder: &Path, with_updates: bool, context: &Context) -> Result
         let path = folder.join(name);
         fs::write(&path, unit).map_err(|error| errors::file_error(&path, &error))
     };
-    write(NODE, node_unit(&command))?;
+    write(units().node, node_unit(&command))?;
     if with_updates {
-        write(UPDATES, update_unit(&command))?;
+        write(units().updates, update_unit(&command))?;
     }
     user_systemctl(&["daemon-reload"]).await?;
     node.call(&["enable"]).await?;
     // This starts the service too if it is stopped.
     node.call(&["restart"]).await?;
-    let updates = Service::of_user(UPDATES);
+    let updates = Service::of_user(units().updates);
     if with_updates {
         updates.call(&["enable"]).await?;
         updates.call(&["restart"]).await?;
-    } else if folder.join(UPDATES).exists() {
-        remove(folder, UPDATES).await?;
+    } else if folder.join(units().updates).exists() {
+        remove(folder, units().updates).await?;
     }
     let ready = tokio::time::timeout(START_TIMEOUT, wait_until_ready(&node, &context.repo)).await;
     ready.map_err(|_| {
         Error::new(ErrorCode::TimedOut, "the service is installed, but the node is not ready")
-            .with_hint("read its log with `journalctl --user --unit pop`")
+            .with_hint(format!("read its log with `{}`", units().log))
     })?
 }
 
@@ -156,10 +182,10 @@ async fn wait_until_ready(node: &Service, repo: &Path) -> Result<(), Error> {
 
 /// Stops the services and removes their systemd units.
 async fn uninstall(folder: &Path) -> Result<(), Error> {
-    if !folder.join(NODE).exists() {
+    if !folder.join(units().node).exists() {
         return Err(Error::new(ErrorCode::NotFound, "the service is not installed"));
     }
-    for name in [UPDATES, NODE] {
+    for name in [units().updates, units().node] {
         if folder.join(name).exists() {
             remove(folder, name).await?;
         }
@@ -178,12 +204,12 @@ async fn remove(folder: &Path, name: &str) -> Result<(), Error> {
 /// Returns the state of the systemd service: its unit file, whether it is installed and running, and whether updates and
 /// lingering are enabled.
 async fn status(folder: &Path) -> Result<ServiceStatus, Error> {
-    let file = folder.join(NODE);
+    let file = folder.join(units().node);
     Ok(ServiceStatus {
         installed: file.exists(),
-        running: Service::of_user(NODE).property("ActiveState").await? == "active",
+        running: Service::of_user(units().node).property("ActiveState").await? == "active",
         file,
-        updates: folder.join(UPDATES).exists(),
+        updates: folder.join(units().updates).exists(),
         lingering: is_lingering().await,
     })
 }
@@ -199,7 +225,7 @@ fn text(status: &ServiceStatus) -> String {
         ("unit", status.file.display().to_string()),
         ("updates", if status.updates { "once a day" } else { "no" }.to_owned()),
     ]);
-    text.push_str("its log: journalctl --user --unit pop\n");
+    text.push_str(&format!("its log: {}\n", units().log));
     if status.lingering != Some(true) {
         text.push_str("it stops when you log out; to keep it running: loginctl enable-linger\n");
     }

@@ -18,9 +18,9 @@ pub(crate) struct Service {
 }
 
 impl Service {
-    /// Returns the service of this user with this name, whether or not it exists.
+    /// Returns the service of this user with this name, whether or not it exists. Those of root are the system's.
     pub(crate) fn of_user(name: &str) -> Self {
-        Self { name: name.to_owned(), is_user: true }
+        Self { name: name.to_owned(), is_user: !is_root() }
     }
 
     /// Returns the service whose main process has this ID, or `None` if there is none.
@@ -53,13 +53,21 @@ impl Service {
     }
 }
 
-/// Runs `systemctl --user` without a service.
+/// Returns whether this process runs as root.
+pub(crate) fn is_root() -> bool {
+    rustix::process::geteuid().is_root()
+}
+
+/// Runs `systemctl` for the services of this user, without naming one.
 pub(crate) async fn user_systemctl(args: &[&str]) -> Result<String, Error> {
-    run("systemctl", ["--user"].iter().chain(args)).await
+    run("systemctl", [if is_root() { "--system" } else { "--user" }].iter().chain(args)).await
 }
 
 /// Returns whether services of this user also run while the user is not logged in, or `None` if that is unknown.
 pub(crate) async fn is_lingering() -> Option<bool> {
+    if is_root() {
+        return Some(true);
+    }
     let uid = rustix::process::getuid().as_raw().to_string();
     let state = run("loginctl", ["show-user", &uid, "--property=Linger", "--value"]).await.ok()?;
     Some(state == "yes")

@@ -189,7 +189,9 @@ impl DaemonError {
     /// Returns the hint for the part of the node that has failed.
     fn general_hint(&self) -> &'static str {
         match self {
-            Self::Bind { source, .. } if source.kind() == std::io::ErrorKind::AddrInUse => {
+            Self::Bind { source, .. } | Self::Gateway(GatewayError::Listen { source, .. })
+                if source.kind() == std::io::ErrorKind::AddrInUse =>
+            {
                 "another program uses this port; stop it, or choose another port"
             }
             Self::Bind { .. } => "choose an address that this machine has, or 0.0.0.0 for all of them",

@@ -110,8 +110,18 @@ async fn serve(args: ServeArgs, context: &Context) -> Result<(), Error> {
         return until_interrupted(add_to_node(&client, &named, context)).await;
     }
     crate::repo_owner::check_user(&context.repo)?;
-    config_file::create_if_new(&named, context)?;
-    foreground::run(Job::Publish(named), context).await
+    let own_node = async {
+        config_file::create_if_new(&named, context)?;
+        foreground::run(Job::Publish(named.clone()), context).await
+    };
+    match own_node.await {
+        // Another command has started the node in the meantime.
+        Err(error) if is_locked(&context.repo) => {
+            let client = connect(&context.repo).await.map_err(|_| error)?;
+            until_interrupted(add_to_node(&client, &named, context)).await
+        }
+        ended => ended,
+    }
 }
 
 /// Adds a name to a node that runs in another process. Fails unless the name becomes live.

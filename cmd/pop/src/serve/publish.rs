@@ -219,7 +219,7 @@ async fn join(client: &Client, ticket: &str, context: &Context) -> Result<(), Er
         // The same command runs again after each reboot, also while the server is unreachable.
         Err(Error { code: ErrorCode::TimedOut, .. }) if was_member => Ok(()),
         Err(error) if was_member => Err(error
-            .with_hint("this node is in a cluster already; to publish through that one, leave out --join")),
+            .with_hint("this node is in a cluster already; to publish through that one, leave out --join; if its members are gone for good, first run `pop cluster remove NAME` for each")),
         Err(error) => Err(error),
     }
 }
@@ -243,6 +243,13 @@ async fn find_replaced(client: &Client, named: &Named, context: &Context) -> Res
             let sites = client.site_list_with(NoParams {}).await?;
             if sites.iter().any(|site| site.params.site == *name) {
                 return refusal(format!("{name} is a site, whose versions would be lost"), "site");
+            }
+            if sites
+                .iter()
+                .filter_map(|site| site.options.aliases.as_ref())
+                .any(|aliases| aliases.contains(name))
+            {
+                return refusal(format!("{name} is an alias of a site"), "site");
             }
             Ok(Replaced::Nothing)
         }

@@ -68,6 +68,11 @@ fn verdict_text(endpoint: &Endpoint, outcome: &Outcome, context: &Context) -> St
                 commands_with_repo(&problem.next_step, &context.repo)
             )
         }
+        (None, Some(403)) if matches!(endpoint.target, Some(Target::Application(_))) => format!(
+            "{} reaches the application, which refuses its first page with status 403\n\
+             next: unless it wants a login, allow this host name in its settings",
+            endpoint.url
+        ),
         (None, Some(status @ 400..)) if endpoint.target.is_some() => {
             format!("{} is live; its first page has status {status}", endpoint.url)
         }

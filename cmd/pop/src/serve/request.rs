@@ -35,7 +35,7 @@ pub(super) enum Target {
 }
 
 /// A request for a name in the repo.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Named {
     /// The host name, in lower case and ASCII.
     pub(super) name: String,

@@ -175,13 +175,18 @@ fn judge_response(content: &Content, status: u16, is_from_content: bool) -> Opti
             "the folder has no index.html, so its files are served but the first page is missing",
             "add that file, or name the folder that has it, such as the output of the build",
         ),
+        (Content::Folder { .. }, 503) => problem(
+            Cause::ErrorStatus,
+            "the node has no copy of the folder",
+            "`pop doctor` has the cause; without a name, the copy needs room in the folder of the variable TMPDIR",
+        ),
         (Content::Application { origin }, 502..=504) => problem(
             Cause::SilentApplication,
             format!("the application at {origin} does not answer"),
             if origin.starts_with("unix:") {
                 "start it, and let the node's user write to the socket; the system service sees none in /tmp or a home"
             } else {
-                "start it, or name the address on which it listens"
+                "start it, or correct its address and scheme; `pop doctor` has the cause"
             },
         ),
         (Content::Application { origin }, 400 | 421 | 500..) if is_from_content => problem(

@@ -139,7 +139,8 @@ impl Roster {
             ));
         }
         if self.links().has_members() && self.links().link(&peer).is_none() {
-            let hint = "to add the other node to this cluster instead, run `pop cluster invite` here";
+            let hint = "to add the other node to this cluster instead, run `pop cluster invite` here; if the members are gone for good, \
+                        first run `pop cluster remove NAME` for each";
             return Err(refusal("this node already belongs to another cluster", hint));
         }
         // The removal of a site here must not remove the site of the cluster with the same name.

@@ -68,6 +68,7 @@ pub mod internal {
     pub use pop_content::output::check_writable;
     pub use pop_limiter::is_public_address;
     pub use pop_sites::internal::DEPLOY_CHECK;
+    pub use pop_sites::internal::folder_fingerprint;
     pub use pop_upstream::internal::{Visit, Visitor};
     pub use pop_zones::internal::{UnusedRule, ZonesByPath, lost_bypasses, unused_rules};
 

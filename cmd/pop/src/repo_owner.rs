@@ -52,6 +52,11 @@ pub(crate) fn check_user(repo: &Path) -> Result<(), Error> {
     Err(Error::new(ErrorCode::Refused, message).with_hint(hint))
 }
 
+/// Returns whether `repo` belongs to this user.
+pub(crate) fn is_own(repo: &Path) -> bool {
+    find_owner(repo).is_some_and(|owner| owner.uid() == rustix::process::geteuid().as_raw())
+}
+
 /// Returns whether this user may enter `repo`, or it does not exist.
 pub(crate) fn may_enter(repo: &Path) -> bool {
     accessat(CWD, repo, Access::EXEC_OK, AtFlags::EACCESS) != Err(Errno::ACCESS)

@@ -3,6 +3,7 @@
 
 mod config_file;
 mod foreground;
+mod last_folder;
 mod names;
 mod observer;
 mod place;
@@ -25,6 +26,7 @@ use pop_rpc::{Client, Error, ErrorCode};
 
 use self::foreground::Job;
 use self::observer::Observer;
+use self::publish::Redeploy;
 use self::request::{Named, PathKind, Request, Target};
 use crate::client::connect;
 use crate::context::Context;
@@ -126,7 +128,7 @@ async fn serve(args: ServeArgs, context: &Context) -> Result<(), Error> {
 
 /// Adds a name to a node that runs in another process. Fails unless the name becomes live.
 async fn add_to_node(client: &Client, named: &Named, context: &Context) -> Result<(), Error> {
-    let endpoint = publish::add_name(client, named, context).await?;
+    let endpoint = publish::add_name(client, named, Redeploy::Always, context).await?;
     let outcome = Observer::new(client, &endpoint).await?.settle(context.output).await?;
     if let Some(problem) = &outcome.problem {
         let error = Error::new(ErrorCode::Refused, report::not_live(&endpoint, problem));

@@ -41,6 +41,16 @@ pub fn check_folder(directory: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Returns a number that differs after any later write below a directory. Blocks the thread.
+///
+/// # Errors
+/// It cannot be listed, or is empty.
+pub fn folder_fingerprint(directory: &Path) -> Result<u64> {
+    let found = scan(directory)?;
+    std::thread::sleep(found.unsettled);
+    Ok(found.fingerprint)
+}
+
 /// Reads the metadata of all entries. Blocks the thread.
 pub(crate) fn scan(directory: &Path) -> Result<Scan> {
     let mut unsettled = Duration::ZERO;

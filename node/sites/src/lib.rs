@@ -50,7 +50,7 @@ pub mod internal {
     pub use crate::denied_variants::variant_search;
     pub use crate::file_removal::remove_file;
     pub use crate::findings::{failing_sites, halted_findings, site_findings};
-    pub use crate::folder_scan::check_folder;
+    pub use crate::folder_scan::{check_folder, folder_fingerprint};
     pub use crate::folder_state::FolderSource;
     pub use crate::folders::{
         DEPLOY_CHECK, declare_folders, deploy_folders, failed_folders, folder_finding, is_deploying_at_start,

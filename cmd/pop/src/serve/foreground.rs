@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use super::observer::{CHECK_PATH, Observer};
-use super::publish::{self, Endpoint};
+use super::publish::{self, Endpoint, Redeploy};
 use super::request::{Named, Target};
 use super::{names, place, report, settings};
 use crate::context::Context;
@@ -95,7 +95,8 @@ async fn publish_and_follow(job: &Job, context: &Context) -> Result<(), Error> {
         ),
         Job::Publish(named) => {
             let is_known = names::list(&client).await?.iter().any(|served| served.host == named.name);
-            let published = publish::add_name(&client, named, context).await;
+            let redeploy = if is_known { Redeploy::IfChanged } else { Redeploy::Always };
+            let published = publish::add_name(&client, named, redeploy, context).await;
             crate::restart::add_flag_at_restart("--restarted");
             match published {
                 Ok(endpoint) => (endpoint, place::reboot_note()),

@@ -10,6 +10,7 @@ use pop_rpc::{
 };
 use url::Url;
 
+use super::last_folder::Fingerprint;
 use super::request::{Named, Target};
 use super::{config_file, names, settings, warnings};
 use crate::client::finish;
@@ -31,6 +32,14 @@ pub(super) struct Endpoint {
     pub(super) addresses: Vec<IpAddr>,
     /// A file with further certificate authorities.
     pub(super) roots: Option<PathBuf>,
+}
+
+/// When a folder replaces the files of an existing site.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Redeploy {
+    Always,
+    /// Only if it has changed since `serve` last published it.
+    IfChanged,
 }
 
 impl Endpoint {
@@ -108,7 +117,12 @@ pub(super) async fn temporary_endpoint(client: &Client, target: &Target) -> Resu
 }
 
 /// Joins the cluster, adds the missing settings, and publishes the target under the name.
-pub(super) async fn add_name(client: &Client, named: &Named, context: &Context) -> Result<Endpoint, Error> {
+pub(super) async fn add_name(
+    client: &Client,
+    named: &Named,
+    redeploy: Redeploy,
+    context: &Context,
+) -> Result<Endpoint, Error> {
     if named.is_local() && !other_members(client).await?.is_empty() {
         let message = format!("the other members of this node's cluster would serve {} too", named.name);
         return Err(Error::new(ErrorCode::Refused, message).with_hint("use another repo with --repo"));
@@ -137,14 +151,18 @@ pub(super) async fn add_name(client: &Client, named: &Named, context: &Context) 
         print_warning(&commands_with_repo(&warning, &context.repo), context.output);
     }
     match &named.target {
-        Some(Target::Folder(folder)) => deploy(client, name, folder, replaced, context).await?,
+        Some(Target::Folder(folder)) => deploy(client, name, folder, replaced, redeploy, context).await?,
         Some(Target::Application(origin)) => {
             quiet::put_application(name, origin, is_through_cluster, context).await?;
         }
         None => {}
     }
     let listeners = Listeners::of(client).await?;
-    let roots = Some(settings::text(&current, "acme_roots_file")).filter(|path| !path.is_empty());
+    let roots = variables
+        .iter()
+        .chain([&current])
+        .map(|config| settings::text(config, "acme_roots_file"))
+        .rfind(|path| !path.is_empty());
     Ok(Endpoint {
         url: visitor_url(named, &listeners, is_through_cluster, context)?,
         network_url: None,
@@ -285,10 +303,18 @@ async fn deploy(
     name: &str,
     folder: &Path,
     replaced: Replaced,
+    redeploy: Redeploy,
     context: &Context,
 ) -> Result<(), Error> {
+    let fingerprint = Fingerprint::of(folder).await;
+    let is_unchanged = fingerprint.as_ref().is_some_and(|found| found.is_saved(&context.repo, name));
     if matches!(replaced, Replaced::Application { .. }) {
         quiet::remove(name, context).await?;
+    } else if redeploy == Redeploy::IfChanged && is_unchanged {
+        context.output.note(
+            "the folder is unchanged, so the site keeps its current version; to publish anyway, repeat the command while this node runs",
+        );
+        return Ok(());
     }
     let deployed = crate::site::deploy_folder(name, folder, client, context).await;
     if let Replaced::Application { origin, is_for_cluster } = replaced {
@@ -299,6 +325,12 @@ async fn deploy(
         }
     }
     let change = deployed?;
+    if let Some(Err(error)) = fingerprint.map(|found| found.save(&context.repo, name)) {
+        print_warning(
+            &format!("cannot record this deploy, so the next start repeats it: {error}"),
+            context.output,
+        );
+    }
     if change.changed && change.current.version > 1 {
         let note = format!("replaced the files of {name}; `pop site rollback {name}` undoes that");
         context.output.note(&commands_with_repo(&note, &context.repo));

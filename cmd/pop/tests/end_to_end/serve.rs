@@ -210,3 +210,18 @@ fn a_second_start_serves_the_earlier_files_if_the_folder_cannot_be_deployed() {
     );
     assert_eq!(get(&user.call(&["site", "list"]).unwrap()[0], "/").text(), "page");
 }
+
+#[test]
+fn a_second_start_publishes_only_a_folder_that_has_changed() {
+    let user = Node::new(&[]).unwrap();
+    fs::write(write_page(&user, "page").join("leak.txt"), "secret").unwrap();
+    let start = || Foreground::start(&user, &["a.localhost", "my site"]);
+    let serve = start();
+    user.call(&["site", "rm", "a.localhost", "--file", "leak.txt"]).unwrap();
+    serve.interrupt();
+    let serve = start();
+    assert_eq!(get(&serve.result, "/leak.txt").head.status, 404);
+    serve.interrupt();
+    fs::remove_file(write_page(&user, "next").join("leak.txt")).unwrap();
+    assert_eq!(get(&start().result, "/").text(), "next");
+}

@@ -5,10 +5,10 @@ use std::path::Path;
 /// The files with which Docker and Podman mark a container.
 const CONTAINER_MARKERS: [&str; 2] = ["/.dockerenv", "/run/.containerenv"];
 
-/// Returns whether this process runs in a container without a service manager.
+/// Returns whether this process is the command of a container, directly or below an init process.
 pub(super) fn is_container() -> bool {
-    let exists = |path: &&str| Path::new(path).exists();
-    std::process::id() == 1 || (CONTAINER_MARKERS.iter().any(exists) && !exists(&"/run/systemd/system"))
+    let is_marked = CONTAINER_MARKERS.iter().any(|path| Path::new(path).exists());
+    std::process::id() == 1 || (is_marked && std::os::unix::process::parent_id() == 1)
 }
 
 /// Returns how a node in the foreground is kept after a reboot.

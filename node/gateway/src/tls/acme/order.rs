@@ -200,7 +200,9 @@ async fn find_failed_challenge(order: &mut Order, has_alternative: bool) -> Opti
             let Some(problem) = &challenge.error else { continue };
             let port = if challenge.r#type == ChallengeType::Http01 { 80 } else { 443 };
             let reason = problem.detail.clone().unwrap_or_else(|| problem.to_string());
-            let is_unreachable = problem.r#type.as_deref() == Some("urn:ietf:params:acme:error:connection");
+            // Pebble reports this with the type `unauthorized`.
+            let is_unreachable = problem.r#type.as_deref() == Some("urn:ietf:params:acme:error:connection")
+                || reason.starts_with("Failed to connect");
             return Some(OrderError::Validation { domain, port, reason, has_alternative, is_unreachable });
         }
     }

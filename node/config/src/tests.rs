@@ -223,7 +223,7 @@ fn conflict(flags: &[(&str, &str)]) -> Option<String> {
 fn errors_for_conflicting_settings_name_both() {
     let gateway = ("gateway_listen", "127.0.0.1:0");
     let existing_file = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
-    let tables: [(&[(&str, &str)], &str); 22] = [
+    let tables: [(&[(&str, &str)], &str); 23] = [
         (&[("upload_token_file", existing_file)], "upload_token_file requires gateway_listen"),
         (&[("acme_eab_id", "a")], "acme_eab_id requires acme_eab_key_file"),
         (&[("acme_eab_key_file", existing_file)], "acme_eab_key_file requires acme_eab_id"),

@@ -25,6 +25,7 @@ mod history;
 mod init;
 mod input;
 mod interrupt;
+mod last_folder;
 mod logs;
 mod name;
 mod output;

@@ -3,7 +3,6 @@
 
 mod config_file;
 mod foreground;
-mod last_folder;
 mod names;
 mod observer;
 mod place;

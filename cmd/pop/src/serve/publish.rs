@@ -10,12 +10,12 @@ use pop_rpc::{
 };
 use url::Url;
 
-use super::last_folder::Fingerprint;
 use super::request::{Named, Target};
 use super::{config_file, names, settings, warnings};
 use crate::client::finish;
 use crate::context::Context;
 use crate::errors::commands_with_repo;
+use crate::last_folder::Fingerprint;
 use crate::output::print_warning;
 use crate::zone::quiet;
 

@@ -10,6 +10,7 @@ use crate::client::finish;
 use crate::context::Context;
 use crate::errors;
 use crate::input::read_text;
+use crate::last_folder::{self, Fingerprint};
 use crate::shared_dir::SharedDir;
 
 /// The name of Netlify's file with settings.
@@ -100,14 +101,18 @@ impl DeployArgs {
                 "the netlify.toml next to the directory is not read; --netlify-toml FILE applies its rules",
             );
         }
+        let is_recorded = !self.is_for_serve && last_folder::is_used(&context.repo);
+        let fingerprint = if is_recorded { Fingerprint::of(&path).await } else { None };
         let shared_dir = SharedDir::create_if_needed(client, &context.repo)?;
         if let Some(shared_dir) = &shared_dir {
             path = shared_dir.copy_in(vec![path]).await?.remove(0);
         }
-        finish(
-            client.site_deploy_with(SiteDeployParams { site, path, no_fallback }, options).await?,
-            context.output,
-        )
-        .await
+        let running = client.site_deploy_with(SiteDeployParams { site, path, no_fallback }, options).await?;
+        let change = finish(running, context.output).await?;
+        if let Some(fingerprint) = fingerprint {
+            // This fails for a name that `serve` has not published.
+            let _ = fingerprint.add(&context.repo, &change.current.site);
+        }
+        Ok(change)
     }
 }

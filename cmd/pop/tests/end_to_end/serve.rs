@@ -223,5 +223,11 @@ fn a_second_start_publishes_only_a_folder_that_has_changed() {
     assert_eq!(get(&serve.result, "/leak.txt").head.status, 404);
     serve.interrupt();
     fs::remove_file(write_page(&user, "next").join("leak.txt")).unwrap();
+    let serve = start();
+    assert_eq!(get(&serve.result, "/").text(), "next");
+    write_page(&user, "broken");
+    user.call(&["site", "deploy", "a.localhost", "my site"]).unwrap();
+    user.call(&["site", "rollback", "a.localhost"]).unwrap();
+    serve.interrupt();
     assert_eq!(get(&start().result, "/").text(), "next");
 }

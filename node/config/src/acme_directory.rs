@@ -1,11 +1,7 @@
-//! Whether a node orders certificates, and the check of `acme_directory`.
+//! The check of `acme_directory`.
 
-use crate::{Config, ConfigCheckError, Toggle};
-
-/// Returns whether a node gets its certificates from an authority.
-pub fn orders_certificates(config: &Config) -> bool {
-    config.acme == Toggle::On || !config.domains.is_empty()
-}
+use crate::check::orders_certificates;
+use crate::{Config, ConfigCheckError};
 
 impl Config {
     /// Checks that an authority can be asked at `acme_directory`. It may be empty while no certificate is ordered.

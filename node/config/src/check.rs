@@ -10,7 +10,6 @@ use pop_units::ConfiguredPrice;
 
 pub use self::files::check_new_files;
 use super::{ChainChoice, Config, FetchChoice, IpfsMode, PeerAccess, SETTINGS, SwitchChoice, Toggle, Zone};
-use crate::acme_directory::orders_certificates;
 use crate::repo::SystemGroup;
 
 /// An error for invalid or conflicting settings, or for a configured file that cannot be read.
@@ -447,6 +446,11 @@ fn is_origin(origin: &str) -> bool {
             && !host.is_empty()
             && host.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || "-.:[]_".contains(c))
     })
+}
+
+/// Returns whether a node gets its certificates from an authority.
+pub fn orders_certificates(config: &Config) -> bool {
+    config.acme == Toggle::On || !config.domains.is_empty()
 }
 
 /// Fails for the first row whose setting is set without what it needs. Each of the two names follows its condition.

@@ -538,8 +538,8 @@ pub mod internal {
 
     use crate::{Config, ConfigError, SettingInfo, document, source_file};
 
-    pub use crate::acme_directory::{check_new_acme_directory, orders_certificates};
-    pub use crate::check::check_new_files;
+    pub use crate::acme_directory::check_new_acme_directory;
+    pub use crate::check::{check_new_files, orders_certificates};
     pub use crate::file::unset_in_file;
     pub use crate::repo::restore_marker::RestoreMarker;
     pub use crate::source_file::{

@@ -311,7 +311,16 @@ fn logs_shows_the_log_and_follows_the_requests_that_match() {
 fn a_cut_upload_is_no_fault_of_the_origin_and_all_members_know_its_holder_and_its_problem() {
     use std::io::Write;
     let flags = ["--gateway-listen", "127.0.0.1:0"];
-    let (server, (origin, _)) = (Node::start(&flags).unwrap(), start_origin());
+    let server = Node::start(&flags).unwrap();
+    let (uploading, has_ended) = std::sync::mpsc::channel::<()>();
+    let origin = HttpServer::start(move |request| {
+        // This server does not wait for chunks, so its response could overtake the refusal.
+        if request.method() == "POST" {
+            let _ = has_ended.recv_timeout(TIMEOUT);
+        }
+        Reply::ok(b"page".to_vec())
+    });
+    let origin = origin.unwrap();
     let holder = join(&server, "home", &flags);
     wait_for_members(&server, 2);
     holder.call(&["zone", "add", ZONE, "--origin", &origin.url(), "--cluster"]).unwrap();
@@ -325,6 +334,7 @@ fn a_cut_upload_is_no_fault_of_the_origin_and_all_members_know_its_holder_and_it
         let status = BufReader::new(stream).lines().next().unwrap().unwrap();
         assert_eq!(status, "HTTP/1.1 400 Bad Request");
     }
+    drop(uploading);
     visit(&server, ZONE, &["/app.css"]);
     get_with(&server, ZONE, "/app.css", "");
     let report = || call(&server, &format!("websites {ZONE} --cluster"));

@@ -454,8 +454,10 @@ impl<'a> Lookup<'a> {
             && !request.is_from_member()
             && !self.cache.upstream.has_known_logins(&request.zone);
         // A fresh one is served, so that an upgrade during an outage of the origin does not take the zone down. A stale one
-        // could reach strangers for as long as the outage lasts.
-        let is_fresh = |entry: &Entry| entry.freshness.reuse(request.traits, now) == Reuse::Fresh;
+        // could reach strangers for as long as the outage lasts. Protected files usually have only a `Last-Modified`.
+        let is_fresh = |entry: &Entry| {
+            !entry.freshness.is_heuristic && entry.freshness.reuse(request.traits, now) == Reuse::Fresh
+        };
         self.cache.variants(&request.zone, &request.key).into_iter().find(|entry| {
             let is_allowed = entry.matches(request)
                 && self.may_use(entry)

@@ -95,6 +95,8 @@ pub(crate) enum Refusal {
 pub(crate) struct Freshness {
     pub(crate) times: ExchangeTimes,
     pub(crate) lifetime: Duration,
+    /// Whether the lifetime is a guess, because neither the origin nor a rule states one.
+    pub(crate) is_heuristic: bool,
     initial_age: Duration,
     /// How long after the lifetime it is served during a revalidation.
     while_revalidating: Duration,
@@ -169,7 +171,8 @@ impl Freshness {
         let window = |window: Option<Duration>| window.filter(|_| may_be_stale).unwrap_or_default();
         let stated = if directives.no_cache { Some(Duration::ZERO) } else { explicit };
         let terms = Terms::of(headers).for_response(status, headers);
-        let lifetime = terms.force_ttl.or(stated).or(terms.ttl).unwrap_or(heuristic);
+        let given = terms.force_ttl.or(stated).or(terms.ttl);
+        let lifetime = given.unwrap_or(heuristic);
         let stale_if_error =
             directives.stale_if_error.or(terms.stale_if_error.filter(|_| !lifetime.is_zero()));
         // Without a lifetime, only a validation shows that a response is meant for the next client too.
@@ -189,6 +192,7 @@ impl Freshness {
             is_for_all: is_for_all && !has_only_s_maxage,
             times,
             lifetime,
+            is_heuristic: given.is_none(),
             initial_age,
             while_revalidating: window(directives.stale_while_revalidate),
             if_error: window(stale_if_error),

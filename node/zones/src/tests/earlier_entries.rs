@@ -65,6 +65,17 @@ async fn without_a_response_a_fresh_earlier_entry_is_served_to_clients_but_not_t
 }
 
 #[tokio::test]
+async fn an_earlier_entry_with_a_guessed_lifetime_is_not_served_in_an_outage() {
+    let origin = Origin::new().await;
+    let node = Node::new(&origin);
+    fill_as_earlier(&node, &origin, "last-modified: Wed, 01 Jan 2020 00:00:00 GMT").await;
+    assert_eq!(node.count_stored("/x").await, 1);
+    let listener = Arc::clone(&origin.0);
+    tokio::spawn(async move { while listener.accept().await.is_ok() {} });
+    assert_eq!(node.get("/x", "").await.status, 502);
+}
+
+#[tokio::test]
 async fn an_earlier_entry_is_never_served_stale() {
     for directives in ["", ", stale-if-error=3600", ", stale-while-revalidate=3600"] {
         let origin = Origin::new().await;

@@ -113,7 +113,14 @@ impl Config {
             ),
             (&["access_log_format", "access_log_hosts"], self.access_log.is_some(), "access_log"),
             (
-                &["acme_directory", "acme_profile", "acme_eab_", "acme_storage"],
+                &[
+                    "acme_directory",
+                    "acme_contact",
+                    "acme_roots_file",
+                    "acme_profile",
+                    "acme_eab_",
+                    "acme_storage",
+                ],
                 orders_certificates(self),
                 "domains or acme on",
             ),
@@ -214,14 +221,21 @@ impl Config {
     fn check_tls_requirements(&self) -> Result<(), ConfigCheckError> {
         let orders = orders_certificates(self);
         let tls = orders || self.tls_cert_file.is_some();
+        // Variables describe the machine's authority, also before `serve` turns the orders on, and for its check at home.
+        let is_allowed = |key| orders || self.origin(key) == crate::Origin::Environment;
         check_needs(&[
             (self.acme == Toggle::On, "acme on", self.gateway_listen.is_some(), "gateway_listen"),
             (self.tls_cert_file.is_some(), "tls_cert_file", self.tls_key_file.is_some(), "tls_key_file"),
             (self.tls_key_file.is_some(), "tls_key_file", self.tls_cert_file.is_some(), "tls_cert_file"),
             (self.tls_listen.is_some(), "tls_listen", tls, "domains, acme on or tls_cert_file"),
             (self.https_redirect.is_some(), "https_redirect", tls, "domains, acme on or tls_cert_file"),
-            (self.acme_contact.is_some(), "acme_contact", orders, "domains or acme on"),
-            (self.acme_roots_file.is_some(), "acme_roots_file", orders, "domains or acme on"),
+            (self.acme_contact.is_some(), "acme_contact", is_allowed("acme_contact"), "domains or acme on"),
+            (
+                self.acme_roots_file.is_some(),
+                "acme_roots_file",
+                is_allowed("acme_roots_file"),
+                "domains or acme on",
+            ),
         ])
     }
 

@@ -12,12 +12,24 @@ use rustix::fs::{Access, AtFlags, CWD, accessat};
 const KEY_EXTENSIONS: [&str; 3] = ["", "key", "pem"];
 /// The number of bytes that are searched. A key can follow a chain of certificates.
 const MAX_SEARCHED: u64 = 64 << 10;
+/// The beginnings of the names of files that can say that others are private.
+const RULE_FILES: [&str; 9] = [
+    "_headers",
+    "_middleware.",
+    "_redirects",
+    "_routes.json",
+    "_worker.",
+    "middleware.",
+    "netlify.toml",
+    "vercel.json",
+    "wrangler.",
+];
 
 /// The further kinds of entries that an import leaves out, each with a warning.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Omissions {
-    /// Files with a private key in PEM.
-    pub private_keys: bool,
+    /// Files with a private key in PEM, and entries that are closed to other users in a folder that is open to them.
+    pub private_files: bool,
     /// Entries that this user may not read.
     pub unreadable: bool,
     /// Files that have changed since this time.
@@ -26,11 +38,19 @@ pub struct Omissions {
 
 impl Omissions {
     /// Returns what an entry is, if it is left out. `found` is its metadata, without following a symlink.
-    pub(crate) fn kind_of(self, path: &Path, found: &Metadata) -> Option<&'static str> {
-        if self.private_keys && found.is_file() && is_private_key(path) {
+    /// `is_in_open_folder` says whether it is below a folder for which [`is_open_folder`] holds.
+    pub(crate) fn kind_of(
+        self,
+        path: &Path,
+        found: &Metadata,
+        is_in_open_folder: bool,
+    ) -> Option<&'static str> {
+        if self.private_files && found.is_file() && is_private_key(path) {
             Some("a private key")
         } else if may_have_rules(path) {
             None
+        } else if self.private_files && is_in_open_folder && !is_open_to_others(found) {
+            Some("closed to other users; `chmod -R o+rX` on it publishes it")
         } else if self.unreadable && is_forbidden(path, found) {
             Some("not readable")
         } else if found.is_file() && self.changed_since.is_some_and(|since| change_time(found) >= Some(since))
@@ -48,10 +68,28 @@ pub(crate) fn is_forbidden(path: &Path, found: &Metadata) -> bool {
         && accessat(CWD, path, Access::READ_OK, AtFlags::EACCESS) == Err(rustix::io::Errno::ACCESS)
 }
 
+/// Returns whether other users may read the first page of a folder, or without one any visible entry. If not, its modes come
+/// from a umask, and do not tell private files from public ones.
+pub(crate) fn is_open_folder(folder: &Path) -> bool {
+    if let Ok(page) = folder.join("index.html").metadata() {
+        return is_open_to_others(&page);
+    }
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let mut visible = entries.filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."));
+    visible.any(|entry| entry.path().metadata().is_ok_and(|found| is_open_to_others(&found)))
+}
+
+/// Returns whether a web server that runs as another user could use an entry.
+fn is_open_to_others(found: &Metadata) -> bool {
+    let needed = if found.is_dir() { 0o001 } else { 0o004 };
+    found.is_symlink() || found.mode() & needed != 0
+}
+
 /// Returns whether a file can say that others are private, so that an import must fail rather than go on without it.
 fn may_have_rules(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    name.starts_with(['.', '_']) || name == "netlify.toml"
+    (name.starts_with('.') && name.ends_with("ignore"))
+        || RULE_FILES.iter().any(|start| name.starts_with(start))
 }
 
 fn is_private_key(path: &Path) -> bool {
@@ -76,7 +114,7 @@ mod tests {
 
     #[test]
     fn a_file_is_left_out_only_on_request_and_with_evidence() {
-        let keys = Omissions { private_keys: true, ..Omissions::default() };
+        let keys = Omissions { private_files: true, ..Omissions::default() };
         let changed = |since| Omissions { changed_since: Some(since), ..Omissions::default() };
         let folder = tempfile::tempdir().unwrap();
         for (omissions, name, text, expected) in [
@@ -91,7 +129,7 @@ mod tests {
         ] {
             let path = folder.path().join(name);
             std::fs::write(&path, text).unwrap();
-            assert_eq!(omissions.kind_of(&path, &path.metadata().unwrap()), expected, "{name}");
+            assert_eq!(omissions.kind_of(&path, &path.metadata().unwrap(), false), expected, "{name}");
         }
     }
 }

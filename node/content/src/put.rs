@@ -193,7 +193,8 @@ impl PutJob {
         space: FreeSpace<'_>,
         progress: &Reporter,
     ) -> Result<AddedEntries> {
-        let (secrets, cancel) = (self.secrets.load(), space.cancel);
+        let secrets = self.secrets.load(&self.paths);
+        let cancel = space.cancel;
         let mut survey = Survey::new(self.is_site);
         self.paths.iter().try_for_each(|path| survey.add_tree(path, &self.options, &secrets, cancel))?;
         survey.check_readable()?;

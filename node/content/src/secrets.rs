@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use pop_config::Config;
 
-use crate::omissions::Omissions;
+use crate::omissions::{Omissions, is_open_folder};
 
 /// Maximum size in bytes of a file that is compared with the keys.
 pub(super) const MAX_KEY: u64 = 64 << 10;
@@ -73,9 +73,12 @@ impl SecretPaths {
         }
     }
 
-    /// Finds the files that are at these paths now. Blocks the thread.
-    pub(super) fn load(&self) -> Secrets {
+    /// Finds the files that are at these paths now, for an import of `inputs`. Blocks the thread.
+    pub(super) fn load(&self, inputs: &[PathBuf]) -> Secrets {
         let mut secrets = Secrets { omissions: self.omissions, ..Secrets::default() };
+        if self.omissions.private_files {
+            secrets.open_folders.extend(inputs.iter().filter(|path| is_open_folder(path)).cloned());
+        }
         self.keys.iter().for_each(|path| secrets.insert(path, true, 0));
         self.state.iter().for_each(|path| secrets.insert(path, false, 0));
         if let Some(repo) = &self.repo {
@@ -93,6 +96,8 @@ pub(super) struct Secrets {
     /// The names and the bytes of the keys.
     keys: Vec<(OsString, Vec<u8>)>,
     omissions: Omissions,
+    /// The inputs in which a file's mode can show that it is private.
+    open_folders: Vec<PathBuf>,
 }
 
 impl Secrets {
@@ -105,7 +110,11 @@ impl Secrets {
             found.is_file() && self.keys.iter().any(|(_, key)| u64::try_from(key.len()) == Ok(found.len()));
         let is_secret = self.inodes.contains(&(found.dev(), found.ino()))
             || may_be_key && read_key(path).is_some_and(|bytes| self.is_key(path, &bytes));
-        is_secret.then_some("a secret of this node").or_else(|| self.omissions.kind_of(path, found))
+        let is_in_open_folder =
+            self.open_folders.iter().any(|folder| path != folder && path.starts_with(folder));
+        is_secret
+            .then_some("a secret of this node")
+            .or_else(|| self.omissions.kind_of(path, found, is_in_open_folder))
     }
 
     /// Returns whether the content of a file or pipe is a key.

@@ -121,9 +121,9 @@ pub struct SiteDeployOptions {
     /// Whether the deploy neither waits for the site's certificate, nor warns of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skip_certificate: Option<bool>,
-    /// Whether files of the directory with a private key are left out, instead of being published with a warning.
+    /// Whether private keys are left out, and files that other users cannot read although they can read the first page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub skip_private_keys: Option<bool>,
+    pub skip_private_files: Option<bool>,
 }
 
 /// Further options of a rollback.

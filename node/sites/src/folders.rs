@@ -202,7 +202,7 @@ impl Sites {
         tokio::time::sleep(found.unsettled).await;
         let begun = SystemTime::now();
         let mut omissions =
-            Omissions { private_keys: true, unreadable: source.is_watched, changed_since: None };
+            Omissions { private_files: true, unreadable: source.is_watched, changed_since: None };
         let mut outcome =
             self.deploy_folder(source, &target, omissions, found.fingerprint, deployed, last).await;
         if outcome.is_err() && source.is_watched && self.has_changed(&target, &found).await? {

@@ -98,7 +98,7 @@ pub(super) async fn deploy(
     progress: Reporter,
 ) -> Result<SiteChange> {
     let omissions =
-        Omissions { private_keys: options.skip_private_keys == Some(true), ..Omissions::default() };
+        Omissions { private_files: options.skip_private_files == Some(true), ..Omissions::default() };
     let source = DeploySource::Directory(
         node.resolve_path(&params.path)?,
         with_omissions(node.secret_paths(), omissions),

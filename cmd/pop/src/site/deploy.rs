@@ -53,7 +53,7 @@ pub(crate) struct DeployArgs {
     /// Make the site public: stop requiring signed URLs or a password
     #[arg(long, visible_alias = "no-password", conflicts_with = "signed")]
     no_signed: bool,
-    /// Whether the caller is `serve`, which follows the certificate itself, and publishes no private key.
+    /// Whether the caller is `serve`, which follows the certificate itself, and publishes no private file.
     #[arg(skip)]
     is_for_serve: bool,
 }
@@ -72,7 +72,7 @@ impl DeployArgs {
         (options.strict, options.skip_invalid) =
             (self.strict.then_some(true), self.skip_invalid.then_some(true));
         options.skip_certificate = self.is_for_serve.then_some(true);
-        options.skip_private_keys = self.is_for_serve.then_some(true);
+        options.skip_private_files = self.is_for_serve.then_some(true);
         options.signed = (signed || no_signed).then_some(signed);
         if signed {
             // This also fails for a daemon that would ignore the option.

@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io::Write;
 use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::Child;
 
@@ -193,6 +194,37 @@ fn a_private_key_is_not_published() {
         let serve = Foreground::start(&user, args);
         assert_eq!(["/key.pem", "/cert.pem"].map(|path| get(&serve.result, path).head.status), [404, 200]);
         assert!(user.log().contains("key.pem, which is a private key"), "{}", user.log());
+    }
+}
+
+#[test]
+fn a_file_that_is_more_private_than_the_first_page_is_not_published() {
+    let named = &["a.localhost", "my site"][..];
+    for (args, page_mode, status) in
+        [(&["my site"][..], 0o644, 404), (named, 0o644, 404), (named, 0o600, 200)]
+    {
+        let user = Node::new(&[]).unwrap();
+        let folder = write_page(&user, "page");
+        fs::create_dir(folder.join("_drafts")).unwrap();
+        fs::write(folder.join("_drafts/a.txt"), "draft").unwrap();
+        fs::write(folder.join("dump.txt"), "rows").unwrap();
+        fs::write(folder.join("_headers"), "/*\n  X-Rule: applied\n").unwrap();
+        for (name, mode) in [
+            ("", 0o700),
+            ("index.html", page_mode),
+            ("dump.txt", 0o640),
+            ("_drafts", 0o700),
+            ("_headers", 0o600),
+        ] {
+            fs::set_permissions(folder.join(name), fs::Permissions::from_mode(mode)).unwrap();
+        }
+        let serve = Foreground::start(&user, args);
+        assert_eq!(get(&serve.result, "/").head.header("x-rule"), Some("applied"));
+        assert_eq!(
+            ["/dump.txt", "/_drafts/a.txt"].map(|path| get(&serve.result, path).head.status),
+            [status; 2]
+        );
+        assert_eq!(user.log().contains("dump.txt, which is closed"), status == 404, "{}", user.log());
     }
 }
 

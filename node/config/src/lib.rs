@@ -18,6 +18,7 @@ mod file;
 mod file_lock;
 pub mod identity_seed;
 mod layer;
+mod load;
 mod network;
 mod origin;
 mod reload;
@@ -466,36 +467,6 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Loads the configuration of a repository from its file, if there is one, the environment and `flags`.
-    ///
-    /// Relative paths are resolved against the repository, and those in the file of `pop start --config` against its folder.
-    ///
-    /// # Errors
-    /// The file cannot be read, or a source has an unknown key or an invalid value.
-    pub fn load(repo: &Path, flags: &[(&str, String)]) -> Result<Self, ConfigError> {
-        internal::load_replacing(repo, flags, |_, _| None)
-    }
-
-    /// Loads the settings of the `external` file, or else of the repo's own, and adds the other sources.
-    fn load_sources(
-        repo: &Path,
-        external: Option<&Path>,
-        environment: &[(String, String)],
-        flags: &[(&str, String)],
-        replace: impl Fn(&SettingInfo, &str) -> Option<String>,
-    ) -> Result<Self, ConfigError> {
-        let named = |error: ConfigError| source_file::name_in_error(error, external);
-        let text = source_file::read_text(repo, external).map_err(named)?;
-        let mut layers = Layers::new(text.as_deref(), environment, flags).map_err(named)?;
-        layers.replace(replace);
-        let mut config = Self::from_layers(&layers).map_err(named)?;
-        config.resolve_paths(repo, external.and_then(Path::parent).unwrap_or(repo));
-        if let Some(path) = external {
-            config.warnings = config.warnings.iter().map(|text| source_file::name_in(text, path)).collect();
-        }
-        Ok(config)
-    }
-
     /// Returns whether the configuration file, the environment or a flag sets `key`. Otherwise, the setting has its
     /// default value.
     pub fn is_set(&self, key: &str) -> bool {
@@ -536,11 +507,13 @@ pub mod internal {
 
     use std::path::Path;
 
-    use crate::{Config, ConfigError, SettingInfo, document, source_file};
+    use crate::{Config, document};
 
     pub use crate::acme_directory::check_new_acme_directory;
     pub use crate::check::{check_new_files, orders_certificates};
     pub use crate::file::unset_in_file;
+    pub use crate::layer::meant_setting;
+    pub use crate::load::{load_for_start, load_replacing};
     pub use crate::repo::restore_marker::RestoreMarker;
     pub use crate::source_file::{
         config_file, config_file_name, external_config_file, set_external_config_file,
@@ -556,37 +529,6 @@ pub mod internal {
         let parsed = document::parse(&document::read(&config_file(repo)).ok()??).ok()?;
         let span = parsed.key(key)?.span()?;
         Some(document::line_at(parsed.raw(), span.start))
-    }
-
-    /// Loads the settings like [`Config::load`]. `replace` gets each text of the file and each default, and may return another.
-    ///
-    /// # Errors
-    /// As [`Config::load`].
-    pub fn load_replacing(
-        repo: &Path,
-        flags: &[(&str, String)],
-        replace: impl Fn(&SettingInfo, &str) -> Option<String>,
-    ) -> Result<Config, ConfigError> {
-        let external = source_file::read_record(repo)?;
-        Config::load_sources(repo, external.as_deref(), &environment(), flags, replace)
-    }
-
-    /// Loads the settings that a start has with this `external` file, or without one, whatever the repo has recorded.
-    ///
-    /// # Errors
-    /// As [`Config::load`], or the file does not exist.
-    pub fn load_for_start(
-        repo: &Path,
-        external: Option<&Path>,
-        flags: &[(&str, String)],
-    ) -> Result<Config, ConfigError> {
-        Config::load_sources(repo, external, &environment(), flags, |_, _| None)
-    }
-
-    fn environment() -> Vec<(String, String)> {
-        std::env::vars_os()
-            .map(|(name, value)| (name.to_string_lossy().into(), value.to_string_lossy().into()))
-            .collect()
     }
 
     /// Returns the source of the value of a setting. Unlike [`Config::entries`], it formats no value.

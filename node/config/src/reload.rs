@@ -78,6 +78,6 @@ impl Config {
     /// Loads the settings of the configuration file alone.
     fn load_file(repo: &Path) -> Result<Self, ConfigError> {
         let external = source_file::read_record(repo)?;
-        Self::load_sources(repo, external.as_deref(), &[], &[], |_, _| None)
+        Self::load_sources(repo, external.as_deref(), &[], &[], std::convert::identity, |_, _| None)
     }
 }

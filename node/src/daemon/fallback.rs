@@ -4,6 +4,7 @@
 //! hold the store. The new program has the same process ID, finds the record, and loads the earlier settings. `config.toml`
 //! is never changed.
 
+mod lines;
 mod rules;
 
 use std::collections::BTreeMap;
@@ -11,7 +12,7 @@ use std::path::Path;
 
 use pop_config::internal::{config_file, load_replacing, origin_of};
 use pop_config::repo::{RepoError, check_format};
-use pop_config::{Config, ConfigError, Origin, SETTINGS, SettingsChange};
+use pop_config::{Config, ConfigError, Origin, SETTINGS, SettingInfo, SettingsChange};
 use pop_platform::internal::write_edited_file;
 use pop_rpc::Error;
 use pop_rpc::socket::is_locked;
@@ -144,14 +145,16 @@ impl<'a> StartAttempt<'a> {
         if last.pid != pid && !is_service {
             return None;
         }
-        // An unknown key prevents this, because it may be meant as a deny list or a spending limit.
-        let earlier = load_replacing(self.repo, self.flags, |setting, new| {
+        let replace = |setting: &SettingInfo, new: &str| {
             last.settings
                 .get(setting.key)
                 .filter(|earlier| rules::may_go_back(setting, earlier, new))
                 .cloned()
-        });
-        let earlier = earlier.ok()?;
+        };
+        let replace_lines = |text: String| lines::with_earlier_values(&text, &last.settings);
+        let earlier = load_replacing(self.repo, self.flags, std::convert::identity, replace)
+            .or_else(|_| load_replacing(self.repo, self.flags, replace_lines, replace))
+            .ok()?;
         let failed = Config::load(self.repo, self.flags);
         let is_same = failed.is_ok_and(|failed| values(&failed, self.repo) == values(&earlier, self.repo));
         (!is_same).then_some(earlier)

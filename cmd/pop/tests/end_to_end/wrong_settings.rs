@@ -285,6 +285,19 @@ fn no_zone_becomes_public_while_a_setting_of_the_gateway_waits() {
 }
 
 #[test]
+fn a_service_starts_despite_a_typing_mistake_in_a_harmless_line() {
+    let mut node = start();
+    for mistake in ["gatway_rate = 5", "capacity = 5GiB", GOOD] {
+        node.stop().unwrap();
+        write_settings(&node, &format!("{GOOD}{mistake}"));
+        assert!(start_as_service(&mut node), "{mistake}");
+        assert_eq!(http::get(node.gateway().unwrap(), "/.pop/ready").unwrap().head.status, 200);
+        let doctor = String::from_utf8(node.command(&["doctor"]).output().unwrap().stdout).unwrap();
+        assert!(doctor.contains("runs with earlier settings"), "{doctor}");
+    }
+}
+
+#[test]
 fn a_service_does_not_start_with_an_unknown_key_that_may_protect_content() {
     let mut node = start();
     node.stop().unwrap();

@@ -1,0 +1,73 @@
+//! Loads the settings from the file, the environment and the flags.
+
+use std::convert::identity;
+use std::path::Path;
+
+use crate::layer::Layers;
+use crate::{Config, ConfigError, SettingInfo, source_file};
+
+impl Config {
+    /// Loads the configuration of a repository from its file, if there is one, the environment and `flags`.
+    ///
+    /// Relative paths are resolved against the repository, and those in the file of `pop start --config` against its folder.
+    ///
+    /// # Errors
+    /// The file cannot be read, or a source has an unknown key or an invalid value.
+    pub fn load(repo: &Path, flags: &[(&str, String)]) -> Result<Self, ConfigError> {
+        load_replacing(repo, flags, identity, |_, _| None)
+    }
+
+    /// Loads the settings of the `external` file, or else of the repo's own, and adds the other sources.
+    pub(crate) fn load_sources(
+        repo: &Path,
+        external: Option<&Path>,
+        environment: &[(String, String)],
+        flags: &[(&str, String)],
+        edit: impl FnOnce(String) -> String,
+        replace: impl Fn(&SettingInfo, &str) -> Option<String>,
+    ) -> Result<Self, ConfigError> {
+        let named = |error: ConfigError| source_file::name_in_error(error, external);
+        let text = source_file::read_text(repo, external).map_err(named)?.map(edit);
+        let mut layers = Layers::new(text.as_deref(), environment, flags).map_err(named)?;
+        layers.replace(replace);
+        let mut config = Self::from_layers(&layers).map_err(named)?;
+        config.resolve_paths(repo, external.and_then(Path::parent).unwrap_or(repo));
+        if let Some(path) = external {
+            config.warnings = config.warnings.iter().map(|text| source_file::name_in(text, path)).collect();
+        }
+        Ok(config)
+    }
+}
+
+/// Loads the settings like [`Config::load`]. `edit` can change the text of the file before it is parsed. `replace` then gets
+/// each value of the file and each default, and may return another.
+///
+/// # Errors
+/// As [`Config::load`].
+pub fn load_replacing(
+    repo: &Path,
+    flags: &[(&str, String)],
+    edit: impl FnOnce(String) -> String,
+    replace: impl Fn(&SettingInfo, &str) -> Option<String>,
+) -> Result<Config, ConfigError> {
+    let external = source_file::read_record(repo)?;
+    Config::load_sources(repo, external.as_deref(), &environment(), flags, edit, replace)
+}
+
+/// Loads the settings that a start has with this `external` file, or without one, whatever the repo has recorded.
+///
+/// # Errors
+/// As [`Config::load`], or the file does not exist.
+pub fn load_for_start(
+    repo: &Path,
+    external: Option<&Path>,
+    flags: &[(&str, String)],
+) -> Result<Config, ConfigError> {
+    Config::load_sources(repo, external, &environment(), flags, identity, |_, _| None)
+}
+
+fn environment() -> Vec<(String, String)> {
+    std::env::vars_os()
+        .map(|(name, value)| (name.to_string_lossy().into(), value.to_string_lossy().into()))
+        .collect()
+}

@@ -19,6 +19,8 @@ use crate::systemd::{Service, enable_lingering, is_lingering, is_root, user_syst
 
 /// The pause between two questions to systemd while the node starts.
 const STATE_INTERVAL: Duration = Duration::from_millis(100);
+/// The message for a service whose start fails.
+const ENDED: &str = "the service is installed, but the node has ended";
 
 /// The names of a user's services.
 struct Units {
@@ -152,7 +154,10 @@ async fn install(folder: &Path, with_updates: bool, context: &Context) -> Result
     user_systemctl(&["daemon-reload"]).await?;
     node.call(&["enable"]).await?;
     // This starts the service too if it is stopped.
-    node.call(&["restart"]).await?;
+    node.call(&["restart"]).await.map_err(|error| match client::start_error(&context.repo) {
+        Some(_) => client::ended_error(&context.repo, ENDED),
+        None => error,
+    })?;
     let updates = Service::of_user(units().updates);
     if with_updates {
         updates.call(&["enable"]).await?;
@@ -174,7 +179,7 @@ async fn wait_until_ready(node: &Service, repo: &Path) -> Result<(), Error> {
             return client::check_no_fallback(repo, opened.daemon().and_then(|daemon| daemon.pid()));
         }
         if node.property("ActiveState").await? != "active" {
-            return Err(client::ended_error(repo, "the service is installed, but the node has ended"));
+            return Err(client::ended_error(repo, ENDED));
         }
         tokio::time::sleep(STATE_INTERVAL).await;
     }
@@ -243,6 +248,8 @@ StartLimitIntervalSec=0
 [Service]
 Type=exec
 ExecStart={command} start
+# Waits for the node, so that `systemctl start` fails if it ends. A slow start is no failure.
+ExecStartPost=-timeout 60 {command} --quiet ping
 ExecReload={command} reload
 # SIGTERM drains paid deals for 30 s before the node closes its store.
 TimeoutStopSec=90

@@ -27,7 +27,7 @@ const MAX_WAITS: u32 = 4;
 #[derive(Debug, Default)]
 pub(crate) struct BurstQueue {
     young: Mutex<YoungRequests>,
-    /// Held by the request that is next. The waiting room of all zones bounds those that wait for it.
+    /// Held by the request that is next. One limit for all zones bounds those that wait for it.
     head: tokio::sync::Mutex<()>,
     has_room: Notify,
 }

@@ -65,7 +65,7 @@ mod tunnel;
 mod unused_rules;
 mod upload;
 mod upstream;
-mod waiting_room;
+mod waiting_misses;
 mod writer;
 mod zone;
 mod zones;

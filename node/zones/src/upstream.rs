@@ -28,7 +28,7 @@ use crate::request::{MEMBER_HEADER, ZoneRequest};
 use crate::rules::fields;
 use crate::rules::range::content_length;
 use crate::rules::terms::is_open_stream;
-use crate::waiting_room::WaitingRoom;
+use crate::waiting_misses::WaitingMisses;
 use crate::zone::{ActiveZone, Role};
 use crate::{login, purge, upload};
 
@@ -64,7 +64,7 @@ pub(crate) struct Upstream {
     pub(crate) requests: FairLimiter,
     /// The number of misses of a zone that begin at once.
     pub(crate) burst: AtomicUsize,
-    pub(crate) waiting_room: WaitingRoom,
+    pub(crate) waiting_misses: WaitingMisses,
     pub(crate) origin: Arc<OriginClient>,
     limits: Limits,
     records: Records,
@@ -104,7 +104,7 @@ impl Upstream {
             members: RwLock::default(),
             holders: Holders::default(),
             origin: Arc::new(OriginClient::new(requests.clone())),
-            waiting_room: WaitingRoom::new(requests.clone()),
+            waiting_misses: WaitingMisses::new(requests.clone()),
             requests,
             burst: AtomicUsize::new(MAX_BURST),
             limits,
@@ -141,7 +141,7 @@ impl Upstream {
             return Ok(PermitGuard::new(permit));
         }
         let permit = self.requests.try_acquire_for(request.zone.id, request.client).ok_or(Failure::Busy)?;
-        self.waiting_room.on_admission();
+        self.waiting_misses.on_admission();
         Ok(PermitGuard::new(request.permit.get_or_init(|| Arc::new(permit))))
     }
 
@@ -162,7 +162,7 @@ impl Upstream {
             Some(permit) => permit,
             None => {
                 let turn = queue.acquire(limit, request.client, admit);
-                Box::pin(self.waiting_room.wait(turn)).await.ok_or(Failure::Busy)?
+                Box::pin(self.waiting_misses.wait(turn)).await.ok_or(Failure::Busy)?
             }
         };
         request.burst_permit.get_or_init(|| Arc::new(permit));

@@ -442,12 +442,12 @@ pub fn set_fitting_requests(zones: &Zones, count: usize) {
 
 /// Returns whether any miss waits for its turn in a burst.
 pub fn has_waiting_misses(zones: &Zones) -> bool {
-    !zones.cache.upstream.waiting_room.is_empty()
+    !zones.cache.upstream.waiting_misses.is_empty()
 }
 
 /// Sets whether misses may wait for their turn in a burst. If not, they are refused.
 pub fn allow_waiting_misses(zones: &Zones, is_allowed: bool) {
-    zones.cache.upstream.waiting_room.set_closed(!is_allowed);
+    zones.cache.upstream.waiting_misses.set_closed(!is_allowed);
 }
 
 /// Sets the number of misses of a zone that begin at once. Further ones wait a moment.

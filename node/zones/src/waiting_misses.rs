@@ -12,7 +12,7 @@ use crate::fair_limiter::FairLimiter;
 const EXCESS_DIVISOR: usize = 6;
 
 /// The number of waiting misses, beside the requests that have been admitted.
-pub(crate) struct WaitingRoom {
+pub(crate) struct WaitingMisses {
     admitted: FairLimiter,
     waiting: AtomicUsize,
     /// Whether the node lacks the memory for any.
@@ -20,10 +20,10 @@ pub(crate) struct WaitingRoom {
     is_needed: Notify,
 }
 
-/// The place of one miss. Dropping it frees it.
-struct Seat<'a>(&'a AtomicUsize);
+/// A guard that counts one waiting miss until it is dropped.
+struct WaitGuard<'a>(&'a AtomicUsize);
 
-impl WaitingRoom {
+impl WaitingMisses {
     pub(crate) fn new(admitted: FairLimiter) -> Self {
         Self {
             admitted,
@@ -33,10 +33,10 @@ impl WaitingRoom {
         }
     }
 
-    /// Returns the result of a wait, or `None` if the room is too full for it. Cancel safe.
+    /// Returns the result of a wait, or `None` if too many misses wait. Cancel safe.
     pub(crate) async fn wait<T>(&self, wait: impl Future<Output = T>) -> Option<T> {
         self.waiting.fetch_add(1, Ordering::Relaxed);
-        let _seat = Seat(&self.waiting);
+        let _guard = WaitGuard(&self.waiting);
         let gives_way = async {
             loop {
                 let needed = self.is_needed.notified();
@@ -79,7 +79,7 @@ impl WaitingRoom {
     }
 }
 
-impl Drop for Seat<'_> {
+impl Drop for WaitGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -96,20 +96,20 @@ mod tests {
     #[tokio::test]
     async fn the_newest_wait_gives_way_to_a_request_that_is_admitted() {
         let admitted = FairLimiter::new(6);
-        let room = WaitingRoom::new(admitted.clone());
-        let mut waits = Vec::from_iter((0..8).map(|_| Box::pin(room.wait(pending::<()>()))));
+        let misses = WaitingMisses::new(admitted.clone());
+        let mut waits = Vec::from_iter((0..8).map(|_| Box::pin(misses.wait(pending::<()>()))));
         let mut remove_ended = || {
             let ended = waits.iter_mut().position(|wait| wait.now_or_never() == Some(None));
             ended.inspect(|index| drop(waits.remove(*index)))
         };
         assert_eq!([remove_ended(), remove_ended()], [Some(7), None]);
         let permit = admitted.try_acquire(1).unwrap();
-        room.on_admission();
+        misses.on_admission();
         assert_eq!([remove_ended(), remove_ended()], [Some(6), None]);
         drop(permit);
-        assert_eq!(Box::pin(room.wait(pending::<()>())).now_or_never(), None);
-        room.set_closed(true);
+        assert_eq!(Box::pin(misses.wait(pending::<()>())).now_or_never(), None);
+        misses.set_closed(true);
         assert_eq!(std::iter::from_fn(remove_ended).count(), 6);
-        assert!(room.is_empty());
+        assert!(misses.is_empty());
     }
 }

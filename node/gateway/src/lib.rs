@@ -113,6 +113,7 @@ mod testing;
 mod tls;
 mod upload;
 mod upload_sink;
+mod whole_body;
 
 pub use pop_serving::{
     ContentOffer, DenyList, ListError, Retrieval, RetrievalError, RetrievalProgress, RetrievalRequest,
@@ -165,4 +166,5 @@ pub mod internal {
     pub use crate::tls::seed_tls_in_background;
     pub use crate::tls::sharing::{CertificatePeers, CertificateSharing};
     pub use crate::tls::status::{certificate_sharing, check_replacement, hold_orders};
+    pub use crate::whole_body::WholeBody;
 }

@@ -17,10 +17,11 @@ use crate::eviction::CountedRequest;
 use crate::extensions::UploadState;
 use crate::server::metered_stream::ConnectionStats;
 use crate::server::request_lines::OpenBody;
+use crate::whole_body::WholeBody;
 
 /// A request body that records whether it was read to the end.
 struct RequestBody {
-    inner: ShapedBody<Incoming>,
+    inner: ShapedBody<WholeBody>,
     stats: Arc<ConnectionStats>,
     state: Arc<UploadState>,
     /// `None` for HTTP/2.
@@ -46,7 +47,7 @@ pub(super) fn wrap(
     head.extensions.insert(Arc::clone(&state));
     let open_body = head.extensions.remove();
     Body::new(RequestBody {
-        inner: ShapedBody::inbound(inner, meter),
+        inner: ShapedBody::inbound(WholeBody::new(inner, head.version), meter),
         stats: Arc::clone(stats),
         state,
         open_body,

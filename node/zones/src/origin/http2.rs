@@ -13,6 +13,7 @@ use http::{HeaderValue, Request, Response, Uri, Version, header};
 use hyper::client::conn::http2::{Builder, SendRequest};
 use parking_lot::Mutex;
 use pop_gateway::hosts::Body;
+use pop_gateway::internal::WholeBody;
 use pop_limiter::internal::GuardedBody;
 use pop_task::internal::TaskLock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -101,6 +102,7 @@ impl Http2Connections {
                 Ok(mut response) => {
                     *response.version_mut() = Version::HTTP_11;
                     response.extensions_mut().insert(connection.reach);
+                    let response = response.map(|body| WholeBody::new(body, Version::HTTP_2));
                     return Ok(response.map(|body| Body::new(GuardedBody::new(body, permit))));
                 }
                 Err(error) => error,

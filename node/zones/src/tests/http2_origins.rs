@@ -118,3 +118,21 @@ async fn a_post_that_the_origin_has_refused_unprocessed_is_sent_again_with_its_b
     serve(&origin, 100, |request| Response::new(Body::new(request.into_body())));
     assert_eq!(finish(request).await.text(), "ping");
 }
+
+#[tokio::test]
+async fn a_response_that_is_reset_without_an_error_fails_and_is_not_stored() {
+    let (origin, node) = start("{'http2': true}").await;
+    let request = node.begin("/x", "");
+    let socket = soon(origin.0.accept()).await.unwrap().0;
+    let mut connection = h2::server::handshake(socket).await.unwrap();
+    let (_, mut respond) = soon(connection.accept()).await.unwrap().unwrap();
+    tokio::spawn(async move { while let Some(Ok(_)) = connection.accept().await {} });
+    let head = Response::builder().header("cache-control", "max-age=600").body(()).unwrap();
+    let mut body = respond.send_response(head, false).unwrap();
+    body.send_data(Bytes::from("half"), false).unwrap();
+    let mut response = request.await.unwrap();
+    assert_eq!(next_chunk(&mut response).await, "half");
+    body.send_reset(h2::Reason::NO_ERROR);
+    assert!(soon(response.into_body().collect()).await.is_err());
+    assert!(node.wait_for_bodies(0).await.is_empty());
+}

@@ -406,3 +406,19 @@ async fn a_client_that_leaves_drops_the_future_of_its_handler() {
     connection.abort();
     with_timeout(dropped.cancelled()).await;
 }
+
+#[tokio::test]
+async fn an_upload_that_is_reset_without_an_error_is_not_complete() {
+    let (bodies, mut received) = mpsc::channel(1);
+    let server = start(limits(), LogLineFormat::Json, move |request: Request<Body>| {
+        bodies.try_send(request.into_body()).unwrap();
+        std::future::pending::<Response<Body>>()
+    })
+    .await;
+    let send = connect_http2(&server).await;
+    let (_response, mut upload) = post(&send, "/").await;
+    upload.send_data(Bytes::from("half"), false).unwrap();
+    let body = with_timeout(received.recv()).await.unwrap();
+    upload.send_reset(h2::Reason::NO_ERROR);
+    assert!(with_timeout(body.collect()).await.is_err());
+}

@@ -94,8 +94,14 @@ impl Fetch {
 
     /// Returns when the client has left, the origin is slow, and permits are short. An origin that has recovered may never answer
     /// the requests of its outage, which would keep the zone's share from new visitors until they time out.
+    ///
+    /// A long poll ends with its client, because the origin would give it an event that is meant for the next one.
     async fn give_way<T>(&self, client: &mut oneshot::Sender<T>) {
         client.closed().await;
+        let is_first = self.purpose == FetchPurpose::Shared && self.stale.is_none();
+        if is_first && self.request.may_be_long_poll() && !self.request.zone.state.is_origin_silent() {
+            return;
+        }
         loop {
             sleep(self.cache.limits.hang).await;
             if self.cache.upstream.requests.is_crowded() {

@@ -245,7 +245,8 @@ impl<'a> Lookup<'a> {
             return Err(Failure::Silent);
         }
         self.admit()?;
-        // The fetch goes on as a probe.
+        // The fetch goes on as a probe. A client's own would end, and never show that the origin works.
+        let gives_up = is_silent && !self.is_own(found);
         let stays_silent = async {
             sleep(cache.limits.hang).await;
             zone.state.is_origin_silent()
@@ -254,7 +255,7 @@ impl<'a> Lookup<'a> {
         tokio::select! {
             biased;
             result = self.collapse(found, may_wait, stale) => result,
-            true = stays_silent, if is_silent => Err(Failure::Silent),
+            true = stays_silent, if gives_up => Err(Failure::Silent),
             () = async { sleep(cache.limits.hang * SLOW_FACTOR).await }, if is_urgent => Err(Failure::Silent),
         }
     }
@@ -308,6 +309,12 @@ impl<'a> Lookup<'a> {
         self.request.zone.state.health.lock().on_further_request(std::time::Instant::now());
         let failure = match deadline {
             Some(deadline) => timeout_at(deadline, waiter.wait()).await.map_err(|_| Failure::Busy)?,
+            None if found.entry.is_none() && self.request.may_be_long_poll() => {
+                match timeout_at(waiter.began + self.cache.limits.hang * SLOW_FACTOR, waiter.wait()).await {
+                    Ok(failure) => failure,
+                    Err(_) => return self.fetch(found, None).await.map(Some),
+                }
+            }
             None => waiter.wait().await,
         };
         self.waits += 1;

@@ -132,7 +132,7 @@ impl OriginClient {
             head.to_mut().headers_mut().extend(own_headers);
         }
         let (started, is_read) = (Instant::now().into_std(), body.is_none());
-        if !zone.state.health.lock().admit(started) {
+        if !zone.state.health.lock().admit(started) && !request.is_personal() {
             return Err(Failure::Silent);
         }
         let result = try_origins(&client, self, request, &head, body, silence).await;

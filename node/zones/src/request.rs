@@ -280,6 +280,18 @@ impl ZoneRequest {
         self.zone.behaviour.is_proxy && signature::is_signed(&self.headers, self.target.query())
     }
 
+    /// Returns whether the request goes past the cache or has a credential, so that it does not depend on the fate of others.
+    pub(crate) fn is_personal(&self) -> bool {
+        self.zone.behaviour.is_proxy && (self.traits.has_credential || !self.uses_cache())
+    }
+
+    /// Returns whether the origin may hold the response until an event, if none is stored for the URL.
+    pub(crate) fn may_be_long_poll(&self) -> bool {
+        self.zone.behaviour.expects_personal_pages
+            && self.rule.config.ttl.is_none()
+            && self.rule.config.force_ttl.is_none()
+    }
+
     pub(crate) fn is_s3_request(&self) -> bool {
         signature::is_from_s3_client(&self.headers, self.target.query())
     }

@@ -27,10 +27,13 @@ const (
 	stallTime = 300 * time.Millisecond
 )
 
+var session = field{"Cookie", "session=user-1"}
+
 var scenarios = []scenario{
 	{kind: "a private request waits for another", appliesTo: isNamed("app", "buffer"), check: checkPrivateRequests},
-	{kind: "a request outlives its client", appliesTo: isNamed("app"), check: func(s *stage) error { return checkLeaving(s, "GET") }},
-	{kind: "a POST outlives its client", appliesTo: isNamed("plain"), check: func(s *stage) error { return checkLeaving(s, "POST") }},
+	{kind: "a request outlives its client", appliesTo: isNamed("app"), check: func(s *stage) error { return checkLeaving(s, "GET", session) }},
+	{kind: "an anonymous poll outlives its client", appliesTo: isNamed("app"), check: func(s *stage) error { return checkLeaving(s, "GET") }},
+	{kind: "a POST outlives its client", appliesTo: isNamed("plain"), check: func(s *stage) error { return checkLeaving(s, "POST", session) }},
 	{kind: "If-Match lacks the origin's tag", appliesTo: (*zone).compresses, check: checkConditionalSave},
 	{kind: "a streamed page is held back", appliesTo: isNamed("app", "app-compress", "compress-unstored"), runsAlone: true, check: checkStreamedPage},
 	{kind: "a path in the zone is doubled", appliesTo: isNamed("app-path"), check: checkRedirect},
@@ -64,7 +67,7 @@ func checkPrivateRequests(s *stage) error {
 }
 
 // checkLeaving lets a client leave before the origin has answered.
-func checkLeaving(s *stage, method string) error {
+func checkLeaving(s *stage, method string, fields ...field) error {
 	arrived := newEvent()
 	closed := newEvent()
 	s.serve(func(_ *message, reader *bufio.Reader, connection net.Conn) {
@@ -76,7 +79,7 @@ func checkLeaving(s *stage, method string) error {
 	})
 	ctx, leave := context.WithCancel(s)
 	defer leave()
-	go s.send(ctx, method, nil, field{"Cookie", "session=user-1"})
+	go s.send(ctx, method, nil, fields...)
 	if !s.await(arrived) {
 		return errors.New("the request does not reach the origin")
 	}

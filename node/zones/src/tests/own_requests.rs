@@ -266,3 +266,41 @@ async fn a_response_that_varies_by_the_named_address_header_stays_with_its_addre
         assert_eq!(finish(request).await.text(), address);
     }
 }
+
+#[tokio::test]
+async fn anonymous_long_polls_all_reach_the_application_and_end_with_their_clients() {
+    let origin = Origin::new().await;
+    let node =
+        Node::with(&origin, Limits { hang: Duration::from_millis(20), ..limits() }, Options::default());
+    set_policy(&node, &origin, APP);
+    let mut polls = Vec::new();
+    for _ in 0..3 {
+        polls.push((node.begin("/poll", ""), origin.next().await));
+    }
+    for (client, mut held) in polls {
+        client.abort();
+        assert_eq!(soon(held.stream.read(&mut [0])).await.unwrap_or(0), 0);
+    }
+    assert_eq!(node.zones.stats()[0].origin_errors, 0);
+}
+
+#[tokio::test]
+async fn the_timeouts_of_others_refuse_no_own_request() {
+    let origin = Origin::new().await;
+    let node = Node::with(&origin, Limits { hang: Duration::ZERO, ..limits() }, Options::default());
+    set_policy(&node, &origin, APP);
+    let zone = Arc::clone(&node.zones.table.read().handlers.iter().next().unwrap().zone);
+    let now = std::time::Instant::now();
+    for path in [1, 2] {
+        zone.state.health.lock().on_timeout(path, now, now);
+    }
+    assert!(zone.state.is_origin_silent());
+    let mut requests = Vec::new();
+    for line in ["GET /page", "POST /form"].repeat(4) {
+        requests.push((node.send(line, "cookie: a=1", ""), origin.next().await));
+    }
+    for (request, exchange) in requests {
+        exchange.answer(200, PRIVATE, "mine").await;
+        assert_eq!(finish(request).await.text(), "mine");
+    }
+}

@@ -22,13 +22,17 @@ impl AsSent {
         if fields::items(request, header::TE).any(|item| item.eq_ignore_ascii_case(b"trailers")) {
             lines.push((header::TE, HeaderValue::from_static("trailers")));
         }
+        // A read loses its length, which some clients sign. The stream of an upgrade through a holder has no length.
+        let length = request.get(header::CONTENT_LENGTH);
+        let length = length.filter(|length| *length == "0" && !request.contains_key(header::UPGRADE));
+        lines.extend(length.map(|length| (header::CONTENT_LENGTH, length.clone())));
         Self(Some(lines))
     }
 
     /// Undoes the changes of the cache.
     pub(crate) fn restore(&self, request: &mut HeaderMap) {
         let Some(lines) = &self.0 else { return };
-        for name in CHANGED {
+        for name in CHANGED.into_iter().chain(lines.iter().map(|(name, _)| name.clone())) {
             request.remove(name);
         }
         for (name, line) in lines {

@@ -32,6 +32,9 @@ use crate::server::{ServerState, relay};
 /// reject a URL that is too long (414); above 64 KiB, hyper does so.
 const HTTP1_BUFFER: usize = 96 * 1024;
 
+/// The maximum number of header lines of an HTTP/1 request. S3 clients send one for each key of an object's metadata.
+const HTTP1_HEADERS: usize = 256;
+
 /// The maximum number of concurrent streams of an HTTP/2 connection.
 const MAX_STREAMS: u32 = 100;
 
@@ -73,7 +76,12 @@ fn http_builder(executor: StreamExecutor, send_memory: ByteCount) -> auto::Build
         (send_memory.as_usize() / BUFFERED_STREAMS).clamp(MIN_STREAM_SEND_BUFFER, STREAM_SEND_BUFFER);
     let mut builder = auto::Builder::new(executor);
     // `ConnectionTimeouts` limits the time for a head; hyper's timeout also includes the time between requests.
-    builder.http1().header_read_timeout(None).max_buf_size(HTTP1_BUFFER).writev(true);
+    builder
+        .http1()
+        .header_read_timeout(None)
+        .max_buf_size(HTTP1_BUFFER)
+        .max_headers(HTTP1_HEADERS)
+        .writev(true);
     builder
         .http2()
         .max_concurrent_streams(MAX_STREAMS)

@@ -68,7 +68,7 @@ pub(crate) fn rewrite(visit: Visit<'_>, status: StatusCode, headers: &mut Header
 fn move_cookie(visit: Visit<'_>, cookie: &[u8]) -> Option<Vec<u8>> {
     let folder = split_origin(visit.origin).path;
     let own = visit.zone.path().trim_end_matches('/');
-    if folder.is_empty() || folder == own {
+    if folder == own {
         return None;
     }
     let mut attributes: Vec<&[u8]> = cookie.split(|byte| *byte == b';').collect();
@@ -81,10 +81,26 @@ fn move_cookie(visit: Visit<'_>, cookie: &[u8]) -> Option<Vec<u8>> {
     if own.starts_with(folder) && path.starts_with(own.as_bytes()) {
         return None;
     }
+    if folder.is_empty() && !is_near_request(visit, path) {
+        return None;
+    }
     let root = if own.is_empty() && rest.is_empty() { "/" } else { "" };
     let moved = [b" Path=", own.as_bytes(), rest, root.as_bytes()].concat();
     attributes[at] = &moved;
     Some(attributes.join(&b';'))
+}
+
+/// Returns whether a path begins with the same segment as the request that the origin has got, and not as the zone's path. Any
+/// other may be meant for another application of the host.
+fn is_near_request(visit: Visit<'_>, path: &[u8]) -> bool {
+    fn first_segment(path: &[u8]) -> Option<&[u8]> {
+        path.split(|byte| matches!(byte, b'/' | b'?')).find(|segment| !segment.is_empty())
+    }
+    let asked = visit.target.strip_prefix(visit.zone.path()).unwrap_or_default();
+    let first = first_segment(path);
+    first.is_some()
+        && first == first_segment(asked.as_bytes())
+        && first != first_segment(visit.zone.path().as_bytes())
 }
 
 /// Returns whether a path from an origin without a folder is one of the zone already. `rest` lacks its first slash.

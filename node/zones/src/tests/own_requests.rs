@@ -304,3 +304,12 @@ async fn the_timeouts_of_others_refuse_no_own_request() {
         assert_eq!(finish(request).await.text(), "mine");
     }
 }
+
+#[tokio::test]
+async fn a_signed_length_of_zero_arrives_once() {
+    for line in ["GET /x", "HEAD /x", "PUT /x"] {
+        let (origin, node) = start(APP).await;
+        let _request = node.send(line, "content-length: 0 | authorization: AWS4-HMAC-SHA256 Signature=1", "");
+        assert_eq!(origin.next().await.head.matches("content-length: 0").count(), 1, "{line}");
+    }
+}

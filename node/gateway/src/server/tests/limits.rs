@@ -63,9 +63,12 @@ async fn a_request_head_over_the_limit_is_431() {
             .await;
         assert!(all.starts_with("HTTP/1.1 431 "), "{size}: {all}");
     }
-    let many = "a: b\r\n".repeat(101);
-    let all = server.request(&format!("GET / HTTP/1.1\r\nHost: x\r\n{many}\r\n")).await;
-    assert!(all.starts_with("HTTP/1.1 431 "), "{all}");
+    for (lines, status) in [(254, 200), (255, 431)] {
+        let many = "a: b\r\n".repeat(lines);
+        let all =
+            server.request(&format!("GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n{many}\r\n")).await;
+        assert!(all.starts_with(&format!("HTTP/1.1 {status} ")), "{all}");
+    }
     let fits = "v".repeat(60_000);
     let all =
         server.request(&format!("GET / HTTP/1.1\r\nHost: x\r\nX: {fits}\r\nConnection: close\r\n\r\n")).await;

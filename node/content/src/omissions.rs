@@ -38,7 +38,7 @@ pub struct Omissions {
 
 impl Omissions {
     /// Returns what an entry is, if it is left out. `found` is its metadata, without following a symlink.
-    /// `is_in_open_folder` says whether it is below a folder for which [`is_open_folder`] holds.
+    /// `is_in_open_folder` says whether it is below a folder for which [`is_open_folder`] holds, and not its first page.
     pub(crate) fn kind_of(
         self,
         path: &Path,
@@ -68,15 +68,13 @@ pub(crate) fn is_forbidden(path: &Path, found: &Metadata) -> bool {
         && accessat(CWD, path, Access::READ_OK, AtFlags::EACCESS) == Err(rustix::io::Errno::ACCESS)
 }
 
-/// Returns whether other users may read the first page of a folder, or without one any visible entry. If not, its modes come
-/// from a umask, and do not tell private files from public ones.
+/// Returns whether a folder or any visible entry of it is open to other users. If not, its modes come from a umask, and do not
+/// tell private files from public ones.
 pub(crate) fn is_open_folder(folder: &Path) -> bool {
-    if let Ok(page) = folder.join("index.html").metadata() {
-        return is_open_to_others(&page);
-    }
+    let is_open = |path: &Path| path.metadata().is_ok_and(|found| is_open_to_others(&found));
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let mut visible = entries.filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."));
-    visible.any(|entry| entry.path().metadata().is_ok_and(|found| is_open_to_others(&found)))
+    is_open(folder) || visible.any(|entry| is_open(&entry.path()))
 }
 
 /// Returns whether a web server that runs as another user could use an entry.

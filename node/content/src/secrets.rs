@@ -110,8 +110,10 @@ impl Secrets {
             found.is_file() && self.keys.iter().any(|(_, key)| u64::try_from(key.len()) == Ok(found.len()));
         let is_secret = self.inodes.contains(&(found.dev(), found.ino()))
             || may_be_key && read_key(path).is_some_and(|bytes| self.is_key(path, &bytes));
-        let is_in_open_folder =
-            self.open_folders.iter().any(|folder| path != folder && path.starts_with(folder));
+        let is_in_open_folder = self.open_folders.iter().any(|folder| {
+            path.strip_prefix(folder)
+                .is_ok_and(|below| below != Path::new("") && below != Path::new("index.html"))
+        });
         is_secret
             .then_some("a secret of this node")
             .or_else(|| self.omissions.kind_of(path, found, is_in_open_folder))

@@ -198,10 +198,10 @@ fn a_private_key_is_not_published() {
 }
 
 #[test]
-fn a_file_that_is_more_private_than_the_first_page_is_not_published() {
+fn a_file_that_is_more_private_than_its_folder_is_not_published() {
     let named = &["a.localhost", "my site"][..];
-    for (args, page_mode, status) in
-        [(&["my site"][..], 0o644, 404), (named, 0o644, 404), (named, 0o600, 200)]
+    for (args, folder_mode, page_mode, status) in
+        [(&["my site"][..], 0o700, 0o644, 404), (named, 0o755, 0o600, 404), (named, 0o700, 0o600, 200)]
     {
         let user = Node::new(&[]).unwrap();
         let folder = write_page(&user, "page");
@@ -210,7 +210,7 @@ fn a_file_that_is_more_private_than_the_first_page_is_not_published() {
         fs::write(folder.join("dump.txt"), "rows").unwrap();
         fs::write(folder.join("_headers"), "/*\n  X-Rule: applied\n").unwrap();
         for (name, mode) in [
-            ("", 0o700),
+            ("", folder_mode),
             ("index.html", page_mode),
             ("dump.txt", 0o640),
             ("_drafts", 0o700),

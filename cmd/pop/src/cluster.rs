@@ -45,6 +45,7 @@ pub(crate) async fn run(command: Option<ClusterCommand>, context: &Context) -> R
     match command {
         None => output.show(&client.cluster_with(NoParams {}).await?, text),
         Some(ClusterCommand::Invite) => {
+            warn_of_local_sites(&client, output).await;
             let invitation = client.cluster_invite(NoParams {}).await?;
             output.show(&invitation, |invitation| invitation.ticket.clone());
             output.note("run `pop cluster join TICKET` on the other node within an hour; keep the ticket secret until then");
@@ -54,6 +55,7 @@ pub(crate) async fn run(command: Option<ClusterCommand>, context: &Context) -> R
             }
         }
         Some(ClusterCommand::Join { ticket, name }) => {
+            warn_of_local_sites(&client, output).await;
             let mut params = ClusterJoinParams::new(ticket);
             params.name = name;
             let joined = finish(client.cluster_join(params).await?, output).await?;
@@ -82,6 +84,17 @@ pub(crate) async fn run(command: Option<ClusterCommand>, context: &Context) -> R
         }
     }
     Ok(())
+}
+
+/// Warns of sites whose names suggest that only this machine can read them.
+async fn warn_of_local_sites(client: &pop_rpc::Client, output: Output) {
+    let sites = client.site_list(NoParams {}).await.unwrap_or_default();
+    for name in sites.iter().map(|entry| &entry.site).filter(|name| name.ends_with(".localhost")) {
+        print_warning(
+            &format!("all members serve {name} to clients that ask for it; `pop site rm {name}` ends that"),
+            output,
+        );
+    }
 }
 
 fn show_change(change: &ClusterChange, text: &str, output: Output) {

@@ -116,7 +116,11 @@ async fn publish_and_follow(job: &Job, context: &Context) -> Result<(), Error> {
         }
     };
     if let Job::Publish(named) = job {
-        for other in names::list(&client).await?.iter().filter(|other| other.host != named.name) {
+        // The sites of a cluster are served without this node too, and the command would delete them for all members.
+        let is_alone = publish::other_members(&client).await?.is_empty();
+        let mut others = names::list(&client).await?;
+        others.retain(|other| other.host != named.name && (is_alone || !other.is_site));
+        for other in others {
             let warning = format!("the node also serves {}; `{}` removes it", other.host, other.removal);
             print_warning(&commands_with_repo(&warning, &context.repo), context.output);
         }

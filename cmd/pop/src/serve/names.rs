@@ -15,6 +15,7 @@ const VISIT_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(super) struct Served {
     pub(super) host: String,
+    pub(super) is_site: bool,
     /// The command that removes it.
     pub(super) removal: String,
 }
@@ -23,11 +24,19 @@ pub(super) struct Served {
 pub(super) async fn list(client: &Client) -> Result<Vec<Served>, Error> {
     let mut served = Vec::new();
     for entry in client.site_list(NoParams {}).await? {
-        served.push(Served { removal: format!("pop site rm {}", entry.site), host: entry.site });
+        served.push(Served {
+            removal: format!("pop site rm {}", entry.site),
+            host: entry.site,
+            is_site: true,
+        });
     }
     for entry in client.zone_list(NoParams {}).await? {
         if entry.holders.is_empty() {
-            served.push(Served { removal: format!("pop zone rm {}", entry.label), host: entry.zone });
+            served.push(Served {
+                removal: format!("pop zone rm {}", entry.label),
+                host: entry.zone,
+                is_site: false,
+            });
         }
     }
     Ok(served)
@@ -36,7 +45,7 @@ pub(super) async fn list(client: &Client) -> Result<Vec<Served>, Error> {
 /// Fails if the node has a name that is only for this machine.
 pub(super) async fn check_none_is_local(client: &Client) -> Result<(), Error> {
     let served = list(client).await?;
-    let Some(Served { host, removal }) = served.iter().find(|entry| entry.host.ends_with(".localhost"))
+    let Some(Served { host, removal, .. }) = served.iter().find(|entry| entry.host.ends_with(".localhost"))
     else {
         return Ok(());
     };

@@ -82,7 +82,7 @@ fn ip_of(multiaddr: &str) -> Option<IpAddr> {
 }
 
 /// Returns the other members of the node's cluster.
-async fn other_members(client: &Client) -> Result<Vec<NamedMember>, Error> {
+pub(super) async fn other_members(client: &Client) -> Result<Vec<NamedMember>, Error> {
     let cluster = client.cluster_with(NoParams {}).await?.options;
     let mut members = cluster.roster.filter(|_| cluster.removed.is_none()).unwrap_or_default();
     if let Pong::Own { peer_id, .. } = client.ping(PingParams::default()).await? {
@@ -131,7 +131,7 @@ pub(super) async fn add_name(
     let current = client.config_show(NoParams {}).await?;
     let is_through_cluster = is_through_cluster(client, named, &current).await?;
     let missing = if is_through_cluster { Vec::new() } else { settings::missing_for(named, &current)? };
-    if settings::opens_to_others(&missing) {
+    if named.join.is_some() || settings::opens_to_others(&missing) {
         names::check_none_is_local(client).await?;
     }
     if let Some(ticket) = &named.join {

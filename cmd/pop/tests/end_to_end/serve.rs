@@ -263,3 +263,16 @@ fn a_second_start_publishes_only_a_folder_that_has_changed() {
     serve.interrupt();
     assert_eq!(get(&start().result, "/").text(), "next");
 }
+
+#[test]
+fn a_node_with_a_local_site_joins_no_cluster() {
+    let server = Node::start(&[]).unwrap();
+    let invitation = server.call(&["cluster", "invite"]).unwrap();
+    let user = Node::new(&[]).unwrap();
+    write_page(&user, "private");
+    let _serve = Foreground::start(&user, &["a.localhost", "my site"]);
+    let ticket = invitation["ticket"].as_str().unwrap();
+    let refused = user.call(&["serve", "app.example.org", "1", "--join", ticket]).unwrap_err();
+    assert!(refused.assert_code(6).contains("a.localhost"));
+    assert_eq!(server.call(&["site", "list"]).unwrap(), Value::Array(Vec::new()));
+}

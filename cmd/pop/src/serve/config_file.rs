@@ -39,6 +39,8 @@ fn defaults_of_new_repo(context: &Context) -> Result<pop_rpc::EffectiveConfig, E
     if let Some(serve) = shown.0.get_mut("gateway_serve").filter(|serve| serve.origin == "default") {
         serve.value = "none".into();
     }
+    // `POP_ACME=on` asks for what a public name gets anyway, with its listener and its redirect.
+    shown.0.retain(|key, setting| key != "acme" || setting.value != "on");
     Ok(shown)
 }
 

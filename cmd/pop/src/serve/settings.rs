@@ -139,11 +139,24 @@ pub(super) fn missing_for(named: &Named, current: &EffectiveConfig) -> Result<Se
         // Sites and zones get their certificates without this.
         missing.push(("domains", format!("{domains} {}", named.name).trim_start().to_owned()));
     }
+    Ok(with_overrides(missing, current))
+}
+
+/// Leaves out what options and variables decide, but adds those of their values on which the rest depends. A service has none of
+/// them, and must neither fail with the file nor serve more.
+fn with_overrides(mut missing: Settings, current: &EffectiveConfig) -> Settings {
     let is_overridden = |key: &str| {
         current.0.get(key).is_some_and(|value| matches!(value.origin.as_str(), "flag" | "environment"))
     };
     missing.retain(|(key, _)| !is_overridden(key));
-    Ok(missing)
+    let adds_https = missing.iter().any(|(key, _)| matches!(*key, "acme" | "domains"));
+    let needed = [
+        ("gateway_serve", !missing.is_empty() && text(current, "gateway_serve") == "none"),
+        ("gateway_listen", adds_https),
+        ("tls_listen", adds_https),
+    ];
+    let kept = needed.into_iter().filter(|(key, is_needed)| *is_needed && is_overridden(key));
+    kept.map(|(key, _)| (key, text(current, key))).chain(missing).collect()
 }
 
 /// Returns whether other machines can reach the gateway of a node, with plain HTTP or with HTTPS.
@@ -242,7 +255,11 @@ mod tests {
             ("gateway_listen=0.0.0.0:80", Some("acme=on tls_listen=0.0.0.0:443 https_redirect=443")),
             ("gateway_listen=0.0.0.0:80 domains=b.org", Some("")),
             ("gateway_listen=0.0.0.0:80 tls_cert_file=chain.pem", Some("")),
-            ("!gateway_listen=127.0.0.1:1 !tls_listen=127.0.0.1:2", Some("acme=on https_redirect=2")),
+            (
+                "!gateway_listen=127.0.0.1:1 !tls_listen=127.0.0.1:2",
+                Some("gateway_listen=127.0.0.1:1 tls_listen=127.0.0.1:2 acme=on https_redirect=2"),
+            ),
+            ("!gateway_serve=none", Some(all.as_str())),
             (
                 "!gateway_serve=full !https_redirect=",
                 Some("gateway_listen=[::]:80 acme=on tls_listen=[::]:443"),

@@ -166,12 +166,28 @@ impl Handler {
     }
 
     async fn read(&self, mut request: ZoneRequest) -> (Result<Response<Body>, Failure>, Trace) {
-        self.cache.records.caught_up().await;
+        if !self.cache.records.is_caught_up() {
+            if let Some(response) = Box::pin(self.read_while_catching_up(&request)).await {
+                return (Ok(response), Trace::forwarded(ForwardReason::Request));
+            }
+            self.cache.records.caught_up().await;
+        }
         relay::restore_stored_tag(&self.cache, &mut request).await;
         request.traits.is_stale_with_s_maxage = self.cache.is_stale_with_s_maxage.load(Ordering::Relaxed);
         let request = Arc::new(request);
         let mut lookup = Lookup::new(&self.cache, &request);
         (lookup.respond().await, lookup.trace)
+    }
+
+    /// Asks this node's own application if no member reports the missed purges soon. Only stored responses need them, and a home
+    /// can be off for days. Returns `None` if the cache must answer.
+    async fn read_while_catching_up(&self, request: &ZoneRequest) -> Option<Response<Body>> {
+        if !self.zone.behaviour.expects_personal_pages || self.zone.is_remote() || request.is_from_member() {
+            return None;
+        }
+        tokio::time::timeout(self.cache.limits.hang / 4, self.cache.records.caught_up()).await.err()?;
+        let reply = self.cache.upstream.read_own(request).await.ok()?;
+        (!reply.status.is_server_error()).then(|| reply.into_response())
     }
 
     /// Streams a request to the origin. A change that succeeds invalidates its URLs before the client learns of it (§4.4).

@@ -313,3 +313,16 @@ async fn a_signed_length_of_zero_arrives_once() {
         assert_eq!(origin.next().await.head.matches("content-length: 0").count(), 1, "{line}");
     }
 }
+
+#[tokio::test]
+async fn an_application_answers_while_the_node_waits_for_its_members() {
+    let origin = Origin::new().await;
+    let repo = tempfile::tempdir().unwrap();
+    let store = Store::open(repo.path(), Options::default()).unwrap();
+    let records = Records::open(store.state(), Pool::new(), true).unwrap();
+    let limits = Limits { hang: Duration::ZERO, ..limits() };
+    let zones = Zones::with_limits(store.clone(), Pool::new(), records, limits).unwrap();
+    let node = Node::start(zones, store, repo, &origin);
+    set_policy(&node, &origin, APP);
+    assert_eq!(node.fill(&origin, "/x", PUBLIC, "page").await.cache_status(), "pop; fwd=request");
+}

@@ -248,7 +248,8 @@ impl Sites {
         }
         let files =
             DeploySource::Directory(target.to_owned(), with_omissions(source.secrets.clone(), omissions));
-        let change = Box::pin(self.deploy(site, files, is_watched, Reporter::mute())).await?;
+        // Without a fallback, because a file that was deleted, closed or ignored must not stay public.
+        let change = Box::pin(self.deploy(site, files, true, Reporter::mute())).await?;
         for warning in change.warnings.iter().filter(|warning| !last.warnings.contains(warning)) {
             tracing::warn!(site, "{warning}");
         }

@@ -303,7 +303,7 @@ settings! {
     /// What the gateway serves: full, trustless (blocks and CARs only), none (only sites and zones), or auto: full on
     /// loopback, trustless elsewhere.
     gateway_serve: ServeChoice = "auto" => LIVE;
-    /// Site or zone that answers requests for an IP address, localhost, a name without a dot, or a name that ends in .local;
+    /// Site or zone that answers requests for an IP address, localhost, a name without a dot, or a local name like nas.lan;
     /// none when empty.
     default_host: Option<String> = "", "NAME" => LIVE;
     /// Host names under which each CID has its own web origin, like CID.ipfs.localhost.

@@ -165,11 +165,15 @@ impl<C: Claim> HostTable<C> {
     }
 }
 
-/// Returns whether a host in lower case is an address, a name without a dot, or a name of mDNS. The public DNS has none of them.
+/// Returns whether a host in lower case is an address, a name without a dot, or a name of mDNS or of a home's router.
+/// No stranger can let such a name lead to this node.
 pub fn is_local_host(host: &str) -> bool {
-    match host.rsplit_once('.') {
-        Some((_, last)) => last == "local" || parse_address(host).is_some(),
-        None => !host.is_empty(),
+    const ENDINGS: [&str; 7] =
+        [".local", ".lan", ".home", ".home.arpa", ".internal", ".localdomain", ".fritz.box"];
+    if host.contains('.') {
+        ENDINGS.iter().any(|ending| host.ends_with(ending)) || parse_address(host).is_some()
+    } else {
+        !host.is_empty()
     }
 }
 

@@ -61,6 +61,7 @@ fn the_default_host_answers_only_local_hosts_that_have_no_site() {
         ("[fd00::1]", "default"),
         ("localhost", "default"),
         ("Laptop.Local", "default"),
+        ("laptop.lan", "default"),
         ("own.local", "own"),
         ("b.example", "not found\n"),
     ] {

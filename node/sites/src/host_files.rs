@@ -131,7 +131,7 @@ impl HostFiles {
         if scripts.is_empty() && sources.is_empty() {
             return Ok(());
         }
-        let page = tree.text(&format!("{top}index.html"))?;
+        let page = page_with_imports(tree, top)?;
         let is_loaded =
             |path: &&str| path.get(top.len()..).is_some_and(|url| page.contains(&url.to_lowercase()));
         if !tree.below(folder).any(|path| extension(path) == "html") && !scripts.iter().any(is_loaded) {
@@ -193,6 +193,33 @@ impl HostFiles {
         }
         Ok(())
     }
+}
+
+/// Returns the first page of the project in `top`, and the statements with which its scripts import others.
+fn page_with_imports(tree: &FileTree<'_>, top: &str) -> Result<String> {
+    let page = tree.text(&format!("{top}index.html"))?;
+    let sources: Vec<String> = page
+        .split("src=")
+        .skip(1)
+        .filter_map(|rest| {
+            let url =
+                rest.trim_start_matches(['"', '\'', '.', '/']).split(['"', '\'', ' ', '>', '?']).next()?;
+            Some(format!("{top}{url}"))
+        })
+        .collect();
+    let mut text = page;
+    let is_loaded = |path: &&str| {
+        SCRIPTS.contains(&extension(path)) && sources.iter().any(|source| source.eq_ignore_ascii_case(path))
+    };
+    for path in tree.below(top).filter(is_loaded) {
+        let script = tree.text(path)?;
+        text.extend(
+            script
+                .split(['\n', ';'])
+                .filter(|statement| statement.contains("import") || statement.contains(" from ")),
+        );
+    }
+    Ok(text)
 }
 
 /// Returns the warning for one of [`IGNORE_FILES`].

@@ -146,3 +146,16 @@ fn a_tree_without_private_files_equals_one_that_never_had_them() {
     let cleaned = tree.write(Some(root), &mut written).unwrap();
     assert_eq!(cleaned, write(&mut written, &public));
 }
+
+#[test]
+fn a_module_that_a_script_of_the_page_imports_is_public() {
+    let page = ("index.html", "<script type=module src='./main.js'></script> see other.js");
+    for (script, is_public) in [
+        (("main.js", "import {\n a\n} from './api/client.js'"), true),
+        (("main.js", "fetch('/api/client.js')"), false),
+        (("other.js", "import './api/client.js'"), false),
+    ] {
+        let found = find(&[page, script, ("api/client.js", "export const a = 1")]);
+        assert_eq!(found.private.is_empty(), is_public, "{script:?}");
+    }
+}

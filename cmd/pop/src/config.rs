@@ -1,17 +1,19 @@
 //! `config`: shows, checks and changes settings. It accesses `config.toml` directly and needs no daemon, but tells a running one about changes.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use pop_config::internal::{canonical_value, unset_in_file};
+use pop_config::internal::{canonical_value, load_for_start, unset_in_file};
 use pop_node::config::{self, Config, LogLevel, SETTINGS};
 use pop_rpc::{Client, EffectiveConfig, Error, ErrorCode, NoParams};
 use serde_json::{Value, json};
 
 use crate::context::Context;
-use crate::errors::{daemon_error, write_error};
+use crate::errors::{config_error, daemon_error, write_error};
 use crate::output::{print_warning, table};
+use crate::paths::to_absolute;
 use crate::reload;
 
 /// The subcommands of `pop config`.
@@ -27,7 +29,11 @@ pub(crate) enum ConfigCommand {
         origin: bool,
     },
     /// Check the settings without starting the node
-    Check,
+    Check {
+        /// Check this file, as `pop start --config` would read it
+        #[arg(long, env = "POP_CONFIG", hide_env = true, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
+        config: Option<OsString>,
+    },
     /// Change a setting in config.toml, and apply it to the running node
     Set {
         /// The name of the setting, like capacity
@@ -80,7 +86,11 @@ pub(crate) async fn run(command: ConfigCommand, context: &Context) -> Result<(),
                 context.output.show(&values, |_| settings_table(&shown, false));
             }
         }
-        ConfigCommand::Check => check(context).await?,
+        ConfigCommand::Check { config } => {
+            let file =
+                config.filter(|file| !file.is_empty()).map(|file| to_absolute(file.as_ref())).transpose()?;
+            check(file, context).await?;
+        }
         ConfigCommand::Set { key, value } => {
             config::set_in_file(&config_path(context)?, &key, &value).map_err(|error| write_error(&error))?;
             let setting = SETTINGS.iter().find(|setting| setting.key == key.replace('-', "_"));
@@ -135,11 +145,21 @@ async fn test_alert(context: &Context) -> Result<(), Error> {
 }
 
 /// Runs `pop config check`. A running daemon decides, because it has its own rights, flags and variables.
-async fn check(context: &Context) -> Result<(), Error> {
-    let local = check_locally(context);
+///
+/// It cannot judge another `file` than its own.
+async fn check(file: Option<PathBuf>, context: &Context) -> Result<(), Error> {
+    let own = pop_config::internal::config_file(&context.repo);
+    let other = file.filter(|file| *file != own);
+    let loaded = match &other {
+        Some(file) => load_for_start(&context.repo, Some(file), &[]).map_err(|error| config_error(&error)),
+        None => context.load_config(),
+    };
+    let local = loaded.and_then(|config| check_locally(config, context));
     let folders = local.as_ref().map(pop_node::internal::check_site_folders).unwrap_or_default();
     let mut text = "the settings are valid";
-    if let Some(verdict) = reload::ask_daemon(context).await {
+    if other.is_none()
+        && let Some(verdict) = reload::ask_daemon(context).await
+    {
         // The daemon does not know the variables of this command.
         if SETTINGS.iter().any(|row| std::env::var_os(format!("POP_{}", row.key.to_uppercase())).is_some()) {
             local?;
@@ -155,14 +175,13 @@ async fn check(context: &Context) -> Result<(), Error> {
         text = "the settings are consistent, but the node cannot start yet";
     }
     reload::fail_on(&folders, ErrorCode::Usage)?;
-    let path = pop_config::internal::config_file(&context.repo);
+    let path = other.unwrap_or(own);
     context.output.show(&json!({ "ok": true, "file": path.to_string_lossy() }), |_| text.to_owned());
     Ok(())
 }
 
-/// Loads and checks the settings with the rights and variables of this command, and prints their warnings.
-fn check_locally(context: &Context) -> Result<Config, Error> {
-    let mut config = context.load_config()?;
+/// Checks the settings with the rights and variables of this command, and prints their warnings.
+fn check_locally(mut config: Config, context: &Context) -> Result<Config, Error> {
     // The checks log the lines that have no effect or are ambiguous.
     config.log_level = if context.output.quiet { LogLevel::Error } else { LogLevel::Warn };
     if context.output.json {

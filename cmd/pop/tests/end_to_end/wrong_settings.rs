@@ -336,3 +336,14 @@ fn listeners_that_swap_their_ports_wait_for_a_restart() {
     assert_eq!(reload(first, second), serde_json::json!([]));
     assert_eq!(reload(second, first), serde_json::json!(["gateway_listen", "tls_listen"]));
 }
+
+#[test]
+fn another_file_is_checked_instead_of_that_of_the_running_node() {
+    let node = start();
+    for (text, code) in [(GOOD, 0), ("nonsense = = 1", 2)] {
+        fs::write(node.file("next.toml"), text).unwrap();
+        let checked =
+            node.command(&["config", "check"]).env("POP_CONFIG", node.file("next.toml")).output().unwrap();
+        assert_eq!(checked.status.code(), Some(code), "{checked:?}");
+    }
+}

@@ -289,7 +289,7 @@ async fn the_timeouts_of_others_refuse_no_own_request() {
     let origin = Origin::new().await;
     let node = Node::with(&origin, Limits { hang: Duration::ZERO, ..limits() }, Options::default());
     set_policy(&node, &origin, APP);
-    let zone = Arc::clone(&node.zones.table.read().handlers.iter().next().unwrap().zone);
+    let zone = Arc::clone(&node.zones.table.read().handlers[0].zone);
     let now = std::time::Instant::now();
     for path in [1, 2] {
         zone.state.health.lock().on_timeout(path, now, now);

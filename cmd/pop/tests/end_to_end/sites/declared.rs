@@ -57,6 +57,7 @@ fn a_site_follows_its_directory_and_outlasts_its_loss() {
     assert_eq!(served(&node), 1);
     assert_eq!(node.call(&["reload"]).unwrap()["applied"], json!(["sites"]));
     assert_eq!(served(&node), 2);
+    assert_eq!(get(&node, "/js/app.1.js").head.status, 404);
     fs::remove_dir_all(node.file("dist")).unwrap();
     fs::create_dir(node.file("dist")).unwrap();
     for args in [&["reload"][..], &["config", "check"]] {

@@ -17,7 +17,9 @@ use pop_limiter::{Meter, RemoteEndpoint, client_network};
 use tracing::Instrument;
 
 use crate::error::HttpError;
-use crate::extensions::{ClientConnection, NoTimeLimit, Relayed, RequestTransport, Upgrade, UploadState};
+use crate::extensions::{
+    ClientConnection, LoginChallenge, NoTimeLimit, Relayed, RequestTransport, Upgrade, UploadState,
+};
 use crate::headers::{X_REQUEST_ID, has_directive};
 use crate::metrics::RejectReason;
 use crate::peer::Peer;
@@ -29,6 +31,9 @@ use crate::server::request_permits::{RequestPermits, StreamKind, StreamLimits};
 use crate::server::response_body::{Delivery, ResponseBody};
 use crate::server::upgrade::{AcceptedUpgrade, PendingUpgrade, requested_upgrade};
 use crate::server::{ServerState, request_body};
+
+/// The size in bytes up to which an unread body usually arrives with its head, so that hyper can skip it.
+const MAX_DRAINED: u64 = 4 << 10;
 
 /// The maximum size of a request head in bytes; larger ones are rejected with status 431.
 pub(super) const MAX_HEAD: usize = 64 * 1024;
@@ -91,11 +96,21 @@ impl RequestContext {
                 Ok(permits) => {
                     exchange.record.set_permits(permits);
                     let upload = parts.extensions.get::<Arc<UploadState>>().cloned();
+                    let is_large =
+                        http_body::Body::size_hint(&body).upper().is_none_or(|size| size > MAX_DRAINED);
                     let response = self.call_handler(Request::from_parts(parts, body), logins, &exchange);
                     match upload {
                         // Boxed, so that other requests do not reserve memory for its timer.
                         Some(upload) => {
-                            Box::pin(self.watch_upload(response, &upload, &mut exchange.record)).await
+                            let mut response =
+                                Box::pin(self.watch_upload(response, &upload, &mut exchange.record)).await;
+                            let is_unfinished = upload.ended.get().is_none()
+                                && (is_large || upload.is_waiting.load(Ordering::Relaxed));
+                            // hyper closes the connection if the rest is never read. A login cannot go on with another one.
+                            if is_unfinished && response.extensions().get::<LoginChallenge>().is_none() {
+                                self.announce_close(&mut response);
+                            }
+                            response
                         }
                         None => response.await,
                     }
@@ -149,15 +164,19 @@ impl RequestContext {
             pending.set(AcceptedUpgrade { kind, client, stream, origin: response.extensions_mut().remove() });
         }
         response.headers_mut().insert(X_REQUEST_ID, id);
-        if (self.is_last || self.state.is_stopping())
-            && self.stream_stats.is_none()
-            && response.extensions().get::<Upgrade>().is_none()
-        {
-            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        if self.is_last || self.state.is_stopping() {
+            self.announce_close(&mut response);
         }
         record.set_response(&mut response);
         let delivery = Delivery { method, accepts_trailers, stop: &self.state.stop };
         ResponseBody::wrap(response, &delivery, self.stream_stats, record, meter)
+    }
+
+    /// Tells an HTTP/1 client to send no further request on the connection.
+    fn announce_close(&self, response: &mut Response<Body>) {
+        if self.stream_stats.is_none() && response.extensions().get::<Upgrade>().is_none() {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
     }
 
     /// Lifts the limits that the handler has declared not to apply to its response.

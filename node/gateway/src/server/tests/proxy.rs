@@ -422,3 +422,10 @@ async fn an_upload_that_is_reset_without_an_error_is_not_complete() {
     upload.send_reset(h2::Reason::NO_ERROR);
     assert!(with_timeout(body.collect()).await.is_err());
 }
+
+#[tokio::test]
+async fn a_response_before_the_end_of_an_upload_announces_the_close() {
+    let server = start_application(limits()).await;
+    let all = server.request("PUT /page HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\n\r\nbegin").await;
+    assert!(all.starts_with("HTTP/1.1 200 ") && all.contains("connection: close"), "{all}");
+}

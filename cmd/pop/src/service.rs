@@ -147,7 +147,7 @@ async fn install(folder: &Path, with_updates: bool, context: &Context) -> Result
         let path = folder.join(name);
         fs::write(&path, unit).map_err(|error| errors::file_error(&path, &error))
     };
-    write(units().node, node_unit(&command))?;
+    write(units().node, node_unit(&command, &config_option(&context.repo)?))?;
     if with_updates {
         write(units().updates, update_unit(&command))?;
     }
@@ -170,6 +170,14 @@ async fn install(folder: &Path, with_updates: bool, context: &Context) -> Result
         Error::new(ErrorCode::TimedOut, "the service is installed, but the node is not ready")
             .with_hint(format!("read its log with `{}`", units().log))
     })?
+}
+
+/// Returns the option of `start` for the file that `POP_CONFIG` names or that the repo last ran with, or an empty text.
+fn config_option(repo: &Path) -> Result<String, Error> {
+    let named = std::env::var_os("POP_CONFIG").filter(|file| !file.is_empty());
+    let named = named.map(|file| crate::paths::to_absolute(file.as_ref())).transpose()?;
+    let file = named.or_else(|| pop_config::internal::external_config_file(repo));
+    Ok(file.map(|file| format!(" --config {}", quoted(&file))).unwrap_or_default())
 }
 
 /// Waits until the node of the service responds. Fails with the cause if it ends, or goes back to earlier settings.
@@ -238,7 +246,7 @@ fn text(status: &ServiceStatus) -> String {
 }
 
 /// Returns the systemd unit that runs the node. Most sandbox options need root.
-fn node_unit(command: &str) -> String {
+fn node_unit(command: &str, options: &str) -> String {
     format!(
         "[Unit]
 Description=pop, a peer-to-peer content delivery node
@@ -247,7 +255,7 @@ StartLimitIntervalSec=0
 
 [Service]
 Type=exec
-ExecStart={command} start
+ExecStart={command} start{options}
 # Waits for the node, so that `systemctl start` fails if it ends. A slow start is no failure.
 ExecStartPost=-timeout 60 {command} --quiet ping
 ExecReload={command} reload
@@ -255,8 +263,8 @@ ExecReload={command} reload
 TimeoutStopSec=90
 Restart=on-failure
 RestartSec=5
-# Wrong usage and a refused key do not get better by themselves.
-RestartPreventExitStatus=2 6 9
+# A refused key does not get better by itself. A setting can: its file may be on a disk that comes later.
+RestartPreventExitStatus=6 9
 # The node turns the watchdog on, and feeds it while /livez succeeds. WatchdogSec would also kill releases that cannot.
 Environment=WATCHDOG_USEC=120000000
 NotifyAccess=main
@@ -307,6 +315,15 @@ fn quoted(path: &Path) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_service_reads_the_file_with_which_the_repo_last_ran() {
+        let repo = tempfile::tempdir().unwrap();
+        pop_config::internal::set_external_config_file(repo.path(), Some(Path::new("/srv/pop.toml")))
+            .unwrap();
+        let unit = node_unit("pop", &config_option(repo.path()).unwrap());
+        assert!(unit.contains("ExecStart=pop start --config \"/srv/pop.toml\"\n"), "{unit}");
+    }
 
     #[test]
     fn systemd_reads_quoted_paths_unchanged() {

@@ -2,8 +2,8 @@
 
 use clap::Subcommand;
 use pop_rpc::{
-    ClusterChange, ClusterDetails, ClusterDnsParams, ClusterJoinParams, ClusterMember, ClusterMemberParams,
-    ClusterStatus, Error, Extended, MemberStatistics, NamedMember, NoParams,
+    Client, ClusterChange, ClusterDetails, ClusterDnsParams, ClusterJoinParams, ClusterMember,
+    ClusterMemberParams, ClusterStatus, Error, ErrorCode, Extended, MemberStatistics, NamedMember, NoParams,
 };
 
 use crate::client::{self, finish};
@@ -45,7 +45,7 @@ pub(crate) async fn run(command: Option<ClusterCommand>, context: &Context) -> R
     match command {
         None => output.show(&client.cluster_with(NoParams {}).await?, text),
         Some(ClusterCommand::Invite) => {
-            warn_of_local_sites(&client, output).await;
+            check_local_sites(&client, context).await?;
             let invitation = client.cluster_invite(NoParams {}).await?;
             output.show(&invitation, |invitation| invitation.ticket.clone());
             output.note("run `pop cluster join TICKET` on the other node within an hour; keep the ticket secret until then");
@@ -55,7 +55,7 @@ pub(crate) async fn run(command: Option<ClusterCommand>, context: &Context) -> R
             }
         }
         Some(ClusterCommand::Join { ticket, name }) => {
-            warn_of_local_sites(&client, output).await;
+            check_local_sites(&client, context).await?;
             let mut params = ClusterJoinParams::new(ticket);
             params.name = name;
             let joined = finish(client.cluster_join(params).await?, output).await?;
@@ -86,15 +86,18 @@ pub(crate) async fn run(command: Option<ClusterCommand>, context: &Context) -> R
     Ok(())
 }
 
-/// Warns of sites whose names suggest that only this machine can read them.
-async fn warn_of_local_sites(client: &pop_rpc::Client, output: Output) {
+/// Fails for a site that `serve` has published for this machine only, and warns of other sites with such a name.
+async fn check_local_sites(client: &Client, context: &Context) -> Result<(), Error> {
     let sites = client.site_list(NoParams {}).await.unwrap_or_default();
     for name in sites.iter().map(|entry| &entry.site).filter(|name| name.ends_with(".localhost")) {
-        print_warning(
-            &format!("all members serve {name} to clients that ask for it; `pop site rm {name}` ends that"),
-            output,
-        );
+        let message = format!("in a cluster, other machines can read {name} too");
+        if crate::last_folder::has_name(&context.repo, name) {
+            let hint = format!("run `pop site rm {name}`, or use another repo with --repo");
+            return Err(Error::new(ErrorCode::Refused, message).with_hint(hint));
+        }
+        print_warning(&message, context.output);
     }
+    Ok(())
 }
 
 fn show_change(change: &ClusterChange, text: &str, output: Output) {

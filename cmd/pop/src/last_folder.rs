@@ -52,3 +52,8 @@ impl Fingerprint {
 pub(crate) fn is_used(repo: &Path) -> bool {
     repo.join(FOLDER).exists()
 }
+
+/// Returns whether `serve` has published a folder under a name.
+pub(crate) fn has_name(repo: &Path, name: &str) -> bool {
+    repo.join(FOLDER).join(name).exists()
+}

@@ -132,6 +132,7 @@ async fn add_to_node(client: &Client, named: &Named, context: &Context) -> Resul
     if let Some(problem) = &outcome.problem {
         let error = Error::new(ErrorCode::Refused, report::not_live(&endpoint, problem));
         let step = &problem.next_step;
+        report::note_audience(&endpoint, &outcome, context);
         return Err(
             error.with_hint(format!("{step}; the name stays set up, and this command checks it again"))
         );

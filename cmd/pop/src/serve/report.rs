@@ -23,10 +23,18 @@ pub(super) fn show(endpoint: &Endpoint, outcome: &Outcome, context: &Context) {
             None => verdict,
         }
     });
+    note_audience(endpoint, outcome, context);
+}
+
+/// Says who can read the target. A name that is not live can still be reached by the node's address.
+pub(super) fn note_audience(endpoint: &Endpoint, outcome: &Outcome, context: &Context) {
     let is_public = endpoint.url.scheme() == "https";
     let note = match &endpoint.target {
         Some(Target::Application(_)) if endpoint.is_through_cluster => {
             "everyone can reach the application, and the members of the cluster see its traffic; pop adds no login"
+        }
+        Some(Target::Application(_)) if is_public && outcome.problem.is_some() => {
+            "everyone can reach the application, with plain HTTP until it has a certificate; pop adds no login"
         }
         Some(Target::Application(_)) if is_public => "everyone can reach the application; pop adds no login",
         Some(Target::Application(_) | Target::Folder(_)) => return,

@@ -272,7 +272,12 @@ fn a_node_with_a_local_site_joins_no_cluster() {
     write_page(&user, "private");
     let _serve = Foreground::start(&user, &["a.localhost", "my site"]);
     let ticket = invitation["ticket"].as_str().unwrap();
-    let refused = user.call(&["serve", "app.example.org", "1", "--join", ticket]).unwrap_err();
-    assert!(refused.assert_code(6).contains("a.localhost"));
+    for args in [
+        &["serve", "app.example.org", "1", "--join", ticket][..],
+        &["cluster", "join", ticket],
+        &["cluster", "invite"],
+    ] {
+        assert!(user.call(args).unwrap_err().assert_code(6).contains("a.localhost"), "{args:?}");
+    }
     assert_eq!(server.call(&["site", "list"]).unwrap(), Value::Array(Vec::new()));
 }

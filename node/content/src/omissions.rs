@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 
 /// The extensions of files that are searched for a private key. SSH keys have none. A page may quote a key as an example.
-const KEY_EXTENSIONS: [&str; 3] = ["", "key", "pem"];
+const KEY_EXTENSIONS: [&str; 7] = ["", "key", "pem", "p8", "bak", "old", "orig"];
 /// The number of bytes that are searched. A key can follow a chain of certificates.
 const MAX_SEARCHED: u64 = 64 << 10;
 /// The beginnings of the names of files that can say that others are private.
@@ -91,7 +91,8 @@ fn may_have_rules(path: &Path) -> bool {
 }
 
 fn is_private_key(path: &Path) -> bool {
-    let extension = path.extension().unwrap_or_default();
+    let extension =
+        path.extension().and_then(|extension| extension.to_str()).unwrap_or_default().trim_end_matches('~');
     let begins_key =
         |line: &str| line.contains("-----BEGIN ") && line.trim_end().ends_with("PRIVATE KEY-----");
     let mut bytes = Vec::new();
@@ -119,6 +120,8 @@ mod tests {
             (Omissions::default(), "server.key", KEY, None),
             (keys, "server.KEY", KEY, Some("a private key")),
             (keys, "id_ecdsa", KEY, Some("a private key")),
+            (keys, "a.pem~", KEY, Some("a private key")),
+            (keys, "a.key.bak", KEY, Some("a private key")),
             (keys, "root.pem", "-----BEGIN CERTIFICATE-----\n", None),
             (keys, "tutorial.html", KEY, None),
             (changed(UNIX_EPOCH), "film.part", "", Some("being written")),

@@ -140,6 +140,7 @@ async fn install(folder: &Path, with_updates: bool, context: &Context) -> Result
         let message = format!("a node is already running for {}", context.repo.display());
         return Err(Error::new(ErrorCode::Refused, message).with_hint("stop it with `pop off`"));
     }
+    warn_of_variables(context);
     let program = Installation::of_this_process().map_err(|error| Error::of(ErrorCode::Internal, &error))?;
     let command = format!("{} --repo {}", quoted(program.program()), quoted(&context.repo));
     fs::create_dir_all(folder).map_err(|error| errors::file_error(folder, &error))?;
@@ -170,6 +171,18 @@ async fn install(folder: &Path, with_updates: bool, context: &Context) -> Result
         Error::new(ErrorCode::TimedOut, "the service is installed, but the node is not ready")
             .with_hint(format!("read its log with `{}`", units().log))
     })?
+}
+
+/// Warns of each setting that a variable of this shell changes, because the service does not get it.
+fn warn_of_variables(context: &Context) {
+    for key in pop_config::SETTINGS.iter().map(|setting| setting.key) {
+        let variable = format!("POP_{}", key.to_uppercase());
+        if std::env::var_os(&variable).is_some() {
+            let warning =
+                format!("the service does not see {variable}; `pop config set {key} VALUE` saves it");
+            crate::output::print_warning(&warning, context.output);
+        }
+    }
 }
 
 /// Returns the option of `start` for the file that `POP_CONFIG` names or that the repo last ran with, or an empty text.

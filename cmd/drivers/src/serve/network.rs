@@ -71,7 +71,7 @@ impl ServeNetwork {
         let folder = self.lab.folder.display();
         let directory = self.directory();
         format!(
-            "env HOME={folder}/{home} SSL_CERT_FILE={folder}/roots.pem POP_ACME_DIRECTORY={directory} ./pop {args}"
+            "env HOME={folder}/{home} POP_ACME_ROOTS_FILE={folder}/roots.pem POP_ACME_DIRECTORY={directory} ./pop {args}"
         )
     }
 

@@ -66,8 +66,9 @@ impl<'a> Observer<'a> {
         let host = endpoint.url.host_str().unwrap_or_default();
         let is_local = host == "localhost" || host.ends_with(".localhost");
         let has_failed = matches!(find_certificate(client, endpoint).await?, Certificate::Failed(_));
-        if endpoint.has_own_certificate() && !has_failed {
-            // By itself, the node finds a new name only after a moment.
+        if endpoint.url.scheme() == "https" && !has_failed {
+            // By itself, the node finds a new name only after a moment. A home whose order has failed before it joined would
+            // make the servers wait for its next attempt.
             request_order(client, host).await;
         }
         let roots = match &endpoint.roots {

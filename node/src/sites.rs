@@ -9,7 +9,8 @@ use pop_rpc::Finding;
 use pop_rpc::internal::SubjectFinding;
 use pop_sites::Sites;
 use pop_sites::internal::{
-    FolderSource, check_folder, declare_folders, deploy_folders, folder_finding, left_behind_findings,
+    FolderSource, check_folder, declare_folders, deploy_folders, deploy_late_folders, folder_finding,
+    left_behind_findings,
 };
 
 use crate::daemon_error::DaemonError;
@@ -86,6 +87,7 @@ impl Component for SitesComponent {
     async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError> {
         declare(node);
         tasks.spawn("sites", node.sites.clone().run(tasks.workers.clone()));
+        tasks.spawn_endless("late folders", deploy_late_folders(node.sites.clone()));
         Ok(())
     }
 

@@ -25,6 +25,7 @@ mod folder_state;
 mod folders;
 mod history;
 mod host_files;
+mod late_folders;
 mod leftovers;
 mod netlify;
 mod pins;
@@ -56,6 +57,7 @@ pub mod internal {
         DEPLOY_CHECK, declare_folders, deploy_folders, failed_folders, folder_finding, is_deploying_at_start,
         left_behind_findings,
     };
+    pub use crate::late_folders::deploy_late_folders;
     pub use crate::rollback::rollback_keeping_access;
     pub use crate::routes::{SiteRoute, served_names, site_route, subscribe_served};
     pub use crate::sites::{site_access, site_counters, site_history};

@@ -26,6 +26,16 @@ fn failure(node: &Node, args: &[&str]) -> String {
 }
 
 #[test]
+fn a_directory_that_arrives_after_the_start_is_deployed() {
+    let node = start("late");
+    assert_eq!(get(&node, "/").head.status, 503);
+    fs::rename(node.file("dist"), node.file("late")).unwrap();
+    let is_served = || Ok((get(&node, "/").head.status == 200).then_some(()));
+    pop_testkit::wait_for("late deploy", std::time::Duration::from_secs(120), is_served).unwrap();
+    assert_eq!(served(&node), 1);
+}
+
+#[test]
 fn a_missing_or_invalid_file_creates_no_repo() {
     let node = Node::new(&[]).unwrap();
     fs::write(node.file("wrong.toml"), "capacity = 'much'\n").unwrap();

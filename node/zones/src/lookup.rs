@@ -1,5 +1,7 @@
 //! The way of a `GET` or `HEAD` through the cache: use an entry, wait for another request's fetch, or fetch.
 
+mod replacement;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::SystemTime;
@@ -426,52 +428,5 @@ impl<'a> Lookup<'a> {
     async fn pass_members(&mut self) -> Result<Response<Body>, Failure> {
         self.trace = Trace::forwarded(ForwardReason::Request);
         Ok(self.cache.upstream.pass(self.request, Body::empty()).await?.into_response())
-    }
-
-    /// Returns the stale response that is served after a failure, if there is one.
-    async fn replace(&mut self, failure: &Failure) -> Option<Response<Body>> {
-        let entry = self.replacement(failure)?;
-        let response = Planned::new(self.request, &entry, SystemTime::now())
-            .open(self.cache, self.request, &entry, true)
-            .await
-            .ok()?;
-        let staleness = if *failure == Failure::Busy { Staleness::Stale } else { Staleness::OriginFailed };
-        self.trace = Trace { storage: Storage::Stored, staleness, ..Trace::default() };
-        Some(response)
-    }
-
-    /// Returns the entry that may be served after a failure, and needs nothing from the origin.
-    fn replacement(&self, failure: &Failure) -> Option<Arc<Entry>> {
-        let status = match failure {
-            Failure::Status(status) => Some(*status),
-            Failure::Unreachable
-            | Failure::TimedOut
-            | Failure::WrongLength
-            | Failure::WrongDigest
-            | Failure::WrongRange
-            | Failure::Busy
-            | Failure::Silent
-            | Failure::TrafficCap => None,
-            Failure::Gone | Failure::Loop | Failure::Path | Failure::Denied { .. } => return None,
-        };
-        let request = self.request;
-        let now = SystemTime::now();
-        // A member would store its copy of a suspect entry as a validated one.
-        let allows_suspect = matches!(failure, Failure::Unreachable | Failure::TimedOut | Failure::Silent)
-            && !request.is_from_member()
-            && !self.cache.upstream.has_known_logins(&request.zone);
-        // A fresh one is served, so that an upgrade during an outage of the origin does not take the zone down. A stale one
-        // could reach strangers for as long as the outage lasts. Protected files usually have only a `Last-Modified`.
-        let is_fresh = |entry: &Entry| {
-            !entry.freshness.is_heuristic && entry.freshness.reuse(request.traits, now) == Reuse::Fresh
-        };
-        self.cache.variants(&request.zone, &request.key).into_iter().find(|entry| {
-            let is_allowed = entry.matches(request)
-                && self.may_use(entry)
-                && (!self.is_suspect(entry) || (allows_suspect && is_fresh(entry)))
-                && entry.freshness.replaces(request.traits, status, now);
-            let range = Planned::new(request, entry, now).range;
-            is_allowed && entry.parts.state.lock().has(&range)
-        })
     }
 }

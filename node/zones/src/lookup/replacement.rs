@@ -1,0 +1,63 @@
+//! The stored response that a client gets instead of a failure.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use http::Response;
+use pop_gateway::hosts::Body;
+
+use super::Lookup;
+use crate::entry::Entry;
+use crate::failure::Failure;
+use crate::response::Planned;
+use crate::rules::freshness::Reuse;
+use crate::trace::{Staleness, Storage, Trace};
+
+impl Lookup<'_> {
+    /// Returns the stale response that is served after a failure, if there is one.
+    pub(super) async fn replace(&mut self, failure: &Failure) -> Option<Response<Body>> {
+        let entry = self.replacement(failure)?;
+        let response = Planned::new(self.request, &entry, SystemTime::now())
+            .open(self.cache, self.request, &entry, true)
+            .await
+            .ok()?;
+        let staleness = if *failure == Failure::Busy { Staleness::Stale } else { Staleness::OriginFailed };
+        self.trace = Trace { storage: Storage::Stored, staleness, ..Trace::default() };
+        Some(response)
+    }
+
+    /// Returns the entry that may be served after a failure, and needs nothing from the origin.
+    pub(super) fn replacement(&self, failure: &Failure) -> Option<Arc<Entry>> {
+        let status = match failure {
+            Failure::Status(status) => Some(*status),
+            Failure::Unreachable
+            | Failure::TimedOut
+            | Failure::WrongLength
+            | Failure::WrongDigest
+            | Failure::WrongRange
+            | Failure::Busy
+            | Failure::Silent
+            | Failure::TrafficCap => None,
+            Failure::Gone | Failure::Loop | Failure::Path | Failure::Denied { .. } => return None,
+        };
+        let request = self.request;
+        let now = SystemTime::now();
+        // A member would store its copy of a suspect entry as a validated one.
+        let allows_suspect = matches!(failure, Failure::Unreachable | Failure::TimedOut | Failure::Silent)
+            && !request.is_from_member()
+            && !self.cache.upstream.has_known_logins(&request.zone);
+        // A fresh one is served, so that an upgrade during an outage of the origin does not take the zone down. A stale one
+        // could reach strangers for as long as the outage lasts. Protected files usually have only a `Last-Modified`.
+        let is_fresh = |entry: &Entry| {
+            !entry.freshness.is_heuristic && entry.freshness.reuse(request.traits, now) == Reuse::Fresh
+        };
+        self.cache.variants(&request.zone, &request.key).into_iter().find(|entry| {
+            let is_allowed = entry.matches(request)
+                && self.may_use(entry)
+                && (!self.is_suspect(entry) || (allows_suspect && is_fresh(entry)))
+                && entry.freshness.replaces(request.traits, status, now);
+            let range = Planned::new(request, entry, now).range;
+            is_allowed && entry.parts.state.lock().has(&range)
+        })
+    }
+}

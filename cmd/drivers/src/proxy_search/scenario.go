@@ -15,6 +15,8 @@ type scenario struct {
 	kind       string
 	appliesTo  func(*zone) bool
 	needsHTTP2 bool
+	// writesFrames is set if the check does not use the transport of its stage, and so has no form for HTTP/1.
+	writesFrames bool
 	// runsAlone is set if the load of other cases could make a slow build miss a deadline.
 	runsAlone bool
 	check     func(*stage) error

@@ -37,7 +37,7 @@ var scenarios = []scenario{
 	{kind: "If-Match lacks the origin's tag", appliesTo: (*zone).compresses, check: checkConditionalSave},
 	{kind: "a streamed page is held back", appliesTo: isNamed("app", "app-compress", "compress-unstored"), runsAlone: true, check: checkStreamedPage},
 	{kind: "a path in the zone is doubled", appliesTo: isNamed("app-path"), check: checkRedirect},
-	{kind: "a reset upload looks whole", appliesTo: isNamed("plain", "app"), needsHTTP2: true, check: checkResetUpload},
+	{kind: "a reset upload looks whole", appliesTo: isNamed("plain", "app"), needsHTTP2: true, writesFrames: true, check: checkResetUpload},
 	{kind: "unread uploads block another", appliesTo: isNamed("app"), needsHTTP2: true, runsAlone: true, check: checkParallelUploads},
 }
 

@@ -2,6 +2,9 @@ package main
 
 import (
 	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"reflect"
 	"regexp"
@@ -149,7 +152,7 @@ func TestShrinkingKeepsOnlyWhatTheFailureNeeds(t *testing.T) {
 	}
 }
 
-// Only the scenario that needs compression cannot pass without a proxy.
+// Only the scenarios that need compression or frames of HTTP/2 cannot pass without a proxy.
 func TestScenariosPassWithoutAProxy(t *testing.T) {
 	o, err := startOrigin()
 	if err != nil {
@@ -157,11 +160,26 @@ func TestScenariosPassWithoutAProxy(t *testing.T) {
 	}
 	direct := &zone{name: "direct", way: alone, path: "/git", gateways: []string{o.http1Address}}
 	for _, s := range scenarios {
-		if s.appliesTo(&zone{compressesStored: true}) {
+		if s.writesFrames || s.appliesTo(&zone{compressesStored: true}) {
 			continue
 		}
 		if err := (scenarioCase{scenario: s, zone: direct}).run(o, time.Minute); err != nil {
 			t.Errorf("%s: %v", s.kind, err)
 		}
+	}
+}
+
+func TestAResetUploadBreaksOffThroughTheProxyOfGo(t *testing.T) {
+	o, err := startOrigin()
+	if err != nil {
+		t.Fatal(err)
+	}
+	proxy := httptest.NewUnstartedServer(httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: o.http1Address}))
+	proxy.Config.Protocols = protocols(true)
+	proxy.Start()
+	defer proxy.Close()
+	control := &zone{name: "control", way: alone, gateways: []string{proxy.Listener.Addr().String()}}
+	if err := (scenarioCase{scenario: scenario{check: checkResetUpload}, zone: control}).run(o, time.Minute); err != nil {
+		t.Error(err)
 	}
 }

@@ -88,10 +88,13 @@ pub(crate) async fn run(command: Option<ClusterCommand>, context: &Context) -> R
 
 /// Fails for a site that `serve` has published for this machine only, and warns of other sites with such a name.
 async fn check_local_sites(client: &Client, context: &Context) -> Result<(), Error> {
-    let sites = client.site_list(NoParams {}).await.unwrap_or_default();
+    let sites = client.site_list(NoParams {}).await?;
+    // `serve` sets this value, also in the repo of a service, where it can record no folder.
+    let settings = client.config_show(NoParams {}).await?;
+    let is_from_serve = settings.0.get("gateway_serve").is_some_and(|setting| setting.value == "none");
     for name in sites.iter().map(|entry| &entry.site).filter(|name| name.ends_with(".localhost")) {
         let message = format!("in a cluster, other machines can read {name} too");
-        if crate::last_folder::has_name(&context.repo, name) {
+        if is_from_serve || crate::last_folder::has_name(&context.repo, name) {
             let hint = format!("run `pop site rm {name}`, or use another repo with --repo");
             return Err(Error::new(ErrorCode::Refused, message).with_hint(hint));
         }

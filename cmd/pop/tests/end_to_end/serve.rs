@@ -279,5 +279,8 @@ fn a_node_with_a_local_site_joins_no_cluster() {
     ] {
         assert!(user.call(args).unwrap_err().assert_code(6).contains("a.localhost"), "{args:?}");
     }
+    // The repo of a service lacks this record.
+    fs::remove_dir_all(user.repo().join("served")).unwrap();
+    user.call(&["cluster", "join", ticket]).unwrap_err().assert_code(6);
     assert_eq!(server.call(&["site", "list"]).unwrap(), Value::Array(Vec::new()));
 }

@@ -366,7 +366,8 @@ settings! {
     access_log_hosts: Toggle = "off" => LIVE;
     /// Domain names and IP addresses of this node, for which it obtains TLS certificates automatically.
     domains: Vec<String> = "" => LIVE;
-    /// Whether sites and zones get TLS certificates automatically even if domains is empty.
+    /// Whether sites and zones get TLS certificates automatically even if domains is empty; https_redirect then applies to a
+    /// name before it has its certificate.
     acme: Toggle = "off" => LIVE;
     /// ACME directory URL of the certificate authority.
     acme_directory: String = "https://acme-v02.api.letsencrypt.org/directory", "URL" => LIVE;

@@ -58,6 +58,8 @@ pub(crate) struct Acceptor {
     certificates: Arc<CertificateStore>,
     /// `None` for a certificate from files.
     challenges: Option<Arc<Challenges>>,
+    /// The names that must not use plain HTTP even while they have no certificate.
+    required: Option<Arc<acme::OrderedNames>>,
     pub(crate) closed_port: closed_port::ClosedPort,
 }
 
@@ -98,12 +100,15 @@ impl Acceptor {
                 CertificateRenewal::Acme(Box::new(acme::AcmeRenewal::new(config, cache, provider, store)?))
             }
         };
-        let challenges = match &renewal {
+        let automatic = match &renewal {
             CertificateRenewal::Files(..) => None,
-            CertificateRenewal::Acme(renewal) => Some(renewal.challenges()),
+            CertificateRenewal::Acme(renewal) => Some(renewal),
         };
+        let challenges = automatic.map(|renewal| renewal.challenges());
+        let required =
+            automatic.filter(|_| options.requires_https).map(|renewal| Arc::new(renewal.ordered_names()));
         let closed_port = renewal.certificates().closed_port().clone();
-        Ok((Self { configs, certificates, challenges, closed_port }, renewal))
+        Ok((Self { configs, certificates, challenges, required, closed_port }, renewal))
     }
 
     /// Returns the configuration of a server for HTTP/1.1 that always has the same certificate as this acceptor.
@@ -119,6 +124,11 @@ impl Acceptor {
     /// Returns whether the current certificate is valid for a host name.
     pub(crate) fn has_certificate_for(&self, host: &str) -> bool {
         self.certificates.has_certificate_for(host)
+    }
+
+    /// Returns whether a host name belongs on HTTPS: it has a certificate, or must wait for one.
+    pub(crate) fn is_for_https(&self, host: &str) -> bool {
+        self.has_certificate_for(host) || self.required.as_ref().is_some_and(|names| names.contains(host))
     }
 
     /// Completes a handshake. Returns `None` if it was an ACME challenge, which has been answered.

@@ -147,6 +147,7 @@ pub(crate) fn acme_options(config: &Config) -> AcmeOptions {
     options.profile.clone_from(&config.acme_profile);
     options.shared_storage.clone_from(&config.acme_storage);
     options.allows_no_domains = orders_certificates(config);
+    options.requires_https = config.acme == pop_config::Toggle::On;
     options.excluded.clone_from(&config.acme_exclude);
     let account = config.acme_eab_id.clone().zip(config.acme_eab_key_file.clone());
     options.external_account = account.map(|(id, file)| ExternalAccount::new(id, file));

@@ -53,11 +53,14 @@ pub(super) fn correct_mistakes(network: &mut ServeNetwork) -> Result<()> {
     network.visit(APPLICATION, server)
 }
 
-/// A name becomes live when its record appears, and the same command needs no second certificate.
+/// A name is never on plain HTTP and becomes live when its record appears, and the same command needs no second certificate.
 pub(super) fn reboot(network: &mut ServeNetwork) -> Result<()> {
     let server = &network.server;
     let args = format!("{SITE} site");
     let node = network.serve(server, &args, "has no DNS record")?;
+    let curl = format!("curl -sS -o /dev/null -w %{{redirect_url}} --connect-to ::{}:", server.address());
+    let target = network.authority.run(&format!("{curl} http://{SITE}/"))?;
+    ensure!(target == format!("https://{SITE}/"), "without a certificate, plain HTTP leads to {target:?}");
     network.add_record(SITE, server)?;
     wait_for_output(server, LIVE)?;
     drop(node);

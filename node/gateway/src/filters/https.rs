@@ -1,8 +1,8 @@
 //! The filter that redirects from HTTP to HTTPS.
 //!
-//! It applies only to host names in the current certificate. Clients are therefore never redirected to a host that does
-//! not belong to the operator or that causes a browser warning, nor before there is a certificate. Requests by IP
-//! address, such as health checks, are served over HTTP.
+//! It applies to host names in the current certificate. With `AcmeOptions::requires_https`, it also applies to those whose
+//! certificate is being ordered, so that no password is sent unencrypted in the meantime. Clients are never redirected to a
+//! host that does not belong to the operator. Requests by IP address, such as health checks, are served over HTTP.
 
 use std::num::NonZeroU16;
 
@@ -40,7 +40,7 @@ impl HttpsRedirect {
     fn applies_to(&self, visitor: &Visitor, head: &Parts) -> bool {
         !visitor.is_tls
             && !may_be_https(head, visitor.is_from_proxy)
-            && self.acceptor.has_certificate_for(visitor.host_name())
+            && self.acceptor.is_for_https(visitor.host_name())
     }
 }
 

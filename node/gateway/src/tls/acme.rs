@@ -23,6 +23,7 @@ mod host_certificates;
 mod lookup;
 mod members;
 mod order;
+mod ordered_names;
 #[cfg(test)]
 mod pebble_tests;
 mod renewal_info;
@@ -53,6 +54,7 @@ pub(super) use self::config::AcmeConfig;
 use self::host_certificates::HostCertificates;
 use self::lookup::Lookups;
 use self::members::SharedCertificate;
+pub(super) use self::ordered_names::OrderedNames;
 use self::renewal_time::Backoff;
 use super::status::{Certificates, Problem, certificate_sharing};
 use crate::hosts::HostNames;
@@ -172,6 +174,11 @@ impl AcmeRenewal {
     /// Returns the challenges that handshakes must answer.
     pub(super) fn challenges(&self) -> Arc<Challenges> {
         Arc::clone(&self.challenges)
+    }
+
+    /// Returns the names that this task orders, now and later.
+    pub(super) fn ordered_names(&self) -> OrderedNames {
+        OrderedNames::new(self.config.clone(), self.certificates.clone())
     }
 
     /// Orders and renews the certificate until `stop` is cancelled.

@@ -10,7 +10,7 @@ use pop_dag::MemoryBlocks;
 use super::*;
 use crate::extensions::RequestTransport;
 use crate::filters::{FilterSettings, Filters};
-use crate::settings::{CertificateSource, GatewaySettings, UploadSettings};
+use crate::settings::{AcmeOptions, CertificateSource, GatewaySettings, UploadSettings};
 use crate::state::GatewayState;
 use crate::testing::{gateway, request, settings};
 use crate::tls::tests::{NAME, test_certificate};
@@ -173,4 +173,39 @@ async fn uploads_over_http_are_rejected_and_not_redirected() {
         (204, &"GET, HEAD, OPTIONS, POST".parse().unwrap())
     );
     assert_eq!(send(&state, request("PUT", "/", &[("Host", NAME)]), REMOTE).await.0, 405);
+}
+
+#[tokio::test]
+async fn a_name_that_waits_for_its_certificate_is_redirected_only_if_https_is_required() {
+    let names = [
+        ("eu.example.org", true),
+        ("www.example.org", true),
+        ("plain.example.org", false),
+        ("nas.lan", false),
+        ("app.localhost", false),
+        ("192.0.2.1", false),
+    ];
+    for requires_https in [false, true] {
+        let folder = tempfile::tempdir().unwrap();
+        let source = CertificateSource::Acme {
+            domains: vec!["eu.example.org".to_owned(), "192.0.2.1".to_owned()],
+            directory: "https://unused.letsencrypt.org/".to_owned(),
+            contact: None,
+            roots: None,
+            cache: folder.path().to_owned(),
+        };
+        let excluded = vec!["plain.example.org".to_owned()];
+        let options = AcmeOptions { excluded, requires_https, ..AcmeOptions::default() };
+        // The renewal does not run, so nothing is sent to the authority.
+        let (acceptor, mut renewal) = Acceptor::with_acme(&source, &options).unwrap();
+        let hosts = names[1..].iter().map(|(name, _)| (*name).to_owned()).collect();
+        renewal.follow_hosts(tokio::sync::watch::channel(hosts).1);
+        let mut state = GatewayState::new(settings(), gateway(MemoryBlocks::new()).content.clone());
+        state.filters.https_redirect = Some(HttpsRedirect::new(acceptor, NonZeroU16::new(443).unwrap()));
+        let state = Arc::new(state);
+        for (host, is_ordered) in names.into_iter().chain([("stranger.example.org", false)]) {
+            let found = redirected(&state, "/", &[("Host", host)], REMOTE).await;
+            assert_eq!(found.is_some(), requires_https && is_ordered, "{host} {requires_https}");
+        }
+    }
 }

@@ -88,7 +88,12 @@ impl AcmeConfig {
 
     /// Returns whether the authority cannot certify one of the names.
     pub(super) fn has_reserved_name(&self) -> bool {
-        let is_reserved = |name: &String| match name.parse() {
+        self.domains.iter().any(|name| self.is_reserved(name))
+    }
+
+    /// Returns whether the authority cannot certify a name.
+    pub(super) fn is_reserved(&self, name: &str) -> bool {
+        let is_reserved = match name.parse() {
             Ok(IpAddr::V4(address)) => {
                 address.is_loopback() || address.is_private() || address.is_link_local()
             }
@@ -97,7 +102,7 @@ impl AcmeConfig {
             }
             Err(_) => is_private_name(name) || RESERVED_ENDINGS.iter().any(|ending| name.ends_with(ending)),
         };
-        self.is_public && self.domains.iter().any(is_reserved)
+        self.is_public && is_reserved
     }
 
     /// Returns the names in an order that does not depend on the settings.

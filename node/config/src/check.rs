@@ -222,8 +222,9 @@ impl Config {
         let tls = orders || self.tls_cert_file.is_some();
         // Variables describe the machine's authority, also before `serve` turns the orders on, and for its check at home.
         let is_allowed = |key| orders || self.origin(key) == crate::Origin::Environment;
+        let is_saved_on = self.acme == Toggle::On && self.origin("acme") != crate::Origin::Environment;
         check_needs(&[
-            (self.acme == Toggle::On, "acme on", self.gateway_listen.is_some(), "gateway_listen"),
+            (is_saved_on, "acme on", self.gateway_listen.is_some(), "gateway_listen"),
             (self.tls_cert_file.is_some(), "tls_cert_file", self.tls_key_file.is_some(), "tls_key_file"),
             (self.tls_key_file.is_some(), "tls_key_file", self.tls_cert_file.is_some(), "tls_cert_file"),
             (self.tls_listen.is_some(), "tls_listen", tls, "domains, acme on or tls_cert_file"),

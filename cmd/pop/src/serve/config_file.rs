@@ -2,8 +2,6 @@
 
 use std::io::ErrorKind;
 
-use pop_config::internal::origin_of;
-use pop_config::{Origin, Toggle};
 use pop_node::config::{Config, LockedConfigFile, write_template};
 use pop_node::daemon::DaemonError;
 use pop_node::internal::check_first_start;
@@ -23,30 +21,16 @@ pub(super) fn create_if_new(named: &Named, context: &Context) -> Result<(), Erro
     let repo = &context.repo;
     let path = repo.join("config.toml");
     if pop_rpc::is_repo(repo) || path.exists() || pop_config::internal::config_file(repo) != path {
-        return check_acme_variable(context);
+        return Ok(());
     }
     let needed = match named.join {
         Some(_) => Settings::new(),
-        None => settings::missing_for(named, &defaults_of_new_repo(context)?)?,
+        None => settings::missing_for(named, &defaults_of_new_repo(context)?, &[])?,
     };
     let config = Config::load(repo, &needed).map_err(|error| config_error(&error))?;
     check_first_start(repo, &config).map_err(|error| start_error(&error, named))?;
     crate::start::create_repo_dir(repo)?;
     write_template(&path, &settings::for_new_repo(needed)).map_err(|error| write_error(&error))
-}
-
-/// Fails if `POP_ACME` keeps the node of an existing repo from starting, before it can get its listeners.
-fn check_acme_variable(context: &Context) -> Result<(), Error> {
-    let is_early = |config: Config| {
-        config.acme == Toggle::On
-            && origin_of(&config, "acme") == Origin::Environment
-            && config.gateway_listen.is_none()
-    };
-    if context.load_config().is_ok_and(is_early) {
-        return Err(Error::new(ErrorCode::Usage, "POP_ACME is on, but this repo has no gateway yet")
-            .with_hint("repeat the command without that variable; it turns on both by itself"));
-    }
-    Ok(())
 }
 
 /// Returns the settings that a new repo has before its first name, with the variables of this process.

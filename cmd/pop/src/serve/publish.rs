@@ -130,7 +130,12 @@ pub(super) async fn add_name(
     let replaced = find_replaced(client, named, context).await?;
     let current = client.config_show(NoParams {}).await?;
     let is_through_cluster = is_through_cluster(client, named, &current).await?;
-    let missing = if is_through_cluster { Vec::new() } else { settings::missing_for(named, &current)? };
+    let missing = if is_through_cluster {
+        Vec::new()
+    } else {
+        let hosts: Vec<String> = names::list(client).await?.into_iter().map(|served| served.host).collect();
+        settings::missing_for(named, &current, &hosts)?
+    };
     if named.join.is_some() || settings::opens_to_others(&missing) {
         names::check_none_is_local(client).await?;
     }

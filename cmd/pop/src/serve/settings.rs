@@ -83,11 +83,16 @@ pub(super) fn for_new_repo(mut needed: Settings) -> Settings {
     needed
 }
 
-/// Returns the settings that a node lacks to serve a name itself, in an order in which each step exposes nothing.
+/// Returns the settings that a node lacks to serve a name itself, in an order in which each step exposes nothing. `hosts` has
+/// the names of the node's sites and zones.
 ///
 /// # Errors
 /// HTTPS would make content public that only this machine can read, or other machines could ask for a local name.
-pub(super) fn missing_for(named: &Named, current: &EffectiveConfig) -> Result<Settings, Error> {
+pub(super) fn missing_for(
+    named: &Named,
+    current: &EffectiveConfig,
+    hosts: &[String],
+) -> Result<Settings, Error> {
     if named.is_local() && is_reachable(current) {
         let message = format!("other machines reach this node, and could read {} too", named.name);
         let hint = "use another repo with --repo, whose gateway is only for this machine";
@@ -123,11 +128,7 @@ pub(super) fn missing_for(named: &Named, current: &EffectiveConfig) -> Result<Se
             missing.push(("gateway_listen", SocketAddr::new(ANY, 80).to_string()));
         }
         let https = chosen.unwrap_or(SocketAddr::new(ip, 443));
-        // The certificate of a site or a zone ends with it. A name in `domains` would be ordered for ever.
-        missing.push(match named.target {
-            Some(_) => ("acme", "on".to_owned()),
-            None => ("domains", named.name.clone()),
-        });
+        missing.extend(for_orders(named, current, if gateway.is_some() { hosts } else { &[] }));
         missing.extend(chosen.is_none().then(|| ("tls_listen", https.to_string())));
         if text(current, "https_redirect").is_empty() && https.port() != 0 {
             missing.push(("https_redirect", https.port().to_string()));
@@ -139,7 +140,39 @@ pub(super) fn missing_for(named: &Named, current: &EffectiveConfig) -> Result<Se
         // Sites and zones get their certificates without this.
         missing.push(("domains", format!("{domains} {}", named.name).trim_start().to_owned()));
     }
+    if has_https(current) {
+        missing.extend(changed_exclusions(named, current, &[]));
+    }
     Ok(with_overrides(missing, current))
+}
+
+/// Returns the settings that turn on the orders of certificates. `plain_hosts` have been served with plain HTTP, and must not be
+/// redirected to a certificate that they may never get.
+fn for_orders(named: &Named, current: &EffectiveConfig, plain_hosts: &[String]) -> Settings {
+    let acme = ("acme", "on".to_owned());
+    if named.target.is_some() {
+        // The certificate of a site or a zone ends with it. A name in `domains` would be ordered for ever.
+        return changed_exclusions(named, current, plain_hosts).into_iter().chain([acme]).collect();
+    }
+    // A server is meant to get certificates for all names.
+    [("domains", named.name.clone())].into_iter().chain(plain_hosts.is_empty().then_some(acme)).collect()
+}
+
+/// Returns `acme_exclude` with `added` and without the name that is served, unless it has that value already.
+fn changed_exclusions(
+    named: &Named,
+    current: &EffectiveConfig,
+    added: &[String],
+) -> Option<(&'static str, String)> {
+    let before = text(current, "acme_exclude");
+    let mut names: Vec<&str> = before.split_whitespace().collect();
+    for host in added {
+        if !names.contains(&host.as_str()) {
+            names.push(host);
+        }
+    }
+    names.retain(|name| *name != named.name);
+    Some(("acme_exclude", names.join(" "))).filter(|(_, after)| *after != before)
 }
 
 /// Leaves out what options and variables decide, but adds those of their values on which the rest depends. A service has none of
@@ -148,7 +181,8 @@ fn with_overrides(mut missing: Settings, current: &EffectiveConfig) -> Settings 
     let is_overridden = |key: &str| {
         current.0.get(key).is_some_and(|value| matches!(value.origin.as_str(), "flag" | "environment"))
     };
-    missing.retain(|(key, _)| !is_overridden(key));
+    // The saved listeners need `acme` in the file too.
+    missing.retain(|(key, value)| !is_overridden(key) || (*key == "acme" && text(current, key) == *value));
     let adds_https = missing.iter().any(|(key, _)| matches!(*key, "acme" | "domains"));
     let needed = [
         ("gateway_serve", !missing.is_empty() && text(current, "gateway_serve") == "none"),
@@ -176,7 +210,8 @@ pub(super) fn opens_to_others(missing: &Settings) -> bool {
 
 /// Returns whether a node has certificates, or orders them.
 pub(super) fn has_https(current: &EffectiveConfig) -> bool {
-    text(current, "acme") == "on"
+    // `POP_ACME` can be on before there is a gateway.
+    (text(current, "acme") == "on" && !text(current, "gateway_listen").is_empty())
         || ["domains", "tls_cert_file"].iter().any(|key| !text(current, key).is_empty())
 }
 
@@ -229,6 +264,10 @@ mod tests {
 
     /// Returns the missing settings for a file with `KEY=VALUE` words. A `!` before a key makes it a variable.
     fn missing(name: &str, has_target: bool, file: &str) -> Option<String> {
+        missing_beside(name, has_target, file, &[])
+    }
+
+    fn missing_beside(name: &str, has_target: bool, file: &str, hosts: &[String]) -> Option<String> {
         let setting = |word: &str| {
             let (key, value) = word.split_once('=').unwrap();
             let origin = if key.starts_with('!') { "environment" } else { "file" }.to_owned();
@@ -237,8 +276,11 @@ mod tests {
         let current = EffectiveConfig(file.split_whitespace().map(setting).collect());
         let target = has_target.then(|| Target::Folder("site".into()));
         let named = Named { name: name.to_owned(), target, port: Some(81), join: None };
-        let words: Vec<_> =
-            missing_for(&named, &current).ok()?.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        let words: Vec<_> = missing_for(&named, &current, hosts)
+            .ok()?
+            .iter()
+            .map(|(key, value)| format!("{key}={value}"))
+            .collect();
         Some(words.join(" "))
     }
 
@@ -260,6 +302,7 @@ mod tests {
                 Some("gateway_listen=127.0.0.1:1 tls_listen=127.0.0.1:2 acme=on https_redirect=2"),
             ),
             ("!gateway_serve=none", Some(all.as_str())),
+            ("!acme=on", Some(all.as_str())),
             (
                 "!gateway_serve=full !https_redirect=",
                 Some("gateway_listen=[::]:80 acme=on tls_listen=[::]:443"),
@@ -274,6 +317,26 @@ mod tests {
         for (domains, expected) in [("b.org", "domains=b.org a.org"), ("a.org", ""), ("", "domains=a.org")] {
             let file = format!("gateway_listen=[::]:80 acme=on domains={domains}");
             assert_eq!(missing("a.org", false, &file).unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn only_the_served_name_leaves_plain_http() {
+        let hosts = ["a.org".to_owned(), "old.org".to_owned()];
+        let https = "tls_listen=0.0.0.0:443 https_redirect=443";
+        for (has_target, file, expected) in [
+            (true, "gateway_listen=0.0.0.0:80", format!("acme_exclude=old.org acme=on {https}")),
+            (true, "gateway_listen=0.0.0.0:80 acme=on acme_exclude=a.org", "acme_exclude=".to_owned()),
+            (true, "gateway_listen=0.0.0.0:80 acme=on acme_exclude=old.org", String::new()),
+            (false, "gateway_listen=0.0.0.0:80", format!("domains=a.org {https}")),
+            (
+                false,
+                "gateway_serve=none",
+                "gateway_listen=[::]:80 domains=a.org acme=on tls_listen=[::]:443 https_redirect=443"
+                    .to_owned(),
+            ),
+        ] {
+            assert_eq!(missing_beside("a.org", has_target, file, &hosts).unwrap(), expected, "{file}");
         }
     }
 

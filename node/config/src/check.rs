@@ -328,7 +328,9 @@ impl Config {
     /// Checks the syntax of host names and origins.
     fn check_names(&self) -> Result<(), ConfigCheckError> {
         let default_host: Vec<String> = self.default_host.iter().cloned().collect();
+        let https_only: Vec<String> = self.https_only.iter().filter(|name| *name != "*").cloned().collect();
         let lists = [
+            ("https_only", &https_only),
             ("gateway_hosts", &self.gateway_hosts),
             ("default_host", &default_host),
             ("dashboard_hosts", &self.dashboard_hosts),

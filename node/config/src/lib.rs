@@ -366,8 +366,7 @@ settings! {
     access_log_hosts: Toggle = "off" => LIVE;
     /// Domain names and IP addresses of this node, for which it obtains TLS certificates automatically.
     domains: Vec<String> = "" => LIVE;
-    /// Whether sites and zones get TLS certificates automatically even if domains is empty; https_redirect then applies to a
-    /// name before it has its certificate.
+    /// Whether sites and zones get TLS certificates automatically even if domains is empty.
     acme: Toggle = "off" => LIVE;
     /// ACME directory URL of the certificate authority.
     acme_directory: String = "https://acme-v02.api.letsencrypt.org/directory", "URL" => LIVE;
@@ -389,6 +388,8 @@ settings! {
     tls_listen: Option<SocketAddr> = "" => LIVE;
     /// Public HTTPS port to which plain HTTP requests are redirected, usually 443; no redirect when empty.
     https_redirect: Option<NonZeroU16> = "" => LIVE;
+    /// Names that are redirected to HTTPS even without a certificate; * stands for all that have one or wait for one.
+    https_only: Vec<String> = "", "NAMES" => LIVE;
     /// File with a TLS certificate chain.
     tls_cert_file: Option<PathBuf> = "" => LIVE;
     /// File with the private key of the TLS certificate.

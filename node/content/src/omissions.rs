@@ -8,10 +8,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 
-/// The extensions of files that are searched for a private key. SSH keys have none. A page may quote a key as an example.
+/// The extensions of files in which a private key can follow other text. SSH keys have none. Any other file must begin
+/// with PEM, because a page may quote a key as an example.
 const KEY_EXTENSIONS: [&str; 7] = ["", "key", "pem", "p8", "bak", "old", "orig"];
 /// The number of bytes that are searched. A key can follow a chain of certificates.
 const MAX_SEARCHED: u64 = 64 << 10;
+/// The number of bytes that show whether a file begins with PEM.
+const FIRST_READ: u64 = 32;
 /// The beginnings of the names of files that can say that others are private.
 const RULE_FILES: [&str; 9] = [
     "_headers",
@@ -95,10 +98,24 @@ fn is_private_key(path: &Path) -> bool {
         path.extension().and_then(|extension| extension.to_str()).unwrap_or_default().trim_end_matches('~');
     let begins_key =
         |line: &str| line.contains("-----BEGIN ") && line.trim_end().ends_with("PRIVATE KEY-----");
-    let mut bytes = Vec::new();
-    KEY_EXTENSIONS.iter().any(|known| extension.eq_ignore_ascii_case(known))
-        && File::open(path).and_then(|file| file.take(MAX_SEARCHED).read_to_end(&mut bytes)).is_ok()
-        && String::from_utf8_lossy(&bytes).lines().any(begins_key)
+    let has_key_extension = KEY_EXTENSIONS.iter().any(|known| extension.eq_ignore_ascii_case(known));
+    let read = || {
+        let mut file = File::open(path)?.take(FIRST_READ);
+        let mut bytes = Vec::new();
+        file.read_to_end(&mut bytes)?;
+        if has_key_extension
+            || String::from_utf8_lossy(&bytes)
+                .trim_start_matches(['\u{feff}', ' ', '\r', '\n'])
+                .starts_with("-----BEGIN ")
+        {
+            file.set_limit(MAX_SEARCHED);
+            file.read_to_end(&mut bytes)?;
+        } else {
+            bytes.clear();
+        }
+        std::io::Result::Ok(bytes)
+    };
+    read().is_ok_and(|bytes| String::from_utf8_lossy(&bytes).lines().any(begins_key))
 }
 
 fn change_time(found: &Metadata) -> Option<SystemTime> {
@@ -123,7 +140,9 @@ mod tests {
             (keys, "a.pem~", KEY, Some("a private key")),
             (keys, "a.key.bak", KEY, Some("a private key")),
             (keys, "root.pem", "-----BEGIN CERTIFICATE-----\n", None),
-            (keys, "tutorial.html", KEY, None),
+            (keys, "privkey.txt", KEY, Some("a private key")),
+            (keys, "server.key.1", KEY, Some("a private key")),
+            (keys, "tutorial.html", "<pre>-----BEGIN EC PRIVATE KEY-----\n", None),
             (changed(UNIX_EPOCH), "film.part", "", Some("being written")),
             (changed(UNIX_EPOCH), "_headers", "", None),
             (changed(SystemTime::now() + Duration::from_secs(3600)), "film.part", "", None),

@@ -22,7 +22,7 @@ use http::Response;
 use http::request::Parts;
 use pop_serving::internal::PasswordHash;
 
-use self::https::{HttpsOnly, HttpsRedirect};
+use self::https::{HttpsNames, HttpsOnly, HttpsRedirect};
 use self::signature::SigningKeySource;
 use crate::error::HttpError;
 use crate::request::visitor::Visitor;
@@ -49,6 +49,8 @@ pub struct FilterSettings {
 pub(crate) struct FilterState {
     /// Redirects from HTTP to HTTPS; `None` if they are disabled.
     pub(crate) https_redirect: Option<HttpsRedirect>,
+    /// The names that are redirected in any case; `None` if there are none.
+    pub(crate) https_names: Option<HttpsNames>,
     /// The keys for signed URLs; `None` if the listener has no access to them.
     pub(crate) signing_keys: Option<SigningKeySource>,
 }

@@ -45,6 +45,11 @@ pub trait Router: Send + Sync + 'static {
         false
     }
 
+    /// Returns the names that are never served with plain HTTP. `*` stands for all that have a certificate or wait for one.
+    fn https_only(&self) -> &[String] {
+        &[]
+    }
+
     /// Returns the gateway's shares of the node's memory, if the node has a budget.
     fn memory_shares(&self) -> Option<watch::Receiver<GatewayMemory>> {
         None

@@ -50,7 +50,7 @@ use crate::content::{Content, UpgradedStream};
 use crate::counters::HostCounters;
 use crate::error::HttpError;
 use crate::eviction::OpenConnections;
-use crate::filters::https::HttpsRedirect;
+use crate::filters::https::{HttpsNames, HttpsRedirect};
 use crate::handler;
 use crate::headers;
 use crate::metrics::GatewayMetrics;
@@ -162,6 +162,7 @@ pub fn bind_next(
     content: Arc<dyn Content>,
     router: Arc<dyn Router>,
 ) -> Result<GatewayServer, ServeError> {
+    let https_only = router.https_only().to_vec();
     let mut gateway = GatewayState::with_router(settings, content, router);
     gateway.metrics = generations.metrics.clone();
     gateway.lists.load()?;
@@ -187,6 +188,10 @@ pub fn bind_next(
         }
         None => None,
     };
+    let public_port =
+        gateway.settings.tls.as_ref().and_then(|tls| tls.redirect.or(tls.listen.port().try_into().ok()));
+    let acceptor = https.as_ref().map(|https| &https.setup.acceptor);
+    gateway.filters.https_names = HttpsNames::new(&https_only, acceptor, public_port);
     let gateway = Arc::new(gateway);
     let log = gateway.settings.access_log.as_ref();
     let log = log.map(|log| AccessLogger::open(log, gateway.metrics.clone()));

@@ -189,8 +189,6 @@ pub struct AcmeOptions {
     pub excluded: Vec<String>,
     /// Whether the gateway may lack domains of its own, so that only its sites and zones get certificates.
     pub allows_no_domains: bool,
-    /// Whether redirects to HTTPS also apply to a name whose certificate is still to be ordered.
-    pub requires_https: bool,
 }
 
 /// The credentials for external account binding (RFC 8555, section 7.3.4).

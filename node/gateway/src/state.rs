@@ -69,7 +69,7 @@ impl GatewayState {
             budget: SendBudget::new(settings.limits.send_memory),
             router,
             own_route: Arc::new(Route::to_gateway()),
-            filters: FilterState { https_redirect: None, signing_keys: Some(signing_keys) },
+            filters: FilterState { signing_keys: Some(signing_keys), ..FilterState::default() },
             challenges: None,
             connections: OnceLock::new(),
             metrics: GatewayMetrics::new(),

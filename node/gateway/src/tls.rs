@@ -58,8 +58,8 @@ pub(crate) struct Acceptor {
     certificates: Arc<CertificateStore>,
     /// `None` for a certificate from files.
     challenges: Option<Arc<Challenges>>,
-    /// The names that must not use plain HTTP even while they have no certificate.
-    required: Option<Arc<acme::OrderedNames>>,
+    /// `None` for a certificate from files.
+    ordered: Option<Arc<acme::OrderedNames>>,
     pub(crate) closed_port: closed_port::ClosedPort,
 }
 
@@ -105,10 +105,9 @@ impl Acceptor {
             CertificateRenewal::Acme(renewal) => Some(renewal),
         };
         let challenges = automatic.map(|renewal| renewal.challenges());
-        let required =
-            automatic.filter(|_| options.requires_https).map(|renewal| Arc::new(renewal.ordered_names()));
+        let ordered = automatic.map(|renewal| Arc::new(renewal.ordered_names()));
         let closed_port = renewal.certificates().closed_port().clone();
-        Ok((Self { configs, certificates, challenges, required, closed_port }, renewal))
+        Ok((Self { configs, certificates, challenges, ordered, closed_port }, renewal))
     }
 
     /// Returns the configuration of a server for HTTP/1.1 that always has the same certificate as this acceptor.
@@ -126,9 +125,9 @@ impl Acceptor {
         self.certificates.has_certificate_for(host)
     }
 
-    /// Returns whether a host name belongs on HTTPS: it has a certificate, or must wait for one.
-    pub(crate) fn is_for_https(&self, host: &str) -> bool {
-        self.has_certificate_for(host) || self.required.as_ref().is_some_and(|names| names.contains(host))
+    /// Returns whether a host name has a certificate, or one is ordered for it.
+    pub(crate) fn expects_certificate_for(&self, host: &str) -> bool {
+        self.has_certificate_for(host) || self.ordered.as_ref().is_some_and(|names| names.contains(host))
     }
 
     /// Completes a handshake. Returns `None` if it was an ACME challenge, which has been answered.

@@ -31,11 +31,9 @@ pub async fn deploy_late_folders(sites: Sites) {
     }
 }
 
-/// Returns the declared sites whose deploys have all failed. Requests update a watched one.
+/// Returns the declared sites whose deploys have all failed. No request for a watched one arrives without a certificate.
 fn unserved(sites: &Sites) -> Vec<Arc<FolderSource>> {
-    let failed = |state: &Folder| {
-        (state.failure.is_some() && !state.source.is_watched).then(|| Arc::clone(&state.source))
-    };
+    let failed = |state: &Folder| state.failure.is_some().then(|| Arc::clone(&state.source));
     let mut sources: Vec<_> = sites.0.folders.read().declared.values().filter_map(failed).collect();
     sources.retain(|source| sites.served(&source.site).is_none());
     sources

@@ -71,6 +71,7 @@ pub(super) async fn cluster_with(node: &NodeState) -> Result<Extended<ClusterSta
     let mut options = ClusterDetails::default();
     options.roster = node.trade.cluster().map(|_| node.roster.members().into_iter().map(named).collect());
     options.removed = node.roster.is_removed().then_some(true);
+    options.invitations = node.roster.open_invitations().await?.try_into().ok().filter(|count| *count > 0);
     Ok(Extended { params: cluster(node).await?, options })
 }
 

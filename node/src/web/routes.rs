@@ -21,6 +21,7 @@ pub(super) struct Routes {
     /// The name that stands for the local hosts without a route of their own, in lower case.
     default_host: Option<String>,
     serves_only_hosts: bool,
+    https_only: Vec<String>,
     table: RwLock<Table>,
     link: Arc<Route>,
     /// The answer while the node does not know its sites. Any other could be wrong, and be cached by a browser.
@@ -61,6 +62,7 @@ impl Routes {
             gateway_hosts,
             default_host: config.default_host.as_deref().map(str::to_ascii_lowercase),
             serves_only_hosts: pop_config::internal::serves_only_hosts(config),
+            https_only: config.https_only.clone(),
             link: Arc::new(crate::shares::links::route(node)),
             loading: refusal(StatusCode::SERVICE_UNAVAILABLE, "this server has not loaded its sites yet"),
             missing_preview: refusal(StatusCode::NOT_FOUND, "this preview does not exist, or has expired"),
@@ -102,6 +104,10 @@ impl Routes {
 impl Router for Routes {
     fn serves_only_hosts(&self) -> bool {
         self.serves_only_hosts
+    }
+
+    fn https_only(&self) -> &[String] {
+        &self.https_only
     }
 
     fn memory_shares(&self) -> Option<watch::Receiver<GatewayMemory>> {

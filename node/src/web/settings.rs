@@ -52,8 +52,7 @@ pub(crate) fn gateway_settings(config: &Config, repo: &Path) -> Option<GatewaySe
 /// Returns whether a change of a setting needs a new generation of the gateway.
 pub(crate) fn needs_generation(key: &str) -> bool {
     let is_read_at_each_use = key == "gateway_fetch_spend";
-    let prefixes =
-        ["gateway_", "upload_", "access_log", "tls_", "acme", "domains", "https_redirect", "default_host"];
+    let prefixes = ["gateway_", "upload_", "access_log", "tls_", "acme", "domains", "https_", "default_host"];
     !is_read_at_each_use && prefixes.iter().any(|prefix| key.starts_with(prefix))
 }
 
@@ -147,7 +146,6 @@ pub(crate) fn acme_options(config: &Config) -> AcmeOptions {
     options.profile.clone_from(&config.acme_profile);
     options.shared_storage.clone_from(&config.acme_storage);
     options.allows_no_domains = orders_certificates(config);
-    options.requires_https = config.acme == pop_config::Toggle::On;
     options.excluded.clone_from(&config.acme_exclude);
     let account = config.acme_eab_id.clone().zip(config.acme_eab_key_file.clone());
     options.external_account = account.map(|(id, file)| ExternalAccount::new(id, file));

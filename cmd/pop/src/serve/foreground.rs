@@ -38,9 +38,11 @@ pub(super) enum Job {
 pub(super) async fn run(job: Job, context: &Context) -> Result<(), Error> {
     let (ready, is_ready) = oneshot::channel();
     let args = match &job {
-        Job::Temporary { target, port } => {
-            StartArgs::for_serve(None, settings::for_temporary_node(target, *port, is_variable)?, ready)
-        }
+        Job::Temporary { target, port } => StartArgs::for_serve(
+            None,
+            settings::for_temporary_node(target, *port, settings::is_variable)?,
+            ready,
+        ),
         Job::Publish(_) | Job::Resume => StartArgs::for_serve(Some(&context.repo), Vec::new(), ready),
     };
     let stop = CancellationToken::new();
@@ -57,10 +59,6 @@ pub(super) async fn run(job: Job, context: &Context) -> Result<(), Error> {
         Ok(Ok(result)) => ended.and(result),
         Ok(Err(_)) | Err(_) => ended,
     }
-}
-
-fn is_variable(key: &str) -> bool {
-    std::env::var_os(format!("POP_{}", key.to_uppercase())).is_some()
 }
 
 /// Does the job once the node is ready, and stops the node if that fails.

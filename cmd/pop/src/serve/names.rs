@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use pop_node::internal::Visitor;
-use pop_rpc::{Client, Error, ErrorCode, NoParams};
+use pop_rpc::{Client, Error, ErrorCode, NoParams, ZoneEntry};
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
@@ -54,10 +54,15 @@ pub(super) async fn check_none_is_local(client: &Client) -> Result<(), Error> {
     Err(Error::new(ErrorCode::Refused, message).with_hint(hint))
 }
 
+/// Returns whether a zone has all paths of a host. One for a part of them can stay beside the target.
+pub(super) fn has_whole_host(zone: &ZoneEntry, host: &str) -> bool {
+    zone.zone == host && zone.path == "/"
+}
+
 /// Fails if another member has published a zone with this name.
 pub(super) async fn check_not_held(client: &Client, name: &str) -> Result<(), Error> {
     let zones = client.zone_list(NoParams {}).await?;
-    match zones.iter().find(|zone| zone.label == name && !zone.holders.is_empty()) {
+    match zones.iter().find(|zone| has_whole_host(zone, name) && !zone.holders.is_empty()) {
         Some(zone) => Err(taken(name, &zone.holders.join(" and "))),
         None => Ok(()),
     }

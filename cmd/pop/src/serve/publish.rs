@@ -123,15 +123,14 @@ pub(super) async fn add_name(
     redeploy: Redeploy,
     context: &Context,
 ) -> Result<Endpoint, Error> {
-    if named.is_local() && !other_members(client).await?.is_empty() {
-        let message = format!("the other members of this node's cluster would serve {} too", named.name);
-        return Err(Error::new(ErrorCode::Refused, message).with_hint("use another repo with --repo"));
+    if named.is_local() {
+        check_stays_alone(client, &named.name).await?;
     }
     let replaced = find_replaced(client, named, context).await?;
     let current = client.config_show(NoParams {}).await?;
     let is_through_cluster = is_through_cluster(client, named, &current).await?;
     let missing = if is_through_cluster {
-        Vec::new()
+        settings::missing_for_member(named, &current)
     } else {
         let hosts: Vec<String> = names::list(client).await?.into_iter().map(|served| served.host).collect();
         settings::missing_for(named, &current, &hosts)?
@@ -149,6 +148,7 @@ pub(super) async fn add_name(
     if is_through_cluster && let Some(servers) = member_addresses(client).await? {
         names::check_not_served(client, name, &servers, &settings::text(&current, "acme_roots_file")).await?;
     }
+    let missing = config_file::without_advice(missing, context);
     config_file::apply(client, &missing, context).await?;
     missing.iter().for_each(|(key, value)| context.output.note(&format!("set {key} = {value}")));
     let variables = context.load_config().map(|config| config.show()).ok();
@@ -176,6 +176,23 @@ pub(super) async fn add_name(
         addresses: listeners.addresses,
         roots: roots.map(PathBuf::from),
     })
+}
+
+/// Fails if the node has other members, or can get one without a further command.
+async fn check_stays_alone(client: &Client, name: &str) -> Result<(), Error> {
+    let cluster = client.cluster_with(NoParams {}).await?.options;
+    let settings = client.config_show(NoParams {}).await?;
+    let has_seed = settings::text(&settings, "shared_cache") == "on"
+        && !settings::text(&settings, "identity_seed_file").is_empty();
+    let members = if has_seed || !other_members(client).await?.is_empty() {
+        "the other members of this node's cluster"
+    } else if cluster.invitations.is_some() {
+        "a node that joins with the open ticket"
+    } else {
+        return Ok(());
+    };
+    let message = format!("{members} would serve {name} too");
+    Err(Error::new(ErrorCode::Refused, message).with_hint("use another repo with --repo"))
 }
 
 /// Returns whether other members receive the visitors of a name. A node at home can have HTTPS from an attempt without them.
@@ -279,7 +296,7 @@ async fn find_replaced(client: &Client, named: &Named, context: &Context) -> Res
         Some(Target::Folder(_)) => {
             let zones = client.zone_list(NoParams {}).await?;
             // The zone of another member is refused later.
-            if !zones.iter().any(|zone| zone.label == *name && zone.holders.is_empty()) {
+            if !zones.iter().any(|zone| names::has_whole_host(zone, name) && zone.holders.is_empty()) {
                 return Ok(Replaced::Nothing);
             }
             let config = context.load_config()?;

@@ -33,9 +33,6 @@ pub(super) fn note_audience(endpoint: &Endpoint, outcome: &Outcome, context: &Co
         Some(Target::Application(_)) if endpoint.is_through_cluster => {
             "everyone can reach the application, and the members of the cluster see its traffic; pop adds no login"
         }
-        Some(Target::Application(_)) if is_public && outcome.problem.is_some() => {
-            "everyone can reach the application, with plain HTTP until it has a certificate; pop adds no login"
-        }
         Some(Target::Application(_)) if is_public => "everyone can reach the application; pop adds no login",
         Some(Target::Application(_) | Target::Folder(_)) => return,
         None if outcome.problem.is_some() => "if the name is mistyped, run `pop config remove domains NAME`",

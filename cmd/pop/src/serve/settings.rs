@@ -23,7 +23,7 @@ const PRIVATE: [(&str, &str); 4] =
 /// The further settings of a temporary node. A browser's open connections must not delay Ctrl-C.
 const TEMPORARY: [(&str, &str); 4] = [("listen", ""), ("nat", "off"), ("relay", "off"), ("drain", "1s")];
 /// The settings for HTTPS, which a temporary node does not use even if variables have them.
-const CERTIFICATES: [&str; 9] = [
+const CERTIFICATES: [&str; 10] = [
     "domains",
     "acme_contact",
     "acme_roots_file",
@@ -31,6 +31,7 @@ const CERTIFICATES: [&str; 9] = [
     "acme_eab_key_file",
     "tls_listen",
     "https_redirect",
+    "https_only",
     "tls_cert_file",
     "tls_key_file",
 ];
@@ -74,6 +75,11 @@ pub(super) fn for_temporary_node(
     // The empty ones keep variables from publishing more than the target.
     flags.extend([("sites", sites), ("zones", zones), ("zone_policy", policies.to_string())]);
     Ok(flags)
+}
+
+/// Returns whether this process has the variable for a setting.
+pub(super) fn is_variable(key: &str) -> bool {
+    std::env::var_os(format!("POP_{}", key.to_uppercase())).is_some()
 }
 
 /// Returns the settings of a new repo, with those that its first name needs.
@@ -128,7 +134,11 @@ pub(super) fn missing_for(
             missing.push(("gateway_listen", SocketAddr::new(ANY, 80).to_string()));
         }
         let https = chosen.unwrap_or(SocketAddr::new(ip, 443));
-        missing.extend(for_orders(named, current, if gateway.is_some() { hosts } else { &[] }));
+        // The certificate of a site or a zone ends with it. A name in `domains` would be ordered for ever.
+        missing.push(match named.target {
+            Some(_) => ("acme", "on".to_owned()),
+            None => ("domains", named.name.clone()),
+        });
         missing.extend(chosen.is_none().then(|| ("tls_listen", https.to_string())));
         if text(current, "https_redirect").is_empty() && https.port() != 0 {
             missing.push(("https_redirect", https.port().to_string()));
@@ -140,39 +150,35 @@ pub(super) fn missing_for(
         // Sites and zones get their certificates without this.
         missing.push(("domains", format!("{domains} {}", named.name).trim_start().to_owned()));
     }
-    if has_https(current) {
-        missing.extend(changed_exclusions(named, current, &[]));
+    if !named.is_local() {
+        // Names that have been served with plain HTTP may never get a certificate.
+        let is_first = gateway.is_none() || hosts.iter().all(|host| *host == named.name);
+        let name = if is_first && !has_https(current) { "*" } else { &named.name };
+        missing.extend(with_https_only(name, current));
+        // A later start may lack the variable.
+        let is_variable = current.0.get("acme").is_some_and(|acme| acme.origin == "environment");
+        if is_variable && gateway.is_some() && text(current, "acme") == "on" {
+            missing.push(("acme", "on".to_owned()));
+        }
     }
     Ok(with_overrides(missing, current))
 }
 
-/// Returns the settings that turn on the orders of certificates. `plain_hosts` have been served with plain HTTP, and must not be
-/// redirected to a certificate that they may never get.
-fn for_orders(named: &Named, current: &EffectiveConfig, plain_hosts: &[String]) -> Settings {
-    let acme = ("acme", "on".to_owned());
-    if named.target.is_some() {
-        // The certificate of a site or a zone ends with it. A name in `domains` would be ordered for ever.
-        return changed_exclusions(named, current, plain_hosts).into_iter().chain([acme]).collect();
-    }
-    // A server is meant to get certificates for all names.
-    [("domains", named.name.clone())].into_iter().chain(plain_hosts.is_empty().then_some(acme)).collect()
+/// Returns the settings that a node lacks for a name that other members serve. Its own gateway must not answer for that.
+pub(super) fn missing_for_member(named: &Named, current: &EffectiveConfig) -> Settings {
+    let has_gateway = address(current, "gateway_listen").is_some();
+    with_overrides(
+        with_https_only(&named.name, current).into_iter().filter(|_| has_gateway).collect(),
+        current,
+    )
 }
 
-/// Returns `acme_exclude` with `added` and without the name that is served, unless it has that value already.
-fn changed_exclusions(
-    named: &Named,
-    current: &EffectiveConfig,
-    added: &[String],
-) -> Option<(&'static str, String)> {
-    let before = text(current, "acme_exclude");
-    let mut names: Vec<&str> = before.split_whitespace().collect();
-    for host in added {
-        if !names.contains(&host.as_str()) {
-            names.push(host);
-        }
-    }
-    names.retain(|name| *name != named.name);
-    Some(("acme_exclude", names.join(" "))).filter(|(_, after)| *after != before)
+/// Returns `https_only` with a further element, unless that is covered, or the node is too old for the setting.
+fn with_https_only(name: &str, current: &EffectiveConfig) -> Option<(&'static str, String)> {
+    let listed = text(current, "https_only");
+    let is_covered = listed.split(' ').any(|known| known == name || known == "*");
+    (!is_covered && current.0.contains_key("https_only"))
+        .then(|| ("https_only", format!("{listed} {name}").trim_start().to_owned()))
 }
 
 /// Leaves out what options and variables decide, but adds those of their values on which the rest depends. A service has none of
@@ -321,22 +327,19 @@ mod tests {
     }
 
     #[test]
-    fn only_the_served_name_leaves_plain_http() {
-        let hosts = ["a.org".to_owned(), "old.org".to_owned()];
-        let https = "tls_listen=0.0.0.0:443 https_redirect=443";
-        for (has_target, file, expected) in [
-            (true, "gateway_listen=0.0.0.0:80", format!("acme_exclude=old.org acme=on {https}")),
-            (true, "gateway_listen=0.0.0.0:80 acme=on acme_exclude=a.org", "acme_exclude=".to_owned()),
-            (true, "gateway_listen=0.0.0.0:80 acme=on acme_exclude=old.org", String::new()),
-            (false, "gateway_listen=0.0.0.0:80", format!("domains=a.org {https}")),
-            (
-                false,
-                "gateway_serve=none",
-                "gateway_listen=[::]:80 domains=a.org acme=on tls_listen=[::]:443 https_redirect=443"
-                    .to_owned(),
-            ),
+    fn a_served_name_leaves_plain_http_and_earlier_names_stay() {
+        let https = "acme=on tls_listen=0.0.0.0:443 https_redirect=443";
+        for (hosts, file, expected) in [
+            ("a.org", "https_only=", format!("{https} https_only=*")),
+            ("old.org", "https_only=", format!("{https} https_only=a.org")),
+            ("", "https_only=b.org domains=b.org", "https_only=b.org a.org".to_owned()),
+            ("", "https_only= tls_cert_file=chain.pem", "https_only=a.org".to_owned()),
+            ("", "https_only=* acme=on", String::new()),
+            ("", "https_only= !acme=on", "https_only=a.org acme=on".to_owned()),
         ] {
-            assert_eq!(missing_beside("a.org", has_target, file, &hosts).unwrap(), expected, "{file}");
+            let hosts: Vec<_> = hosts.split_whitespace().map(str::to_owned).collect();
+            let file = format!("gateway_listen=0.0.0.0:80 {file}");
+            assert_eq!(missing_beside("a.org", true, &file, &hosts).unwrap(), expected, "{file}");
         }
     }
 

@@ -21,8 +21,14 @@ pub(super) fn of_settings(
             ));
         }
     }
+    if current.0.get("acme_directory").is_some_and(|directory| directory.origin == "environment") {
+        warnings.push(
+            "POP_ACME_DIRECTORY is not saved, so a start without it orders from the authority in the settings"
+                .to_owned(),
+        );
+    }
     // Only with the first name, because a node may be meant for both jobs.
-    if !added.is_empty() && text(current, "peer_access") == "all" {
+    if added.iter().any(|(key, _)| *key != "https_only") && text(current, "peer_access") == "all" {
         warnings.push(
             "this node is also a peer: other nodes can fetch its public sites, and store files here; to end that, run \
              `pop config set peer_access members` and `pop restart`"

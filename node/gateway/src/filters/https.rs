@@ -1,9 +1,10 @@
 //! The filter that redirects from HTTP to HTTPS.
 //!
-//! It applies to host names in the current certificate. With `AcmeOptions::requires_https`, it also applies to those whose
-//! certificate is being ordered, so that no password is sent unencrypted in the meantime. Clients are never redirected to a
-//! host that does not belong to the operator. Requests by IP address, such as health checks, are served over HTTP.
+//! It applies to host names in the current certificate, and to those that the operator has listed. These are redirected
+//! even without a certificate, so that no password is sent unencrypted. Clients are never redirected to a host that does
+//! not belong to the operator. Requests by IP address, such as health checks, are served over HTTP.
 
+use std::collections::HashSet;
 use std::num::NonZeroU16;
 
 use http::request::Parts;
@@ -16,9 +17,22 @@ use crate::request::visitor::Visitor;
 use crate::request::{client, host, redirect};
 use crate::tls::Acceptor;
 
+/// The element of a list that stands for all names that have a certificate or wait for one.
+const ALL_NAMES: &str = "*";
+/// The port of HTTPS on another machine.
+const DEFAULT_PORT: NonZeroU16 = NonZeroU16::new(443).expect("not zero");
+
 /// The settings for redirects to HTTPS.
 pub(crate) struct HttpsRedirect {
     acceptor: Acceptor,
+    port: NonZeroU16,
+}
+
+/// The names that are never served with plain HTTP.
+pub(crate) struct HttpsNames {
+    names: HashSet<String>,
+    /// Set if the list has [`ALL_NAMES`].
+    acceptor: Option<Acceptor>,
     port: NonZeroU16,
 }
 
@@ -36,11 +50,24 @@ impl HttpsRedirect {
     pub(crate) fn new(acceptor: Acceptor, port: NonZeroU16) -> Self {
         Self { acceptor, port }
     }
+}
 
-    fn applies_to(&self, visitor: &Visitor, head: &Parts) -> bool {
-        !visitor.is_tls
-            && !may_be_https(head, visitor.is_from_proxy)
-            && self.acceptor.is_for_https(visitor.host_name())
+impl HttpsNames {
+    /// Creates redirects to a public port, or returns `None` for an empty list.
+    pub(crate) fn new(
+        names: &[String],
+        acceptor: Option<&Acceptor>,
+        port: Option<NonZeroU16>,
+    ) -> Option<Self> {
+        let mut listed: HashSet<_> = names.iter().map(|name| name.to_ascii_lowercase()).collect();
+        let has_all = listed.remove(ALL_NAMES);
+        let acceptor = acceptor.filter(|_| has_all).cloned();
+        (!names.is_empty()).then(|| Self { names: listed, acceptor, port: port.unwrap_or(DEFAULT_PORT) })
+    }
+
+    fn contains(&self, host: &str) -> bool {
+        self.names.contains(host)
+            || self.acceptor.as_ref().is_some_and(|acceptor| acceptor.expects_certificate_for(host))
     }
 }
 
@@ -51,12 +78,8 @@ impl Filter for HttpsOnly {
         visitor: &'a Visitor,
         head: &'a mut Parts,
     ) -> Verdict<'a> {
-        let Some(https) = state.https_redirect.as_ref().filter(|https| https.applies_to(visitor, head))
-        else {
-            return Verdict::Pass;
-        };
-        let mut redirect =
-            redirect::https_redirect(visitor.host_name(), https.port, head.uri.path_and_query());
+        let Some(port) = redirect_port(state, visitor, head) else { return Verdict::Pass };
+        let mut redirect = redirect::https_redirect(visitor.host_name(), port, head.uri.path_and_query());
         let is_read = matches!(head.method, Method::GET | Method::HEAD);
         let is_upload = head.method == Method::POST || HostCommand::from_request(head).is_some();
         match self {
@@ -74,6 +97,20 @@ impl Filter for HttpsOnly {
             }
         }
     }
+}
+
+/// Returns the port to which a request is redirected, if it is.
+fn redirect_port(state: &FilterState, visitor: &Visitor, head: &Parts) -> Option<NonZeroU16> {
+    if visitor.is_tls {
+        return None;
+    }
+    let host = visitor.host_name();
+    let listed = state.https_names.as_ref().filter(|names| names.contains(host)).map(|names| names.port);
+    let certified = || {
+        let redirect = state.https_redirect.as_ref()?;
+        redirect.acceptor.has_certificate_for(host).then_some(redirect.port)
+    };
+    listed.or_else(certified).filter(|_| !may_be_https(head, visitor.is_from_proxy))
 }
 
 /// Returns whether the client may have used HTTPS to reach a proxy. A redirect to HTTPS would then create a loop.

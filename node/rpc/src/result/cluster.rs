@@ -77,6 +77,8 @@ results! {
         pub roster: Option<Vec<NamedMember>>,
         /// Present if this node was removed from its cluster.
         pub removed: Option<bool>,
+        /// The number of tickets of this node that can still be used. Absent without any.
+        pub invitations: Option<u64>,
     }
 
     /// A member of a cluster with its name and place.

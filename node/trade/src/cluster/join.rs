@@ -124,6 +124,17 @@ impl Roster {
         Ok(Invitation { peer: self.own_id(), addresses, secret })
     }
 
+    /// Returns the number of invitations that can still be used. Cancel safe.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub async fn open_invitations(&self) -> Result<usize> {
+        self.on_state(|state| {
+            Ok(state.scan(INVITATIONS, &[])?.iter().filter(|(_, made)| is_open(made)).count())
+        })
+        .await
+    }
+
     /// Joins the cluster of an invitation, and waits until both sides have the records of the other. `name` replaces the one
     /// that this node has published. Returns the name that it has got. If the future is dropped, the call can be repeated.
     ///

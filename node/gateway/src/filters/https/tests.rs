@@ -176,36 +176,33 @@ async fn uploads_over_http_are_rejected_and_not_redirected() {
 }
 
 #[tokio::test]
-async fn a_name_that_waits_for_its_certificate_is_redirected_only_if_https_is_required() {
-    let names = [
-        ("eu.example.org", true),
-        ("www.example.org", true),
-        ("plain.example.org", false),
-        ("nas.lan", false),
-        ("app.localhost", false),
-        ("192.0.2.1", false),
-    ];
-    for requires_https in [false, true] {
-        let folder = tempfile::tempdir().unwrap();
-        let source = CertificateSource::Acme {
-            domains: vec!["eu.example.org".to_owned(), "192.0.2.1".to_owned()],
-            directory: "https://unused.letsencrypt.org/".to_owned(),
-            contact: None,
-            roots: None,
-            cache: folder.path().to_owned(),
-        };
-        let excluded = vec!["plain.example.org".to_owned()];
-        let options = AcmeOptions { excluded, requires_https, ..AcmeOptions::default() };
-        // The renewal does not run, so nothing is sent to the authority.
-        let (acceptor, mut renewal) = Acceptor::with_acme(&source, &options).unwrap();
-        let hosts = names[1..].iter().map(|(name, _)| (*name).to_owned()).collect();
-        renewal.follow_hosts(tokio::sync::watch::channel(hosts).1);
+async fn listed_names_are_redirected_without_a_certificate() {
+    let hosts = ["www.example.org", "plain.example.org", "nas.lan", "app.localhost", "192.0.2.1"];
+    let folder = tempfile::tempdir().unwrap();
+    let source = CertificateSource::Acme {
+        domains: vec!["eu.example.org".to_owned(), "192.0.2.1".to_owned()],
+        directory: "https://unused.letsencrypt.org/".to_owned(),
+        contact: None,
+        roots: None,
+        cache: folder.path().to_owned(),
+    };
+    let options = AcmeOptions { excluded: vec!["plain.example.org".to_owned()], ..AcmeOptions::default() };
+    // The renewal does not run, so nothing is sent to the authority.
+    let (acceptor, mut renewal) = Acceptor::with_acme(&source, &options).unwrap();
+    renewal.follow_hosts(tokio::sync::watch::channel(hosts.map(str::to_owned).into()).1);
+    for (list, has_https, expected) in [
+        ("", true, ""),
+        ("*", true, "www.example.org eu.example.org"),
+        ("Plain.example.org", true, "plain.example.org"),
+        ("* www.example.org", false, "www.example.org"),
+    ] {
+        let names: Vec<_> = list.split_whitespace().map(str::to_owned).collect();
         let mut state = GatewayState::new(settings(), gateway(MemoryBlocks::new()).content.clone());
-        state.filters.https_redirect = Some(HttpsRedirect::new(acceptor, NonZeroU16::new(443).unwrap()));
+        state.filters.https_names = HttpsNames::new(&names, has_https.then_some(&acceptor), None);
         let state = Arc::new(state);
-        for (host, is_ordered) in names.into_iter().chain([("stranger.example.org", false)]) {
-            let found = redirected(&state, "/", &[("Host", host)], REMOTE).await;
-            assert_eq!(found.is_some(), requires_https && is_ordered, "{host} {requires_https}");
+        for host in hosts.into_iter().chain(["eu.example.org", "stranger.example.org"]) {
+            let target = expected.split(' ').any(|name| name == host).then(|| format!("https://{host}/"));
+            assert_eq!(redirected(&state, "/", &[("Host", host)], REMOTE).await, target, "{list}");
         }
     }
 }

@@ -52,6 +52,8 @@ pub const CLUSTER: &str = "/pop/cluster/1.0.0";
 /// The protocol ID for the records that the members of a cluster share. The opener sends control frames with the updates of
 /// `pop-records`, and the other side answers each with `null` once it is durable.
 pub const RECORDS: &str = "/pop/records/1.0.0";
+/// The protocol ID for the same with the signatures of the records, and with the decisions about members.
+pub const SIGNED_RECORDS: &str = "/pop/records/2.0.0";
 /// The protocol ID for requests between the members of a cluster. A substream carries one connection of HTTP/2.
 pub const MEMBER_HTTP: &str = "/pop/member-http/1.0.0";
 /// The protocol ID for the same with few requests, which have large windows.

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use crate::record::Update;
+use crate::record::{Record, Update};
 use crate::records::Records;
+use crate::replica::FeedPosition;
 
 /// The maximum size of an encoded [`Update`] from a [`Feed`], in bytes. It fits into a frame between nodes.
 pub const MAX_UPDATE: usize = 60 << 10;
@@ -20,19 +21,26 @@ pub struct Feed {
     records: Records,
     name: String,
     changed: watch::Receiver<()>,
-    /// The last change that an update has covered.
-    sent: u64,
+    position: FeedPosition,
+    /// Whether the holder runs a release that knows neither signatures nor decisions.
+    is_unsigned: bool,
 }
 
 impl Feed {
     /// Starts the feed for a holder. Each holder has at most one at a time.
     pub fn new(records: &Records, name: &str) -> Self {
-        Self { records: records.clone(), name: name.to_owned(), changed: records.subscribe(), sent: 0 }
+        Self {
+            records: records.clone(),
+            name: name.to_owned(),
+            changed: records.subscribe(),
+            position: FeedPosition::default(),
+            is_unsigned: false,
+        }
     }
 
     /// Waits until the next update has records. Cancel safe.
     pub async fn changed(&mut self) {
-        while self.records.0.table.read().last_change() == self.sent {
+        while self.records.0.replica.read().is_sent(self.position) {
             // Cannot fail, because the records own the sender.
             let _ = self.changed.changed().await;
         }
@@ -41,25 +49,25 @@ impl Feed {
     /// Returns the next update, which may be empty.
     pub fn next_update(&mut self) -> Update {
         let is_current = self.records.0.holders.borrow().speaks_for_all();
-        let table = self.records.0.table.read();
-        let (mut records, mut size) = (Vec::new(), OVERHEAD);
-        for (change, record) in table.changes_after(self.sent) {
-            size += record.key.len() + record.value.len() + OVERHEAD;
-            if size > MAX_UPDATE {
-                break;
+        let mut records = Vec::new();
+        let mut size = OVERHEAD;
+        let is_complete = self.records.0.replica.read().send(&mut self.position, |record| {
+            size += record.size() + OVERHEAD;
+            let fits = size <= MAX_UPDATE;
+            if fits && !(self.is_unsigned && record.is_decision()) {
+                let is_stripped = self.is_unsigned && record.signature.is_some();
+                let stripped =
+                    is_stripped.then(|| Arc::new(Record { signature: None, ..Record::clone(record) }));
+                records.push(stripped.unwrap_or_else(|| Arc::clone(record)));
             }
-            records.push(Arc::clone(record));
-            self.sent = *change;
-        }
-        let is_complete = size <= MAX_UPDATE;
-        // The last changes may have been discarded.
-        self.sent = if is_complete { table.last_change() } else { self.sent };
+            fits
+        });
         Update { records, is_complete, is_current }
     }
 
     /// Records that the holder has stored all updates so far.
     pub fn on_confirmed(&self) {
-        self.records.0.holders.send_modify(|holders| holders.on_confirmed(&self.name, self.sent));
+        self.records.0.holders.send_modify(|holders| holders.on_confirmed(&self.name, self.position.sent));
     }
 }
 
@@ -67,4 +75,9 @@ impl Drop for Feed {
     fn drop(&mut self) {
         self.records.0.holders.send_modify(|holders| holders.on_lost(&self.name));
     }
+}
+
+/// Makes a feed send its records as releases without signatures have them.
+pub fn omit_signatures(feed: &mut Feed) {
+    feed.is_unsigned = true;
 }

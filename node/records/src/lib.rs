@@ -10,6 +10,7 @@
 //! - A deletion is a record too, and never expires, so a member that returns cannot bring anything back.
 //! - The records in [`CACHE_FOLDER`] are purges, of which none may lose. One replaces only those of its own writer, so
 //!   each reaches all members whatever its stamp. [`Records::fold`] replaces those of all writers.
+//! - In a cluster with tickets, a record has the signature of its writer, and counts only while that member may write it.
 //!
 //! For a history, [`Records::append`] gives each write a key of its own, so that simultaneous ones are all kept, and
 //! [`Records::trim`] bounds it. For frequent writes, hash their subjects into a fixed number of keys.
@@ -23,10 +24,16 @@
 //! # Ok(()) }
 //! ```
 
+mod cluster_records;
+mod decision;
 mod feed;
 mod members;
+mod membership;
 mod record;
 mod records;
+mod replica;
+mod resolution;
+mod signature;
 mod storage;
 mod table;
 #[cfg(test)]
@@ -35,7 +42,12 @@ mod tests;
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::cluster_records::{ClusterRecords, open_as_member};
+    pub use crate::feed::omit_signatures;
+    pub use crate::membership::MemberRole;
     pub use crate::record::{MEMBER_FOLDER, REMOVED_FOLDER};
+    pub use crate::replica::RecordSender;
+    pub use crate::signature::{MemberIdentity, MemberKeys};
 }
 
 pub use self::feed::{Feed, MAX_UPDATE};

@@ -8,6 +8,8 @@ use pop_store::KeyValueError;
 use pop_task::PoolClosed;
 use serde::{Deserialize, Serialize};
 
+use crate::signature::{RecordSignature, Writers};
+
 /// The maximum size of a key in bytes.
 pub const MAX_KEY: usize = 900;
 /// The maximum size of a value in bytes. With key and stamp, it fits into a row of the key-value store.
@@ -18,6 +20,8 @@ pub const CACHE_FOLDER: &str = "cache/";
 pub const MEMBER_FOLDER: &str = "member/";
 /// The folder with a record for each member that was removed, by its peer ID.
 pub const REMOVED_FOLDER: &str = "removed/";
+/// The folder of the decisions about members. Readers do not see them.
+pub(crate) const DECISION_FOLDER: &str = "decision/";
 /// The value of a folder in [`CACHE_FOLDER`] that replaces the older records of all writers.
 pub(crate) const FOLD: &[u8] = b"fold";
 
@@ -44,6 +48,9 @@ pub struct Record {
     pub value: Vec<u8>,
     #[serde(rename = "deleted")]
     pub(crate) is_deleted: bool,
+    /// Absent if it was written without a cluster with tickets, or by an earlier release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) signature: Option<Box<RecordSignature>>,
     /// When this node learned of the write, by [`Records::now`](crate::Records::now). It survives restarts, and differs
     /// between members. Compare local times with this, not with the stamp, because the clocks of members differ.
     #[serde(skip, default = "SystemTime::now")]
@@ -70,7 +77,7 @@ pub enum RecordError {
     /// A key or a value exceeds its limit.
     #[error("the {what} of a record has {size} bytes, but at most {limit} are allowed")]
     TooLarge {
-        /// `key` or `value`.
+        /// `key`, `value`, or `signed content` for both with the signature.
         what: &'static str,
         /// Its size in bytes.
         size: usize,
@@ -80,6 +87,9 @@ pub enum RecordError {
     /// The node has the maximum number of records.
     #[error("the node has {0} records of sites and purges, and cannot store more")]
     Full(usize),
+    /// This node is a member that only serves.
+    #[error("this member only serves, so it cannot change the cluster")]
+    NotAllowed,
     /// A stored record cannot be decoded.
     #[error("the stored record {0:?} is damaged, or a newer version of pop has written it")]
     Unreadable(String),
@@ -111,7 +121,57 @@ impl Record {
     /// Creates a record, or a deletion if there is no value.
     pub(crate) fn new(key: String, stamp: Stamp, value: Option<Vec<u8>>) -> Self {
         let is_deleted = value.is_none();
-        Self { key, stamp, value: value.unwrap_or_default(), is_deleted, received: SystemTime::now() }
+        let value = value.unwrap_or_default();
+        Self { key, stamp, value, is_deleted, signature: None, received: SystemTime::now() }
+    }
+
+    pub(crate) fn writers(&self) -> Option<&Writers> {
+        Some(&self.signature.as_ref()?.writers)
+    }
+
+    /// Returns whether two records differ at most in their signatures.
+    pub(crate) fn has_content_of(&self, other: &Self) -> bool {
+        self.stamp == other.stamp
+            && self.key == other.key
+            && self.is_deleted == other.is_deleted
+            && self.value == other.value
+    }
+
+    /// Returns whether the process that has written this record has also written an earlier one. A member can put any number
+    /// into its stamps, so a signature must be equal too.
+    pub(crate) fn has_writer_of(&self, earlier: &Self) -> bool {
+        self.stamp.writer == earlier.stamp.writer
+            && (earlier.signature.is_none() || self.writers() == earlier.writers())
+    }
+
+    /// Returns the peer ID of a record in [`MEMBER_FOLDER`] or [`REMOVED_FOLDER`].
+    pub(crate) fn member_in(&self, folder: &str) -> Option<&str> {
+        self.key.strip_prefix(folder).filter(|id| !self.is_deleted && !id.is_empty() && !id.contains('/'))
+    }
+
+    pub(crate) fn is_about_member(&self) -> bool {
+        self.member_in(MEMBER_FOLDER).or_else(|| self.member_in(REMOVED_FOLDER)).is_some()
+    }
+
+    pub(crate) fn is_decision(&self) -> bool {
+        self.key.starts_with(DECISION_FOLDER)
+    }
+
+    /// Returns whether it is a decision, or makes a node a founder or takes that back.
+    pub(crate) fn defines_members(&self) -> bool {
+        self.is_decision() || (self.signature.is_none() && self.is_about_member())
+    }
+
+    /// Returns the bytes of its key, value and signature.
+    pub(crate) fn size(&self) -> usize {
+        self.key.len() + self.value.len() + self.signature.as_ref().map_or(0, |signature| signature.size())
+    }
+
+    /// Returns the key of its row: its own, the stamp if that is needed, and its writers.
+    pub(crate) fn row_key(&self, is_stamped: bool) -> String {
+        let stamp = is_stamped.then(|| self.stamp.to_string());
+        let writers = self.writers().into_iter().flat_map(Writers::all);
+        [self.key.as_str()].into_iter().chain(stamp.as_deref()).chain(writers).collect::<Vec<_>>().join("\0")
     }
 
     pub(crate) fn is_purge(&self) -> bool {
@@ -124,8 +184,11 @@ impl Record {
 
     /// Checks the sizes of key and value.
     pub(crate) fn check(&self) -> Result<(), RecordError> {
-        for (what, size, limit) in [("key", self.key.len(), MAX_KEY), ("value", self.value.len(), MAX_VALUE)]
-        {
+        for (what, size, limit) in [
+            ("key", self.key.len(), MAX_KEY),
+            ("value", self.value.len(), MAX_VALUE),
+            ("signed content", self.size(), MAX_KEY + MAX_VALUE),
+        ] {
             if size > limit {
                 return Err(RecordError::TooLarge { what, size, limit });
             }

@@ -13,18 +13,14 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::members::{BACKING_STORE, Confirmations, Holders};
 use crate::record::{FOLD, Record, RecordError, Update, from_micros, to_micros};
-use crate::storage::UnsavedRows;
-use crate::table::{Provenance, Table};
+use crate::replica::{ChangeContext, Replica};
+use crate::signature::MemberIdentity;
+use crate::storage::{UnsavedRows, read_rows};
+use crate::table::Provenance;
 
 /// The number of records outside of [`CACHE_FOLDER`](crate::CACHE_FOLDER), including deletions, at which writes to new
 /// keys fail. Members may send twice as many, because several can fill the last places at once.
 pub const MAX_RECORDS: usize = 250_000;
-/// The number of purges above which those of the fullest zone are folded. It leaves room for sites on members of a
-/// release that counts both against [`MAX_RECORDS`].
-#[cfg(not(test))]
-pub(crate) const MAX_PURGES: usize = 200_000;
-#[cfg(test)]
-pub(crate) const MAX_PURGES: usize = 40;
 /// The table with one row, which exists once the node has read the records of another holder.
 const HAS_READ: &str = "records/read";
 /// The table with the time of the last contact with each holder, by its name.
@@ -46,7 +42,7 @@ pub struct Records(pub(crate) Arc<SharedRecords>);
 
 #[derive(Debug)]
 pub(crate) struct SharedRecords {
-    pub(crate) table: RwLock<Table>,
+    pub(crate) replica: RwLock<Replica>,
     pub(crate) holders: watch::Sender<Holders>,
     changed: watch::Sender<()>,
     lasting_changed: watch::Sender<()>,
@@ -58,7 +54,6 @@ pub(crate) struct SharedRecords {
     clock: AtomicU64,
     /// The last change that is known to be on disk.
     synced: AtomicU64,
-    writer: u32,
     opened: Instant,
     state: KeyValueStore,
     pool: Pool,
@@ -70,26 +65,37 @@ impl Records {
     /// # Errors
     /// The store fails, or a record is damaged.
     pub fn open(state: KeyValueStore, pool: Pool, is_shared: bool) -> Result<Self, RecordError> {
-        let (table, unsaved) = UnsavedRows::load(&state)?;
+        Self::open_with(state, pool, is_shared, None)
+    }
+
+    pub(crate) fn open_with(
+        state: KeyValueStore,
+        pool: Pool,
+        is_shared: bool,
+        identity: Option<MemberIdentity>,
+    ) -> Result<Self, RecordError> {
         let (mut holders, now) = (Holders::default(), SystemTime::now());
-        let is_shared = is_shared || table.has_members();
+        let writer = u32::try_from(RandomState::new().hash_one(now) >> 32).unwrap_or_default();
+        let rows = read_rows(&state)?;
+        let last_arrival = rows.iter().map(|(_, record)| to_micros(record.received)).max();
+        let mut unsaved = UnsavedRows::default();
+        let replica = Replica::load(identity, writer, rows, &mut unsaved);
+        let is_shared = is_shared || replica.has_members();
         holders.is_current = !is_shared;
-        holders.has_read = !is_shared || table.count(false) > 0 || state.get(HAS_READ, &[])?.is_some();
-        let arrivals = table.changes_after(0).map(|(_, record)| to_micros(record.received));
+        holders.has_read = !is_shared || replica.view.count(false) > 0 || state.get(HAS_READ, &[])?.is_some();
         for (name, time) in if is_shared { state.scan(HOLDERS, &[])? } else { Vec::new() } {
             let time = from_micros(time.try_into().map_or(0, u64::from_be_bytes));
             holders.remember(String::from_utf8_lossy(&name).into_owned(), time, now);
         }
         Ok(Self(Arc::new(SharedRecords {
-            clock: AtomicU64::new(arrivals.max().unwrap_or_default()),
-            synced: AtomicU64::new(table.last_change()),
-            table: RwLock::new(table),
+            clock: AtomicU64::new(last_arrival.unwrap_or_default()),
+            synced: AtomicU64::new(replica.last_change()),
+            replica: RwLock::new(replica),
             holders: watch::Sender::new(holders),
             changed: watch::Sender::new(()),
             lasting_changed: watch::Sender::new(()),
             unsaved: Mutex::new(unsaved),
             failure: Mutex::default(),
-            writer: u32::try_from(RandomState::new().hash_one(now) >> 32).unwrap_or_default(),
             opened: Instant::now(),
             state,
             pool,
@@ -98,34 +104,34 @@ impl Records {
 
     /// Returns the record with a key.
     pub fn get(&self, key: &str) -> Option<Arc<Record>> {
-        self.0.table.read().get(key).filter(|record| !record.is_deleted).cloned()
+        self.0.replica.read().view.get(key).filter(|record| !record.is_deleted).cloned()
     }
 
     /// Returns the records whose keys start with `prefix`, in the order of their keys.
     pub fn list(&self, prefix: &str) -> Vec<Arc<Record>> {
-        self.0.table.read().list(prefix).filter(|record| !record.is_deleted).cloned().collect()
+        self.0.replica.read().view.list(prefix).filter(|record| !record.is_deleted).cloned().collect()
     }
 
     /// Returns the last record of [`Self::list`]: for a history, the newest.
     pub fn last(&self, prefix: &str) -> Option<Arc<Record>> {
-        self.0.table.read().list(prefix).rfind(|record| !record.is_deleted).cloned()
+        self.0.replica.read().view.list(prefix).rfind(|record| !record.is_deleted).cloned()
     }
 
     /// Returns [`Self::last`] for each folder directly below `folder`, without reading their other records.
     pub fn last_of_each(&self, folder: &str) -> Vec<Arc<Record>> {
-        self.0.table.read().last_of_each(folder)
+        self.0.replica.read().view.last_of_each(folder)
     }
 
     /// Returns when the last record with a key has arrived on this node. For a purge, that need not be the one with the
     /// greatest stamp.
     pub fn last_arrival(&self, key: &str) -> Option<SystemTime> {
-        let table = self.0.table.read();
+        let table = &self.0.replica.read().view;
         table.get_all(key).filter(|record| !record.is_deleted).map(|record| record.received).max()
     }
 
     /// Returns when the last record in [`CACHE_FOLDER`](crate::CACHE_FOLDER) has arrived on this node.
     pub fn last_purge(&self) -> Option<SystemTime> {
-        self.0.table.read().last_purge
+        self.0.replica.read().view.last_purge
     }
 
     /// Returns a time that is later than all earlier results and all arrivals of records, and earlier than all that
@@ -153,15 +159,17 @@ impl Records {
     /// Returns the records that have arrived since `cursor`, and advances it. A cursor starts at 0 in each process.
     /// Deletions are left out.
     pub fn changes(&self, cursor: &mut u64) -> Vec<Arc<Record>> {
-        let table = self.0.table.read();
+        let table = &self.0.replica.read().view;
         let changes = table.changes_after(std::mem::replace(cursor, table.last_change()));
         changes.map(|(_, record)| record).filter(|record| !record.is_deleted).cloned().collect()
     }
 
     /// Returns the records and deletions outside of [`CACHE_FOLDER`](crate::CACHE_FOLDER), in the order of their keys.
     pub fn lasting(&self) -> Update {
-        let table = self.0.table.read();
-        let records = table.list("").filter(|record| !record.is_purge()).cloned().collect();
+        let replica = self.0.replica.read();
+        let visible = replica.view.list("").filter(|record| !record.is_purge() && !record.defines_members());
+        let mut records: Vec<_> = visible.chain(replica.roster()).cloned().collect();
+        records.sort_by(|one, other| (&one.key, one.stamp).cmp(&(&other.key, other.stamp)));
         Update { records, is_complete: true, is_current: false }
     }
 
@@ -171,8 +179,8 @@ impl Records {
     /// A limit is exceeded, or the store fails.
     pub async fn put(&self, key: &str, value: Vec<u8>) -> Result<Arc<Record>, RecordError> {
         let key = key.to_owned();
-        self.write(move |table, writer| {
-            Record::new(key, table.next_stamp(writer, SystemTime::now()), Some(value))
+        self.write(move |replica| {
+            Record::new(key.clone(), replica.next_stamp(&key, SystemTime::now()), Some(value))
         })
         .await
     }
@@ -191,8 +199,8 @@ impl Records {
     /// As [`Self::put`].
     pub async fn append(&self, folder: &str, value: Vec<u8>) -> Result<Arc<Record>, RecordError> {
         let folder = folder.to_owned();
-        self.write(move |table, writer| {
-            let stamp = table.next_stamp(writer, SystemTime::now());
+        self.write(move |replica| {
+            let stamp = replica.next_stamp(&folder, SystemTime::now());
             Record::new(format!("{folder}{stamp}"), stamp, Some(value))
         })
         .await
@@ -204,7 +212,7 @@ impl Records {
     /// As [`Self::put`].
     pub async fn delete(&self, key: &str) -> Result<(), RecordError> {
         let key = key.to_owned();
-        self.write(move |table, writer| Record::new(key, table.next_stamp(writer, SystemTime::now()), None))
+        self.write(move |replica| Record::new(key.clone(), replica.next_stamp(&key, SystemTime::now()), None))
             .await
             .map(drop)
     }
@@ -218,13 +226,13 @@ impl Records {
         stamps.sort_unstable();
         let Some(stamp) = stamps.into_iter().nth_back(keep) else { return Ok(()) };
         let deletion = Record::new(folder.to_owned(), stamp, None);
-        self.write(move |_, _| deletion).await.map(drop)
+        self.write(move |_| deletion).await.map(drop)
     }
 
     /// Waits until the reachable members and the backing store have stored all records that this node has now, at most
     /// for ten seconds. Cancel safe.
     pub async fn replicated(&self) -> Confirmations {
-        let (change, mut holders) = (self.0.table.read().last_change(), self.0.holders.subscribe());
+        let (change, mut holders) = (self.0.replica.read().last_change(), self.0.holders.subscribe());
         // After a timeout, the result names those that are late.
         let _ = timeout(CONFIRM_TIMEOUT, holders.wait_for(|holders| holders.is_settled(change))).await;
         self.0.holders.borrow().confirmations(change, SystemTime::now())
@@ -232,7 +240,7 @@ impl Records {
 
     /// Waits like [`Self::replicated`] for one holder, and returns whether it has the records. Cancel safe.
     pub async fn replicated_to(&self, name: &str) -> bool {
-        let (change, mut holders) = (self.0.table.read().last_change(), self.0.holders.subscribe());
+        let (change, mut holders) = (self.0.replica.read().last_change(), self.0.holders.subscribe());
         let settled = holders.wait_for(|holders| holders.outcome(name, change).is_some());
         let outcome = timeout(CONFIRM_TIMEOUT, settled).await;
         outcome.is_ok_and(|holders| holders.is_ok_and(|holders| holders.outcome(name, change) == Some(true)))
@@ -306,8 +314,8 @@ impl Records {
         if self.0.holders.borrow().is_empty() {
             let shared = Arc::clone(&self.0);
             let discard = move || {
-                let (mut unsaved, mut table) = (shared.unsaved.lock(), shared.table.write());
-                keys.iter().for_each(|key| unsaved.remove(&table.discard(key)));
+                let (mut unsaved, mut replica) = (shared.unsaved.lock(), shared.replica.write());
+                keys.iter().for_each(|key| replica.discard(key, &mut unsaved));
             };
             // Fails only if the node is stopping.
             let _ = self.0.pool.run(discard).await;
@@ -320,30 +328,56 @@ impl Records {
     }
 
     /// Merges the records of another holder, and returns when they are durable. Those that cannot be stored apply
-    /// nevertheless; [`Self::storage_failure`] reports that.
+    /// nevertheless; [`Self::storage_failure`] reports that. The holder is trusted, so no signature is checked.
     ///
     /// # Errors
     /// A limit is exceeded.
     pub async fn receive(&self, name: &str, update: Update) -> Result<(), RecordError> {
-        let (now, mut is_outdated) = (SystemTime::now(), false);
-        self.0.holders.send_modify(|holders| is_outdated = holders.on_contact(name, now));
         let Update { records, is_complete, is_current } = update;
         if !records.is_empty() {
-            let (shared, records) =
-                (Arc::clone(&self.0), records.into_iter().map(Arc::unwrap_or_clone).collect());
-            let merge = move || {
-                shared.merge(|_| records, Provenance::Write, 2 * MAX_RECORDS)?;
-                // After a failure, each attempt would encode all that has arrived since, so that is left to `flush`.
-                if shared.failure.lock().is_none() {
-                    let _ = shared.save();
-                }
-                Ok::<_, RecordError>(())
+            let prepare = move |replica: &Replica| {
+                let records = records.into_iter().map(Arc::unwrap_or_clone);
+                records.filter(|record| !replica.is_former_founding(record)).collect()
             };
-            self.0.pool.run(merge).await??;
+            self.take(prepare, |replica, records, context| {
+                _ = replica.add(records, Provenance::Write, context)
+            })
+            .await?;
         }
+        self.on_update(name, is_complete, is_current).await
+    }
+
+    /// Passes the new ones of the records from `prepare` to `apply`, and returns its result when they are durable, or when that
+    /// has failed. Readers do not wait for `prepare`.
+    pub(crate) async fn take<T: Send + 'static>(
+        &self,
+        prepare: impl FnOnce(&Replica) -> Vec<Record> + Send + 'static,
+        apply: impl FnOnce(&mut Replica, Vec<Record>, &mut ChangeContext<'_>) -> T + Send + 'static,
+    ) -> Result<T, RecordError> {
+        let shared = Arc::clone(&self.0);
+        let merge = move || {
+            let result = shared.merge(|replica| Ok(prepare(replica)), apply, 2 * MAX_RECORDS)?;
+            // After a failure, each attempt would encode all that has arrived since, so that is left to `flush`.
+            if shared.failure.lock().is_none() {
+                let _ = shared.save();
+            }
+            Ok(result)
+        };
+        self.0.pool.run(merge).await?
+    }
+
+    /// Records that the records of an update from a holder were merged.
+    pub(crate) async fn on_update(
+        &self,
+        name: &str,
+        is_complete: bool,
+        is_current: bool,
+    ) -> Result<(), RecordError> {
+        let (now, mut is_outdated) = (SystemTime::now(), false);
+        self.0.holders.send_modify(|holders| is_outdated = holders.on_contact(name, now));
         // Members that are all blank have nothing to tell each other.
-        let is_read =
-            is_complete && (is_current || name == BACKING_STORE || self.0.table.read().count(false) > 0);
+        let is_read = is_complete
+            && (is_current || name == BACKING_STORE || self.0.replica.read().view.count(false) > 0);
         let mut rows = Batch::new();
         if is_outdated {
             rows = rows.put(HOLDERS, name, to_micros(now).to_be_bytes());
@@ -372,21 +406,36 @@ impl Records {
         Some(self.0.opened + limit).filter(|deadline| !holders.is_current && Instant::now() < *deadline)
     }
 
-    /// Stores the record that `make` returns for the table and the number of this writer.
+    /// Stores the record that `make` returns as one of this node.
     async fn write(
         &self,
-        make: impl FnOnce(&Table, u32) -> Record + Send + 'static,
+        make: impl FnOnce(&Replica) -> Record + Send + 'static,
     ) -> Result<Arc<Record>, RecordError> {
+        let written =
+            self.write_all(move |replica| Ok(vec![replica.draft(make(replica))?]), MAX_RECORDS).await?;
+        Ok(written.expect("a successful write has made the record"))
+    }
+
+    /// Stores the records that `make` returns, all or none, unless the node has `limit` records. Returns the last one.
+    pub(crate) async fn write_all(
+        &self,
+        make: impl FnOnce(&Replica) -> Result<Vec<Record>, RecordError> + Send + 'static,
+        limit: usize,
+    ) -> Result<Option<Arc<Record>>, RecordError> {
         // Otherwise a node with a new volume and a slow clock would write records that are already replaced.
         self.caught_up().await;
         let (shared, has_members) = (Arc::clone(&self.0), self.0.holders.borrow().has_members());
         let provenance = if has_members { Provenance::Write } else { Provenance::LoneWrite };
         let write = move || {
             let mut made = None;
-            let make = |table: &Table| vec![made.insert(make(table, shared.writer)).clone()];
-            let added = shared.merge(make, provenance, MAX_RECORDS)?;
+            let make = |replica: &Replica| make(replica).inspect(|records| made = records.last().cloned());
+            let added = shared.merge(
+                make,
+                |replica, records, context| replica.add(records, provenance, context),
+                limit,
+            )?;
             shared.save().map_err(RecordError::NotDurable)?;
-            Ok(added.or(made.map(Arc::new)).expect("a successful merge has made the record"))
+            Ok(added.or(made.map(Arc::new)))
         };
         self.0.pool.run(write).await?
     }
@@ -400,86 +449,56 @@ impl SharedRecords {
         from_micros(next(last.unwrap_or_else(|last| last)))
     }
 
-    /// Merges records in memory, and returns the last one that was new. Blocks the thread.
-    fn merge(
+    /// Passes the new ones of the records from `make` to `apply`, which changes the memory. Blocks the thread.
+    fn merge<T>(
         &self,
-        make: impl FnOnce(&Table) -> Vec<Record>,
-        provenance: Provenance,
+        make: impl FnOnce(&Replica) -> Result<Vec<Record>, RecordError>,
+        apply: impl FnOnce(&mut Replica, Vec<Record>, &mut ChangeContext<'_>) -> T,
         limit: usize,
-    ) -> Result<Option<Arc<Record>>, RecordError> {
+    ) -> Result<T, RecordError> {
         let mut unsaved = self.unsaved.lock();
-        let table = self.table.read();
-        let mut records = make(&table);
-        records.retain(|record| table.is_new(record));
+        let replica = self.replica.read();
+        let mut records = make(&replica)?;
+        records.retain(|record| replica.is_new(record));
         for record in &records {
             record.check()?;
             // A folder that replaces records makes room.
             let is_known = |known: &Arc<Record>| known.key == record.key || record.key.ends_with('/');
-            let count = table.count(record.is_purge());
-            if count >= limit && !table.list(&record.key).next().is_some_and(is_known) {
+            let count = replica.view.count(record.is_purge());
+            if count >= limit
+                && !record.is_decision()
+                && !replica.view.list(&record.key).next().is_some_and(is_known)
+            {
                 return Err(RecordError::Full(count));
             }
         }
-        drop(table);
-        let is_lasting = records.iter().any(|record| !record.is_purge());
+        let before = replica.last_change();
+        drop(replica);
+        let arrival = || self.now();
+        let mut context = ChangeContext {
+            rows: &mut unsaved,
+            now: SystemTime::now(),
+            arrival: &arrival,
+            is_lasting: false,
+        };
         // Readers see all of these records or none.
-        let mut table = self.table.write();
-        let added =
-            records.into_iter().filter_map(|record| self.add(&mut table, &mut unsaved, record, provenance));
-        let added = added.reduce(|_, later| later);
-        drop(table);
-        while let Some(folder) = self.folder_to_fold() {
-            tracing::info!(
-                folder,
-                "the node has too many purges, and replaces those of a zone by one of all"
-            );
-            let mut table = self.table.write();
-            let fold =
-                Record::new(folder, table.next_stamp(self.writer, SystemTime::now()), Some(FOLD.to_vec()));
-            if self.add(&mut table, &mut unsaved, fold, provenance).is_none() {
-                break;
-            }
-        }
-        if added.is_some() {
+        let mut replica = self.replica.write();
+        let result = apply(&mut replica, records, &mut context);
+        let has_changed = replica.last_change() != before;
+        drop(replica);
+        if has_changed {
             self.changed.send_replace(());
         }
-        if is_lasting {
+        if context.is_lasting {
             self.lasting_changed.send_replace(());
         }
-        Ok(added)
-    }
-
-    fn folder_to_fold(&self) -> Option<String> {
-        let table = self.table.read();
-        if table.count(true) > MAX_PURGES { table.fullest_purge_folder() } else { None }
-    }
-
-    /// Adds a record that arrives now, and returns it if it is new.
-    fn add(
-        &self,
-        table: &mut Table,
-        unsaved: &mut UnsavedRows,
-        record: Record,
-        provenance: Provenance,
-    ) -> Option<Arc<Record>> {
-        let merged = table.merge(Record { received: self.now(), ..record }, provenance)?;
-        unsaved.push(&merged);
-        let added = merged.added.record;
-        // The writer of a fold may not have known the purges that it replaces here. One of the whole folder stands for them.
-        if added.is_fold()
-            && added.stamp.writer != self.writer
-            && merged.replaced.iter().any(|old| old.record.stamp.writer != added.stamp.writer)
-        {
-            let stamp = table.next_stamp(self.writer, SystemTime::now());
-            self.add(table, unsaved, Record::new(added.key.clone(), stamp, Some(Vec::new())), provenance);
-        }
-        Some(added)
+        Ok(result)
     }
 
     /// Makes all records durable, and notes the outcome. Blocks the thread.
     fn save(&self) -> Result<(), KeyValueError> {
         let mut unsaved = self.unsaved.lock();
-        let (change, written) = (self.table.read().last_change(), unsaved.save(&self.state));
+        let (change, written) = (self.replica.read().last_change(), unsaved.save(&self.state));
         drop(unsaved);
         // Also without rows: another thread may have written them, and not have synced them yet.
         let saved = written.and_then(|()| {
@@ -490,7 +509,7 @@ impl SharedRecords {
             Ok(()) => {
                 self.synced.fetch_max(change, Ordering::Release);
                 // A later change may have failed, or have been left to `flush`.
-                if failure.take_if(|_| self.table.read().last_change() == change).is_some() {
+                if failure.take_if(|_| self.replica.read().last_change() == change).is_some() {
                     tracing::info!("all deploys and purges are stored again");
                 }
             }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use pop_store::{Batch, KeyValueError, KeyValueStore};
 
 use crate::record::{Record, RecordError};
-use crate::table::{Merged, Provenance, Slot, Table};
+use crate::table::Slot;
 
-/// The table of the records. The key of a row is that of its record, and has the stamp too if that one is taken.
+/// The table of the records. The key of a row is that of its record, with the stamp if that one is taken, and with its writers.
 const RECORDS: &str = "records";
 
 /// The changes that are not on disk: by the key of each row, its record, or `None` if it is to be deleted.
@@ -18,25 +18,20 @@ const RECORDS: &str = "records";
 pub(crate) struct UnsavedRows(BTreeMap<String, Option<Arc<Record>>>);
 
 impl UnsavedRows {
-    /// Reads the table. The rows of replaced records are deleted with the next write. Blocks the thread.
-    pub(crate) fn load(state: &KeyValueStore) -> Result<(Table, Self), RecordError> {
-        let (mut table, mut unsaved) = (Table::default(), Self::default());
-        for (key, row) in state.scan(RECORDS, &[])? {
-            let key = String::from_utf8_lossy(&key).into_owned();
-            let record = Record::from_row(&row).ok_or_else(|| RecordError::Unreadable(key.clone()))?;
-            let provenance = Provenance::Row { is_stamped: key != record.key };
-            match table.merge(record, provenance) {
-                Some(merged) => unsaved.0.extend(merged.replaced.iter().map(|old| (old.row_key(), None))),
-                None => unsaved.0.extend([(key, None)]),
-            }
-        }
-        Ok((table, unsaved))
+    /// Notes a new row.
+    pub(crate) fn put(&mut self, key: String, record: Arc<Record>) {
+        self.0.insert(key, Some(record));
     }
 
-    /// Notes the rows that a merge has changed.
-    pub(crate) fn push(&mut self, merged: &Merged) {
-        self.remove(&merged.replaced);
-        self.0.insert(merged.added.row_key(), Some(Arc::clone(&merged.added.record)));
+    /// Notes a row on disk that is not needed. It is deleted with the next write.
+    pub(crate) fn delete(&mut self, key: String) {
+        self.0.insert(key, None);
+    }
+
+    /// Returns the changes, as if they were written.
+    #[cfg(test)]
+    pub(crate) fn take(&mut self) -> BTreeMap<String, Option<Arc<Record>>> {
+        std::mem::take(&mut self.0)
     }
 
     /// Notes the rows of records that have left the table. They are deleted with the next write.
@@ -66,4 +61,14 @@ impl UnsavedRows {
         self.0.clear();
         Ok(())
     }
+}
+
+/// Returns all records on disk, with the keys of their rows. Blocks the thread.
+pub(crate) fn read_rows(state: &KeyValueStore) -> Result<Vec<(String, Record)>, RecordError> {
+    let read = |(key, row): (Vec<u8>, Vec<u8>)| {
+        let key = String::from_utf8_lossy(&key).into_owned();
+        let record = Record::from_row(&row).ok_or_else(|| RecordError::Unreadable(key.clone()))?;
+        Ok((key, record))
+    };
+    state.scan(RECORDS, &[])?.into_iter().map(read).collect()
 }

@@ -1,11 +1,11 @@
-//! The records of one node and the rules that merge them, without I/O.
+//! A set of records and the rules that merge them, without I/O.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use crate::record::{CACHE_FOLDER, MEMBER_FOLDER, REMOVED_FOLDER, Record, Stamp, to_micros};
+use crate::record::{CACHE_FOLDER, MEMBER_FOLDER, Record, Stamp, to_micros};
 
 /// All records that no other known record replaces, including deletions.
 #[derive(Debug, Default)]
@@ -15,8 +15,10 @@ pub(crate) struct Table {
     by_change: BTreeMap<u64, Arc<Record>>,
     /// The number of the last change. It starts again with each process.
     last_change: u64,
-    /// The greatest time in any stamp.
+    /// The greatest time in the stamps of the records that only members with all rights can write.
     clock: u64,
+    /// The same for profiles and purges. It is kept apart, so that a member that only serves cannot move the other one.
+    open_clock: u64,
     purges: usize,
     /// When the last purge has arrived.
     pub(crate) last_purge: Option<SystemTime>,
@@ -26,7 +28,7 @@ pub(crate) struct Table {
 #[derive(Clone, Debug)]
 pub(crate) struct Slot {
     /// The number of the change that brought it.
-    change: u64,
+    pub(crate) change: u64,
     pub(crate) record: Arc<Record>,
     /// Whether the key of its row on disk ends with the stamp.
     has_stamped_row: bool,
@@ -53,8 +55,7 @@ pub(crate) enum Provenance {
 impl Slot {
     /// Returns the key of the row that stores the record.
     pub(crate) fn row_key(&self) -> String {
-        let Record { key, stamp, .. } = &*self.record;
-        if self.has_stamped_row { format!("{key}\0{stamp}") } else { key.clone() }
+        self.record.row_key(self.has_stamped_row)
     }
 }
 
@@ -68,9 +69,15 @@ impl Table {
         self.last_change
     }
 
-    /// Returns a stamp that is greater than those of all records.
-    pub(crate) fn next_stamp(&self, writer: u32, now: SystemTime) -> Stamp {
-        Stamp { time: to_micros(now).max(self.clock.saturating_add(1)), writer }
+    /// Returns a stamp that is greater than those of all records that one with this key can replace.
+    pub(crate) fn next_stamp(&self, key: &str, writer: u32, now: SystemTime) -> Stamp {
+        let clock = if is_open_to_all(key) { self.clock.max(self.open_clock) } else { self.clock };
+        Stamp { time: to_micros(now).max(clock.saturating_add(1)), writer }
+    }
+
+    /// Returns the slot of [`Self::get`].
+    pub(crate) fn slot(&self, key: &str) -> Option<&Slot> {
+        self.by_key.get(key)?.last()
     }
 
     /// Returns the record of a key with the greatest stamp.
@@ -127,8 +134,13 @@ impl Table {
         !folders.chain([key]).flat_map(|key| self.get_all(key)).any(|known| replaces(known, record))
     }
 
-    /// Adds a record, unless a known one replaces it.
-    pub(crate) fn merge(&mut self, record: Record, provenance: Provenance) -> Option<Merged> {
+    /// Adds a record, unless a known one replaces it. The number of the change must be greater than all earlier ones.
+    pub(crate) fn merge(
+        &mut self,
+        change: u64,
+        record: Arc<Record>,
+        provenance: Provenance,
+    ) -> Option<Merged> {
         if !self.is_new(&record) {
             return None;
         }
@@ -149,8 +161,9 @@ impl Table {
             }
         }
         replaced.iter().for_each(|old| self.uncount(old));
-        self.clock = self.clock.max(record.stamp.time);
-        self.last_change += 1;
+        let clock = if is_open_to_all(&record.key) { &mut self.open_clock } else { &mut self.clock };
+        *clock = record.stamp.time.max(*clock);
+        self.last_change = change;
         self.purges += usize::from(record.is_purge());
         self.last_purge = self.last_purge.max(record.is_purge().then_some(record.received));
         let has_stamped_row = match provenance {
@@ -158,7 +171,7 @@ impl Table {
             // The other records of the key keep their rows.
             Provenance::Write | Provenance::LoneWrite => self.by_key.contains_key(&record.key),
         };
-        let added = Slot { change: self.last_change, record: Arc::new(record), has_stamped_row };
+        let added = Slot { change, record, has_stamped_row };
         self.by_change.insert(added.change, Arc::clone(&added.record));
         let slots = self.by_key.entry(added.record.key.clone()).or_default();
         slots.reserve_exact(1);
@@ -173,10 +186,11 @@ impl Table {
         slots
     }
 
-    /// Returns whether two members are recorded that were not removed.
-    pub(crate) fn has_members(&self) -> bool {
-        let removal = |record: &Arc<Record>| record.key.replacen(MEMBER_FOLDER, REMOVED_FOLDER, 1);
-        self.list(MEMBER_FOLDER).filter(|record| self.get(&removal(record)).is_none()).nth(1).is_some()
+    /// Removes all other records, and forgets their stamps.
+    pub(crate) fn keep_only_purges(&mut self) {
+        self.by_key.retain(|key, _| key.starts_with(CACHE_FOLDER));
+        self.by_change.retain(|_, record| record.is_purge());
+        self.clock = 0;
     }
 
     fn uncount(&mut self, old: &Slot) {
@@ -195,8 +209,14 @@ impl Table {
 /// Stamps do not show whether the writer of a purge knew that of another writer, so both stay until a fold.
 fn replaces(record: &Record, other: &Record) -> bool {
     let is_final = |record: &Record| !record.is_purge() || record.is_deleted || record.is_fold();
-    outranks(record, other)
-        && (is_final(record) || (record.stamp.writer == other.stamp.writer && !is_final(other)))
+    record.has_content_of(other)
+        || (outranks(record, other)
+            && (is_final(record) || (record.has_writer_of(other) && !is_final(other))))
+}
+
+/// Returns whether each member can write records with this key.
+fn is_open_to_all(key: &str) -> bool {
+    key.starts_with(CACHE_FOLDER) || key.starts_with(MEMBER_FOLDER)
 }
 
 /// Returns whether a record is at least as late as another one, whose key is the same or below it.

@@ -1,6 +1,9 @@
 //! Tests of the merge rules, and of nodes that exchange records.
 
 mod purges;
+mod rights;
+mod simulation;
+mod years;
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -28,7 +31,9 @@ fn any_record() -> impl Strategy<Value = Record> {
 
 fn merged(records: impl IntoIterator<Item = Record>) -> Table {
     let mut table = Table::default();
-    records.into_iter().for_each(|record| drop(table.merge(record, Provenance::Write)));
+    (1..)
+        .zip(records)
+        .for_each(|(change, record)| drop(table.merge(change, record.into(), Provenance::Write)));
     table
 }
 
@@ -64,8 +69,8 @@ proptest! {
         write in any_record(),
     ) {
         let mut table = merged(known);
-        let write = Record { stamp: table.next_stamp(0, UNIX_EPOCH), ..write };
-        table.merge(write.clone(), Provenance::Write);
+        let write = Record { stamp: table.next_stamp(&write.key, 0, UNIX_EPOCH), ..write };
+        table.merge(table.last_change() + 1, write.clone().into(), Provenance::Write);
         prop_assert_eq!(&**table.get(&write.key).unwrap(), &write);
         prop_assert!(!write.key.ends_with('/') || table.list(&write.key).count() == 1);
     }
@@ -114,7 +119,7 @@ async fn records_and_their_arrival_survive_a_restart() {
     assert_eq!(values(&records, "site/"), [3, 4]);
     let earlier = before.received.duration_since(records.last("site/").unwrap().received).unwrap();
     assert!(earlier < Duration::from_secs(60));
-    assert_eq!(records.0.table.read().count(false), 4, "two versions and two deletions");
+    assert_eq!(records.0.replica.read().view.count(false), 4, "two versions and two deletions");
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::record::FOLD;
-use crate::records::MAX_PURGES;
+use crate::replica::MAX_PURGES;
 
 const KEYS: [&str; 5] = ["cache/a/", "cache/a/1", "cache/a/2", "cache/b/", "cache/b/1"];
 
@@ -121,7 +121,7 @@ async fn a_node_without_members_keeps_one_record_after_a_purge_of_all() {
     records.put("cache/a/1", Vec::new()).await.unwrap();
     drop(records);
     open(&dir, false).put("cache/a/", Vec::new()).await.unwrap();
-    assert_eq!(open(&dir, false).0.table.read().count(true), 1);
+    assert_eq!(open(&dir, false).0.replica.read().view.count(true), 1);
 }
 
 #[tokio::test]

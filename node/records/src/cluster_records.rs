@@ -1,0 +1,190 @@
+//! The side of the records that concerns the members of a cluster: their rights, and what they send.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use pop_store::KeyValueStore;
+use pop_task::Pool;
+
+use crate::membership::MemberRole;
+use crate::record::{REMOVED_FOLDER, Record, RecordError, Stamp, Update};
+use crate::records::{MAX_RECORDS, Records};
+use crate::replica::{RecordSender, Replica};
+use crate::signature::MemberIdentity;
+
+/// A view of the records for the parts of a node that manage its cluster. Members are named by their peer IDs.
+///
+/// If the future of a change is dropped, the change may still happen. Its errors are those of [`Records::put`].
+#[derive(Clone, Copy)]
+pub struct ClusterRecords<'a>(pub &'a Records);
+
+/// Like [`Records::open`], for a node that can sign records. Blocks the thread.
+///
+/// # Errors
+/// The store fails, or a record is damaged.
+pub fn open_as_member(
+    state: KeyValueStore,
+    pool: Pool,
+    is_shared: bool,
+    identity: MemberIdentity,
+) -> Result<Records, RecordError> {
+    Records::open_with(state, pool, is_shared, Some(identity))
+}
+
+impl ClusterRecords<'_> {
+    /// Returns the rights of a node, or `None` if it is not a member.
+    pub fn role(self, id: &str) -> Option<MemberRole> {
+        self.read(|replica| replica.membership.role(id))
+    }
+
+    /// Returns whether a node was removed.
+    pub fn is_removed(self, id: &str) -> bool {
+        self.read(|replica| replica.membership.is_removed(id))
+    }
+
+    /// Returns whether a node was removed, or was admitted by a member that had no right to do so.
+    pub fn is_excluded(self, id: &str) -> bool {
+        self.read(|replica| replica.membership.is_excluded(id))
+    }
+
+    /// Returns all nodes for which [`Self::is_excluded`] holds.
+    pub fn excluded(self) -> Vec<String> {
+        self.read(|replica| replica.membership.excluded().cloned().collect())
+    }
+
+    /// Returns whether an excluded node, which can be this one, may still show that its exclusion has no effect.
+    pub fn is_contestable(self, id: &str) -> bool {
+        self.read(|replica| replica.membership.is_contestable(id, SystemTime::now()))
+    }
+
+    /// Returns whether the cluster has members with tickets, so that records are signed.
+    pub fn is_signing(self) -> bool {
+        self.read(Replica::is_signing)
+    }
+
+    /// Returns whether this node or its seed has written a visible record first, or has had it before it signed any.
+    pub fn is_own(self, record: &Record) -> bool {
+        self.read(|replica| replica.is_own(record))
+    }
+
+    /// Checks that this node may change sites, zones and members.
+    ///
+    /// # Errors
+    /// It only serves.
+    pub fn check_rights(self) -> Result<(), RecordError> {
+        self.read(check_rights)
+    }
+
+    /// Returns what a new member needs to know who the members are.
+    pub fn roster(self) -> Vec<Arc<Record>> {
+        self.read(|replica| replica.roster().cloned().collect())
+    }
+
+    /// Returns all decisions about members.
+    pub fn decisions(self) -> Vec<Arc<Record>> {
+        self.read(|replica| replica.roster().filter(|record| record.is_decision()).cloned().collect())
+    }
+
+    /// Makes a node a member.
+    pub async fn admit(self, id: String, role: MemberRole) -> Result<(), RecordError> {
+        self.decide(move |replica| replica.admission(&id, role, None, SystemTime::now())).await
+    }
+
+    /// Gives a member another role. What this node has of its records stays.
+    pub async fn set_role(self, id: String, role: MemberRole) -> Result<(), RecordError> {
+        self.decide(move |replica| replica.role_change(&id, role, SystemTime::now())).await
+    }
+
+    /// Removes a member. What this node has of its records stays.
+    pub async fn remove(self, id: String) -> Result<(), RecordError> {
+        self.decide(move |replica| replica.removal(&id, None, SystemTime::now())).await
+    }
+
+    /// Accepts a limit of this node, if there is a new one.
+    pub async fn accept_limit(self) -> Result<(), RecordError> {
+        if self.read(|replica| replica.membership.unaccepted_limit()).is_some() {
+            self.0.write_all(|replica| Ok(replica.acceptance(SystemTime::now())), usize::MAX).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes records from elsewhere as those of this node, with their stamps.
+    pub async fn adopt(self, records: Vec<Arc<Record>>) -> Result<(), RecordError> {
+        let sign = |replica: &Replica| {
+            records.into_iter().map(|one| replica.draft(Arc::unwrap_or_clone(one))).collect()
+        };
+        self.0.write_all(sign, MAX_RECORDS).await.map(drop)
+    }
+
+    /// Takes the [roster](Self::roster) of the member that has admitted this node.
+    pub async fn join(self, roster: Vec<Arc<Record>>) -> Result<(), RecordError> {
+        let records = |_: &Replica| roster.into_iter().map(Arc::unwrap_or_clone).collect();
+        self.0.take(records, |replica, records, context| replica.join(records, context)).await
+    }
+
+    /// Like [`Records::receive`], for a member. Only records with a true signature and the right to them are taken. Returns false
+    /// if the member must send all its records again.
+    pub async fn receive(
+        self,
+        name: &str,
+        sender: &mut RecordSender,
+        update: Update,
+    ) -> Result<bool, RecordError> {
+        if !update.records.is_empty() {
+            *sender = self.take_checked(sender.clone(), update.records).await?;
+        }
+        if self.read(|replica| replica.needs_repeat(sender)) {
+            return Ok(false);
+        }
+        self.0.on_update(name, update.is_complete, update.is_current).await.map(|()| true)
+    }
+
+    /// Takes the [decisions](Self::decisions) of a node that need not be a member.
+    pub async fn receive_decisions(self, mut decisions: Vec<Arc<Record>>) -> Result<(), RecordError> {
+        decisions.retain(|record| record.is_decision());
+        self.take_checked(RecordSender::new(String::new()), decisions).await.map(drop)
+    }
+
+    /// Takes the word of a member without decisions that a node was removed.
+    pub async fn receive_removal(self, sender: String, removed: &str) -> Result<(), RecordError> {
+        let removal = Record::new(format!("{REMOVED_FOLDER}{removed}"), Stamp::default(), Some(Vec::new()));
+        self.take_checked(RecordSender::new(sender), vec![Arc::new(removal)]).await.map(drop)
+    }
+
+    async fn take_checked(
+        self,
+        mut sender: RecordSender,
+        records: Vec<Arc<Record>>,
+    ) -> Result<RecordSender, RecordError> {
+        let genuine = |replica: &Replica| {
+            let is_forged =
+                |record: &Record| replica.identity.as_ref().is_some_and(|own| own.is_forged(record));
+            // Most records of a new stream are known, and need no check.
+            let new = records.into_iter().filter(|record| replica.is_new(record) && !is_forged(record));
+            new.map(Arc::unwrap_or_clone).collect()
+        };
+        self.0
+            .take(genuine, move |replica, records, context| {
+                replica.receive(&mut sender, records, context);
+                sender
+            })
+            .await
+    }
+
+    /// Writes decisions. No limit applies, so that a member cannot prevent its removal.
+    async fn decide(
+        self,
+        make: impl FnOnce(&Replica) -> Vec<Record> + Send + 'static,
+    ) -> Result<(), RecordError> {
+        self.0.write_all(|replica| check_rights(replica).map(|()| make(replica)), usize::MAX).await.map(drop)
+    }
+
+    fn read<T>(self, read: impl FnOnce(&Replica) -> T) -> T {
+        read(&self.0.0.replica.read())
+    }
+}
+
+fn check_rights(replica: &Replica) -> Result<(), RecordError> {
+    let role = replica.identity.as_ref().and_then(|own| replica.membership.role(&own.id));
+    if role == Some(MemberRole::Serve) { Err(RecordError::NotAllowed) } else { Ok(()) }
+}

@@ -1,0 +1,82 @@
+//! A change of who is a member, or of a member's rights. It travels as a signed record that nothing replaces.
+
+use std::time::SystemTime;
+
+use serde::{Deserialize, Serialize};
+use serde_bytes::ByteArray;
+use sha2::{Digest, Sha256};
+
+use crate::record::{Record, Stamp};
+use crate::signature::{Writers, signed_message};
+
+/// The hash of all that the signature of a decision covers.
+pub(crate) type DecisionId = ByteArray<32>;
+
+/// A decision with its origin.
+#[derive(Clone, Debug)]
+pub(crate) struct Decision {
+    pub(crate) id: DecisionId,
+    pub(crate) stamp: Stamp,
+    pub(crate) received: SystemTime,
+    pub(crate) writers: Writers,
+    pub(crate) content: DecisionContent,
+}
+
+/// The value of the record of a decision.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct DecisionContent {
+    /// The last decision of the same writers. So one ID stands for all earlier decisions too.
+    pub(crate) previous: Option<DecisionId>,
+    /// The term in which each of [`Writers::all`] acts. A member begins in term 0, and gets its rights back in a later one.
+    pub(crate) terms: Vec<u32>,
+    pub(crate) action: MemberAction,
+}
+
+/// What a decision does. `known` has the last decisions of the member that the writer knew. All others lose their effect.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum MemberAction {
+    /// Makes a node a member, with all rights in a term.
+    Grant { member: String, term: u32 },
+    /// Takes the rights of all terms up to this one. The member goes on serving.
+    Limit { member: String, term: u32, known: Vec<DecisionId> },
+    /// Ends a membership.
+    Remove { member: String, known: Vec<DecisionId> },
+    /// A member agrees to its limit, so that a later thief of its key cannot contest that.
+    Accept { limit: DecisionId },
+}
+
+impl Decision {
+    /// Reads a record, or returns `None` if it is not a complete decision.
+    pub(crate) fn parse(record: &Record) -> Option<Self> {
+        let writers = record.writers().filter(|_| record.is_decision() && !record.is_deleted)?.clone();
+        let content: DecisionContent = serde_ipld_dagcbor::from_slice(&record.value).ok()?;
+        let id = ByteArray::new(Sha256::digest(signed_message(record, &writers)).into());
+        (content.terms.len() == writers.all().count()).then_some(Self {
+            id,
+            stamp: record.stamp,
+            received: record.received,
+            writers,
+            content,
+        })
+    }
+
+    /// Returns the member that it concerns, unless that is its writer's acceptance.
+    pub(crate) fn member(&self) -> Option<&str> {
+        match &self.content.action {
+            MemberAction::Grant { member, .. }
+            | MemberAction::Limit { member, .. }
+            | MemberAction::Remove { member, .. } => Some(member),
+            MemberAction::Accept { .. } => None,
+        }
+    }
+
+    /// Returns the member and the term of a grant.
+    pub(crate) fn as_grant(&self) -> Option<(&str, u32)> {
+        if let MemberAction::Grant { member, term } = &self.content.action {
+            Some((member, *term))
+        } else {
+            None
+        }
+    }
+}

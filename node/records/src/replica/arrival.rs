@@ -1,0 +1,113 @@
+//! The rules for the records that another member sends. The caller has checked their signatures.
+
+use std::time::{Duration, SystemTime};
+
+use super::{ChangeContext, MAX_PURGES, Replica};
+use crate::decision::Decision;
+use crate::membership::MemberRole;
+use crate::record::{CACHE_FOLDER, MEMBER_FOLDER, REMOVED_FOLDER, Record};
+use crate::table::Provenance;
+
+/// How far a stamp may be ahead. No clock is that wrong, and later writes can still get greater stamps.
+const MAX_LEAD: Duration = Duration::from_secs(1000 * 365 * 24 * 3600);
+/// The number of purges at which those of members that only serve are refused. Folds keep honest ones below it.
+const MAX_FOREIGN_PURGES: usize = MAX_PURGES + MAX_PURGES / 8;
+/// The number of records, including the hidden ones, at which only decisions are accepted.
+const MAX_STORED: usize = 2_000_000;
+
+/// A member that sends records on one stream.
+#[derive(Clone, Debug)]
+pub struct RecordSender {
+    id: String,
+    /// The changes of the membership when a record was first refused.
+    refused_at: Option<u64>,
+}
+
+impl RecordSender {
+    /// Creates the state for a new stream from the member with this peer ID.
+    pub const fn new(id: String) -> Self {
+        Self { id, refused_at: None }
+    }
+}
+
+impl Replica {
+    /// Adds those records of a member that count.
+    pub(crate) fn receive(
+        &mut self,
+        sender: &mut RecordSender,
+        records: Vec<Record>,
+        context: &mut ChangeContext<'_>,
+    ) {
+        for record in records {
+            if !self.is_new(&record) {
+                continue;
+            }
+            match self.check(&sender.id, record, context.now) {
+                Some(accepted) => _ = self.add(accepted, Provenance::Write, context),
+                None => _ = sender.refused_at.get_or_insert(self.membership_changes),
+            }
+        }
+    }
+
+    /// Returns whether a sender must begin again, because a record that was refused may count by now.
+    pub(crate) fn needs_repeat(&self, sender: &RecordSender) -> bool {
+        sender.refused_at.is_some_and(|changes| changes != self.membership_changes)
+    }
+
+    /// Returns what to add for a record, or `None` if it is refused.
+    fn check(&self, sender: &str, record: Record, now: SystemTime) -> Option<Vec<Record>> {
+        let is_accepted = if record.signature.is_none() && !self.is_signing() {
+            true
+        } else if record.stamp.time() > now + MAX_LEAD {
+            false
+        } else if record.is_decision() {
+            Decision::parse(&record).is_some_and(|decision| self.membership.admits(&record, &decision))
+        } else if self.log.len() >= MAX_STORED {
+            false
+        } else if record.is_purge() {
+            self.may_purge(sender, &record)
+        } else if record.signature.is_some() {
+            self.membership.counts(&record)
+        } else {
+            return self.attribute(sender, record, now);
+        };
+        is_accepted.then(|| vec![record])
+    }
+
+    /// Returns whether a purge comes from a member, and takes no other purge away without purging as much itself.
+    fn may_purge(&self, sender: &str, purge: &Record) -> bool {
+        let below = purge.key.strip_prefix(CACHE_FOLDER).unwrap_or_default();
+        let is_zone_folder = below.matches('/').count() == 1;
+        let role = match purge.writers() {
+            Some(writers) => self.membership.role(&writers.signer).filter(|_| writers.sender.is_none()),
+            None => self.membership.role(sender).filter(|role| *role == MemberRole::All),
+        };
+        let has_room = role == Some(MemberRole::All) || self.view.count(true) < MAX_FOREIGN_PURGES;
+        role.is_some() && has_room && !purge.is_deleted && (is_zone_folder || !purge.key.ends_with('/'))
+    }
+
+    /// Signs an unsigned record in the name of its sender, so that it counts only as long as that member has its rights. Such
+    /// records come from earlier releases, and from the time before a node has joined.
+    fn attribute(&self, sender: &str, record: Record, now: SystemTime) -> Option<Vec<Record>> {
+        let mut records = Vec::new();
+        if let Some(member) = record.member_in(REMOVED_FOLDER) {
+            if self.membership.is_removed(member) {
+                return Some(records);
+            }
+            return self.membership.has_all_rights(sender).then(|| self.removal(member, Some(sender), now));
+        }
+        if let Some(member) =
+            record.member_in(MEMBER_FOLDER).filter(|member| !self.membership.is_known(member))
+        {
+            self.membership.has_all_rights(sender).then_some(())?;
+            records = self.admission(member, MemberRole::All, Some(sender), now);
+        }
+        if self.view.is_new(&record) {
+            let signed = self.identity.as_ref()?.sign(record, Some(sender));
+            (signed.check().is_ok() && (!records.is_empty() || self.membership.counts(&signed)))
+                .then_some(())?;
+            records.push(signed);
+        }
+        Some(records)
+    }
+}

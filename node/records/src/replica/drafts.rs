@@ -1,0 +1,130 @@
+//! The records that a node makes: its writes, and the decisions about members. A draft changes nothing until it is added.
+
+use std::time::SystemTime;
+
+use super::Replica;
+use crate::decision::{Decision, DecisionContent, MemberAction};
+use crate::membership::MemberRole;
+use crate::record::{DECISION_FOLDER, REMOVED_FOLDER, Record, RecordError, Stamp};
+use crate::signature::Writers;
+
+impl Replica {
+    /// Returns a stamp that is greater than those of all records that one with this key should replace.
+    pub(crate) fn next_stamp(&self, key: &str, now: SystemTime) -> Stamp {
+        let own = self.own_writers(None).and_then(|writers| self.by_writers.get(&Some(writers)));
+        let tables = own.into_iter().chain([&self.view]);
+        tables.map(|table| table.next_stamp(key, self.writer, now)).max().unwrap_or_default()
+    }
+
+    /// Returns a write of this node, with a signature if the cluster needs one.
+    ///
+    /// # Errors
+    /// The record would not count.
+    pub(crate) fn draft(&self, record: Record) -> Result<Record, RecordError> {
+        let record = self.signed(record);
+        let counts = record.signature.is_none() || record.is_purge() || self.membership.counts(&record);
+        counts.then_some(record).ok_or(RecordError::NotAllowed)
+    }
+
+    /// Returns the decisions that make a node a member. `sender` is the member in whose name this node acts.
+    pub(crate) fn admission(
+        &self,
+        member: &str,
+        role: MemberRole,
+        sender: Option<&str>,
+        now: SystemTime,
+    ) -> Vec<Record> {
+        let term = self.membership.term(member);
+        let limit = MemberAction::Limit { member: member.to_owned(), term, known: Vec::new() };
+        // The limit comes first, so that no member knows the grant without it.
+        let limit = (role == MemberRole::Serve).then_some(limit);
+        self.decide(
+            limit.into_iter().chain([MemberAction::Grant { member: member.to_owned(), term }]),
+            sender,
+            now,
+        )
+    }
+
+    /// Returns the records that give a member another role.
+    pub(crate) fn role_change(&self, member: &str, role: MemberRole, now: SystemTime) -> Vec<Record> {
+        let term = self.membership.term(member);
+        let known = self.membership.known_decisions(member);
+        let member = member.to_owned();
+        match role {
+            MemberRole::All => {
+                self.decide([MemberAction::Grant { member, term: term.saturating_add(1) }], None, now)
+            }
+            MemberRole::Serve => self.revocation(MemberAction::Limit { member, term, known }, None, now),
+        }
+    }
+
+    /// Returns the records that remove a member. The last one is for releases without decisions.
+    pub(crate) fn removal(&self, member: &str, sender: Option<&str>, now: SystemTime) -> Vec<Record> {
+        let key = format!("{REMOVED_FOLDER}{member}");
+        let stamp = self.next_stamp(&key, now);
+        let note = Record::new(key, stamp, Some(Vec::new()));
+        let Some(identity) = self.identity.as_ref().filter(|_| self.is_signing()) else { return vec![note] };
+        let known = self.membership.known_decisions(member);
+        let mut records =
+            self.revocation(MemberAction::Remove { member: member.to_owned(), known }, sender, now);
+        records.push(identity.sign(note, sender));
+        records
+    }
+
+    /// Returns the decision by which this node accepts a new limit, if there is one.
+    pub(crate) fn acceptance(&self, now: SystemTime) -> Vec<Record> {
+        self.decide(self.membership.unaccepted_limit().map(|limit| MemberAction::Accept { limit }), None, now)
+    }
+
+    /// Returns a record as one of this node.
+    pub(super) fn signed(&self, record: Record) -> Record {
+        match self.identity.as_ref().filter(|_| self.is_signing()) {
+            Some(identity) => identity.sign(record, None),
+            None => Record { signature: None, ..record },
+        }
+    }
+
+    /// Returns a revocation, after which no record of its member counts. Before it come the visible records that would be lost,
+    /// with the signature of this node. So exactly what this node knew of the member stays.
+    fn revocation(&self, action: MemberAction, sender: Option<&str>, now: SystemTime) -> Vec<Record> {
+        let Some(identity) = &self.identity else { return Vec::new() };
+        let decisions = self.decide([action], sender, now);
+        let mut after = self.membership.clone();
+        after.learn(&decisions);
+        let visible = self.view.list("").filter(|record| !record.is_purge());
+        let lost = visible.filter(|record| !self.has_signed_copy(record, &after));
+        let copies = lost.map(|record| identity.sign(Record::clone(record), sender));
+        copies.filter(|copy| copy.check().is_ok() && after.counts(copy)).chain(decisions).collect()
+    }
+
+    fn decide(
+        &self,
+        actions: impl IntoIterator<Item = MemberAction>,
+        sender: Option<&str>,
+        now: SystemTime,
+    ) -> Vec<Record> {
+        let Some((identity, writers)) = self.identity.as_ref().zip(self.own_writers(sender)) else {
+            return Vec::new();
+        };
+        let terms: Vec<_> = writers.all().map(|writer| self.membership.term(writer)).collect();
+        let mut last = self.membership.last_decision(&writers).cloned();
+        let mut records = Vec::new();
+        for action in actions {
+            let mut stamp = self.next_stamp(DECISION_FOLDER, now);
+            stamp.time = stamp.time.max(last.as_ref().map_or(0, |last| last.stamp.time.saturating_add(1)));
+            let content =
+                DecisionContent { previous: last.map(|last| last.id), terms: terms.clone(), action };
+            let value =
+                serde_ipld_dagcbor::to_vec(&content).expect("a decision has only strings and integers");
+            let record =
+                identity.sign(Record::new(format!("{DECISION_FOLDER}{stamp}"), stamp, Some(value)), sender);
+            last = Decision::parse(&record);
+            records.push(record);
+        }
+        records
+    }
+
+    fn own_writers(&self, sender: Option<&str>) -> Option<Writers> {
+        Some(Writers { signer: self.identity.as_ref()?.id.clone(), sender: sender.map(str::to_owned) })
+    }
+}

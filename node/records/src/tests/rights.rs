@@ -1,0 +1,210 @@
+//! The rights of members: removals, limits, their conflicts, and members of a release without signatures.
+
+use super::simulation::{SimulatedCluster, id};
+use super::*;
+use crate::internal::MemberRole::{All, Serve};
+use crate::internal::{ClusterRecords, MemberIdentity, MemberKeys, RecordSender, open_as_member};
+
+const EU: usize = 0;
+const US: usize = 1;
+const HOME: usize = 2;
+const ALL: [usize; 3] = [EU, US, HOME];
+
+/// Returns a cluster whose first member has invited the others, with a record of each.
+fn cluster(is_old: [bool; 3]) -> SimulatedCluster {
+    let mut cluster = SimulatedCluster::default();
+    for (node, is_old) in is_old.into_iter().enumerate() {
+        cluster.add_node(is_old);
+        cluster.put(node, &format!("early/{node}"), Some("kept"));
+        if node != EU {
+            cluster.join(EU, node, All);
+        }
+        cluster.put(node, &format!("site/{node}"), Some("kept"));
+    }
+    cluster.settle(&ALL);
+    cluster
+}
+
+fn assert_all_kept(cluster: &SimulatedCluster, nodes: &[usize]) {
+    for (at, writer) in nodes.iter().flat_map(|at| ALL.map(|writer| (*at, writer))) {
+        for folder in ["early", "site"] {
+            let value = cluster.get(at, &format!("{folder}/{writer}"));
+            assert_eq!(value.as_deref(), Some("kept"), "{folder}/{writer} at {at}");
+        }
+    }
+}
+
+#[test]
+fn what_a_removed_member_writes_through_one_that_was_off_is_undone() {
+    for victim in [None, Some(EU), Some(HOME)] {
+        let mut cluster = cluster([false; 3]);
+        cluster.put(HOME, "site/unsent", Some("kept"));
+        cluster.remove(EU, US);
+        cluster.put(US, "site/", None);
+        cluster.put(US, "site/new", Some("stolen"));
+        cluster.send(US, HOME, usize::MAX);
+        assert_eq!(cluster.get(HOME, "site/unsent"), None);
+        if let Some(victim) = victim {
+            cluster.remove(US, victim);
+            cluster.send(US, HOME, usize::MAX);
+            assert_eq!(cluster.role(HOME, victim), None);
+        }
+        cluster.settle(&ALL);
+        assert_all_kept(&cluster, &[EU, HOME]);
+        for at in [EU, HOME] {
+            assert_eq!(ALL.map(|node| cluster.role(at, node)), [Some(All), None, Some(All)], "{victim:?}");
+            assert_eq!(
+                ["site/unsent", "site/new"].map(|key| cluster.get(at, key)),
+                [Some("kept".into()), None]
+            );
+        }
+    }
+}
+
+#[test]
+fn the_members_of_a_removed_founder_stay_unless_the_remover_did_not_know_them() {
+    let mut cluster = cluster([false; 3]);
+    cluster.remove(HOME, EU);
+    let late = cluster.add_node(false);
+    cluster.join(EU, late, All);
+    cluster.send(EU, US, usize::MAX);
+    assert_eq!(cluster.role(US, late), Some(All));
+    cluster.settle(&[EU, US, HOME, late]);
+    assert_all_kept(&cluster, &ALL);
+    for at in [US, HOME] {
+        assert_eq!(
+            [EU, US, HOME, late].map(|node| cluster.role(at, node)),
+            [None, Some(All), Some(All), None]
+        );
+    }
+}
+
+#[test]
+fn a_member_that_only_serves_writes_purges_and_its_profile_until_it_gets_its_rights_back() {
+    let mut cluster = cluster([false; 3]);
+    cluster.set_role(HOME, EU, Serve);
+    cluster.settle(&ALL);
+    assert_all_kept(&cluster, &ALL);
+    let own = format!("member/{}", id(EU));
+    let other = format!("member/{}", id(US));
+    let keys = ["cache/a/1", own.as_str(), other.as_str(), "site/x", "zone/a/node0", "dns/name"];
+    assert_eq!(
+        keys.map(|key| cluster.put(EU, key, Some("")).is_some()),
+        [true, true, false, false, false, false]
+    );
+    cluster.set_role(US, EU, All);
+    cluster.settle(&ALL);
+    cluster.put(EU, "site/x", Some("again"));
+    cluster.remove(EU, US);
+    cluster.settle(&ALL);
+    assert_eq!((cluster.get(HOME, "site/x"), cluster.role(HOME, US)), (Some("again".into()), None));
+    assert_eq!(cluster.role(HOME, EU), Some(All));
+}
+
+#[test]
+fn of_two_members_that_limit_each_other_the_one_that_has_joined_first_keeps_its_rights() {
+    for order in [[US, HOME], [HOME, US]] {
+        let mut cluster = cluster([false; 3]);
+        cluster.set_role(order[0], order[1], Serve);
+        cluster.set_role(order[1], order[0], Serve);
+        cluster.settle(&ALL);
+        assert_all_kept(&cluster, &ALL);
+        for at in ALL {
+            assert_eq!([US, HOME].map(|node| cluster.role(at, node)), [Some(All), Some(Serve)]);
+        }
+    }
+}
+
+#[test]
+fn a_cluster_of_an_earlier_release_upgrades_one_member_at_a_time() {
+    for order in [[EU, US, HOME], [HOME, US, EU], [US, EU, HOME]] {
+        let mut cluster = cluster([true; 3]);
+        for next in order {
+            cluster.nodes[next].is_old = false;
+            cluster.restart(next);
+            let inviter = order[2];
+            let [kept, removed] = [(); 2].map(|()| cluster.add_node(cluster.nodes[inviter].is_old));
+            let nodes: Vec<_> = (0..=removed).collect();
+            cluster.join(inviter, kept, All);
+            cluster.join(inviter, removed, All);
+            cluster.put(removed, &format!("site/of{removed}"), Some("kept"));
+            cluster.settle(&nodes);
+            cluster.remove(inviter, removed);
+            ALL.into_iter()
+                .for_each(|node| _ = cluster.put(node, &format!("round/{next}/{node}"), Some("kept")));
+            cluster.settle(&nodes);
+            assert_all_kept(&cluster, &[EU, US, HOME, kept]);
+            for at in [EU, US, HOME, kept] {
+                assert_eq!(
+                    [kept, removed].map(|node| cluster.role(at, node)),
+                    [Some(All), None],
+                    "{order:?} {at}"
+                );
+                assert!(cluster.get(at, &format!("site/of{removed}")).is_some(), "{order:?} {at}");
+                assert!(ALL.iter().all(|node| cluster.get(at, &format!("round/{next}/{node}")).is_some()));
+            }
+        }
+    }
+}
+
+#[test]
+fn an_earlier_release_joins_a_cluster_that_signs() {
+    let cluster = cluster([false, true, false]);
+    assert_all_kept(&cluster, &ALL);
+}
+
+#[test]
+fn after_the_upgrade_a_removed_member_cannot_pass_for_an_earlier_release() {
+    let mut cluster = cluster([true; 3]);
+    for node in [EU, HOME] {
+        cluster.nodes[node].is_old = false;
+        cluster.restart(node);
+    }
+    cluster.settle(&ALL);
+    cluster.remove(EU, US);
+    cluster.put(US, "site/0", Some("stolen"));
+    cluster.remove(US, EU);
+    cluster.send(US, HOME, usize::MAX);
+    cluster.settle(&ALL);
+    assert_all_kept(&cluster, &[EU, HOME]);
+    assert_eq!(ALL.map(|node| cluster.role(HOME, node)), [Some(All), None, Some(All)]);
+}
+
+/// Keys whose signature is the ID of the signer with the message.
+struct PlainKeys(&'static str);
+
+impl MemberKeys for PlainKeys {
+    fn sign(&self, message: &[u8]) -> Vec<u8> {
+        [self.0.as_bytes(), message].concat()
+    }
+
+    fn verify(&self, signer: &str, message: &[u8], signature: &[u8]) -> bool {
+        signature == [signer.as_bytes(), message].concat()
+    }
+}
+
+fn open_member(dir: &TempDir, id: &'static str) -> Records {
+    let identity =
+        MemberIdentity { id: id.to_owned(), seed: Default::default(), keys: Box::new(PlainKeys(id)) };
+    open_as_member(KeyValueStore::open(dir.path()).unwrap(), Pool::new(), false, identity).unwrap()
+}
+
+#[tokio::test]
+async fn a_changed_record_is_dropped_and_a_role_survives_a_restart() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let home = open_member(&dirs[0], "home");
+    let server = open_member(&dirs[1], "server");
+    ClusterRecords(&home).admit("server".to_owned(), Serve).await.unwrap();
+    ClusterRecords(&server).join(ClusterRecords(&home).roster()).await.unwrap();
+    let genuine = home.put("site/a", vec![1]).await.unwrap();
+    let changed = Record { key: "site/b".to_owned(), ..Record::clone(&genuine) };
+    let update = Update { records: vec![genuine, changed.into()], ..Update::default() };
+    let bytes = serde_ipld_dagcbor::to_vec(&update).unwrap();
+    let update = serde_ipld_dagcbor::from_slice(&bytes).unwrap();
+    ClusterRecords(&server).receive("home", &mut RecordSender::new("home".to_owned()), update).await.unwrap();
+    drop(server);
+    let server = open_member(&dirs[1], "server");
+    assert_eq!(values(&server, "site/"), [1]);
+    assert!(matches!(server.put("site/a", vec![2]).await, Err(RecordError::NotAllowed)));
+    assert!(matches!(ClusterRecords(&server).remove("home".to_owned()).await, Err(RecordError::NotAllowed)));
+}

@@ -3,14 +3,17 @@
 use std::net::IpAddr;
 use std::path::Path;
 
-use maxminddb::Reader;
+use maxminddb::{Reader, WithinOptions};
 use pop_text::internal::{error_chain, read_file};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use crate::location::Point;
 
 /// The maximum size of a file, which is kept in memory. Those with cities have about 130 MB.
 const MAX_FILE: u64 = 1 << 30;
+/// The number of entries that a check reads. The first ones can be reserved networks.
+const SAMPLE: usize = 1000;
 
 /// A source of the locations of addresses.
 pub(crate) trait Geo {
@@ -22,28 +25,29 @@ pub(crate) trait Geo {
 /// A loaded file.
 pub(crate) struct GeoFile(Reader<Vec<u8>>);
 
-/// The fields of an entry: nested as MaxMind and DB-IP write them, or flat.
-#[derive(Deserialize)]
+/// The fields of an entry: nested as MaxMind and DB-IP write them, or flat. One of an unknown type does not hide the others.
+#[derive(Default, Deserialize)]
+#[serde(default)]
 struct GeoEntry<'a> {
-    location: Option<Coordinates>,
-    latitude: Option<f64>,
-    longitude: Option<f64>,
     #[serde(borrow)]
-    country: Option<Country<'a>>,
-    country_code: Option<&'a str>,
-}
-
-#[derive(Deserialize)]
-struct Coordinates {
-    latitude: Option<f64>,
-    longitude: Option<f64>,
+    location: GeoField<'a>,
+    #[serde(borrow, alias = "lat")]
+    latitude: GeoField<'a>,
+    #[serde(borrow, alias = "lng")]
+    longitude: GeoField<'a>,
+    #[serde(borrow)]
+    country: GeoField<'a>,
+    #[serde(borrow, alias = "iso_code")]
+    country_code: GeoField<'a>,
 }
 
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum Country<'a> {
-    Code(&'a str),
-    Nested { iso_code: Option<&'a str> },
+enum GeoField<'a> {
+    Number(f64),
+    Text(&'a str),
+    Nested(#[serde(borrow)] Box<GeoEntry<'a>>),
+    Other(IgnoredAny),
 }
 
 impl GeoFile {
@@ -66,21 +70,75 @@ impl Geo for GeoFile {
 
 impl GeoEntry<'_> {
     fn into_point(self) -> Option<Point> {
-        let nested = self.location.and_then(|nested| nested.latitude.zip(nested.longitude));
-        let country = self.country_code.or(self.country.and_then(|country| match country {
-            Country::Code(code) => Some(code),
-            Country::Nested { iso_code } => iso_code,
-        }));
-        let exact =
-            nested.or(self.latitude.zip(self.longitude)).and_then(|(north, east)| Point::new(north, east));
-        exact.or_else(|| Point::of_country(country?))
+        let nested = self.location.nested().and_then(GeoEntry::coordinates);
+        let code = self.country.nested().map_or(&self.country, |country| &country.country_code);
+        let country = || Point::of_country(self.country_code.text().or(code.text())?);
+        nested.or_else(|| self.coordinates()).or_else(country)
+    }
+
+    fn coordinates(&self) -> Option<Point> {
+        Point::new(self.latitude.degrees()?, self.longitude.degrees()?)
     }
 }
 
-/// Checks that a file can be used. Blocks the thread.
+impl<'a> GeoField<'a> {
+    fn text(&self) -> Option<&'a str> {
+        if let Self::Text(text) = self { Some(text) } else { None }
+    }
+
+    fn nested(&self) -> Option<&GeoEntry<'a>> {
+        if let Self::Nested(entry) = self { Some(entry) } else { None }
+    }
+
+    /// IPinfo writes them as text.
+    fn degrees(&self) -> Option<f64> {
+        if let Self::Number(degrees) = self { Some(*degrees) } else { self.text()?.parse().ok() }
+    }
+}
+
+impl Default for GeoField<'_> {
+    fn default() -> Self {
+        Self::Other(IgnoredAny)
+    }
+}
+
+/// Checks that a file can be used, and that its first entries have a location. Blocks the thread.
 ///
 /// # Errors
 /// The reason why it cannot.
 pub fn check_geo_file(path: &Path) -> Result<(), String> {
-    GeoFile::read(path).map(drop)
+    let file = GeoFile::read(path)?;
+    let mut entries = file.0.networks(WithinOptions::default()).into_iter().flatten().flatten().take(SAMPLE);
+    if entries.any(|found| found.decode().ok().flatten().and_then(GeoEntry::into_point).is_some()) {
+        return Ok(());
+    }
+    Err(format!("the entries of {} have neither coordinates nor a country", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_known_form_of_an_entry_gives_a_location() {
+        let exact = Point::new(1.5, 2.0);
+        let country = Point::of_country("DE");
+        for (entry, expected) in [
+            (
+                r#"{"location": {"latitude": 1.5, "longitude": 2, "time_zone": "UTC"}, "country": {"iso_code": "DE"}}"#,
+                exact,
+            ),
+            (r#"{"latitude": "1.5", "longitude": "2.0", "country": "Germany", "country_code": "DE"}"#, exact),
+            (r#"{"lat": "1.5", "lng": "2", "country": "DE"}"#, exact),
+            (r#"{"latitude": "", "longitude": true, "location": "Berlin", "country": "DE"}"#, country),
+            (r#"{"country": {"iso_code": "DE", "names": {"en": "Germany"}}}"#, country),
+            (r#"{"autonomous_system_number": 7}"#, None),
+        ] {
+            assert_eq!(
+                serde_json::from_str::<GeoEntry<'_>>(entry).unwrap().into_point(),
+                expected,
+                "{entry}"
+            );
+        }
+    }
 }

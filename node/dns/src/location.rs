@@ -5,7 +5,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::LazyLock;
 
-/// For each code of ISO 3166, the median of the places in `zone.tab` of the time zone database, which is in the public domain.
+/// For each code of ISO 3166 and for Kosovo, the mean of its cities, weighted by their population. The cities are those in
+/// `cities5000` of GeoNames (<https://www.geonames.org/>, CC BY 4.0). A territory without any has the place of its time zone.
 static COUNTRIES: LazyLock<HashMap<&str, Point>> = LazyLock::new(|| {
     let entry =
         |line: &'static str| line.split_once(' ').and_then(|(code, at)| Some((code, Point::parse(at)?)));
@@ -41,7 +42,7 @@ impl Point {
         ]))
     }
 
-    /// Returns the middle of a country, whose code is in upper case.
+    /// Returns the centre of population of a country, whose code is in upper case.
     pub(crate) fn of_country(code: &str) -> Option<Self> {
         COUNTRIES.get(code).copied()
     }

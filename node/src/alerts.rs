@@ -273,6 +273,7 @@ mod tests {
             ("SAO", false),
         ] {
             let member = |(state, peer): (char, PeerId)| RosterEntry {
+                role: Default::default(),
                 number: 0,
                 peer,
                 profile: MemberProfile {

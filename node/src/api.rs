@@ -72,6 +72,10 @@ impl Api for NodeState {
         cluster() -> ClusterStatus = cluster::cluster;
         cluster_with() -> Extended<ClusterStatus, pop_rpc::ClusterDetails> = cluster::cluster_with;
         cluster_invite() -> pop_rpc::ClusterInvitation = cluster::invite;
+        cluster_invite_as(pop_rpc::ClusterInviteParams) -> pop_rpc::ClusterInvitation = cluster::invite_as;
+        cluster_role(pop_rpc::ClusterRoleParams) -> pop_rpc::ClusterChange = cluster::set_role;
+        certificate_add(pop_rpc::CertificateParams) -> pop_rpc::WildcardChange = crate::cluster::wildcards::add;
+        certificate_remove(pop_rpc::CertificateParams) -> pop_rpc::WildcardChange = crate::cluster::wildcards::remove;
         cluster_join(pop_rpc::ClusterJoinParams, Reporter) -> pop_rpc::ClusterChange = cluster::join;
         cluster_remove(pop_rpc::ClusterMemberParams) -> pop_rpc::ClusterChange = cluster::remove;
         cluster_dns(pop_rpc::ClusterDnsParams) -> pop_rpc::ClusterDns = crate::cluster::dns::configure;

@@ -134,6 +134,7 @@ fn to_entry(status: CertificateStatus) -> CertificateEntry {
         State::Excluded => CertificateState::Excluded,
         _ => CertificateState::Missing,
     };
+    entry.covered_by = status.covered_by;
     entry.port_closed = status.is_port_closed.then_some(true);
     (entry.name, entry.automatic, entry.error) = (status.name, status.is_automatic, status.error);
     (entry.expires_s, entry.retry_s) = (status.valid_until.map(seconds), status.retry_at.map(seconds));

@@ -2,13 +2,18 @@
 
 pub(crate) mod certificates;
 pub(crate) mod dns;
+pub(crate) mod keys;
+pub(crate) mod own_names;
+mod public_addresses;
+pub(crate) mod wildcards;
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use pop_gateway::admin::Sample;
 use pop_net::dialable_addresses;
 use pop_records::RecordError;
+use pop_records::internal::ClusterRecords;
 use pop_rpc::{CheckStatus, Finding};
 use pop_trade::internal::{MemberProfile, to_member_name};
 
@@ -29,7 +34,7 @@ impl Component for ClusterComponent {
     }
 
     async fn metrics(&self, node: &NodeState) -> Vec<Sample> {
-        let queries = node.dns.server.get().map(|(server, _)| server.queries());
+        let queries = node.dns.server.get().map(|server| server.queries());
         Vec::from_iter(
             queries
                 .map(|count| Sample::counter("pop_dns_queries_total", "Queries to the name server", count)),
@@ -48,6 +53,25 @@ impl Component for ClusterComponent {
             let next = "its sites and zones stay as they were; to join a cluster again, use a new repo";
             findings.push(warning("cluster", "this node was removed from its cluster".to_owned(), next));
             return;
+        }
+        let outdated = node.roster.outdated_members().join(", ");
+        if !outdated.is_empty() && ClusterRecords(&node.records).is_signing() {
+            let message = format!(
+                "the release on {outdated} checks no signatures: a removed member can still change the cluster through it, \
+                 a member can take its own names, and no member can be limited to serving"
+            );
+            findings.push(warning("cluster", message, "upgrade these members"));
+        }
+        if ClusterRecords(&node.records).check_rights().is_err() {
+            let config = node.settings.borrow();
+            for (zone, _) in config.zone_policy.iter().filter(|(_, policy)| policy.cluster) {
+                let message = format!("this member only serves, so the others do not serve its zone {zone}");
+                findings.push(warning(
+                    "cluster",
+                    message,
+                    "add the zone on a member with all rights, or without --cluster",
+                ));
+            }
         }
         if let Some(path) = node.config.geo_file.clone()
             && let Ok(Err(why)) = node.pool.run(move || pop_dns::internal::check_geo_file(&path)).await
@@ -87,20 +111,28 @@ pub(crate) async fn publish(node: &NodeState) -> Result<(), RecordError> {
     let bound =
         node.gateway.get().and_then(|urls| urls.http.trim_end_matches('/').rsplit_once(':')?.1.parse().ok());
     let http_port = |listen: SocketAddr| if listen.port() == 0 { bound } else { Some(listen.port()) };
+    let addresses = dialable_addresses(&config.announce, &node.net.listeners().await.unwrap_or_default());
+    let has_https = config.gateway_listen.is_some()
+        && (pop_config::internal::orders_certificates(&config) || config.tls_cert_file.is_some())
+        && config
+            .tls_listen
+            .is_none_or(|listen| listen.port() == dns::HTTPS_PORT && !listen.ip().is_loopback());
+    let https =
+        has_https.then(|| config.tls_listen.map_or(Ipv4Addr::UNSPECIFIED.into(), |listen| listen.ip()));
+    let gateway_addresses =
+        public_addresses::with_listeners(&addresses, config.gateway_listen.map(|listen| listen.ip()), https);
     let profile = MemberProfile {
         name: to_member_name(host.split('.').next().unwrap_or_default()),
-        addresses: dialable_addresses(&config.announce, &node.net.listeners().await.unwrap_or_default()),
+        addresses,
         location: config.location.as_ref().map(ToString::to_string),
         has_seed: false,
         domain,
         http_port: config.gateway_listen.and_then(http_port),
-        has_https: config.gateway_listen.is_some()
-            && (pop_config::internal::orders_certificates(&config) || config.tls_cert_file.is_some())
-            && config
-                .tls_listen
-                .is_none_or(|listen| listen.port() == dns::HTTPS_PORT && !listen.ip().is_loopback()),
+        has_https,
         has_dns: !config.dns_listen.is_empty(),
         has_alerts: config.alert_url.is_some(),
+        gateway_addresses: Some(gateway_addresses),
+        signs_records: true,
     };
     node.roster.publish(profile).await
 }

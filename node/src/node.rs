@@ -129,8 +129,12 @@ pub(crate) struct NodeParts {
 /// The part of a node in the DNS of its cluster.
 #[derive(Default)]
 pub(crate) struct DnsState {
-    /// Its name server with the bound addresses, if it has one.
-    pub(crate) server: OnceLock<(Arc<pop_dns::internal::NameServer>, Vec<std::net::SocketAddr>)>,
+    /// Its name server, if it has one.
+    pub(crate) server: OnceLock<Arc<pop_dns::internal::NameServer>>,
+    /// The addresses on which that answers.
+    pub(crate) bound: tokio::sync::watch::Sender<Vec<std::net::SocketAddr>>,
+    /// The challenges of certificate authorities that it answers.
+    pub(crate) challenges: Arc<pop_dns::internal::DnsChallenges>,
     /// The names of the members that its name server leaves out, with the addresses that fail the checks.
     pub(crate) failing: tokio::sync::watch::Sender<Vec<(String, std::net::IpAddr)>>,
     /// Whether it is about to stop, and waits until no visitor is sent to it.

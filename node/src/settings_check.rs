@@ -2,11 +2,9 @@
 
 use pop_config::Config;
 use pop_config::internal::read_request_headers;
-use pop_gateway::internal::{Claim, ClaimSource, HostTable};
 use pop_rpc::internal::SubjectFinding;
 use pop_rpc::{CheckStatus, Finding};
 use pop_serving::internal::SigningKeys;
-use pop_zones::internal::{ZoneClaim, zone_claims};
 
 use crate::node::NodeState;
 use crate::problems;
@@ -113,26 +111,7 @@ pub(crate) fn check_hosts(node: &NodeState) -> Vec<SubjectFinding> {
     let unserved = problems::of_gateway(node).and_then(|problem| problem.finding());
     let unserved = unserved.map(|finding| SubjectFinding::new(Vec::new(), finding));
     let rules = pop_zones::internal::unmatched_rules(&node.zones);
-    hidden.chain(ignored_member_zones(node)).chain(unserved).chain(rules).collect()
-}
-
-/// Returns a warning for each name of a member's zone that the gateway keeps for its own paths.
-fn ignored_member_zones(node: &NodeState) -> Vec<SubjectFinding> {
-    let table = HostTable::<ZoneClaim>::new(node.settings.borrow().gateway_hosts.clone());
-    let claims = zone_claims(&node.zones);
-    let of_members = claims.iter().filter(|claim| claim.source() == ClaimSource::MemberZone);
-    let ignored = of_members.flat_map(ZoneClaim::names).flatten().filter(|name| table.is_gateway_name(name));
-    let finding = |name: &str| Finding {
-        check: "gateway".to_owned(),
-        status: CheckStatus::Warning,
-        message: format!(
-            "this node does not serve a member's zone {name}, because the name is in its gateway_hosts"
-        ),
-        next_step: Some(
-            "give the zone another name on that member, or remove the name from gateway_hosts".to_owned(),
-        ),
-    };
-    ignored.map(|name| SubjectFinding::about(name, finding(name))).collect()
+    hidden.chain(crate::cluster::own_names::findings(node, &config)).chain(unserved).chain(rules).collect()
 }
 
 /// Logs the sites and zones that the gateway does not serve.

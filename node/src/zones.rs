@@ -74,19 +74,30 @@ impl Component for ZonesComponent {
     }
 }
 
-/// Keeps the set of the host names of all sites and zones up to date.
+/// Keeps the set of the host names of all sites and zones up to date, with the wildcards that have a certificate.
 async fn follow_host_names(node: NodeState) {
     let (mut zones, mut sites) = (node.cluster_zones.subscribe(), node.sites.host_names());
+    let mut records = node.records.subscribe_lasting();
+    let mut settings = node.settings.subscribe();
     loop {
         let mut names = sites.borrow_and_update().clone();
+        records.mark_unchanged();
+        let config = settings.borrow_and_update().clone();
+        names.extend(crate::cluster::wildcards::ordered(&node.records, &config));
         zones.mark_unchanged();
         let hosts =
             [false, true].into_iter().flat_map(|is_for_cluster| node.cluster_zones.hosts(is_for_cluster));
-        // An authority issues a wildcard only for a proof in the DNS.
+        // The wildcard of a zone is ordered only on request, because it needs a record in the DNS.
         names.extend(hosts.filter(|host| !host.starts_with('*')));
         node.host_names.send_if_modified(|known| std::mem::replace(known, names) != *known);
-        // The node has both senders, so neither channel is closed.
-        let _ = futures::future::select(zones.changed().boxed(), sites.changed().boxed()).await;
+        let changes = [
+            zones.changed().boxed(),
+            sites.changed().boxed(),
+            records.changed().boxed(),
+            settings.changed().boxed(),
+        ];
+        // The node has the senders, so no channel is closed.
+        let _ = futures::future::select_all(changes).await;
     }
 }
 

@@ -1,11 +1,12 @@
-//! `certificate`: shows the TLS certificate of each name, also for the commands of sites and zones, and orders one again.
+//! `certificate`: shows the TLS certificate of each name, also for the commands of sites and zones, and orders one again,
+//! or one for a wildcard.
 
 use clap::Subcommand;
 use pop_rpc::{CertificateEntry, CertificateParams, CertificateState, Client, Error, ErrorCode, NoParams};
 
 use crate::client::connect;
 use crate::context::Context;
-use crate::output::{Output, table, unix_seconds};
+use crate::output::{Output, print_warning, table, unix_seconds};
 
 /// The subcommands of `pop certificate`.
 #[derive(Debug, Subcommand)]
@@ -15,6 +16,16 @@ pub(crate) enum CertificateCommand {
     /// Order a certificate that is missing or due for renewal, and wait up to a minute
     Retry {
         /// Name of a site or a zone, or a name in the setting domains
+        name: String,
+    },
+    /// Order one certificate for all names directly below a domain, and print the required DNS record
+    Add {
+        /// Wildcard, like '*.home.example.org'; needs `pop cluster dns`
+        name: String,
+    },
+    /// Stop ordering the certificate for a wildcard; each name then gets its own, which public logs show
+    Rm {
+        /// Wildcard, like '*.home.example.org'
         name: String,
     },
 }
@@ -33,14 +44,28 @@ pub(crate) async fn run(command: CertificateCommand, context: &Context) -> Resul
             });
         }
         CertificateCommand::Retry { name } => {
-            let mut params = CertificateParams::default();
-            params.name = name;
-            let (entry, now) = (client.certificate_retry(params).await?, unix_seconds());
+            let (entry, now) = (client.certificate_retry(to_params(name)).await?, unix_seconds());
             check_outcome(&entry, now)?;
             output.show(&entry, |entry| describe(entry, now));
         }
+        CertificateCommand::Add { name } => {
+            let added = client.certificate_add(to_params(name)).await?;
+            output.show(&added, |added| format!("create this record:\n{}", added.records.join("\n")));
+            added.warnings.iter().for_each(|warning| print_warning(warning, output));
+        }
+        CertificateCommand::Rm { name } => {
+            let removed = client.certificate_remove(to_params(name)).await?;
+            output.show(&removed, |removed| format!("removed {}", removed.name));
+            removed.warnings.iter().for_each(|warning| print_warning(warning, output));
+        }
     }
     Ok(())
+}
+
+fn to_params(name: String) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.name = name;
+    params
 }
 
 /// Fails unless a retry has left a name with a valid automatic certificate.

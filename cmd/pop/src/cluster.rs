@@ -1,9 +1,10 @@
 //! `cluster`: shows the members of a cluster with their hits, traffic and earnings, and adds and removes members.
 
-use clap::Subcommand;
+use clap::{Subcommand, ValueEnum};
 use pop_rpc::{
-    Client, ClusterChange, ClusterDetails, ClusterDnsParams, ClusterJoinParams, ClusterMember,
-    ClusterMemberParams, ClusterStatus, Error, ErrorCode, Extended, MemberStatistics, NamedMember, NoParams,
+    Client, ClusterChange, ClusterDetails, ClusterDnsParams, ClusterInviteParams, ClusterJoinParams,
+    ClusterMember, ClusterMemberParams, ClusterRole, ClusterRoleParams, ClusterStatus, Error, ErrorCode,
+    Extended, MemberStatistics, NamedMember, NoParams, PingParams, Pong,
 };
 
 use crate::client::{self, finish};
@@ -15,7 +16,11 @@ use crate::output::{Output, percent, print_warning, table, unix_seconds};
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
     /// Print a ticket that lets one node join the cluster; expires after an hour
-    Invite,
+    Invite {
+        /// Rights of the new member
+        #[arg(long, value_enum, default_value = "all")]
+        role: RoleArg,
+    },
     /// Join a cluster; all members can then serve and change the sites of this node
     Join {
         /// Ticket from `pop cluster invite` on a member
@@ -23,6 +28,14 @@ pub(crate) enum ClusterCommand {
         /// Name of this member [default: the first label of its domain, or its host name]
         #[arg(long)]
         name: Option<String>,
+    },
+    /// Limit a member to serving, or give it all rights
+    Role {
+        /// Name or peer ID of the member
+        member: String,
+        /// Its rights
+        #[arg(value_enum)]
+        role: RoleArg,
     },
     /// Remove a member permanently, and replace the keys of the shared certificates
     Remove {
@@ -39,14 +52,28 @@ pub(crate) enum ClusterCommand {
     },
 }
 
+/// The rights of a member on the command line.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum RoleArg {
+    /// Deploy, publish, invite and remove
+    All,
+    /// Only cache, forward, purge, answer DNS queries and order certificates
+    Serve,
+}
+
 /// Runs `pop cluster`, or one of its subcommands.
 pub(crate) async fn run(command: Option<ClusterCommand>, context: &Context) -> Result<(), Error> {
     let (client, output) = (client::connect(&context.repo).await?, context.output);
     match command {
         None => output.show(&client.cluster_with(NoParams {}).await?, text),
-        Some(ClusterCommand::Invite) => {
+        Some(ClusterCommand::Invite { role }) => {
             check_local_sites(&client, context).await?;
-            let invitation = client.cluster_invite(NoParams {}).await?;
+            let invitation = match role {
+                RoleArg::All => client.cluster_invite(NoParams {}).await?,
+                RoleArg::Serve => {
+                    client.cluster_invite_as(ClusterInviteParams::new(ClusterRole::Serve)).await?
+                }
+            };
             output.show(&invitation, |invitation| invitation.ticket.clone());
             output.note("run `pop cluster join TICKET` on the other node within an hour; keep the ticket secret until then");
             if invitation.local {
@@ -60,6 +87,14 @@ pub(crate) async fn run(command: Option<ClusterCommand>, context: &Context) -> R
             params.name = name;
             let joined = finish(client.cluster_join(params).await?, output).await?;
             show_change(&joined, &format!("joined as {}", joined.member), output);
+        }
+        Some(ClusterCommand::Role { member, role }) => {
+            let (role, state) = match role {
+                RoleArg::All => (ClusterRole::All, "has all rights"),
+                RoleArg::Serve => (ClusterRole::Serve, "only serves"),
+            };
+            let changed = client.cluster_role(ClusterRoleParams::new(member, role)).await?;
+            show_change(&changed, &format!("{} {state}", changed.member), output);
         }
         Some(ClusterCommand::Remove { member }) => {
             let removed = client.cluster_remove(ClusterMemberParams::new(member)).await?;
@@ -82,6 +117,22 @@ pub(crate) async fn run(command: Option<ClusterCommand>, context: &Context) -> R
             });
             dns.warnings.iter().for_each(|warning| print_warning(warning, output));
         }
+    }
+    Ok(())
+}
+
+/// Fails if the node only serves, so that the members would ignore its zone.
+pub(crate) async fn check_may_publish(client: &Client) -> Result<(), Error> {
+    let roster = client.cluster_with(NoParams {}).await?.options.roster.unwrap_or_default();
+    let Pong::Own { peer_id, .. } = client.ping(PingParams::default()).await? else { return Ok(()) };
+    if roster.iter().any(|member| member.peer_id == peer_id && member.role == Some(ClusterRole::Serve)) {
+        let error = Error::new(
+            ErrorCode::Refused,
+            "this member only serves, so it cannot publish a zone for the cluster",
+        );
+        return Err(
+            error.with_hint("run the command on a member with all rights, or add the zone without --cluster")
+        );
     }
     Ok(())
 }
@@ -124,10 +175,9 @@ fn text(Extended { params: status, options }: &Extended<ClusterStatus, ClusterDe
     }
     let roster = options.roster.as_deref().unwrap_or_default();
     let label = |member: &NamedMember| {
-        member
-            .location
-            .as_ref()
-            .map_or_else(|| member.name.clone(), |location| format!("{} in {location}", member.name))
+        let place = member.location.as_ref().map(|location| format!(" in {location}")).unwrap_or_default();
+        let role = if member.role == Some(ClusterRole::Serve) { ", only serves" } else { "" };
+        format!("{}{place}{role}", member.name)
     };
     let absence = |state: &str, peer: &str| {
         let seen = roster.iter().find(|named| named.peer_id == peer).and_then(|named| named.last_seen_s);

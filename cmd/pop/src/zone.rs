@@ -137,15 +137,8 @@ pub(crate) async fn run(command: ZoneCommand, context: &Context) -> Result<(), E
 async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<(), Error> {
     let daemon = find_daemon(context).await?;
     let client = daemon.as_ref().map(|daemon| &daemon.client);
-    if let Some(client) = client.filter(|_| zone.path() == "/" && !policy.is_registry())
-        && let sites = client.site_list(NoParams {}).await?
-        && let Some(site) =
-            sites.iter().find(|site| site.site == zone.name() || policy.aliases.contains(&site.site))
-    {
-        let error = Error::new(ErrorCode::Usage, format!("{} is the name of a site", site.site));
-        return Err(
-            error.with_hint("remove the site with `pop site rm`, or cache only a part of it with --path")
-        );
+    if let Some(client) = client {
+        check_name(client, &zone, &policy).await?;
     }
     if policy.signed {
         sign::key_file(context).await?;
@@ -197,10 +190,26 @@ async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<()
         );
     }
     if policy.cluster && daemon.is_some() {
-        member_warnings(&members).for_each(|warning| print_warning(&warning, context.output));
+        member_warnings(&members, zone.name()).for_each(|warning| print_warning(&warning, context.output));
     }
     warn_if_unserved(has_gateway, daemon.is_some(), context);
     Ok(())
+}
+
+/// Fails if a site has a name of the zone, or if this node may not publish it.
+async fn check_name(client: &Client, zone: &Zone, policy: &ZonePolicy) -> Result<(), Error> {
+    if zone.path() == "/"
+        && !policy.is_registry()
+        && let sites = client.site_list(NoParams {}).await?
+        && let Some(site) =
+            sites.iter().find(|site| site.site == zone.name() || policy.aliases.contains(&site.site))
+    {
+        let error = Error::new(ErrorCode::Usage, format!("{} is the name of a site", site.site));
+        return Err(
+            error.with_hint("remove the site with `pop site rm`, or cache only a part of it with --path")
+        );
+    }
+    if policy.cluster { crate::cluster::check_may_publish(client).await } else { Ok(()) }
 }
 
 fn warn_if_unserved(has_gateway: bool, is_running: bool, context: &Context) {
@@ -218,10 +227,14 @@ fn warn_if_unserved(has_gateway: bool, is_running: bool, context: &Context) {
 }
 
 /// Why members do not serve a zone for the cluster.
-fn member_warnings(members: &[NamedMember]) -> impl Iterator<Item = String> {
+fn member_warnings(members: &[NamedMember], name: &str) -> impl Iterator<Item = String> {
     let alone = "this node is in no cluster yet; the members serve the zone after `pop cluster join`";
+    let owner = members.iter().find(|member| members.len() > 1 && member.domain.as_deref() == Some(name));
     let away = members.iter().filter(|member| member.gateway && !member.connected);
     away.map(|member| format!("member {} is not connected, so it cannot reach the origin", member.name))
+        .chain(owner.map(|member| {
+            format!("{name} is the own name of member {}, where no other member can publish it", member.name)
+        }))
         .chain(members.is_empty().then(|| alone.to_owned()))
 }
 

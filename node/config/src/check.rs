@@ -341,7 +341,7 @@ impl Config {
             if let Some(name) = names.iter().find(|name| !is_host_name(name) && !is_address(name)) {
                 let why = match key == "domains" && name.starts_with("*.") {
                     true => format!(
-                        "no automatic certificate for the wildcard {name:?}: use certificate files (tls_cert_file, tls_key_file)"
+                        "no automatic certificate for the wildcard {name:?}: use `pop certificate add`, or certificate files (tls_cert_file, tls_key_file)"
                     ),
                     false => format!("invalid host name {name:?}: write it without scheme and port"),
                 };

@@ -3,6 +3,8 @@
 //! It is never a resolver. `zone` turns a query into its answer without I/O, `health` decides which members are alive, `geo`
 //! finds the client, and `server` has the sockets.
 
+mod challenges;
+mod edns;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod fuzzing;
@@ -17,6 +19,7 @@ mod zone;
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::challenges::{DnsChallenges, delegation_text};
     pub use crate::geo::check_geo_file;
     pub use crate::health::HealthChecks;
     pub use crate::server::{DnsSocket, NameServer};

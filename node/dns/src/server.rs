@@ -19,6 +19,7 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::challenges::DnsChallenges;
 use crate::geo::{Geo, GeoFile};
 use crate::zone::{Channel, DnsZone};
 
@@ -42,6 +43,7 @@ pub struct NameServer {
     geo: ArcSwapOption<GeoFile>,
     limiter: Option<RateLimiter<IpAddr>>,
     queries: AtomicU64,
+    challenges: Arc<DnsChallenges>,
 }
 
 /// An address that is bound for UDP and TCP.
@@ -74,18 +76,20 @@ impl DnsSocket {
 
 impl NameServer {
     /// Creates a server that refuses all queries. `rate` limits the answers per second over UDP for one network.
-    pub fn new(rate: Option<NonZeroU32>) -> Arc<Self> {
+    pub fn new(rate: Option<NonZeroU32>, challenges: Arc<DnsChallenges>) -> Arc<Self> {
         let limiter = rate.map(|rate| RateLimiter::new(rate, Duration::from_secs(1)));
         Arc::new(Self {
             zone: ArcSwap::default(),
             geo: ArcSwapOption::empty(),
             limiter,
             queries: AtomicU64::new(0),
+            challenges,
         })
     }
 
     /// Replaces what the server answers.
-    pub fn set_zone(&self, zone: DnsZone) {
+    pub fn set_zone(&self, mut zone: DnsZone) {
+        zone.challenges = Arc::clone(&self.challenges);
         self.zone.store(zone.into());
     }
 

@@ -88,6 +88,46 @@ fn other_types_are_empty_and_other_names_are_never_resolved() {
 }
 
 #[test]
+fn the_name_has_a_text_of_its_own_beside_the_open_challenges() {
+    let zone = zone(TWO_PLACES);
+    let texts = || answers(&ask(&zone, &query("CDN.example.", RecordType::TXT, ""), Channel::Udp));
+    assert_eq!(texts(), "pop cdn.example");
+    let [first, second] = ["a", "b"].map(|letter| letter.repeat(43));
+    assert!([&first, &second].iter().all(|value| zone.challenges.open(value, std::time::Instant::now())));
+    assert_eq!(texts(), format!("pop cdn.example {second} {first}"));
+}
+
+#[test]
+fn a_faulty_client_subnet_gets_formerr_with_an_opt_record() {
+    let question = b"\0\x07\0\0\0\x01\0\0\0\0\0\x01\x03cdn\x07example\0\0\x01\0\x01\0\0\x29\x04\xd0\0\0\0\0";
+    let table: [(&[u8], ResponseCode); 5] = [
+        (&[0, 1, 20, 0, 12, 1, 0xf0], ResponseCode::NoError),
+        (&[0, 1, 20, 0, 12, 1, 0xf8], ResponseCode::FormErr),
+        (&[0, 1, 16, 0, 12, 1, 0], ResponseCode::FormErr),
+        (&[0, 1, 24, 0, 12, 1], ResponseCode::FormErr),
+        (&[0, 9, 8, 0, 12], ResponseCode::FormErr),
+    ];
+    for (subnet, code) in table {
+        let length = u8::try_from(subnet.len()).unwrap();
+        let packet = [&question[..], &[0, length + 4, 0, 8, 0, length], subnet].concat();
+        let response = zone(TWO_PLACES).answer(&packet, [11, 0, 0, 1].into(), Channel::Udp, None);
+        let response = Message::from_vec(&response.unwrap()).unwrap();
+        assert_eq!((response.metadata.response_code, response.edns.is_some()), (code, true), "{subnet:?}");
+    }
+}
+
+#[test]
+fn a_country_lies_where_its_people_live() {
+    use crate::location::Point;
+    for (country, near, far) in
+        [("RU", "DE", "JP"), ("CN", "JP", "IN"), ("EC", "CO", "CR"), ("XK", "GR", "FR")]
+    {
+        let [country, near, far] = [country, near, far].map(|code| Point::of_country(code).unwrap());
+        assert!(country.distance(near) < country.distance(far));
+    }
+}
+
+#[test]
 fn later_versions_and_other_operations_get_their_codes() {
     let (mut later, mut update) =
         (query("cdn.example.", RecordType::A, ""), query("cdn.example.", RecordType::SOA, ""));

@@ -2,13 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Instant;
 
 use hickory_proto::op::{Edns, Message, MessageType, Metadata, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::opt::{ClientSubnet, EdnsCode, EdnsOption};
-use hickory_proto::rr::rdata::{HINFO, NS, SOA};
+use hickory_proto::rr::rdata::{HINFO, NS, SOA, TXT};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use pop_limiter::is_public_address;
 
+use crate::challenges::{DnsChallenges, delegation_text};
+use crate::edns::{self, HEADER};
 use crate::geo::Geo;
 use crate::location::{Location, Point};
 
@@ -16,10 +20,10 @@ use crate::location::{Location, Point};
 const TTL: u32 = 30;
 /// The same for the records that seldom change.
 const LONG_TTL: u32 = 3600;
+/// The same for TXT records, which change with each order of a certificate.
+const TEXT_TTL: u32 = 1;
 /// The size of the largest answer over UDP, which needs no fragments.
 const MAX_UDP: u16 = 1232;
-/// The size of the header of a message.
-const HEADER: usize = 12;
 
 /// The name with its servers and places. Without a name, all queries are refused.
 #[derive(Default)]
@@ -27,6 +31,7 @@ pub struct DnsZone {
     name: Option<Name>,
     servers: Vec<Name>,
     places: Vec<Place>,
+    pub(crate) challenges: Arc<DnsChallenges>,
 }
 
 /// An address of the gateway of a member.
@@ -70,7 +75,12 @@ impl DnsZone {
             }
         }
         let servers = servers.iter().filter_map(|server| to_name(server)).collect();
-        Self { name: to_name(name), servers, places: places.into_values().collect() }
+        Self {
+            name: to_name(name),
+            servers,
+            places: places.into_values().collect(),
+            challenges: Arc::default(),
+        }
     }
 
     /// Returns the response to a packet from a resolver, or `None` if it gets none.
@@ -83,9 +93,14 @@ impl DnsZone {
     ) -> Option<Vec<u8>> {
         // An answer to a response could start a loop between two servers.
         let &[high, low, flags, ..] = packet.first_chunk::<HEADER>().filter(|header| header[2] < 0x80)?;
-        let Ok(query) = Message::from_vec(packet) else {
-            let code = ResponseCode::FormErr.low();
-            return Some([&[high, low, 0x80 | (flags & 0x79), code][..], &[0; 8]].concat());
+        let options = edns::options(packet);
+        let Some(query) =
+            Message::from_vec(packet).ok().filter(|_| !options.is_some_and(edns::has_invalid_subnet))
+        else {
+            let start = [high, low, 0x80 | (flags & 0x79), ResponseCode::FormErr.low()];
+            // Without the OPT record, the resolver would conclude that this server lacks EDNS (RFC 6891, section 7).
+            let record = options.map(|_| edns::empty_record(MAX_UDP)).unwrap_or_default();
+            return Some([&start[..], &[0; 7], &[options.is_some().into()], &record].concat());
         };
         let mut response = Message::new(0, MessageType::Response, OpCode::Query);
         response.metadata = Metadata::response_from_request(&query.metadata);
@@ -139,6 +154,11 @@ impl DnsZone {
             }
             RecordType::NS => {
                 self.servers.iter().map(|server| record(LONG_TTL, RData::NS(NS(server.clone())))).collect()
+            }
+            RecordType::TXT => {
+                let own = delegation_text(name.to_ascii().trim_end_matches('.'));
+                let texts = [own].into_iter().chain(self.challenges.values(Instant::now()));
+                texts.map(|text| record(TEXT_TTL, RData::TXT(TXT::new(vec![text])))).collect()
             }
             RecordType::SOA => vec![record(LONG_TTL, self.soa(name))],
             RecordType::ANY => {

@@ -210,6 +210,10 @@ contract! {
         cluster = "pop_cluster", NoParams => ClusterStatus;
         /// Makes a ticket with which one node can join the cluster of this node, for an hour.
         cluster_invite = "pop_clusterInvite", NoParams => ClusterInvitation;
+        /// Makes such a ticket for a member with a role.
+        cluster_invite_as = "pop_clusterInviteAs", ClusterInviteParams => ClusterInvitation;
+        /// Limits a member to serving, or gives it all rights.
+        cluster_role = "pop_clusterRole", ClusterRoleParams => ClusterChange;
         /// Removes a member from the cluster for good.
         cluster_remove = "pop_clusterRemove", ClusterMemberParams => ClusterChange;
         /// Sets or returns the name for which the members answer DNS queries, with the records that it needs.
@@ -329,6 +333,10 @@ contract! {
         certificate_list = "pop_certificateList", NoParams => Vec<CertificateEntry>;
         /// Orders a missing or due certificate as early as the authority allows. Returns its state after up to a minute.
         certificate_retry = "pop_certificateRetry", CertificateParams => CertificateEntry;
+        /// Makes the members order a certificate for a wildcard, with a proof in the DNS of the cluster.
+        certificate_add = "pop_certificateAdd", CertificateParams => WildcardChange;
+        /// Ends the orders of a certificate for a wildcard.
+        certificate_remove = "pop_certificateRemove", CertificateParams => WildcardChange;
         /// Lists the sites with their current versions.
         #[doc(hidden)]
         site_list = "pop_siteList", NoParams => Vec<SiteEntry>;

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pop_api_error::{ApiError, Result};
-use pop_records::{BACKING_STORE, Confirmations, Record, Update};
+use pop_records::internal::ClusterRecords;
+use pop_records::{Confirmations, Record, Update};
 use pop_rpc::{ErrorCode, SiteChange};
 
 use crate::history::{ALIASES, FOLDER, History, REMOVALS, folder, removals};
@@ -94,8 +95,7 @@ impl Sites {
         if let Some(backed) = self.writable_backing_store() {
             backed.upload(current.bundle.cid.0, &parts.retriever).await?;
         }
-        let update = Update { records, ..Update::default() };
-        parts.records.receive(BACKING_STORE, update).await.map_err(record_error)?;
+        ClusterRecords(&parts.records).adopt(records).await.map_err(record_error)?;
         drop(lock);
         self.publish_roots();
         tracing::info!(site, peer, "site adopted");

@@ -10,6 +10,7 @@ use pop_content::site::{SiteFiles, commit_new, stage_directory};
 use pop_dag::Buf;
 use pop_dag::unixfs::ImportedRoot;
 use pop_records::Confirmations;
+use pop_records::internal::ClusterRecords;
 use pop_rpc::{ErrorCode, Reporter, SiteChange, SiteDeployOptions, SiteRemoval};
 use pop_serving::internal::{BodyKey, PasswordHash};
 use pop_store::{EvictionGuard, Ref, Staging, Store};
@@ -107,6 +108,7 @@ impl Sites {
         let cancel = Cancel::default();
         let (host, _) = Self::deploy_target(&site, &options)?;
         self.0.parts.records.caught_up().await;
+        self.check_rights()?;
         let (is_private, _) = self.terms(&host, &site, &options)?;
         let (key, _cancel) = (is_private.then(BodyKey::random), cancel.cancel_on_drop());
         let is_archive = matches!(source, DeploySource::Archive(_));
@@ -276,6 +278,11 @@ impl Sites {
         }
         let Confirmations { confirmed, missing } = records.replicated().await;
         Ok(SiteRemoval { site, confirmed, missing })
+    }
+
+    /// Checks that this node may change sites, before it does work for that.
+    pub(crate) fn check_rights(&self) -> Result<()> {
+        ClusterRecords(&self.0.parts.records).check_rights().map_err(record_error)
     }
 
     /// Locks a site once this node knows its history. The pins are checked when the lock is released, however that happens.

@@ -80,6 +80,7 @@ pub async fn remove_file(
 
 impl FileRemoval<'_> {
     async fn run(mut self) -> Result<SiteFileRemoval> {
+        self.sites.check_rights()?;
         let sites = self.sites;
         sites.0.parts.records.caught_up().await;
         if sites.load(&self.result.site).stamp.is_none() {

@@ -59,7 +59,7 @@ pub mod internal {
     };
     pub use crate::late_folders::deploy_late_folders;
     pub use crate::rollback::rollback_keeping_access;
-    pub use crate::routes::{SiteRoute, served_names, site_route, subscribe_served};
+    pub use crate::routes::{SiteRoute, is_from_member, served_names, site_route, subscribe_served};
     pub use crate::sites::{site_access, site_counters, site_history};
 }
 

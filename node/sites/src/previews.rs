@@ -174,7 +174,7 @@ impl Sites {
         let _lock = self.0.locks.lock(host).await;
         let Some((_, expires)) = self.preview_details(host) else { return Ok(None) };
         let left = expires.saturating_sub(unix_seconds());
-        if left == 0 {
+        if left == 0 && self.check_rights().is_ok() {
             // Unlike a deletion, this spares a later deploy of another member.
             self.0.parts.records.trim(&folder(host), 0).await.map_err(record_error)?;
             tracing::info!(site = host, "preview expired");

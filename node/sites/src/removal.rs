@@ -23,6 +23,7 @@ impl Sites {
     /// # Errors
     /// The version does not exist or has the current files, or the store fails.
     pub async fn remove_version(&self, site: &str, number: u64) -> Result<SiteChange> {
+        self.check_rights()?;
         let site = parse_name(site)?;
         let lock = self.lock(&site).await;
         let mut seen = self.seen(&site);

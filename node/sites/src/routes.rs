@@ -6,9 +6,11 @@ use std::sync::Arc;
 use futures::FutureExt;
 use http::StatusCode;
 use pop_gateway::internal::Route;
+use pop_records::internal::ClusterRecords;
 use pop_task::unix_seconds;
 use tokio::sync::watch;
 
+use crate::history::{ALIASES, folder};
 use crate::sites::Sites;
 
 /// The route to the current version of a site.
@@ -87,4 +89,11 @@ fn halted_route(sites: &Sites, host: &str) -> Option<SiteRoute> {
 /// Returns a receiver that is marked when a route has changed, apart from the changes of records.
 pub fn subscribe_served(sites: &Sites) -> watch::Receiver<()> {
     sites.0.served_changed.subscribe()
+}
+
+/// Returns whether another member than this node or its seed has written the current version of a site, or an alias.
+pub fn is_from_member(sites: &Sites, name: &str) -> bool {
+    let records = &sites.0.parts.records;
+    let record = records.last(&folder(name)).or_else(|| records.get(&format!("{ALIASES}{name}")));
+    record.is_some_and(|record| !ClusterRecords(records).is_own(&record))
 }

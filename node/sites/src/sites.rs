@@ -419,5 +419,9 @@ pub fn site_counters(sites: &Sites) -> BTreeMap<String, Arc<HostCounters>> {
 
 /// Converts the error of a write to the records.
 pub(crate) fn record_error(error: RecordError) -> ApiError {
+    if matches!(error, RecordError::NotAllowed) {
+        return ApiError::of(ErrorCode::Refused, &error)
+            .with_hint("run the command on a member with all rights");
+    }
     ApiError::of(ErrorCode::Storage, &error)
 }

@@ -6,10 +6,12 @@ use bytes::Bytes;
 use futures::future::join_all;
 use pop_api_error::{ApiError, Result};
 use pop_net::PeerId;
+use pop_records::internal::MemberRole;
 use pop_rpc::internal::JoinTicket;
 use pop_rpc::{
-    CacheCounts, ClusterChange, ClusterDetails, ClusterInvitation, ClusterJoinParams, ClusterMember,
-    ClusterMemberParams, ClusterStatus, ErrorCode, Extended, MemberStatistics, NamedMember, Reporter,
+    CacheCounts, ClusterChange, ClusterDetails, ClusterInvitation, ClusterInviteParams, ClusterJoinParams,
+    ClusterMember, ClusterMemberParams, ClusterRole, ClusterRoleParams, ClusterStatus, ErrorCode, Extended,
+    MemberStatistics, NamedMember, Reporter,
 };
 use pop_trade::internal::{Invitation, RosterEntry, to_member_name};
 use pop_units::{AttoFil, ByteCount};
@@ -57,7 +59,7 @@ pub(super) async fn cluster(node: &NodeState) -> Result<ClusterStatus> {
 /// Like [`cluster`], with the names and places of all known members.
 pub(super) async fn cluster_with(node: &NodeState) -> Result<Extended<ClusterStatus, ClusterDetails>> {
     crate::problems::note_connected(node);
-    let named = |RosterEntry { peer, profile, is_own, is_reachable, .. }| {
+    let named = |RosterEntry { peer, profile, role, is_own, is_reachable, .. }| {
         let mut member = NamedMember::new(
             profile.name,
             peer.to_string(),
@@ -65,6 +67,11 @@ pub(super) async fn cluster_with(node: &NodeState) -> Result<Extended<ClusterSta
             profile.http_port.is_some(),
         );
         member.location = profile.location;
+        member.domain = profile.domain;
+        member.role = Some(match role {
+            MemberRole::All => ClusterRole::All,
+            MemberRole::Serve => ClusterRole::Serve,
+        });
         member.last_seen_s = crate::problems::last_seen(node, &peer).filter(|_| !member.connected);
         member
     };
@@ -77,9 +84,14 @@ pub(super) async fn cluster_with(node: &NodeState) -> Result<Extended<ClusterSta
 
 /// Makes a ticket with which one node can join.
 pub(super) async fn invite(node: &NodeState) -> Result<ClusterInvitation> {
+    invite_as(node, ClusterInviteParams::new(ClusterRole::All)).await
+}
+
+/// Makes a ticket with which one node can join in a role.
+pub(super) async fn invite_as(node: &NodeState, params: ClusterInviteParams) -> Result<ClusterInvitation> {
     node.net.reachable_addresses().await?;
     publish(node).await?;
-    let invitation = node.roster.invite().await?;
+    let invitation = node.roster.invite(to_role(params.role)).await?;
     let addresses = invitation.addresses.iter().map(|address| address.to_vec());
     let ticket = JoinTicket::new(invitation.peer.to_bytes(), addresses, invitation.secret).to_text();
     let ticket = ticket
@@ -116,6 +128,16 @@ pub(super) async fn remove(node: &NodeState, params: ClusterMemberParams) -> Res
     let (name, holders) = node.roster.remove(&params.member).await?;
     node.cluster_zones.follow();
     Ok(ClusterChange::new(name, holders.confirmed, holders.missing))
+}
+
+/// Gives a member another role.
+pub(super) async fn set_role(node: &NodeState, params: ClusterRoleParams) -> Result<ClusterChange> {
+    let (name, holders) = node.roster.set_role(&params.member, to_role(params.role)).await?;
+    Ok(ClusterChange::new(name, holders.confirmed, holders.missing))
+}
+
+fn to_role(role: ClusterRole) -> MemberRole {
+    if role == ClusterRole::All { MemberRole::All } else { MemberRole::Serve }
 }
 
 async fn publish(node: &NodeState) -> Result<()> {

@@ -12,6 +12,7 @@ use pop_rpc::{
 use pop_sites::DeploySource;
 use pop_sites::internal::{rollback_keeping_access, site_history};
 
+use crate::cluster::dns;
 use crate::node::NodeState;
 
 impl NodeState {
@@ -51,6 +52,10 @@ impl NodeState {
 
     /// Adds the URL to a change, and the problem of its certificate.
     async fn after_deploy(&self, mut change: SiteChange, is_local: bool) -> SiteChange {
+        change.warnings.extend(crate::cluster::own_names::ignored_by_member(
+            &self.roster.members(),
+            &change.current.site,
+        ));
         change.warnings.extend(crate::certificates::after_deploy(self, &change.current.site, is_local).await);
         self.with_site_url(change)
     }
@@ -71,6 +76,13 @@ impl NodeState {
         if self.settings.borrow().gateway_hosts.iter().any(|host| host.eq_ignore_ascii_case(&site)) {
             let error = ApiError::new(ErrorCode::Usage, format!("{site} is a name of the gateway itself"));
             return Err(error.with_hint(format!("choose another one, like www.{site}")));
+        }
+        if let Some(name) = dns::delegated_name(&self.records).filter(|name| dns::is_below(&site, name))
+            && self.sites.served(&site).is_none()
+        {
+            let message = format!("{site} cannot resolve, because the members answer only for {name} itself");
+            return Err(ApiError::new(ErrorCode::Usage, message)
+                .with_hint("choose a name that is not below that one"));
         }
         let config = self.settings.borrow();
         let is_named =

@@ -12,6 +12,7 @@ use pop_records::Records;
 use pop_trade::internal::Roster;
 use pop_zones::internal::ClusterZones;
 
+use super::wildcards::{self, NameServers};
 use crate::node::NodeState;
 
 /// The name of the calls between members.
@@ -24,6 +25,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 struct Peers {
     roster: Roster,
     records: Records,
+    name_servers: NameServers,
     zones: ClusterZones,
     sites: pop_gateway::hosts::HostNames,
     domains: Arc<[String]>,
@@ -34,6 +36,7 @@ pub(crate) fn share(node: &NodeState, certificates: &Certificates) {
     let peers = Peers {
         roster: node.roster.clone(),
         records: node.records.clone(),
+        name_servers: NameServers::new(node),
         zones: node.cluster_zones.clone(),
         sites: node.sites.host_names(),
         domains: node
@@ -66,7 +69,12 @@ impl Peers {
     fn are_common(&self, names: &[String]) -> bool {
         let ([own, common], sites) =
             ([false, true].map(|is_for_cluster| self.zones.hosts(is_for_cluster)), self.sites.borrow());
-        let is_common = |name| common.contains(name) || (sites.contains(name) && !own.contains(name));
+        let is_common = |name: &String| {
+            if name.starts_with('*') {
+                return wildcards::wanted(&self.records, &self.domains).contains(name);
+            }
+            common.contains(name) || (sites.contains(name) && !own.contains(name))
+        };
         !names.is_empty() && names.iter().all(|name| is_common(name) && !self.domains.contains(name))
     }
 }
@@ -91,5 +99,13 @@ impl CertificatePeers for Peers {
     fn removals(&self, names: &[String]) -> usize {
         // A seed gives the keys of its members to all of them, also after a removal.
         Some(self.roster.removals()).filter(|count| *count > 0 && self.are_common(names)).unwrap_or(0)
+    }
+
+    fn check_delegation(&self, wildcard: &str) -> BoxFuture<'static, Result<(), String>> {
+        self.name_servers.clone().check(wildcard.to_owned()).boxed()
+    }
+
+    fn open_dns_challenge(&self, value: String) -> BoxFuture<'static, Result<(), String>> {
+        self.name_servers.clone().open_challenge(value).boxed()
     }
 }

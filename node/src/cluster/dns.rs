@@ -1,20 +1,22 @@
 //! The name for which the members answer DNS queries: its record, this node's name server, and who is in the answers.
 
+mod sockets;
+
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use multiaddr::Multiaddr;
 use pop_api_error::{ApiError, Result};
-use pop_dns::internal::{DnsSocket, DnsZone, Endpoint, HealthChecks, NameServer, parse_name};
+use pop_dns::internal::{DnsZone, Endpoint, HealthChecks, NameServer, parse_name};
 use pop_gateway::hosts::HostService;
-use pop_net::internal::ip_address;
+use pop_records::Records;
 use pop_rpc::{ClusterDns, ClusterDnsParams, ErrorCode};
-use pop_trade::internal::RosterEntry;
+use pop_trade::internal::{RosterEntry, record_error};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
+use super::public_addresses::PublicAddresses;
 use crate::daemon_error::DaemonError;
 use crate::node::NodeState;
 use crate::tasks::Tasks;
@@ -36,39 +38,32 @@ pub(super) async fn start(node: &NodeState, tasks: &mut Tasks) -> Result<(), Dae
     if node.config.dns_listen.is_empty() {
         return Ok(());
     }
-    let (server, mut bound) = (NameServer::new(NonZeroU32::new(node.config.dns_rate)), Vec::new());
-    let own = ip_addresses(&node.net.listeners().await.unwrap_or_default());
-    for address in &node.config.dns_listen {
-        for socket in bind(*address, &own).await? {
-            bound.push(socket.address);
-            tasks.spawn("name server", Arc::clone(&server).serve(socket, tasks.workers.clone()));
-        }
-    }
+    let server = NameServer::new(NonZeroU32::new(node.config.dns_rate), Arc::clone(&node.dns.challenges));
+    let sockets = sockets::DnsSockets::bind(node, Arc::clone(&server)).await?;
+    tasks.spawn("name server", sockets.serve(tasks.workers.clone()));
+    super::wildcards::serve_challenges(node);
     if let Some(path) = node.config.geo_file.clone() {
         tasks.spawn_endless("geo_file", Arc::clone(&server).follow_geo_file(path));
     }
-    tracing::info!(addresses = ?bound, "name server listening");
     tasks.spawn_endless("health checks", follow_members(node.clone(), Arc::clone(&server)));
-    node.dns.server.get_or_init(|| (server, bound));
+    node.dns.server.get_or_init(|| server);
     Ok(())
 }
 
 /// Changes or returns the name. If the future is dropped, it may still change.
 pub(crate) async fn configure(node: &NodeState, params: ClusterDnsParams) -> Result<ClusterDns> {
-    let failed = |error| ApiError::of(ErrorCode::Storage, &error);
-    super::publish(node).await.map_err(failed)?;
+    super::publish(node).await.map_err(record_error)?;
     let members = node.roster.members();
     if params.off == Some(true) {
-        node.records.delete(KEY).await.map_err(failed)?;
+        node.records.delete(KEY).await.map_err(record_error)?;
     } else if let Some(text) = params.name {
         let usage = |message: String, hint| ApiError::new(ErrorCode::Usage, message).with_hint(hint);
         let name = parse_name(&text)
             .ok_or_else(|| usage(format!("invalid name {text:?}"), "write it like cdn.example.org"))?;
         let domains = members.iter().filter_map(|member| member.profile.domain.clone());
         let mut hosts = domains.clone().chain(node.host_names.borrow().clone());
-        let inside = hosts
-            .find(|host| host.ends_with(&format!(".{name}")))
-            .or_else(|| domains.clone().find(|own| *own == name));
+        let inside =
+            hosts.find(|host| is_below(host, &name)).or_else(|| domains.clone().find(|own| *own == name));
         if let Some(inside) = inside {
             let hint = "choose a name that is used for nothing else, like cdn.example.org";
             return Err(usage(
@@ -83,20 +78,17 @@ pub(crate) async fn configure(node: &NodeState, params: ClusterDnsParams) -> Res
                 "on each server, set dns_listen to 0.0.0.0:53 and domains to its own name, and restart it";
             return Err(usage("no member is a name server".to_owned(), hint));
         }
-        node.records.put(KEY, name.into_bytes()).await.map_err(failed)?;
+        node.records.put(KEY, name.into_bytes()).await.map_err(record_error)?;
     }
     let (mut result, missing) = (ClusterDns::default(), node.records.replicated().await.missing);
     result.name = name(node);
     if let Some(name) = &result.name {
         result.records =
             name_servers(&members).iter().map(|server| format!("{name}. NS {server}.")).collect();
-        let hosts =
-            node.sites.host_names().borrow().clone().into_iter().chain(node.cluster_zones.hosts(true));
-        let servers: Vec<_> = members.iter().flat_map(gateways).map(|address| address.ip()).collect();
-        result.records.extend(hosts.flat_map(|host| host_records(&host, name, &servers)));
+        let servers = server_addresses(&members);
+        result.records.extend(cluster_hosts(node).iter().flat_map(|host| host_records(host, name, &servers)));
     }
-    result.listening =
-        node.dns.server.get().iter().flat_map(|(_, bound)| bound).map(ToString::to_string).collect();
+    result.listening = node.dns.bound.borrow().iter().map(ToString::to_string).collect();
     result.warnings =
         problems(node).into_iter().map(|(problem, next)| format!("{problem}; {next}")).collect();
     result
@@ -105,11 +97,22 @@ pub(crate) async fn configure(node: &NodeState, params: ClusterDnsParams) -> Res
     Ok(result)
 }
 
+/// Returns the names that all members serve.
+fn cluster_hosts(node: &NodeState) -> Vec<String> {
+    let sites = node.sites.host_names().borrow().clone();
+    sites.into_iter().chain(node.cluster_zones.hosts(true)).collect()
+}
+
+/// Returns whether a host is a subdomain of a name.
+pub(crate) fn is_below(host: &str, name: &str) -> bool {
+    host.strip_suffix(name).is_some_and(|front| front.ends_with('.'))
+}
+
 /// Returns the DNS records that lead visitors of `host` to the members, which answer for `name`. The apex of a domain cannot
 /// be a CNAME (RFC 1034, section 3.6.2), so it gets the addresses of the `servers`.
 fn host_records(host: &str, name: &str, servers: &[IpAddr]) -> Vec<String> {
     let is_apex = host.matches('.').count() == 1 || name.ends_with(&format!(".{host}"));
-    if host == name {
+    if host == name || is_below(host, name) {
         Vec::new()
     } else if is_apex {
         servers.iter().map(|ip| format!("{host}. {} {ip}", if ip.is_ipv4() { "A" } else { "AAAA" })).collect()
@@ -122,8 +125,9 @@ fn host_records(host: &str, name: &str, servers: &[IpAddr]) -> Vec<String> {
 /// the answers, that would help no visitor.
 pub(crate) fn leave_delay(node: &NodeState) -> Duration {
     let members = node.roster.members();
+    let public = PublicAddresses::new(&members);
     let has = |is_wanted: fn(&RosterEntry) -> bool| {
-        members.iter().any(|member| is_wanted(member) && !gateways(member).is_empty())
+        members.iter().any(|member| is_wanted(member) && !public.of(&member.profile).is_empty())
     };
     let is_needed = name(node).is_some() && has(|member| member.is_own) && has(|member| member.is_reachable);
     if is_needed && !node.config.is_set("shutdown_delay") { LEAVE_DELAY } else { Duration::ZERO }
@@ -150,12 +154,14 @@ pub(super) fn problems(node: &NodeState) -> Vec<DnsProblem> {
             next,
         ));
     }
-    for RosterEntry { profile, .. } in members.iter().filter(|member| gateways(member).is_empty()) {
-        if profile.http_port.is_some() && (profile.location.is_some() || profile.domain.is_some()) {
-            let next =
-                "it needs a public IP address in listen or announce, and a location or a gateway on port 80";
-            problems.push((format!("the member {} is not in the answers for {name}", profile.name), next));
-        }
+    let public = PublicAddresses::new(&members);
+    for RosterEntry { profile, .. } in &members {
+        let message = || format!("the member {} is not in the answers for {name}", profile.name);
+        problems.extend(public.advice(profile).map(|next| (message(), next)));
+    }
+    for host in cluster_hosts(node).iter().filter(|host| is_below(host, &name)) {
+        let message = format!("{host} cannot resolve, because the members answer only for {name} itself");
+        problems.push((message, "give it a name that is not below that one"));
     }
     for (member, address) in node.dns.failing.borrow().iter() {
         let next = "check that it runs, and that its firewall lets ports 80 and 443 in";
@@ -164,7 +170,8 @@ pub(super) fn problems(node: &NodeState) -> Vec<DnsProblem> {
             next,
         ));
     }
-    let has_places = members.iter().any(|member| !member.relation.is_near && !gateways(member).is_empty());
+    let has_places =
+        members.iter().any(|member| !member.relation.is_near && !public.of(&member.profile).is_empty());
     if has_places && node.config.geo_file.is_none() && !node.config.dns_listen.is_empty() {
         problems.push((
             "this name server sends visitors to all places".to_owned(),
@@ -178,7 +185,7 @@ pub(super) fn problems(node: &NodeState) -> Vec<DnsProblem> {
 pub(super) async fn check_delegation(node: &NodeState) -> Option<DnsProblem> {
     let (name, members) = (name(node)?, node.roster.members());
     let found = timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host(format!("{name}.:80"))).await;
-    let is_member = |found: SocketAddr| members.iter().flat_map(gateways).any(|own| own.ip() == found.ip());
+    let is_member = |found: SocketAddr| server_addresses(&members).contains(&found.ip());
     let next = "create the records that `pop cluster dns` prints, and let port 53 in for UDP and TCP";
     (!found.is_ok_and(|found| found.is_ok_and(|mut found| found.any(is_member))))
         .then(|| (format!("{name} does not resolve to a member"), next))
@@ -191,6 +198,8 @@ async fn follow_members(node: NodeState, server: Arc<NameServer>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let (name, members) = (name(&node), node.roster.members());
+        let public = PublicAddresses::new(&members);
+        let gateways = |member: &RosterEntry| public.of(&member.profile);
         let endpoints = members
             .iter()
             .flat_map(|member| gateways(member).into_iter().map(move |address| (member, address)));
@@ -212,42 +221,29 @@ async fn follow_members(node: NodeState, server: Arc<NameServer>) {
                 let secure: Vec<_> = others.clone().filter(|member| member.profile.has_https).flat_map(gateways).collect();
                 let https_port = |address: &SocketAddr| secure.contains(address).then_some(HTTPS_PORT);
                 checks.check(&others.clone().flat_map(gateways).collect::<Vec<_>>(), https_port).await;
-                node.dns.failing.send_replace(others.flat_map(|member| failing_addresses(member, &checks)).collect());
+                node.dns.failing.send_replace(others.flat_map(|member| failing_addresses(member, public, &checks)).collect());
             }
             _ = changed.changed() => {}
         }
     }
 }
 
-fn failing_addresses(member: &RosterEntry, checks: &HealthChecks) -> Vec<(String, IpAddr)> {
-    let failing = gateways(member).into_iter().filter(|address| !checks.is_alive(address));
+fn failing_addresses(
+    member: &RosterEntry,
+    public: PublicAddresses,
+    checks: &HealthChecks,
+) -> Vec<(String, IpAddr)> {
+    let failing = public.of(&member.profile).into_iter().filter(|address| !checks.is_alive(address));
     failing.map(|address| (member.profile.name.clone(), address.ip())).collect()
 }
 
-/// Binds an address. A wildcard stands for each of this node's addresses: on it, answers could come from another address than
-/// the one that was asked, and a local resolver may hold the port on loopback.
-async fn bind(address: SocketAddr, own: &[IpAddr]) -> Result<Vec<DnsSocket>, DaemonError> {
-    let mut sockets = Vec::new();
-    let is_meant = |ip: &&IpAddr| {
-        address.ip().is_unspecified() && ip.is_ipv6() == address.is_ipv6() && !ip.is_loopback()
-    };
-    for ip in own.iter().filter(is_meant) {
-        // Some are only those of a NAT.
-        sockets.extend(DnsSocket::bind(SocketAddr::new(*ip, address.port())).await);
-    }
-    if sockets.is_empty() {
-        let failed = |error: std::io::Error| {
-            let is_denied = error.kind() == std::io::ErrorKind::PermissionDenied;
-            let next = if is_denied { "; a port below 1024 needs CAP_NET_BIND_SERVICE" } else { "" };
-            DaemonError::Dns(format!("cannot listen on {address}: {error}{next}"))
-        };
-        sockets.push(DnsSocket::bind(address).await.map_err(failed)?);
-    }
-    Ok(sockets)
+/// Returns the name for which the members answer.
+pub(crate) fn delegated_name(records: &Records) -> Option<String> {
+    parse_name(str::from_utf8(&records.get(KEY)?.value).ok()?)
 }
 
 fn name(node: &NodeState) -> Option<String> {
-    parse_name(str::from_utf8(&node.records.get(KEY)?.value).ok()?)
+    delegated_name(&node.records)
 }
 
 fn name_servers(members: &[RosterEntry]) -> Vec<String> {
@@ -258,17 +254,10 @@ fn name_servers(members: &[RosterEntry]) -> Vec<String> {
     servers.collect::<std::collections::BTreeSet<_>>().into_iter().collect()
 }
 
-/// Returns the addresses to which visitors are sent for a member. A gateway for a home network has neither port 80 nor a location.
-fn gateways(member: &RosterEntry) -> Vec<SocketAddr> {
-    let port = member.profile.http_port.filter(|port| *port == 80 || member.profile.location.is_some());
-    ip_addresses(&member.profile.addresses)
-        .into_iter()
-        .filter_map(|ip| Some(SocketAddr::new(ip, port?)))
-        .collect()
-}
-
-fn ip_addresses(addresses: &[Multiaddr]) -> Vec<IpAddr> {
-    addresses.iter().filter_map(ip_address).collect::<std::collections::BTreeSet<_>>().into_iter().collect()
+/// Returns the IP addresses at which all members serve the public.
+fn server_addresses(members: &[RosterEntry]) -> Vec<IpAddr> {
+    let public = PublicAddresses::new(members);
+    members.iter().flat_map(|member| public.of(&member.profile)).map(|address| address.ip()).collect()
 }
 
 #[cfg(test)]
@@ -278,7 +267,8 @@ mod tests {
     #[test]
     fn an_apex_gets_addresses_and_other_hosts_a_cname() {
         let servers = ["192.0.2.1".parse().unwrap(), "2001:db8::1".parse().unwrap()];
-        let table: [(&str, &[&str]); 4] = [
+        let table: [(&str, &[&str]); 5] = [
+            ("img.cdn.example.co.uk", &[]),
             ("cdn.example.co.uk", &[]),
             ("www.example.org", &["www.example.org. CNAME cdn.example.co.uk."]),
             ("example.org", &["example.org. A 192.0.2.1", "example.org. AAAA 2001:db8::1"]),

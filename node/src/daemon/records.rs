@@ -4,10 +4,13 @@
 use std::time::Duration;
 
 use pop_config::Config;
+use pop_net::PeerId;
+use pop_records::internal::{MemberIdentity, open_as_member};
 use pop_records::{BACKING_STORE, RecordError, Records};
 use pop_zones::Zones;
 
 use super::DaemonError;
+use crate::cluster::keys::IdentityKeys;
 use crate::node::NodeState;
 use crate::tasks::Tasks;
 
@@ -18,12 +21,17 @@ const FLUSH_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) async fn open(
     parts: &pop_trade::Parts,
     config: &Config,
-    has_members: bool,
+    seed: &[PeerId],
 ) -> Result<(Records, Zones), DaemonError> {
     let (store, pool) = (parts.store.clone(), parts.pool.clone());
-    let is_shared = has_members || pop_backup::backing_store::is_writable(config);
+    let is_shared = !seed.is_empty() || pop_backup::backing_store::is_writable(config);
+    let identity = MemberIdentity {
+        id: parts.net.local_peer_id().to_string(),
+        seed: seed.iter().map(ToString::to_string).collect(),
+        keys: Box::new(IdentityKeys(parts.keypair.clone())),
+    };
     let open = move || {
-        let records = Records::open(store.state(), pool.clone(), is_shared)?;
+        let records = open_as_member(store.state(), pool.clone(), is_shared, identity)?;
         Ok::<_, RecordError>((records.clone(), Zones::new(store, pool, records)?))
     };
     Ok(parts.pool.run(open).await.map_err(|_| DaemonError::TaskEnded("zones"))??)

@@ -381,7 +381,7 @@ pub(super) async fn start_trade(
     tasks: &mut Tasks,
 ) -> Result<(Trade, Records, Zones, Roster), DaemonError> {
     let members = load_members(config, parts.net.local_peer_id())?;
-    let (records, zones) = super::records::open(&parts, config, !members.is_empty()).await?;
+    let (records, zones) = super::records::open(&parts, config, &members).await?;
     let trade = Trade::new(parts, members, config, tasks.workers.clone())
         .map_err(|error| PaymentSetupError::Wallet(Box::new(error)))?;
     let mut router = trade.router();

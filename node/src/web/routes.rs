@@ -8,16 +8,20 @@ use pop_gateway::internal::{
     Claim, ClaimSource, GatewayMemory, HostTable, LINK_PATH, Owner, Route, Router, VariantSearch,
     is_local_host,
 };
-use pop_sites::internal::{SiteRoute, served_names, site_route, subscribe_served, variant_search};
+use pop_sites::internal::{
+    SiteRoute, is_from_member, served_names, site_route, subscribe_served, variant_search,
+};
 use pop_zones::internal::{ZoneClaim, registries_route, zone_claims};
 use tokio::sync::watch;
 
+use crate::cluster::own_names;
 use crate::node::NodeState;
 
 /// The routes of all sites, zones and links.
 pub(super) struct Routes {
     node: NodeState,
     gateway_hosts: Vec<String>,
+    domains: Vec<String>,
     /// The name that stands for the local hosts without a route of their own, in lower case.
     default_host: Option<String>,
     serves_only_hosts: bool,
@@ -41,7 +45,7 @@ struct Table {
 }
 
 enum HostClaim {
-    Zone(ZoneClaim),
+    Zone { claim: ZoneClaim, is_from_seed: bool },
     Site(SiteClaim),
 }
 
@@ -58,8 +62,9 @@ impl Routes {
         let refusal = |status, message| Arc::new(Route::to_refusal(status, message));
         Self {
             node: node.clone(),
-            table: RwLock::new(Table::read(node, &gateway_hosts)),
+            table: RwLock::new(Table::read(node, &gateway_hosts, &config.domains)),
             gateway_hosts,
+            domains: config.domains.clone(),
             default_host: config.default_host.as_deref().map(str::to_ascii_lowercase),
             serves_only_hosts: pop_config::internal::serves_only_hosts(config),
             https_only: config.https_only.clone(),
@@ -129,23 +134,27 @@ impl Router for Routes {
         drop(table);
         let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
         if !table.is_current() {
-            *table = Table::read(&self.node, &self.gateway_hosts);
+            *table = Table::read(&self.node, &self.gateway_hosts, &self.domains);
         }
         self.find(&table, host, path)
     }
 }
 
 impl Table {
-    fn read(node: &NodeState, gateway_hosts: &[String]) -> Self {
+    fn read(node: &NodeState, gateway_hosts: &[String], domains: &[String]) -> Self {
         let changes =
             [node.cluster_zones.subscribe(), node.records.subscribe_lasting(), subscribe_served(&node.sites)];
-        let mut hosts = HostTable::new(gateway_hosts.to_vec());
+        let mut hosts = own_names::host_table(gateway_hosts, domains);
         for claim in zone_claims(&node.zones) {
+            let is_from_seed = own_names::is_from_seed(node, &claim);
             for name in claim.names() {
-                hosts.insert(name, HostClaim::Zone(claim.clone()));
+                hosts.insert(name, HostClaim::Zone { claim: claim.clone(), is_from_seed });
             }
         }
         for name in served_names(&node.sites) {
+            if hosts.is_own_name(&name) && is_from_member(&node.sites, &name) {
+                continue;
+            }
             let claim = SiteClaim { sites: node.sites.clone(), name: name.clone(), route: OnceLock::new() };
             hosts.insert(Some(&name), HostClaim::Site(claim));
         }
@@ -161,7 +170,7 @@ impl Table {
 impl HostClaim {
     fn route(&self) -> Option<Arc<Route>> {
         match self {
-            Self::Zone(zone) => Some(Arc::clone(zone.route())),
+            Self::Zone { claim: zone, .. } => Some(Arc::clone(zone.route())),
             Self::Site(site) => Some(Arc::clone(&site.load()?.route)),
         }
     }
@@ -177,28 +186,32 @@ impl SiteClaim {
 impl Claim for HostClaim {
     fn source(&self) -> ClaimSource {
         match self {
-            Self::Zone(zone) => zone.source(),
+            Self::Zone { claim: zone, .. } => zone.source(),
             Self::Site(_) => ClaimSource::Site,
         }
     }
 
     fn path(&self) -> &str {
         match self {
-            Self::Zone(zone) => zone.path(),
+            Self::Zone { claim: zone, .. } => zone.path(),
             Self::Site(_) => "/",
         }
     }
 
     fn has_other_spellings(&self) -> bool {
         match self {
-            Self::Zone(zone) => zone.has_other_spellings(),
+            Self::Zone { claim: zone, .. } => zone.has_other_spellings(),
             Self::Site(_) => false,
         }
     }
 
+    fn may_take_own_names(&self) -> bool {
+        matches!(self, Self::Zone { is_from_seed: true, .. })
+    }
+
     fn covers(&self, path: &str) -> bool {
         match self {
-            Self::Zone(zone) => zone.covers(path),
+            Self::Zone { claim: zone, .. } => zone.covers(path),
             Self::Site(site) => site.load().is_some_and(|route| !route.has_expired()),
         }
     }

@@ -3,6 +3,7 @@
 //! `pop-exchange` decides which member keeps a root. That member retrieves missing content for all of them, and sends it
 //! while it arrives. A peer belongs to the cluster if its ID is derived from the common seed, or if the `roster` has it.
 
+mod exclusion;
 mod fetch;
 pub(crate) mod join;
 pub(crate) mod link;
@@ -10,6 +11,7 @@ pub(crate) mod links;
 pub(crate) mod message;
 pub(crate) mod profile;
 mod record_sync;
+pub(crate) mod rights;
 pub(crate) mod roster;
 mod serve;
 pub(crate) mod source;

@@ -38,8 +38,8 @@ use pop_units::{AttoFil, ByteCount};
 use pop_wallet::{Wallet, WalletError};
 use pop_wire::cluster::MemberStats;
 use pop_wire::{
-    CLUSTER, DISPATCH, INTERLEDGER, JOIN, MEMBER_BULK, MEMBER_HTTP, OFFER, RECORDS, SMALL, SUMMARY, TRANSFER,
-    query_topic,
+    CLUSTER, DISPATCH, INTERLEDGER, JOIN, MEMBER_BULK, MEMBER_HTTP, OFFER, RECORDS, SIGNED_RECORDS, SMALL,
+    SUMMARY, TRANSFER, query_topic,
 };
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -75,6 +75,7 @@ pub mod internal {
     pub use crate::cluster::join::Invitation;
     pub use crate::cluster::link::MemberRelation;
     pub use crate::cluster::profile::{MemberProfile, to_member_name};
+    pub use crate::cluster::rights::record_error;
     pub use crate::cluster::roster::{Roster, RosterEntry};
     pub use crate::restart::{EndlessResponse, member_requests};
     pub use crate::shared::MemberRequests;
@@ -110,9 +111,22 @@ pub fn topics(regions: &[impl AsRef<str>]) -> Vec<String> {
 
 /// Returns the protocols that a node serves.
 pub fn protocols() -> Vec<String> {
-    [TRANSFER, OFFER, SMALL, DISPATCH, SUMMARY, CLUSTER, RECORDS, MEMBER_HTTP, MEMBER_BULK, JOIN, INTERLEDGER]
-        .map(str::to_owned)
-        .to_vec()
+    [
+        TRANSFER,
+        OFFER,
+        SMALL,
+        DISPATCH,
+        SUMMARY,
+        CLUSTER,
+        RECORDS,
+        SIGNED_RECORDS,
+        MEMBER_HTTP,
+        MEMBER_BULK,
+        JOIN,
+        INTERLEDGER,
+    ]
+    .map(str::to_owned)
+    .to_vec()
 }
 
 /// A handle for retrieving, serving and replicating content.

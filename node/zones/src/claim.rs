@@ -33,6 +33,11 @@ impl ZoneClaim {
         zone.hosts().map(Some).chain(zone.config.host().is_none().then_some(None))
     }
 
+    /// Returns the peer IDs of the other members that hold the zone.
+    pub fn holders(&self) -> &[String] {
+        &self.0.handler.zone.holders
+    }
+
     /// Returns the route to the zone.
     pub fn route(&self) -> &Arc<Route> {
         &self.0.route

@@ -7,7 +7,7 @@ use pop_config::internal::{published_options, without_origins};
 use pop_config::{Zone, ZonePolicies, ZonePolicy};
 use pop_limiter::is_public_address;
 use pop_records::Records;
-use pop_records::internal::REMOVED_FOLDER;
+use pop_records::internal::{ClusterRecords, MemberRole};
 use serde::{Deserialize, Serialize};
 
 use crate::key::short_hash;
@@ -87,12 +87,13 @@ pub(crate) fn key(zone: &Zone, holder: &str) -> String {
 
 /// Returns the zones that the members other than `own` hold. Of several holders, the first one decides the options.
 pub(crate) fn held_zones(records: &Records, own: &str) -> Vec<HeldZone> {
-    let is_removed = |member: &str| records.get(&format!("{REMOVED_FOLDER}{member}")).is_some();
+    let cluster = ClusterRecords(records);
     let mut zones = BTreeMap::new();
-    for record in records.list(FOLDER).into_iter().filter(|_| !is_removed(own)) {
+    for record in records.list(FOLDER).into_iter().filter(|_| !cluster.is_excluded(own)) {
         let holder = record.key.rsplit('/').next().unwrap_or_default();
         if holder != own
-            && !is_removed(holder)
+            && !cluster.is_excluded(holder)
+            && cluster.role(holder) != Some(MemberRole::Serve)
             && let Some(held) = serde_json::from_slice(&record.value).ok().and_then(Publication::into_zone)
         {
             zones.entry(held.zone.label()).or_insert(held).holders.push(holder.to_owned());

@@ -22,6 +22,9 @@ pub(crate) async fn put_application(
     context: &Context,
 ) -> Result<(), Error> {
     let daemon = find_daemon(context).await?;
+    if let Some(daemon) = daemon.as_ref().filter(|_| is_for_cluster) {
+        crate::cluster::check_may_publish(&daemon.client).await?;
+    }
     let change = |config: &mut Config| {
         let is_shared = config.zones.iter().any(|zone| zone.label() == name && zone.is_shared());
         let zone = Zone::new(name, origin, None, is_shared).map_err(|error| usage_error(&error))?;

@@ -65,7 +65,7 @@ pub(super) fn option_warnings(
         (excludes_earlier_members(policy), EARLIER_MEMBERS_WARNING),
         (
             has_wildcard,
-            "no certificate is ordered for a wildcard; for HTTPS, add each name with --alias, or set tls_cert_file",
+            "no certificate is ordered for a wildcard by itself; for HTTPS, run `pop certificate add` with it, or set tls_cert_file",
         ),
     ];
     warnings.into_iter().filter(|(applies, _)| *applies).map(|(_, warning)| warning)

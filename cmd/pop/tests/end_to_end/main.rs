@@ -31,6 +31,7 @@ mod interledger_pay;
 mod ipfs;
 mod manual;
 mod market;
+mod member_rights;
 mod members;
 mod memory;
 mod names;

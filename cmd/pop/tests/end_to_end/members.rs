@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::daemon::TIMEOUT;
 
-const GATEWAY: [&str; 2] = ["--gateway-listen", "127.0.0.1:0"];
+pub(crate) const GATEWAY: [&str; 2] = ["--gateway-listen", "127.0.0.1:0"];
 
 fn invite(member: &Node) -> String {
     member.call(&["cluster", "invite"]).unwrap()["ticket"].as_str().unwrap().to_owned()
@@ -41,14 +41,14 @@ pub(crate) fn deploy(node: &Node, site: &str, text: &str) -> Value {
     node.call(&["site", "deploy", site, "site"]).unwrap()
 }
 
-fn page(node: &Node, site: &str) -> String {
+pub(crate) fn page(node: &Node, site: &str) -> String {
     let (mut stream, mut bytes) = (TcpStream::connect(node.gateway().unwrap()).unwrap(), Vec::new());
     write!(stream, "GET / HTTP/1.1\r\nhost: {site}\r\nconnection: close\r\n\r\n").unwrap();
     stream.read_to_end(&mut bytes).unwrap();
     HttpResponse::parse(&bytes, false).unwrap().text()
 }
 
-fn refusal(node: &Node, args: &[&str]) -> String {
+pub(crate) fn refusal(node: &Node, args: &[&str]) -> String {
     node.call(args).unwrap_err().json["error"]["message"].as_str().unwrap().to_owned()
 }
 

@@ -284,3 +284,13 @@ fn a_node_with_a_local_site_joins_no_cluster() {
     user.call(&["cluster", "join", ticket]).unwrap_err().assert_code(6);
     assert_eq!(server.call(&["site", "list"]).unwrap(), Value::Array(Vec::new()));
 }
+
+#[test]
+fn a_zone_for_a_part_of_the_host_stays_beside_the_folder() {
+    let node = Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap();
+    node.call(&["zone", "add", "a.localhost", "--path", "/api/", "--origin", "http://127.0.0.1:1"]).unwrap();
+    write_page(&node, "page");
+    let served = node.call(&["serve", "a.localhost", "my site"]).unwrap();
+    assert_eq!(get(&served, "/").text(), "page");
+    assert_eq!(get(&served, "/api/a").head.status, 502);
+}

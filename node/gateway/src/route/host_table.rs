@@ -21,6 +21,11 @@ pub trait Claim {
 
     /// Returns whether it wants a path at this moment.
     fn covers(&self, path: &str) -> bool;
+
+    /// Returns whether it is a member's zone that may have a domain or an address of this node.
+    fn may_take_own_names(&self) -> bool {
+        false
+    }
 }
 
 /// Where a claim comes from.
@@ -51,6 +56,8 @@ pub enum Owner<'a, C> {
 pub struct HostTable<C> {
     /// The names under which the gateway serves its own paths.
     gateway_hosts: Vec<String>,
+    /// The names of this node in its certificate.
+    domains: Vec<String>,
     named: HashMap<String, HostClaims<C>, RandomState>,
     /// By the domain after `*.`.
     wildcards: HashMap<String, HostClaims<C>, RandomState>,
@@ -80,10 +87,19 @@ impl<C: Claim> HostTable<C> {
     pub fn new(gateway_hosts: Vec<String>) -> Self {
         Self {
             gateway_hosts,
+            domains: Vec::new(),
             named: HashMap::default(),
             wildcards: HashMap::default(),
             every_host: HostClaims::new(),
             bare_prefixes: HashSet::default(),
+        }
+    }
+
+    /// Keeps the zones of members from these names too.
+    pub fn with_domains(self, domains: &[String]) -> Self {
+        Self {
+            domains: domains.iter().map(|name| name.trim_end_matches('.').to_ascii_lowercase()).collect(),
+            ..self
         }
     }
 
@@ -109,14 +125,14 @@ impl<C: Claim> HostTable<C> {
     /// Returns who owns a host in lower case and a path, or `None` if the gateway does. The first of these wins:
     ///
     /// 1. The node's own settings: a zone of this name, then one for every host.
-    /// 2. The records of members: a zone of this name, unless that is one of the gateway's, then a site. No member gets every host.
-    /// 3. The longest wildcard, unless the host is an address or one of the gateway's names.
+    /// 2. The records of members: a zone of this name, unless that is [one of this node](Self::is_own_name), then a site. No member gets every host.
+    /// 3. The longest wildcard, unless the host is an address or one of the gateway's names. That of a member gets no domain of this node.
     pub fn owner(&self, host: &str, path: &str) -> Option<Owner<'_, C>> {
         let named = self.named.get(host);
         let own =
             named.and_then(|named| named.by_settings(path)).or_else(|| self.every_host.by_settings(path));
         let exact = own
-            .or_else(|| named?.members.find(path).filter(|_| !self.is_gateway_name(host)))
+            .or_else(|| named?.members.find(path).filter(|zone| self.is_open_to(host, zone)))
             .or_else(|| named?.site.as_ref().filter(|site| site.covers(path)));
         exact
             .map(Owner::Exact)
@@ -141,7 +157,12 @@ impl<C: Claim> HostTable<C> {
         }
         host.match_indices('.').find_map(|(dot, _)| {
             let claims = self.wildcards.get(host.get(dot + 1..)?)?;
-            claims.by_settings(path).or_else(|| claims.members.find(path))
+            let claim = claims.by_settings(path).or_else(|| claims.members.find(path))?;
+            if claim.source() != ClaimSource::MemberZone || self.is_open_to(host, claim) {
+                Some(claim)
+            } else {
+                claims.own.find(path)
+            }
         })
     }
 
@@ -162,6 +183,15 @@ impl<C: Claim> HostTable<C> {
     /// Returns whether a host is that, or an address.
     pub fn is_for_gateway(&self, host: &str) -> bool {
         parse_address(host).is_some() || self.is_gateway_name(host)
+    }
+
+    /// Returns whether a host is that, or one of the node's domains. A request reaches a node only with an address of its own.
+    pub fn is_own_name(&self, host: &str) -> bool {
+        self.is_for_gateway(host) || self.domains.iter().any(|domain| domain == host)
+    }
+
+    fn is_open_to(&self, host: &str, member_zone: &C) -> bool {
+        !if member_zone.may_take_own_names() { self.is_gateway_name(host) } else { self.is_own_name(host) }
     }
 }
 

@@ -4,6 +4,8 @@
 //! names, unless one of them fails. Handshakes never wait for the authority: until it has issued a certificate, they use an
 //! old one for their name, or fail if there is none.
 //!
+//! A wildcard is validated with the DNS-01 challenge instead, which the name servers of the cluster answer.
+//!
 //! The account, the certificate, the open challenges and the failures are in files. So a restart does not cause an order,
 //! and nodes that share the files act as one: one of them orders, and the others find the result. The members of a cluster do
 //! the same by calls.
@@ -87,6 +89,8 @@ pub(crate) struct AcmeRenewal {
     lookups: Lookups,
     /// Whether the next order skips the delay after a failure.
     is_requested: bool,
+    /// Whether a wildcard is ordered instead, so that the name stays out of the public logs of certificates.
+    is_covered: bool,
     /// The renewals for single names, which this task also runs.
     hosts: HostCertificates,
 }
@@ -137,6 +141,7 @@ impl AcmeRenewal {
             last_read: None,
             lookups: Lookups::default(),
             is_requested: false,
+            is_covered: false,
             hosts: HostCertificates::default(),
         };
         let stored = read_certificates_in(renewal.cache.folder());
@@ -251,7 +256,7 @@ impl AcmeRenewal {
 
     fn needs_certificate(&self) -> bool {
         let is_due = self.current.as_ref().is_none_or(|current| SystemTime::now() >= current.renewal_time());
-        !self.config.domains.is_empty() && (is_due || self.shared.is_exposed())
+        !self.config.domains.is_empty() && !self.is_covered && (is_due || self.shared.is_exposed())
     }
 
     fn next_order(&self) -> SystemTime {
@@ -262,7 +267,7 @@ impl AcmeRenewal {
     }
 
     fn waits_for_dns(&self) -> bool {
-        self.config.is_public && self.lookups.is_waiting(Instant::now())
+        (self.config.is_public || self.config.wildcard().is_some()) && self.lookups.is_waiting(Instant::now())
     }
 
     /// Returns whether an order that includes this name is likely to fail.
@@ -284,7 +289,8 @@ impl AcmeRenewal {
         } else if self.config.has_reserved_name() {
             ("no public authority can certify this name".to_owned(), None)
         } else if self.waits_for_dns() {
-            let error = "the name does not resolve; add a DNS record that leads to this node";
+            let unresolved = "the name does not resolve; add a DNS record that leads to this node";
+            let error = self.lookups.fault.as_deref().unwrap_or(unresolved);
             (error.to_owned(), Some(self.next_order().max(now + lookup::INTERVAL)))
         } else if self.backoff.failures > 0 {
             (self.backoff.reason.clone(), Some(self.next_order()))
@@ -305,6 +311,11 @@ impl AcmeRenewal {
             || self.config.has_reserved_name()
             || name.parse::<IpAddr>().is_ok()
         {
+            return;
+        }
+        if self.config.wildcard().is_some() {
+            let result = self.challenges.sharing.check_delegation(name).await;
+            self.is_requested |= self.lookups.record_delegation(result, Instant::now());
             return;
         }
         // With the dot, the resolver does not try its search domains, which a public authority does not know.

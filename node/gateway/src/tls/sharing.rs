@@ -16,6 +16,7 @@ const CHALLENGE_LIFETIME: Duration = Duration::from_secs(600);
 const MAX_ORDERS: usize = 64;
 /// The number of failed orders after which the next member takes over. The fault may be that of one member's network.
 const FAILURES_PER_TURN: u32 = 2;
+const NO_NAME_SERVER: &str = "a wildcard needs the name server of a cluster";
 
 /// The other members of a cluster, as far as they may share certificates.
 pub trait CertificatePeers: Send + Sync + 'static {
@@ -25,6 +26,12 @@ pub trait CertificatePeers: Send + Sync + 'static {
 
     /// Returns the number of removed members that may have had a key for these names. Must not block.
     fn removals(&self, names: &[String]) -> usize;
+
+    /// Checks that the DNS-01 challenge for a wildcard would reach the name servers of the cluster. The error says what is missing.
+    fn check_delegation(&self, wildcard: &str) -> BoxFuture<'static, Result<(), String>>;
+
+    /// Makes all name servers of the cluster answer a DNS-01 challenge, and returns when resolvers can see it.
+    fn open_dns_challenge(&self, value: String) -> BoxFuture<'static, Result<(), String>>;
 }
 
 /// What a node tells the other members about its certificates, and has learned from them.
@@ -127,6 +134,16 @@ impl CertificateSharing {
         let mut challenges = lock(&self.challenges);
         challenges.retain(|(opened, ..)| opened.elapsed() < CHALLENGE_LIFETIME);
         challenges.iter().rev().find_map(|(_, names, answers)| find(names, answers))
+    }
+
+    /// See [`CertificatePeers::check_delegation`]. Cancel safe.
+    pub(super) async fn check_delegation(&self, wildcard: &str) -> Result<(), String> {
+        self.peers.get().ok_or(NO_NAME_SERVER)?.check_delegation(wildcard).await
+    }
+
+    /// See [`CertificatePeers::open_dns_challenge`]. Cancel safe.
+    pub(super) async fn open_dns_challenge(&self, value: String) -> Result<(), String> {
+        self.peers.get().ok_or(NO_NAME_SERVER)?.open_dns_challenge(value).await
     }
 
     pub(super) fn removals(&self, names: &[String]) -> usize {

@@ -68,6 +68,8 @@ pub struct CertificateStatus {
     pub retry_at: Option<SystemTime>,
     /// Whether the authority could not connect to port 443, and no other machine has done so since.
     pub is_port_closed: bool,
+    /// The wildcard that is ordered instead of this name.
+    pub covered_by: Option<String>,
 }
 
 /// The state of the certificate for a name.
@@ -135,8 +137,10 @@ impl Certificates {
                 status.is_automatic && (status.state != CertificateState::Valid || status.error.is_some())
             };
             if self.status(name).is_some_and(needs_order) {
-                self.0.orders.send_modify(|orders| _ = orders.requested.insert(name.to_owned()));
-                let _ = self.0.orders.subscribe().wait_for(|orders| !orders.is_requested(name)).await.is_ok();
+                let ordered = self.covering_wildcard(name).unwrap_or_else(|| name.to_owned());
+                self.0.orders.send_modify(|orders| _ = orders.requested.insert(ordered.clone()));
+                let _ =
+                    self.0.orders.subscribe().wait_for(|orders| !orders.is_requested(&ordered)).await.is_ok();
             }
         };
         let _ = tokio::time::timeout(limit, retry).await;
@@ -185,13 +189,15 @@ impl Certificates {
         let (is_excluded, has_files) = (self.is_excluded(&name), self.0.domains.is_none());
         let fault = certificate.as_ref().filter(|_| has_files).and_then(|found| found.chain_fault(now));
         let is_unusable = fault.as_ref().is_some_and(CertificateFault::is_fatal);
+        let covered_by = self.covering_wildcard(&name);
+        let ordered = covered_by.as_ref().unwrap_or(&name);
         let orders = self.0.orders.borrow();
         let problem = match &certificate {
             None if is_excluded => None,
             None if has_files => {
                 Some(Problem { error: "the certificate file lacks this name".to_owned(), retry_at: None })
             }
-            None | Some(_) => orders.problems.get(&name).cloned(),
+            None | Some(_) => orders.problems.get(ordered).cloned(),
         };
         let state = match &certificate {
             Some(certificate) if now >= certificate.valid_until => CertificateState::Expired,
@@ -210,7 +216,8 @@ impl Certificates {
             valid_until: certificate.map(|certificate| certificate.valid_until),
             is_automatic: !has_files && !is_excluded && (problem.is_none() || retry_at.is_some()),
             error: problem.map(|problem| problem.error).or_else(|| fault.map(|fault| fault.to_string())),
-            retry_at: retry_at.map(|time| if orders.is_requested(&name) { now } else { time }),
+            retry_at: retry_at.map(|time| if orders.is_requested(ordered) { now } else { time }),
+            covered_by,
             name,
         }
     }
@@ -232,6 +239,14 @@ impl Certificates {
     /// Returns whether a site or a zone has this name.
     pub(super) fn has_host(&self, name: &str) -> bool {
         self.0.hosts.get().is_some_and(|names| names.borrow().contains(name))
+    }
+
+    /// Returns the wildcard that is ordered instead of a site or a zone. It covers one label.
+    pub(super) fn covering_wildcard(&self, name: &str) -> Option<String> {
+        let (label, parent) = name.split_once('.')?;
+        let is_host = label != "*" && !self.0.domains.as_ref()?.iter().any(|domain| domain == name);
+        Some(format!("*.{parent}"))
+            .filter(|wildcard| is_host && self.has_host(wildcard) && !self.is_excluded(wildcard))
     }
 
     /// Returns whether the settings exclude a site or a zone. The gateway's own domains are never excluded.

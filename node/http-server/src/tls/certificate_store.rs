@@ -72,10 +72,16 @@ impl CertificateStore {
         regular
     }
 
-    /// Returns the certificate of a name, unless the gateway's covers it for longer.
+    /// Returns the certificate of a name or that of its wildcard, unless the gateway's covers it for longer.
     fn regular_certificate_for(&self, name: &str) -> Option<Arc<Certificate>> {
         let main = self.current.load_full();
-        let Some(own) = self.hosts.load().get(name).and_then(|store| store.current.load_full()) else {
+        let hosts = self.hosts.load();
+        let wildcard =
+            name.split_once('.').filter(|_| !hosts.is_empty()).map(|(_, parent)| format!("*.{parent}"));
+        let stores = [Some(name), wildcard.as_deref()].into_iter().filter_map(|key| hosts.get(key?));
+        let Some(own) =
+            stores.filter_map(|store| store.current.load_full()).max_by_key(|own| own.valid_until)
+        else {
             return main;
         };
         main.filter(|main| main.valid_until >= own.valid_until && main.covers(name)).or(Some(own))

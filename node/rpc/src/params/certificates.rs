@@ -9,7 +9,7 @@ params! {
     /// The name that a certificate is for.
     #[derive(Default)]
     pub struct CertificateParams {
-        /// The name of a site or a zone, or one of those in `domains`.
+        /// The name of a site or a zone, one of those in `domains`, or a wildcard.
         pub name: String,
         ..default()
     }

@@ -22,6 +22,22 @@ params! {
         ..new()
     }
 
+    /// The role of the node that joins with a ticket.
+    pub struct ClusterInviteParams {
+        /// Its rights.
+        pub role: crate::ClusterRole,
+        ..new()
+    }
+
+    /// The new role of a member.
+    pub struct ClusterRoleParams {
+        /// Its name or peer ID.
+        pub member: String,
+        /// Its rights.
+        pub role: crate::ClusterRole,
+        ..new()
+    }
+
     /// A change of the name for which the members answer DNS queries. Without a member, nothing changes.
     #[derive(Default)]
     pub struct ClusterDnsParams {

@@ -26,6 +26,19 @@ results! {
         ..default()
         /// True if the authority could not connect to port 443, and no other machine has done so since. Otherwise absent.
         pub port_closed: Option<bool>,
+        /// The wildcard that is ordered instead of this name. Absent without one.
+        pub covered_by: Option<String>,
+    }
+
+    /// A wildcard whose certificate the members now order, or no longer do.
+    pub struct WildcardChange {
+        /// The wildcard.
+        pub name: String,
+        /// The records that its DNS zone needs, as lines of a zone file.
+        pub records: Vec<String>,
+        /// What the operator should know.
+        pub warnings: Vec<String>,
+        ..new()
     }
 
     /// Further members of a version in the list of sites, or in a history.
@@ -76,6 +89,9 @@ impl CertificateEntry {
     pub fn summary(&self, now: u64) -> String {
         let time = format_duration(self.expires_s.unwrap_or(now).abs_diff(now));
         match self.state {
+            CertificateState::Valid if let Some(wildcard) = &self.covered_by => {
+                format!("covered by {wildcard}")
+            }
             CertificateState::Valid => format!("valid for {time}"),
             CertificateState::Expiring => format!("expiring in {time}"),
             CertificateState::Expired => format!("expired for {time}"),
@@ -102,7 +118,11 @@ impl CertificateEntry {
             CertificateState::Valid | CertificateState::Excluded if self.error.is_none() => return None,
             CertificateState::Pending => "`pop certificate list` shows the outcome".to_owned(),
             CertificateState::NotYetValid => "check the clock of this machine".to_owned(),
-            _ if self.automatic => format!("remove the cause, then run `pop certificate retry {name}`"),
+            _ if self.automatic => {
+                // A shell would expand a wildcard.
+                let quote = if name.starts_with('*') { "'" } else { "" };
+                format!("remove the cause, then run `pop certificate retry {quote}{name}{quote}`")
+            }
             CertificateState::Missing if self.expires_s.is_none() => {
                 format!("use certificate files that cover it; {EXCLUDE}")
             }

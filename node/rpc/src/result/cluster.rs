@@ -96,6 +96,10 @@ results! {
         pub location: Option<String>,
         /// When a member that is not connected was last seen, in seconds since 1970. Absent if it never was.
         pub last_seen_s: Option<u64>,
+        /// Its rights.
+        pub role: Option<ClusterRole>,
+        /// The first name in its setting `domains`.
+        pub domain: Option<String>,
     }
 
     /// A ticket with which one node can join the cluster.
@@ -109,7 +113,7 @@ results! {
         ..new()
     }
 
-    /// A member that has joined or was removed.
+    /// A member that has joined, was removed, or has got another role.
     pub struct ClusterChange {
         /// Its name.
         pub member: String,
@@ -132,5 +136,18 @@ results! {
         ..default()
         /// The name. Absent if there is none.
         pub name: Option<String>,
+    }
+}
+
+results! {
+    /// The rights of a member of a cluster.
+    #[derive(Copy, Eq)]
+    #[serde(rename_all = "snake_case")]
+    #[non_exhaustive]
+    pub enum ClusterRole {
+        /// It may deploy, publish, invite and remove.
+        All,
+        /// It only serves: it caches, forwards, purges, answers DNS queries and orders certificates.
+        Serve,
     }
 }

@@ -1,16 +1,17 @@
-//! Joining a cluster with an invitation, and the removal of members.
+//! Joining a cluster with an invitation.
 //!
 //! Only the member that has made an invitation checks it, so the members need not agree on anything.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use pop_api_error::{ApiError, Result};
 use pop_dag::hash::sha256;
-use pop_net::{Multiaddr, NetEvent, PeerId, Stream, read_request, respond};
-use pop_records::internal::REMOVED_FOLDER;
-use pop_records::{Confirmations, RecordError, Records};
+use pop_net::{Multiaddr, PeerId, Stream, read_request, respond};
+use pop_records::internal::{MEMBER_FOLDER, MemberRole};
+use pop_records::{Record, Records};
 use pop_rpc::ErrorCode;
 use pop_store::{Batch, KeyValueError, KeyValueStore};
 use pop_task::{error_chain, unix_seconds};
@@ -19,18 +20,20 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::profile::{MemberProfile, is_public, to_member_name};
+use super::rights::{record_error, refusal, removed_error};
 use super::roster::{MAX_MEMBERS, PRIVATE_TABLE, Roster};
 use crate::router::{InboundProtocol, Router};
 use crate::shared::{RemotePeer, StreamLimits};
 
-/// The table with the time at which each open invitation was made, by the hash of its secret. Backups leave it out.
+/// The table with the time at which each open invitation was made, by the hash of its secret. A further byte limits the new
+/// member to serving. Backups leave it out.
 const INVITATIONS: &str = "store/cluster-invitations";
 /// Any peer can send a request, so few are read at once.
 const LIMITS: StreamLimits = StreamLimits { total: 32, per_network: 8, per_peer: 2 };
 /// The maximum size of a message: enough for the names of ten thousand sites.
-const MAX_MESSAGE: usize = 1 << 20;
+pub(super) const MAX_MESSAGE: usize = 1 << 20;
 /// The time for a connection, and for a request with its response.
-const TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 /// The start of the folders whose records belong to the name that follows.
 const SITE_FOLDERS: &str = "site";
 
@@ -47,7 +50,7 @@ pub struct Invitation {
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum JoinRequest {
+pub(super) enum JoinRequest {
     Join {
         secret: [u8; 32],
         profile: Box<MemberProfile>,
@@ -58,6 +61,8 @@ enum JoinRequest {
     },
     /// A member tells the receiver that it was removed.
     Removed,
+    /// The decisions of a node that has no link to the receiver. The response has those of the receiver.
+    Decisions(Vec<Arc<Record>>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -67,6 +72,9 @@ enum JoinResponse {
     Accepted {
         name: String,
         inviter: Box<MemberProfile>,
+        /// Who the members are, if both nodes sign records.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        roster: Vec<Arc<Record>>,
     },
     Refused {
         why: String,
@@ -87,23 +95,18 @@ impl Invitation {
 impl Roster {
     pub(super) fn register_joins(&self, router: &mut Router) {
         router.serve(InboundProtocol::new(JOIN, LIMITS).open_to_strangers(), self, Self::answer);
-        let roster = self.clone();
-        router.observe(move |event| {
-            if let NetEvent::Connected { peer } = *event
-                && roster.has_removal(&peer)
-            {
-                let reporter = roster.clone();
-                roster.links().0.spawner.spawn(async move { reporter.report_removal(peer).await });
-            }
-        });
+        self.observe_excluded(router);
     }
 
     /// Makes an invitation that works once. If the future is dropped, it may still be stored.
     ///
     /// # Errors
-    /// This node was removed or has no address, or the store fails.
-    pub async fn invite(&self) -> Result<Invitation> {
-        self.check_not_removed()?;
+    /// This node was removed, only serves or has no address, a member does not know the role, or the store fails.
+    pub async fn invite(&self, role: MemberRole) -> Result<Invitation> {
+        self.check_rights()?;
+        if role == MemberRole::Serve {
+            self.check_all_know_roles()?;
+        }
         let own = self.0.own.lock().clone();
         let [public, all] =
             [false, true].map(|allows_private| own.clone().with_usable_addresses(allows_private).addresses);
@@ -115,10 +118,12 @@ impl Roster {
             ));
         }
         let secret: [u8; 32] = rand::random();
+        let mut row = unix_seconds().to_be_bytes().to_vec();
+        row.extend((role == MemberRole::Serve).then_some(1));
         let store = move |state: &KeyValueStore| {
             let expired = state.scan(INVITATIONS, &[])?.into_iter().filter(|(_, made)| !is_open(made));
             let rows = expired.fold(Batch::new(), |rows, (key, _)| rows.delete(INVITATIONS, key));
-            state.apply(rows.put(INVITATIONS, sha256(&secret), unix_seconds().to_be_bytes())).map(drop)
+            state.apply(rows.put(INVITATIONS, sha256(&secret), row)).map(drop)
         };
         self.on_state(store).await?;
         Ok(Invitation { peer: self.own_id(), addresses, secret })
@@ -150,8 +155,8 @@ impl Roster {
             ));
         }
         if self.links().has_members() && self.links().link(&peer).is_none() {
-            let hint = "to add the other node to this cluster instead, run `pop cluster invite` here; if the members are gone for good, \
-                        first run `pop cluster remove NAME` for each";
+            let hint = "if its members were reinstalled or are gone for good, first run `pop cluster remove NAME` for each name in \
+                        `pop cluster`; to add the other node to this cluster instead, run `pop cluster invite` here";
             return Err(refusal("this node already belongs to another cluster", hint));
         }
         // The removal of a site here must not remove the site of the cluster with the same name.
@@ -168,18 +173,14 @@ impl Roster {
             sites: site_names(self.records()),
             is_private,
         };
-        let (name, inviter) = match self.ask(&invitation, &request).await? {
-            JoinResponse::Accepted { name, inviter } => (name, inviter),
+        let (name, inviter, roster) = match self.ask(&invitation, &request).await? {
+            JoinResponse::Accepted { name, inviter, roster } => (name, inviter, roster),
             JoinResponse::Refused { why, hint } => return Err(refusal(why, hint)),
         };
         if is_private {
             self.allow_private().await?;
         }
-        let local = self.own_id();
-        self.write_profile(local, &MemberProfile { name: name.clone(), ..self.own_profile() })
-            .await
-            .map_err(record_error)?;
-        self.write_profile(peer, &inviter).await.map_err(record_error)?;
+        self.record_joining(peer, &inviter, &name, roster).await.map_err(record_error)?;
         self.apply_records();
         let holder = self.links().link(&peer).map(|link| link.name.clone()).unwrap_or_default();
         if !self.records().received_from(&holder).await {
@@ -196,35 +197,29 @@ impl Roster {
         Ok(name)
     }
 
-    /// Removes the member with a name or a peer ID for good, and waits until the others have done so. Returns its name. If
-    /// the future is dropped, it may still be removed.
-    ///
-    /// # Errors
-    /// There is no such member, it is this node, or the store fails.
-    pub async fn remove(&self, member: &str) -> Result<(String, Confirmations)> {
-        let mut members = self.members();
-        members.retain(|found| {
-            found.profile.name.eq_ignore_ascii_case(member) || found.peer.to_string() == member
-        });
-        let Some(found) =
-            members.into_iter().min_by_key(|found| found.is_own).filter(|_| self.links().has_members())
-        else {
-            let error = ApiError::new(ErrorCode::NotFound, format!("the cluster has no member {member:?}"));
-            return Err(error.with_hint("`pop cluster` lists the members"));
-        };
-        if found.is_own {
-            return Err(refusal("a member cannot remove itself", "run the command on another member"));
+    /// Records that this node is a member with this name, and that its inviter is one. A `roster` has the inviter's profile.
+    async fn record_joining(
+        &self,
+        peer: PeerId,
+        inviter: &MemberProfile,
+        name: &str,
+        roster: Vec<Arc<Record>>,
+    ) -> Result<(), pop_records::RecordError> {
+        let has_roster = !roster.is_empty();
+        if has_roster {
+            self.cluster().join(roster).await?;
+        } else if self.cluster().is_signing() && self.cluster().role(&peer.to_string()).is_none() {
+            self.cluster().admit(peer.to_string(), MemberRole::All).await?;
         }
-        let name = found.profile.name;
-        self.record_removal(found.peer).await.map_err(record_error)?;
-        self.records().forget_holder(&format!("member {name}")).await;
-        Ok((name, self.records().replicated().await))
+        self.write_profile(self.own_id(), &MemberProfile { name: name.to_owned(), ..self.own_profile() })
+            .await?;
+        if has_roster { Ok(()) } else { self.write_profile(peer, inviter).await }
     }
 
-    /// Tells a node that it was removed. After a failure, it is told with its next connection.
-    pub(super) async fn report_removal(&self, peer: PeerId) {
-        let request = serde_json::to_vec(&JoinRequest::Removed).unwrap_or_default();
-        let _ = timeout(TIMEOUT, self.net().request(peer, JOIN, &request, 0)).await;
+    /// Returns what a new member needs before it can check the records of this node.
+    fn roster_for_new_member(&self) -> Vec<Arc<Record>> {
+        let own = self.records().get(&format!("{MEMBER_FOLDER}{}", self.own_id()));
+        self.cluster().roster().into_iter().chain(own).collect()
     }
 
     async fn ask(&self, invitation: &Invitation, request: &JoinRequest) -> Result<JoinResponse> {
@@ -254,9 +249,13 @@ impl Roster {
         let Ok(Ok(request)) = timeout(TIMEOUT, read_request(&mut stream, MAX_MESSAGE)).await else { return };
         let response = match serde_json::from_slice(&request) {
             Ok(JoinRequest::Join { secret, profile, sites, is_private }) => {
+                let signs_records = profile.signs_records;
                 let admitted = self.admit(peer.id, sha256(&secret), *profile, &sites, is_private).await;
                 let response = match admitted {
-                    Ok(name) => JoinResponse::Accepted { name, inviter: self.own_profile().into() },
+                    Ok(name) => {
+                        let roster = if signs_records { self.roster_for_new_member() } else { Vec::new() };
+                        JoinResponse::Accepted { name, inviter: self.own_profile().into(), roster }
+                    }
                     Err(ApiError(error)) => {
                         JoinResponse::Refused { why: error.message, hint: error.hint.unwrap_or_default() }
                     }
@@ -264,10 +263,11 @@ impl Roster {
                 serde_json::to_vec(&response).unwrap_or_default()
             }
             Ok(JoinRequest::Removed) if self.links().link(&peer.id).is_some() => {
-                tracing::warn!(by = %peer.id, "this node was removed from its cluster");
-                // A record that cannot be stored applies until the next start, and is then sent again.
-                let _ = self.record_removal(self.own_id()).await;
+                self.on_removal_notice(peer.id).await;
                 Vec::new()
+            }
+            Ok(JoinRequest::Decisions(decisions)) => {
+                serde_json::to_vec(&self.on_decisions(peer.id, decisions).await).unwrap_or_default()
             }
             Ok(JoinRequest::Removed) | Err(_) => return,
         };
@@ -290,28 +290,24 @@ impl Roster {
         let invalid =
             || refusal("the ticket was used already, or has expired", "run `pop cluster invite` again");
         let read = move |state: &KeyValueStore| {
-            Ok(state.get(INVITATIONS, &hash)?.is_some_and(|made| is_open(&made)))
+            let row = state.get(INVITATIONS, &hash)?.filter(|made| is_open(made));
+            Ok(row.map(|row| if row.len() > size_of::<u64>() { MemberRole::Serve } else { MemberRole::All }))
         };
         // Strangers do not wait for the lock, and learn nothing about the store.
-        self.on_state(read).await.unwrap_or(false).then_some(()).ok_or_else(invalid)?;
+        self.on_state(read).await.unwrap_or(None).ok_or_else(invalid)?;
         let _changing = self.0.changing.lock().await;
-        (self.on_state(read).await? && !self.is_removed()).then_some(()).ok_or_else(invalid)?;
-        if self.has_removal(&peer) {
+        let role = self.on_state(read).await?.filter(|_| !self.is_removed()).ok_or_else(invalid)?;
+        if self.cluster().is_removed(&peer.to_string()) {
             return Err(removed_error());
         }
-        let (members, own_sites) = (self.members(), site_names(self.records()));
+        let members = self.members();
         if members.len() >= MAX_MEMBERS {
             return Err(refusal(format!("the cluster has {MAX_MEMBERS} members"), "first remove one"));
         }
-        let is_conflict =
-            |(name, exists): &(&String, &bool)| own_sites.get(*name).is_some_and(|own| *own || **exists);
-        if let Some((name, exists)) = sites.iter().find(is_conflict) {
-            let hint = if *exists {
-                format!("run `pop site rm {name}` on this node, and join with the same ticket")
-            } else {
-                "its backing store remembers the removal; join without it, or with a new repo".to_owned()
-            };
-            return Err(refusal(format!("both this node and the cluster have or had a site {name}"), hint));
+        self.cluster().check_rights().map_err(record_error)?;
+        check_sites(sites, &site_names(self.records()), role)?;
+        if role == MemberRole::Serve {
+            self.check_can_be_limited(&profile)?;
         }
         let wanted = to_member_name(&profile.name);
         let names = std::iter::once(wanted.clone())
@@ -323,16 +319,11 @@ impl Roster {
             self.allow_private().await?;
         }
         self.write_profile(self.own_id(), &self.own_profile()).await.map_err(record_error)?;
+        self.cluster().admit(peer.to_string(), role).await.map_err(record_error)?;
         self.write_profile(peer, &profile).await.map_err(record_error)?;
         self.apply_records();
         tracing::info!(name = profile.name, %peer, "a member has joined");
         Ok(profile.name)
-    }
-
-    async fn record_removal(&self, peer: PeerId) -> Result<(), RecordError> {
-        let written = self.records().put(&format!("{REMOVED_FOLDER}{peer}"), Vec::new()).await;
-        self.apply_records();
-        written.map(drop)
     }
 
     async fn allow_private(&self) -> Result<()> {
@@ -341,11 +332,7 @@ impl Roster {
         Ok(())
     }
 
-    fn check_not_removed(&self) -> Result<()> {
-        if self.is_removed() { Err(removed_error()) } else { Ok(()) }
-    }
-
-    async fn on_state<T: Send + 'static>(
+    pub(super) async fn on_state<T: Send + 'static>(
         &self,
         work: impl FnOnce(&KeyValueStore) -> Result<T, KeyValueError> + Send + 'static,
     ) -> Result<T> {
@@ -377,17 +364,25 @@ fn site_of(key: &str) -> Option<&str> {
     key.strip_prefix(SITE_FOLDERS)?.split('/').nth(1)
 }
 
-fn refusal(why: impl Into<String>, hint: impl Into<String>) -> ApiError {
-    ApiError::new(ErrorCode::Refused, why).with_hint(hint)
-}
-
-fn removed_error() -> ApiError {
-    refusal(
-        "this node was removed from a cluster, which is final",
-        "start a node with a new repo, and join with that",
-    )
-}
-
-fn record_error(error: RecordError) -> ApiError {
-    ApiError::of(ErrorCode::Storage, &error).with_hint("`pop doctor` checks the disk")
+/// Checks that the sites of a node that joins can be merged with those of the cluster.
+fn check_sites(
+    sites: &BTreeMap<String, bool>,
+    own_sites: &BTreeMap<String, bool>,
+    role: MemberRole,
+) -> Result<()> {
+    let hint = |name: &str| format!("run `pop site rm {name}` on this node, and join with the same ticket");
+    let is_conflict =
+        |(name, exists): &(&String, &bool)| own_sites.get(*name).is_some_and(|own| *own || **exists);
+    if let Some((name, exists)) = sites.iter().find(is_conflict) {
+        let remembered = "its backing store remembers the removal; join without it, or with a new repo";
+        let hint = if *exists { hint(name) } else { remembered.to_owned() };
+        return Err(refusal(format!("both this node and the cluster have or had a site {name}"), hint));
+    }
+    match sites.iter().find(|(_, exists)| **exists && role == MemberRole::Serve) {
+        Some((name, _)) => Err(refusal(
+            format!("the ticket is for a member that only serves, but this node has the site {name}"),
+            hint(name),
+        )),
+        None => Ok(()),
+    }
 }

@@ -19,7 +19,7 @@ use pop_limiter::internal::GuardedBody;
 use pop_net::{NetEvent, PeerId, Stream};
 use pop_records::Records;
 use pop_retrieval::ContentSource;
-use pop_wire::RECORDS;
+use pop_wire::{RECORDS, SIGNED_RECORDS};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tokio_util::compat::FuturesAsyncReadCompatExt;
@@ -91,6 +91,7 @@ impl MemberLinks {
             .unpaced()
             .only_for(move |peer| filter.members.lock().is_member(peer));
         router.serve(protocol.with_id(RECORDS), &links, Self::accept_records);
+        router.serve(protocol.with_id(SIGNED_RECORDS), &links, Self::accept_records);
         router.serve(protocol.with_id(BULK.protocol), &links, |links, peer, stream| {
             links.accept(BULK, peer, stream)
         });
@@ -356,7 +357,7 @@ impl MemberLinks {
     /// Starts the task that receives the records of a member. It goes on while the gateway sends its last responses.
     async fn accept_records(self, peer: RemotePeer, stream: Stream) {
         if let Some(link) = self.link(&peer.id).filter(|_| self.0.spawner.tasks.len() < MAX_TASKS) {
-            link.spawner.spawn(receive_records(self.0.records.clone(), link.name.clone(), stream));
+            link.spawner.spawn(receive_records(self.0.records.clone(), Arc::clone(&link), stream));
         }
     }
 

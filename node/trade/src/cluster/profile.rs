@@ -1,5 +1,7 @@
 //! What a member says about itself in its record.
 
+use std::net::IpAddr;
+
 use multiaddr::Protocol;
 use pop_limiter::is_public_address;
 use pop_net::{Multiaddr, PeerId};
@@ -33,6 +35,12 @@ pub struct MemberProfile {
     /// Whether it has the setting `alert_url`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_alerts: bool,
+    /// Those of its IP addresses at which its gateway listens. `None` for a release that does not say.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gateway_addresses: Option<Vec<IpAddr>>,
+    /// Whether its release signs and checks records, knows roles, and answers challenges in the DNS.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub signs_records: bool,
 }
 
 impl MemberProfile {
@@ -73,7 +81,25 @@ impl MemberProfile {
         let is_direct = |address: &Multiaddr| address.iter().all(|part| part != Protocol::P2pCircuit);
         self.addresses.retain(|address| is_direct(address) && (allows_private || is_public(address)));
         self.addresses.truncate(MAX_ADDRESSES);
+        let usable: Vec<_> = self.addresses.iter().filter_map(pop_net::internal::ip_address).collect();
+        self.gateway_addresses.iter_mut().for_each(|listening| listening.retain(|ip| usable.contains(ip)));
         self
+    }
+
+    /// Returns the addresses with the member's domain and its TCP ports. They lead to it after its IP address has changed.
+    pub(super) fn named_addresses(&self) -> Vec<Multiaddr> {
+        let mut named = Vec::new();
+        for address in &self.addresses {
+            if let [Protocol::Ip4(_) | Protocol::Ip6(_), Protocol::Tcp(port)] =
+                address.iter().collect::<Vec<_>>()[..]
+                && let Some(domain) = &self.domain
+                && let found = Multiaddr::from_iter([Protocol::Dns(domain.into()), Protocol::Tcp(port)])
+                && !named.contains(&found)
+            {
+                named.push(found);
+            }
+        }
+        named
     }
 }
 
@@ -105,6 +131,18 @@ mod tests {
         {
             assert_eq!(to_member_name(text), name);
         }
+    }
+
+    #[test]
+    fn a_domain_gets_each_tcp_port_once() {
+        let addresses = ["/ip4/1.1.1.1/tcp/7", "/ip6/2600::1/tcp/7", "/ip4/1.1.1.1/udp/8/quic-v1"];
+        let mut profile = MemberProfile {
+            addresses: addresses.map(|text| text.parse().unwrap()).into(),
+            ..Default::default()
+        };
+        assert_eq!(profile.named_addresses(), []);
+        profile.domain = Some("eu.example".to_owned());
+        assert_eq!(profile.named_addresses(), ["/dns/eu.example/tcp/7".parse().unwrap()]);
     }
 
     #[test]

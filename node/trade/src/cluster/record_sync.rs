@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use pop_exchange::deal::TransferError;
 use pop_net::{OpenError, Stream};
+use pop_records::internal::{ClusterRecords, RecordSender, omit_signatures};
 use pop_records::{Feed, Records, Update};
 use pop_task::error_chain;
-use pop_wire::RECORDS;
+use pop_wire::{RECORDS, SIGNED_RECORDS};
 use tokio::time::{Instant, timeout};
 
 use super::SharedCache;
@@ -79,7 +80,14 @@ impl RecordLink {
     /// Sends all records and then each change, until that fails.
     async fn send(&self, mut feed: Feed) -> Result<Infallible, RecordSyncError> {
         let net = &self.cache.client.shared.net;
-        let stream = timeout(CONFIRM_TIMEOUT, net.open_stream(self.link.peer, RECORDS)).await??;
+        let open = |protocol| timeout(CONFIRM_TIMEOUT, net.open_stream(self.link.peer, protocol));
+        let stream = match open(SIGNED_RECORDS).await? {
+            Err(OpenError::Unsupported { .. }) => {
+                omit_signatures(&mut feed);
+                open(RECORDS).await??
+            }
+            opened => opened?,
+        };
         let (mut reader, mut writer) = split_stream(stream);
         *self.link.reached.lock() = Instant::now();
         loop {
@@ -94,15 +102,16 @@ impl RecordLink {
     }
 }
 
-/// Stores the updates of a member, and confirms each when it is durable.
-pub(super) async fn receive_records(records: Records, name: String, stream: Stream) {
+/// Stores the updates of a member, and confirms each when it is durable. The end of the stream makes the member begin again.
+pub(super) async fn receive_records(records: Records, link: Arc<MemberLink>, stream: Stream) {
     let (mut reader, mut writer) = split_stream(stream);
+    let mut sender = RecordSender::new(link.peer.to_string());
     while let Ok(update) = reader.read_message::<Update>(IDLE_TIMEOUT).await {
-        if let Err(error) = records.receive(&name, update).await {
-            tracing::warn!(member = name, error = %error_chain(&error), "cannot store the records of a member");
-            return;
+        let stored = ClusterRecords(&records).receive(&link.name, &mut sender, update).await;
+        if let Err(error) = &stored {
+            tracing::warn!(member = link.name, error = %error_chain(error), "cannot store the records of a member");
         }
-        if writer.send(&()).await.is_err() {
+        if !stored.unwrap_or(false) || writer.send(&()).await.is_err() {
             return;
         }
     }

@@ -1,6 +1,6 @@
 //! The members of the cluster as the records name them, and the connections to them.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,8 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Request, Response};
 use parking_lot::Mutex;
-use pop_net::{NetHandle, PeerId};
-use pop_records::internal::{MEMBER_FOLDER, REMOVED_FOLDER};
+use pop_net::{Multiaddr, NetHandle, PeerId};
+use pop_records::internal::{ClusterRecords, MEMBER_FOLDER, MemberRole, REMOVED_FOLDER};
 use pop_records::{RecordError, Records};
 use pop_retrieval::Retriever;
 use tokio::time::{sleep, timeout};
@@ -47,6 +47,10 @@ pub(super) struct RosterState {
     pub(super) own: Mutex<MemberProfile>,
     /// The members that a task keeps connected. Locked while the records are applied.
     dialled: Mutex<HashSet<PeerId>>,
+    /// The last addresses of all nodes that have been members since the start. The profile of one can cease to count.
+    pub(super) addresses: Mutex<HashMap<PeerId, Vec<Multiaddr>>>,
+    /// Notified when a link has ended because a node is excluded.
+    pub(super) excluded: tokio::sync::Notify,
     /// Whether private addresses are published and dialled.
     pub(super) allows_private: AtomicBool,
     /// Locked while this node joins, admits or removes a member, or writes its own record.
@@ -64,6 +68,8 @@ pub struct RosterEntry {
     pub profile: MemberProfile,
     /// What it is to this node.
     pub relation: MemberRelation,
+    /// Its rights.
+    pub role: MemberRole,
     /// Whether it is this node.
     pub is_own: bool,
     /// Whether it is another node that is connected and confirms records.
@@ -83,6 +89,8 @@ impl Roster {
             links: MemberLinks::register(cache, records.clone(), router),
             own: Mutex::new(own),
             dialled: Mutex::default(),
+            addresses: Mutex::default(),
+            excluded: tokio::sync::Notify::new(),
             allows_private: allows_private.into(),
             changing: tokio::sync::Mutex::default(),
         }));
@@ -92,8 +100,11 @@ impl Roster {
         roster.links().0.spawner.spawn(async move {
             while changed.changed().await.is_ok() {
                 follower.apply_records();
+                // A record that cannot be stored applies from memory, and `pop doctor` reports it.
+                let _ = follower.cluster().accept_limit().await;
             }
         });
+        roster.links().0.spawner.spawn(roster.clone().contest_exclusions());
         roster
     }
 
@@ -122,9 +133,14 @@ impl Roster {
         usize::try_from(number).is_ok_and(|number| number < self.cache().seed.len())
     }
 
+    /// Returns whether a peer ID is derived from the seed of this node.
+    pub fn is_in_seed(&self, id: &str) -> bool {
+        id.parse().is_ok_and(|peer| self.cache().seed.contains(&peer))
+    }
+
     /// Returns whether this node was removed from its cluster.
     pub fn is_removed(&self) -> bool {
-        self.has_removal(&self.own_id())
+        self.is_excluded(&self.own_id())
     }
 
     /// Returns the number of members that were removed.
@@ -148,6 +164,7 @@ impl Roster {
                     .unwrap_or_else(|| MemberProfile { has_seed: true, ..Default::default() })
             },
             relation: self.cache().relation(&link.peer),
+            role: self.role(&link.peer),
             is_own: false,
             is_reachable: self.records().is_reachable(&link.name),
         });
@@ -157,6 +174,7 @@ impl Roster {
             peer: local,
             profile: self.own_profile(),
             relation,
+            role: self.role(&local),
             is_own: true,
             is_reachable: false,
         };
@@ -235,8 +253,16 @@ impl Roster {
         &self.cache().client.shared.net
     }
 
-    pub(super) fn has_removal(&self, peer: &PeerId) -> bool {
-        self.records().get(&format!("{REMOVED_FOLDER}{peer}")).is_some()
+    pub(super) fn cluster(&self) -> ClusterRecords<'_> {
+        ClusterRecords(self.records())
+    }
+
+    pub(super) fn is_excluded(&self, peer: &PeerId) -> bool {
+        self.cluster().is_excluded(&peer.to_string())
+    }
+
+    fn role(&self, peer: &PeerId) -> MemberRole {
+        self.cluster().role(&peer.to_string()).unwrap_or_default()
     }
 
     /// Returns the record of a member.
@@ -270,11 +296,12 @@ impl Roster {
     /// Adds, moves and removes members as the records say.
     pub(super) fn apply_records(&self) {
         let (mut dialled, local) = (self.0.dialled.lock(), self.own_id());
-        let peers = |folder| {
-            let records = self.records().list(folder).into_iter();
-            records.filter_map(move |record| record.key.strip_prefix(folder)?.parse::<PeerId>().ok())
-        };
-        let removed: HashSet<_> = peers(REMOVED_FOLDER).collect();
+        let profiles = self.records().list(MEMBER_FOLDER);
+        let peers = profiles
+            .iter()
+            .filter_map(|record| record.key.strip_prefix(MEMBER_FOLDER)?.parse::<PeerId>().ok());
+        let removed: HashSet<PeerId> =
+            self.cluster().excluded().iter().filter_map(|id| id.parse().ok()).collect();
         let is_removed = |peer: &PeerId| removed.contains(peer) || removed.contains(&local);
         let gone: Vec<_> = self.links().0.links.write().extract_if(|peer, _| is_removed(peer)).collect();
         for (peer, link) in gone {
@@ -285,9 +312,10 @@ impl Roster {
         if self.cache().seed.is_empty() && self.profile(&local).is_none() {
             return;
         }
-        for peer in peers(MEMBER_FOLDER).filter(|peer| !is_removed(peer)).take(MAX_MEMBERS) {
+        for peer in peers.filter(|peer| !is_removed(peer)).take(MAX_MEMBERS) {
             let (number, Some(profile)) = (self.cache().number(peer), self.profile(&peer)) else { continue };
             if peer != local {
+                self.0.addresses.lock().insert(peer, profile.addresses.clone());
                 self.cache().members.lock().set_member(peer, profile.place(&peer));
                 if dialled.insert(peer) {
                     self.add_link(number, peer, &profile.name);
@@ -328,8 +356,9 @@ impl Roster {
         self.links().0.spawner.spawn(async move {
             roster.records().forget_holder(&link.name).await;
             if is_connected && !roster.is_removed() {
-                roster.report_removal(link.peer).await;
+                roster.exchange_decisions(link.peer).await;
             }
+            roster.0.excluded.notify_one();
         });
     }
 
@@ -341,8 +370,12 @@ impl Roster {
         loop {
             let has_failed =
                 std::mem::replace(&mut failures, link.failures.load(Ordering::Relaxed)) != failures;
-            let addresses =
-                || self.profile(&link.peer).map(|profile| profile.addresses).filter(|all| !all.is_empty());
+            let addresses = || {
+                let profile = self.profile(&link.peer).filter(|profile| !profile.addresses.is_empty())?;
+                // Each second attempt, so that a lookup that hangs delays no connection to an address that works.
+                let named = if redials % 2 == 1 { profile.named_addresses() } else { Vec::new() };
+                Some(if named.is_empty() { profile.addresses } else { named })
+            };
             if (has_failed || !self.records().is_reachable(&link.name))
                 && let Some(addresses) = addresses()
             {

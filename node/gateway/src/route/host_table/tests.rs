@@ -27,7 +27,7 @@ impl Claim for Named {
 }
 
 fn table() -> HostTable<Named> {
-    let mut table = HostTable::new(vec!["GW.example".to_owned()]);
+    let mut table = HostTable::new(vec!["GW.example".to_owned()]).with_domains(&["EU.org.".to_owned()]);
     for (source, name, path) in [
         (Site, "own.example", "/"),
         (MemberZone, "own.example", "/a/b/c/"),
@@ -41,6 +41,7 @@ fn table() -> HostTable<Named> {
         (MemberZone, "", "/pypi/"),
         (MemberZone, "192.0.2.1", "/"),
         (MemberZone, "gw.example", "/"),
+        (MemberZone, "eu.org", "/api/"),
         (Site, "home.example", "/"),
         (MemberZone, "home.example", "/app/"),
         (Site, "expired.example", "/"),
@@ -73,7 +74,10 @@ fn own_settings_come_before_records_and_exact_names_before_wildcards() {
         ("shared.example", "/a/b/x", "PublishedSettings shared.example/a/b/"),
         ("shared.example", "/debian/x", "PublishedSettings shared.example/"),
         ("192.0.2.1", "/debian/x", "Settings /debian/"),
-        ("192.0.2.1", "/pypi/x", "MemberZone 192.0.2.1/"),
+        ("192.0.2.1", "/pypi/x", "gateway"),
+        ("eu.org", "/api/x", "gateway"),
+        ("eu.org", "/", "gateway"),
+        ("us.org", "/", "wildcard MemberZone *.org/"),
         ("gw.example", "/", "gateway"),
         ("bafkqaaa.ipfs.gw.example", "/", "gateway"),
         ("gw.example", "/debian/", "Settings /debian/"),

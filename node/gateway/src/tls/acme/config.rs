@@ -105,6 +105,11 @@ impl AcmeConfig {
         self.is_public && is_reserved
     }
 
+    /// Returns the name if it is a wildcard. Such a certificate has no other name.
+    pub(super) fn wildcard(&self) -> Option<&str> {
+        self.domains.first().map(String::as_str).filter(|name| name.starts_with("*."))
+    }
+
     /// Returns the names in an order that does not depend on the settings.
     pub(super) fn sorted_names(&self) -> String {
         let mut names = self.domains.clone();
@@ -159,6 +164,7 @@ fn is_public_authority(directory: &str) -> bool {
 
 /// Returns whether the name of a site or a zone must not be sent to any authority.
 pub(super) fn is_private_name(name: &str) -> bool {
+    let name = name.strip_prefix("*.").unwrap_or(name);
     !name.contains('.')
         || PRIVATE_ENDINGS.iter().any(|ending| name.ends_with(ending))
         || certifiable_names(&[name.to_owned()]).is_err()

@@ -47,6 +47,7 @@ impl HostCertificates {
         for (name, renewal) in look_up_all(&mut self.hosts).await {
             // An earlier order can have taken minutes.
             if main.certificates.has_host(name) {
+                renewal.is_covered |= main.certificates.covering_wildcard(name).is_some();
                 renewal.renew_if_due().await;
                 main.certificates.report(name, renewal.problem());
             }
@@ -100,7 +101,8 @@ impl HostCertificates {
         }
         self.private = private;
         for name in public {
-            self.hosts.entry(name).or_insert_with_key(|name| renewal_for(name, main));
+            let is_covered = main.certificates.covering_wildcard(&name).is_some();
+            self.hosts.entry(name).or_insert_with_key(|name| renewal_for(name, main)).is_covered = is_covered;
         }
         let renewals = self.domains.iter().chain(&self.hosts);
         main.store
@@ -144,6 +146,7 @@ fn renewal_for(name: &str, main: &AcmeRenewal) -> AcmeRenewal {
         last_read: None,
         lookups: Lookups::default(),
         is_requested: false,
+        is_covered: false,
         hosts: HostCertificates::default(),
     };
     renewal.load_cached_certificate();

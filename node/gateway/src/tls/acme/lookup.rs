@@ -32,6 +32,8 @@ pub(super) struct Lookups {
     addresses: BTreeSet<IpAddr>,
     /// The start of the current wait; `None` if the name resolves.
     unresolved_since: Option<Instant>,
+    /// For a wildcard, why its challenge would not arrive.
+    pub(super) fault: Option<String>,
 }
 
 impl Lookups {
@@ -48,6 +50,13 @@ impl Lookups {
         }
         self.unresolved_since = addresses.is_empty().then(|| self.unresolved_since.unwrap_or(now));
         self.last.replace(now).is_some() && self.addresses.len() > known
+    }
+
+    /// Records the check of a wildcard. Returns whether it has passed after one that failed.
+    pub(super) fn record_delegation(&mut self, result: Result<(), String>, now: Instant) -> bool {
+        self.unresolved_since = result.is_err().then(|| self.unresolved_since.unwrap_or(now));
+        self.last = Some(now);
+        std::mem::replace(&mut self.fault, result.err()).is_some() && self.fault.is_none()
     }
 
     /// Returns whether an order should wait for the name to resolve.

@@ -25,6 +25,7 @@ const POLL_POLICY: RetryPolicy =
     RetryPolicy::new().initial_delay(Duration::from_millis(25)).timeout(Duration::from_secs(120));
 /// The profile that Let's Encrypt requires for IP addresses.
 const ADDRESS_PROFILE: &str = "shortlived";
+const DNS_PORT: u16 = 53;
 
 /// An error from ordering a certificate with ACME.
 #[derive(Debug, thiserror::Error)]
@@ -35,8 +36,10 @@ pub(super) enum OrderError {
     Validation { domain: String, port: u16, reason: String, has_alternative: bool, is_unreachable: bool },
     #[error("the authorization for {domain} is {}", status_name(.status))]
     Authorization { domain: String, status: AuthorizationStatus },
-    #[error("the authority supports neither TLS-ALPN-01 nor HTTP-01 for {domain}")]
+    #[error("the authority offers no challenge for {domain} that this node can answer")]
     NoChallenge { domain: String },
+    #[error("{0}")]
+    NameServers(String),
     #[error("the authority has no profile {name:?}; it has {offered:?}: change acme_profile")]
     Profile { name: String, offered: Vec<String> },
     #[error("the authority requires an external account: set acme_eab_id and acme_eab_key_file")]
@@ -61,10 +64,14 @@ impl OrderError {
 
     /// Returns the message with its causes, and what a failed validation needs.
     pub(super) fn reason(&self) -> String {
-        let hint = matches!(self, Self::Validation { .. }).then_some(
-            "; port 443 or 80 of the name must lead to this node. Nodes that share a name need a cluster, or one folder as acme_storage",
-        );
-        error_chain(self) + hint.unwrap_or_default()
+        let hint = if matches!(self, Self::Validation { port: DNS_PORT, .. }) {
+            "; each name server of the cluster must be connected to this node, and let port 53 in for UDP and TCP"
+        } else if matches!(self, Self::Validation { .. }) {
+            "; port 443 or 80 of the name must lead to this node. Nodes that share a name need a cluster, or one folder as acme_storage"
+        } else {
+            ""
+        };
+        error_chain(self) + hint
     }
 }
 
@@ -129,6 +136,9 @@ async fn create_order(
 fn usable_challenges(authorization: &AuthorizationState, prefers_http: bool) -> Vec<ChallengeType> {
     let mut types = vec![ChallengeType::TlsAlpn01, ChallengeType::Http01];
     types.rotate_left(prefers_http.into());
+    if authorization.wildcard {
+        types = vec![ChallengeType::Dns01];
+    }
     types.retain(|kind| authorization.challenges.iter().any(|offered| offered.r#type == *kind));
     types
 }
@@ -141,6 +151,7 @@ async fn complete_challenges(
     prefers_http: bool,
 ) -> Result<(), OrderError> {
     let mut answers = Answers::default();
+    let mut is_pending = false;
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {
         let mut authorization = authorization?;
@@ -154,14 +165,21 @@ async fn complete_challenges(
         let Some(kind) = kind else { return Err(OrderError::NoChallenge { domain }) };
         let Some(challenge) = authorization.challenge(kind) else { continue };
         let answer = challenge.key_authorization();
-        if challenge.r#type == ChallengeType::Http01 {
+        is_pending = true;
+        if challenge.r#type == ChallengeType::Dns01 {
+            challenges
+                .sharing
+                .open_dns_challenge(answer.dns_value())
+                .await
+                .map_err(OrderError::NameServers)?;
+        } else if challenge.r#type == ChallengeType::Http01 {
             answers.tokens.insert(challenge.token.clone(), answer.as_str().to_owned());
         } else {
             let digest = answer.digest().as_ref().try_into().expect("a SHA-256 digest has 32 bytes");
             answers.digests.insert(domain, digest);
         }
     }
-    if answers.digests.is_empty() && answers.tokens.is_empty() {
+    if !is_pending {
         return Ok(());
     }
     challenges.sharing.open_challenges(names, answers.clone()).await;
@@ -198,7 +216,11 @@ async fn find_failed_challenge(order: &mut Order, has_alternative: bool) -> Opti
         let state = authorization.refresh().await.ok()?;
         for challenge in &state.challenges {
             let Some(problem) = &challenge.error else { continue };
-            let port = if challenge.r#type == ChallengeType::Http01 { 80 } else { 443 };
+            let port = match challenge.r#type {
+                ChallengeType::Http01 => 80,
+                ChallengeType::Dns01 => DNS_PORT,
+                _ => 443,
+            };
             let reason = problem.detail.clone().unwrap_or_else(|| problem.to_string());
             // Pebble reports this with the type `unauthorized`.
             let is_unreachable = problem.r#type.as_deref() == Some("urn:ietf:params:acme:error:connection")

@@ -19,7 +19,7 @@ impl OrderedNames {
     /// Returns whether a host name in lower case is one of them. An IP address is not a host name.
     pub(in crate::tls) fn contains(&self, name: &str) -> bool {
         let is_wanted = self.config.domains.iter().any(|domain| domain == name)
-            || (self.certificates.has_host(name)
+            || ((self.certificates.has_host(name) || self.certificates.covering_wildcard(name).is_some())
                 && !self.certificates.is_excluded(name)
                 && !is_private_name(name));
         is_wanted && name.parse::<IpAddr>().is_err() && !self.config.is_reserved(name)

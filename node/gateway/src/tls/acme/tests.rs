@@ -280,6 +280,12 @@ async fn the_key_of_a_removed_member_is_replaced_without_the_pause_after_a_succe
         fn removals(&self, _: &[String]) -> usize {
             1
         }
+        fn check_delegation(&self, _: &str) -> futures::future::BoxFuture<'static, Result<(), String>> {
+            unreachable!("the name is not a wildcard")
+        }
+        fn open_dns_challenge(&self, _: String) -> futures::future::BoxFuture<'static, Result<(), String>> {
+            unreachable!("the name is not a wildcard")
+        }
     }
     let (folder, kept) = (tempfile::tempdir().unwrap(), test_certificate(|_| {}));
     let (mut renewal, pem) = (start(folder.path()).1, format!("{}{}", kept.key, kept.chain));

@@ -145,7 +145,7 @@ async fn strangers_can_neither_write_records_nor_send_requests() {
 async fn a_member_of_an_older_release_is_missing_and_owns_no_key() {
     let node = LinkedNode::start(member(0));
     let mut older = member(1);
-    older.protocols.retain(|id| id != RECORDS && id != MEMBER_HTTP);
+    older.protocols.retain(|id| id != RECORDS && id != pop_wire::SIGNED_RECORDS && id != MEMBER_HTTP);
     let older = Node::start(older);
     node.node.join(&older).await;
     assert!(node.confirmed(1).await.is_empty());

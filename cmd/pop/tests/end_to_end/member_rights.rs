@@ -1,0 +1,138 @@
+//! What a member of a cluster cannot do: after its removal, with the role `serve`, and with the names of another member.
+
+use std::fs;
+
+use pop_testkit::{Node, wait_for};
+
+use crate::daemon::TIMEOUT;
+use crate::members::{GATEWAY, deploy, join, page, refusal, wait_for_members};
+
+const NO_ORIGIN: &str = "http://127.0.0.1:1";
+
+fn wait_for_page(node: &Node, site: &str, expected: &str) {
+    wait_for(expected, TIMEOUT, || Ok((page(node, site) == expected).then_some(()))).unwrap();
+}
+
+fn member_names(node: &Node) -> Vec<String> {
+    let status = node.call(&["cluster"]).unwrap();
+    let roster = status["roster"].as_array().into_iter().flatten();
+    let mut names: Vec<_> = roster.map(|member| member["name"].as_str().unwrap().to_owned()).collect();
+    names.retain(|name| ["us", "home"].contains(&name.as_str()));
+    names.sort();
+    names
+}
+
+fn findings(node: &Node) -> String {
+    node.call(&["doctor"]).unwrap_or_else(|error| error.json).to_string()
+}
+
+#[test]
+fn a_removed_member_changes_nothing_through_one_that_was_off() {
+    let mut eu = Node::start(&GATEWAY).unwrap();
+    let mut us = join(&eu, "us", &GATEWAY);
+    let mut home = join(&eu, "home", &GATEWAY);
+    wait_for_members(&us, 3);
+    deploy(&us, "a.example", "honest");
+    let eu_id = eu.call(&["ping"]).unwrap()["peer_id"].as_str().unwrap().to_owned();
+    home.stop().unwrap();
+    us.stop().unwrap();
+    eu.call(&["cluster", "remove", "us"]).unwrap();
+    eu.stop().unwrap();
+
+    us.start_daemon().unwrap();
+    home.start_daemon().unwrap();
+    wait_for_members(&us, 2);
+    deploy(&us, "a.example", "defaced");
+    us.call(&["cluster", "remove", &eu_id]).unwrap();
+    assert_eq!(page(&home, "a.example"), "defaced");
+
+    eu.start_daemon().unwrap();
+    wait_for_page(&home, "a.example", "honest");
+    wait_for_members(&eu, 2);
+    assert_eq!([member_names(&eu), member_names(&home)], [["home"]; 2]);
+    assert_eq!(page(&eu, "a.example"), "honest");
+    deploy(&home, "a.example", "later");
+    assert_eq!(page(&eu, "a.example"), "later");
+}
+
+#[test]
+fn a_member_that_only_serves_keeps_its_sites_and_changes_nothing() {
+    let home = Node::start(&[]).unwrap();
+    let mut eu = join(&home, "eu", &GATEWAY);
+    deploy(&eu, "a.example", "one");
+    eu.call(&["zone", "add", "own.example", "--origin", NO_ORIGIN, "--cluster"]).unwrap();
+    assert!(refusal(&home, &["cluster", "role", "eu", "serve"]).contains("publishes the zone own.example"));
+    eu.call(&["zone", "rm", "own.example"]).unwrap();
+    assert!(refusal(&eu, &["cluster", "role", "eu", "serve"]).contains("cannot limit itself"));
+    home.call(&["cluster", "role", "eu", "serve"]).unwrap();
+    home.call(&["zone", "add", "app.example", "--origin", NO_ORIGIN, "--cluster"]).unwrap();
+    eu.stop().unwrap();
+    eu.start_daemon().unwrap();
+    wait_for_members(&eu, 2);
+
+    let home_id = home.call(&["ping"]).unwrap()["peer_id"].as_str().unwrap().to_owned();
+    for args in [
+        &["site", "deploy", "a.example", "site"][..],
+        &["site", "rm", "a.example"],
+        &["zone", "add", "own.example", "--origin", NO_ORIGIN, "--cluster"],
+        &["cluster", "invite"],
+        &["cluster", "remove", &home_id],
+        &["cluster", "role", "eu", "all"],
+        &["cluster", "dns", "--off"],
+    ] {
+        assert!(eu.call(args).unwrap_err().assert_code(6).contains("only serves"), "{args:?}");
+    }
+    assert_eq!(eu.call(&["zone", "purge", "app.example", "/a"]).unwrap()["missing"], serde_json::json!([]));
+    assert_eq!(page(&eu, "a.example"), "one");
+    assert!(refusal(&home, &["cluster", "role", &home_id, "serve"]).contains("last member with all rights"));
+
+    home.call(&["cluster", "role", "eu", "all"]).unwrap();
+    assert_eq!(deploy(&eu, "a.example", "two")["missing"], serde_json::json!([]));
+}
+
+#[test]
+fn a_ticket_can_be_for_a_member_that_only_serves() {
+    let [home, friend] = [(); 2].map(|()| Node::start(&GATEWAY).unwrap());
+    deploy(&home, "a.example", "one");
+    deploy(&friend, "own.example", "of the friend");
+    let ticket =
+        home.call(&["cluster", "invite", "--role", "serve"]).unwrap()["ticket"].as_str().unwrap().to_owned();
+    assert!(refusal(&friend, &["cluster", "join", &ticket]).contains("has the site own.example"));
+    friend.call(&["site", "rm", "own.example"]).unwrap();
+    friend.call(&["cluster", "join", &ticket]).unwrap();
+    wait_for_page(&friend, "a.example", "one");
+    assert!(refusal(&friend, &["site", "deploy", "a.example", "site"]).contains("only serves"));
+}
+
+#[test]
+fn a_member_takes_no_name_of_another_member() {
+    // The authority is never asked, because it cannot certify the name.
+    let https = ["--domains", "eu.example", "--tls-listen", "127.0.0.1:0"];
+    let eu = Node::start(&[&GATEWAY[..], &https].concat()).unwrap();
+    let home = join(&eu, "home", &[]);
+    let own_page = page(&eu, "eu.example");
+    for name in ["eu.example", "*.example", "127.0.0.1"] {
+        home.call(&["zone", "add", name, "--origin", NO_ORIGIN, "--cluster"]).unwrap();
+    }
+    assert_eq!(page(&eu, "eu.example"), own_page);
+    assert!(findings(&eu).contains("does not serve a member's zone eu.example"));
+    assert!(findings(&eu).contains("does not serve a member's zone 127.0.0.1"));
+    assert!(findings(&home).contains("does not serve eu.example for others"));
+
+    home.call(&["zone", "rm", "eu.example"]).unwrap();
+    assert!(deploy(&home, "eu.example", "taken")["warnings"].to_string().contains("its own name"));
+    assert_eq!(page(&eu, "eu.example"), own_page);
+    // A removal makes the remover sign what it keeps.
+    eu.call(&["cluster", "remove", "home"]).unwrap();
+    assert_eq!(page(&eu, "eu.example"), own_page);
+    deploy(&eu, "eu.example", "its own");
+    assert_eq!(page(&eu, "eu.example"), "its own");
+}
+
+#[test]
+fn a_local_name_is_refused_while_a_ticket_is_open() {
+    let node = Node::start(&[]).unwrap();
+    fs::create_dir(node.file("site")).unwrap();
+    node.call(&["cluster", "invite"]).unwrap();
+    assert!(refusal(&node, &["serve", "a.localhost", "site", "--port", "0"]).contains("open ticket"));
+}

@@ -1,0 +1,161 @@
+//! The commands that remove a member or change its role.
+
+use pop_api_error::{ApiError, Result};
+use pop_records::internal::MemberRole;
+use pop_records::{Confirmations, RecordError};
+use pop_rpc::ErrorCode;
+
+use super::profile::MemberProfile;
+use super::roster::{Roster, RosterEntry};
+
+/// The folder of the records of zones. Each key ends with the peer ID of the holder.
+const ZONE_FOLDER: &str = "zone/";
+
+impl Roster {
+    /// Removes the member with a name or a peer ID for good, and waits until the others have done so. Returns its name. If
+    /// the future is dropped, it may still be removed.
+    ///
+    /// # Errors
+    /// There is no such member, it is this node, this node only serves, or the store fails.
+    pub async fn remove(&self, member: &str) -> Result<(String, Confirmations)> {
+        let found = self.find(member)?;
+        if found.is_own {
+            return Err(refusal("a member cannot remove itself", "run the command on another member"));
+        }
+        let written = self.cluster().remove(found.peer.to_string()).await;
+        self.apply_records();
+        written.map_err(record_error)?;
+        let name = found.profile.name;
+        self.records().forget_holder(&format!("member {name}")).await;
+        Ok((name, self.records().replicated().await))
+    }
+
+    /// Gives the member with a name or a peer ID a role, and waits until the others know it. Returns its name. If the future is
+    /// dropped, the role may still change.
+    ///
+    /// # Errors
+    /// There is no such member, it cannot have the role, this node only serves, or the store fails.
+    pub async fn set_role(&self, member: &str, role: MemberRole) -> Result<(String, Confirmations)> {
+        self.check_rights()?;
+        let found = self.find(member)?;
+        if found.role != role {
+            if role == MemberRole::Serve {
+                self.check_limit(&found)?;
+            }
+            self.cluster().set_role(found.peer.to_string(), role).await.map_err(record_error)?;
+        }
+        Ok((found.profile.name, self.records().replicated().await))
+    }
+
+    /// Returns the names of the members whose release neither signs nor checks records.
+    pub fn outdated_members(&self) -> Vec<String> {
+        let mut members = self.members();
+        // A member of a seed has no profile at first.
+        members.retain(|member| {
+            !member.is_own && self.profile(&member.peer).is_some_and(|own| !own.signs_records)
+        });
+        members.into_iter().map(|member| member.profile.name).collect()
+    }
+
+    /// Checks that this node may change the cluster.
+    pub(super) fn check_rights(&self) -> Result<()> {
+        self.check_not_removed()?;
+        self.cluster().check_rights().map_err(record_error)
+    }
+
+    pub(super) fn check_not_removed(&self) -> Result<()> {
+        if self.is_removed() { Err(removed_error()) } else { Ok(()) }
+    }
+
+    /// Checks that no member would take the records of one that only serves, and pass them on as its own.
+    pub(super) fn check_all_know_roles(&self) -> Result<()> {
+        match self.outdated_members().join(", ") {
+            names if names.is_empty() => Ok(()),
+            names => Err(refusal(
+                format!("roles need a newer release on {names}"),
+                "upgrade these members, or remove those that are gone for good",
+            )),
+        }
+    }
+
+    /// Checks that a limit would bind the node with this profile.
+    pub(super) fn check_can_be_limited(&self, profile: &MemberProfile) -> Result<()> {
+        if profile.has_seed {
+            let why = "a member of a seed has the keys of the others, so it cannot be limited";
+            return Err(refusal(why, "use a node without identity_seed_file for this role"));
+        }
+        if !profile.signs_records {
+            return Err(refusal(
+                format!("roles need a newer release on {}", profile.name),
+                "upgrade that node",
+            ));
+        }
+        self.check_all_know_roles()
+    }
+
+    fn check_limit(&self, member: &RosterEntry) -> Result<()> {
+        let name = &member.profile.name;
+        if member.is_own {
+            let members = self.members();
+            return Err(match members.iter().find(|other| !other.is_own && other.role == MemberRole::All) {
+                Some(other) => refusal(
+                    "a member cannot limit itself",
+                    format!("run the command on {}", other.profile.name),
+                ),
+                None => refusal(
+                    format!("{name} is the last member with all rights"),
+                    "first give them to another member with `pop cluster role NAME all`",
+                ),
+            });
+        }
+        self.check_can_be_limited(&member.profile)?;
+        let holder = format!("/{}", member.peer);
+        let zones = self.records().list(ZONE_FOLDER);
+        match zones.iter().find_map(|zone| zone.key.strip_prefix(ZONE_FOLDER)?.strip_suffix(&holder)) {
+            Some(zone) => Err(refusal(
+                format!("{name} publishes the zone {zone}, which a member that only serves cannot"),
+                format!("first run `pop zone rm {zone}` on {name}, or add the zone there without --cluster"),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    fn find(&self, member: &str) -> Result<RosterEntry> {
+        let mut members = self.members();
+        members.retain(|found| {
+            found.profile.name.eq_ignore_ascii_case(member) || found.peer.to_string() == member
+        });
+        if members.iter().filter(|found| !found.is_own).count() > 1 {
+            return Err(refusal(
+                format!("several members have the name {member:?}"),
+                "use the peer ID from `pop cluster`",
+            ));
+        }
+        let found =
+            members.into_iter().min_by_key(|found| found.is_own).filter(|_| self.links().has_members());
+        found.ok_or_else(|| {
+            ApiError::new(ErrorCode::NotFound, format!("the cluster has no member {member:?}"))
+                .with_hint("`pop cluster` lists the members")
+        })
+    }
+}
+
+/// Converts the error of a change of the records.
+pub fn record_error(error: RecordError) -> ApiError {
+    if matches!(error, RecordError::NotAllowed) {
+        return ApiError::of(ErrorCode::Refused, &error)
+            .with_hint("run the command on a member with all rights");
+    }
+    ApiError::of(ErrorCode::Storage, &error).with_hint("`pop doctor` checks the disk")
+}
+
+pub(super) fn refusal(why: impl Into<String>, hint: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::Refused, why).with_hint(hint)
+}
+
+pub(super) fn removed_error() -> ApiError {
+    refusal(
+        "this node was removed from a cluster, which is final",
+        "start a node with a new repo, and join with that",
+    )
+}

@@ -2,11 +2,13 @@
 //!
 //! Each scenario builds its own network of namespaces, which has no way out.
 
+mod addresses;
 mod faults;
 mod members;
 mod network;
 mod speed;
 mod visitors;
+mod wildcards;
 
 use std::fs;
 use std::path::Path;
@@ -21,12 +23,15 @@ use crate::{binary, program, websites};
 /// The name of a scenario, and the function that runs it in a new network.
 type Scenario = (&'static str, fn(&mut CdnNetwork<'_>) -> Result<Vec<MeasurementRow>>);
 
-const SCENARIOS: [Scenario; 11] = [
+const SCENARIOS: [Scenario; 14] = [
     ("https", visitors::time_to_https),
     ("browser", visitors::use_application),
     ("download", speed::download),
     ("urls", members::count_crossings),
     ("address", faults::change_address),
+    ("move", addresses::move_server),
+    ("listeners", addresses::follow_listeners),
+    ("wildcard", wildcards::order_wildcards),
     ("kill", faults::kill_server),
     ("stop", faults::stop_server),
     ("partition", faults::partition),

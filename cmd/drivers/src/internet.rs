@@ -54,8 +54,17 @@ pub(crate) fn start_gdnsd(
 
 /// Adds lines to the zone of the gdnsd on port 53.
 pub(crate) fn add_records(machine: &Machine, folder: &Path, records: &str) -> Result<()> {
+    change_zone(machine, folder, |zone| zone + records + "\n")
+}
+
+/// Changes the text of the zone of the gdnsd on port 53.
+pub(crate) fn change_zone(
+    machine: &Machine,
+    folder: &Path,
+    change: impl FnOnce(String) -> String,
+) -> Result<()> {
     let path = folder.join("gdnsd-53/zones/example.org");
-    fs::write(&path, fs::read_to_string(&path)? + records + "\n")?;
+    fs::write(&path, change(fs::read_to_string(&path)?))?;
     machine.run("gdnsdctl -c gdnsd-53 reload-zones").map(drop)
 }
 

@@ -76,14 +76,14 @@ impl MachineLab {
         Ok(machine)
     }
 
-    /// Gives the router of a home another public address. As with a real provider, the home is not told.
-    pub(crate) fn change_public_address(&mut self, home: &Machine) -> Result<()> {
+    /// Gives a server or the router of a home another public address, and returns that. As with a real provider, a home is not told.
+    pub(crate) fn change_public_address(&mut self, home: &Machine) -> Result<Ipv4Addr> {
         let (spare, router) = (self.add("spare", Nat::None)?, home.router());
         router.run("ip link delete wan")?;
         spare.run(&format!("ip link set wan netns {}", router.namespace))?;
         router.run(&format!("ip address add {}/32 dev wan", spare.address()))?;
         router.run("ip link set wan up")?;
-        router.run("ip route add default dev wan").map(drop)
+        router.run("ip route add default dev wan").map(|_| spare.address())
     }
 }
 

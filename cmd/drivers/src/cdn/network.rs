@@ -15,6 +15,8 @@ use crate::program::TerminateOnDrop;
 pub(super) const SITE: &str = "photos.example.org";
 /// The name that is delegated to the servers.
 pub(super) const CDN_NAME: &str = "cdn.example.org";
+/// The seconds for which resolvers keep the address of a server.
+pub(super) const SERVER_TTL: u32 = 10;
 /// The port of the application at home.
 pub(super) const ORIGIN_PORT: u16 = 2283;
 
@@ -55,7 +57,7 @@ impl<'a> CdnNetwork<'a> {
         let (authority, home) = (lab.add("authority", Nat::None)?, lab.add("home", Nat::Symmetric)?);
         let (eu, eu_visitor) = (lab.add("eu", Nat::None)?, lab.add("eu-visitor", Nat::None)?);
         let (us, us_visitor) = (lab.add("us", Nat::None)?, lab.add("us-visitor", Nat::None)?);
-        let records = format!("eu A {}\nus A {}", eu.address(), us.address());
+        let records = format!("eu {SERVER_TTL} A {}\nus {SERVER_TTL} A {}", eu.address(), us.address());
         let mut services = vec![internet::start_gdnsd(&authority, folder, 53, &records)?];
         for (server, visitor) in [(&eu, &eu_visitor), (&us, &us_visitor)] {
             server.link(visitor)?;

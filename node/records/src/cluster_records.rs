@@ -62,9 +62,9 @@ impl ClusterRecords<'_> {
         self.read(Replica::is_signing)
     }
 
-    /// Returns whether this node or its seed has written a visible record first, or has had it before it signed any.
-    pub fn is_own(self, record: &Record) -> bool {
-        self.read(|replica| replica.is_own(record))
+    /// Returns whether this node or its seed has written a value with a key or below a folder, or has had one before it signed any.
+    pub fn has_written(self, key: &str) -> bool {
+        self.read(|replica| replica.has_written(key))
     }
 
     /// Checks that this node may change sites, zones and members.

@@ -27,8 +27,6 @@ pub(crate) struct Decision {
 pub(crate) struct DecisionContent {
     /// The last decision of the same writers. So one ID stands for all earlier decisions too.
     pub(crate) previous: Option<DecisionId>,
-    /// The term in which each of [`Writers::all`] acts. A member begins in term 0, and gets its rights back in a later one.
-    pub(crate) terms: Vec<u32>,
     pub(crate) action: MemberAction,
 }
 
@@ -52,13 +50,7 @@ impl Decision {
         let writers = record.writers().filter(|_| record.is_decision() && !record.is_deleted)?.clone();
         let content: DecisionContent = serde_ipld_dagcbor::from_slice(&record.value).ok()?;
         let id = ByteArray::new(Sha256::digest(signed_message(record, &writers)).into());
-        (content.terms.len() == writers.all().count()).then_some(Self {
-            id,
-            stamp: record.stamp,
-            received: record.received,
-            writers,
-            content,
-        })
+        Some(Self { id, stamp: record.stamp, received: record.received, writers, content })
     }
 
     /// Returns the member that it concerns, unless that is its writer's acceptance.

@@ -140,15 +140,18 @@ impl Membership {
         if record.key.starts_with(MEMBER_FOLDER) {
             record.member_in(MEMBER_FOLDER).is_some_and(|member| {
                 self.standings.get(member).is_some_and(|standing| standing.granted.is_some())
-                    && accountable.all(|writer| writer == member || self.has_all_rights(writer))
+                    && accountable.all(|(writer, term)| {
+                        (writer == member && term <= self.term(member)) || self.may_write(writer, term)
+                    })
             })
         } else if record.key.starts_with(REMOVED_FOLDER) {
             record.member_in(REMOVED_FOLDER).is_some_and(|member| self.is_removed(member))
-                && accountable.all(|writer| self.has_all_rights(writer))
+                && accountable.all(|(writer, term)| self.may_write(writer, term))
         } else {
             // A removed node goes on by itself.
             let is_alone = writers.is_only(&self.own) && self.is_excluded(&self.own);
-            !record.is_decision() && (is_alone || accountable.all(|writer| self.has_all_rights(writer)))
+            !record.is_decision()
+                && (is_alone || accountable.all(|(writer, term)| self.may_write(writer, term)))
         }
     }
 
@@ -163,7 +166,12 @@ impl Membership {
             next.learn([record]);
             next.effective.contains(&decision.id)
         };
+        let is_final = |limit: &Decision| {
+            self.effective.contains(&limit.id)
+                && limit.member().is_some_and(|member| !self.has_all_rights(member))
+        };
         decision.writers.all().all(|writer| self.is_known(writer))
+            && !resolution::is_after_acceptance(decision, &self.decisions, is_final)
             && (self.decisions.len() - self.effective.len() < MAX_VOID || takes_effect())
     }
 
@@ -172,11 +180,11 @@ impl Membership {
         self.standings.get(id).and_then(|standing| standing.granted.max(standing.limited)).unwrap_or(0)
     }
 
-    /// Returns the last decision of these writers.
+    /// Returns the last decision of these writers, in any term.
     pub(crate) fn last_decision(&self, writers: &Writers) -> Option<&Decision> {
         self.decisions
             .iter()
-            .filter(|decision| decision.writers == *writers)
+            .filter(|one| one.writers.all().eq(writers.all()))
             .max_by_key(|decision| decision.stamp)
     }
 
@@ -214,6 +222,13 @@ impl Membership {
                 .effective_decisions()
                 .filter(is_cause)
                 .any(|one| !is_own(one) && now < one.received + CONTEST_TIME)
+    }
+
+    /// Returns whether a member has all rights, and has had them since a term. What a limit has undone stays so when the
+    /// member gets its rights back.
+    fn may_write(&self, id: &str, term: u32) -> bool {
+        self.has_all_rights(id)
+            && self.standings.get(id).is_some_and(|standing| standing.limited < Some(term))
     }
 
     fn effective_decisions(&self) -> impl Iterator<Item = &Decision> + Clone {

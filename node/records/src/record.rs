@@ -169,9 +169,12 @@ impl Record {
 
     /// Returns the key of its row: its own, the stamp if that is needed, and its writers.
     pub(crate) fn row_key(&self, is_stamped: bool) -> String {
-        let stamp = is_stamped.then(|| self.stamp.to_string());
-        let writers = self.writers().into_iter().flat_map(Writers::all);
-        [self.key.as_str()].into_iter().chain(stamp.as_deref()).chain(writers).collect::<Vec<_>>().join("\0")
+        let mut parts = vec![self.key.clone()];
+        parts.extend(is_stamped.then(|| self.stamp.to_string()));
+        if let Some(writers) = self.writers() {
+            parts.extend(writers.all().zip(&writers.terms).map(|(id, term)| format!("{id}/{term}")));
+        }
+        parts.join("\0")
     }
 
     pub(crate) fn is_purge(&self) -> bool {

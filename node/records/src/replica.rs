@@ -6,7 +6,7 @@
 mod arrival;
 mod drafts;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -99,6 +99,15 @@ impl Replica {
         };
         rows.sort_by_key(|(_, record)| record.received);
         replica.membership.learn(rows.iter().map(|(_, record)| record));
+        // An earlier release deletes the unsigned profile of a founder when it finds a later one. Signed profiles were checked.
+        let profiles = rows.iter().map(|(_, record)| record).filter(|record| record.signature.is_some());
+        let members: BTreeSet<_> = profiles.filter_map(|record| record.member_in(MEMBER_FOLDER)).collect();
+        let founders = members.into_iter().filter(|id| replica.membership.is_unrecorded(id));
+        for profile in founders.map(|id| Arc::new(empty_profile(id))).collect::<Vec<_>>() {
+            replica.membership.learn([&*profile]);
+            unsaved.put(profile.key.clone(), Arc::clone(&profile));
+            replica.store(profile, Provenance::Write);
+        }
         for (key, record) in rows {
             let provenance = Provenance::Row { is_stamped: key != record.row_key(false) };
             match replica.store(Arc::new(record), provenance) {
@@ -199,11 +208,20 @@ impl Replica {
         self.log.values().map(|logged| &logged.record).filter(|record| record.defines_members())
     }
 
-    /// Returns whether this node or its seed is the first known writer of a record.
-    pub(crate) fn is_own(&self, record: &Record) -> bool {
-        let first = self.copies_of(record).min_by_key(|slot| slot.change);
-        first.is_some_and(|slot| {
-            slot.record.writers().is_none_or(|by| by.all().all(|id| self.membership.is_self(id)))
+    /// Returns whether this node or its seed is the first known writer of a value with a key, or below a folder. A record of
+    /// another member may hide that value.
+    pub(crate) fn has_written(&self, key: &str) -> bool {
+        let is_own = |writers: Option<&Writers>| {
+            writers.is_none_or(|by| by.all().all(|id| self.membership.is_self(id)))
+        };
+        let own_tables = self.by_writers.iter().filter(|(writers, _)| is_own(writers.as_ref()));
+        let mut records = own_tables
+            .flat_map(|(_, table)| table.list(key))
+            .filter(|record| !record.is_deleted && (key.ends_with('/') || record.key == key));
+        records.any(|record| {
+            self.copies_of(record)
+                .min_by_key(|slot| slot.change)
+                .is_some_and(|first| is_own(first.record.writers()))
         })
     }
 
@@ -258,9 +276,7 @@ impl Replica {
     fn record_founders(&mut self, record: &Record, context: &mut ChangeContext<'_>) {
         for writer in record.writers().into_iter().flat_map(Writers::all) {
             if self.membership.is_self(writer) && self.membership.is_unrecorded(writer) {
-                let profile =
-                    Record::new(format!("{MEMBER_FOLDER}{writer}"), Stamp::default(), Some(Vec::new()));
-                self.add(vec![profile], Provenance::Write, context);
+                self.add(vec![empty_profile(writer)], Provenance::Write, context);
             }
         }
     }
@@ -348,4 +364,10 @@ impl Replica {
 struct StoredRecord {
     row_key: String,
     replaced: Vec<Slot>,
+}
+
+/// Returns the record that makes a node a founder, and gives way to any profile of it.
+fn empty_profile(id: &str) -> Record {
+    let profile = Record::new(format!("{MEMBER_FOLDER}{id}"), Stamp::default(), Some(Vec::new()));
+    Record { received: SystemTime::UNIX_EPOCH, ..profile }
 }

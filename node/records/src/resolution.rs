@@ -4,7 +4,7 @@
 //! revocation strikes those decisions of its member that its writer did not know. Stamps cannot show that, because the writer
 //! chooses them. If revocations strike each other, the one with the best [`Rank`] comes first.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use crate::decision::{Decision, DecisionId, MemberAction};
 use crate::record::Stamp;
@@ -12,8 +12,6 @@ use crate::record::Stamp;
 /// The priority of a member, or of its decision, in a conflict. Less is better, and no member can improve its own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    /// Whether it goes back to a member that had accepted a limit.
-    is_disowned: bool,
     /// The number of grants between a founder and the member.
     depth: u32,
     /// When the member has got its rights.
@@ -21,7 +19,7 @@ struct Rank {
 }
 
 /// The ranks of the members in each of their terms.
-type Ranks<'a> = HashMap<(&'a str, u32), Rank>;
+type Ranks<'a> = BTreeMap<(&'a str, u32), Rank>;
 
 /// A limit or a removal.
 struct Revocation<'a> {
@@ -37,8 +35,6 @@ struct Resolution<'a> {
     own: &'a str,
     founders: &'a BTreeSet<&'a str>,
     decisions: &'a [Decision],
-    /// The limits that their members have accepted, whether or not they take effect.
-    accepted: Vec<&'a Revocation<'a>>,
 }
 
 /// Returns the decisions that take effect on the node `own`.
@@ -46,17 +42,9 @@ pub(crate) fn effective(own: &str, founders: &BTreeSet<&str>, decisions: &[Decis
     let by_id: HashMap<_, _> = decisions.iter().map(|decision| (decision.id, decision)).collect();
     let revocations: Vec<_> =
         decisions.iter().filter_map(|decision| Revocation::of(decision, &by_id)).collect();
-    let mut effective = HashSet::new();
-    let mut accepted = Vec::new();
-    for limit in &revocations {
-        if let Some(acceptance) =
-            decisions.iter().filter(|other| limit.is_accepted_by(other)).map(|other| other.id).min()
-        {
-            effective.insert(acceptance);
-            accepted.push(limit);
-        }
-    }
-    let resolution = Resolution { own, founders, decisions, accepted };
+    let mut effective: HashSet<_> =
+        revocations.iter().filter_map(|limit| limit.acceptance(decisions)).map(|one| one.id).collect();
+    let resolution = Resolution { own, founders, decisions };
     let valid = resolution.choose(revocations.iter().collect());
     let ranks = resolution.ranks(&valid);
     let grants = decisions.iter().filter(|decision| decision.as_grant().is_some());
@@ -67,6 +55,35 @@ pub(crate) fn effective(own: &str, founders: &BTreeSet<&str>, decisions: &[Decis
     effective
 }
 
+/// Returns whether a writer of a `new` decision has accepted a limit for which `is_final` holds, without having made it by then. Such a decision
+/// is from a thief of its key. It could win a conflict by the rank of that member, so it must not be stored.
+pub(crate) fn is_after_acceptance(
+    new: &Decision,
+    decisions: &[Decision],
+    is_final: impl Fn(&Decision) -> bool,
+) -> bool {
+    let by_id: HashMap<_, _> = decisions.iter().map(|decision| (decision.id, decision)).collect();
+    let concerns_writer =
+        |decision: &&Decision| new.writers.all().any(|writer| decision.member() == Some(writer));
+    let limits = decisions.iter().filter(concerns_writer).filter(|decision| is_final(decision));
+    limits.filter_map(|limit| Revocation::of(limit, &by_id)).any(|limit| {
+        let is_unknown = |acceptance: &Decision| !with_earlier(&[acceptance.id], &by_id).contains(&new.id);
+        !limit.known.contains(&new.id) && limit.acceptance(decisions).is_some_and(is_unknown)
+    })
+}
+
+/// Returns these IDs with those of all earlier decisions of the same writers.
+fn with_earlier(last: &[DecisionId], by_id: &HashMap<DecisionId, &Decision>) -> HashSet<DecisionId> {
+    let mut ids = HashSet::new();
+    for id in last {
+        let mut next = Some(*id);
+        while let Some(id) = next.filter(|id| ids.insert(*id)) {
+            next = by_id.get(&id).and_then(|earlier| earlier.content.previous);
+        }
+    }
+    ids
+}
+
 impl<'a> Revocation<'a> {
     fn of(decision: &'a Decision, by_id: &HashMap<DecisionId, &Decision>) -> Option<Self> {
         let (member, term, last_known) = match &decision.content.action {
@@ -74,14 +91,7 @@ impl<'a> Revocation<'a> {
             MemberAction::Remove { member, known } => (member, u32::MAX, known),
             MemberAction::Grant { .. } | MemberAction::Accept { .. } => return None,
         };
-        let mut known = HashSet::new();
-        for last in last_known {
-            let mut next = Some(*last);
-            while let Some(id) = next.filter(|id| known.insert(*id)) {
-                next = by_id.get(&id).and_then(|earlier| earlier.content.previous);
-            }
-        }
-        Some(Self { decision, member, term, known })
+        Some(Self { decision, member, term, known: with_earlier(last_known, by_id) })
     }
 
     fn strikes(&self, decision: &Decision, writer: &str, term: u32) -> bool {
@@ -91,9 +101,12 @@ impl<'a> Revocation<'a> {
             && !self.known.contains(&decision.id)
     }
 
-    fn is_accepted_by(&self, other: &Decision) -> bool {
-        matches!(other.content.action, MemberAction::Accept { limit } if limit == self.decision.id)
-            && other.writers.is_only(self.member)
+    /// Returns the first decision by which the member has accepted this limit.
+    fn acceptance<'b>(&self, decisions: &'b [Decision]) -> Option<&'b Decision> {
+        decisions.iter().find(|other| {
+            matches!(other.content.action, MemberAction::Accept { limit } if limit == self.decision.id)
+                && other.writers.is_only(self.member)
+        })
     }
 }
 
@@ -143,8 +156,7 @@ impl<'a> Resolution<'a> {
             for decision in self.decisions {
                 if let Some(grant) = decision.as_grant()
                     && let Some(writer) = self.rank_of(decision, &ranks, revocations)
-                    && let rank =
-                        (Rank { depth: writer.depth.saturating_add(1), granted: decision.stamp, ..writer })
+                    && let rank = (Rank { depth: writer.depth.saturating_add(1), granted: decision.stamp })
                     && ranks.get(&grant).is_none_or(|known| rank < *known)
                 {
                     ranks.insert(grant, rank);
@@ -163,11 +175,12 @@ impl<'a> Resolution<'a> {
         revocations: &[&Revocation<'_>],
     ) -> Option<Rank> {
         let mut worst = Rank::default();
-        for (writer, term) in decision.writers.accountable(self.own).zip(&decision.content.terms) {
-            let strikes = |revocation: &&Revocation<'_>| revocation.strikes(decision, writer, *term);
-            let rank = ranks.get(&(writer, *term)).filter(|_| !revocations.iter().any(strikes))?;
-            worst = worst
-                .max(Rank { is_disowned: rank.is_disowned || self.accepted.iter().any(strikes), ..*rank });
+        for (writer, last_term) in decision.writers.accountable(self.own) {
+            // An earlier term serves too, because the grant of the last one can lose its effect.
+            let in_terms = ranks
+                .range((writer, 0)..=(writer, last_term))
+                .filter(|((_, term), _)| !revocations.iter().any(|one| one.strikes(decision, writer, *term)));
+            worst = worst.max(*in_terms.map(|(_, rank)| rank).min()?);
         }
         Some(worst)
     }

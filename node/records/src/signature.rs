@@ -10,7 +10,7 @@ use crate::record::Record;
 /// The start of each signed message, so that no signature of another protocol fits a record.
 const CONTEXT: &[u8] = b"pop record\0";
 /// More than the encoding adds to the parts of a signature.
-const OVERHEAD: usize = 48;
+const OVERHEAD: usize = 72;
 
 /// A trait for the key of this node, and for checking the signatures of others.
 pub trait MemberKeys: Send + Sync + 'static {
@@ -37,6 +37,8 @@ pub(crate) struct Writers {
     pub(crate) signer: String,
     /// The member from which the signer has got the record without a signature.
     pub(crate) sender: Option<String>,
+    /// The term in which each of [`Self::all`] acts. A member begins in term 0, and gets its rights back in a later one.
+    pub(crate) terms: Vec<u32>,
 }
 
 /// The proof that a member has written a record.
@@ -49,8 +51,7 @@ pub(crate) struct RecordSignature {
 
 impl MemberIdentity {
     /// Returns a record with the signature of this node instead of any other.
-    pub(crate) fn sign(&self, record: Record, sender: Option<&str>) -> Record {
-        let writers = Writers { signer: self.id.clone(), sender: sender.map(str::to_owned) };
+    pub(crate) fn sign(&self, record: Record, writers: Writers) -> Record {
         let bytes = self.keys.sign(&signed_message(&record, &writers));
         Record { signature: Some(Box::new(RecordSignature { writers, bytes })), ..record }
     }
@@ -58,7 +59,8 @@ impl MemberIdentity {
     /// Returns whether a record has a signature that its signer has not made.
     pub(crate) fn is_forged(&self, record: &Record) -> bool {
         record.signature.as_deref().is_some_and(|RecordSignature { writers, bytes }| {
-            !self.keys.verify(&writers.signer, &signed_message(record, writers), bytes)
+            writers.terms.len() != writers.all().count()
+                || !self.keys.verify(&writers.signer, &signed_message(record, writers), bytes)
         })
     }
 }
@@ -74,10 +76,10 @@ impl Writers {
         self.sender.as_deref().into_iter().chain([self.signer.as_str()])
     }
 
-    /// Like [`Self::all`], for the members that need the right to write the record. The node `own` needs none to believe what
+    /// Returns the members that need the right to write the record, with their terms. The node `own` needs none to believe what
     /// it has seen itself.
-    pub(crate) fn accountable<'a>(&'a self, own: &str) -> impl Iterator<Item = &'a str> + use<'a> {
-        self.all().take(if self.signer == own { 1 } else { 2 })
+    pub(crate) fn accountable<'a>(&'a self, own: &str) -> impl Iterator<Item = (&'a str, u32)> + use<'a> {
+        self.all().zip(self.terms.iter().copied()).take(if self.signer == own { 1 } else { 2 })
     }
 }
 

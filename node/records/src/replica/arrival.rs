@@ -103,7 +103,7 @@ impl Replica {
             records = self.admission(member, MemberRole::All, Some(sender), now);
         }
         if self.view.is_new(&record) {
-            let signed = self.identity.as_ref()?.sign(record, Some(sender));
+            let signed = self.sign(record, Some(sender));
             (signed.check().is_ok() && (!records.is_empty() || self.membership.counts(&signed)))
                 .then_some(())?;
             records.push(signed);

@@ -63,11 +63,13 @@ impl Replica {
         let key = format!("{REMOVED_FOLDER}{member}");
         let stamp = self.next_stamp(&key, now);
         let note = Record::new(key, stamp, Some(Vec::new()));
-        let Some(identity) = self.identity.as_ref().filter(|_| self.is_signing()) else { return vec![note] };
+        if !self.is_signing() {
+            return vec![note];
+        }
         let known = self.membership.known_decisions(member);
         let mut records =
             self.revocation(MemberAction::Remove { member: member.to_owned(), known }, sender, now);
-        records.push(identity.sign(note, sender));
+        records.push(self.sign(note, sender));
         records
     }
 
@@ -78,22 +80,26 @@ impl Replica {
 
     /// Returns a record as one of this node.
     pub(super) fn signed(&self, record: Record) -> Record {
-        match self.identity.as_ref().filter(|_| self.is_signing()) {
-            Some(identity) => identity.sign(record, None),
-            None => Record { signature: None, ..record },
+        if self.is_signing() { self.sign(record, None) } else { Record { signature: None, ..record } }
+    }
+
+    /// Signs a record, in the name of `sender` if there is one. A node without keys leaves it as it is.
+    pub(super) fn sign(&self, record: Record, sender: Option<&str>) -> Record {
+        match self.identity.as_ref().zip(self.own_writers(sender)) {
+            Some((identity, writers)) => identity.sign(record, writers),
+            None => record,
         }
     }
 
     /// Returns a revocation, after which no record of its member counts. Before it come the visible records that would be lost,
     /// with the signature of this node. So exactly what this node knew of the member stays.
     fn revocation(&self, action: MemberAction, sender: Option<&str>, now: SystemTime) -> Vec<Record> {
-        let Some(identity) = &self.identity else { return Vec::new() };
         let decisions = self.decide([action], sender, now);
         let mut after = self.membership.clone();
         after.learn(&decisions);
         let visible = self.view.list("").filter(|record| !record.is_purge());
         let lost = visible.filter(|record| !self.has_signed_copy(record, &after));
-        let copies = lost.map(|record| identity.sign(Record::clone(record), sender));
+        let copies = lost.map(|record| self.sign(Record::clone(record), sender));
         copies.filter(|copy| copy.check().is_ok() && after.counts(copy)).chain(decisions).collect()
     }
 
@@ -103,21 +109,17 @@ impl Replica {
         sender: Option<&str>,
         now: SystemTime,
     ) -> Vec<Record> {
-        let Some((identity, writers)) = self.identity.as_ref().zip(self.own_writers(sender)) else {
-            return Vec::new();
-        };
-        let terms: Vec<_> = writers.all().map(|writer| self.membership.term(writer)).collect();
+        let Some(writers) = self.own_writers(sender) else { return Vec::new() };
         let mut last = self.membership.last_decision(&writers).cloned();
         let mut records = Vec::new();
         for action in actions {
             let mut stamp = self.next_stamp(DECISION_FOLDER, now);
             stamp.time = stamp.time.max(last.as_ref().map_or(0, |last| last.stamp.time.saturating_add(1)));
-            let content =
-                DecisionContent { previous: last.map(|last| last.id), terms: terms.clone(), action };
+            let content = DecisionContent { previous: last.map(|last| last.id), action };
             let value =
                 serde_ipld_dagcbor::to_vec(&content).expect("a decision has only strings and integers");
             let record =
-                identity.sign(Record::new(format!("{DECISION_FOLDER}{stamp}"), stamp, Some(value)), sender);
+                self.sign(Record::new(format!("{DECISION_FOLDER}{stamp}"), stamp, Some(value)), sender);
             last = Decision::parse(&record);
             records.push(record);
         }
@@ -125,6 +127,8 @@ impl Replica {
     }
 
     fn own_writers(&self, sender: Option<&str>) -> Option<Writers> {
-        Some(Writers { signer: self.identity.as_ref()?.id.clone(), sender: sender.map(str::to_owned) })
+        let signer = self.identity.as_ref()?.id.clone();
+        let terms = sender.into_iter().chain([signer.as_str()]).map(|id| self.membership.term(id)).collect();
+        Some(Writers { signer, sender: sender.map(str::to_owned), terms })
     }
 }

@@ -102,6 +102,38 @@ fn a_member_that_only_serves_writes_purges_and_its_profile_until_it_gets_its_rig
 }
 
 #[test]
+fn what_a_limit_has_undone_does_not_return_with_the_rights() {
+    let mut cluster = cluster([false; 3]);
+    cluster.put(US, "site/0", Some("unknown to the others"));
+    for role in [Serve, All] {
+        cluster.set_role(EU, US, role);
+        cluster.settle(&ALL);
+        assert_all_kept(&cluster, &ALL);
+    }
+}
+
+#[test]
+fn a_member_that_goes_back_to_an_earlier_release_and_returns_still_knows_the_founders() {
+    let mut cluster = cluster([true; 3]);
+    for (nodes, is_old) in [(&ALL[..], false), (&[EU], true), (&[EU], false)] {
+        for node in nodes {
+            cluster.nodes[*node].is_old = is_old;
+            if is_old {
+                // That release deletes the rows that later records replace.
+                cluster.nodes[*node].disk.remove(&format!("member/{}", id(US))).unwrap();
+                continue;
+            }
+            cluster.restart(*node);
+            cluster.put(*node, &format!("member/{}", id(*node)), Some("signed"));
+        }
+        if !is_old {
+            cluster.settle(&ALL);
+        }
+    }
+    assert_eq!(ALL.map(|node| cluster.role(EU, node)), [Some(All); 3]);
+}
+
+#[test]
 fn of_two_members_that_limit_each_other_the_one_that_has_joined_first_keeps_its_rights() {
     for order in [[US, HOME], [HOME, US]] {
         let mut cluster = cluster([false; 3]);

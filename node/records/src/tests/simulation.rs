@@ -118,7 +118,7 @@ impl SimulatedCluster {
         let replica = &self.nodes[at].replica;
         let record =
             Record::new(key.to_owned(), replica.next_stamp(key, self.now(at)), value.map(Into::into));
-        let record = replica.draft(record).ok()?;
+        let record = replica.draft(Record { received: tick(&self.ticks), ..record }).ok()?;
         self.add(at, |_, _| vec![record.clone()]);
         Some(record)
     }

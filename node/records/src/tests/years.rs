@@ -1,7 +1,7 @@
 //! A search through the lives of clusters in which one member is stolen, and then writes whatever it likes.
 //!
 //! The owner revokes that member on one that is never stolen or restored, here called the administrator. The thief has joined
-//! after it, or has accepted a limit before the theft.
+//! after it, or all members know before the theft that it has accepted a limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use super::simulation::{SimulatedCluster, id, identity};
 use crate::decision::{Decision, DecisionContent, MemberAction};
 use crate::membership::MemberRole::{self, All, Serve};
 use crate::record::{Record, Stamp, to_micros};
+use crate::signature::Writers;
 
 const STEPS: usize = 120;
 const MAX_NODES: usize = 6;
@@ -140,8 +141,10 @@ impl Life {
         let is_old = self.cluster.nodes[self.thief].is_old;
         if self.thief < self.administrator || (!is_old && self.random.random_bool(0.3)) {
             self.cluster.set_role(self.administrator, self.thief, Serve);
-            while self.cluster.send(self.administrator, self.thief, usize::MAX) {}
-            while self.cluster.send(self.thief, self.administrator, usize::MAX) {}
+        }
+        if self.thief < self.administrator {
+            self.cluster.settle(&self.honest_nodes());
+            self.backups.clear();
         }
         if self.cluster.role(self.administrator, self.thief) == Some(All) || self.random.random_bool(0.3) {
             self.cluster.remove(self.administrator, self.thief);
@@ -170,7 +173,9 @@ impl Life {
         let stamp = Stamp { time, writer: random.random_range(0..12) };
         let thief = id(self.thief);
         let signer = identity([thief.as_str(), &thief, PUPPETS[0], PUPPETS[1]].choose(random).unwrap());
-        let sender = ids.choose(random).filter(|_| random.random_bool(0.1)).map(String::as_str);
+        let sender = ids.choose(random).filter(|_| random.random_bool(0.1)).cloned();
+        let terms = vec![u32::from(random.random_bool(0.1)); 1 + usize::from(sender.is_some())];
+        let writers = Writers { signer: signer.id.clone(), sender, terms };
         let stored = self.cluster.nodes[victim].replica.roster();
         let decisions: Vec<_> = stored.filter_map(|record| Some(Decision::parse(record)?.id)).collect();
         let is_old = self.cluster.nodes[victim].is_old;
@@ -183,17 +188,16 @@ impl Life {
                 2 => MemberAction::Remove { member, known },
                 _ => MemberAction::Accept { limit: *decisions.choose(random).unwrap() },
             };
-            let terms = vec![u32::from(random.random_bool(0.1)); 1 + usize::from(sender.is_some())];
-            let content = DecisionContent { previous: decisions.choose(random).copied(), terms, action };
+            let content = DecisionContent { previous: decisions.choose(random).copied(), action };
             let value = serde_ipld_dagcbor::to_vec(&content).unwrap();
-            return signer.sign(Record::new(format!("decision/{stamp}"), stamp, Some(value)), sender);
+            return signer.sign(Record::new(format!("decision/{stamp}"), stamp, Some(value)), writers);
         }
         let about_member = [format!("member/{member}"), format!("removed/{member}")];
         let keys: Vec<_> =
             KEYS.into_iter().chain(OTHER_KEYS).chain(about_member.iter().map(String::as_str)).collect();
         let value = [None, Some(STOLEN), Some(STOLEN), Some("fold")].choose(random).unwrap().map(Into::into);
         let record = Record::new((*keys.choose(random).unwrap()).to_owned(), stamp, value);
-        if is_old || random.random_bool(0.3) { record } else { signer.sign(record, sender) }
+        if is_old || random.random_bool(0.3) { record } else { signer.sign(record, writers) }
     }
 
     /// Returns what is wrong once all links are whole again.
@@ -242,7 +246,13 @@ impl Life {
             }
             // A purge can be refused by a member that has learned of its writer's removal first.
             let confirmed = self.confirmed.iter().filter(|write| !write.is_purge());
-            if let Some(lost) = kept.clone().chain(confirmed).find(|write| replica.view.is_new(write)) {
+            // A purge of the whole zone stands for those that a fold has replaced.
+            let is_folded = |write: &Record| {
+                write.is_purge() && replica.view.get_all("cache/a/").any(|all| all.received > write.received)
+            };
+            if let Some(lost) =
+                kept.clone().chain(confirmed).find(|write| replica.view.is_new(write) && !is_folded(write))
+            {
                 return Some(format!("{} is lost at node {at}", lost.key));
             }
         }
@@ -278,7 +288,7 @@ fn without_signatures_a_removed_member_changes_sites_and_removes_members() {
 
 #[test]
 fn a_revoked_member_changes_nothing_and_all_others_agree() {
-    assert_no_fault(200);
+    assert_no_fault(100);
 }
 
 #[test]

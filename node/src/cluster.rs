@@ -7,7 +7,7 @@ pub(crate) mod own_names;
 mod public_addresses;
 pub(crate) mod wildcards;
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use pop_gateway::admin::Sample;
@@ -24,6 +24,9 @@ use crate::tasks::Tasks;
 
 /// How often the record of this node is compared with its addresses.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The bytes of a record for further names than the first. They serve only for warnings.
+const MAX_FURTHER_DOMAINS: usize = 500;
 
 /// The component for the cluster.
 pub(crate) struct ClusterComponent;
@@ -102,11 +105,15 @@ pub(crate) async fn keep_published(node: NodeState) {
 /// Tells the roster what this node says about itself now. If the future is dropped, its record may still be written.
 pub(crate) async fn publish(node: &NodeState) -> Result<(), RecordError> {
     let config = node.settings.borrow().clone();
-    let domain = config
-        .domains
-        .iter()
-        .find(|name| name.parse::<IpAddr>().is_err())
-        .and_then(|name| pop_dns::internal::parse_name(name));
+    let mut names = config.domains.iter().filter_map(|name| pop_dns::internal::parse_name(name));
+    let domain = names.next();
+    let mut size = 0;
+    let further_domains = names
+        .take_while(|name| {
+            size += name.len();
+            size <= MAX_FURTHER_DOMAINS
+        })
+        .collect();
     let host = domain.clone().or_else(pop_platform::host_name).unwrap_or_default();
     let bound =
         node.gateway.get().and_then(|urls| urls.http.trim_end_matches('/').rsplit_once(':')?.1.parse().ok());
@@ -127,6 +134,7 @@ pub(crate) async fn publish(node: &NodeState) -> Result<(), RecordError> {
         location: config.location.as_ref().map(ToString::to_string),
         has_seed: false,
         domain,
+        further_domains,
         http_port: config.gateway_listen.and_then(http_port),
         has_https,
         has_dns: !config.dns_listen.is_empty(),

@@ -50,6 +50,11 @@ pub trait Router: Send + Sync + 'static {
         &[]
     }
 
+    /// Returns whether a host is an application that another member publishes. Must not wait for I/O.
+    fn is_member_application(&self, _host: &str) -> bool {
+        false
+    }
+
     /// Returns the gateway's shares of the node's memory, if the node has a budget.
     fn memory_shares(&self) -> Option<watch::Receiver<GatewayMemory>> {
         None

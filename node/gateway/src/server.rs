@@ -162,8 +162,7 @@ pub fn bind_next(
     content: Arc<dyn Content>,
     router: Arc<dyn Router>,
 ) -> Result<GatewayServer, ServeError> {
-    let https_only = router.https_only().to_vec();
-    let mut gateway = GatewayState::with_router(settings, content, router);
+    let mut gateway = GatewayState::with_router(settings, content, Arc::clone(&router));
     gateway.metrics = generations.metrics.clone();
     gateway.lists.load()?;
     let http = generations.listen(HTTP, gateway.settings.listen)?;
@@ -191,7 +190,8 @@ pub fn bind_next(
     let public_port =
         gateway.settings.tls.as_ref().and_then(|tls| tls.redirect.or(tls.listen.port().try_into().ok()));
     let acceptor = https.as_ref().map(|https| &https.setup.acceptor);
-    gateway.filters.https_names = HttpsNames::new(&https_only, acceptor, public_port);
+    gateway.filters.https_names = HttpsNames::new(router.https_only(), acceptor, public_port)
+        .map(|names| names.with_applications_of(router));
     let gateway = Arc::new(gateway);
     let log = gateway.settings.access_log.as_ref();
     let log = log.map(|log| AccessLogger::open(log, gateway.metrics.clone()));

@@ -91,9 +91,8 @@ pub fn subscribe_served(sites: &Sites) -> watch::Receiver<()> {
     sites.0.served_changed.subscribe()
 }
 
-/// Returns whether another member than this node or its seed has written the current version of a site, or an alias.
+/// Returns whether only other members than this node and its seed have deployed a site, or have added an alias.
 pub fn is_from_member(sites: &Sites, name: &str) -> bool {
-    let records = &sites.0.parts.records;
-    let record = records.last(&folder(name)).or_else(|| records.get(&format!("{ALIASES}{name}")));
-    record.is_some_and(|record| !ClusterRecords(records).is_own(&record))
+    let cluster = ClusterRecords(&sites.0.parts.records);
+    !cluster.has_written(&folder(name)) && !cluster.has_written(&format!("{ALIASES}{name}"))
 }

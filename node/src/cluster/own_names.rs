@@ -84,9 +84,9 @@ pub(crate) fn findings(node: &NodeState, config: &Config) -> Vec<SubjectFinding>
 /// Returns a warning if a name that this node publishes is that of another member.
 pub(crate) fn ignored_by_member(members: &[RosterEntry], name: &str) -> Option<String> {
     let mut others = members.iter().filter(|member| !member.is_own && !member.relation.has_seed);
-    let owner = others.find(|member| member.profile.domain.as_deref() == Some(name))?;
+    let owner = others.find(|member| member.profile.has_domain(name))?;
     Some(format!(
-        "the member {} does not serve {name} for others, because that is its own name",
+        "the member {} does not serve {name} for others, because that is its own name, unless it has deployed that site itself",
         owner.profile.name
     ))
 }

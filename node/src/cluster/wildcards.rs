@@ -131,7 +131,12 @@ pub(crate) async fn add(node: &NodeState, params: CertificateParams) -> Result<W
         return Err(refusal(message, "choose a name that is not below that one"));
     }
     let own = node.settings.borrow().domains.clone();
-    let mut domains = node.roster.members().into_iter().filter_map(|member| member.profile.domain).chain(own);
+    let mut domains = node
+        .roster
+        .members()
+        .into_iter()
+        .flat_map(|member| member.profile.domain.into_iter().chain(member.profile.further_domains))
+        .chain(own);
     if let Some(domain) = domains.find(|domain| covers(&wildcard, domain)) {
         let message = format!("{wildcard} covers {domain}, whose key only that member may have");
         return Err(refusal(message, "put the names one level deeper, like *.home.example.org"));

@@ -115,6 +115,15 @@ impl Router for Routes {
         &self.https_only
     }
 
+    fn is_member_application(&self, host: &str) -> bool {
+        // The route of the request has just made the table current.
+        let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
+        let Some(Owner::Exact(HostClaim::Zone { claim, .. })) = table.hosts.owner(host, "/") else {
+            return false;
+        };
+        claim.source() == ClaimSource::MemberZone && claim.is_application()
+    }
+
     fn memory_shares(&self) -> Option<watch::Receiver<GatewayMemory>> {
         Some(self.node.memory.gateway.subscribe())
     }

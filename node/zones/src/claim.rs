@@ -33,6 +33,11 @@ impl ZoneClaim {
         zone.hosts().map(Some).chain(zone.config.host().is_none().then_some(None))
     }
 
+    /// Returns whether the zone has the option `app`.
+    pub fn is_application(&self) -> bool {
+        self.0.handler.zone.policy.app
+    }
+
     /// Returns the peer IDs of the other members that hold the zone.
     pub fn holders(&self) -> &[String] {
         &self.0.handler.zone.holders

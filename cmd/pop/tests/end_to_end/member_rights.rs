@@ -127,6 +127,8 @@ fn a_member_takes_no_name_of_another_member() {
     assert_eq!(page(&eu, "eu.example"), own_page);
     deploy(&eu, "eu.example", "its own");
     assert_eq!(page(&eu, "eu.example"), "its own");
+    deploy(&join(&eu, "laptop", &[]), "eu.example", "a site of the cluster");
+    assert_eq!(page(&eu, "eu.example"), "a site of the cluster");
 }
 
 #[test]
@@ -135,4 +137,18 @@ fn a_local_name_is_refused_while_a_ticket_is_open() {
     fs::create_dir(node.file("site")).unwrap();
     node.call(&["cluster", "invite"]).unwrap();
     assert!(refusal(&node, &["serve", "a.localhost", "site", "--port", "0"]).contains("open ticket"));
+}
+
+#[test]
+fn a_server_with_https_only_answers_no_application_of_a_member_with_plain_http() {
+    let https = ["--acme", "on", "--tls-listen", "127.0.0.1:0", "--acme-directory", "https://127.0.0.1:1/"];
+    let eu = Node::start(&[&GATEWAY[..], &https, &["--https-only", "eu.example"]].concat()).unwrap();
+    deploy(&eu, "old.example", "plain");
+    let home = join(&eu, "home", &[]);
+    home.call(&["zone", "add", "app.example", "--origin", NO_ORIGIN, "--cluster", "--app"]).unwrap();
+    wait_for("the redirect", TIMEOUT, || {
+        Ok(page(&eu, "app.example").contains("moved permanently").then_some(()))
+    })
+    .unwrap();
+    assert_eq!(page(&eu, "old.example"), "plain");
 }

@@ -6,6 +6,7 @@
 
 use std::collections::HashSet;
 use std::num::NonZeroU16;
+use std::sync::Arc;
 
 use http::request::Parts;
 use http::{Method, StatusCode};
@@ -15,6 +16,7 @@ use crate::error::HttpError;
 use crate::request::host_command::HostCommand;
 use crate::request::visitor::Visitor;
 use crate::request::{client, host, redirect};
+use crate::route::Router;
 use crate::tls::Acceptor;
 
 /// The element of a list that stands for all names that have a certificate or wait for one.
@@ -31,7 +33,10 @@ pub(crate) struct HttpsRedirect {
 /// The names that are never served with plain HTTP.
 pub(crate) struct HttpsNames {
     names: HashSet<String>,
-    /// Set if the list has [`ALL_NAMES`].
+    /// Whether the list has [`ALL_NAMES`].
+    has_all: bool,
+    /// The source of the applications of other members. Their publishers cannot add them to the list.
+    router: Option<Arc<dyn Router>>,
     acceptor: Option<Acceptor>,
     port: NonZeroU16,
 }
@@ -61,13 +66,27 @@ impl HttpsNames {
     ) -> Option<Self> {
         let mut listed: HashSet<_> = names.iter().map(|name| name.to_ascii_lowercase()).collect();
         let has_all = listed.remove(ALL_NAMES);
-        let acceptor = acceptor.filter(|_| has_all).cloned();
-        (!names.is_empty()).then(|| Self { names: listed, acceptor, port: port.unwrap_or(DEFAULT_PORT) })
+        let port = port.unwrap_or(DEFAULT_PORT);
+        (!names.is_empty()).then(|| Self {
+            names: listed,
+            has_all,
+            router: None,
+            acceptor: acceptor.cloned(),
+            port,
+        })
+    }
+
+    /// Adds the applications of other members that have a certificate or wait for one.
+    pub(crate) fn with_applications_of(self, router: Arc<dyn Router>) -> Self {
+        Self { router: Some(router), ..self }
     }
 
     fn contains(&self, host: &str) -> bool {
+        let is_meant =
+            || self.has_all || self.router.as_ref().is_some_and(|router| router.is_member_application(host));
         self.names.contains(host)
-            || self.acceptor.as_ref().is_some_and(|acceptor| acceptor.expects_certificate_for(host))
+            || (is_meant()
+                && self.acceptor.as_ref().is_some_and(|acceptor| acceptor.expects_certificate_for(host)))
     }
 }
 

@@ -25,6 +25,9 @@ pub struct MemberProfile {
     pub has_seed: bool,
     /// The first name in its setting `domains`.
     pub domain: Option<String>,
+    /// Some of the further names there.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub further_domains: Vec<String>,
     /// The port of its gateway for plain HTTP.
     pub http_port: Option<u16>,
     /// Whether it serves HTTPS on port 443.
@@ -49,6 +52,11 @@ impl MemberProfile {
         self.domain.is_some() || self.has_https
     }
 
+    /// Returns whether the member is known to have a name in its setting `domains`.
+    pub fn has_domain(&self, name: &str) -> bool {
+        self.domain.iter().chain(&self.further_domains).any(|domain| domain == name)
+    }
+
     /// Reads the value of a record, whose texts are cleaned.
     pub(super) fn parse(value: &[u8]) -> Option<Self> {
         let profile: Self = serde_json::from_slice(value).ok()?;
@@ -59,6 +67,7 @@ impl MemberProfile {
         is_name.then(|| Self {
             location: profile.location.filter(is_plain),
             domain: profile.domain.filter(is_plain),
+            further_domains: profile.further_domains.into_iter().filter(is_plain).collect(),
             ..profile
         })
     }

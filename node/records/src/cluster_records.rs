@@ -9,7 +9,7 @@ use pop_task::Pool;
 use crate::membership::MemberRole;
 use crate::record::{REMOVED_FOLDER, Record, RecordError, Stamp, Update};
 use crate::records::{MAX_RECORDS, Records};
-use crate::replica::{RecordSender, Replica};
+use crate::replica::{ChangeContext, RecordSender, Replica};
 use crate::signature::MemberIdentity;
 
 /// A view of the records for the parts of a node that manage its cluster. Members are named by their peer IDs.
@@ -139,10 +139,16 @@ impl ClusterRecords<'_> {
         self.0.on_update(name, update.is_complete, update.is_current).await.map(|()| true)
     }
 
-    /// Takes the [decisions](Self::decisions) of a node that need not be a member.
-    pub async fn receive_decisions(self, mut decisions: Vec<Arc<Record>>) -> Result<(), RecordError> {
-        decisions.retain(|record| record.is_decision());
-        self.take_checked(RecordSender::new(String::new()), decisions).await.map(drop)
+    /// Takes the [decisions](Self::decisions) of a node that need not be a member, if they change whether `node` is excluded.
+    pub async fn receive_decisions(
+        self,
+        node: String,
+        decisions: Vec<Arc<Record>>,
+    ) -> Result<(), RecordError> {
+        let apply = move |replica: &mut Replica, records, context: &mut ChangeContext<'_>| {
+            replica.receive_decisions(&node, records, context)
+        };
+        self.0.take(|replica| genuine(replica, decisions), apply).await
     }
 
     /// Takes the word of a member without decisions that a node was removed.
@@ -156,18 +162,14 @@ impl ClusterRecords<'_> {
         mut sender: RecordSender,
         records: Vec<Arc<Record>>,
     ) -> Result<RecordSender, RecordError> {
-        let genuine = |replica: &Replica| {
-            let is_forged =
-                |record: &Record| replica.identity.as_ref().is_some_and(|own| own.is_forged(record));
-            // Most records of a new stream are known, and need no check.
-            let new = records.into_iter().filter(|record| replica.is_new(record) && !is_forged(record));
-            new.map(Arc::unwrap_or_clone).collect()
-        };
         self.0
-            .take(genuine, move |replica, records, context| {
-                replica.receive(&mut sender, records, context);
-                sender
-            })
+            .take(
+                |replica| genuine(replica, records),
+                move |replica, records, context| {
+                    replica.receive(&mut sender, records, context);
+                    sender
+                },
+            )
             .await
     }
 
@@ -182,6 +184,13 @@ impl ClusterRecords<'_> {
     fn read<T>(self, read: impl FnOnce(&Replica) -> T) -> T {
         read(&self.0.0.replica.read())
     }
+}
+
+/// Returns the records that are new, and have no false signature. Most records of a new stream are known, and need no check.
+fn genuine(replica: &Replica, records: Vec<Arc<Record>>) -> Vec<Record> {
+    let is_forged = |record: &Record| replica.identity.as_ref().is_some_and(|own| own.is_forged(record));
+    let new = records.into_iter().filter(|record| replica.is_new(record) && !is_forged(record));
+    new.map(Arc::unwrap_or_clone).collect()
 }
 
 fn check_rights(replica: &Replica) -> Result<(), RecordError> {

@@ -49,6 +49,22 @@ impl Replica {
         }
     }
 
+    /// Adds decisions that do not come from the stream of a member, if they exclude a node or undo its exclusion. Others must wait
+    /// for a stream, where the records that a revocation keeps come before it.
+    pub(crate) fn receive_decisions(
+        &mut self,
+        node: &str,
+        mut records: Vec<Record>,
+        context: &mut ChangeContext<'_>,
+    ) {
+        records.retain(Record::is_decision);
+        let mut after = self.membership.clone();
+        after.learn(&records);
+        if after.is_excluded(node) != self.membership.is_excluded(node) {
+            self.receive(&mut RecordSender::new(String::new()), records, context);
+        }
+    }
+
     /// Returns whether a sender must begin again, because a record that was refused may count by now.
     pub(crate) fn needs_repeat(&self, sender: &RecordSender) -> bool {
         sender.refused_at.is_some_and(|changes| changes != self.membership_changes)

@@ -62,6 +62,16 @@ fn what_a_removed_member_writes_through_one_that_was_off_is_undone() {
 }
 
 #[test]
+fn a_member_that_meets_only_the_removed_one_keeps_its_records() {
+    let mut cluster = cluster([false; 3]);
+    cluster.remove(EU, US);
+    cluster.settle(&[EU, US]);
+    assert_eq!(cluster.role(US, US), None);
+    cluster.settle(&[US, HOME]);
+    assert_all_kept(&cluster, &[HOME]);
+}
+
+#[test]
 fn the_members_of_a_removed_founder_stay_unless_the_remover_did_not_know_them() {
     let mut cluster = cluster([false; 3]);
     cluster.remove(HOME, EU);

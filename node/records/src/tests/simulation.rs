@@ -235,9 +235,12 @@ impl SimulatedCluster {
         if !is_appeal && !membership.is_excluded(&id(to)) {
             return;
         }
-        self.receive(to, "", decisions(&self.nodes[from]));
+        let request = decisions(&self.nodes[from]);
+        self.change(to, |replica, context| replica.receive_decisions(&id(to), request, context));
         if is_appeal || is_hearing {
-            self.receive(from, "", decisions(&self.nodes[to]));
+            let response = decisions(&self.nodes[to]);
+            let excluded = id(if is_appeal { from } else { to });
+            self.change(from, |replica, context| replica.receive_decisions(&excluded, response, context));
             let is_final = is_hearing && self.nodes[from].replica.membership.is_excluded(&id(to));
             self.nodes[from].heard.extend(is_final.then_some(to));
         }

@@ -66,7 +66,8 @@ impl Roster {
             if self.cluster().is_signing() { self.send_request(peer, &request).await } else { None };
         match response.and_then(|bytes| serde_json::from_slice::<Option<Vec<Arc<Record>>>>(&bytes).ok()) {
             Some(Some(decisions)) if is_hearing || self.may_appeal() => {
-                if self.cluster().receive_decisions(decisions).await.is_err() {
+                let excluded = if self.may_appeal() { self.own_id() } else { peer };
+                if self.cluster().receive_decisions(excluded.to_string(), decisions).await.is_err() {
                     return;
                 }
             }
@@ -86,7 +87,8 @@ impl Roster {
         }
     }
 
-    /// Takes the decisions of a member, and returns those of this node. Returns `None` to a node that may become known later.
+    /// Takes the decisions of a member if they exclude this node, and returns those of this node. Returns
+    /// `None` to a node that may become known later.
     pub(super) async fn on_decisions(
         &self,
         peer: PeerId,
@@ -95,7 +97,7 @@ impl Roster {
         if self.links().link(&peer).is_none() {
             return self.is_removed().then(Vec::new);
         }
-        self.cluster().receive_decisions(decisions).await.ok()?;
+        self.cluster().receive_decisions(self.own_id().to_string(), decisions).await.ok()?;
         self.apply_own_removal(peer);
         Some(self.cluster().decisions())
     }

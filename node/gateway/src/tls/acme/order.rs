@@ -65,7 +65,7 @@ impl OrderError {
     /// Returns the message with its causes, and what a failed validation needs.
     pub(super) fn reason(&self) -> String {
         let hint = if matches!(self, Self::Validation { port: DNS_PORT, .. }) {
-            "; each name server of the cluster must be connected to this node, and let port 53 in for UDP and TCP"
+            "; each NS record must name a member that is connected to this node and lets port 53 in; delete those of removed members"
         } else if matches!(self, Self::Validation { .. }) {
             "; port 443 or 80 of the name must lead to this node. Nodes that share a name need a cluster, or one folder as acme_storage"
         } else {

@@ -38,6 +38,8 @@ struct Life {
     backups: BTreeMap<usize, BTreeMap<String, Arc<Record>>>,
     /// The nodes that were revoked or restored, and so may lose writes that the administrator never had.
     unreliable: BTreeSet<usize>,
+    /// The nodes that have joined to serve. What they write with rights from the thief is rightly lost.
+    servers: BTreeSet<usize>,
     writes: Vec<(usize, Record)>,
     /// The writes that have reached the administrator.
     confirmed: Vec<Record>,
@@ -67,6 +69,7 @@ impl Life {
             cut: BTreeSet::new(),
             backups: BTreeMap::new(),
             unreliable: BTreeSet::from([thief]),
+            servers: BTreeSet::new(),
             writes: Vec::new(),
             confirmed: Vec::new(),
             forgeries: Vec::new(),
@@ -98,6 +101,7 @@ impl Life {
             7 if nodes.len() < MAX_NODES && (is_old || self.cluster.role(at, at) == Some(All)) => {
                 let joiner = self.cluster.add_node(is_old);
                 self.cluster.join(at, joiner, role);
+                self.servers.extend((role == Serve).then_some(joiner));
                 // Its grant is lost if the inviter is restored or revoked first.
                 self.unreliable.extend((at != self.administrator).then_some(joiner));
             }
@@ -126,7 +130,11 @@ impl Life {
         let written = self.cluster.put(at, key, Some("honest").filter(|_| !is_deletion));
         // A node that takes itself for removed writes for itself, also if it only serves.
         let has_rights = self.cluster.nodes[at].is_old || self.cluster.role(at, at).is_some();
-        self.writes.extend(written.filter(|_| has_rights).map(|record| (at, record)));
+        self.writes.extend(
+            written
+                .filter(|record| has_rights && (record.is_purge() || !self.servers.contains(&at)))
+                .map(|record| (at, record)),
+        );
     }
 
     fn note_confirmed(&mut self) {

@@ -33,6 +33,9 @@ pub(crate) struct ClusterComponent;
 
 impl Component for ClusterComponent {
     async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError> {
+        if !node.config.dns_listen.is_empty() {
+            wildcards::serve_challenges(node);
+        }
         dns::start(node, tasks).await
     }
 

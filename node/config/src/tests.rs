@@ -267,7 +267,7 @@ fn errors_for_conflicting_settings_name_both() {
         ),
         (
             &[gateway, ("domains", "*.a.example")],
-            "domains: no automatic certificate for the wildcard \"*.a.example\": use certificate files (tls_cert_file, tls_key_file)",
+            "domains: no automatic certificate for the wildcard \"*.a.example\": use `pop certificate add`, or certificate files (tls_cert_file, tls_key_file)",
         ),
         (&[gateway, ("gateway_deny_file", "/nowhere/list")], "gateway_deny_file: /nowhere/list"),
         (

@@ -191,7 +191,7 @@ pub fn bind_next(
         gateway.settings.tls.as_ref().and_then(|tls| tls.redirect.or(tls.listen.port().try_into().ok()));
     let acceptor = https.as_ref().map(|https| &https.setup.acceptor);
     gateway.filters.https_names = HttpsNames::new(router.https_only(), acceptor, public_port)
-        .map(|names| names.with_applications_of(router));
+        .map(|names| names.with_applications(move |host| router.is_member_application(host)));
     let gateway = Arc::new(gateway);
     let log = gateway.settings.access_log.as_ref();
     let log = log.map(|log| AccessLogger::open(log, gateway.metrics.clone()));

@@ -7,7 +7,8 @@ use serde_bytes::ByteArray;
 use sha2::{Digest, Sha256};
 
 use crate::record::{Record, Stamp};
-use crate::signature::{Writers, signed_message};
+use crate::signature::signed_message;
+use crate::writers::Writers;
 
 /// The hash of all that the signature of a decision covers.
 pub(crate) type DecisionId = ByteArray<32>;

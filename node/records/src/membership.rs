@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::decision::{Decision, DecisionId, MemberAction};
 use crate::record::{MEMBER_FOLDER, REMOVED_FOLDER, Record};
 use crate::resolution;
-use crate::signature::Writers;
+use crate::writers::Writers;
 
 /// The number of decisions without an effect that are kept. They show that the records of their members do not count.
 const MAX_VOID: usize = 256;

@@ -8,7 +8,7 @@ use pop_store::KeyValueError;
 use pop_task::PoolClosed;
 use serde::{Deserialize, Serialize};
 
-use crate::signature::{RecordSignature, Writers};
+use crate::writers::{RecordSignature, Writers};
 
 /// The maximum size of a key in bytes.
 pub const MAX_KEY: usize = 900;

@@ -15,9 +15,10 @@ pub use self::arrival::RecordSender;
 use crate::decision::{Decision, DecisionId};
 use crate::membership::Membership;
 use crate::record::{FOLD, MEMBER_FOLDER, Record, Stamp};
-use crate::signature::{MemberIdentity, Writers};
+use crate::signature::MemberIdentity;
 use crate::storage::UnsavedRows;
 use crate::table::{Provenance, Slot, Table};
+use crate::writers::Writers;
 
 /// The number of purges above which those of the fullest zone are folded. It leaves room for sites on members of a
 /// release that counts both against [`MAX_RECORDS`](crate::MAX_RECORDS).

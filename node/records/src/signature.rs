@@ -3,14 +3,11 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use serde::{Deserialize, Serialize};
-
 use crate::record::Record;
+use crate::writers::{RecordSignature, Writers};
 
 /// The start of each signed message, so that no signature of another protocol fits a record.
 const CONTEXT: &[u8] = b"pop record\0";
-/// More than the encoding adds to the parts of a signature.
-const OVERHEAD: usize = 72;
 
 /// A trait for the key of this node, and for checking the signatures of others.
 pub trait MemberKeys: Send + Sync + 'static {
@@ -31,24 +28,6 @@ pub struct MemberIdentity {
     pub keys: Box<dyn MemberKeys>,
 }
 
-/// The members that answer for a record.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Writers {
-    pub(crate) signer: String,
-    /// The member from which the signer has got the record without a signature.
-    pub(crate) sender: Option<String>,
-    /// The term in which each of [`Self::all`] acts. A member begins in term 0, and gets its rights back in a later one.
-    pub(crate) terms: Vec<u32>,
-}
-
-/// The proof that a member has written a record.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RecordSignature {
-    pub(crate) writers: Writers,
-    #[serde(with = "serde_bytes")]
-    bytes: Vec<u8>,
-}
-
 impl MemberIdentity {
     /// Returns a record with the signature of this node instead of any other.
     pub(crate) fn sign(&self, record: Record, writers: Writers) -> Record {
@@ -62,31 +41,6 @@ impl MemberIdentity {
             writers.terms.len() != writers.all().count()
                 || !self.keys.verify(&writers.signer, &signed_message(record, writers), bytes)
         })
-    }
-}
-
-impl Writers {
-    /// Returns whether a member has written the record in its own name. Any signer can name it as the sender.
-    pub(crate) fn is_only(&self, member: &str) -> bool {
-        self.signer == member && self.sender.is_none()
-    }
-
-    /// Returns the sender if there is one, and then the signer.
-    pub(crate) fn all(&self) -> impl Iterator<Item = &str> {
-        self.sender.as_deref().into_iter().chain([self.signer.as_str()])
-    }
-
-    /// Returns the members that need the right to write the record, with their terms. The node `own` needs none to believe what
-    /// it has seen itself.
-    pub(crate) fn accountable<'a>(&'a self, own: &str) -> impl Iterator<Item = (&'a str, u32)> + use<'a> {
-        self.all().zip(self.terms.iter().copied()).take(if self.signer == own { 1 } else { 2 })
-    }
-}
-
-impl RecordSignature {
-    /// Returns more than the bytes that it adds to an encoded record.
-    pub(crate) fn size(&self) -> usize {
-        self.writers.all().map(str::len).sum::<usize>() + self.bytes.len() + OVERHEAD
     }
 }
 

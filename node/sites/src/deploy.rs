@@ -10,7 +10,6 @@ use pop_content::site::{SiteFiles, commit_new, stage_directory};
 use pop_dag::Buf;
 use pop_dag::unixfs::ImportedRoot;
 use pop_records::Confirmations;
-use pop_records::internal::ClusterRecords;
 use pop_rpc::{ErrorCode, Reporter, SiteChange, SiteDeployOptions, SiteRemoval};
 use pop_serving::internal::{BodyKey, PasswordHash};
 use pop_store::{EvictionGuard, Ref, Staging, Store};
@@ -278,11 +277,6 @@ impl Sites {
         }
         let Confirmations { confirmed, missing } = records.replicated().await;
         Ok(SiteRemoval { site, confirmed, missing })
-    }
-
-    /// Checks that this node may change sites, before it does work for that.
-    pub(crate) fn check_rights(&self) -> Result<()> {
-        ClusterRecords(&self.0.parts.records).check_rights().map_err(record_error)
     }
 
     /// Locks a site once this node knows its history. The pins are checked when the lock is released, however that happens.

@@ -13,6 +13,7 @@ use pop_dag::Cid;
 use pop_gateway::RetrievalRequest;
 use pop_gateway::hosts::{self, HostNames, ServedSite, SiteVersion};
 use pop_gateway::internal::{HostCounters, SiteTerms, served_site};
+use pop_records::internal::ClusterRecords;
 use pop_records::{RecordError, Records, Stamp};
 use pop_retrieval::Retriever;
 use pop_rpc::{ErrorCode, Extended, SiteAccess, SiteDetails, SiteEntry};
@@ -174,6 +175,11 @@ impl Sites {
             let current = self.current_version(&name)?;
             Some(CurrentVersion { site: current.site.into_alias(name), ..current })
         })
+    }
+
+    /// Checks that this node may change sites, before it does work for that.
+    pub(crate) fn check_rights(&self) -> Result<()> {
+        ClusterRecords(&self.0.parts.records).check_rights().map_err(record_error)
     }
 
     /// Returns the current version of a site, unless it is a preview that has expired.

@@ -41,7 +41,6 @@ pub(super) async fn start(node: &NodeState, tasks: &mut Tasks) -> Result<(), Dae
     let server = NameServer::new(NonZeroU32::new(node.config.dns_rate), Arc::clone(&node.dns.challenges));
     let sockets = sockets::DnsSockets::bind(node, Arc::clone(&server)).await?;
     tasks.spawn("name server", sockets.serve(tasks.workers.clone()));
-    super::wildcards::serve_challenges(node);
     if let Some(path) = node.config.geo_file.clone() {
         tasks.spawn_endless("geo_file", Arc::clone(&server).follow_geo_file(path));
     }

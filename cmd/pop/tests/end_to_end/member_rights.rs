@@ -108,8 +108,10 @@ fn a_ticket_can_be_for_a_member_that_only_serves() {
 fn a_member_takes_no_name_of_another_member() {
     // The authority is never asked, because it cannot certify the name.
     let https = ["--domains", "eu.example", "--tls-listen", "127.0.0.1:0"];
-    let eu = Node::start(&[&GATEWAY[..], &https].concat()).unwrap();
-    let home = join(&eu, "home", &[]);
+    let first = Node::start(&[]).unwrap();
+    let eu = join(&first, "eu", &[&GATEWAY[..], &https].concat());
+    let home = join(&first, "home", &[]);
+    wait_for_members(&home, 3);
     let own_page = page(&eu, "eu.example");
     for name in ["eu.example", "*.example", "127.0.0.1"] {
         home.call(&["zone", "add", name, "--origin", NO_ORIGIN, "--cluster"]).unwrap();
@@ -127,8 +129,8 @@ fn a_member_takes_no_name_of_another_member() {
     assert_eq!(page(&eu, "eu.example"), own_page);
     deploy(&eu, "eu.example", "its own");
     assert_eq!(page(&eu, "eu.example"), "its own");
-    deploy(&join(&eu, "laptop", &[]), "eu.example", "a site of the cluster");
-    assert_eq!(page(&eu, "eu.example"), "a site of the cluster");
+    deploy(&first, "eu.example", "a site of the cluster");
+    wait_for_page(&eu, "eu.example", "a site of the cluster");
 }
 
 #[test]

@@ -6,7 +6,6 @@
 
 use std::collections::HashSet;
 use std::num::NonZeroU16;
-use std::sync::Arc;
 
 use http::request::Parts;
 use http::{Method, StatusCode};
@@ -16,7 +15,6 @@ use crate::error::HttpError;
 use crate::request::host_command::HostCommand;
 use crate::request::visitor::Visitor;
 use crate::request::{client, host, redirect};
-use crate::route::Router;
 use crate::tls::Acceptor;
 
 /// The element of a list that stands for all names that have a certificate or wait for one.
@@ -35,8 +33,8 @@ pub(crate) struct HttpsNames {
     names: HashSet<String>,
     /// Whether the list has [`ALL_NAMES`].
     has_all: bool,
-    /// The source of the applications of other members. Their publishers cannot add them to the list.
-    router: Option<Arc<dyn Router>>,
+    /// Says whether a host is an application of another member. Its publisher cannot add it to the list.
+    is_application: Box<dyn Fn(&str) -> bool + Send + Sync>,
     acceptor: Option<Acceptor>,
     port: NonZeroU16,
 }
@@ -70,20 +68,22 @@ impl HttpsNames {
         (!names.is_empty()).then(|| Self {
             names: listed,
             has_all,
-            router: None,
+            is_application: Box::new(|_| false),
             acceptor: acceptor.cloned(),
             port,
         })
     }
 
     /// Adds the applications of other members that have a certificate or wait for one.
-    pub(crate) fn with_applications_of(self, router: Arc<dyn Router>) -> Self {
-        Self { router: Some(router), ..self }
+    pub(crate) fn with_applications(
+        self,
+        is_application: impl Fn(&str) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        Self { is_application: Box::new(is_application), ..self }
     }
 
     fn contains(&self, host: &str) -> bool {
-        let is_meant =
-            || self.has_all || self.router.as_ref().is_some_and(|router| router.is_member_application(host));
+        let is_meant = || self.has_all || (self.is_application)(host);
         self.names.contains(host)
             || (is_meant()
                 && self.acceptor.as_ref().is_some_and(|acceptor| acceptor.expects_certificate_for(host)))

@@ -6,7 +6,7 @@ use super::Replica;
 use crate::decision::{Decision, DecisionContent, MemberAction};
 use crate::membership::MemberRole;
 use crate::record::{DECISION_FOLDER, REMOVED_FOLDER, Record, RecordError, Stamp};
-use crate::signature::Writers;
+use crate::writers::Writers;
 
 impl Replica {
     /// Returns a stamp that is greater than those of all records that one with this key should replace.

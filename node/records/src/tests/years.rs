@@ -15,7 +15,7 @@ use super::simulation::{SimulatedCluster, id, identity};
 use crate::decision::{Decision, DecisionContent, MemberAction};
 use crate::membership::MemberRole::{self, All, Serve};
 use crate::record::{Record, Stamp, to_micros};
-use crate::signature::Writers;
+use crate::writers::Writers;
 
 const STEPS: usize = 120;
 const MAX_NODES: usize = 6;

@@ -25,7 +25,7 @@ params! {
     /// The role of the node that joins with a ticket.
     pub struct ClusterInviteParams {
         /// Its rights.
-        pub role: crate::ClusterRole,
+        pub role: ClusterRole,
         ..new()
     }
 
@@ -34,7 +34,7 @@ params! {
         /// Its name or peer ID.
         pub member: String,
         /// Its rights.
-        pub role: crate::ClusterRole,
+        pub role: ClusterRole,
         ..new()
     }
 
@@ -46,5 +46,18 @@ params! {
         pub name: Option<String>,
         /// Whether they no longer answer for any name.
         pub off: Option<bool>,
+    }
+}
+
+params! {
+    /// The rights of a member of a cluster.
+    #[derive(Copy, Eq)]
+    #[serde(rename_all = "snake_case")]
+    #[non_exhaustive]
+    pub enum ClusterRole {
+        /// It may deploy, publish, invite and remove.
+        All,
+        /// It only serves: it caches, forwards, purges, answers DNS queries and orders certificates.
+        Serve,
     }
 }

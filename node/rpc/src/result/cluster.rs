@@ -97,7 +97,7 @@ results! {
         /// When a member that is not connected was last seen, in seconds since 1970. Absent if it never was.
         pub last_seen_s: Option<u64>,
         /// Its rights.
-        pub role: Option<ClusterRole>,
+        pub role: Option<crate::ClusterRole>,
         /// The first name in its setting `domains`.
         pub domain: Option<String>,
     }
@@ -136,18 +136,5 @@ results! {
         ..default()
         /// The name. Absent if there is none.
         pub name: Option<String>,
-    }
-}
-
-results! {
-    /// The rights of a member of a cluster.
-    #[derive(Copy, Eq)]
-    #[serde(rename_all = "snake_case")]
-    #[non_exhaustive]
-    pub enum ClusterRole {
-        /// It may deploy, publish, invite and remove.
-        All,
-        /// It only serves: it caches, forwards, purges, answers DNS queries and orders certificates.
-        Serve,
     }
 }

@@ -9,6 +9,7 @@ use pop_api_error::Result;
 use pop_content::site::is_secret_name;
 use serde_json::Value;
 
+use crate::browser_code::{PUBLISH_FILE, PageScripts, published_paths};
 use crate::file_tree::{FileTree, folders, is_within, join, split};
 
 /// The files that show that their folder is the top of a project, wherever it is.
@@ -26,6 +27,8 @@ const SETTINGS: [&str; 9] = [
     "wrangler.jsonc",
     "wrangler.toml",
 ];
+/// The entries at the top of a site that the gateway refuses.
+const NEVER_SERVED: [&str; 2] = ["netlify.toml", "_worker.js"];
 /// The hidden files that name what Cloudflare and Vercel do not upload.
 pub(crate) const IGNORE_FILES: [&str; 3] = [".assetsignore", ".nowignore", ".vercelignore"];
 /// The folders for functions at Vercel, Cloudflare Pages and Netlify. Documentation has the same names.
@@ -69,6 +72,9 @@ impl HostFiles {
         }
         for path in tree.below("") {
             found.add_file(tree, path, &tops)?;
+        }
+        found.publish(tree, &published_paths(tree)?);
+        for path in tree.below("") {
             found.private.extend(folders(path).chain([path]).find(|part| is_secret(part)).map(str::to_owned));
         }
         for path in tree.below("").filter(|path| is_within(path, &found.private)) {
@@ -87,9 +93,26 @@ impl HostFiles {
             } else if SETTINGS.contains(&split(path).1) {
                 format!("left out {path}, which has settings for another host; they do not apply here")
             } else {
-                format!("left out {path}, which is server code for another host; it does not run here")
+                format!(
+                    "left out {path}, which is server code for another host; it does not run here. If it is for browsers, \
+                     list it in a file named {PUBLISH_FILE} at the top of the site"
+                )
             }
         })
+    }
+
+    /// Takes `published` out of the private paths. The other files of a private folder stay private.
+    fn publish(&mut self, tree: &FileTree<'_>, published: &BTreeSet<String>) {
+        for path in std::mem::take(&mut self.private) {
+            let files: Vec<_> = if path.ends_with('/') { tree.below(&path).collect() } else { vec![&path] };
+            let is_servable = !NEVER_SERVED.contains(&path.trim_end_matches('/'));
+            if is_servable && files.iter().any(|file| is_within(file, published)) {
+                let others = files.into_iter().filter(|file| !is_within(file, published));
+                self.private.extend(others.map(str::to_owned));
+            } else {
+                self.private.insert(path);
+            }
+        }
     }
 
     /// Adds the folders with functions of the project in `top`, and the code that its settings name.
@@ -131,17 +154,19 @@ impl HostFiles {
         if scripts.is_empty() && sources.is_empty() {
             return Ok(());
         }
-        let page = page_with_imports(tree, top)?;
-        let is_loaded =
-            |path: &&str| path.get(top.len()..).is_some_and(|url| page.contains(&url.to_lowercase()));
+        let page =
+            PageScripts::find(tree, top, tree.below(top).filter(|path| SCRIPTS.contains(&extension(path))))?;
+        let is_loaded = |path: &&str| page.has(top, path);
         if !tree.below(folder).any(|path| extension(path) == "html") && !scripts.iter().any(is_loaded) {
             self.private.insert(folder.to_owned());
             return Ok(());
         }
-        for path in scripts.iter().chain(&sources) {
+        // A module for browsers can export `get` or `request` too.
+        let code = scripts.iter().chain(&sources).filter(|path| !page.imported.contains(**path));
+        for path in code.clone() {
             if exports_handler(&tree.text(path)?) {
                 // The other code may be what the handler imports.
-                self.private.extend(scripts.iter().chain(&sources).map(|path| (*path).to_owned()));
+                self.private.extend(code.map(|path| (*path).to_owned()));
                 return Ok(());
             }
         }
@@ -193,33 +218,6 @@ impl HostFiles {
         }
         Ok(())
     }
-}
-
-/// Returns the first page of the project in `top`, and the statements with which its scripts import others.
-fn page_with_imports(tree: &FileTree<'_>, top: &str) -> Result<String> {
-    let page = tree.text(&format!("{top}index.html"))?;
-    let sources: Vec<String> = page
-        .split("src=")
-        .skip(1)
-        .filter_map(|rest| {
-            let url =
-                rest.trim_start_matches(['"', '\'', '.', '/']).split(['"', '\'', ' ', '>', '?']).next()?;
-            Some(format!("{top}{url}"))
-        })
-        .collect();
-    let mut text = page;
-    let is_loaded = |path: &&str| {
-        SCRIPTS.contains(&extension(path)) && sources.iter().any(|source| source.eq_ignore_ascii_case(path))
-    };
-    for path in tree.below(top).filter(is_loaded) {
-        let script = tree.text(path)?;
-        text.extend(
-            script
-                .split(['\n', ';'])
-                .filter(|statement| statement.contains("import") || statement.contains(" from ")),
-        );
-    }
-    Ok(text)
 }
 
 /// Returns the warning for one of [`IGNORE_FILES`].

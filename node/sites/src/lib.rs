@@ -12,6 +12,7 @@ mod aliases;
 mod announced;
 mod announcement;
 mod archive;
+mod browser_code;
 mod bundle;
 mod confirmation;
 mod conflicts;

@@ -159,3 +159,51 @@ fn a_module_that_a_script_of_the_page_imports_is_public() {
         assert_eq!(found.private.is_empty(), is_public, "{script:?}");
     }
 }
+
+#[test]
+fn imports_are_followed_at_any_depth_and_only_their_modules_are_public() {
+    let client = ("api/Client.js", "import './http.js'\nexport function get(url) {}");
+    let rest = [client, ("api/http.js", "import './Client.js'\nexport const request = 1")];
+    let handler = [("api/pay.js", "export default function (req, res) {}"), ("api/db.js", "")];
+    for entry in [
+        [
+            "<script type=module src=js/main.js?v=2>",
+            "import a from './store.js'",
+            "export * from '../api/Client.js'",
+        ],
+        [
+            "<script type=module>import '/js/main.js'",
+            "import(`./store.js`)",
+            "import{get}from\"/api/Client.js\"",
+        ],
+    ] {
+        let site = [("index.html", entry[0]), ("js/main.js", entry[1]), ("js/store.js", entry[2])];
+        assert_eq!(find(&[&site[..], &rest].concat()).private, BTreeSet::new(), "{entry:?}");
+        let found = find(&[&site[..], &rest, &handler].concat());
+        assert_eq!(Vec::from_iter(found.private), ["api/db.js", "api/pay.js"], "{entry:?}");
+    }
+}
+
+#[test]
+fn the_owner_can_publish_what_looks_like_server_code_but_no_secret() {
+    let site =
+        [("index.html", ""), ("api/a.js", ""), ("api/ab.js", ""), ("api/.env", ""), ("middleware.js", "")];
+    for (list, private) in [
+        ("", "api/ api/.env middleware.js"),
+        ("/\n.\n*\n# api\nap", "api/ api/.env middleware.js"),
+        ("api/a.js", "api/.env api/ab.js middleware.js"),
+        ("\u{feff}.\\api\\a.js \r\n/middleware.js\r\n", "api/.env api/ab.js"),
+        ("api", "api/.env middleware.js"),
+        ("/api/\napi/.env", "api/.env middleware.js"),
+    ] {
+        let found = find(&[&site[..], &[(PUBLISH_FILE, list)]].concat());
+        assert_eq!(Vec::from_iter(found.private).join(" "), private, "{list:?}");
+    }
+    let found = find(&[
+        PAGE,
+        ("netlify.toml", ""),
+        ("_worker.js/a.js", ""),
+        (PUBLISH_FILE, "netlify.toml\n_worker.js"),
+    ]);
+    assert_eq!(Vec::from_iter(found.private), ["_worker.js/", "netlify.toml"]);
+}

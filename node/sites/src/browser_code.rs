@@ -12,6 +12,9 @@ pub(crate) const PUBLISH_FILE: &str = "_publish";
 /// The number of scripts whose imports are followed, which bounds the time of a deploy.
 const MAX_FOLLOWED: usize = 2000;
 
+/// The starts and the ends of comments in scripts and pages.
+const COMMENTS: [[&str; 2]; 3] = [["//", "\n"], ["/*", "*/"], ["<!--", "-->"]];
+
 /// The scripts that the first page of a project needs.
 #[derive(Debug, Default)]
 pub(crate) struct PageScripts {
@@ -35,12 +38,13 @@ impl PageScripts {
             scripts.get(&join(base, url.split(['?', '#']).next()?).to_lowercase()).copied()
         };
         let page = tree.text(&format!("{top}index.html"))?;
-        let mut imported: BTreeSet<&str> = imports(&page).filter_map(|url| resolve(top, url)).collect();
-        let mut pending: Vec<&str> = sources(&page).filter_map(|url| resolve(top, url)).collect();
+        let markup = without_comments(&page);
+        let mut imported: BTreeSet<&str> = imports(&markup).filter_map(|url| resolve(top, url)).collect();
+        let mut pending: Vec<&str> = sources(&markup).filter_map(|url| resolve(top, url)).collect();
         pending.extend(&imported);
         for _ in 0..MAX_FOLLOWED {
             let Some(path) = pending.pop() else { break };
-            let text = tree.text(path)?;
+            let text = without_comments(&tree.text(path)?);
             let modules = imports(&text).filter_map(|url| resolve(split(path).0, url));
             pending.extend(modules.filter(|module| imported.insert(module)));
         }
@@ -60,6 +64,27 @@ pub(crate) fn published_paths(tree: &FileTree<'_>) -> Result<BTreeSet<String>> {
     let lines = pop_text::lines(&text).map(|line| pop_text::trim(line.text()));
     let paths = lines.filter(|line| !line.starts_with('#')).map(|line| join("", &line.replace('\\', "/")));
     Ok(paths.filter(|path| !path.is_empty()).flat_map(|path| [format!("{path}/"), path]).collect())
+}
+
+/// Returns a script or a page without its comments, whose imports no browser follows. Where a string looks like a comment, too much
+/// is removed, so a module can be left out, but none is published wrongly.
+fn without_comments(mut text: &str) -> String {
+    let mut kept = String::new();
+    while let Some(at) = text.find(['/', '<']) {
+        let (before, rest) = text.split_at(at);
+        kept.push_str(before);
+        let is_url = kept.ends_with([':', '"', '\'']);
+        let comment =
+            COMMENTS.iter().find(|[start, _]| rest.starts_with(start) && !(is_url && *start == "//"));
+        text = if let Some([_, end]) = comment {
+            rest.split_once(end).map_or("", |(_, after)| after)
+        } else {
+            let (letter, after) = rest.split_at(1);
+            kept.push_str(letter);
+            after
+        };
+    }
+    kept + text
 }
 
 /// Returns the values of the `src` attributes of a page.

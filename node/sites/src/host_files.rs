@@ -39,8 +39,10 @@ const SCRIPTS: [&str; 3] = ["js", "mjs", "cjs"];
 const SOURCES: [&str; 10] = ["ts", "mts", "cts", "jsx", "tsx", "go", "py", "rb", "rs", "php"];
 /// The packages of a server that Vercel runs without settings.
 const FRAMEWORKS: [&str; 6] = ["express", "fastify", "hono", "koa", "flask", "fastapi"];
-/// The names that the hosts call, among the words of an export.
-const HANDLERS: [&str; 8] = ["handler", "req", "request", "get", "post", "put", "patch", "delete"];
+/// The words of an export that show a handler of requests.
+const SERVER_NAMES: [&str; 2] = ["handler", "req"];
+/// Further ones, which the module of a browser for an API can have too.
+const REQUEST_NAMES: [&str; 6] = ["request", "get", "post", "put", "patch", "delete"];
 /// The header with which a server asks for a login.
 const LOGIN: &str = "www-authenticate";
 
@@ -161,12 +163,19 @@ impl HostFiles {
             self.private.insert(folder.to_owned());
             return Ok(());
         }
-        // A module for browsers can export `get` or `request` too.
-        let code = scripts.iter().chain(&sources).filter(|path| !page.imported.contains(**path));
+        let code = scripts.iter().chain(&sources).copied();
+        for path in page.imported.iter().filter(|path| path.starts_with(folder)) {
+            if exports_name(&tree.text(path)?, &SERVER_NAMES) {
+                // The import is of no use to a browser, so it does not show that any module is for one.
+                self.private.extend(code.map(str::to_owned));
+                return Ok(());
+            }
+        }
+        let code = code.filter(|path| !page.imported.contains(*path));
         for path in code.clone() {
             if exports_handler(&tree.text(path)?) {
                 // The other code may be what the handler imports.
-                self.private.extend(code.map(|path| (*path).to_owned()));
+                self.private.extend(code.map(str::to_owned));
                 return Ok(());
             }
         }
@@ -290,19 +299,31 @@ fn netlify_protection(line: &str) -> Option<&'static str> {
 
 /// Returns whether a script exports a function that the hosts call for a request.
 fn exports_handler(text: &str) -> bool {
+    let defaults =
+        ["export default async", "export default function", "export default (", "export default {"];
+    export_heads(text).any(|head| defaults.iter().any(|start| head.starts_with(start)))
+        || exports_name(text, &SERVER_NAMES)
+        || exports_name(text, &REQUEST_NAMES)
+}
+
+/// Returns whether an export of a script or one of its parameters has one of these names, or a name of Cloudflare's handlers.
+fn exports_name(text: &str, names: &[&str]) -> bool {
+    let mut words =
+        export_heads(text).flat_map(|head| head.split(|letter: char| !letter.is_ascii_alphanumeric()));
+    words.any(|word| word.starts_with("onrequest") || names.contains(&word))
+}
+
+/// Returns the exports of a script, each up to the end of its parameters.
+fn export_heads(text: &str) -> impl Iterator<Item = &str> {
     let is_export =
         |statement: &&str| statement.starts_with("export") || statement.starts_with("module.exports");
     // Libraries for browsers indent their exports.
     let statements =
         text.lines().filter(|line| !line.starts_with([' ', '\t'])).flat_map(|line| line.split(';'));
-    statements.map(str::trim).filter(is_export).any(|export| {
-        let head = export.split_once(')').map_or(export, |(head, _)| head);
-        let mut words = head.split(|letter: char| !letter.is_ascii_alphanumeric());
-        ["export default async", "export default function", "export default (", "export default {"]
-            .iter()
-            .any(|start| head.starts_with(start))
-            || words.any(|word| word.starts_with("onrequest") || HANDLERS.contains(&word))
-    })
+    statements
+        .map(str::trim)
+        .filter(is_export)
+        .map(|export| export.split_once(')').map_or(export, |(head, _)| head))
 }
 
 /// Returns whether code imports the package of a web server.

@@ -207,3 +207,21 @@ fn the_owner_can_publish_what_looks_like_server_code_but_no_secret() {
     ]);
     assert_eq!(Vec::from_iter(found.private), ["_worker.js/", "netlify.toml"]);
 }
+
+#[test]
+fn neither_a_comment_nor_the_import_of_a_handler_publishes_server_code() {
+    let (page, client) = ("<script src=main.js></script>", "export function GET(request) {}");
+    for (page, script, module) in [
+        (page, "a() // import './api/s.js'", client),
+        (page, "/** @type {import(\"./api/s.js\")} */", client),
+        (page, "/*\nimport './api/s.js'\n*/", client),
+        ("<!-- <script src=main.js></script> -->", "import './api/s.js'", client),
+        (page, "import './api/s.js'", "import './db.js'\nexport default (req, res) => {}"),
+    ] {
+        let found =
+            find(&[("index.html", page), ("main.js", script), ("api/s.js", module), ("api/db.js", "")]);
+        assert!(["api/s.js", "api/db.js"].iter().all(|path| is_within(path, &found.private)), "{script}");
+    }
+    let script = "const a = 'https://a.example'; /* é */ import './api/s.js' // client";
+    assert!(find(&[("index.html", page), ("main.js", script), ("api/s.js", client)]).private.is_empty());
+}

@@ -39,6 +39,7 @@ use super::event::{NetEvent, PeerSummary};
 use super::event_sender::EventSender;
 use super::handle::{ListenAddresses, NetCommand, NetHandle};
 use super::ipfs::IpfsConfig;
+use super::paced_peers::PacedPeers;
 use super::peers::{ConnectedPeer, Peers};
 use super::ping::answer_ping;
 use super::priority::{ConnectionTask, PeerPriorities};
@@ -133,8 +134,9 @@ impl Driver {
         let executor = TrackedExecutor { tasks: tasks.clone(), priorities: priorities.clone() };
         let refunds = CircuitRefunds::default();
         let ipfs = ipfs::IpfsPeers::new(ipfs);
+        let paced = PacedPeers::default();
         let mut swarm =
-            build_swarm(&config, executor, &counters, accepted, refunds.clone(), &ipfs.identified)?;
+            build_swarm(&config, executor, &counters, accepted, refunds.clone(), &ipfs.identified, &paced)?;
         let pending_listeners = listen(&mut swarm, &config)?;
         let local = *swarm.local_peer_id();
         let (command_sender, commands) = mpsc::channel(config.limits.commands.max(1));
@@ -179,6 +181,7 @@ impl Driver {
             access,
             shaper,
             priorities,
+            paced,
             named: Arc::default(),
             ipfs_bootstrap: driver.ipfs.config.as_ref().map(IpfsConfig::bootstrap_peers),
         };
@@ -415,6 +418,7 @@ fn build_swarm(
     accepted: AcceptedWebSockets,
     refunds: CircuitRefunds,
     excluded: &ExcludedPeers,
+    paced: &PacedPeers,
 ) -> Result<Swarm<Behaviour>, StartError> {
     let mut protocols = vec![PING];
     for name in &config.protocols {
@@ -429,7 +433,7 @@ fn build_swarm(
     let streams = streams::StreamsBehaviour::new(protocols.into(), timeouts, counters, shaper);
     let (relayed, relay_client) = relay::client::new(config.keypair.public().to_peer_id());
     let behaviour = Behaviour::new(config, streams, relay_client, refunds, excluded)?;
-    let transport = transport::build_transport(config, relayed, accepted)?;
+    let transport = transport::build_transport(config, relayed, accepted, paced)?;
     let settings = swarm::Config::with_executor(executor)
         .with_idle_connection_timeout(config.limits.idle)
         .with_dial_concurrency_factor(DIAL_CONCURRENCY)

@@ -22,6 +22,7 @@ use super::counters::Counters;
 use super::error::{DialError, NetStopped, OpenError, PingError, PublishError};
 use super::event::{MessageId, PeerIdentity, PeerSummary, ValidationResult};
 use super::ipfs::IpfsPeer;
+use super::paced_peers::{LineCapacity, PacedPeers};
 use super::ping::{EARLIER_CHECK_TIMEOUT, ping_stream};
 use super::priority::{PeerPriorities, PriorityGuard};
 use super::protocols::PING;
@@ -192,6 +193,7 @@ pub struct NetHandle {
     pub(super) access: AccessLists,
     pub(super) shaper: Shaper,
     pub(super) priorities: PeerPriorities,
+    pub(super) paced: PacedPeers,
     /// The peers that were passed to [`Self::name_peer`], the latest last.
     pub(super) named: Arc<Mutex<VecDeque<PeerId>>>,
     /// `None` if this node does not use IPFS.
@@ -450,4 +452,10 @@ impl NetHandle {
         };
         ping_stream(&mut self.open_stream(peer, PING.as_ref()).await?).await
     }
+}
+
+/// Keeps the queues to a peer short from now on, so that small messages pass large ones on a slow line. That has no
+/// effect on QUIC.
+pub fn pace(net: &NetHandle, peer: PeerId) -> LineCapacity {
+    net.paced.insert(peer)
 }

@@ -25,6 +25,7 @@ mod handle;
 mod ipfs;
 mod muxer;
 mod named_peers;
+mod paced_peers;
 mod peers;
 mod permit_stream;
 mod ping;
@@ -72,7 +73,9 @@ pub mod internal {
     pub use crate::address::ip_address;
     pub use crate::dns::{query_txt, texts};
     pub use crate::handle::ipfs::{ipfs_budget, ipfs_relay_addresses, keep_ipfs_reader};
+    pub use crate::handle::pace;
     pub use crate::ipfs::addresses::{dial_order, is_dialable};
+    pub use crate::paced_peers::LineCapacity;
 }
 
 use futures::FutureExt;

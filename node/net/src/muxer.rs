@@ -7,10 +7,12 @@
 //! - Frames have up to 256 KiB instead of 16 KiB, and large receive buffers are used again.
 //! - It continues to read while it cannot write, so two busy peers cannot block each other (libp2p/rust-libp2p#5410).
 //! - At the limit of streams, opening another one waits, and those of the peer are reset. The connection stays open.
+//! - To members of the cluster, it [limits the bytes on their way](send_limit), so small messages pass a download on a slow line.
 //!
 //! [`Session`] is the state of the protocol, [`FrameSocket`] reads and writes frames, and [`MuxedStream`] is one stream.
 
 mod header;
+mod send_limit;
 mod session;
 mod socket;
 pub(crate) mod step;
@@ -38,6 +40,7 @@ use self::session::Session;
 pub(crate) use self::session::fuzz::check;
 use self::socket::FrameSocket;
 use self::stream::MuxedStream;
+use crate::paced_peers::Pacing;
 
 /// Maximum payload of a frame in bytes. In benchmarks, a third faster than 16 KiB, and as fast as larger frames.
 pub(super) const FRAME_SIZE: usize = 256 * 1024;
@@ -58,6 +61,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct MuxerConfig {
     /// The number of bytes by which the receive windows of all streams can grow together.
     window_growth: usize,
+    pacing: Pacing,
 }
 
 /// A stream multiplexer: a connection that carries many streams.
@@ -74,6 +78,7 @@ struct MuxedConnection {
     socket: Mutex<Option<FrameSocket>>,
     session: Mutex<Session>,
     task: Arc<ConnectionWaker>,
+    pacing: Pacing,
 }
 
 /// Wakes the task that polls the muxer. The socket always gets this waker, also from the tasks of streams, because it
@@ -89,14 +94,19 @@ impl Wake for ConnectionWaker {
 
 impl MuxerConfig {
     /// Returns the configuration for direct connections, on which the receive windows of busy streams grow.
-    pub(super) const fn direct() -> Self {
-        Self { window_growth: WINDOW_GROWTH }
+    pub(super) fn direct() -> Self {
+        Self { window_growth: WINDOW_GROWTH, pacing: Pacing::default() }
     }
 
     /// Returns the configuration for relayed connections, on which receive windows do not grow. A relay ends a connection after
     /// a limited amount of data, and all data in flight is then lost.
-    pub(super) const fn relayed() -> Self {
-        Self { window_growth: 0 }
+    pub(super) fn relayed() -> Self {
+        Self { window_growth: 0, pacing: Pacing::default() }
+    }
+
+    /// Returns the configuration with another answer to whether the connection is paced.
+    pub(super) fn with_pacing(self, pacing: Pacing) -> Self {
+        Self { pacing, ..self }
     }
 
     /// Starts the stream multiplexer on a socket.
@@ -104,7 +114,8 @@ impl MuxerConfig {
         let task = Arc::<ConnectionWaker>::default();
         let socket = Mutex::new(Some(FrameSocket::new(Box::pin(socket), Waker::from(Arc::clone(&task)))));
         let session = Mutex::new(Session::new(side, self.window_growth));
-        Muxer { connection: Arc::new(MuxedConnection { socket, session, task }), close_timeout: None }
+        let connection = MuxedConnection { socket, session, task, pacing: self.pacing };
+        Muxer { connection: Arc::new(connection), close_timeout: None }
     }
 }
 

@@ -21,6 +21,7 @@ use super::config::{Encryption, NetConfig};
 use super::dns::DnsTransport;
 use super::error::StartError;
 use super::muxer;
+use super::paced_peers::PacedPeers;
 use super::tls::{TlsError, TlsHandshake};
 use super::web_socket::{AcceptedWebSockets, MAX_MESSAGE};
 
@@ -33,20 +34,21 @@ pub(super) fn build_transport(
     config: &NetConfig,
     relayed: relay::client::Transport,
     accepted: AcceptedWebSockets,
+    paced: &PacedPeers,
 ) -> Result<BoxedTransport, StartError> {
     let (keypair, timeout) = (&config.keypair, config.limits.dial);
     let security = SecurityUpgrade::new(keypair, config.encryption)?;
     let relayed = relayed
         .upgrade(Version::V1Lazy)
         .authenticate(security.clone())
-        .multiplex(muxer::MuxerConfig::relayed())
+        .multiplex_ext(muxer_for_peer(muxer::MuxerConfig::relayed(), paced))
         .timeout(timeout)
         .map(|(peer, connection), _| (peer, StreamMuxerBox::new(connection)));
     let web_sockets = web_socket_transport(DnsTransport::new(tcp_transport().boxed()))
         .or_transport(accepted)
         .upgrade(Version::V1Lazy)
         .authenticate(security.clone())
-        .multiplex(muxer::MuxerConfig::direct())
+        .multiplex_ext(muxer_for_peer(muxer::MuxerConfig::direct(), paced))
         .timeout(timeout)
         .map(|(peer, connection), _| (peer, StreamMuxerBox::new(connection)));
     // The relayed transport comes first, because the others would resolve and dial the address of the relay. WebSocket comes
@@ -54,8 +56,17 @@ pub(super) fn build_transport(
     let all = relayed
         .or_transport(web_sockets)
         .map(|either, _| either.into_inner())
-        .or_transport(DnsTransport::new(build_without_dns(keypair, &security, timeout)));
+        .or_transport(DnsTransport::new(build_without_dns(keypair, &security, paced, timeout)));
     Ok(all.map(|either, _| either.into_inner()).boxed())
+}
+
+/// Returns the function that configures the muxer once the peer of a connection is known.
+fn muxer_for_peer(
+    config: muxer::MuxerConfig,
+    paced: &PacedPeers,
+) -> impl Fn(&PeerId, &ConnectedPoint) -> muxer::MuxerConfig + Clone + use<> {
+    let paced = paced.clone();
+    move |peer, _| config.clone().with_pacing(paced.of(*peer))
 }
 
 /// Returns the transport for TCP, which closes sockets that have a reserved file descriptor.
@@ -97,13 +108,18 @@ where
 }
 
 /// Builds the transports for TCP, QUIC and WebSocket, without DNS resolution.
-fn build_without_dns(keypair: &Keypair, security: &SecurityUpgrade, timeout: Duration) -> BoxedTransport {
+fn build_without_dns(
+    keypair: &Keypair,
+    security: &SecurityUpgrade,
+    paced: &PacedPeers,
+    timeout: Duration,
+) -> BoxedTransport {
     // WebSocket comes first, because the TCP transport would also accept `/tcp/../ws`.
     let streams = web_socket_transport(tcp_transport())
         .or_transport(tcp_transport())
         .upgrade(Version::V1Lazy)
         .authenticate(security.clone())
-        .multiplex(muxer::MuxerConfig::direct())
+        .multiplex_ext(muxer_for_peer(muxer::MuxerConfig::direct(), paced))
         .timeout(timeout)
         .map(|(peer, connection), _| (peer, StreamMuxerBox::new(connection)));
     let datagrams = quic::tokio::Transport::new(quic_config(keypair, timeout))

@@ -1,5 +1,7 @@
 //! The state of the yamux protocol on one connection, without I/O: its streams, their windows, and the frames to send.
 
+mod pacing;
+
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::task::{Context, Poll, Waker};
@@ -8,8 +10,10 @@ use std::time::Instant;
 use libp2p::core::Endpoint;
 
 use super::header::{ACK, FIN, FrameHeader, FrameKind, RST, SYN, StreamId};
+use super::send_limit::{SendLimit, StreamBurst};
 use super::window::{INITIAL_WINDOW, MAX_WINDOW, ReceiveWindow, WindowGrowth};
 use super::{FRAME_SIZE, MAX_OUTBOUND, connection_closed, protocol_error};
+use crate::paced_peers::LineCapacity;
 
 /// Maximum number of streams that the peer has opened. Further ones are reset. Peers with the same limits open fewer.
 const MAX_INBOUND: usize = 320;
@@ -40,6 +44,9 @@ pub(super) struct Session {
     /// The size of their payloads in bytes.
     queued_size: usize,
     growth: WindowGrowth,
+    send_limit: Option<SendLimit>,
+    /// Where that limit is reported.
+    capacity: Option<LineCapacity>,
     /// Buffers of [`FRAME_SIZE`] that need not be zeroed again.
     spare: Vec<Vec<u8>>,
     /// The tasks that wait to accept and to open a stream.
@@ -63,6 +70,7 @@ struct StreamState {
     credit: usize,
     /// The [weight](queue_weight) of its data frames that wait for the socket.
     queued: usize,
+    burst: StreamBurst,
     window: ReceiveWindow,
     received: VecDeque<Vec<u8>>,
     reader: Option<Waker>,
@@ -80,6 +88,8 @@ impl Session {
             queued: VecDeque::new(),
             queued_size: 0,
             growth: WindowGrowth::new(window_growth),
+            send_limit: None,
+            capacity: None,
             spare: Vec::new(),
             acceptor: None,
             opener: None,
@@ -249,7 +259,11 @@ impl Session {
             FrameKind::Ping if header.has(SYN) => {
                 self.queued.push_back((FrameHeader { flags: ACK, ..header }, Vec::new()))
             }
-            FrameKind::Ping => self.growth.on_pong(now),
+            FrameKind::Ping => {
+                if !self.on_limit_pong(header, now) {
+                    self.growth.on_pong(now);
+                }
+            }
             FrameKind::WindowUpdate => {
                 if let Some(stream) = self.stream_of(header)? {
                     stream.credit = stream.credit.saturating_add(header.size());
@@ -325,13 +339,14 @@ impl Session {
 }
 
 impl StreamState {
-    const fn new(first_flags: u16) -> Self {
+    fn new(first_flags: u16) -> Self {
         Self {
             first_flags,
             is_send_closed: false,
             is_receive_closed: false,
             credit: INITIAL_WINDOW,
             queued: 0,
+            burst: StreamBurst::default(),
             window: if first_flags == SYN { ReceiveWindow::new() } else { ReceiveWindow::inbound() },
             received: VecDeque::new(),
             reader: None,

@@ -73,14 +73,26 @@ impl AsyncWrite for MuxedStream {
         // The socket is locked until the frame is sent or queued, so that no later frame is sent before it.
         self.connection.with_socket(|socket| {
             let mut session = self.connection.session.lock();
-            let header = ready!(session.poll_write(self.id, buffer.len(), context))?;
+            let now = Instant::now().into_std();
+            if !session.is_paced()
+                && let Some(capacity) = self.connection.pacing.wanted()
+            {
+                session.start_pacing(capacity, now);
+            }
+            let size = ready!(session.poll_room(self.id, buffer.len(), context, now));
+            let header = ready!(session.poll_write(self.id, size, context))?;
             let payload = &buffer[..header.size()];
             if socket.is_idle() && !session.has_queued() {
+                let has_ping = session.on_sent(header, now);
                 drop(session);
                 socket.send(header, payload)?;
+                if has_ping {
+                    self.connection.wake_task();
+                }
             } else {
                 // The task of the connection already has something to send, and continues with this frame.
                 session.queue_data(header, payload.to_vec());
+                session.on_sent(header, now);
             }
             Poll::Ready(Ok(payload.len()))
         })

@@ -354,3 +354,38 @@ async fn the_window_of_a_busy_stream_grows_only_on_direct_connections() {
         assert_eq!(largest > 128 << 10, grows);
     }
 }
+
+/// Returns a muxer that limits the bytes on their way.
+async fn paced_client(socket: Pipe) -> impl StreamMuxer<Substream: Unpin + Send, Error: Send> + Unpin + Send {
+    let paced = crate::paced_peers::PacedPeers::default();
+    let peer = libp2p::PeerId::random();
+    paced.insert(peer);
+    let config = muxer::MuxerConfig::direct().with_pacing(paced.of(peer));
+    config.upgrade_outbound(socket, "/yamux/1.0.0").await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_paced_muxer_delivers_all_streams_to_this_muxer_and_to_that_of_libp2p() {
+    let (left, right) = pipe(100_000);
+    within(async {
+        tokio::join!(drive(paced_client(left).await, 64, 700_000), drive(server(right).await, 64, 700_000))
+    })
+    .await;
+    let (left, right) = pipe(64 * 1024);
+    let stock = libp2p::yamux::Config::default().upgrade_inbound(right, "/yamux/1.0.0").await.unwrap();
+    within(async { tokio::join!(drive(paced_client(left).await, 8, MIB), drive(stock, 8, MIB)) }).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_paced_muxer_sends_little_to_a_peer_that_answers_no_ping() {
+    let (mut peer, socket) = pipe(MIB);
+    let mut muxer = paced_client(socket).await;
+    let mut stream = std::future::poll_fn(|context| muxer.poll_outbound_unpin(context)).await.unwrap();
+    tokio::spawn(std::future::poll_fn(move |context| muxer.poll_unpin(context).map(drop)));
+    tokio::spawn(async move { stream.write_all(&vec![7; MIB]).await });
+    let mut received = Vec::new();
+    tokio::time::timeout(Duration::from_secs(60), futures::io::copy(&mut peer, &mut received))
+        .await
+        .unwrap_err();
+    assert!((32 << 10..38 << 10).contains(&received.len()), "{}", received.len());
+}

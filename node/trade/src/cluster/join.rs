@@ -108,8 +108,12 @@ impl Roster {
             self.check_all_know_roles()?;
         }
         let own = self.0.own.lock().clone();
-        let [public, all] =
+        let [mut public, all] =
             [false, true].map(|allows_private| own.clone().with_usable_addresses(allows_private).addresses);
+        if let Some(address) = own.web_socket_address().filter(|_| !public.is_empty()) {
+            public.truncate(pop_rpc::MAX_ADDRESSES - 1);
+            public.push(address);
+        }
         let addresses = if public.is_empty() { all } else { public };
         if addresses.is_empty() {
             return Err(refusal(

@@ -11,7 +11,7 @@ use futures::FutureExt;
 use futures::io::{AsyncBufReadExt, BufReader};
 use hyper::client::conn::http2::SendRequest;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use pop_net::{PeerId, Stream};
+use pop_net::{PeerId, Stream, TransportKind};
 use pop_task::internal::TaskLock;
 use pop_wire::{MEMBER_BULK, MEMBER_HTTP};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, watch};
@@ -20,6 +20,7 @@ use tokio_util::compat::FuturesAsyncReadCompatExt;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::liveness::{Liveness, PingTimer};
 use super::message::MemberBody;
 use super::upload::cancellable_task;
 
@@ -48,10 +49,16 @@ pub(super) const PLAIN: ConnectionKind = ConnectionKind {
     requests: 4000,
     silence: Duration::from_secs(3),
 };
-/// The connection for bodies from and to other places. A window lasts for 80 MB/s over 100 ms, and on a slow line, pings wait
-/// behind it.
+/// The connection for WebSockets and other streams to a holder. Nothing can take them over, so they outlast a short outage of
+/// the line.
+pub(super) const LASTING: ConnectionKind = ConnectionKind { silence: Duration::from_secs(20), ..PLAIN };
+/// The connection for bodies from and to other places. A window lasts for 80 MB/s over 100 ms.
 pub(super) const BULK: ConnectionKind =
     ConnectionKind { protocol: MEMBER_BULK, window: 8 << 20, requests: 16, silence: Duration::from_secs(10) };
+
+/// The same over QUIC, which takes a whole window into its buffer. So each request needs a substream of its own to pass a
+/// download, and several windows must fit into that buffer.
+const BULK_OVER_QUIC: ConnectionKind = ConnectionKind { window: 2 << 20, requests: 1, ..BULK };
 
 /// The limits of a connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -61,7 +68,7 @@ pub(super) struct ConnectionKind {
     window: u32,
     /// The maximum number of concurrent requests. Their windows fit into that of the connection. Others get a further one.
     pub(super) requests: u16,
-    /// How long a member may take to answer a ping, or to become ready for a request. Then its requests fail.
+    /// How long a member may be silent instead of answering a ping, or of becoming ready for a request. Then its requests fail.
     pub(super) silence: Duration,
 }
 
@@ -90,6 +97,7 @@ pub(super) struct MemberLink {
     pub(super) spawner: Spawner,
     /// Each is locked while a connection is opened, so that requests share that.
     plain: Mutex<Vec<OpenConnection>>,
+    lasting: Mutex<Vec<OpenConnection>>,
     bulk: Mutex<Vec<OpenConnection>>,
     /// When the member has last become reachable. Its first connection may be over QUIC, and one over TCP follow.
     pub(super) reached: parking_lot::Mutex<Instant>,
@@ -136,6 +144,7 @@ impl MemberLink {
             failures: AtomicU64::new(0),
             spawner: Spawner { tasks: spawner.tasks.clone(), stop: spawner.stop.child_token() },
             plain: Mutex::default(),
+            lasting: Mutex::default(),
             bulk: Mutex::default(),
             reached: Instant::now().into(),
         }
@@ -145,9 +154,17 @@ impl MemberLink {
     pub(super) async fn connect(
         &self,
         kind: ConnectionKind,
+        liveness: Liveness,
         open: impl Future<Output = io::Result<Stream>>,
     ) -> io::Result<StreamReservation> {
-        let mut shared = if kind == BULK { &self.bulk } else { &self.plain }.lock().await;
+        let pool = if kind == BULK {
+            &self.bulk
+        } else if kind == LASTING {
+            &self.lasting
+        } else {
+            &self.plain
+        };
+        let mut shared = pool.lock().await;
         let failures = self.failures.load(Ordering::Relaxed);
         let (settled, opened) = (*self.reached.lock() + SETTLE, Instant::now());
         let is_early = |known: &OpenConnection| kind == BULK && known.opened < settled && settled <= opened;
@@ -160,13 +177,19 @@ impl MemberLink {
         }
         // A member that stops closes new substreams unread. The wait for its settings finds that out before a request is
         // sent, which then could not be repeated.
-        let mut stream = BufReader::with_capacity(GREETING_BUFFER, open.await?);
+        let stream = open.await?;
+        let kind = if kind == BULK && stream.transport() == Some(TransportKind::Quic) {
+            BULK_OVER_QUIC
+        } else {
+            kind
+        };
+        let mut stream = BufReader::with_capacity(GREETING_BUFFER, stream);
         if stream.fill_buf().await?.is_empty() {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         let executor = ClientSpawner { spawner: self.spawner.clone(), lock: TaskLock::default() };
         let (sender, connection) = hyper::client::conn::http2::Builder::new(executor.clone())
-            .timer(TokioTimer::new())
+            .timer(PingTimer { liveness, interval: PING_INTERVAL })
             .keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(kind.silence)
             .initial_stream_window_size(kind.window)

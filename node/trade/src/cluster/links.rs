@@ -27,9 +27,12 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::link::{
-    BULK, ConnectionKind, GREETING_BUFFER, MemberLink, MemberRelation, PLAIN, Spawner, StreamReservation,
+    BULK, ConnectionKind, GREETING_BUFFER, LASTING, MemberLink, MemberRelation, PLAIN, Spawner,
+    StreamReservation,
 };
+use super::liveness::Liveness;
 use super::message::{MemberBody, seal_request, seal_response, unseal_request, unseal_response};
+use super::pieces::in_pieces;
 use super::record_sync::{RecordLink, receive_records};
 use super::source::EveryMember;
 use super::upload::{cancel_unless_complete, cancellable_body};
@@ -190,7 +193,13 @@ impl MemberLinks {
     ) -> io::Result<Response<MemberBody>> {
         let member = self.0.cache.peer(number).ok_or(io::ErrorKind::NotConnected)?;
         let bulk_permit = Arc::clone(&self.0.bulk_requests).try_acquire_owned().ok().filter(|_| is_bulk);
-        let kind = if bulk_permit.is_some() { BULK } else { PLAIN };
+        let kind = if bulk_permit.is_some() {
+            BULK
+        } else if is_bulk {
+            PLAIN
+        } else {
+            LASTING
+        };
         let reservation = self.reserve(member, kind).boxed().await.map_err(unsent_error)?;
         let permits = Arc::new((PermitSlot::default(), bulk_permit));
         let abandoned = CancellationToken::new();
@@ -198,7 +207,8 @@ impl MemberLinks {
         let mut request = seal_request(request);
         if !request.body().is_end_stream() {
             request = request.map(|body| {
-                GuardedBody::new(cancellable_body(body, abandoned), Arc::clone(&permits)).boxed_unsync()
+                let body = cancellable_body(self.suit_line(member, body), abandoned);
+                GuardedBody::new(body, Arc::clone(&permits)).boxed_unsync()
             });
         }
         let request = to_service(service, request)?;
@@ -333,19 +343,21 @@ impl MemberLinks {
             cache.prefer_tcp(member).await;
             cache.client.shared.net.open_stream(member, kind.protocol).await.map_err(io::Error::other)
         };
+        let liveness = Liveness::new(&cache.client.shared.net, member);
         let connect = async {
             if !self.0.records.replicated_to(&link.name).await {
                 return Err(io::ErrorKind::NotConnected.into());
             }
-            link.connect(kind, open).await
+            link.connect(kind, liveness.clone(), open).await
         };
-        timeout(kind.silence, connect).await?
+        liveness.within(kind.silence.min(BULK.silence), connect).await?
     }
 
     /// Starts or wakes the task that sends records to a peer, if it is a member. The caller must hold the lock `peers`.
     pub(super) fn on_connection(&self, peer: PeerId, is_connected: bool) {
         let Some(link) = self.link(&peer) else { return };
         if is_connected {
+            pop_net::internal::pace(&self.0.cache.client.shared.net, peer);
             self.0.records.on_connected(&link.name);
         }
         if link.is_connected.send_replace(Some(is_connected)).is_none() {
@@ -419,7 +431,13 @@ impl MemberLinks {
         let download = self.0.cache.client.shared.member_requests.begin();
         let response = seal_response(service(request).await?);
         let download = response.extensions().get::<EndlessResponse>().is_none().then_some(download);
-        Ok(response.map(|body| GuardedBody::new(body, download).boxed_unsync()))
+        Ok(response.map(|body| GuardedBody::new(self.suit_line(member, body), download).boxed_unsync()))
+    }
+
+    /// Cuts a body for a member into pieces that let other messages pass.
+    fn suit_line(&self, member: PeerId, body: MemberBody) -> MemberBody {
+        let capacity = pop_net::internal::pace(&self.0.cache.client.shared.net, member);
+        in_pieces(body, move || capacity.get())
     }
 }
 

@@ -108,7 +108,13 @@ impl MemberProfile {
                 named.push(found);
             }
         }
+        named.extend(self.web_socket_address());
         named
+    }
+
+    /// Returns the address at the member's port for HTTPS, for a node whose network lets no other port out.
+    pub(super) fn web_socket_address(&self) -> Option<Multiaddr> {
+        format!("/dns/{}/tcp/443/tls/ws", self.domain.as_ref().filter(|_| self.has_https)?).parse().ok()
     }
 }
 
@@ -152,6 +158,8 @@ mod tests {
         assert_eq!(profile.named_addresses(), []);
         profile.domain = Some("eu.example".to_owned());
         assert_eq!(profile.named_addresses(), ["/dns/eu.example/tcp/7".parse().unwrap()]);
+        let secure = MemberProfile { has_https: true, ..profile };
+        assert_eq!(secure.named_addresses()[1..], ["/dns/eu.example/tcp/443/tls/ws".parse().unwrap()]);
     }
 
     #[test]

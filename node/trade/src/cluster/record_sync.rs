@@ -15,6 +15,7 @@ use tokio::time::{Instant, timeout};
 
 use super::SharedCache;
 use super::link::MemberLink;
+use super::liveness::{Liveness, MemberSilent};
 use crate::shared::split_stream;
 
 /// The interval of empty updates, by which both sides notice a dead substream.
@@ -23,7 +24,7 @@ const HEARTBEAT: Duration = Duration::from_secs(2);
 const HEARTBEAT_PER_MEMBER: Duration = Duration::from_millis(480);
 /// The longest interval, which with a late confirmation stays below [`IDLE_TIMEOUT`].
 const MAX_HEARTBEAT: Duration = Duration::from_secs(14);
-/// How long a member may take to accept the substream, or to store an update. Then writers no longer wait for it.
+/// How long a member may be silent instead of accepting the substream, or of confirming an update. Then writers no longer wait for it.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a receiver waits for the next update.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -46,8 +47,8 @@ enum RecordSyncError {
     Open(#[from] OpenError),
     #[error(transparent)]
     Transfer(#[from] TransferError),
-    #[error("the member does not answer")]
-    Silent(#[from] tokio::time::error::Elapsed),
+    #[error(transparent)]
+    Silent(#[from] MemberSilent),
 }
 
 impl RecordLink {
@@ -80,7 +81,8 @@ impl RecordLink {
     /// Sends all records and then each change, until that fails.
     async fn send(&self, mut feed: Feed) -> Result<Infallible, RecordSyncError> {
         let net = &self.cache.client.shared.net;
-        let open = |protocol| timeout(CONFIRM_TIMEOUT, net.open_stream(self.link.peer, protocol));
+        let liveness = Liveness::new(net, self.link.peer);
+        let open = |protocol| liveness.within(CONFIRM_TIMEOUT, net.open_stream(self.link.peer, protocol));
         let stream = match open(SIGNED_RECORDS).await? {
             Err(OpenError::Unsupported { .. }) => {
                 omit_signatures(&mut feed);
@@ -91,8 +93,8 @@ impl RecordLink {
         let (mut reader, mut writer) = split_stream(stream);
         *self.link.reached.lock() = Instant::now();
         loop {
-            timeout(CONFIRM_TIMEOUT, writer.send(&feed.next_update())).await??;
-            reader.read_message::<()>(CONFIRM_TIMEOUT).await?;
+            liveness.within(CONFIRM_TIMEOUT, writer.send(&feed.next_update())).await??;
+            liveness.within(CONFIRM_TIMEOUT, reader.read_message::<()>(Duration::MAX)).await??;
             feed.on_confirmed();
             let members = u32::try_from(self.cache.members.lock().connected().count()).unwrap_or(u32::MAX);
             let heartbeat = HEARTBEAT_PER_MEMBER.saturating_mul(members).clamp(HEARTBEAT, MAX_HEARTBEAT);

@@ -216,6 +216,16 @@ impl Roster {
         self.links().send_streamed(number, service, request, is_bulk).await
     }
 
+    /// Returns the number of a member if it is connected and confirms records.
+    pub fn reachable_member(&self, peer: &PeerId) -> Option<u32> {
+        Some(self.links().reachable(peer)?.number)
+    }
+
+    /// Returns the peer ID of the member with a number, unless it is connected and confirms records.
+    pub fn absent_member(&self, number: u32) -> Option<PeerId> {
+        self.cache().peer(number).filter(|peer| self.reachable_member(peer).is_none())
+    }
+
     /// Returns whether a member answers an empty call within `limit`. Cancel safe.
     pub async fn answers_call(&self, number: u32, service: &'static str, limit: Duration) -> bool {
         let member = Vec::from_iter(self.cache().peer(number));

@@ -12,6 +12,7 @@ use pop_wire::cluster::RetrievalTerms;
 use pop_wire::transfer::{DealRequest, Grant, ProviderMessage, RefusalCode};
 
 use super::SharedCache;
+use super::link::MemberRelation;
 use crate::provider::aborted::DealAborted;
 use crate::provider::block_reader::{ArrivingContent, BlockReader, walk_missing};
 use crate::provider::deal::{ServedDeal, close_deal, read_request, record_delivery, run_deal};
@@ -25,7 +26,7 @@ pub(super) async fn serve_deal(cache: Arc<SharedCache>, peer: RemotePeer, stream
     let served = async {
         let (open, legacy_start) = read_request(&cache.provider, &mut reader).await?;
         if let Grant::Member { retrieve } = &open.grant {
-            let terms = retrieve.as_deref().and_then(|terms| allowed_terms(&cache, &peer, terms));
+            let terms = retrieve.as_deref().and_then(|terms| allowed_terms(cache.relation(&peer.id), terms));
             return serve_member(&cache, &peer, &open, terms.as_ref(), &mut reader, &mut writer).await;
         }
         run_deal(&cache.provider, &peer, &open, legacy_start, &mut reader, &mut writer).await
@@ -36,8 +37,8 @@ pub(super) async fn serve_deal(cache: Arc<SharedCache>, peer: RemotePeer, stream
 
 /// Returns the terms on which this node retrieves content for a member: only in its own place, and with its money only for
 /// a member that has the keys of its wallet anyway.
-fn allowed_terms(cache: &SharedCache, peer: &RemotePeer, terms: &RetrievalTerms) -> Option<RetrievalTerms> {
-    let (relation, mut terms) = (cache.relation(&peer.id), terms.clone());
+fn allowed_terms(relation: MemberRelation, terms: &RetrievalTerms) -> Option<RetrievalTerms> {
+    let mut terms = terms.clone();
     if !relation.has_seed {
         (terms.max_price, terms.max_spend) = (PricePerByte::FREE, AttoFil::ZERO);
     }
@@ -134,5 +135,28 @@ async fn walk_arriving(
             return Err(is_running.err().unwrap_or(refused));
         };
         served.wait_for_blocks(writer, arriving).await?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_member_with_the_seed_makes_this_node_pay() {
+        let max_spend: AttoFil = "1 FIL".parse().unwrap();
+        let asked = RetrievalTerms {
+            from_peers: true,
+            max_price: PricePerByte::FREE,
+            max_spend,
+            timeout_s: 5,
+            cdn_loop: String::new(),
+        };
+        for (has_seed, is_near, expected) in
+            [(true, false, Some(max_spend)), (false, true, Some(AttoFil::ZERO)), (false, false, None)]
+        {
+            let terms = allowed_terms(MemberRelation { has_seed, is_near }, &asked);
+            assert_eq!(terms.map(|terms| terms.max_spend), expected, "{has_seed} {is_near}");
+        }
     }
 }

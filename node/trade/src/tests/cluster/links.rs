@@ -152,3 +152,12 @@ async fn a_member_of_an_older_release_is_missing_and_owns_no_key() {
     assert_eq!(node.links.order(b"key"), [None]);
     assert!(node.links.call_all("echo", Buf::new(), DEADLINE).await.is_empty());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_reaches_only_the_services_that_are_registered() {
+    let (asker, _member) = pair().await;
+    for service in ["", "rpc", "pop_walletExport", "../echo"] {
+        assert!(asker.get(1, service).await.is_err(), "{service}");
+    }
+    assert!(asker.get(1, "echo").await.is_ok());
+}

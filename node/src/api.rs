@@ -215,6 +215,7 @@ impl Api for NodeState {
     /// Lists the zones with their counters.
     async fn zone_list(&self, _: NoParams) -> Result<Vec<ZoneEntry>> {
         let mut zones = self.zones.stats();
+        self.cluster_zones.add_other_holders(&mut zones);
         zones.iter_mut().for_each(|zone| zone.certificate = crate::certificates::find(self, &zone.zone));
         Ok(zones)
     }

@@ -137,6 +137,8 @@ pub(crate) struct DnsState {
     pub(crate) challenges: Arc<pop_dns::internal::DnsChallenges>,
     /// The names of the members that its name server leaves out, with the addresses that fail the checks.
     pub(crate) failing: tokio::sync::watch::Sender<Vec<(String, std::net::IpAddr)>>,
+    /// The names of those that it leaves out because they have no way to the holders of zones.
+    pub(crate) cut_off: tokio::sync::watch::Sender<std::collections::BTreeSet<String>>,
     /// Whether it is about to stop, and waits until no visitor is sent to it.
     pub(crate) is_leaving: std::sync::atomic::AtomicBool,
 }

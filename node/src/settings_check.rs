@@ -110,7 +110,9 @@ pub(crate) fn check_hosts(node: &NodeState) -> Vec<SubjectFinding> {
     });
     let unserved = problems::of_gateway(node).and_then(|problem| problem.finding());
     let unserved = unserved.map(|finding| SubjectFinding::new(Vec::new(), finding));
-    let rules = pop_zones::internal::unmatched_rules(&node.zones);
+    let rules = pop_zones::internal::unmatched_rules(&node.zones)
+        .into_iter()
+        .chain(node.cluster_zones.holder_conflicts());
     hidden.chain(crate::cluster::own_names::findings(node, &config)).chain(unserved).chain(rules).collect()
 }
 

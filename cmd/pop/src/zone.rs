@@ -189,8 +189,9 @@ async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<()
             context.output,
         );
     }
-    if policy.cluster && daemon.is_some() {
+    if let Some(client) = client.filter(|_| policy.cluster) {
         member_warnings(&members, zone.name()).for_each(|warning| print_warning(&warning, context.output));
+        warn_of_other_holders(client, &zone, context).await;
     }
     warn_if_unserved(has_gateway, daemon.is_some(), context);
     Ok(())
@@ -210,6 +211,26 @@ async fn check_name(client: &Client, zone: &Zone, policy: &ZonePolicy) -> Result
         );
     }
     if policy.cluster { crate::cluster::check_may_publish(client).await } else { Ok(()) }
+}
+
+/// Names the other holders of a zone, because visitors can move between them, and the options in which holders differ.
+async fn warn_of_other_holders(client: &Client, zone: &Zone, context: &Context) {
+    // The zone is saved, so a failure only loses the warning.
+    let entries = client.zone_list(NoParams {}).await.unwrap_or_default();
+    let own = entries.into_iter().filter(|entry| entry.zone == zone.name() && entry.path == zone.path());
+    for holder in own.flat_map(|entry| entry.other_holders) {
+        let warning = format!(
+            "member {holder} holds {} too, so a visitor can reach either origin; both must run the same application with the same data",
+            zone.label()
+        );
+        print_warning(&warning, context.output);
+    }
+    warn_of_conflicts(client, context).await;
+}
+
+/// Names the holders that want different things for one name.
+async fn warn_of_conflicts(client: &Client, context: &Context) {
+    crate::reload::warn_of_no_effect(client, |check| check == "holders", context).await;
 }
 
 fn warn_if_unserved(has_gateway: bool, is_running: bool, context: &Context) {

@@ -64,6 +64,11 @@ impl HealthChecks {
         self.known.get(address).is_some_and(|health| health.is_alive)
     }
 
+    /// Returns whether an address is alive and has passed its last check.
+    pub fn is_answering(&self, address: &SocketAddr) -> bool {
+        self.known.get(address).is_some_and(|health| health.is_alive && health.against == 0)
+    }
+
     /// Returns the addresses to ask. Steady ones rest, and longer in a large cluster, which bounds its idle traffic.
     pub(crate) fn next_round(&mut self, addresses: &[SocketAddr]) -> Vec<SocketAddr> {
         self.round = (self.round + 1) % (addresses.len() / MAX_REST).clamp(2, MAX_REST);

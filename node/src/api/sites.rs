@@ -56,6 +56,12 @@ impl NodeState {
             &self.roster.members(),
             &change.current.site,
         ));
+        if self.roster.is_removed() {
+            change.warnings.push(
+                "this node was removed from its cluster, so no other member serves this version".to_owned(),
+            );
+        }
+        change.warnings.extend(crate::cluster::wildcards::advice_for_preview(self, &change.current));
         change.warnings.extend(crate::certificates::after_deploy(self, &change.current.site, is_local).await);
         self.with_site_url(change)
     }

@@ -1,5 +1,6 @@
 //! The name for which the members answer DNS queries: its record, this node's name server, and who is in the answers.
 
+mod cut_off;
 mod sockets;
 
 use std::net::{IpAddr, SocketAddr};
@@ -169,6 +170,14 @@ pub(super) fn problems(node: &NodeState) -> Vec<DnsProblem> {
             next,
         ));
     }
+    for member in node.dns.cut_off.borrow().iter() {
+        problems.push((
+            format!(
+                "the member {member} has no connection to the holders of zones, so it is not in the answers"
+            ),
+            "check that its firewall lets port 41504 in and out; `pop cluster` there shows its connections",
+        ));
+    }
     let has_places =
         members.iter().any(|member| !member.relation.is_near && !public.of(&member.profile).is_empty());
     if has_places && node.config.geo_file.is_none() && !node.config.dns_listen.is_empty() {
@@ -207,7 +216,8 @@ async fn follow_members(node: NodeState, server: Arc<NameServer>) {
             location: member.profile.location.as_ref().and_then(|location| location.parse().ok()),
             address: address.ip(),
             // Behind a NAT, a node may not reach its own public address.
-            is_alive: if member.is_own { node.is_ready() } else { checks.is_alive(&address) },
+            is_alive: !node.dns.cut_off.borrow().contains(&member.profile.name)
+                && if member.is_own { node.is_ready() } else { checks.is_alive(&address) },
         };
         let zone = |name: &String| {
             DnsZone::new(name, &name_servers(&members), &endpoints.map(endpoint).collect::<Vec<_>>())
@@ -221,6 +231,8 @@ async fn follow_members(node: NodeState, server: Arc<NameServer>) {
                 let https_port = |address: &SocketAddr| secure.contains(address).then_some(HTTPS_PORT);
                 checks.check(&others.clone().flat_map(gateways).collect::<Vec<_>>(), https_port).await;
                 node.dns.failing.send_replace(others.flat_map(|member| failing_addresses(member, public, &checks)).collect());
+                let is_alive = |member: &RosterEntry| gateways(member).iter().any(|address| checks.is_answering(address));
+                node.dns.cut_off.send_replace(cut_off::find(&node, &members, is_alive).await);
             }
             _ = changed.changed() => {}
         }

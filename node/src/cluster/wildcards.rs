@@ -9,7 +9,7 @@ use pop_config::Config;
 use pop_dns::internal::{DnsChallenges, delegation_text, parse_name};
 use pop_net::internal::{query_txt, texts};
 use pop_records::Records;
-use pop_rpc::{CertificateParams, ErrorCode, WildcardChange};
+use pop_rpc::{CertificateParams, ErrorCode, SiteEntry, WildcardChange};
 use pop_trade::internal::{Roster, RosterEntry, record_error};
 use tokio::time::{sleep, timeout};
 
@@ -114,6 +114,21 @@ pub(crate) fn ordered(records: &Records, config: &Config) -> Vec<String> {
     } else {
         Vec::new()
     }
+}
+
+/// Returns how a wildcard would spare the orders for the previews of a site, if this version is the first of them.
+pub(crate) fn advice_for_preview(node: &NodeState, deployed: &SiteEntry) -> Option<String> {
+    let host = &deployed.site;
+    node.sites.preview_details(host).filter(|_| deployed.version == 1)?;
+    let wildcard = format!("*.{}", host.split_once('.')?.1);
+    let config = node.settings.borrow().clone();
+    let is_first =
+        !node.sites.host_names().borrow().iter().any(|other| other != host && covers(&wildcard, other));
+    let is_ordered = pop_config::internal::orders_certificates(&config)
+        || node.roster.members().iter().any(|member| member.profile.domain.is_some());
+    (is_first && is_ordered && !wanted(&node.records, &[]).contains(&wildcard)).then(|| {
+        format!("each preview needs a certificate, and its name appears in public logs; `pop certificate add '{wildcard}'` covers all")
+    })
 }
 
 /// Adds a wildcard. If the future is dropped, it may still be added.

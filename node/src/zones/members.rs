@@ -20,13 +20,12 @@ use pop_zones::internal::{
 use pop_zones::{MemberOrder, Members, Zones};
 use tokio_util::sync::CancellationToken;
 
+use super::detours::{self, DETOUR_SERVICE, Detours, HOLDER_SERVICE, REACHES_CALL};
 use super::old_members::{FOLLOW_CALL, FOLLOW_TIMEOUT, ResponseCheck};
 use crate::node::NodeState;
 
 /// The name of the service for the requests of zones.
 const SERVICE: &str = "zones";
-/// The same for those that a holder passes to its origin.
-const HOLDER_SERVICE: &str = "zone-holder";
 /// The pause after which records that could not be stored are written again.
 const RETRY: Duration = Duration::from_secs(10);
 
@@ -34,12 +33,13 @@ const RETRY: Duration = Duration::from_secs(10);
 struct ZoneLinks {
     roster: Roster,
     check: ResponseCheck,
+    detours: Detours,
 }
 
 /// Lets the zones ask the other members.
 pub(crate) fn connect(zones: &Zones, roster: &Roster, records: &Records, config: &Config) -> ClusterZones {
     let check = ResponseCheck::new(roster.clone(), records.clone());
-    let links = Arc::new(ZoneLinks { roster: roster.clone(), check });
+    let links = Arc::new(ZoneLinks { roster: roster.clone(), check, detours: Detours::new(roster.clone()) });
     zones.set_members(links.clone());
     ClusterZones::new(zones, roster.own_id().to_string(), config.gateway_listen.is_some(), links)
 }
@@ -69,6 +69,15 @@ pub(super) fn serve(node: &NodeState) {
             Ok(to_member_response(response, draining))
         }
     });
+    let roster = node.roster.clone();
+    let draining = links.draining();
+    links.serve(DETOUR_SERVICE, move |request| {
+        let draining = draining.clone();
+        let response = detours::pass_on(roster.clone(), request);
+        async move { Ok(to_member_response(response.await?.map(Body::new), draining)) }
+    });
+    let roster = node.roster.clone();
+    links.serve_calls(REACHES_CALL, move |id| std::future::ready(detours::answer_call(&roster, id)));
     let zones = node.cluster_zones.clone();
     links.serve_calls(FOLLOW_CALL, move |_| {
         zones.follow();
@@ -149,14 +158,24 @@ impl ClusterLinks for ZoneLinks {
         self.roster.members().into_iter().filter(|member| !member.is_own).map(known).collect()
     }
 
+    fn name_of(&self, id: &str) -> Option<String> {
+        let peer = id.parse().ok()?;
+        self.roster.members().into_iter().find(|member| member.peer == peer).map(|member| member.profile.name)
+    }
+
+    fn find_detour(&self, member: u32) -> BoxFuture<'static, bool> {
+        self.detours.find(member).map(|between| between.is_some()).boxed()
+    }
+
     fn send_to_holder(
         &self,
         member: u32,
         request: Request<Body>,
         is_bulk: bool,
     ) -> BoxFuture<'static, io::Result<Response<Body>>> {
-        let (roster, request) = (self.roster.clone(), request.map(to_member_body));
-        async move { Ok(roster.send_streamed(member, HOLDER_SERVICE, request, is_bulk).await?.map(Body::new)) }.boxed()
+        let detours = self.detours.clone();
+        async move { Ok(detours.send(member, request.map(to_member_body), is_bulk).await?.map(Body::new)) }
+            .boxed()
     }
 }
 

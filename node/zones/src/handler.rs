@@ -20,7 +20,7 @@ use crate::cache::Cache;
 use crate::comparison::ComparedRequest;
 use crate::entry::Suspect;
 use crate::failure::{Failure, OpenEnd};
-use crate::holders::{PASS_HEADER, PassKind};
+use crate::holders::{PASS_HEADER, PassKind, UNSENT};
 use crate::lookup::Lookup;
 use crate::policy::PathRule;
 use crate::request::{MEMBER_HEADER, WEB_SOCKET, ZoneRequest, ask_for_upgrade};
@@ -64,16 +64,18 @@ impl Handler {
         let kind = head.headers.remove(PASS_HEADER).map_or(PassKind::Plain, |value| PassKind::parse(&value));
         let length = head.headers.get(header::CONTENT_LENGTH).cloned();
         let behaviour = self.zone.behaviour;
+        let mut request = match ZoneRequest::from_member(Arc::clone(&self.zone), head, &self.cache.name) {
+            Ok(request) => ZoneRequest { is_bypass: true, ..request },
+            Err(failure) => return to_member_response(Err(failure), Trace::default()),
+        };
         let pass = async {
-            let mut request = ZoneRequest::from_member(Arc::clone(&self.zone), head, &self.cache.name)?;
-            request.is_bypass = true;
             match &kind {
                 PassKind::Upgrade(protocol)
                     if behaviour.passes_upgrades
                         || (*protocol == WEB_SOCKET && self.zone.source.has_web_sockets()) =>
                 {
                     ask_for_upgrade(&mut request.headers, protocol.clone());
-                    let response = Arc::clone(&self).pass(request, Body::empty()).await?;
+                    let response = Arc::clone(&self).pass(&mut request, Body::empty()).await?;
                     return upgrade::join_with_member(&self.cache, response, body, kind.clone()).await;
                 }
                 PassKind::ReadWithBody if behaviour.is_proxy => {
@@ -83,11 +85,17 @@ impl Handler {
                 PassKind::Plain | PassKind::ReadWithBody | PassKind::Upgrade(_) => {}
             }
             let method = request.method.clone();
-            let mut response = Arc::clone(&self).pass(request, body).await?;
+            let mut response = Arc::clone(&self).pass(&mut request, body).await?;
             relay::declare_empty(&method, &mut response);
             Ok(relay::buffer_download(&self.cache, &self.zone, response))
         };
-        to_member_response(pass.await, Trace::default())
+        let mut response = to_member_response(pass.await, Trace::default());
+        if !request.was_sent.into_inner()
+            && response.headers().get(MEMBER_HEADER).is_some_and(|kind| kind == FAILED)
+        {
+            response.headers_mut().append(MEMBER_HEADER, HeaderValue::from_static(UNSENT));
+        }
+        response
     }
 
     /// Answers a client, from the cache or past it.
@@ -119,7 +127,7 @@ impl Handler {
 
     async fn send(
         self: &Arc<Self>,
-        request: ZoneRequest,
+        mut request: ZoneRequest,
         body: Body,
     ) -> (Result<Response<Body>, Failure>, Trace) {
         if request.uses_cache() {
@@ -131,7 +139,7 @@ impl Handler {
             _ => ForwardReason::Method,
         };
         let trace = Trace::forwarded(reason);
-        (Box::pin(Arc::clone(self).pass(request, body)).await, trace)
+        (Box::pin(Arc::clone(self).pass(&mut request, body)).await, trace)
     }
 
     /// Returns the response for a client, which says how it was made, and counts the cause of a miss.
@@ -191,16 +199,16 @@ impl Handler {
     }
 
     /// Streams a request to the origin. A change that succeeds invalidates its URLs before the client learns of it (§4.4).
-    async fn pass(self: Arc<Self>, mut request: ZoneRequest, body: Body) -> Result<Response<Body>, Failure> {
-        relay::restore_stored_tag(&self.cache, &mut request).await;
-        let body = relay::buffer_upload(&self.cache, &mut request, body).await?;
+    async fn pass(self: Arc<Self>, request: &mut ZoneRequest, body: Body) -> Result<Response<Body>, Failure> {
+        relay::restore_stored_tag(&self.cache, request).await;
+        let body = relay::buffer_upload(&self.cache, request, body).await?;
         let reply = if request.headers.contains_key(header::UPGRADE) {
-            match upgrade::open(&self.cache, &request, body).await? {
+            match upgrade::open(&self.cache, request, body).await? {
                 Upgraded::Yes(response) => return Ok(response),
-                Upgraded::No(reply) => self.cache.upstream.learn_from(&request, *reply).await,
+                Upgraded::No(reply) => self.cache.upstream.learn_from(request, *reply).await,
             }
         } else {
-            self.cache.upstream.pass(&request, body).await?
+            self.cache.upstream.pass(request, body).await?
         };
         if !request.method.is_safe() && reply.status.as_u16() < 400 {
             let named = [header::LOCATION, header::CONTENT_LOCATION]
@@ -219,7 +227,7 @@ impl Handler {
                 (self.cache.entries.invalidate(&self.zone.key(&alias, &target), now), target)
             };
             let targets: Vec<_> = targets.into_iter().map(drop_here).collect();
-            let purged = s3_scope(&request);
+            let purged = s3_scope(request);
             // The holder tells the others.
             if !reply.is_from_member() {
                 let awaits_members = self.zone.behaviour.awaits_invalidation;

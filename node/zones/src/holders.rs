@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::join_all;
 use http::{HeaderName, HeaderValue, Method, Request, Response, header};
 use parking_lot::RwLock;
 use pop_gateway::hosts::Body;
@@ -22,7 +24,9 @@ use crate::zone::ActiveZone;
 pub(crate) const PASS_HEADER: HeaderName = HeaderName::from_static("pop-pass");
 /// The beginning of its value for another upgrade than a WebSocket. The protocol follows.
 const UPGRADE_PREFIX: &[u8] = b"upgrade=";
-/// The number of holders that are tried for a request that can be repeated.
+/// A further value of [`MEMBER_HEADER`] after a failure: the origin has got nothing. Earlier releases ignore it.
+pub(crate) const UNSENT: &str = "unsent";
+/// The number of holders that are tried for a request.
 const MAX_TRIED: usize = 3;
 /// How long requests wait once the last holder of a zone is found missing, because it may be restarting.
 const RESTART_WAIT: Duration = Duration::from_secs(5);
@@ -65,6 +69,10 @@ impl PassKind {
 /// The extension of a request that only a holder may answer that keeps connections with a login from other clients.
 #[derive(Clone, Copy)]
 pub(crate) struct NeedsIsolation;
+
+/// The extension of the response of a holder whose origin has got nothing, if the body of the request is whole again.
+#[derive(Clone, Copy)]
+pub(crate) struct Rewound;
 
 /// The reason why a holder has sent no response.
 pub(crate) struct HolderFailure {
@@ -109,14 +117,47 @@ impl Holders {
         }
     }
 
-    /// Returns the numbers of the other holders that can be asked: first those that have not failed, and of them the near ones.
+    /// Returns the numbers of the other holders that are connected, in the order in which they are asked.
     pub(crate) fn reachable(&self, zone: &ActiveZone) -> Vec<u32> {
+        let connected = self.ranked(zone).into_iter().filter(|member| member.is_reachable);
+        connected.map(|member| member.number).take(MAX_TRIED).collect()
+    }
+
+    /// Like [`Self::reachable`]. If all of those have failed, adds the holders that another member reaches. Cancel safe.
+    pub(crate) async fn find_ways(&self, zone: &ActiveZone) -> Vec<u32> {
+        let mut ways = self.reachable(zone);
+        if ways.iter().all(|member| zone.state.is_member_paused(*member)) {
+            let links = self.0.read().clone();
+            let absent = self.ranked(zone).into_iter().filter(|member| !member.is_reachable).take(MAX_TRIED);
+            let search = |member: KnownMember| {
+                Some(
+                    links
+                        .as_ref()?
+                        .find_detour(member.number)
+                        .map(move |is_found| is_found.then_some(member.number)),
+                )
+            };
+            ways.extend(join_all(absent.filter_map(search).collect::<Vec<_>>()).await.into_iter().flatten());
+            ways.sort_by_key(|member| zone.state.is_member_paused(*member));
+        }
+        ways
+    }
+
+    /// Returns the other holders: first those that have not failed, of them those with the same options, and then the near ones.
+    fn ranked(&self, zone: &ActiveZone) -> Vec<KnownMember> {
         let mut members = if zone.holders.is_empty() { Vec::new() } else { self.members() };
-        members.retain(|member| member.is_reachable && zone.holders.contains(&member.id));
+        members.retain(|member| zone.holders.contains(&member.id));
         members.sort_by_key(|member| {
-            (zone.state.is_member_paused(member.number), !member.asker.is_near, member.id.clone())
+            let is_paused = zone.state.is_member_paused(member.number);
+            (is_paused, zone.differing.contains_key(&member.id), !member.asker.is_near, member.id.clone())
         });
-        members.into_iter().map(|member| member.number).take(MAX_TRIED).collect()
+        members
+    }
+
+    /// Returns the zone as a holder has it, if its options differ from those of this node.
+    pub(crate) fn differing<'a>(&self, zone: &'a ActiveZone, holder: u32) -> Option<&'a ActiveZone> {
+        let members = if zone.differing.is_empty() { Vec::new() } else { self.members() };
+        zone.differing.get(&members.iter().find(|member| member.number == holder)?.id)
     }
 
     /// Pauses a request that has reached no holder, and returns whether it should try again. Only the first seconds of an
@@ -145,7 +186,12 @@ impl Holders {
     ) -> Result<Response<Body>, HolderFailure> {
         let links =
             self.0.read().clone().ok_or(HolderFailure { failure: Failure::Busy, is_unsent: false })?;
-        let id = zone.id_for(head.method(), head.uri().path());
+        let theirs = self.differing(zone, holder);
+        let id = theirs.unwrap_or(zone).id_for(head.method(), head.uri().path());
+        if theirs.is_some() {
+            // Its cache stores on other terms.
+            head.headers_mut().entry(PASS_HEADER).or_insert(PassKind::Plain.to_value());
+        }
         let login =
             head.extensions_mut().remove::<Login>().map(|login| format!("{LOGIN_PARAMETER}{}", login.id));
         let suffix = head.extensions_mut().remove::<NeedsIsolation>().map_or("", |_| ISOLATED_SUFFIX);
@@ -171,7 +217,13 @@ impl Holders {
         loop {
             let since = body.active();
             let failure = match timeout_at(since + silence, &mut response).await {
-                Ok(Ok(response)) => return Ok(response),
+                Ok(Ok(mut response)) => {
+                    let words = response.headers().get_all(MEMBER_HEADER);
+                    if words.iter().any(|word| word == UNSENT) && body.rewind(&replay) {
+                        response.extensions_mut().insert(Rewound);
+                    }
+                    return Ok(response);
+                }
                 Ok(Err(error)) => {
                     tracing::debug!(holder, %error, "cannot ask a holder");
                     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<hyper::Error>());

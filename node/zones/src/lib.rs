@@ -31,6 +31,7 @@ mod fill;
 mod flights;
 mod handler;
 mod health;
+mod holder_conflicts;
 mod holders;
 mod index_memory;
 mod key;

@@ -35,6 +35,16 @@ pub trait ClusterLinks: Send + Sync + 'static {
     /// Returns the other members. Must not block.
     fn members(&self) -> Vec<KnownMember>;
 
+    /// Returns the name of the member with a peer ID, which can be that of this node.
+    fn name_of(&self, id: &str) -> Option<String> {
+        self.members().into_iter().find(|member| member.id == id).map(|member| member.name)
+    }
+
+    /// Returns whether [`Self::send_to_holder`] reaches a member through another one. The future ends within a second.
+    fn find_detour(&self, _member: u32) -> BoxFuture<'static, bool> {
+        Box::pin(std::future::ready(false))
+    }
+
     /// Like [`Members::send`] with a streamed body, for `ClusterZones::respond_as_holder`. `is_bulk` asks for large windows.
     /// An error of the kind `NotConnected` means that nothing was sent, and that the body is unread.
     fn send_to_holder(

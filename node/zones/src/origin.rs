@@ -21,6 +21,7 @@ mod verify;
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri, header};
@@ -222,6 +223,7 @@ async fn try_origins(
                 Box::pin(mirror::read(origins, request, mirror, origin, &head, silence)).await
             }
         };
+        request.was_sent.fetch_or(!result.as_ref().is_err_and(|error| error.is_unsent), Ordering::Relaxed);
         if let Some(failure) = result.as_ref().err().and_then(|error| body.client_failure(&error.failure)) {
             zone.counters.count_origin(|counts| counts.origin_requests += 1);
             return Err(failure);

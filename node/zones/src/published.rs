@@ -1,6 +1,6 @@
 //! The records by which a member, the holder, publishes a zone for the cluster. A private origin is never in them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use http::Uri;
 use pop_config::internal::{published_options, without_origins};
@@ -20,6 +20,10 @@ const NO_ORIGIN: &str = "http://holder.invalid";
 const PRIVATE_ENDINGS: [&str; 7] =
     [".localhost", ".local", ".internal", ".home.arpa", ".lan", ".home", ".svc"];
 
+/// The options that do not decide whether a response is only for its own visitor.
+const HARMLESS_OPTIONS: [&str; 7] =
+    ["aliases", "buffer", "compress", "compress_unstored", "share", "signed", "timeout"];
+
 /// The value of a record.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Publication {
@@ -38,8 +42,16 @@ pub(crate) struct Publication {
 pub(crate) struct HeldZone {
     pub(crate) zone: Zone,
     pub(crate) policy: ZonePolicy,
-    /// The peer IDs of its holders.
-    pub(crate) holders: Vec<String>,
+    pub(crate) holders: Vec<Holder>,
+}
+
+/// A member that publishes a zone, with the zone as it wants it served.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Holder {
+    /// Its peer ID.
+    pub(crate) id: String,
+    pub(crate) zone: Zone,
+    pub(crate) policy: ZonePolicy,
 }
 
 impl Publication {
@@ -61,7 +73,7 @@ impl Publication {
     }
 
     /// Returns the zone as another member serves it. Whatever the record says, it gets no file and no credential of that member.
-    fn into_zone(self) -> Option<HeldZone> {
+    fn into_holder(self, id: &str) -> Option<Holder> {
         let policy = without_origins(&serde_json::from_value(self.options).ok()?);
         ZonePolicies::default().set(&self.name, policy.clone()).ok()?;
         let origin = self.origin.filter(|origin| !policy.s3 && looks_public(origin));
@@ -69,7 +81,7 @@ impl Publication {
             Zone::new(&self.name, origin.as_deref().unwrap_or(NO_ORIGIN), Some(&self.path), self.share)
                 .ok()?;
         let is_valid = zone.name().contains('.') && !(zone.is_shared() && policy.signed);
-        is_valid.then_some(HeldZone { zone, policy, holders: Vec::new() })
+        is_valid.then(|| Holder { id: id.to_owned(), zone, policy })
     }
 }
 
@@ -80,26 +92,61 @@ impl HeldZone {
     }
 }
 
+impl Holder {
+    /// Returns the names of the options in which this holder differs from a zone with a policy.
+    pub(crate) fn differences(&self, zone: &Zone, policy: &ZonePolicy) -> Vec<String> {
+        let [own, other] = [&self.policy, policy].map(published_options);
+        let keys =
+            [&own, &other].into_iter().filter_map(|options| options.as_object()).flat_map(|map| map.keys());
+        let mut names: BTreeSet<_> = keys.filter(|key| own[*key] != other[*key]).cloned().collect();
+        names.extend((self.zone.is_shared() != zone.is_shared()).then(|| "share".to_owned()));
+        names.into_iter().collect()
+    }
+
+    /// Returns whether a zone with a policy could store a response that this holder keeps out of the cache.
+    pub(crate) fn forbids_storing(&self, zone: &Zone, policy: &ZonePolicy) -> bool {
+        let is_harmless =
+            |name: &String| HARMLESS_OPTIONS.contains(&name.as_str()) || (name == "app" && policy.app);
+        !self.differences(zone, policy).iter().all(is_harmless)
+    }
+
+    /// Returns a key that is least for the options that give visitors the fewest responses of others.
+    pub(crate) fn laxness(&self) -> [bool; 3] {
+        [!self.policy.signed, !self.policy.app, self.zone.is_shared()]
+    }
+}
+
 /// Returns the key of a record.
 pub(crate) fn key(zone: &Zone, holder: &str) -> String {
     format!("{FOLDER}{}/{holder}", zone.label())
 }
 
-/// Returns the zones that the members other than `own` hold. Of several holders, the first one decides the options.
+/// Returns the zones that the members other than `own` hold. Of several holders, the one with the strictest options decides.
 pub(crate) fn held_zones(records: &Records, own: &str) -> Vec<HeldZone> {
+    let mut zones = by_label(records, own);
+    zones.values_mut().for_each(|holders| holders.retain(|holder| holder.id != own));
+    let decide = |holders: Vec<Holder>| {
+        let Holder { zone, policy, .. } = holders.iter().min_by_key(|holder| holder.laxness())?.clone();
+        Some(HeldZone { zone, policy, holders })
+    };
+    zones.into_values().filter_map(decide).collect()
+}
+
+/// Returns all holders by the labels of their zones, in the order of their peer IDs. An excluded node `own` knows none.
+pub(crate) fn by_label(records: &Records, own: &str) -> BTreeMap<String, Vec<Holder>> {
     let cluster = ClusterRecords(records);
-    let mut zones = BTreeMap::new();
+    let mut zones = BTreeMap::<_, Vec<_>>::new();
     for record in records.list(FOLDER).into_iter().filter(|_| !cluster.is_excluded(own)) {
-        let holder = record.key.rsplit('/').next().unwrap_or_default();
-        if holder != own
-            && !cluster.is_excluded(holder)
-            && cluster.role(holder) != Some(MemberRole::Serve)
-            && let Some(held) = serde_json::from_slice(&record.value).ok().and_then(Publication::into_zone)
+        let id = record.key.rsplit('/').next().unwrap_or_default();
+        if !cluster.is_excluded(id)
+            && cluster.role(id) != Some(MemberRole::Serve)
+            && let Ok(publication) = serde_json::from_slice::<Publication>(&record.value)
+            && let Some(holder) = publication.into_holder(id)
         {
-            zones.entry(held.zone.label()).or_insert(held).holders.push(holder.to_owned());
+            zones.entry(holder.zone.label()).or_default().push(holder);
         }
     }
-    zones.into_values().collect()
+    zones
 }
 
 /// Returns whether the host of a URL can be one on the internet. A name is checked again when it is resolved.
@@ -151,7 +198,9 @@ mod tests {
             ),
         ] {
             let value = json!({"name": "a.example", "path": "/", "share": false, "origin": origin, "source": 1, "options": options});
-            let held = serde_json::from_value::<Publication>(value).unwrap().into_zone().unwrap();
+            let Holder { zone, policy, .. } =
+                serde_json::from_value::<Publication>(value).unwrap().into_holder("a").unwrap();
+            let held = HeldZone { zone, policy, holders: Vec::new() };
             assert_eq!(held.has_origin(), has_origin);
             assert_eq!((held.policy.request_headers_file, held.policy.fallback_origins), (None, Vec::new()));
         }

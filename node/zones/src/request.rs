@@ -1,6 +1,7 @@
 //! A request for a zone, with the headers that the origin gets.
 
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use http::request::Parts;
@@ -18,7 +19,7 @@ use crate::policy::PathRule;
 use crate::rules::fields::FORWARDED_HOST;
 use crate::rules::freshness::RequestTraits;
 use crate::rules::{fields, signature, validation, vary};
-use crate::zone::{ActiveZone, OriginHost};
+use crate::zone::{ActiveZone, OriginHost, Role};
 
 /// The header between members. In a request it has the ID of the zone, and in a response how that was made.
 pub(crate) const MEMBER_HEADER: HeaderName = HeaderName::from_static("pop-zone");
@@ -106,6 +107,8 @@ pub(crate) struct ZoneRequest {
     pub(crate) permit: OnceLock<Arc<FairPermit>>,
     /// Its place in a burst of misses, which the body of its response keeps.
     pub(crate) burst_permit: OnceLock<Arc<BurstPermit>>,
+    /// Whether an origin of this node may have got any of it.
+    pub(crate) was_sent: AtomicBool,
 }
 
 impl ZoneRequest {
@@ -148,6 +151,7 @@ impl ZoneRequest {
         let login = Login::of_client(zone.id, &head, &visitor);
         let headers = &mut head.headers;
         let is_bypass = upgrade.is_some()
+            || zone.is_contested
             || is_read_with_body
             || login.is_some()
             || login::has_credential(headers)
@@ -245,6 +249,7 @@ impl ZoneRequest {
             is_read_with_body: false,
             permit: OnceLock::new(),
             burst_permit: OnceLock::new(),
+            was_sent: AtomicBool::new(false),
             is_bypass: false,
             login: None,
             zone,
@@ -338,6 +343,11 @@ impl ZoneRequest {
     /// Returns the host that the origin knows the request by, unless the zone applies to every host.
     pub(crate) fn host(&self) -> Option<&str> {
         if self.alias.is_empty() { self.zone.config.host() } else { Some(&self.alias) }
+    }
+
+    /// Returns whether another holder may get a request that has failed at the origins of this one. A member asks that itself.
+    pub(crate) fn may_ask_other_holder(&self) -> bool {
+        self.zone.role == Role::Holder && !self.is_from_member() && !self.was_sent.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is_from_member(&self) -> bool {

@@ -29,6 +29,7 @@ mod released;
 mod reloads;
 mod requests;
 mod reuse;
+mod several_holders;
 mod small_bodies;
 mod storage;
 mod updates;
@@ -284,7 +285,10 @@ impl Node {
         let request = lines.fold(Request::builder().method(method).uri(target), |request, (name, value)| {
             request.header(name, value)
         });
-        let request = request.extension(connection.clone()).body(Body::from(body)).unwrap();
+        let mut request = request.extension(connection.clone()).body(Body::from(body)).unwrap();
+        if request.headers().contains_key("sec-websocket-key") {
+            request.extensions_mut().insert(pop_gateway::internal::WebSocketRequest);
+        }
         let client =
             request.headers().get("x-forwarded-for").and_then(|text| text.to_str().ok()?.parse().ok());
         let client = client.filter(|_| request.headers().contains_key("via"));

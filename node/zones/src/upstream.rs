@@ -1,6 +1,7 @@
 //! The sources of responses: the members that come before this node for a key, the origin or the holders that reach it,
 //! and then a later member.
 
+mod ask_holders;
 mod ask_member;
 
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use crate::burst_queue::MAX_BURST;
 use crate::download::{BodyEnd, BodySender, Download};
 use crate::failure::{Failure, OpenEnd};
 use crate::fair_limiter::{FairLimiter, PermitGuard};
-use crate::holders::{Holders, NeedsIsolation, PASS_HEADER, PassKind};
+use crate::holders::Holders;
 use crate::key::Key;
 use crate::limits::Limits;
 use crate::members::{MemberOrder, Members};
@@ -284,71 +285,6 @@ impl Upstream {
         Some(self.member_reply(request, attempt.head.method(), response, member))
     }
 
-    /// Returns the response of the first holder that has one. A request that is not safe goes to one holder only.
-    ///
-    /// # Errors
-    /// The failure of the last holder, or `None` if none can be reached.
-    pub(crate) async fn ask_holders(
-        &self,
-        request: &ZoneRequest,
-        head: &Request<()>,
-        body: &RequestBody,
-        silence: Duration,
-    ) -> Result<(u32, Response<Body>), Option<Failure>> {
-        let zone = &request.zone;
-        let mut failure = None;
-        let mut was_asked = false;
-        let count = if request.sends_body() { 1 } else { usize::MAX };
-        let has_logins = self.has_known_logins(zone);
-        let mut head = head.clone();
-        if has_logins {
-            head.extensions_mut().insert(NeedsIsolation);
-        }
-        let is_repeatable = !request.sends_body() && head.method().is_safe();
-        loop {
-            let mut may_repeat = true;
-            for holder in self.holders.reachable(zone).into_iter().take(count) {
-                let sent =
-                    self.holders.send(holder, zone, head.clone(), body, silence + self.limits.member).await;
-                if sent.is_ok() {
-                    *zone.state.holders_missing.lock() = None;
-                }
-                let is_unsent = sent.as_ref().is_err_and(|failed| failed.is_unsent);
-                if is_unsent && !zone.origins.is_empty() {
-                    // As if the holder were not connected, so that the caller asks the origin.
-                    zone.pause_member(holder);
-                    continue;
-                }
-                was_asked |= !is_unsent;
-                let sent = sent.map_err(|failed| failed.failure);
-                // A holder may have passed the request on before its connection ended.
-                may_repeat &= is_unsent || (is_repeatable && matches!(sent, Err(Failure::Unreachable)));
-                failure = Some(match sent {
-                    Ok(response)
-                        if response.headers().get(MEMBER_HEADER).is_some_and(|kind| kind != FAILED) =>
-                    {
-                        *zone.state.last_error.lock() = None;
-                        return Ok((holder, response));
-                    }
-                    Ok(response) if response.status() == StatusCode::GATEWAY_TIMEOUT => Failure::TimedOut,
-                    Ok(response) if response.status() == StatusCode::SERVICE_UNAVAILABLE => Failure::Silent,
-                    Ok(_) => Failure::Unreachable,
-                    Err(failure @ Failure::Denied { .. }) => return Err(Some(failure)),
-                    Err(failure) => failure,
-                });
-                zone.pause_member(holder);
-            }
-            if !may_repeat || !self.holders.wait_for_restart(zone).await {
-                break;
-            }
-        }
-        if zone.origins.is_empty() {
-            self.holders.report_failure(zone, was_asked, has_logins);
-            zone.counters.count_origin(|counts| counts.origin_errors += 1);
-        }
-        Err(failure)
-    }
-
     /// Returns the reply for a response that has [`MEMBER_HEADER`].
     pub(crate) fn member_reply(
         &self,
@@ -388,40 +324,43 @@ impl Upstream {
     pub(crate) async fn pass(&self, request: &ZoneRequest, body: Body) -> Result<Reply, Failure> {
         let _permit = self.admit(request)?;
         let mut body = request.sends_body().then(|| upload::suspending(body, request.permit.get()));
-        if request.zone.is_remote() {
-            let shared = RequestBody::new(body.as_mut().map(std::mem::take).unwrap_or_default());
-            match self.pass_to_holder(request, &shared).await {
-                Ok((holder, response)) => {
-                    let reply = self.member_reply(request, &request.method, response, holder);
-                    return Ok(self.learn_from(request, reply).await);
-                }
+        let zone = &request.zone;
+        let shared = (!zone.holders.is_empty())
+            .then(|| RequestBody::new(body.as_mut().map(std::mem::take).unwrap_or_default()));
+        if let Some(shared) = &shared {
+            body = body.map(|_| Body::new(shared.clone()));
+        }
+        let ask_holder = async |shared| {
+            let (holder, response) = self.pass_to_holder(request, shared).await?;
+            Ok::<_, Option<Failure>>(self.member_reply(request, &request.method, response, holder))
+        };
+        if let Some(shared) = shared.as_ref().filter(|_| zone.is_remote()) {
+            match ask_holder(shared).await {
+                Ok(reply) => return Ok(self.learn_from(request, reply).await),
                 Err(Some(failure)) => return Err(failure),
-                Err(None) => body = body.map(|_| Body::new(shared)),
+                Err(None) => {}
             }
         }
-        let response =
-            self.origin.send(request, &request.own_head(), body, self.silence(&request.zone)).await?;
-        Ok(self.learn_from(request, self.reply(request, &request.method, response, None)).await)
+        let reply = match (self.send_own(request, body).await, &shared) {
+            (Ok(response), _) => self.reply(request, &request.method, response, None),
+            (Err(failure), Some(shared)) if request.may_ask_other_holder() => {
+                ask_holder(shared).await.map_err(|other| other.unwrap_or(failure))?
+            }
+            (Err(failure), _) => return Err(failure),
+        };
+        Ok(self.learn_from(request, reply).await)
     }
 
-    /// Sends a request past the cache of a holder. See [`Self::ask_holders`].
-    pub(crate) async fn pass_to_holder(
-        &self,
-        request: &ZoneRequest,
-        body: &RequestBody,
-    ) -> Result<(u32, Response<Body>), Option<Failure>> {
-        let mut head = request.own_head();
-        let kind = if request.is_read_with_body { PassKind::ReadWithBody } else { PassKind::Plain };
-        head.headers_mut().insert(PASS_HEADER, kind.to_value());
-        self.ask_holders(request, &head, body, self.silence(&request.zone)).await
+    /// Sends a request to the origins of this node as the client has made it.
+    async fn send_own(&self, request: &ZoneRequest, body: Option<Body>) -> Result<Response<Body>, Failure> {
+        self.origin.send(request, &request.own_head(), body, self.silence(&request.zone)).await
     }
 
     /// Asks the origin for an upgrade. An upgraded connection counts as a connection of the gateway, not as a request.
     pub(crate) async fn upgrade(&self, request: &ZoneRequest, body: Body) -> Result<Upgraded, Failure> {
         let _permit = self.admit(request)?;
         let body = request.sends_body().then(|| upload::suspending(body, request.permit.get()));
-        let mut response =
-            self.origin.send(request, &request.own_head(), body, self.silence(&request.zone)).await?;
+        let mut response = self.send_own(request, body).await?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             return Ok(Upgraded::No(Box::new(self.reply(request, &request.method, response, None))));
         }

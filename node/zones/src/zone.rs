@@ -1,5 +1,6 @@
 //! A configured zone: its keys, and the mapping between its URLs and those of its origin.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime};
@@ -34,6 +35,10 @@ pub(crate) struct ActiveZone {
     pub(crate) role: Role,
     /// The peer IDs of the other members that hold it for the cluster.
     pub(crate) holders: Vec<String>,
+    /// The zone as each of those holders has it whose options differ from these, by its peer ID.
+    pub(crate) differing: HashMap<String, ActiveZone>,
+    /// Whether one of them keeps responses out of the cache that these options would store. All clients then go past it.
+    pub(crate) is_contested: bool,
     /// A hash of `config`. A zone with another first origin has other entries, but one with another policy does not. For a
     /// zone of the cluster, whose holders may know the origin by different URLs, the origin does not count.
     pub(crate) id: u64,
@@ -96,6 +101,8 @@ impl ActiveZone {
         Self {
             role: if policy.cluster { Role::Holder } else { Role::Alone },
             holders: Vec::new(),
+            differing: HashMap::new(),
+            is_contested: false,
             state: Arc::new(ZoneState::new(origins.len())),
             origins,
             host: if policy.keeps_host() { OriginHost::Visitor } else { fixed },

@@ -209,7 +209,11 @@ async fn change_policy(
         config.zone_policy.set(&zone, policy.clone()).map_err(|error| usage_error(&error))?;
         Ok((zone, policy))
     };
-    change_zones(daemon.as_ref(), context, change).await
+    let (zone, policy) = change_zones(daemon.as_ref(), context, change).await?;
+    if let Some(daemon) = daemon.filter(|_| policy.cluster) {
+        super::warn_of_conflicts(&daemon.client, context).await;
+    }
+    Ok((zone, policy))
 }
 
 /// Returns settings with the zones and policies of the daemon, or those of the file if none runs.

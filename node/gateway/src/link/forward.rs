@@ -104,3 +104,21 @@ fn select(headers: &HeaderMap, names: &[&str]) -> HeaderMap {
 fn secret(link: &Uri) -> &[u8] {
     link.path().split('/').nth(1).unwrap_or_default().as_bytes()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_member_neither_gets_nor_sets_cookies_and_policies_through_a_link() {
+        let request = Request::get("/.pop/link/home/secret/").header("cookie", "session=1").body(()).unwrap();
+        let member = async |_, request: Request<()>| {
+            assert!(request.headers().is_empty());
+            let response =
+                Response::builder().header("content-type", "text/html").header("set-cookie", "session=2");
+            Ok(response.header("content-security-policy", "script-src *").body(Body::empty()).unwrap())
+        };
+        let response = relay_link(request, member).await;
+        assert_eq!(Vec::from_iter(response.headers().keys()), ["content-type"]);
+    }
+}

@@ -47,6 +47,9 @@ results! {
         /// The members that have published the zone and reach its origin, unless this node has it in its own settings.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub holders: Vec<String>,
+        /// If this node holds the zone for the cluster, the names of the other members that do.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub other_holders: Vec<String>,
         /// The prefix of the zone's paths.
         pub path: String,
         /// The certificate for its host name. Absent without HTTPS, and for a zone on all hosts.

@@ -17,21 +17,31 @@ use crate::upstream::Upgraded;
 /// The bytes of an upgraded connection to a holder that are buffered in each direction.
 const PIPE_BUFFER: usize = 16 << 10;
 
-/// Sends a request for an upgrade to the origin, through a holder if this node is none.
+/// Sends a request for an upgrade to the origin. It goes through a holder if this node is none, or cannot connect to its origin.
 pub(super) async fn open(cache: &Arc<Cache>, request: &ZoneRequest, body: Body) -> Result<Upgraded, Failure> {
-    let upstream = &cache.upstream;
-    if !request.zone.is_remote() {
-        return upstream.upgrade(request, body).await;
+    if request.zone.is_remote() {
+        return match open_at_holder(cache, request).await {
+            Ok(upgraded) => Ok(upgraded),
+            Err(Some(failure)) => Err(failure),
+            Err(None) => cache.upstream.upgrade(request, body).await,
+        };
     }
+    match cache.upstream.upgrade(request, body).await {
+        Err(failure) if !request.zone.holders.is_empty() && request.may_ask_other_holder() => {
+            open_at_holder(cache, request).await.map_err(|other| other.unwrap_or(failure))
+        }
+        result => result,
+    }
+}
+
+/// Sends a request for an upgrade to the holders. The error is `None` if none can be reached.
+async fn open_at_holder(cache: &Arc<Cache>, request: &ZoneRequest) -> Result<Upgraded, Option<Failure>> {
+    let upstream = &cache.upstream;
     let _request_permit = upstream.admit(request)?;
     let permit = cache.tunnels.try_acquire(request.zone.id).ok_or(Failure::Busy)?;
     let (client, ours) = tokio::io::duplex(PIPE_BUFFER);
     let (outflow, inflow) = tunnel::split(ours);
-    let (holder, mut response) = match upstream.pass_to_holder(request, &RequestBody::new(outflow)).await {
-        Err(Some(failure)) => return Err(failure),
-        Err(None) => return upstream.upgrade(request, body).await,
-        Ok(answered) => answered,
-    };
+    let (holder, mut response) = upstream.pass_to_holder(request, &RequestBody::new(outflow)).await?;
     let kind = response.headers_mut().remove(PASS_HEADER).map(|value| PassKind::parse(&value));
     let Some(PassKind::Upgrade(protocol)) = kind else {
         let reply = upstream.member_reply(request, &request.method, response, holder);

@@ -58,7 +58,14 @@ impl Zones {
             active.inherited =
                 if active.policy.cluster { &all_aliases } else { &own_aliases }.inherited_by(zone);
             if let Some(held) = held.get(&label).filter(|_| active.policy.cluster) {
-                active.holders.clone_from(&held.holders);
+                for holder in &held.holders {
+                    active.holders.push(holder.id.clone());
+                    active.is_contested |= holder.forbids_storing(&active.config, &active.policy);
+                    if !holder.differences(&active.config, &active.policy).is_empty() {
+                        let theirs = ActiveZone::new(holder.zone.clone(), Some(&holder.policy));
+                        active.differing.insert(holder.id.clone(), theirs);
+                    }
+                }
                 if active.is_remote() && !held.has_origin() {
                     active.origins.clear();
                 }

@@ -8,16 +8,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use http::{Request, Response, StatusCode};
 use pop_api_error::ApiError;
 use pop_gateway::hosts::Body;
-use pop_rpc::ErrorCode;
+use pop_rpc::internal::SubjectFinding;
+use pop_rpc::{ErrorCode, ZoneEntry};
 use tokio::sync::{Mutex, watch};
 
 use super::{Zones, empty, unmatched_rules};
 use crate::holders::PASS_HEADER;
 use crate::members::ClusterLinks;
-use crate::published::{self, FOLDER, Publication};
-use crate::purge;
+use crate::published::{self, FOLDER, Holder, Publication};
 use crate::request::MEMBER_HEADER;
 use crate::zone::Role;
+use crate::{holder_conflicts, purge};
 
 /// A handle to the zones of a node as a member of a cluster. Clones share them.
 #[derive(Clone)]
@@ -59,7 +60,9 @@ impl ClusterZones {
         let _following = self.following.lock();
         if self.read_records() {
             self.zones.activate(None);
-            for finding in unmatched_rules(&self.zones).into_iter().map(|found| found.finding) {
+            for SubjectFinding { finding, .. } in
+                unmatched_rules(&self.zones).into_iter().chain(self.holder_conflicts())
+            {
                 tracing::warn!(next = finding.next_step, "{}", finding.message);
             }
         }
@@ -110,6 +113,27 @@ impl ClusterZones {
         zones.flat_map(|zone| zone.hosts()).map(str::to_owned).collect()
     }
 
+    /// Returns the peer IDs of all members that hold a zone, also that of this node.
+    pub fn holder_ids(&self) -> BTreeSet<String> {
+        self.holders_by_label().into_values().flatten().map(|holder| holder.id).collect()
+    }
+
+    /// Adds the names of the other holders to the entries of the zones that this node holds.
+    pub fn add_other_holders(&self, entries: &mut [ZoneEntry]) {
+        let mut zones = self.holders_by_label();
+        zones.retain(|_, holders| holders.len() > 1 && holders.iter().any(|holder| holder.id == self.own));
+        for Holder { id, zone, .. } in zones.values().flatten().filter(|holder| holder.id != self.own) {
+            let entry =
+                entries.iter_mut().find(|entry| entry.zone == zone.name() && entry.path == zone.path());
+            entry.into_iter().for_each(|entry| entry.other_holders.push(self.name_of(id)));
+        }
+    }
+
+    /// Returns a warning for each holder that wants something else for a name than the members do.
+    pub fn holder_conflicts(&self) -> Vec<SubjectFinding> {
+        holder_conflicts::find(&self.holders_by_label(), |id| self.name_of(id))
+    }
+
     /// Returns a receiver that is marked as changed after each change of the active zones.
     pub fn subscribe(&self) -> watch::Receiver<()> {
         self.zones.changed.subscribe()
@@ -134,6 +158,22 @@ impl ClusterZones {
             }
             Some(_) | None => Ok(empty(StatusCode::NOT_FOUND)),
         }
+    }
+
+    fn holders_by_label(&self) -> BTreeMap<String, Vec<Holder>> {
+        published::by_label(&self.zones.cache.records, &self.own)
+    }
+
+    fn name_of(&self, id: &str) -> String {
+        self.zones
+            .cache
+            .upstream
+            .holders
+            .0
+            .read()
+            .as_ref()
+            .and_then(|links| links.name_of(id))
+            .unwrap_or_else(|| id.to_owned())
     }
 
     /// Reads the zones of the others, and returns whether they have changed.

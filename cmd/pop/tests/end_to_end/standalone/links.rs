@@ -25,6 +25,8 @@ fn use_link(user: &Node, share: &mut Running, get: impl Fn(&str, &str) -> HttpRe
     let (page, film) = (get("", "").text(), random_bytes(3 * MIB, 1));
     assert!(page.contains("&lt;b&gt;.html") && page.contains("写真") && !page.contains("<b>"), "{page}");
     assert!(get("%3Cb%3E.html", "").head.header("content-disposition").unwrap().starts_with("attachment"));
+    let policy = get("", "").head.header("content-security-policy").unwrap().to_owned();
+    assert!(policy.starts_with("sandbox") && !policy.contains("script"), "{policy}");
     let part = get("%E5%86%99%E7%9C%9F/film", "range: bytes=1048570-1048579\r\n");
     assert_eq!((part.head.status, &part.body[..]), (206, &film[1_048_570..1_048_580]));
     for path in ["link", "../outside", "%2e%2e/outside", "..%2foutside", "../ipfs/bafkqaaa"] {

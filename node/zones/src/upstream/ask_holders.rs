@@ -1,0 +1,102 @@
+//! Sends a request to one holder after the other, as long as none can have passed it to its origin.
+
+use std::time::Duration;
+
+use http::{Request, Response, StatusCode};
+use pop_gateway::hosts::Body;
+
+use super::{FAILED, Upstream};
+use crate::failure::Failure;
+use crate::holders::{NeedsIsolation, PASS_HEADER, PassKind, Rewound};
+use crate::origin::RequestBody;
+use crate::request::{MEMBER_HEADER, ZoneRequest};
+
+impl Upstream {
+    /// Returns the response of the first holder that has one. A request with a body reaches at most one origin.
+    ///
+    /// # Errors
+    /// The failure of the last holder, or `None` if none can be reached.
+    pub(crate) async fn ask_holders(
+        &self,
+        request: &ZoneRequest,
+        head: &Request<()>,
+        body: &RequestBody,
+        silence: Duration,
+    ) -> Result<(u32, Response<Body>), Option<Failure>> {
+        let zone = &request.zone;
+        let mut failure = None;
+        let mut was_asked = false;
+        let has_logins = self.has_known_logins(zone);
+        let mut head = head.clone();
+        if has_logins {
+            head.extensions_mut().insert(NeedsIsolation);
+        }
+        let is_repeatable = !request.sends_body() && head.method().is_safe();
+        loop {
+            let mut may_repeat = true;
+            for holder in self.holders.find_ways(zone).await {
+                let sent =
+                    self.holders.send(holder, zone, head.clone(), body, silence + self.limits.member).await;
+                if sent.is_ok() {
+                    *zone.state.holders_missing.lock() = None;
+                }
+                let is_unsent = sent.as_ref().is_err_and(|failed| failed.is_unsent);
+                if is_unsent && !zone.origins.is_empty() {
+                    // As if the holder were not connected, so that the caller asks the origin.
+                    zone.pause_member(holder);
+                    continue;
+                }
+                was_asked |= !is_unsent;
+                let sent = sent.map_err(|failed| failed.failure);
+                let is_whole = is_unsent
+                    || sent.as_ref().is_ok_and(|response| response.extensions().get::<Rewound>().is_some());
+                // A holder may have passed the request on before its connection ended.
+                may_repeat &= is_unsent || (is_repeatable && matches!(sent, Err(Failure::Unreachable)));
+                failure = Some(match sent {
+                    Ok(mut response)
+                        if response.headers().get(MEMBER_HEADER).is_some_and(|kind| kind != FAILED) =>
+                    {
+                        *zone.state.last_error.lock() = None;
+                        if request.uses_cache() && self.holders.differing(zone, holder).is_some() {
+                            request.rule.on_response(
+                                response.status(),
+                                response.headers_mut(),
+                                &request.headers,
+                            );
+                        }
+                        return Ok((holder, response));
+                    }
+                    Ok(response) if response.status() == StatusCode::GATEWAY_TIMEOUT => Failure::TimedOut,
+                    Ok(response) if response.status() == StatusCode::SERVICE_UNAVAILABLE => Failure::Silent,
+                    Ok(_) => Failure::Unreachable,
+                    Err(failure @ Failure::Denied { .. }) => return Err(Some(failure)),
+                    Err(failure) => failure,
+                });
+                zone.pause_member(holder);
+                if request.sends_body() && !is_whole {
+                    break;
+                }
+            }
+            if !may_repeat || !self.holders.wait_for_restart(zone).await {
+                break;
+            }
+        }
+        if zone.origins.is_empty() {
+            self.holders.report_failure(zone, was_asked, has_logins);
+            zone.counters.count_origin(|counts| counts.origin_errors += 1);
+        }
+        Err(failure)
+    }
+
+    /// Sends a request past the cache of a holder. See [`Self::ask_holders`].
+    pub(crate) async fn pass_to_holder(
+        &self,
+        request: &ZoneRequest,
+        body: &RequestBody,
+    ) -> Result<(u32, Response<Body>), Option<Failure>> {
+        let mut head = request.own_head();
+        let kind = if request.is_read_with_body { PassKind::ReadWithBody } else { PassKind::Plain };
+        head.headers_mut().insert(PASS_HEADER, kind.to_value());
+        self.ask_holders(request, &head, body, self.silence(&request.zone)).await
+    }
+}

@@ -7,7 +7,9 @@ mod faults;
 mod members;
 mod network;
 mod speed;
+mod uplink;
 mod visitors;
+mod ways;
 mod wildcards;
 
 use std::fs;
@@ -23,13 +25,16 @@ use crate::{binary, program, websites};
 /// The name of a scenario, and the function that runs it in a new network.
 type Scenario = (&'static str, fn(&mut CdnNetwork<'_>) -> Result<Vec<MeasurementRow>>);
 
-const SCENARIOS: [Scenario; 14] = [
+const SCENARIOS: [Scenario; 17] = [
     ("https", visitors::time_to_https),
     ("browser", visitors::use_application),
     ("download", speed::download),
     ("urls", members::count_crossings),
     ("address", faults::change_address),
     ("move", addresses::move_server),
+    ("uplink", uplink::fill_uplink),
+    ("slowdown", uplink::slow_down_download),
+    ("detour", ways::cut_link),
     ("listeners", addresses::follow_listeners),
     ("wildcard", wildcards::order_wildcards),
     ("kill", faults::kill_server),
@@ -59,13 +64,14 @@ const PROGRAMS: [(&str, &str); 12] = [
 /// Runs the driver. Returns whether all scenarios have finished, and all rows are within their limits.
 pub(crate) fn run(args: &[&str]) -> Result<bool> {
     let with_value = ["--only", "--repeat", "--upload", "--download", "--modules", "--out", "--pop", "--dir"];
-    let flags = Flags::parse(args, &with_value, &["--json"])?;
+    let flags = Flags::parse(args, &with_value, &["--json", "--ipv6"])?;
     let only = flags.selected_names(SCENARIOS.map(|(name, _)| name))?;
     program::check_installed(&PROGRAMS)?;
     let options = CdnOptions {
         rounds: flags.parse_count("--repeat", "3")?,
         upload: flags.parse_value("--upload", "1GiB")?,
         download: flags.parse_value("--download", "256MiB")?,
+        has_ipv6: flags.has_switch("--ipv6"),
         pop: binary::find_or_build(flags.value("--pop"))?,
     };
     let temporary = flags.temporary_folder()?;

@@ -24,6 +24,8 @@ pub(crate) struct MachineLab {
     pub(crate) wire: NetLab,
     /// The folder in which all programs run.
     pub(crate) folder: PathBuf,
+    /// Whether new machines without a NAT get IPv6 too.
+    pub(crate) has_ipv6: bool,
     logs: PathBuf,
 }
 
@@ -33,6 +35,7 @@ pub(crate) struct Machine {
     pub(crate) name: String,
     pub(crate) host: Host,
     pub(crate) namespace: String,
+    pub(crate) has_ipv6: bool,
     /// The namespace with the public address: that of the router, if there is one.
     public_namespace: String,
     folder: PathBuf,
@@ -53,19 +56,24 @@ impl MachineLab {
         fs::create_dir_all(folder)?;
         fs::create_dir_all(logs)?;
         let wire = NetLab::new()?.context("cannot create network namespaces")?;
-        Ok(Self { wire, folder: folder.to_owned(), logs: logs.to_owned() })
+        Ok(Self { wire, folder: folder.to_owned(), has_ipv6: false, logs: logs.to_owned() })
     }
 
     /// Adds a machine that is 100 ms from all others.
     pub(crate) fn add(&mut self, name: &str, nat: Nat) -> Result<Machine> {
         let before = own_namespaces()?;
         let host = self.wire.host(nat, DELAY)?;
+        let has_ipv6 = self.has_ipv6 && nat == Nat::None;
+        if has_ipv6 {
+            host.enable_ipv6()?;
+        }
         let mut added: Vec<String> = own_namespaces()?.difference(&before).cloned().collect();
         // Their names end with a counter, and a router is created first.
         added.sort_by_key(String::len);
         let machine = Machine {
             name: name.to_owned(),
             host,
+            has_ipv6,
             namespace: added.last().context("no new namespace")?.clone(),
             public_namespace: added.first().context("no new namespace")?.clone(),
             folder: self.folder.clone(),
@@ -105,6 +113,11 @@ impl Machine {
         for (from, to) in [(self, other), (other, self)] {
             from.run(&format!("ip link set dev {} up", to.name))?;
             from.run(&format!("ip route add {} dev {} src {}", to.address(), to.name, from.address()))?;
+            if from.has_ipv6 && to.has_ipv6 {
+                // Unlike ARP, neighbour discovery finds only the addresses of the interface itself.
+                from.run(&format!("ip address add {}/128 dev {} nodad", from.host.ipv6_address(), to.name))?;
+                from.run(&format!("ip route add {} dev {}", to.host.ipv6_address(), to.name))?;
+            }
         }
         Ok(())
     }

@@ -4,6 +4,7 @@
 //! device as its connection to the internet. Threads of the test copy packets between these devices after a delay, so no
 //! traffic leaves the namespaces.
 
+mod addresses;
 mod dns;
 
 use std::cmp::Reverse;
@@ -352,9 +353,7 @@ impl PacketForwarder {
         let mut buffer = [0; MTU];
         while let Ok(length) = tun.read(&mut buffer) {
             let packet = &buffer[..length];
-            // Bytes 16 to 19 of an IPv4 packet are the destination.
-            let Some(&[a, b, c, d]) = packet.get(16..20).filter(|_| packet[0] >> 4 == 4) else { continue };
-            let mut target = Ipv4Addr::new(a, b, c, d);
+            let Some(mut target) = addresses::destination(packet) else { continue };
             let mut bytes = packet.to_vec();
             if target == DNS_SERVER {
                 let Some(answer) = dns::answer_query(packet, &lock(&self.txt_records)) else { continue };
@@ -362,7 +361,8 @@ impl PacketForwarder {
             }
             let extra =
                 |at: &[u8]| (at[0] == 11 && at[1] >= 128).then(|| Duration::from_millis(at[3].into()));
-            let (from, to) = (extra(&packet[12..16]), extra(&packet[16..20]));
+            let from = extra(&packet[12..16]).filter(|_| packet[0] >> 4 == 4);
+            let to = extra(&target.octets()).filter(|_| packet[0] >> 4 == 4);
             let target = to.and_then(|_| *lock(&self.range_host)).unwrap_or(target);
             let Some(delay) = self.delay(source, target) else { continue };
             let delay = delay + from.or(to).unwrap_or_default();

@@ -50,13 +50,15 @@ pub(super) fn follow_listeners(network: &mut CdnNetwork<'_>) -> Result<Vec<Measu
     server.pop("zone add example.org --origin http://127.0.0.1:1 --cluster")?;
     let shown = server.pop("cluster dns")?;
     let records = shown["records"].to_string();
-    let unserved = [NEW_IPV6.to_owned(), format!("{}\"", plain.machine.address())];
+    let listens_on_ipv6 = network.options.has_ipv6;
     ensure!(
-        records.contains(NEW_IPV4) && !unserved.iter().any(|ip| records.contains(ip)),
+        records.contains(NEW_IPV4)
+            && records.contains(NEW_IPV6) == listens_on_ipv6
+            && !records.contains(&format!("{}\"", plain.machine.address())),
         "the records are {records}"
     );
     ensure!(shown["warnings"].to_string().contains("plain is not in the answers"), "the result is {shown}");
-    ensure!(ask("AAAA")?.is_empty(), "an IPv6 address without a listener is in the answers");
+    ensure!(ask("AAAA")?.is_empty() != listens_on_ipv6, "the answers for IPv6 do not match the listeners");
     let name = "a new address of a name server answers, and is in the answers";
     Ok(vec![MeasurementRow::new(name, RowLimit::AtMost(10.0), "s", vec![seconds])])
 }

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use pop_testkit::wait_for;
 use serde_json::json;
 
-use super::network::{CDN_NAME, CdnNetwork, CdnPlace, SITE, visit};
+use super::network::{CDN_NAME, CdnNetwork, CdnPlace, SITE, visit, visited_address};
 use crate::machine::TIMEOUT;
 use crate::table::{MeasurementRow, RowLimit, to_f64};
 
@@ -76,7 +76,7 @@ pub(super) fn stop_server(network: &mut CdnNetwork<'_>) -> Result<Vec<Measuremen
         stopping.join().ok().context("the stop has panicked")?
     })?;
     let count = |address: Option<String>| results.iter().filter(|result| **result == address).count();
-    let [far, near] = network.places().map(|place| count(Some(place.server.machine.address().to_string())));
+    let [far, near] = network.places().map(|place| count(Some(visited_address(&place.server.machine))));
     let failed = vec![to_f64(count(None).try_into()?)];
     let row = MeasurementRow::new("a server is stopped: failed requests", RowLimit::AtMost(0.0), "", failed);
     Ok(vec![row.with_note(&format!("{near} served by it, {far} by the other"))])

@@ -26,6 +26,8 @@ pub(super) struct CdnOptions {
     pub(super) rounds: u32,
     pub(super) upload: ByteCount,
     pub(super) download: ByteCount,
+    /// Whether all machines except the home have IPv6 too, and visitors use it for HTTPS.
+    pub(super) has_ipv6: bool,
 }
 
 /// A server, and a visitor near it that also runs the resolver of the place.
@@ -50,14 +52,22 @@ pub(super) struct CdnNetwork<'a> {
     pub(super) lab: MachineLab,
 }
 
+impl CdnOptions {
+    /// Returns the address that stands for all those of a server.
+    const fn wildcard_address(&self) -> &'static str {
+        if self.has_ipv6 { "[::]" } else { "0.0.0.0" }
+    }
+}
+
 impl<'a> CdnNetwork<'a> {
     /// Builds the network, runs the commands of the operator, and creates the DNS records that they print.
     pub(super) fn start(options: &'a CdnOptions, folder: &Path, logs: &Path) -> Result<Self> {
         let mut lab = MachineLab::new(folder, logs)?;
+        lab.has_ipv6 = options.has_ipv6;
         let (authority, home) = (lab.add("authority", Nat::None)?, lab.add("home", Nat::Symmetric)?);
         let (eu, eu_visitor) = (lab.add("eu", Nat::None)?, lab.add("eu-visitor", Nat::None)?);
         let (us, us_visitor) = (lab.add("us", Nat::None)?, lab.add("us-visitor", Nat::None)?);
-        let records = format!("eu {SERVER_TTL} A {}\nus {SERVER_TTL} A {}", eu.address(), us.address());
+        let records = [&eu, &us].map(server_records).join("\n");
         let mut services = vec![internet::start_gdnsd(&authority, folder, 53, &records)?];
         for (server, visitor) in [(&eu, &eu_visitor), (&us, &us_visitor)] {
             server.link(visitor)?;
@@ -72,9 +82,10 @@ impl<'a> CdnNetwork<'a> {
         services.push(start_origin(&home)?);
 
         let begun = Instant::now();
+        let any = options.wildcard_address();
         let start_place = |machine: Machine, visitor, country| {
             let flags = format!(
-                "--gateway-listen 0.0.0.0:80 --domains {}.example.org --location {country} --dns-listen 0.0.0.0:53 \
+                "--gateway-listen {any}:80 --domains {}.example.org --location {country} --dns-listen {any}:53 \
                  --geo-file geo.mmdb --acme-directory https://{}:{ACME_PORT}/dir --acme-roots-file pebble.pem",
                 machine.name,
                 authority.address(),
@@ -103,7 +114,7 @@ impl<'a> CdnNetwork<'a> {
     /// Waits until each visitor finds its near server by DNS, and gets a page of the application from it over HTTPS.
     pub(super) fn wait_for_https(&self) -> Result<()> {
         for CdnPlace { server, visitor, .. } in self.places() {
-            let (near, mut last) = (server.machine.address().to_string(), String::new());
+            let (near, mut last) = (visited_address(&server.machine), String::new());
             wait_for(&format!("HTTPS at {}", server.machine.name), TIMEOUT, || {
                 last = visit(visitor).unwrap_or_else(|error| format!("{error:#}"));
                 Ok((last == near).then_some(()))
@@ -120,7 +131,7 @@ impl<'a> CdnNetwork<'a> {
         MachineNode::start(
             &self.options.pop,
             machine,
-            &format!("--gateway-listen 0.0.0.0:80 --location {country}"),
+            &format!("--gateway-listen {}:80 --location {country}", self.options.wildcard_address()),
         )
     }
 }
@@ -145,5 +156,20 @@ pub(super) fn origin_requests(machine: &Machine) -> Result<f64> {
 
 /// Resolves the name of the application, and requests its uncached first page over HTTPS. Returns the server's address.
 pub(super) fn visit(visitor: &Machine) -> Result<String> {
-    visitor.run(&format!("curl -fsS -m 5 --cacert root.pem -o /dev/null -w %{{remote_ip}} https://{SITE}/"))
+    let family = if visitor.has_ipv6 { "-6" } else { "-4" };
+    visitor.run(&format!(
+        "curl {family} -fsS -m 5 --cacert root.pem -o /dev/null -w %{{remote_ip}} https://{SITE}/"
+    ))
+}
+
+/// Returns the address of a server that [`visit`] returns.
+pub(super) fn visited_address(server: &Machine) -> String {
+    if server.has_ipv6 { server.host.ipv6_address().to_string() } else { server.address().to_string() }
+}
+
+/// Returns the records of a server's own name.
+fn server_records(server: &Machine) -> String {
+    let name = &server.name;
+    let ipv6 = server.has_ipv6.then(|| format!("\n{name} {SERVER_TTL} AAAA {}", server.host.ipv6_address()));
+    format!("{name} {SERVER_TTL} A {}{}", server.address(), ipv6.unwrap_or_default())
 }

@@ -25,7 +25,7 @@ use crate::{binary, program, websites};
 /// The name of a scenario, and the function that runs it in a new network.
 type Scenario = (&'static str, fn(&mut CdnNetwork<'_>) -> Result<Vec<MeasurementRow>>);
 
-const SCENARIOS: [Scenario; 17] = [
+const SCENARIOS: [Scenario; 18] = [
     ("https", visitors::time_to_https),
     ("browser", visitors::use_application),
     ("download", speed::download),
@@ -35,6 +35,7 @@ const SCENARIOS: [Scenario; 17] = [
     ("uplink", uplink::fill_uplink),
     ("slowdown", uplink::slow_down_download),
     ("detour", ways::cut_link),
+    ("tcp", ways::drop_tcp),
     ("listeners", addresses::follow_listeners),
     ("wildcard", wildcards::order_wildcards),
     ("kill", faults::kill_server),

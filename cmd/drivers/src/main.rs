@@ -122,7 +122,7 @@ usage: cargo drivers COMMAND
   cdn               run servers in two places and a home behind a NAT as one CDN, in network namespaces; needs root,
                     `pip install mmdb_writer` and `apt-get install bind9-dnsutils chromium curl dnsperf gdnsd
                     iproute2 nftables nginx-light npm openssh-server pebble unbound`
-      [--only https,browser,download,urls,address,move,uplink,slowdown,detour,listeners,wildcard,kill,stop,partition,
+      [--only https,browser,download,urls,address,move,uplink,slowdown,detour,tcp,listeners,wildcard,kill,stop,partition,
       refusals,dns,members] [--repeat 3] [--ipv6]
       [--upload 1GiB] [--download 256MiB] [--out target/cdn] [--modules DIR] [--pop PATH] [--dir DIR] [--json]
   clients           read a site with curl, wget, Chromium, @helia/verified-fetch and ipfs-car;

@@ -66,6 +66,28 @@ pub(super) fn cut_link(network: &mut CdnNetwork<'_>) -> Result<Vec<MeasurementRo
     ])
 }
 
+/// Drops TCP between the server in Europe and the home, after a reconnection that can leave the records on QUIC.
+pub(super) fn drop_tcp(network: &mut CdnNetwork<'_>) -> Result<Vec<MeasurementRow>> {
+    network.wait_for_https()?;
+    network.home.node.kill();
+    network.home.start_daemon()?;
+    network.wait_for_https()?;
+    let (eu, home) = (&network.eu.server.machine, network.home.machine.address());
+    wait_for("connection over TCP", TIMEOUT, || {
+        Ok((!eu.run(&format!("ss -Htn state established dst {home}"))?.is_empty()).then_some(()))
+    })?;
+    std::thread::sleep(GRACE);
+    network.wait_for_https()?;
+    eu.run("nft add table inet cut")?;
+    eu.run("nft add chain inet cut in { type filter hook input priority 0 ; }")?;
+    eu.run(&format!("nft add rule inet cut in ip saddr {home} meta l4proto tcp drop"))?;
+    let dropped = Instant::now();
+    let is_served = || network.eu.get("/ -m 30", "%{http_code}").is_ok_and(|status| status == "200");
+    wait_for("response of the home", TIMEOUT, || Ok(is_served().then_some(())))?;
+    let name = "TCP to the home is dropped while QUIC works: served again";
+    Ok(vec![MeasurementRow::new(name, RowLimit::AtMost(20.0), "s", vec![dropped.elapsed().as_secs_f64()])])
+}
+
 /// Returns the addresses to which a name server sends the visitor in America.
 fn answer(network: &CdnNetwork<'_>, server: &Machine) -> Result<Vec<std::net::Ipv4Addr>> {
     network.us.visitor.resolve(server, CDN_NAME)

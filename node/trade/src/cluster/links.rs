@@ -325,7 +325,11 @@ impl MemberLinks {
                 Err(failed) => failed,
             };
             let unsent = failed.take_message();
-            let error = io::Error::other(failed.into_error());
+            let error = failed.into_error();
+            if error.is_timeout() {
+                self.check_connections(member);
+            }
+            let error = io::Error::other(error);
             let Some(unsent) = unsent else { return Err(error) };
             attempts += 1;
             if attempts == MAX_ATTEMPTS {
@@ -350,7 +354,14 @@ impl MemberLinks {
             }
             link.connect(kind, liveness.clone(), open).await
         };
-        liveness.within(kind.silence.min(BULK.silence), connect).await?
+        let reserved = liveness.within(kind.silence.min(BULK.silence), connect).await;
+        reserved.inspect_err(|_| self.check_connections(member))?
+    }
+
+    /// Lets the network close the connections to a member that are dead. Its records may use another one, and so show nothing.
+    fn check_connections(&self, member: PeerId) {
+        let net = self.0.cache.client.shared.net.clone();
+        self.0.spawner.spawn(async move { timeout(BULK.silence, net.connect(member, Vec::new())).await });
     }
 
     /// Starts or wakes the task that sends records to a peer, if it is a member. The caller must hold the lock `peers`.

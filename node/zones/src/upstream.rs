@@ -266,6 +266,17 @@ impl Upstream {
                 return Ok(attempt.finish(reply, is_verbatim));
             }
         }
+        // A holder with other options answers only past its cache.
+        if zone.role == Role::Holder && !zone.differing.is_empty() && !request.is_from_member() {
+            let body = RequestBody::new(Body::empty());
+            let silence = attempt.shorter.unwrap_or(silence);
+            if let Ok((holder, response)) =
+                Box::pin(self.ask_holders(request, &attempt.head, &body, silence)).await
+            {
+                let reply = self.member_reply(request, attempt.head.method(), response, holder);
+                return Ok(attempt.finish(reply, is_verbatim));
+            }
+        }
         Err(failure)
     }
 

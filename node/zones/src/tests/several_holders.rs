@@ -182,6 +182,17 @@ async fn the_strictest_options_apply_whichever_holder_answers() {
 }
 
 #[tokio::test]
+async fn a_holder_without_its_origin_reads_from_one_with_other_options_on_its_own_terms() {
+    let mut cluster = Cluster::new([APP, PLAIN]).await;
+    cluster.first_origin = None;
+    for user in ["anna", "ben"] {
+        let request = cluster.holders[0].begin("/photo", &format!("cookie: user={user}"));
+        cluster.second_origin.answer(200, FRESH, user).await;
+        assert_eq!(finish(request).await.text(), user);
+    }
+}
+
+#[tokio::test]
 async fn a_holder_learns_of_the_other_and_of_the_options_that_differ() {
     let equal = Cluster::new([APP, APP]).await;
     let mut entries = equal.holders[0].zones.stats();

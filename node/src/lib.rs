@@ -14,6 +14,7 @@ mod current;
 pub mod daemon;
 mod daemon_error;
 mod damage;
+mod detours;
 mod dns_discovery;
 mod embedded;
 mod gateway_urls;

@@ -1,6 +1,5 @@
 //! The zones of a node as a component, and their purges through the control API and the gateway.
 
-mod detours;
 mod members;
 mod old_members;
 mod outage;
@@ -17,7 +16,6 @@ use pop_gateway::hosts::{HostError, PurgeScope};
 use pop_rpc::internal::SubjectFinding;
 use pop_rpc::{CheckStatus, ErrorCode, Finding, PurgeTarget, ZoneEntry, ZonePurge, ZonePurgeParams};
 
-pub(crate) use self::detours::find_member_between;
 pub(crate) use self::members::{connect, to_member_body};
 use self::signed::SignedZones;
 use crate::daemon_error::DaemonError;

@@ -20,8 +20,8 @@ use pop_zones::internal::{
 use pop_zones::{MemberOrder, Members, Zones};
 use tokio_util::sync::CancellationToken;
 
-use super::detours::{self, DETOUR_SERVICE, Detours, HOLDER_SERVICE, REACHES_CALL};
 use super::old_members::{FOLLOW_CALL, FOLLOW_TIMEOUT, ResponseCheck};
+use crate::detours::{self, DETOUR_SERVICE, Detours, HOLDER_SERVICE, REACHES_CALL};
 use crate::node::NodeState;
 
 /// The name of the service for the requests of zones.

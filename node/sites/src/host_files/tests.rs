@@ -210,7 +210,8 @@ fn the_owner_can_publish_what_looks_like_server_code_but_no_secret() {
 
 #[test]
 fn neither_a_comment_nor_the_import_of_a_handler_publishes_server_code() {
-    let (page, client) = ("<script src=main.js></script>", "export function GET(request) {}");
+    let page = "<script src=main.js></script>";
+    let client = "export function GET(request) {}";
     for (page, script, module) in [
         (page, "a() // import './api/s.js'", client),
         (page, "/** @type {import(\"./api/s.js\")} */", client),

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use futures::future::join_all;
 use pop_trade::internal::RosterEntry;
 
+use crate::detours::find_member_between;
 use crate::node::NodeState;
-use crate::zones::find_member_between;
 
 /// Returns the names of the members that the answers leave out. `is_alive` says whether another member passes its health checks.
 /// Cancel safe.

@@ -1,5 +1,7 @@
 //! HTTP requests between the members of a cluster, for the services that other parts of the node register.
 
+mod incoming;
+
 use std::collections::{HashMap, HashSet};
 use std::io;
 use std::sync::Arc;
@@ -7,12 +9,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::{BoxFuture, join_all, poll_fn};
-use futures::io::{AsyncBufReadExt, BufReader};
+use futures::future::{BoxFuture, join_all};
 use http::{HeaderValue, Request, Response, Uri};
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::{Body, Incoming};
-use hyper_util::rt::TokioIo;
+use hyper::body::Body;
 use parking_lot::{Mutex, RwLock};
 use pop_dag::{Block, Codec};
 use pop_limiter::internal::GuardedBody;
@@ -22,24 +22,21 @@ use pop_retrieval::ContentSource;
 use pop_wire::{RECORDS, SIGNED_RECORDS};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
-use tokio_util::compat::FuturesAsyncReadCompatExt;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::link::{
-    BULK, ConnectionKind, GREETING_BUFFER, LASTING, MemberLink, MemberRelation, PLAIN, Spawner,
-    StreamReservation,
+    BULK, ConnectionKind, LASTING, MemberLink, MemberRelation, PLAIN, Spawner, StreamReservation,
 };
 use super::liveness::Liveness;
-use super::message::{MemberBody, seal_request, seal_response, unseal_request, unseal_response};
+use super::message::{MemberBody, seal_request, unseal_response};
 use super::pieces::in_pieces;
 use super::record_sync::{RecordLink, receive_records};
 use super::source::EveryMember;
 use super::upload::{cancel_unless_complete, cancellable_body};
 use super::{MEMBERS, SharedCache};
-use crate::restart::EndlessResponse;
 use crate::router::{InboundProtocol, Router};
-use crate::shared::{RemotePeer, Shared};
+use crate::shared::RemotePeer;
 
 /// The header that names the service for a request.
 const SERVICE: &str = "pop-service";
@@ -384,87 +381,10 @@ impl MemberLinks {
         }
     }
 
-    /// Serves the requests of a member until it is removed. During a pause for a restart, the connection waits.
-    fn accept(self, kind: ConnectionKind, peer: RemotePeer, stream: Stream) -> BoxFuture<'static, ()> {
-        let Some(link) = self.link(&peer.id) else { return std::future::ready(()).boxed() };
-        let stop = link.spawner.stop.clone();
-        let serve = async move {
-            let mut stream = BufReader::with_capacity(GREETING_BUFFER, stream);
-            if wait_for_turn(&self.0.cache.client.shared, &mut stream).await {
-                self.serve_connection(&link, kind, peer, stream).await;
-            }
-        };
-        stop.run_until_cancelled_owned(serve).map(drop).boxed()
-    }
-
-    /// Serves a connection. When the shutdown or a pause for a restart begins, only the running requests are finished.
-    fn serve_connection(
-        self,
-        link: &MemberLink,
-        kind: ConnectionKind,
-        peer: RemotePeer,
-        stream: BufReader<Stream>,
-    ) -> BoxFuture<'static, ()> {
-        let links = self.clone();
-        let service =
-            hyper::service::service_fn(move |request| links.clone().answer(peer.id, request).boxed());
-        let mut connection =
-            Box::pin(link.server(kind).serve_connection(TokioIo::new(stream.compat()), service));
-        let shared = Arc::clone(&self.0.cache.client.shared);
-        let closing = async move {
-            shared.draining.run_until_cancelled(shared.member_requests.wait_for_pause(true)).await;
-        };
-        let mut closing = closing.boxed().fuse();
-        let serve = poll_fn(move |context| {
-            if closing.poll_unpin(context).is_ready() {
-                connection.as_mut().graceful_shutdown();
-            }
-            connection.poll_unpin(context).map(|ended| {
-                if let Err(error) = ended {
-                    tracing::debug!(peer = %peer.id, %error, "the connection of a member failed");
-                }
-            })
-        });
-        serve.boxed()
-    }
-
-    /// Passes a request to its service.
-    async fn answer(
-        self,
-        member: PeerId,
-        mut request: Request<Incoming>,
-    ) -> io::Result<Response<MemberBody>> {
-        let name = request.headers_mut().remove(SERVICE);
-        let service = name.and_then(|name| self.0.services.read().get(name.to_str().ok()?).cloned());
-        let service = service.ok_or(io::ErrorKind::Unsupported)?;
-        request.extensions_mut().insert(self.0.cache.relation(&member));
-        let request = unseal_request(request.map(|body| body.map_err(io::Error::other).boxed_unsync()));
-        let download = self.0.cache.client.shared.member_requests.begin();
-        let response = seal_response(service(request).await?);
-        let download = response.extensions().get::<EndlessResponse>().is_none().then_some(download);
-        Ok(response.map(|body| GuardedBody::new(self.suit_line(member, body), download).boxed_unsync()))
-    }
-
     /// Cuts a body for a member into pieces that let other messages pass.
     fn suit_line(&self, member: PeerId, body: MemberBody) -> MemberBody {
         let capacity = pop_net::internal::pace(&self.0.cache.client.shared.net, member);
         in_pieces(body, move || capacity.get())
-    }
-}
-
-/// Waits for the end of a pause for a restart. The member sends no request before it is greeted. Returns false if the shutdown
-/// begins or the member gives up. Cancel safe.
-async fn wait_for_turn(shared: &Shared, stream: &mut BufReader<Stream>) -> bool {
-    let closed = async {
-        if stream.fill_buf().await.is_ok_and(|bytes| !bytes.is_empty()) {
-            std::future::pending::<()>().await;
-        }
-    };
-    tokio::select! {
-        biased;
-        () = shared.draining.cancelled() => false,
-        () = shared.member_requests.wait_for_pause(false) => true,
-        () = closed => false,
     }
 }
 

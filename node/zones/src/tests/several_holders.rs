@@ -170,7 +170,8 @@ async fn the_strictest_options_apply_whichever_holder_answers() {
         "first choice"
     );
     *cluster.links.ways.lock() = [Way::Direct, Way::None];
-    let (server, origin) = (&cluster.server, cluster.first_origin.take().unwrap());
+    let origin = cluster.first_origin.take().unwrap();
+    let server = &cluster.server;
     for user in ["anna", "ben"] {
         let request = server.begin("/photo", &format!("cookie: user={user}"));
         origin.answer(200, FRESH, user).await;

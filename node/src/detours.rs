@@ -19,11 +19,11 @@ use pop_trade::internal::{Roster, RosterEntry};
 use tokio::time::Instant;
 
 /// The name of the service for the requests that a holder passes to its origin.
-pub(super) const HOLDER_SERVICE: &str = "zone-holder";
+pub(crate) const HOLDER_SERVICE: &str = "zone-holder";
 /// The name of the service that passes such a request on to a holder.
-pub(super) const DETOUR_SERVICE: &str = "zone-detour";
+pub(crate) const DETOUR_SERVICE: &str = "zone-detour";
 /// The name of the call that asks whether a member passes requests on to the one with a peer ID.
-pub(super) const REACHES_CALL: &str = "reaches";
+pub(crate) const REACHES_CALL: &str = "reaches";
 /// The header with the peer ID of the holder.
 const HOLDER_HEADER: HeaderName = HeaderName::from_static("pop-holder");
 /// The header that asks for large windows.
@@ -57,7 +57,7 @@ impl Detours {
     }
 
     /// Returns a member that reaches `target`. It stays in use until a request through it fails. Cancel safe.
-    pub(super) fn find(&self, target: u32) -> Shared<BoxFuture<'static, Option<u32>>> {
+    pub(crate) fn find(&self, target: u32) -> Shared<BoxFuture<'static, Option<u32>>> {
         let mut searches = self.searches.lock();
         let is_current = |search: &&Search| {
             search.begun.elapsed() < SEARCH_PAUSE || search.result.peek().is_some_and(Option::is_some)
@@ -72,7 +72,7 @@ impl Detours {
 
     /// Sends a request to a holder, directly if that is connected. An error of the kind `NotConnected` means that the holder has
     /// got nothing. Dropping the future cancels the request.
-    pub(super) async fn send(
+    pub(crate) async fn send(
         &self,
         holder: u32,
         mut request: Request<MemberBody>,
@@ -107,8 +107,8 @@ pub(crate) async fn find_member_between(roster: Roster, target: u32) -> Option<u
     members.retain(|member| member.is_reachable && member.profile.http_port.is_some());
     members.sort_by_key(|member| !member.relation.is_near);
     let ask = |member: &RosterEntry| {
-        let (call, number) =
-            (roster.call(vec![member.peer], REACHES_CALL, target.clone(), SEARCH_TIMEOUT), member.number);
+        let call = roster.call(vec![member.peer], REACHES_CALL, target.clone(), SEARCH_TIMEOUT);
+        let number = member.number;
         let is_yes = |answer: &io::Result<Bytes>| answer.as_ref().is_ok_and(|answer| !answer.is_empty());
         call.map(move |answers| answers.iter().any(|(_, answer)| is_yes(answer)).then_some(number).ok_or(()))
             .boxed()
@@ -119,12 +119,12 @@ pub(crate) async fn find_member_between(roster: Roster, target: u32) -> Option<u
 }
 
 /// Answers [`REACHES_CALL`]: with the peer ID if that member is connected, and otherwise with nothing.
-pub(super) fn answer_call(roster: &Roster, id: Bytes) -> Bytes {
+pub(crate) fn answer_call(roster: &Roster, id: Bytes) -> Bytes {
     if connected_member(roster, &id).is_some() { id } else { Bytes::new() }
 }
 
 /// Passes the request of a member on to a connected holder. Dropping the future cancels the request.
-pub(super) async fn pass_on(
+pub(crate) async fn pass_on(
     roster: Roster,
     mut request: Request<MemberBody>,
 ) -> io::Result<Response<MemberBody>> {

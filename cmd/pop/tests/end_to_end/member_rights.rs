@@ -134,6 +134,25 @@ fn a_member_takes_no_name_of_another_member() {
 }
 
 #[test]
+fn only_the_first_preview_of_a_site_names_its_wildcard() {
+    let home = Node::start(&[]).unwrap();
+    let _eu = join(
+        &home,
+        "eu",
+        &[&GATEWAY[..], &["--domains", "eu.example", "--tls-listen", "127.0.0.1:0"]].concat(),
+    );
+    wait_for_members(&home, 2);
+    fs::create_dir(home.file("dist")).unwrap();
+    fs::write(home.file("dist/index.html"), "page").unwrap();
+    deploy(&home, "a.example", "page");
+    for (preview, is_named) in [("one", true), ("two", false)] {
+        let deployed = home.call(&["site", "deploy", "a.example", "dist", "--preview", preview]).unwrap();
+        let warnings = deployed["warnings"].to_string();
+        assert_eq!(warnings.contains("certificate add '*.preview.a.example'"), is_named, "{warnings}");
+    }
+}
+
+#[test]
 fn a_local_name_is_refused_while_a_ticket_is_open() {
     let node = Node::start(&[]).unwrap();
     fs::create_dir(node.file("site")).unwrap();

@@ -121,7 +121,7 @@ fn a_removed_member_gets_nothing_changes_nothing_and_cannot_return() {
     let findings = stolen.call(&["doctor"]).unwrap_or_else(|error| error.json).to_string();
     assert!(findings.contains("was removed") && !findings.contains("pop cluster remove"), "{findings}");
     assert_eq!(page(&stolen, "a.example"), "one");
-    deploy(&stolen, "a.example", "defaced");
+    assert!(deploy(&stolen, "a.example", "defaced")["warnings"].to_string().contains("was removed"));
     assert!(refusal(&stolen, &["cluster", "join", &invite(&eu)]).contains("was removed"));
     assert_eq!([page(&eu, "a.example"), page(&us, "a.example")], ["two"; 2]);
     assert!(refusal(&us, &["cluster", "remove", "us"]).contains("cannot remove itself"));

@@ -86,7 +86,8 @@ impl<'a> CdnNetwork<'a> {
         let dns = if options.has_ipv6 { "0.0.0.0:53 --dns-listen [::]:53" } else { "0.0.0.0:53" };
         let start_place = |machine: Machine, visitor, country| {
             let flags = format!(
-                "--gateway-listen {any}:80 --domains {}.example.org --location {country} --dns-listen {dns} \
+                "--gateway-listen {any}:80 --tls-listen {any}:443 --domains {}.example.org --location {country} \
+                 --dns-listen {dns} \
                  --geo-file geo.mmdb --acme-directory https://{}:{ACME_PORT}/dir --acme-roots-file pebble.pem",
                 machine.name,
                 authority.address(),

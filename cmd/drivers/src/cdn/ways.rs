@@ -82,7 +82,7 @@ pub(super) fn drop_tcp(network: &mut CdnNetwork<'_>) -> Result<Vec<MeasurementRo
     eu.run("nft add chain inet cut in { type filter hook input priority 0 ; }")?;
     eu.run(&format!("nft add rule inet cut in ip saddr {home} meta l4proto tcp drop"))?;
     let dropped = Instant::now();
-    let is_served = || network.eu.get("/ -m 30", "%{http_code}").is_ok_and(|status| status == "200");
+    let is_served = || network.eu.get("/ -m 4", "%{http_code}").is_ok_and(|status| status == "200");
     wait_for("response of the home", TIMEOUT, || Ok(is_served().then_some(())))?;
     let name = "TCP to the home is dropped while QUIC works: served again";
     Ok(vec![MeasurementRow::new(name, RowLimit::AtMost(20.0), "s", vec![dropped.elapsed().as_secs_f64()])])

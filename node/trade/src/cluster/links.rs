@@ -4,6 +4,7 @@ mod incoming;
 
 use std::collections::{HashMap, HashSet};
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -46,6 +47,8 @@ const MAX_CALL: usize = 1 << 20;
 const MAX_TASKS: usize = 1 << 16;
 /// The number of connections that are tried for a request. Only a request shows that the member has closed one.
 const MAX_ATTEMPTS: usize = 3;
+/// How long a request waits for a connection before the network checks the member. Visitors leave before the request fails.
+const CHECK_DELAY: Duration = Duration::from_secs(2);
 
 /// The place for the permit of the stream that carries a request. Both bodies keep it.
 type PermitSlot = Arc<Mutex<Option<OwnedSemaphorePermit>>>;
@@ -351,8 +354,12 @@ impl MemberLinks {
             }
             link.connect(kind, liveness.clone(), open).await
         };
-        let reserved = liveness.within(kind.silence.min(BULK.silence), connect).await;
-        reserved.inspect_err(|_| self.check_connections(member))?
+        let mut reserved = pin!(liveness.within(kind.silence.min(BULK.silence), connect));
+        if let Ok(reservation) = timeout(CHECK_DELAY, &mut reserved).await {
+            return reservation?;
+        }
+        self.check_connections(member);
+        reserved.await?
     }
 
     /// Lets the network close the connections to a member that are dead. Its records may use another one, and so show nothing.

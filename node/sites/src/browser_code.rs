@@ -67,13 +67,13 @@ pub(crate) fn published_paths(tree: &FileTree<'_>) -> Result<BTreeSet<String>> {
 }
 
 /// Returns a script or a page without its comments, whose imports no browser follows. Where a string looks like a comment, too much
-/// is removed, so a module can be left out, but none is published wrongly.
+/// is removed, which can only leave a module out.
 fn without_comments(mut text: &str) -> String {
     let mut kept = String::new();
     while let Some(at) = text.find(['/', '<']) {
         let (before, rest) = text.split_at(at);
         kept.push_str(before);
-        let is_url = kept.ends_with([':', '"', '\'']);
+        let is_url = kept.ends_with("http:") || kept.ends_with("https:");
         let comment =
             COMMENTS.iter().find(|[start, _]| rest.starts_with(start) && !(is_url && *start == "//"));
         text = if let Some([_, end]) = comment {

@@ -214,6 +214,8 @@ fn neither_a_comment_nor_the_import_of_a_handler_publishes_server_code() {
     let client = "export function GET(request) {}";
     for (page, script, module) in [
         (page, "a() // import './api/s.js'", client),
+        (page, "a = 'b'// import './api/s.js'", client),
+        (page, "case 1:// import './api/s.js'", client),
         (page, "/** @type {import(\"./api/s.js\")} */", client),
         (page, "/*\nimport './api/s.js'\n*/", client),
         ("<!-- <script src=main.js></script> -->", "import './api/s.js'", client),

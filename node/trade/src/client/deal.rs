@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use pop_dag::{Block, Cid, Scope};
 use pop_exchange::deal::client::{ClientStep, DealTerms};
 use pop_exchange::deal::{Client, MissingBlocks, TransferError, Unpaid};
@@ -152,6 +153,7 @@ pub(crate) async fn run_client(
         staging,
         payment,
         paying: None,
+        signed: Arc::default(),
         payment_error: None,
         paid_for: ByteCount::ZERO,
         totals: DealTotals { transport: label.transport, ..DealTotals::default() },
@@ -193,6 +195,8 @@ struct ClientDeal<'a> {
     payment: DealPayment,
     totals: DealTotals,
     paying: Option<BoxFuture<'static, Result<SentPayment, DealError>>>,
+    /// The sum of the vouchers that the wallet has signed for the blocks of this deal.
+    signed: Arc<Mutex<AttoFil>>,
     /// Set if a payment through other nodes has failed. The deal then ends after the blocks that are paid for.
     payment_error: Option<DealError>,
     /// The number of staged bytes for which vouchers have been signed.
@@ -386,7 +390,11 @@ impl ClientDeal<'_> {
         let (pool, staging) = (self.state.shared.pool.clone(), self.staging.clone());
         let staged = self.client.staged_bytes();
         let bytes = staged.saturating_sub(std::mem::replace(&mut self.paid_for, staged));
-        let signed = self.sign_voucher(lane, amount, bytes, || ());
+        let sum = Arc::clone(&self.signed);
+        let signed = self.sign_voucher(lane, amount, bytes, move || {
+            let mut sum = sum.lock();
+            *sum = sum.checked_add(amount).unwrap_or(*sum);
+        });
         self.paying = Some(Box::pin(async move {
             // Both sync files. At the same time, that takes little longer than for one of them.
             let (synced, signed) = tokio::join!(pool.run(move || staging.sync()), signed);
@@ -438,6 +446,21 @@ impl ClientDeal<'_> {
         result
     }
 
+    /// Waits for the voucher that is being signed. A payment that has no voucher then is a debt, and was not spent. A voucher that
+    /// was not sent reaches the provider in the next deal.
+    async fn finish_voucher(&mut self) {
+        if self.payment.forwarded.is_some() {
+            return;
+        }
+        if let Some(paying) = self.paying.take() {
+            // The deal has its result already.
+            drop(paying.await);
+        }
+        if self.client.paid() > *self.signed.lock() {
+            self.client.on_payment_failed();
+        }
+    }
+
     /// Closes the substream and returns `result`. After an error, reports the error to the provider, and stages the
     /// valid blocks that have been received, so that the next provider does not have to send them again.
     async fn finish(&mut self, result: Result<(), DealError>) -> Result<(), DealError> {
@@ -453,6 +476,7 @@ impl ClientDeal<'_> {
             }
         }
         let _ = self.writer.close().await;
+        self.finish_voucher().await;
         let result = result.and(self.payment_error.take().map_or(Ok(()), Err));
         match &self.payment.forwarded {
             Some(payer) => payer.finish(&self.client, result),

@@ -20,6 +20,8 @@ pub(crate) struct Bank {
     /// Whether the chain confirms only deposits for the first payee.
     pub(super) has_one_payee: AtomicBool,
     pub(super) first_payee: OnceLock<Address>,
+    /// Whether the next voucher cannot be signed.
+    pub(super) fails_once: AtomicBool,
     /// If set, the next call that signs a voucher reports this, and then waits until the test drops the other sender.
     pub(super) pause: Mutex<Option<(oneshot::Sender<()>, std::sync::mpsc::Receiver<()>)>>,
 }
@@ -123,6 +125,9 @@ impl Payments for FakePayments {
         if let Some((begun, resumed)) = pause {
             begun.send(()).unwrap();
             let _ = resumed.recv();
+        }
+        if self.bank.fails_once.swap(false, Ordering::Relaxed) {
+            return Err(PaymentError::CannotPay { amount: add, source: "the disk fails".into() });
         }
         let mut lanes = self.bank.lanes.lock().unwrap();
         let (promised, _) = lanes.entry((reservation.channel, reservation.lane)).or_default();

@@ -246,6 +246,33 @@ async fn a_debt_whose_voucher_is_signed_after_a_cancellation_is_paid_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_payment_that_the_end_of_a_deal_interrupts_is_spent_only_if_it_is_signed() {
+    for is_signed in [true, false] {
+        let bank = Arc::<Bank>::default();
+        let [first, second, buyer] = [(); 3].map(|()| Node::start(Setup::at(price(), &bank)));
+        let (root, size) = first.add_file(8 * MIB, 97);
+        second.add_file(8 * MIB, 97);
+        buyer.join(&first).await;
+        let ((begun, signing), (resume, resumed)) = (oneshot::channel(), std::sync::mpsc::channel());
+        *bank.pause.lock().unwrap() = Some((begun, resumed));
+        bank.fails_once.store(!is_signed, Ordering::Relaxed);
+        let interrupt = async {
+            signing.await.unwrap();
+            first.stop.cancel();
+            first.shared.tasks.close();
+            within(first.shared.tasks.wait()).await;
+            buyer.join(&second).await;
+            drop(resume);
+        };
+        let (bought, ()) = tokio::join!(buyer.fetch(root, |_| ()), interrupt);
+        let spent = bought.unwrap().spent;
+        assert_eq!(spent, bank.promised(), "signed: {is_signed}");
+        // Both sellers have one address, so the second deal pays the debt. Each voucher is rounded up.
+        assert!(spent.get().abs_diff(price().cost_of(size).unwrap().get()) < 10, "{spent}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_graceful_stop_lowers_the_stored_debts() {
     let bank = Arc::<Bank>::default();
     let (seller, buyer) = (Node::start(Setup::at(price(), &bank)), Node::start(Setup::at(price(), &bank)));

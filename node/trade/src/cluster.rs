@@ -26,8 +26,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use pop_exchange::cluster::Cluster;
+use pop_exchange::cluster::{Cluster, Source};
 use pop_net::{NetEvent, PeerId, Stream};
+use pop_retrieval::Attempt;
 use pop_serving::{Retrieval, RetrievalError, RetrievalRequest};
 use pop_task::KeyedSemaphore;
 use pop_units::ByteCount;
@@ -197,9 +198,22 @@ impl SharedCache {
         all.filter(|(_, peer)| connected.contains(peer)).collect()
     }
 
+    /// Retrieves the missing blocks from what a peer has stored, if it is a member. Returns whether they have all arrived.
+    pub(crate) async fn fetch_stored(&self, attempt: &Attempt, peer: PeerId) -> bool {
+        let is_member = self.members.lock().is_member(&peer);
+        is_member
+            && fetch::fetch_from(self, attempt, vec![Source { peer, may_retrieve: false }]).await.is_ok()
+    }
+
     /// Returns whether this node belongs to a cluster.
     pub(crate) fn has_members(&self) -> bool {
         self.members.lock().has_members()
+    }
+
+    /// Treats a member like one that has not answered.
+    #[cfg(test)]
+    pub(crate) fn pause(&self, member: &PeerId) {
+        self.members.lock().on_silence(member, std::time::Instant::now() + Duration::from_secs(60));
     }
 
     /// Returns the number of a member or of this node, which is new if it has none.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use multiaddr::Protocol;
 use pop_dag::Cid;
 use pop_keys::Address;
-use pop_net::Multiaddr;
+use pop_net::{Multiaddr, PeerId};
 use pop_task::unix_seconds;
 use pop_units::{AttoFil, ByteCount, PricePerByte};
 use pop_wire::offer::Offer;
@@ -37,6 +37,12 @@ pub struct Quote {
 }
 
 impl Quote {
+    /// Returns the node that has made the offer.
+    pub(super) fn provider(&self) -> Option<PeerId> {
+        let Protocol::P2p(provider) = self.providers.first()?.iter().last()? else { return None };
+        Some(provider)
+    }
+
     /// Creates a quote from an offer that was received at most `age` ago, and adds the addresses of the provider.
     pub(super) async fn from_offer(
         shared: &Shared,

@@ -19,10 +19,11 @@ use pop_wire::transfer::RefusalCode;
 use super::error::{FetchError, peer_count_text};
 use super::quote::Quote;
 use super::{ClientState, retrieval};
+use crate::cluster::SharedCache;
 use crate::payments::PaymentError;
 
 /// The nodes that a request names, or all nodes that a search reaches.
-pub(crate) struct PeerSource(pub(crate) Arc<ClientState>);
+pub(crate) struct PeerSource(pub(crate) Arc<ClientState>, pub(crate) Arc<SharedCache>);
 
 #[async_trait]
 impl ContentSource for PeerSource {
@@ -47,6 +48,14 @@ impl ContentSource for PeerSource {
         }
         let (is_private, named) = (request.private.is_some(), request.peers.clone());
         let (deals, result) = retrieval::buy(&self.0, attempt.staged(), request, &|| attempt.on_data()).await;
+        // A member can answer the search although it has not sent the content: it was restarting or slow, or was not among the
+        // few that are asked. Its price is for strangers.
+        if let Err(FetchError::Refused { quote: Some(quote), .. }) = &result
+            && let Some(provider) = quote.provider().filter(|_| named.is_empty() && deals.spent.is_zero())
+            && self.1.fetch_stored(attempt, provider).await
+        {
+            return Ok(());
+        }
         attempt.set_deals(deals);
         match result {
             Ok(target) => {

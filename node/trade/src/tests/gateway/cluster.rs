@@ -160,6 +160,21 @@ async fn a_new_member_gets_what_the_others_have_for_free() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_only_answers_the_search_sends_its_content_for_free() {
+    let (seller, members, bank) = start(2).await;
+    let (asking, holder) = (&members[0], &members[1]);
+    let ((own, _), (foreign, _)) = (holder.node.add_file(9000, 3), seller.add_file(9000, 5));
+    let retrievals = retrievals_of(&asking.node, &[]);
+    for (root, is_free) in [(own, true), (foreign, false)] {
+        asking.node.trade.cluster.pause(&holder.node.id());
+        let ended = end(&mut retrievals.start_or_join(wanted(root, &[])).unwrap()).await;
+        assert_eq!(matches!(ended, Err(RetrievalError::PaymentRequired(_))), !is_free, "{ended:?}");
+        assert_eq!(asking.has(&root), is_free);
+    }
+    assert!(bank.accepted().is_zero());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn missing_content_is_searched_for_once() {
     let (_seller, members, _bank) = start(2).await;
     let root = unknown_root(1);

@@ -34,8 +34,8 @@ pub mod internal {
     pub use crate::retrieval::as_text;
     pub use crate::signed_url::{SignatureError, SigningKeys, without_signature};
     pub use crate::site_rules::{
-        DeployedSite, HeaderChanges, Remark, RemarkKind, RuleAction, RuleOutcome, RuleRequest, SiteHeaders,
-        SiteRedirects, decode_rules,
+        DeployedSite, HeaderChanges, NEVER_SERVED, Remark, RemarkKind, RuleAction, RuleOutcome, RuleRequest,
+        SiteHeaders, SiteRedirects, decode_rules,
     };
     pub use crate::url_path::{DecodedPath, PathError, decode_path, encode_path, encode_segment};
 }

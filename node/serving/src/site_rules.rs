@@ -10,6 +10,10 @@ pub use self::headers::{HeaderChanges, SiteHeaders};
 pub use self::redirect::{RuleAction, RuleRequest};
 pub use self::redirects::{DeployedSite, RuleOutcome, SiteRedirects};
 
+/// The entries at the top of a site with passwords or server code for other hosts. A deploy leaves them out, and the gateway refuses
+/// them in a stored version.
+pub const NEVER_SERVED: [&str; 2] = ["netlify.toml", "_worker.js"];
+
 /// What the owner should know about a line of a file with rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remark {

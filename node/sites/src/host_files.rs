@@ -7,9 +7,10 @@ use std::collections::BTreeSet;
 
 use pop_api_error::Result;
 use pop_content::site::is_secret_name;
+use pop_serving::internal::NEVER_SERVED;
 use serde_json::Value;
 
-use crate::browser_code::{PUBLISH_FILE, PageScripts, published_paths};
+use crate::browser_code::{PUBLISH_FILE, loaded_scripts, published_paths};
 use crate::file_tree::{FileTree, folders, is_within, join, split};
 
 /// The files that show that their folder is the top of a project, wherever it is.
@@ -27,8 +28,6 @@ const SETTINGS: [&str; 9] = [
     "wrangler.jsonc",
     "wrangler.toml",
 ];
-/// The entries at the top of a site that the gateway refuses.
-const NEVER_SERVED: [&str; 2] = ["netlify.toml", "_worker.js"];
 /// The hidden files that name what Cloudflare and Vercel do not upload.
 pub(crate) const IGNORE_FILES: [&str; 3] = [".assetsignore", ".nowignore", ".vercelignore"];
 /// The folders for functions at Vercel, Cloudflare Pages and Netlify. Documentation has the same names.
@@ -37,6 +36,11 @@ const CODE_FOLDERS: [&str; 4] = ["api/", "functions/", "netlify/functions/", "ne
 const SCRIPTS: [&str; 3] = ["js", "mjs", "cjs"];
 /// The extensions of code that only servers run.
 const SOURCES: [&str; 10] = ["ts", "mts", "cts", "jsx", "tsx", "go", "py", "rb", "rs", "php"];
+/// Those of them that are not the source of a script for browsers.
+const SERVER_SOURCES: [&str; 5] = ["go", "py", "rb", "rs", "php"];
+/// What code has only if it runs on a server.
+const SERVER_FEATURES: [&str; 7] =
+    ["process.env", "deno.env", "deno.serve", "netlify.env", "'node:", "\"node:", "respondwith("];
 /// The packages of a server that Vercel runs without settings.
 const FRAMEWORKS: [&str; 6] = ["express", "fastify", "hono", "koa", "flask", "fastapi"];
 /// The words of an export that show a handler of requests.
@@ -146,42 +150,45 @@ impl HostFiles {
         }
         let worker = format!("{top}_worker.js/");
         self.private.extend(tree.below(&worker).next().map(|_| worker.clone()));
-        code.iter().try_for_each(|folder| self.add_code(tree, top, folder))
-    }
-
-    /// Adds the server code in a folder for functions. That is all of it, unless it has pages or scripts for browsers.
-    fn add_code(&mut self, tree: &FileTree<'_>, top: &str, folder: &str) -> Result<()> {
-        let scripts: Vec<_> = tree.below(folder).filter(|path| SCRIPTS.contains(&extension(path))).collect();
-        let sources: Vec<_> = tree.below(folder).filter(|path| SOURCES.contains(&extension(path))).collect();
-        if scripts.is_empty() && sources.is_empty() {
+        code.retain(|folder| tree.below(folder).any(is_code_file));
+        if code.is_empty() {
             return Ok(());
         }
-        let page =
-            PageScripts::find(tree, top, tree.below(top).filter(|path| SCRIPTS.contains(&extension(path))))?;
-        let is_loaded = |path: &&str| page.has(top, path);
-        if !tree.below(folder).any(|path| extension(path) == "html") && !scripts.iter().any(is_loaded) {
+        let loaded = loaded_scripts(tree, top, tree.below(top).filter(|path| is_script(path)))?;
+        code.iter().try_for_each(|folder| self.add_code(tree, folder, &loaded))
+    }
+
+    /// Adds the server code in a folder for functions. That is all of it, unless it has pages or `loaded` scripts.
+    fn add_code(&mut self, tree: &FileTree<'_>, folder: &str, loaded: &BTreeSet<&str>) -> Result<()> {
+        let has_pages = tree.below(folder).any(|path| extension(path) == "html");
+        // The scripts of documentation name the same things as servers.
+        let is_server = |text: &str| !has_pages && needs_server(text);
+        let mut for_browsers: BTreeSet<_> = tree.below(folder).filter(|path| loaded.contains(path)).collect();
+        // To load a handler is of no use to a browser, so it does not show that any script is for one.
+        let loads_handler = has_text(tree, for_browsers.iter().copied(), |text| {
+            exports_name(text, &SERVER_NAMES) || is_server(text)
+        })?;
+        if loads_handler {
+            for_browsers.clear();
+        }
+        if !has_pages && for_browsers.is_empty() {
             self.private.insert(folder.to_owned());
             return Ok(());
         }
-        let code = scripts.iter().chain(&sources).copied();
-        for path in page.imported.iter().filter(|path| path.starts_with(folder)) {
-            if exports_name(&tree.text(path)?, &SERVER_NAMES) {
-                // The import is of no use to a browser, so it does not show that any module is for one.
-                self.private.extend(code.map(str::to_owned));
-                return Ok(());
-            }
+        let others = || tree.below(folder).filter(|path| !for_browsers.contains(path));
+        let shows_server = |text: &str| exports_handler(text) || is_server(text);
+        let has_sources =
+            !has_pages && others().any(|path| SERVER_SOURCES.contains(&extension(path)) && runs(path));
+        if loads_handler
+            || has_sources
+            || has_text(tree, others().filter(|path| is_code_file(path)), shows_server)?
+        {
+            // The server may import or read the other files.
+            self.private.extend(others().filter(|path| !has_pages || is_code_file(path)).map(str::to_owned));
+            return Ok(());
         }
-        let code = code.filter(|path| !page.imported.contains(*path));
-        for path in code.clone() {
-            if exports_handler(&tree.text(path)?) {
-                // The other code may be what the handler imports.
-                self.private.extend(code.map(str::to_owned));
-                return Ok(());
-            }
-        }
-        // Vercel runs no file below a name with an underscore, where Sphinx has its downloads.
-        let runs = |path: &&str| !path.contains("/_") && !path.ends_with(".d.ts");
-        self.private.extend(sources.into_iter().filter(runs).map(str::to_owned));
+        let sources = others().filter(|path| SOURCES.contains(&extension(path)) && runs(path));
+        self.private.extend(sources.map(str::to_owned));
         Ok(())
     }
 
@@ -297,6 +304,30 @@ fn netlify_protection(line: &str) -> Option<&'static str> {
     }
 }
 
+/// Returns whether `is_found` is true for the text of one of the files.
+fn has_text<'a>(
+    tree: &FileTree<'_>,
+    paths: impl Iterator<Item = &'a str>,
+    is_found: impl Fn(&str) -> bool,
+) -> Result<bool> {
+    for path in paths {
+        if is_found(&tree.text(path)?) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns whether a host would run a source file. Vercel runs none below a name with an underscore, where Sphinx has its downloads.
+fn runs(path: &str) -> bool {
+    !path.contains("/_") && !path.ends_with(".d.ts")
+}
+
+/// Returns whether code uses something that browsers do not have.
+fn needs_server(text: &str) -> bool {
+    SERVER_FEATURES.iter().any(|feature| text.contains(feature)) || imports_framework(text)
+}
+
 /// Returns whether a script exports a function that the hosts call for a request.
 fn exports_handler(text: &str) -> bool {
     let defaults =
@@ -347,6 +378,14 @@ fn assignments<'a>(text: &'a str, key: &'a str) -> impl Iterator<Item = &'a str>
 /// Returns the content of the string with which a text starts.
 fn quoted(text: &str) -> Option<&str> {
     text.strip_prefix(['"', '\''])?.split(['"', '\'']).next()
+}
+
+fn is_script(path: &str) -> bool {
+    SCRIPTS.contains(&extension(path))
+}
+
+fn is_code_file(path: &str) -> bool {
+    is_script(path) || SOURCES.contains(&extension(path))
 }
 
 fn extension(path: &str) -> &str {

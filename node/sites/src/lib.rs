@@ -38,6 +38,7 @@ mod rollback;
 mod room;
 mod routes;
 mod rule_files;
+mod script_urls;
 mod sealing;
 mod seen;
 mod sites;

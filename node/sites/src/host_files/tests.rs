@@ -228,3 +228,30 @@ fn neither_a_comment_nor_the_import_of_a_handler_publishes_server_code() {
     let script = "const a = 'https://a.example'; /* é */ import './api/s.js' // client";
     assert!(find(&[("index.html", page), ("main.js", script), ("api/s.js", client)]).private.is_empty());
 }
+
+#[test]
+fn a_page_that_only_names_or_calls_a_function_publishes_nothing_of_its_folder() {
+    for page in [
+        "edit <code>api/s.js</code>",
+        "<pre>import a from './api/s.js'</pre>",
+        "<form action=/api/s.js><script>fetch('/api/s.js')</script>",
+        "<script>show(\"import './api/s.js'\")</script>",
+        "<script src=//api/s.js></script>",
+    ] {
+        let found = find(&[("index.html", page), ("api/s.js", "export default app"), ("api/keys.json", "")]);
+        assert_eq!(Vec::from_iter(found.private), ["api/"], "{page}");
+    }
+}
+
+#[test]
+fn beside_a_server_only_the_scripts_that_the_page_loads_are_public() {
+    for server in [
+        ("api/s.js", "export function POST(request) {}"),
+        ("api/s.js", "const key = process.env.KEY\nexport default app"),
+        ("api/s.js", "import fs from 'node:fs'"),
+        ("api/s.py", ""),
+    ] {
+        let found = find(&[PAGE, ("api/client.js", ""), ("api/db.js", ""), ("api/keys.json", ""), server]);
+        assert_eq!(Vec::from_iter(found.private), ["api/db.js", "api/keys.json", server.0], "{server:?}");
+    }
+}

@@ -8,7 +8,7 @@ use http::StatusCode;
 use pop_dag::walk::ByteRange;
 use pop_dag::{Buf, Cid, DagScope};
 use pop_serving::RetrievalRequest;
-use pop_serving::internal::{BodyKey, RedirectRule, SiteHeaders, SiteRedirects, decode_rules};
+use pop_serving::internal::{BodyKey, NEVER_SERVED, RedirectRule, SiteHeaders, SiteRedirects, decode_rules};
 use pop_units::ByteCount;
 use sha2::{Digest, Sha256};
 
@@ -24,8 +24,6 @@ use crate::response::directory::INDEX_PAGE;
 use crate::response::{body, redirects};
 use crate::state::GatewayState;
 
-/// The entries with passwords or server code for other hosts. A deploy leaves them out, but a stored version can have them.
-const PRIVATE: [&str; 2] = ["netlify.toml", "_worker.js"];
 /// How much of a page is searched for the declaration of its encoding.
 const PAGE_HEAD: ByteCount = ByteCount::new(8 << 10);
 
@@ -105,7 +103,7 @@ impl<'a> SiteFiles<'a> {
     /// The file is on the deny list, or a block cannot be read.
     pub(super) async fn find(&self, root: Cid, path: Vec<String>) -> Result<Option<SiteFile>, HttpError> {
         if matches!(path.as_slice(), [name] if name == HeaderRules::FILE_NAME || name == RedirectRule::FILE_NAME)
-            || path.first().is_some_and(|name| PRIVATE.contains(&name.as_str()))
+            || path.first().is_some_and(|name| NEVER_SERVED.contains(&name.as_str()))
         {
             return Ok(None);
         }

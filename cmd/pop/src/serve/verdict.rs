@@ -145,6 +145,14 @@ pub(super) fn judge(facts: &Facts) -> Option<Problem> {
             "`pop certificate list` shows the outcome",
         ),
         _ if has_other_address(facts) => elsewhere(),
+        (Answer::NoConnection, Certificate::Settled) if !doubt.is_empty() => problem(
+            Cause::PortClosed,
+            format!("this machine cannot connect to port {port} of {addresses}, although visitors may"),
+            format!(
+                "visit the URL from another network, because routers and containers can keep a machine from its own public \
+                 address. If that fails too: {doubt}open the TCP ports 80 and 443 in the firewall, or forward them in the router"
+            ),
+        ),
         (Answer::NoConnection, _) => problem(
             Cause::PortClosed,
             format!("port {port} of {addresses} is closed"),
@@ -178,7 +186,7 @@ fn judge_response(content: &Content, status: u16, is_from_content: bool) -> Opti
         (Content::Folder { .. }, 503) => problem(
             Cause::ErrorStatus,
             "the node has no copy of the folder",
-            "`pop doctor` has the cause; without a name, the copy needs room in the folder of the variable TMPDIR",
+            "the warning above, or `pop doctor`, has the cause; if it is a lack of room, name another folder in the variable TMPDIR",
         ),
         (Content::Application { origin }, 502..=504) => problem(
             Cause::SilentApplication,
@@ -270,6 +278,8 @@ mod tests {
             (OWN, OTHER, Ordering, Answer::NoConnection, Cause::LeadsElsewhere, OWN),
             (OWN, OTHER, Ordering, broken(), Cause::Ordering, "being ordered"),
             ("10.0.0.5", OTHER, failed(), Answer::NoConnection, Cause::PortClosed, "port 443"),
+            ("10.0.0.5", OTHER, Settled, Answer::NoConnection, Cause::PortClosed, "although visitors may"),
+            (OWN, OWN, Settled, Answer::NoConnection, Cause::PortClosed, "is closed"),
             ("10.0.0.5", OTHER, failed(), broken(), Cause::NoCertificate, "change the DNS record"),
             (OWN, OWN, Certificate::IssuedPastClosedPort, broken(), Cause::PortClosed, "other machines"),
             (OWN, OWN, failed(), broken(), Cause::NoCertificate, "rate limit"),

@@ -3,6 +3,7 @@
 //! Only changed directories are read, and only changed files are compressed.
 
 use std::collections::{BTreeMap, HashMap};
+use std::io::Read;
 
 use pop_api_error::{ApiError, Cancelled, Result};
 use pop_dag::unixfs::{
@@ -85,11 +86,10 @@ impl<'a> Compressor<'a> {
                     for suffix in [".br", ".gz"] {
                         let name = format!("{name}{suffix}");
                         variants.extend(match files.get(&name) {
-                            Some(own) => matches!(self.kind(own)?, EntryKind::File | EntryKind::Raw)
-                                .then(|| own.clone()),
-                            None if old == Some(entry.cid) && !old_files.contains_key(&name) => {
+                            own if old == Some(entry.cid) && own == old_files.get(&name) => {
                                 old_variants.get(&name).cloned()
                             }
+                            Some(own) => self.check_own(entry, own)?,
                             None => self.compress(entry, name)?,
                         });
                     }
@@ -112,21 +112,60 @@ impl<'a> Compressor<'a> {
         if let Some(known) = self.known.get(&key) {
             return Ok(known.clone().map(|variant| Entry { name, ..variant }));
         }
-        let mut plain = Vec::new();
-        write_file(&file.cid, self.blocks, &mut plain, &mut |_| {})?;
-        let packed = if key.1 {
-            let left = self.budget.checked_sub(size.max(MIN_COST));
-            (self.budget, self.done) = (left.unwrap_or(self.budget), self.done.saturating_add(size));
-            Encoding::Brotli.compress(&plain, left.is_some())
-        } else {
-            Encoding::Gzip.compress(&plain, true)
-        };
-        self.progress.report("compress", self.done, None);
-        let add = || add_file(&mut &packed[..], &ChunkingOptions::default(), self.sink, &mut |_| {});
-        let added = (packed.len() <= plain.len() - plain.len() / 10).then(add).transpose()?;
-        let variant = added.map(|added| Entry { name, cid: added.cid, tsize: added.tsize });
+        let plain = self.read(file)?;
+        let packed = self.pack(&plain, size, &name);
+        let is_smaller = packed.len() <= plain.len() - plain.len() / 10;
+        let variant = is_smaller.then(|| self.write(name, &packed)).transpose()?;
         self.known.insert(key, variant.clone());
         Ok(variant)
+    }
+
+    /// Returns the variant for a file beside which the site has its own. That one is replaced if it has other content, as after an
+    /// edit of the file. An empty file only gives its variants a name.
+    fn check_own(&mut self, file: &Entry, own: &Entry) -> Result<Option<Entry>> {
+        if !matches!(self.kind(own)?, EntryKind::File | EntryKind::Raw) {
+            return Ok(None);
+        }
+        if file.tsize.max(own.tsize).get() > *SIZES.end() {
+            return Ok(Some(own.clone()));
+        }
+        let (plain, packed) = (self.read(file)?, self.read(own)?);
+        let decoder: Box<dyn Read> = if own.name.ends_with(".br") {
+            Box::new(brotli::Decompressor::new(&packed[..], 64 << 10))
+        } else {
+            Box::new(flate2::read::MultiGzDecoder::new(&packed[..]))
+        };
+        let mut decoded = Vec::new();
+        let is_decoded = decoder.take(file.tsize.get().saturating_add(1)).read_to_end(&mut decoded).is_ok();
+        if plain.is_empty() || !is_decoded || decoded == plain {
+            return Ok(Some(own.clone()));
+        }
+        let packed = self.pack(&plain, file.tsize.get(), &own.name);
+        self.write(own.name.clone(), &packed).map(Some)
+    }
+
+    /// Compresses a file of `size` for its variant `name`.
+    fn pack(&mut self, plain: &[u8], size: u64, name: &str) -> Vec<u8> {
+        let packed = if name.ends_with(".br") {
+            let left = self.budget.checked_sub(size.max(MIN_COST));
+            (self.budget, self.done) = (left.unwrap_or(self.budget), self.done.saturating_add(size));
+            Encoding::Brotli.compress(plain, left.is_some())
+        } else {
+            Encoding::Gzip.compress(plain, true)
+        };
+        self.progress.report("compress", self.done, None);
+        packed
+    }
+
+    fn read(&self, file: &Entry) -> Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        write_file(&file.cid, self.blocks, &mut bytes, &mut |_| {})?;
+        Ok(bytes)
+    }
+
+    fn write(&mut self, name: String, mut bytes: &[u8]) -> Result<Entry> {
+        let added = add_file(&mut bytes, &ChunkingOptions::default(), self.sink, &mut |_| {})?;
+        Ok(Entry { name, cid: added.cid, tsize: added.tsize })
     }
 
     /// Returns what an entry of the previous version offers for reuse: nothing unless it was a directory too.

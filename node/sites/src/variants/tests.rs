@@ -1,7 +1,5 @@
 //! Tests of which variants are written, and of their reuse.
 
-use std::io::Read;
-
 use pop_content::upload::UploadTree;
 use pop_dag::{Block, MemoryBlocks, SinkError};
 use pop_testkit::random_bytes;
@@ -79,6 +77,31 @@ fn own_variants_win_as_long_as_the_site_has_them() {
     assert!(variant(&blocks, first, "a.js.gz").is_some());
     let (second, _) = deploy(&mut blocks, &files[..1], Some(first));
     assert_ne!(variant(&blocks, second, "a.js.br").unwrap(), b"own");
+}
+
+#[test]
+fn an_own_variant_with_other_content_is_replaced() {
+    for encoding in [Encoding::Brotli, Encoding::Gzip] {
+        let (name, own) = (format!("a.js{}", encoding.ending()), encoding.compress(&text("old"), false));
+        let (mut blocks, mut previous) = (MemoryBlocks::new(), None);
+        for (plain, is_own) in
+            [(text("old"), true), (text("new"), false), (b"old".to_vec(), false), (Vec::new(), true)]
+        {
+            let expected = if is_own { own.clone() } else { encoding.compress(&plain, true) };
+            // The second deploy changes only another file.
+            for other in [b"1", b"2"] {
+                let files = [("a.js", plain.clone()), (&name, own.clone()), ("b", other.to_vec())];
+                let (tree, _) = deploy(&mut blocks, &files, previous);
+                assert_eq!(
+                    variant(&blocks, tree, &name),
+                    Some(expected.clone()),
+                    "{name}: {} bytes",
+                    plain.len()
+                );
+                previous = Some(tree);
+            }
+        }
+    }
 }
 
 #[test]

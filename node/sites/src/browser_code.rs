@@ -1,51 +1,100 @@
-//! What shows that a file is for browsers, although another host would run it: a page loads it, or the owner says so.
+//! What shows that a file is for browsers, although another host would run it: a page loads it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use pop_api_error::Result;
-use pop_serving::internal::decode_rules;
 
-use crate::file_tree::{FileTree, join, split};
+use crate::file_tree::{FileTree, extension, folders, join, split};
 use crate::script_urls::{self, ScriptUrl};
 
-/// The file at the top of a site that lists the paths which are never left out as server code.
-pub(crate) const PUBLISH_FILE: &str = "_publish";
-/// The number of scripts whose imports are followed, which bounds the time of a deploy.
-const MAX_FOLLOWED: usize = 2000;
+/// The extensions of code that browsers can run too.
+pub(crate) const SCRIPTS: [&str; 3] = ["js", "mjs", "cjs"];
+/// The number of pages, and that of scripts, which are read. It bounds the time of a deploy.
+const MAX_READ: usize = 2000;
 
-/// Returns those of `scripts` that `index.html` in `top` loads, at any depth. Blocks the thread.
-pub(crate) fn loaded_scripts<'a>(
-    tree: &FileTree<'_>,
-    top: &str,
-    scripts: impl Iterator<Item = &'a str>,
-) -> Result<BTreeSet<&'a str>> {
-    // Texts are read in lower case.
-    let scripts: BTreeMap<String, &str> = scripts.map(|path| (path.to_lowercase(), path)).collect();
-    let resolve = |folder: &str, url: ScriptUrl<'_>| {
-        let (base, url) = match url {
-            ScriptUrl::Module(url) if !url.starts_with('/') => (folder, url),
-            ScriptUrl::Module(url) | ScriptUrl::Entry(url) => (top, url),
-        };
-        let path = join(base, url.split(['?', '#']).next().filter(|path| !path.contains("//"))?);
-        scripts.get(&path.to_lowercase()).copied()
-    };
-    let page = tree.text(&format!("{top}index.html"))?;
-    let mut loaded: BTreeSet<&str> =
-        script_urls::of_page(&page).into_iter().filter_map(|url| resolve(top, url)).collect();
-    let mut pending = Vec::from_iter(loaded.iter().copied());
-    for _ in 0..MAX_FOLLOWED {
-        let Some(path) = pending.pop() else { break };
-        let text = tree.text(path)?;
-        let found = script_urls::of_script(&text).into_iter().filter_map(|url| resolve(split(path).0, url));
-        pending.extend(found.filter(|script| loaded.insert(script)));
-    }
-    Ok(loaded)
+/// The scripts and modules that the pages of a site load, at any depth.
+#[derive(Debug, Default)]
+pub(crate) struct BrowserCode<'a> {
+    pages: Vec<&'a str>,
+    /// The files, each with whether it is imported.
+    loaded: BTreeMap<&'a str, bool>,
 }
 
-/// Returns the paths that [`PUBLISH_FILE`] lists, each as that of a file and of a folder. Blocks the thread.
-pub(crate) fn published_paths(tree: &FileTree<'_>) -> Result<BTreeSet<String>> {
-    let text = decode_rules(&tree.bytes(PUBLISH_FILE)?);
-    let lines = pop_text::lines(&text).map(|line| pop_text::trim(line.text()));
-    let paths = lines.filter(|line| !line.starts_with('#')).map(|line| join("", &line.replace('\\', "/")));
-    Ok(paths.filter(|path| !path.is_empty()).flat_map(|path| [format!("{path}/"), path]).collect())
+impl<'a> BrowserCode<'a> {
+    /// Reads the pages that are nearest to the top, and what they load. Blocks the thread.
+    pub(crate) fn find(tree: &'a FileTree<'_>) -> Result<Self> {
+        let mut pages: Vec<_> = tree.below("").filter(|path| is_page(path)).collect();
+        pages.sort_by_key(|path| (path.matches('/').count(), split(path).1 != "index.html"));
+        pages.truncate(MAX_READ);
+        let can_be_loaded = |path: &&str| is_script(path) || matches!(extension(path), "json" | "jsx");
+        // Texts are read in lower case.
+        let files: BTreeMap<_, _> =
+            tree.below("").filter(can_be_loaded).map(|path| (path.to_lowercase(), path)).collect();
+        let (mut loaded, mut queue) = (BTreeMap::new(), pages.clone());
+        for at in 0..pages.len().saturating_add(MAX_READ) {
+            let Some(&path) = queue.get(at) else { break };
+            let text = tree.text(path)?;
+            let urls =
+                if at < pages.len() { script_urls::of_page(&text) } else { script_urls::of_script(&text) };
+            for url in urls {
+                for file in targets(path, url).filter_map(|target| files.get(&target).copied()) {
+                    if !loaded.contains_key(file) && extension(file) != "json" {
+                        queue.push(file);
+                    }
+                    *loaded.entry(file).or_default() |= matches!(url, ScriptUrl::Module(_));
+                }
+            }
+        }
+        Ok(Self { pages, loaded })
+    }
+
+    pub(crate) fn loads(&self, path: &str) -> bool {
+        self.loaded.contains_key(path)
+    }
+
+    pub(crate) fn imports(&self, path: &str) -> bool {
+        self.loaded.get(path) == Some(&true)
+    }
+
+    /// Returns the files whose names no page and no loaded script has anywhere in its text. Blocks the thread.
+    pub(crate) fn unnamed<'b>(
+        &self,
+        tree: &FileTree<'_>,
+        mut files: BTreeSet<&'b str>,
+    ) -> Result<BTreeSet<&'b str>> {
+        for path in self.pages.iter().chain(self.loaded.keys().take(MAX_READ)) {
+            if files.is_empty() {
+                break;
+            }
+            let text = tree.text(path)?;
+            files.retain(|file| !text.contains(&split(file).1.to_lowercase()));
+        }
+        Ok(files)
+    }
+}
+
+pub(crate) fn is_script(path: &str) -> bool {
+    SCRIPTS.contains(&extension(path))
+}
+
+/// Returns whether a file belongs to an installed package.
+pub(crate) fn is_installed(path: &str) -> bool {
+    path.split('/').any(|name| name == "node_modules")
+}
+
+/// Returns whether a file is a page of the site itself.
+pub(crate) fn is_page(path: &str) -> bool {
+    matches!(extension(path), "html" | "htm") && !is_installed(path)
+}
+
+/// Returns the paths in lower case that a URL in the file at `path` can mean. Each folder above the file can be the top of the site, or
+/// have the page of a script.
+fn targets<'a>(path: &'a str, url: ScriptUrl<'a>) -> impl Iterator<Item = String> {
+    let (is_relative, url) = match url {
+        ScriptUrl::Module(url) => (!url.starts_with('/'), url),
+        ScriptUrl::Entry(url) => (!url.starts_with('/') && is_page(path), url),
+    };
+    let url = url.split(['?', '#']).next().filter(|url| !url.contains("//"));
+    let bases = folders(path).filter(move |folder| !is_relative || *folder == split(path).0);
+    bases.filter_map(move |base| Some(join(base, url?).to_lowercase()))
 }

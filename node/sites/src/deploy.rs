@@ -7,8 +7,8 @@ use pop_content::archive::ref_entries;
 use pop_content::commit::private_error;
 use pop_content::secrets::SecretPaths;
 use pop_content::site::{SiteFiles, commit_new, stage_directory};
-use pop_dag::Buf;
-use pop_dag::unixfs::ImportedRoot;
+use pop_dag::unixfs::{self, ImportedRoot, ResolveError};
+use pop_dag::{Buf, Cid};
 use pop_records::Confirmations;
 use pop_rpc::{ErrorCode, Reporter, SiteChange, SiteDeployOptions, SiteRemoval};
 use pop_serving::internal::{BodyKey, PasswordHash};
@@ -117,7 +117,7 @@ impl Sites {
             options: options.clone(),
             is_archive,
         };
-        let (mut files, _files_guard) =
+        let (mut files, left_out, _files_guard) =
             self.import(&host, source, preparation, key, cancel.clone(), progress.clone()).await?;
         let lock = self.lock(&host).await;
         let seen = self.seen(&host);
@@ -144,13 +144,28 @@ impl Sites {
         let (bundle, warnings) =
             (Bundle { key, password, ..packed.bundle }, [files.warnings, packed.evicted].concat());
         self.pin(&host, bundle).await?;
-        let no_fallback = no_fallback || expires.is_some();
+        let no_fallback = no_fallback || expires.is_some() || self.serves_any(&host, left_out).await?;
         let may_open = options.signed == Some(false);
         self.switch(
             packed.lock,
             Switch { bundle, no_fallback, may_open, rollback_to: None, expires, warnings, seen },
             &progress,
         )
+        .await
+    }
+
+    /// Returns whether a site may serve one of these paths now. A fallback to its files would keep that one public.
+    async fn serves_any(&self, site: &str, paths: Vec<String>) -> Result<bool> {
+        let Some(current) = self.load(site).current().filter(|_| !paths.is_empty()) else { return Ok(false) };
+        self.with_store(move |store| {
+            let may_have = |root: &Cid, path: &str| {
+                let segments: Vec<_> = path.split('/').map(str::to_owned).collect();
+                let found = unixfs::resolve(root, &segments, store);
+                !matches!(found, Err(ResolveError::NotFound { .. } | ResolveError::NotADirectory { .. }))
+            };
+            let mut roots = [current.bundle.root].into_iter().chain(current.fallback);
+            Ok(roots.any(|root| paths.iter().any(|path| may_have(&root.0, path))))
+        })
         .await
     }
 
@@ -287,7 +302,8 @@ impl Sites {
         lock
     }
 
-    /// Checks the files and commits them as a cached ref, which the owner can pin or share like any other root.
+    /// Checks the files and commits them as a cached ref, which the owner can pin or share like any other root. Also returns the
+    /// paths of the private files that are left out.
     async fn import(
         &self,
         site: &str,
@@ -296,7 +312,7 @@ impl Sites {
         key: Option<BodyKey>,
         cancel: Cancel,
         progress: Reporter,
-    ) -> Result<(SiteFiles, EvictionGuard)> {
+    ) -> Result<(SiteFiles, Vec<String>, EvictionGuard)> {
         let parts = &self.0.parts;
         let pool = if matches!(source, DeploySource::Archive(_)) { &self.0.archives } else { &parts.pool };
         let (store, private, stop) = (parts.store.clone(), parts.private.clone(), self.0.stop.child_token());
@@ -330,7 +346,7 @@ impl Sites {
                     }
                 };
                 let sink = &mut RoomSink { room: &mut room, staging };
-                preparation.run(&mut tree, &mut warnings, sink)?;
+                let left_out = preparation.run(&mut tree, &mut warnings, sink)?;
                 let mut files = SiteFiles { root: tree.write(imported, sink)?, warnings };
                 for root in imported.into_iter().chain([files.root]) {
                     if private.contains(&root.cid)? {
@@ -344,13 +360,13 @@ impl Sites {
                 let root = files.root.cid;
                 Ok((
                     Ref { keys: ref_entries(&root, staging), ..Ref::new(root) },
-                    (files, store.protect(&root)),
+                    (files, left_out, store.protect(&root)),
                 ))
             });
             let evicted = room.settle();
-            let (mut files, guard) = imported?;
+            let (mut files, left_out, guard) = imported?;
             files.warnings.extend(evicted);
-            Ok((files, guard))
+            Ok((files, left_out, guard))
         };
         pool.run(import).await?
     }

@@ -190,3 +190,7 @@ pub(crate) fn join(folder: &str, relative: &str) -> String {
     }
     parts.join("/")
 }
+
+pub(crate) fn extension(path: &str) -> &str {
+    split(path).1.rsplit_once('.').unwrap_or_default().1
+}

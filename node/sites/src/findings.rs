@@ -118,7 +118,7 @@ impl Sites {
             crate::symlinks::follow(&mut tree.listing)?;
             HostFiles::find(&tree)
         };
-        let HostFiles { protections, private } = self.with_store(find).await.ok()?;
+        let HostFiles { protections, private, .. } = self.with_store(find).await.ok()?;
         let private = private.iter().map(|path| format!("{path} is private on other hosts"));
         let leak = Some(summarize(protections.into_iter().chain(private))).filter(|text| !text.is_empty());
         let kept = self.load(site).kept();

@@ -10,8 +10,10 @@ use pop_content::site::is_secret_name;
 use pop_serving::internal::NEVER_SERVED;
 use serde_json::Value;
 
-use crate::browser_code::{PUBLISH_FILE, loaded_scripts, published_paths};
-use crate::file_tree::{FileTree, folders, is_within, join, split};
+use crate::browser_code::SCRIPTS;
+use crate::file_tree::{FileTree, extension, folders, is_within, join, split};
+use crate::publish_list::{self, PUBLISH_FILE};
+use crate::server_code::{SOURCES, SiteCode, exports_handler, is_code, is_server_entry, needs_server};
 
 /// The files that show that their folder is the top of a project, wherever it is.
 const MARKERS: [&str; 6] =
@@ -32,21 +34,8 @@ const SETTINGS: [&str; 9] = [
 pub(crate) const IGNORE_FILES: [&str; 3] = [".assetsignore", ".nowignore", ".vercelignore"];
 /// The folders for functions at Vercel, Cloudflare Pages and Netlify. Documentation has the same names.
 const CODE_FOLDERS: [&str; 4] = ["api/", "functions/", "netlify/functions/", "netlify/edge-functions/"];
-/// The extensions of code that browsers can run too.
-const SCRIPTS: [&str; 3] = ["js", "mjs", "cjs"];
-/// The extensions of code that only servers run.
-const SOURCES: [&str; 10] = ["ts", "mts", "cts", "jsx", "tsx", "go", "py", "rb", "rs", "php"];
-/// Those of them that are not the source of a script for browsers.
-const SERVER_SOURCES: [&str; 5] = ["go", "py", "rb", "rs", "php"];
-/// What code has only if it runs on a server.
-const SERVER_FEATURES: [&str; 7] =
-    ["process.env", "deno.env", "deno.serve", "netlify.env", "'node:", "\"node:", "respondwith("];
-/// The packages of a server that Vercel runs without settings.
-const FRAMEWORKS: [&str; 6] = ["express", "fastify", "hono", "koa", "flask", "fastapi"];
-/// The words of an export that show a handler of requests.
-const SERVER_NAMES: [&str; 2] = ["handler", "req"];
-/// Further ones, which the module of a browser for an API can have too.
-const REQUEST_NAMES: [&str; 6] = ["request", "get", "post", "put", "patch", "delete"];
+/// The endings of the copies that editors and people make.
+const COPIES: [&str; 4] = ["~", ".bak", ".old", ".orig"];
 /// The header with which a server asks for a login.
 const LOGIN: &str = "www-authenticate";
 
@@ -57,6 +46,8 @@ pub(crate) struct HostFiles {
     pub(crate) protections: Vec<String>,
     /// The paths of server code and settings. Those of folders end with a slash.
     pub(crate) private: BTreeSet<String>,
+    /// The warnings about the file that publishes such paths.
+    pub(crate) unused_lines: Vec<String>,
 }
 
 impl HostFiles {
@@ -64,22 +55,24 @@ impl HostFiles {
     pub(crate) fn find(tree: &FileTree<'_>) -> Result<Self> {
         let mut found = Self::default();
         let all: BTreeSet<&str> = tree.below("").flat_map(folders).collect();
-        let mut tops = BTreeSet::new();
+        let (mut tops, mut code_folders) = (BTreeSet::new(), BTreeSet::new());
         for folder in all {
             // The site can be in a subfolder of what is deployed.
             let parent = split(folder.trim_end_matches('/')).0;
             let is_top = folder.is_empty()
                 || (tops.contains(parent) && !tree.has(&format!("{parent}index.html")))
-                || MARKERS.iter().any(|name| tree.has(&format!("{folder}{name}")));
+                || is_project(tree, folder);
             if is_top {
                 tops.insert(folder);
-                found.add_project(tree, folder)?;
+                code_folders.extend(found.add_project(tree, folder)?);
             }
         }
         for path in tree.below("") {
             found.add_file(tree, path, &tops)?;
         }
-        found.publish(tree, &published_paths(tree)?);
+        if !code_folders.is_empty() || !found.private.is_empty() {
+            found.add_code(tree, &code_folders)?;
+        }
         for path in tree.below("") {
             found.private.extend(folders(path).chain([path]).find(|part| is_secret(part)).map(str::to_owned));
         }
@@ -93,41 +86,52 @@ impl HostFiles {
 
     /// Returns a warning for each path that is left out.
     pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
-        self.private.iter().map(|path| {
+        let left_out = self.private.iter().map(|path| {
             if is_secret(path) {
                 format!("left out {path}, which can have secrets, although a pattern includes it")
-            } else if SETTINGS.contains(&split(path).1) {
+            } else if is_settings(split(path).1) {
                 format!("left out {path}, which has settings for another host; they do not apply here")
+            } else if NEVER_SERVED.contains(&path.trim_end_matches('/')) {
+                format!("left out {path}, which is server code for another host; it does not run here")
             } else {
                 format!(
                     "left out {path}, which is server code for another host; it does not run here. If it is for browsers, \
                      list it in a file named {PUBLISH_FILE} at the top of the site"
                 )
             }
-        })
+        });
+        self.unused_lines.iter().cloned().chain(left_out)
     }
 
-    /// Takes `published` out of the private paths. The other files of a private folder stay private.
-    fn publish(&mut self, tree: &FileTree<'_>, published: &BTreeSet<String>) {
+    /// Adds the server code in the folders for functions, and what it imports. Takes out what is for browsers.
+    fn add_code(&mut self, tree: &FileTree<'_>, code_folders: &BTreeSet<String>) -> Result<()> {
+        let code = SiteCode::read(tree)?;
         for path in std::mem::take(&mut self.private) {
-            let files: Vec<_> = if path.ends_with('/') { tree.below(&path).collect() } else { vec![&path] };
-            let is_servable = !NEVER_SERVED.contains(&path.trim_end_matches('/'));
-            if is_servable && files.iter().any(|file| is_within(file, published)) {
-                let others = files.into_iter().filter(|file| !is_within(file, published));
-                self.private.extend(others.map(str::to_owned));
-            } else {
+            // Routers and stores for browsers have middleware too.
+            if !(split(&path).1.starts_with("middleware.") && code.is_for_browsers(&path)?) {
                 self.private.insert(path);
             }
         }
+        for folder in code_folders {
+            self.private.extend(code.private_paths(folder)?);
+        }
+        self.unused_lines = publish_list::apply(tree, &code, &mut self.private)?;
+        let mut imported = code.imported_by(&self.private)?.into_iter().collect();
+        publish_list::apply(tree, &code, &mut imported)?;
+        self.private.extend(imported);
+        Ok(())
     }
 
-    /// Adds the folders with functions of the project in `top`, and the code that its settings name.
-    fn add_project(&mut self, tree: &FileTree<'_>, top: &str) -> Result<()> {
+    /// Adds the code that the settings of the project in `top` name, and returns its folders for functions that have code.
+    fn add_project(&mut self, tree: &FileTree<'_>, top: &str) -> Result<BTreeSet<String>> {
         let text = |name: &str| tree.text(&format!("{top}{name}"));
         let mut named = Vec::new();
         let netlify = text("netlify.toml")?;
         for key in ["functions", "edge_functions", "directory"] {
-            named.extend(assignments(&netlify, key).filter_map(quoted).map(str::to_owned));
+            for name in assignments(&netlify, key).filter_map(quoted) {
+                let bases = assignments(&netlify, "base").filter_map(quoted).chain([""]);
+                named.extend(bases.map(|base| format!("{base}/{name}")));
+            }
         }
         for name in ["wrangler.toml", "wrangler.json", "wrangler.jsonc"] {
             for main in assignments(&text(name)?, "main").filter_map(quoted) {
@@ -135,8 +139,15 @@ impl HostFiles {
             }
         }
         let vercel: Value = serde_json::from_str(&text("vercel.json")?).unwrap_or_default();
-        let is_code = |build: &&Value| build["use"].as_str().is_some_and(|name| !name.contains("static"));
-        let builds = vercel["builds"].as_array().into_iter().flatten().filter(is_code);
+        let is_function = |build: &&Value| build["use"].as_str().is_some_and(|name| !name.contains("static"));
+        let builds = vercel["builds"].as_array().into_iter().flatten().filter(is_function);
+        for pattern in builds.clone().filter_map(|build| build["src"].as_str()?.strip_prefix('*')) {
+            let is_named = |path: &&str| {
+                pattern.ends_with(&format!(".{}", extension(path)))
+                    && (pattern.contains('/') || split(path).0 == top)
+            };
+            self.private.extend(tree.below(top).filter(is_named).map(str::to_owned));
+        }
         named.extend(builds.filter_map(|build| build["src"].as_str()?.split('*').next().map(str::to_owned)));
         let mut code: BTreeSet<String> = CODE_FOLDERS.iter().map(|name| format!("{top}{name}")).collect();
         for name in named.iter().map(|name| join("", name)).filter(|name| !name.is_empty()) {
@@ -150,51 +161,14 @@ impl HostFiles {
         }
         let worker = format!("{top}_worker.js/");
         self.private.extend(tree.below(&worker).next().map(|_| worker.clone()));
-        code.retain(|folder| tree.below(folder).any(is_code_file));
-        if code.is_empty() {
-            return Ok(());
-        }
-        let loaded = loaded_scripts(tree, top, tree.below(top).filter(|path| is_script(path)))?;
-        code.iter().try_for_each(|folder| self.add_code(tree, folder, &loaded))
-    }
-
-    /// Adds the server code in a folder for functions. That is all of it, unless it has pages or `loaded` scripts.
-    fn add_code(&mut self, tree: &FileTree<'_>, folder: &str, loaded: &BTreeSet<&str>) -> Result<()> {
-        let has_pages = tree.below(folder).any(|path| extension(path) == "html");
-        // The scripts of documentation name the same things as servers.
-        let is_server = |text: &str| !has_pages && needs_server(text);
-        let mut for_browsers: BTreeSet<_> = tree.below(folder).filter(|path| loaded.contains(path)).collect();
-        // To load a handler is of no use to a browser, so it does not show that any script is for one.
-        let loads_handler = has_text(tree, for_browsers.iter().copied(), |text| {
-            exports_name(text, &SERVER_NAMES) || is_server(text)
-        })?;
-        if loads_handler {
-            for_browsers.clear();
-        }
-        if !has_pages && for_browsers.is_empty() {
-            self.private.insert(folder.to_owned());
-            return Ok(());
-        }
-        let others = || tree.below(folder).filter(|path| !for_browsers.contains(path));
-        let shows_server = |text: &str| exports_handler(text) || is_server(text);
-        let has_sources =
-            !has_pages && others().any(|path| SERVER_SOURCES.contains(&extension(path)) && runs(path));
-        if loads_handler
-            || has_sources
-            || has_text(tree, others().filter(|path| is_code_file(path)), shows_server)?
-        {
-            // The server may import or read the other files.
-            self.private.extend(others().filter(|path| !has_pages || is_code_file(path)).map(str::to_owned));
-            return Ok(());
-        }
-        let sources = others().filter(|path| SOURCES.contains(&extension(path)) && runs(path));
-        self.private.extend(sources.map(str::to_owned));
-        Ok(())
+        code.retain(|folder| tree.below(folder).any(is_code));
+        Ok(code)
     }
 
     /// Adds a file if its name has a meaning. Rules are checked in every folder, because they are served as files there.
     fn add_file(&mut self, tree: &FileTree<'_>, path: &str, tops: &BTreeSet<&str>) -> Result<()> {
         let (folder, name) = split(path);
+        let name = original_name(name);
         let (stem, is_page) =
             (name.split('.').next().unwrap_or(name), matches!(extension(name), "html" | "md"));
         let rule: Option<fn(&str) -> Option<&'static str>> = match name {
@@ -224,10 +198,11 @@ impl HostFiles {
                     && is_code
                     && (SOURCES.contains(&extension(name)) || exports_handler(&tree.text(path)?))
             }
-            "app" | "index" | "main" | "server" => {
-                is_entry && is_code && imports_framework(&tree.text(path)?)
+            "server" => is_entry && is_code && needs_server(name, &tree.text(path)?),
+            "app" | "index" | "main" | "worker" => {
+                is_entry && is_code && is_server_entry(name, &tree.text(path)?)
             }
-            _ => is_top && SETTINGS.contains(&name),
+            _ => is_top && is_settings(name),
         };
         if is_private {
             self.private.insert(path.to_owned());
@@ -239,8 +214,29 @@ impl HostFiles {
 /// Returns the warning for one of [`IGNORE_FILES`].
 pub(crate) fn ignore_warning(name: &str) -> String {
     format!(
-        "{name} does not apply here, so the files that it names are public; delete them, or list them in .popignore"
+        "{name} does not apply here, so the files that it names can be public; delete them, or list them in .popignore"
     )
+}
+
+/// Returns whether files show that a folder is the top of a project, wherever it is.
+fn is_project(tree: &FileTree<'_>, folder: &str) -> bool {
+    let has = |name: &str| tree.has(&format!("{folder}{name}"));
+    let has_code = |name: &str| tree.below(&format!("{folder}{name}")).any(is_code);
+    MARKERS.iter().any(|name| has(name))
+        // A blog can have a tag with this name.
+        || (has("vercel.json") && has_code("api/"))
+        || ["netlify/functions/", "netlify/edge-functions/"].into_iter().any(has_code)
+}
+
+/// Returns the name of the file that a file is a copy of, or its own.
+fn original_name(name: &str) -> &str {
+    COPIES.iter().find_map(|end| name.strip_suffix(end)).unwrap_or(name)
+}
+
+/// Returns whether a name is one of [`SETTINGS`], of a copy, or of Wrangler's settings for one environment.
+fn is_settings(name: &str) -> bool {
+    let name = original_name(name);
+    SETTINGS.contains(&name) || (name.starts_with("wrangler.") && matches!(extension(name), "toml" | "jsonc"))
 }
 
 /// Returns whether the last name of a file or folder is one like `.env`.
@@ -304,66 +300,6 @@ fn netlify_protection(line: &str) -> Option<&'static str> {
     }
 }
 
-/// Returns whether `is_found` is true for the text of one of the files.
-fn has_text<'a>(
-    tree: &FileTree<'_>,
-    paths: impl Iterator<Item = &'a str>,
-    is_found: impl Fn(&str) -> bool,
-) -> Result<bool> {
-    for path in paths {
-        if is_found(&tree.text(path)?) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
-/// Returns whether a host would run a source file. Vercel runs none below a name with an underscore, where Sphinx has its downloads.
-fn runs(path: &str) -> bool {
-    !path.contains("/_") && !path.ends_with(".d.ts")
-}
-
-/// Returns whether code uses something that browsers do not have.
-fn needs_server(text: &str) -> bool {
-    SERVER_FEATURES.iter().any(|feature| text.contains(feature)) || imports_framework(text)
-}
-
-/// Returns whether a script exports a function that the hosts call for a request.
-fn exports_handler(text: &str) -> bool {
-    let defaults =
-        ["export default async", "export default function", "export default (", "export default {"];
-    export_heads(text).any(|head| defaults.iter().any(|start| head.starts_with(start)))
-        || exports_name(text, &SERVER_NAMES)
-        || exports_name(text, &REQUEST_NAMES)
-}
-
-/// Returns whether an export of a script or one of its parameters has one of these names, or a name of Cloudflare's handlers.
-fn exports_name(text: &str, names: &[&str]) -> bool {
-    let mut words =
-        export_heads(text).flat_map(|head| head.split(|letter: char| !letter.is_ascii_alphanumeric()));
-    words.any(|word| word.starts_with("onrequest") || names.contains(&word))
-}
-
-/// Returns the exports of a script, each up to the end of its parameters.
-fn export_heads(text: &str) -> impl Iterator<Item = &str> {
-    let is_export =
-        |statement: &&str| statement.starts_with("export") || statement.starts_with("module.exports");
-    // Libraries for browsers indent their exports.
-    let statements =
-        text.lines().filter(|line| !line.starts_with([' ', '\t'])).flat_map(|line| line.split(';'));
-    statements
-        .map(str::trim)
-        .filter(is_export)
-        .map(|export| export.split_once(')').map_or(export, |(head, _)| head))
-}
-
-/// Returns whether code imports the package of a web server.
-fn imports_framework(text: &str) -> bool {
-    let imported = ["from ", "require("].into_iter().flat_map(|start| text.split(start).skip(1));
-    let mut names = imported.filter_map(|rest| quoted(rest).or_else(|| Some(rest.split_once(" import ")?.0)));
-    names.any(|name| FRAMEWORKS.contains(&name))
-}
-
 /// Returns the text after each `key =` or `key:` in TOML, JSON or headers.
 fn assignments<'a>(text: &'a str, key: &'a str) -> impl Iterator<Item = &'a str> {
     text.match_indices(key).filter_map(move |(at, _)| {
@@ -378,18 +314,6 @@ fn assignments<'a>(text: &'a str, key: &'a str) -> impl Iterator<Item = &'a str>
 /// Returns the content of the string with which a text starts.
 fn quoted(text: &str) -> Option<&str> {
     text.strip_prefix(['"', '\''])?.split(['"', '\'']).next()
-}
-
-fn is_script(path: &str) -> bool {
-    SCRIPTS.contains(&extension(path))
-}
-
-fn is_code_file(path: &str) -> bool {
-    is_script(path) || SOURCES.contains(&extension(path))
-}
-
-fn extension(path: &str) -> &str {
-    split(path).1.rsplit_once('.').unwrap_or_default().1
 }
 
 #[cfg(test)]

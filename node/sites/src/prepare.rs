@@ -25,13 +25,13 @@ pub(crate) struct Preparation {
 }
 
 impl Preparation {
-    /// Changes the files, and adds to the warnings about them. Blocks the thread.
+    /// Changes the files, and adds to the warnings about them. Returns the paths of the private files. Blocks the thread.
     pub(crate) fn run(
         &self,
         tree: &mut FileTree<'_>,
         warnings: &mut Vec<String>,
         sink: &mut dyn BlockSink,
-    ) -> Result<()> {
+    ) -> Result<Vec<String>> {
         let links = symlinks::follow(&mut tree.listing)?;
         warnings.extend(first_warnings(links.warnings.into_iter(), "symlinks"));
         let given = self.options.netlify_toml.as_ref();
@@ -47,7 +47,7 @@ impl Preparation {
         if !found.protections.is_empty() {
             return Err(invalid(format!(
                 "{}, but all files of a site are public; remove that and the pages that it protects, or give the whole site a \
-                 password with --password-file",
+                 password with `pop site deploy --password-file`",
                 summarize(found.protections.into_iter())
             )));
         }
@@ -61,6 +61,8 @@ impl Preparation {
         let other_names = other_names
             .map(|path| format!("left out {path}, which a symlink makes the same as a private file"));
         warnings.extend(first_warnings(other_names, "symlinks"));
+        let left_out =
+            tree.below("").filter(|path| private.contains(&original(path))).map(str::to_owned).collect();
         tree.retain(|path| !private.contains(&original(path)));
         if given.is_none() && !(netlify.redirects.is_empty() && netlify.headers.is_empty()) {
             found.private.remove(netlify::FILE_NAME);
@@ -80,7 +82,7 @@ impl Preparation {
         if self.options.strict == Some(true) && !warnings.is_empty() {
             return Err(invalid(format!("a strict deploy allows no warning: {}", warnings.join("; "))));
         }
-        Ok(())
+        Ok(left_out)
     }
 
     /// Returns a warning if the site has no page at `/`.

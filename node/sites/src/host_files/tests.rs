@@ -250,8 +250,141 @@ fn beside_a_server_only_the_scripts_that_the_page_loads_are_public() {
         ("api/s.js", "const key = process.env.KEY\nexport default app"),
         ("api/s.js", "import fs from 'node:fs'"),
         ("api/s.py", ""),
+        ("api/s.js", ""),
     ] {
         let found = find(&[PAGE, ("api/client.js", ""), ("api/db.js", ""), ("api/keys.json", ""), server]);
         assert_eq!(Vec::from_iter(found.private), ["api/db.js", "api/keys.json", server.0], "{server:?}");
+    }
+}
+
+#[test]
+fn a_server_is_found_however_it_is_written_and_whatever_lies_beside_it() {
+    let servers = [
+        ("api/s.js", "async function chat(req, res) {}; module.exports = chat"),
+        ("api/s.js", "const app = require('express')()"),
+        ("api/s.js", "const { onCall } = require('firebase-functions/v2/https')"),
+        ("api/s.js", "async function e(a,n){}export{e as default};"),
+        ("api/s.js", "const { KEY } = process.env"),
+        ("api/s.py", "import os\nfrom flask import Flask"),
+    ];
+    let public = [("api/client.js", ""), ("api/mail.html", ""), ("api/logo.svg", "")];
+    let private = [("api/keys.json", ""), ("api/node_modules/a/a.html", ""), ("api/s.py.bak", "")];
+    for server in servers {
+        let found = find(&[&[PAGE, server][..], &public, &private].concat());
+        let expected = private.iter().chain([&server]).map(|(path, _)| (*path).to_owned());
+        assert_eq!(found.private, expected.collect(), "{server:?}");
+    }
+    let endpoint = ("api/client.js", "export default function (request, response) {}");
+    assert_eq!(Vec::from_iter(find(&[PAGE, endpoint, ("api/keys.json", "")]).private), ["api/"]);
+}
+
+#[test]
+fn servers_without_settings_projects_in_subfolders_and_copies_are_private() {
+    let cases: &[(&[(&str, &str)], &str)] = &[
+        (
+            &[
+                ("src/worker.js", "export default {\n  async fetch(request, env) {}\n}"),
+                ("worker.js", "fetch(request)"),
+            ],
+            "src/worker.js",
+        ),
+        (
+            &[("server.js", "http.createServer((req, res) => {})"), ("main.py", "import fastapi")],
+            "main.py server.js",
+        ),
+        (
+            &[
+                ("vercel.json", r#"{"builds": [{"src": "*.php", "use": "vercel-php"}]}"#),
+                ("a.php", ""),
+                ("b/a.php", ""),
+            ],
+            "a.php vercel.json",
+        ),
+        (
+            &[("netlify.toml", "base = 'site'\nfunctions = 'fn'"), ("site/fn/a.js", "")],
+            "netlify.toml site/fn/",
+        ),
+        (&[("app/vercel.json", "{}"), ("app/api/a.js", "")], "app/api/ app/vercel.json"),
+        (
+            &[("app/netlify/functions/a.js", ""), ("app/netlify/functions/a.html", "")],
+            "app/netlify/functions/",
+        ),
+        (
+            &[("_worker.js~", ""), ("wrangler.toml.bak", ""), ("wrangler.prod.toml", "")],
+            "_worker.js~ wrangler.prod.toml wrangler.toml.bak",
+        ),
+    ];
+    for (files, expected) in cases {
+        assert_eq!(Vec::from_iter(find(&[&[PAGE], *files].concat()).private).join(" "), *expected);
+    }
+}
+
+#[test]
+fn what_server_code_imports_is_private_unless_browsers_use_it() {
+    let site = [
+        ("index.html", "<script src=lib/both.js></script>"),
+        ("lib/both.js", "fetch('/data/prices.json')"),
+        ("api/s.ts", "import '../lib/both.js'; import db from '../lib/Db.js'; require('../data/prices')"),
+        ("lib/Db.ts", "require('./pool'); import '../data/users.json' // import './other.js'"),
+        ("lib/pool/index.js", "require('../Db')"),
+        ("lib/other.js", ""),
+        ("data/prices.json", ""),
+        ("data/users.json", ""),
+    ];
+    assert_eq!(
+        Vec::from_iter(find(&site).private),
+        ["api/", "data/users.json", "lib/Db.ts", "lib/pool/index.js"]
+    );
+    let listed = find(&[&site[..], &[(PUBLISH_FILE, "data")]].concat());
+    assert_eq!(Vec::from_iter(listed.private), ["api/", "lib/Db.ts", "lib/pool/index.js"]);
+}
+
+#[test]
+fn the_scripts_of_every_page_are_public_whatever_their_comments_say() {
+    let page =
+        "<script src=/api/a.js></script><script src=middleware.js></script><script src=app.js></script>";
+    let scripts = [
+        ("api/a.js", "if (process.env.NODE_ENV) show('process.env.KEY') // (req, res)"),
+        ("middleware.js", "if (typeof process == 'object') a = process.env.DEBUG // asks for the password"),
+        ("app.js", "// require('express')\nshow(\"from flask import Flask\")"),
+    ];
+    for (name, folder) in [("index.html", ""), ("shop.html", ""), ("en/index.html", "en/")] {
+        let paths = scripts.map(|(path, _)| format!("{folder}{path}"));
+        let files = paths.iter().zip(scripts).map(|(path, (_, text))| (path.as_str(), text));
+        let found = find(&Vec::from_iter(files.chain([(name, page)])));
+        assert!(found.private.is_empty() && found.protections.is_empty(), "{name}: {found:?}");
+    }
+}
+
+#[test]
+fn a_line_without_effect_gets_a_warning_and_a_directory_publishes_no_handler() {
+    let site = [
+        ("index.html", ""),
+        ("api/a.js", ""),
+        ("api/pay.js", "export default (req, res) => {}"),
+        ("_worker.js", ""),
+    ];
+    for (list, private, warning) in [
+        ("api/", "_worker.js api/", Some("line 1 of _publish has no effect, because api/pay.js looks like")),
+        (
+            "# all\napi/*.js",
+            "_worker.js api/",
+            Some("line 2 of _publish has no effect, because it names no file"),
+        ),
+        (
+            "_worker.js",
+            "_worker.js api/",
+            Some("line 1 of _publish has no effect, because _worker.js is never"),
+        ),
+        ("api/a.js\n\n", "_worker.js api/pay.js", None),
+        ("api/\napi/pay.js", "_worker.js", None),
+    ] {
+        let found = find(&[&site[..], &[(PUBLISH_FILE, list)]].concat());
+        assert_eq!(found.unused_lines.len(), usize::from(warning.is_some()), "{list}");
+        assert!(
+            warning.is_none_or(|start| found.warnings().any(|text| text.starts_with(start))),
+            "{found:?}"
+        );
+        assert_eq!(Vec::from_iter(found.private).join(" "), private, "{list}");
     }
 }

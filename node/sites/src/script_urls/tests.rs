@@ -8,17 +8,18 @@ use super::ScriptUrl::{Entry, Module};
 use super::*;
 
 /// Statements that load `./a.js`.
-const LOADS: [&str; 7] = [
+const LOADS: [&str; 8] = [
     "import './a.js'",
     "import{a}from\"./a.js\"",
     "import * as a from /* é */\n'./a.js'",
     "export * from './a.js'",
     "await import(`./a.js`)",
+    "import(`./a.js?v=${b}`)",
     "b = `${await import('./a.js', {})}`",
     "new worker(new url('./a.js', import.meta.url))",
 ];
 /// Statements that load nothing.
-const QUIET: [&str; 19] = [
+const QUIET: [&str; 20] = [
     "// import './s.js'\n",
     "a = 'b'// import './s.js'\n",
     "case 1:// import './s.js'\n",
@@ -37,6 +38,7 @@ const QUIET: [&str; 19] = [
     "array.from('./s.js')",
     "a.import('./s.js')",
     "import('./s.js' + b)",
+    "import(`./s.js${b}`)",
     "fetch('/s.js'); import 's.js'",
 ];
 
@@ -61,6 +63,7 @@ fn a_page_loads_only_what_its_elements_load() {
         ("<link rel=modulepreload href=\"a.js\"/><link rel=icon href=s.js>", &[Entry("a.js")]),
         ("<script>import('./a.js'); new worker('b.js')</script>", &[Module("./a.js"), Entry("b.js")]),
         ("<script type=importmap>{\"imports\": {\"./s.js\": \"./a.js\"}}</script>", &[Module("./a.js")]),
+        ("<script>b.src = 'a.js'; importscripts('b.js')</script>", &[Entry("a.js"), Entry("b.js")]),
         ("<script src=a.js>import './s.js'</script>", &[Entry("a.js")]),
         ("<pre>import a from './s.js'</pre> edit s.js", &[]),
         ("<a href=s.js title='<script src=s.js>'><img src=s.js><script data-src=s.js></script>", &[]),

@@ -48,3 +48,19 @@ fn server_code_is_left_out_and_named() {
     let clean = node.call(&["site", "deploy", SITE, "dist"]).unwrap();
     assert_eq!((&clean["root"], &clean["size"]), (&deployed["root"], &deployed["size"]));
 }
+
+#[test]
+fn a_file_that_becomes_private_is_not_served_from_the_previous_deploy() {
+    let node = start_with_token(&[]);
+    let handler = ("api/pay.js", "export default (req, res) => {}");
+    let deploy_with = |version, more: &[(&str, &str)]| {
+        build(&node, version, more);
+        node.call(&["site", "deploy", SITE, "dist"]).unwrap();
+    };
+    deploy_with(1, &[handler, ("_publish", "api/pay.js")]);
+    assert_eq!(get(&node, "/api/pay.js").text(), handler.1);
+    deploy_with(2, &[handler]);
+    assert_eq!(get(&node, "/api/pay.js").head.status, 404);
+    deploy_with(3, &[handler]);
+    assert_eq!(get(&node, "/js/app.2.js").head.status, 200, "code that was never served leaves the fallback");
+}

@@ -1,0 +1,52 @@
+//! The file in which the owner of a site lists what is public, although it looks like server code.
+
+use std::collections::BTreeSet;
+
+use pop_api_error::Result;
+use pop_serving::internal::{NEVER_SERVED, decode_rules};
+
+use crate::file_tree::{FileTree, is_within, join};
+use crate::server_code::SiteCode;
+
+/// Its name, at the top of a site.
+pub(crate) const PUBLISH_FILE: &str = "_publish";
+
+/// Takes the listed files out of `private`. The other files of a private folder stay private. Returns a warning for each line that
+/// has no effect. Blocks the thread.
+pub(crate) fn apply(
+    tree: &FileTree<'_>,
+    code: &SiteCode<'_>,
+    private: &mut BTreeSet<String>,
+) -> Result<Vec<String>> {
+    let text = decode_rules(&tree.bytes(PUBLISH_FILE)?);
+    let lines = pop_text::lines(&text).map(|line| (line.number(), pop_text::trim(line.text())));
+    let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+    let lines: Vec<_> = lines.map(|(number, line)| (number, join("", &line.replace('\\', "/")))).collect();
+    let named: BTreeSet<_> = lines.iter().map(|(_, path)| path.as_str()).collect();
+    let (mut published, mut warnings) = (BTreeSet::new(), Vec::new());
+    for (number, path) in &lines {
+        let folder = format!("{path}/");
+        let unconfirmed =
+            tree.below(&folder).filter(|file| is_within(file, private) && !named.contains(file));
+        let why = if NEVER_SERVED.contains(&path.split('/').next().unwrap_or(path)) {
+            format!("{path} is never served")
+        } else if !tree.has(path) && tree.below(&folder).next().is_none() {
+            "it names no file or directory; write one path in each line, without quotes, wildcards or a comment".to_owned()
+        } else if let Some(server) = code.find_server(unconfirmed)? {
+            format!("{server} looks like server code; list only the files for browsers, or that file too")
+        } else {
+            published.extend([path.clone(), folder.clone()]);
+            continue;
+        };
+        warnings.push(format!("line {number} of {PUBLISH_FILE} has no effect, because {why}"));
+    }
+    for path in std::mem::take(private) {
+        let files: Vec<_> = if path.ends_with('/') { tree.below(&path).collect() } else { vec![&path] };
+        if files.iter().any(|file| is_within(file, &published)) {
+            private.extend(files.into_iter().filter(|file| !is_within(file, &published)).map(str::to_owned));
+        } else {
+            private.insert(path);
+        }
+    }
+    Ok(warnings)
+}

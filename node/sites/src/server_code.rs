@@ -1,0 +1,241 @@
+//! What shows that code is for a server, and which files belong to such code.
+
+use std::collections::BTreeSet;
+
+use pop_api_error::Result;
+
+use crate::browser_code::{BrowserCode, SCRIPTS, is_installed, is_page, is_script};
+use crate::file_tree::{FileTree, extension, is_within, join, split};
+use crate::script_tokens::Token::{self, Sign, Text, Word};
+use crate::script_tokens::tokens;
+use crate::script_urls::imports;
+
+/// The extensions of code that only servers run.
+pub(crate) const SOURCES: [&str; 10] = ["ts", "mts", "cts", "jsx", "tsx", "go", "py", "rb", "rs", "php"];
+/// Those of them that are no dialect of JavaScript.
+const OTHER_LANGUAGES: [&str; 5] = ["go", "py", "rb", "rs", "php"];
+/// The extensions of the styles, pictures and fonts of pages.
+const ASSETS: [&str; 13] =
+    ["css", "avif", "gif", "ico", "jpeg", "jpg", "png", "svg", "webp", "otf", "ttf", "woff", "woff2"];
+/// The packages of a server that Vercel runs without settings.
+const FRAMEWORKS: [&str; 6] = ["express", "fastify", "hono", "koa", "flask", "fastapi"];
+/// The starts of the names of further modules that only servers have.
+const SERVER_MODULES: [&str; 4] = ["node:", "firebase-functions", "@netlify/", "@vercel/node"];
+/// The words of a handler in the other languages.
+const HANDLER_TYPES: [&str; 2] = ["basehttprequesthandler", "http.responsewriter"];
+/// The words of an export that show a handler of requests.
+const SERVER_NAMES: [&str; 2] = ["handler", "req"];
+/// Further ones, which the module of a browser for an API can have too.
+const REQUEST_NAMES: [&str; 6] = ["request", "get", "post", "put", "patch", "delete"];
+/// The length from which a script is taken for a bundle, whose libraries have unused code for servers.
+const BUNDLE: usize = 64 << 10;
+/// The number of files whose imports are followed, which bounds the time of a deploy.
+const MAX_FOLLOWED: usize = 2000;
+
+/// The code of a site, with what its pages load.
+pub(crate) struct SiteCode<'a> {
+    tree: &'a FileTree<'a>,
+    browser: BrowserCode<'a>,
+}
+
+impl<'a> SiteCode<'a> {
+    /// Reads the pages and their scripts. This and all other methods block the thread.
+    pub(crate) fn read(tree: &'a FileTree<'a>) -> Result<Self> {
+        Ok(Self { tree, browser: BrowserCode::find(tree)? })
+    }
+
+    /// Returns whether a page loads a file, and nothing in it shows a server.
+    pub(crate) fn is_for_browsers(&self, path: &str) -> Result<bool> {
+        Ok(self.browser.loads(path) && !self.shows_server(path)?)
+    }
+
+    /// Returns whether a file is a handler of requests, or uses what browsers do not have.
+    pub(crate) fn shows_server(&self, path: &str) -> Result<bool> {
+        if !is_code(path) || !runs(path) {
+            return Ok(false);
+        }
+        let text = self.tree.text(path)?;
+        let is_handler = if self.browser.imports(path) {
+            exports_name(&text, &SERVER_NAMES)
+        } else {
+            exports_handler(&text)
+        };
+        Ok(is_handler || needs_server(path, &text))
+    }
+
+    /// Returns the first of these files that shows a server.
+    pub(crate) fn find_server<'b>(
+        &self,
+        paths: impl IntoIterator<Item = &'b str>,
+    ) -> Result<Option<&'b str>> {
+        for path in paths {
+            if self.shows_server(path)? {
+                return Ok(Some(path));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the private paths of a folder for functions. That is the folder itself, unless it has pages or loaded scripts.
+    pub(crate) fn private_paths(&self, folder: &str) -> Result<Vec<String>> {
+        let files = || self.tree.below(folder);
+        // No documentation has this name.
+        let has_pages = !folder.contains("netlify/") && files().any(is_page);
+        let mut loaded: BTreeSet<_> = files().filter(|path| self.browser.loads(path)).collect();
+        // To load a handler is of no use to a browser, so it does not show that any script is for one.
+        let loads_server = self.find_server(loaded.iter().copied())?.is_some();
+        if loads_server {
+            loaded.clear();
+        }
+        if !has_pages && loaded.is_empty() {
+            return Ok(vec![folder.to_owned()]);
+        }
+        let others = || files().filter(|path| !loaded.contains(path));
+        let is_source = |path: &str| SOURCES.contains(&extension(path)) && runs(path);
+        // A server can import or read all other files.
+        let is_shown = |path: &str| (has_pages && is_page(path)) || ASSETS.contains(&extension(path));
+        let is_stray = |path: &str| is_script(path) || OTHER_LANGUAGES.contains(&extension(path));
+        let private: BTreeSet<_> = if loads_server || self.find_server(others())?.is_some() {
+            others().filter(|path| !is_shown(path)).collect()
+        } else if !has_pages && others().any(is_stray) {
+            // Code that nothing loads can be a server that is not recognized, or that an editor is just writing.
+            let (code, data): (BTreeSet<_>, _) =
+                others().filter(|path| !is_shown(path)).partition(|path| is_code(path));
+            code.into_iter().chain(self.browser.unnamed(self.tree, data)?).collect()
+        } else {
+            others().filter(|path| is_source(path)).collect()
+        };
+        Ok(private.into_iter().map(str::to_owned).collect())
+    }
+
+    /// Returns the code and the JSON that private code imports from elsewhere, at any depth, unless browsers use them too.
+    pub(crate) fn imported_by(&self, private: &BTreeSet<String>) -> Result<Vec<String>> {
+        let is_own_code = |path: &&str| is_code(path) && !is_installed(path) && is_within(path, private);
+        let mut queue: Vec<_> = self.tree.below("").filter(is_own_code).collect();
+        let mut found = BTreeSet::new();
+        for at in 0..MAX_FOLLOWED {
+            let Some(&path) = queue.get(at) else { break };
+            // The case of the names is needed.
+            let bytes = self.tree.bytes(path)?;
+            let text = String::from_utf8_lossy(&bytes);
+            let files: Vec<_> =
+                modules(&tokens(&text)).filter_map(|name| self.resolve(split(path).0, name)).collect();
+            for file in files {
+                if !is_within(file, private)
+                    && !self.browser.loads(file)
+                    && found.insert(file)
+                    && is_code(file)
+                {
+                    queue.push(file);
+                }
+            }
+        }
+        // A page can fetch JSON in many ways.
+        let (code, data): (BTreeSet<_>, _) = found.into_iter().partition(|path| is_code(path));
+        Ok(code.into_iter().chain(self.browser.unnamed(self.tree, data)?).map(str::to_owned).collect())
+    }
+
+    /// Returns the file that Node.js or TypeScript takes for the relative name of a module.
+    fn resolve(&self, folder: &str, name: &str) -> Option<&'a str> {
+        let path = join(folder, name.starts_with('.').then_some(name)?);
+        let stem = path.strip_suffix(".js").unwrap_or(&path);
+        let ends = SCRIPTS.iter().chain(&SOURCES).chain(&["json"]);
+        let others = ends.flat_map(|end| [format!("{stem}.{end}"), join(stem, &format!("index.{end}"))]);
+        let mut files = [path.clone()]
+            .into_iter()
+            .chain(others)
+            .filter_map(|path| self.tree.listing.files.get_key_value(&path));
+        files.next().map(|(path, _)| path.as_str()).filter(|path| is_code(path) || extension(path) == "json")
+    }
+}
+
+pub(crate) fn is_code(path: &str) -> bool {
+    is_script(path) || SOURCES.contains(&extension(path))
+}
+
+/// Returns whether a host would run a file. Vercel runs no source below a name with an underscore, where Sphinx has its downloads.
+fn runs(path: &str) -> bool {
+    is_script(path) || !(path.contains("/_") || path.ends_with(".d.ts"))
+}
+
+/// Returns the names of the modules that a script imports or requires.
+fn modules<'a>(tokens: &[Token<'a>]) -> impl Iterator<Item = &'a str> {
+    let required = tokens.windows(4).filter_map(|call| match *call {
+        [Word("require"), Sign('('), Text(name), Sign(')')] => Some(name),
+        _ => None,
+    });
+    imports(tokens).chain(required)
+}
+
+/// Returns whether code with a name that scripts for browsers have too is a web server, or a Worker of Cloudflare.
+pub(crate) fn is_server_entry(path: &str, text: &str) -> bool {
+    let is_worker = |head: &[Token<'_>]| {
+        matches!(head, [Word("fetch"), Sign('('), Word("request" | "req"), Sign(',' | ':' | ')')])
+    };
+    imports_framework(path, text)
+        || (text.contains("export default {") && tokens(text).windows(4).any(is_worker))
+}
+
+/// Returns whether code imports the package of a web server.
+fn imports_framework(path: &str, text: &str) -> bool {
+    if OTHER_LANGUAGES.contains(&extension(path)) {
+        let mut names = text
+            .lines()
+            .filter_map(|line| line.strip_prefix("from ").or_else(|| line.strip_prefix("import ")));
+        return names.any(|rest| FRAMEWORKS.contains(&rest.split([' ', '.']).next().unwrap_or(rest)));
+    }
+    modules(&tokens(text)).any(|name| FRAMEWORKS.contains(&name))
+}
+
+/// Returns whether code uses something that browsers do not have.
+pub(crate) fn needs_server(path: &str, text: &str) -> bool {
+    if imports_framework(path, text) {
+        return true;
+    }
+    if OTHER_LANGUAGES.contains(&extension(path)) {
+        return HANDLER_TYPES.iter().any(|name| text.contains(name));
+    }
+    let tokens = if text.len() < BUNDLE { tokens(text) } else { Vec::new() };
+    // Code that asks whether it runs on a server runs in browsers too.
+    let is_guarded = tokens.windows(2).any(|pair| pair == [Word("typeof"), Word("process")]);
+    let is_feature = |at: usize| match tokens.get(at..).unwrap_or_default() {
+        // Libraries for browsers have this one.
+        [Word("process"), Sign('.'), Word("env"), Sign('.'), Word("node_env"), ..] => false,
+        [Word("process"), ..] if is_guarded => false,
+        [Word("process" | "deno" | "netlify"), Sign('.'), Word("env" | "serve"), ..]
+        | [Sign('('), Word("req"), Sign(','), Word("res"), ..] => true,
+        _ => false,
+    };
+    (0..tokens.len()).any(is_feature)
+        || modules(&tokens).any(|name| SERVER_MODULES.iter().any(|start| name.starts_with(start)))
+}
+
+/// Returns whether a script exports a function that the hosts call for a request.
+pub(crate) fn exports_handler(text: &str) -> bool {
+    let defaults =
+        ["export default async", "export default function", "export default (", "export default {"];
+    export_heads(text).any(|head| defaults.iter().any(|start| head.starts_with(start)))
+        || text.contains(" as default}")
+        || exports_name(text, &SERVER_NAMES)
+        || exports_name(text, &REQUEST_NAMES)
+}
+
+/// Returns whether an export of a script or one of its parameters has one of these names, or a name of Cloudflare's handlers.
+fn exports_name(text: &str, names: &[&str]) -> bool {
+    let mut words =
+        export_heads(text).flat_map(|head| head.split(|letter: char| !letter.is_ascii_alphanumeric()));
+    words.any(|word| word.starts_with("onrequest") || names.contains(&word))
+}
+
+/// Returns the exports of a script, each up to the end of its parameters.
+fn export_heads(text: &str) -> impl Iterator<Item = &str> {
+    let is_export =
+        |statement: &&str| statement.starts_with("export") || statement.starts_with("module.exports");
+    // Libraries for browsers indent their exports.
+    let statements =
+        text.lines().filter(|line| !line.starts_with([' ', '\t'])).flat_map(|line| line.split(';'));
+    statements
+        .map(str::trim)
+        .filter(is_export)
+        .map(|export| export.split_once(')').map_or(export, |(head, _)| head))
+}

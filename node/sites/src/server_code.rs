@@ -215,7 +215,6 @@ pub(crate) fn exports_handler(text: &str) -> bool {
     let defaults =
         ["export default async", "export default function", "export default (", "export default {"];
     export_heads(text).any(|head| defaults.iter().any(|start| head.starts_with(start)))
-        || text.contains(" as default}")
         || exports_name(text, &SERVER_NAMES)
         || exports_name(text, &REQUEST_NAMES)
 }

@@ -122,6 +122,7 @@ fn ordinary_files_with_similar_names_are_public() {
         ("functions/map.html", "export function onRequest() {}"),
         ("functions/lib.js", "(function () {\n  module.exports = request;\n})()"),
         ("functions/search.js", "index = ['export function onRequest']"),
+        ("functions/ui-es-bundle.js", "var e;export{e as default};"),
         ("functions/_downloads/example.py", ""),
         ("netlify/functions/index.html", ""),
         ("assets/_worker.js", ""),
@@ -250,6 +251,7 @@ fn beside_a_server_only_the_scripts_that_the_page_loads_are_public() {
         ("api/s.js", "const key = process.env.KEY\nexport default app"),
         ("api/s.js", "import fs from 'node:fs'"),
         ("api/s.py", ""),
+        ("api/s.js", "async function e(a,n){}export{e as default};"),
         ("api/s.js", ""),
     ] {
         let found = find(&[PAGE, ("api/client.js", ""), ("api/db.js", ""), ("api/keys.json", ""), server]);
@@ -263,7 +265,6 @@ fn a_server_is_found_however_it_is_written_and_whatever_lies_beside_it() {
         ("api/s.js", "async function chat(req, res) {}; module.exports = chat"),
         ("api/s.js", "const app = require('express')()"),
         ("api/s.js", "const { onCall } = require('firebase-functions/v2/https')"),
-        ("api/s.js", "async function e(a,n){}export{e as default};"),
         ("api/s.js", "const { KEY } = process.env"),
         ("api/s.py", "import os\nfrom flask import Flask"),
     ];

@@ -47,6 +47,22 @@ pub(crate) fn find(
             findings.push(warning(label, message, "remove the alias from one of them"));
         }
     }
+    for (&(host, path), part) in claims.iter().filter(|(_, part)| !part.policy.app) {
+        let mut prefixes = path.rmatch_indices('/').skip(1).filter_map(|(slash, _)| path.get(..=slash));
+        let whole = prefixes.find_map(|prefix| claims.get(&(host, prefix)));
+        let is_foreign_application = |whole: &&&Holder| {
+            let mut holders = zones.get(&whole.zone.label()).into_iter().flatten();
+            whole.policy.app && holders.all(|holder| holder.id != part.id)
+        };
+        let Some(whole) = whole.filter(is_foreign_application) else { continue };
+        let [owner, taker] = [whole, part].map(|holder| name_of(&holder.id));
+        let message = format!(
+            "member {taker} takes {host}{path} from the application of member {owner}, and caches it without --app, also \
+             for visitors with cookies"
+        );
+        let next_step = "add --app to the zone for that path, or remove it";
+        findings.push(warning(&part.zone.label(), message, next_step));
+    }
     findings
 }
 

@@ -110,10 +110,14 @@ impl Holder {
         !self.differences(zone, policy).iter().all(is_harmless)
     }
 
-    /// Returns a key that is least for the options that give visitors the fewest responses of others.
     pub(crate) fn laxness(&self) -> [bool; 3] {
-        [!self.policy.signed, !self.policy.app, self.zone.is_shared()]
+        laxness(&self.zone, &self.policy)
     }
+}
+
+/// Returns a key that is least for the options that give visitors the fewest responses of others.
+pub(crate) fn laxness(zone: &Zone, policy: &ZonePolicy) -> [bool; 3] {
+    [!policy.signed, !policy.app, zone.is_shared()]
 }
 
 /// Returns the key of a record.

@@ -4,7 +4,7 @@ use super::policies::set_policy;
 use super::*;
 use crate::MemberOrder;
 use crate::internal::{Asker, ClusterLinks, ClusterZones, KnownMember};
-use crate::published::FOLDER;
+use crate::published::{FOLDER, Holder, Publication, key};
 
 const IDS: [&str; 2] = ["a", "b"];
 const INVITED: Asker = Asker { has_seed: false, is_near: false };
@@ -231,7 +231,7 @@ async fn nothing_is_stored_that_either_holder_keeps_private() {
 
 #[test]
 fn signed_urls_at_one_holder_do_not_undo_the_application_of_another_and_a_taken_alias_is_named() {
-    let holder = |id: &str, name: &str, options: &str| crate::published::Holder {
+    let holder = |id: &str, name: &str, options: &str| Holder {
         id: id.to_owned(),
         zone: format!("{name}=http://holder.invalid").parse().unwrap(),
         policy: serde_json::from_str(options).unwrap(),
@@ -245,4 +245,46 @@ fn signed_urls_at_one_holder_do_not_undo_the_application_of_another_and_a_taken_
     let messages: Vec<_> = found.into_iter().map(|found| found.finding.message).collect();
     let expected = "a.example belongs to both the zone a.example of member B and the zone c.example of member C, and only one gets its visitors";
     assert_eq!(messages, [expected]);
+}
+
+#[tokio::test]
+async fn a_name_of_two_zones_goes_to_the_stricter_one() {
+    for options in [["", "'app': true, "], ["'app': true, ", ""]] {
+        let cluster = Cluster::new([PLAIN, PLAIN]).await;
+        let records = &cluster.server.zones.cache.records;
+        for ((id, name), options) in IDS.into_iter().zip(["x.example", "y.example"]).zip(options) {
+            let policy =
+                format!("{{{options}'cluster': true, 'aliases': ['z.example']}}").replace('\'', "\"");
+            let zone = format!("{name}=http://127.0.0.1:1").parse().unwrap();
+            let publication = Publication::new(&zone, &serde_json::from_str(&policy).unwrap());
+            records.put(&key(&zone, id), serde_json::to_vec(&publication).unwrap()).await.unwrap();
+        }
+        ClusterZones::new(&cluster.server.zones, "server".to_owned(), true, cluster.links.clone());
+        cluster.server.zones.set_zones(&[]);
+        let found = cluster.server.zones.table.read().find_url("z.example", "/").unwrap();
+        assert!(found.zone.policy.app, "{options:?}");
+    }
+}
+
+#[test]
+fn a_path_that_another_member_takes_from_an_application_is_named() {
+    let holder = |id: &str, path: &str, is_app: bool| Holder {
+        id: id.to_owned(),
+        zone: pop_config::Zone::new("a.example", "http://holder.invalid", Some(path), false).unwrap(),
+        policy: serde_json::from_value(serde_json::json!({ "app": is_app })).unwrap(),
+    };
+    for (whole, part, is_named) in [
+        (holder("a", "/", true), holder("b", "/u/v/", false), true),
+        (holder("a", "/", true), holder("a", "/u/", false), false),
+        (holder("a", "/", true), holder("b", "/u/", true), false),
+        (holder("a", "/", false), holder("b", "/u/", false), false),
+        (holder("a", "/w/", true), holder("b", "/u/", false), false),
+    ] {
+        let zones = [whole, part].map(|holder| (holder.zone.label(), vec![holder])).into();
+        let found = crate::holder_conflicts::find(&zones, str::to_uppercase);
+        let messages: Vec<_> = found.into_iter().map(|found| found.finding.message).collect();
+        assert_eq!(messages.len(), usize::from(is_named), "{zones:?}");
+        let start = "member B takes a.example/u/v/ from the application of member A";
+        assert!(messages.iter().all(|message| message.starts_with(start)), "{messages:?}");
+    }
 }

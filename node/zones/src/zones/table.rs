@@ -8,6 +8,8 @@ use pop_gateway::internal::{HostTable, Owner};
 use crate::claim::ZoneClaim;
 use crate::entry::Entry;
 use crate::handler::Handler;
+use crate::published::laxness;
+use crate::zone::ActiveZone;
 
 /// The active zones. A change replaces the table as a whole.
 pub(crate) struct ZoneTable {
@@ -21,11 +23,16 @@ pub(crate) struct ZoneTable {
 
 impl ZoneTable {
     pub(crate) fn new(mut handlers: Vec<Arc<Handler>>) -> Self {
-        handlers.sort_by_key(|handler| {
-            (handler.zone.config.host().is_none(), std::cmp::Reverse(handler.zone.config.path().len()))
-        });
+        let rank =
+            |zone: &ActiveZone| (zone.config.host().is_none(), std::cmp::Reverse(zone.config.path().len()));
+        handlers.sort_by_key(|handler| rank(&handler.zone));
         let routed = handlers.iter().filter(|handler| !handler.zone.policy.is_registry());
-        let claims: Vec<_> = routed.cloned().map(ZoneClaim::new).collect();
+        let mut claims: Vec<_> = routed.cloned().map(ZoneClaim::new).collect();
+        // An alias can give one name to the zones of two members. The first claim gets it.
+        claims.sort_by_key(|claim| {
+            let zone = &claim.handler().zone;
+            (rank(zone), zone.is_remote().then(|| laxness(&zone.config, &zone.policy)))
+        });
         let mut hosts = HostTable::new(Vec::new());
         for claim in &claims {
             claim.names().for_each(|name| hosts.insert(name, claim.clone()));

@@ -26,9 +26,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use pop_exchange::cluster::{Cluster, Source};
+use pop_exchange::cluster::Cluster;
 use pop_net::{NetEvent, PeerId, Stream};
-use pop_retrieval::Attempt;
 use pop_serving::{Retrieval, RetrievalError, RetrievalRequest};
 use pop_task::KeyedSemaphore;
 use pop_units::ByteCount;
@@ -196,13 +195,6 @@ impl SharedCache {
         let invited = self.invited.lock();
         let all = (0..).zip(self.seed.iter().chain(&*invited).copied());
         all.filter(|(_, peer)| connected.contains(peer)).collect()
-    }
-
-    /// Retrieves the missing blocks from what a peer has stored, if it is a member. Returns whether they have all arrived.
-    pub(crate) async fn fetch_stored(&self, attempt: &Attempt, peer: PeerId) -> bool {
-        let is_member = self.members.lock().is_member(&peer);
-        is_member
-            && fetch::fetch_from(self, attempt, vec![Source { peer, may_retrieve: false }]).await.is_ok()
     }
 
     /// Returns whether this node belongs to a cluster.

@@ -251,7 +251,7 @@ impl Trade {
     /// Returns a retriever that asks the members of the cluster, if there is one, and other nodes.
     pub fn retriever(&self) -> Retriever {
         let peers: Arc<dyn ContentSource> =
-            Arc::new(PeerSource(Arc::clone(&self.client), Arc::clone(&self.cluster)));
+            Arc::new(PeerSource(Arc::clone(&self.client), Arc::<SharedCache>::clone(&self.cluster)));
         Retriever::new(self.client.stagings.clone())
             .with_sources([Arc::new(MemberSource(Arc::clone(&self.cluster))), peers])
     }

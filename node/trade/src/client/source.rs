@@ -9,7 +9,7 @@ use futures::future::select_ok;
 use multiaddr::Protocol;
 use pop_api_error::ApiError;
 use pop_exchange::deal::TransferError;
-use pop_net::{DialError, Multiaddr};
+use pop_net::{DialError, Multiaddr, PeerId};
 use pop_retrieval::{Attempt, ContentSource, FailureKind, FetchRequest, SourceFailure, SourceKind};
 use pop_rpc::{ErrorCode, EventCause};
 use pop_serving::{ContentOffer, RetrievalError};
@@ -19,11 +19,17 @@ use pop_wire::transfer::RefusalCode;
 use super::error::{FetchError, peer_count_text};
 use super::quote::Quote;
 use super::{ClientState, retrieval};
-use crate::cluster::SharedCache;
 use crate::payments::PaymentError;
 
 /// The nodes that a request names, or all nodes that a search reaches.
-pub(crate) struct PeerSource(pub(crate) Arc<ClientState>, pub(crate) Arc<SharedCache>);
+pub(crate) struct PeerSource(pub(crate) Arc<ClientState>, pub(crate) Arc<dyn MemberContent>);
+
+/// What the other members of the cluster have stored.
+#[async_trait]
+pub(crate) trait MemberContent: Send + Sync {
+    /// Retrieves the missing blocks from a peer for free, if it is a member. Returns whether they have all arrived.
+    async fn fetch_stored(&self, attempt: &Attempt, peer: PeerId) -> bool;
+}
 
 #[async_trait]
 impl ContentSource for PeerSource {

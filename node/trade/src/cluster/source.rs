@@ -5,11 +5,13 @@ use std::time::Instant;
 
 use async_trait::async_trait;
 use pop_exchange::cluster::{Retention, Source};
+use pop_net::PeerId;
 use pop_retrieval::{Attempt, ContentSource, Retrieved, Retriever, SourceFailure, SourceKind};
 use pop_task::error_chain;
 
 use super::SharedCache;
 use super::fetch::{fetch_from, fetch_from_members};
+use crate::client::source::MemberContent;
 
 /// The other members of the cluster.
 pub(crate) struct MemberSource(pub(crate) Arc<SharedCache>);
@@ -49,6 +51,14 @@ impl ContentSource for MemberSource {
         if let Ok(Err(error)) = shared.pool.run(move || store.mark_copy(&root, keep_after)).await {
             tracing::warn!(%root, error = %error_chain(&error), "cannot mark content of a member as a copy");
         }
+    }
+}
+
+#[async_trait]
+impl MemberContent for SharedCache {
+    async fn fetch_stored(&self, attempt: &Attempt, peer: PeerId) -> bool {
+        let is_member = self.members.lock().is_member(&peer);
+        is_member && fetch_from(self, attempt, vec![Source { peer, may_retrieve: false }]).await.is_ok()
     }
 }
 

@@ -253,7 +253,8 @@ async fn a_payment_that_the_end_of_a_deal_interrupts_is_spent_only_if_it_is_sign
         let (root, size) = first.add_file(8 * MIB, 97);
         second.add_file(8 * MIB, 97);
         buyer.join(&first).await;
-        let ((begun, signing), (resume, resumed)) = (oneshot::channel(), std::sync::mpsc::channel());
+        let (begun, signing) = oneshot::channel();
+        let (resume, resumed) = std::sync::mpsc::channel();
         *bank.pause.lock().unwrap() = Some((begun, resumed));
         bank.fails_once.store(!is_signed, Ordering::Relaxed);
         let interrupt = async {

@@ -162,8 +162,10 @@ async fn a_new_member_gets_what_the_others_have_for_free() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_only_answers_the_search_sends_its_content_for_free() {
     let (seller, members, bank) = start(2).await;
-    let (asking, holder) = (&members[0], &members[1]);
-    let ((own, _), (foreign, _)) = (holder.node.add_file(9000, 3), seller.add_file(9000, 5));
+    let asking = &members[0];
+    let holder = &members[1];
+    let (own, _) = holder.node.add_file(9000, 3);
+    let (foreign, _) = seller.add_file(9000, 5);
     let retrievals = retrievals_of(&asking.node, &[]);
     for (root, is_free) in [(own, true), (foreign, false)] {
         asking.node.trade.cluster.pause(&holder.node.id());

@@ -10,7 +10,7 @@ use crate::script_urls::{self, ScriptUrl};
 /// The extensions of code that browsers can run too.
 pub(crate) const SCRIPTS: [&str; 3] = ["js", "mjs", "cjs"];
 /// The number of pages, and that of scripts, which are read. It bounds the time of a deploy.
-const MAX_READ: usize = 2000;
+const MAX_FILES: usize = 2000;
 
 /// The scripts and modules that the pages of a site load, at any depth.
 #[derive(Debug, Default)]
@@ -25,13 +25,14 @@ impl<'a> BrowserCode<'a> {
     pub(crate) fn find(tree: &'a FileTree<'_>) -> Result<Self> {
         let mut pages: Vec<_> = tree.below("").filter(|path| is_page(path)).collect();
         pages.sort_by_key(|path| (path.matches('/').count(), split(path).1 != "index.html"));
-        pages.truncate(MAX_READ);
+        pages.truncate(MAX_FILES);
         let can_be_loaded = |path: &&str| is_script(path) || matches!(extension(path), "json" | "jsx");
         // Texts are read in lower case.
         let files: BTreeMap<_, _> =
             tree.below("").filter(can_be_loaded).map(|path| (path.to_lowercase(), path)).collect();
-        let (mut loaded, mut queue) = (BTreeMap::new(), pages.clone());
-        for at in 0..pages.len().saturating_add(MAX_READ) {
+        let mut loaded = BTreeMap::new();
+        let mut queue = pages.clone();
+        for at in 0..pages.len().saturating_add(MAX_FILES) {
             let Some(&path) = queue.get(at) else { break };
             let text = tree.text(path)?;
             let urls =
@@ -62,7 +63,7 @@ impl<'a> BrowserCode<'a> {
         tree: &FileTree<'_>,
         mut files: BTreeSet<&'b str>,
     ) -> Result<BTreeSet<&'b str>> {
-        for path in self.pages.iter().chain(self.loaded.keys().take(MAX_READ)) {
+        for path in self.pages.iter().chain(self.loaded.keys().take(MAX_FILES)) {
             if files.is_empty() {
                 break;
             }

@@ -1,5 +1,6 @@
 //! The changes of a site: deploy and removal.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use pop_api_error::{ApiError, Result};
@@ -7,8 +8,8 @@ use pop_content::archive::ref_entries;
 use pop_content::commit::private_error;
 use pop_content::secrets::SecretPaths;
 use pop_content::site::{SiteFiles, commit_new, stage_directory};
-use pop_dag::unixfs::{self, ImportedRoot, ResolveError};
-use pop_dag::{Buf, Cid};
+use pop_dag::Buf;
+use pop_dag::unixfs::ImportedRoot;
 use pop_records::Confirmations;
 use pop_rpc::{ErrorCode, Reporter, SiteChange, SiteDeployOptions, SiteRemoval};
 use pop_serving::internal::{BodyKey, PasswordHash};
@@ -19,7 +20,7 @@ use tokio::runtime::Handle;
 use crate::archive::{self, Archive, BodyReader};
 use crate::file_tree::FileTree;
 use crate::history::{Bundle, History, MAX_VERSIONS, Version, folder, removals, site_of, unknown_site};
-use crate::host_files::{IGNORE_FILES, ignore_warning};
+use crate::host_files::{IGNORE_FILES, ignore_warning, read_settings};
 use crate::prepare::Preparation;
 use crate::room::{Room, RoomSink};
 use crate::sealing::seal;
@@ -116,6 +117,7 @@ impl Sites {
             site: site.clone(),
             options: options.clone(),
             is_archive,
+            settings: BTreeMap::new(),
         };
         let (mut files, left_out, _files_guard) =
             self.import(&host, source, preparation, key, cancel.clone(), progress.clone()).await?;
@@ -151,21 +153,6 @@ impl Sites {
             Switch { bundle, no_fallback, may_open, rollback_to: None, expires, warnings, seen },
             &progress,
         )
-        .await
-    }
-
-    /// Returns whether a site may serve one of these paths now. A fallback to its files would keep that one public.
-    async fn serves_any(&self, site: &str, paths: Vec<String>) -> Result<bool> {
-        let Some(current) = self.load(site).current().filter(|_| !paths.is_empty()) else { return Ok(false) };
-        self.with_store(move |store| {
-            let may_have = |root: &Cid, path: &str| {
-                let segments: Vec<_> = path.split('/').map(str::to_owned).collect();
-                let found = unixfs::resolve(root, &segments, store);
-                !matches!(found, Err(ResolveError::NotFound { .. } | ResolveError::NotADirectory { .. }))
-            };
-            let mut roots = [current.bundle.root].into_iter().chain(current.fallback);
-            Ok(roots.any(|root| paths.iter().any(|path| may_have(&root.0, path))))
-        })
         .await
     }
 
@@ -308,7 +295,7 @@ impl Sites {
         &self,
         site: &str,
         source: DeploySource,
-        preparation: Preparation,
+        mut preparation: Preparation,
         key: Option<BodyKey>,
         cancel: Cancel,
         progress: Reporter,
@@ -333,6 +320,7 @@ impl Sites {
                         );
                         let mut tree = FileTree::read(staging, root.cid)?;
                         symlinks::make_relative(&mut tree.listing, &path);
+                        preparation.settings = read_settings(&path);
                         (tree, Some(root), warnings)
                     }
                     DeploySource::Archive(Archive { body, limit }) => {

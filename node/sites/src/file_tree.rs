@@ -11,7 +11,7 @@ use pop_serving::internal::decode_rules;
 use pop_units::ByteCount;
 
 /// How much of a file is read to recognize it: as much as a file with rules can have.
-const MAX_READ: ByteCount = pop_serving::internal::SiteRedirects::MAX_SIZE;
+pub(crate) const MAX_READ: ByteCount = pop_serving::internal::SiteRedirects::MAX_SIZE;
 /// The memory for the paths that an archive or symlinks add, which is enough for a million files.
 const MAX_PATH_MEMORY: usize = 256 << 20;
 /// The memory of a file without its path.

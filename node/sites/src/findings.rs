@@ -116,7 +116,7 @@ impl Sites {
         let find = move |store: &Store| {
             let mut tree = FileTree::read(store, root)?;
             crate::symlinks::follow(&mut tree.listing)?;
-            HostFiles::find(&tree)
+            HostFiles::find(&tree, &std::collections::BTreeMap::new())
         };
         let HostFiles { protections, private, .. } = self.with_store(find).await.ok()?;
         let private = private.iter().map(|path| format!("{path} is private on other hosts"));

@@ -3,15 +3,17 @@
 //! Every file of a site is public by its CID. So a rule that protects pages fails a deploy, because the pages would be open.
 //! Server code and settings are left out. Messages name files and lines, and never quote them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read;
+use std::path::Path;
 
 use pop_api_error::Result;
 use pop_content::site::is_secret_name;
-use pop_serving::internal::NEVER_SERVED;
+use pop_serving::internal::{NEVER_SERVED, decode_rules};
 use serde_json::Value;
 
 use crate::browser_code::SCRIPTS;
-use crate::file_tree::{FileTree, extension, folders, is_within, join, split};
+use crate::file_tree::{FileTree, MAX_READ, extension, folders, is_within, join, split};
 use crate::publish_list::{self, PUBLISH_FILE};
 use crate::server_code::{SOURCES, SiteCode, exports_handler, is_code, is_server_entry, needs_server};
 
@@ -51,11 +53,12 @@ pub(crate) struct HostFiles {
 }
 
 impl HostFiles {
-    /// Inspects the files of a site. Blocks the thread.
-    pub(crate) fn find(tree: &FileTree<'_>) -> Result<Self> {
+    /// Inspects the files of a site. `settings` are those of [`read_settings`]. Blocks the thread.
+    pub(crate) fn find(tree: &FileTree<'_>, settings: &BTreeMap<String, String>) -> Result<Self> {
         let mut found = Self::default();
         let all: BTreeSet<&str> = tree.below("").flat_map(folders).collect();
-        let (mut tops, mut code_folders) = (BTreeSet::new(), BTreeSet::new());
+        let mut tops = BTreeSet::new();
+        let mut code_folders = BTreeSet::new();
         for folder in all {
             // The site can be in a subfolder of what is deployed.
             let parent = split(folder.trim_end_matches('/')).0;
@@ -64,7 +67,7 @@ impl HostFiles {
                 || is_project(tree, folder);
             if is_top {
                 tops.insert(folder);
-                code_folders.extend(found.add_project(tree, folder)?);
+                code_folders.extend(found.add_project(tree, folder, settings)?);
             }
         }
         for path in tree.below("") {
@@ -123,8 +126,16 @@ impl HostFiles {
     }
 
     /// Adds the code that the settings of the project in `top` name, and returns its folders for functions that have code.
-    fn add_project(&mut self, tree: &FileTree<'_>, top: &str) -> Result<BTreeSet<String>> {
-        let text = |name: &str| tree.text(&format!("{top}{name}"));
+    fn add_project(
+        &mut self,
+        tree: &FileTree<'_>,
+        top: &str,
+        settings: &BTreeMap<String, String>,
+    ) -> Result<BTreeSet<String>> {
+        let text = |name: &str| {
+            let path = format!("{top}{name}");
+            settings.get(&path).map_or_else(|| tree.text(&path), |text| Ok(text.clone()))
+        };
         let mut named = Vec::new();
         let netlify = text("netlify.toml")?;
         for key in ["functions", "edge_functions", "directory"] {
@@ -209,6 +220,19 @@ impl HostFiles {
         }
         Ok(())
     }
+}
+
+/// Returns the texts of the settings at the top of a directory in lower case, by their names. They name server code even if they are
+/// not deployed. Blocks the thread.
+pub(crate) fn read_settings(directory: &Path) -> BTreeMap<String, String> {
+    let read = |name: &str| {
+        // A pipe would block.
+        let path = Some(directory.join(name)).filter(|path| path.is_file())?;
+        let mut bytes = Vec::new();
+        std::fs::File::open(path).ok()?.take(MAX_READ.get()).read_to_end(&mut bytes).ok()?;
+        Some((name.to_owned(), decode_rules(&bytes).to_lowercase()))
+    };
+    SETTINGS.into_iter().filter_map(read).collect()
 }
 
 /// Returns the warning for one of [`IGNORE_FILES`].

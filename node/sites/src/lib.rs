@@ -18,6 +18,7 @@ mod confirmation;
 mod conflicts;
 mod denied_variants;
 mod deploy;
+mod fallback;
 mod file_removal;
 mod file_tree;
 mod findings;

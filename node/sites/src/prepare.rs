@@ -1,6 +1,6 @@
 //! Makes the files of a deploy what the site serves: follows symlinks, leaves out what is private, and checks the rules.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pop_api_error::{ApiError, Result};
 use pop_dag::BlockSink;
@@ -22,6 +22,8 @@ pub(crate) struct Preparation {
     pub(crate) aliases: Vec<String>,
     pub(crate) options: SiteDeployOptions,
     pub(crate) is_archive: bool,
+    /// The settings for other hosts in the deployed directory, also those that its patterns exclude.
+    pub(crate) settings: BTreeMap<String, String>,
 }
 
 impl Preparation {
@@ -39,7 +41,7 @@ impl Preparation {
             Some(text) => NetlifyRules::parse(text),
             None => NetlifyRules::parse(&decode_rules(&tree.bytes(netlify::FILE_NAME)?)),
         };
-        let mut found = HostFiles::find(tree)?;
+        let mut found = HostFiles::find(tree, &self.settings)?;
         if found.protections.is_empty() {
             let describe = |line| format!("line {line} of {} has a password or a role", netlify::FILE_NAME);
             found.protections.extend(netlify.protections.iter().map(describe));

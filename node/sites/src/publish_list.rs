@@ -23,7 +23,8 @@ pub(crate) fn apply(
     let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
     let lines: Vec<_> = lines.map(|(number, line)| (number, join("", &line.replace('\\', "/")))).collect();
     let named: BTreeSet<_> = lines.iter().map(|(_, path)| path.as_str()).collect();
-    let (mut published, mut warnings) = (BTreeSet::new(), Vec::new());
+    let mut published = BTreeSet::new();
+    let mut warnings = Vec::new();
     for (number, path) in &lines {
         let folder = format!("{path}/");
         let unconfirmed =

@@ -24,7 +24,8 @@ pub(crate) fn tokens(mut script: &str) -> Vec<Token<'_>> {
     loop {
         script = script.trim_start();
         let mut letters = script.chars();
-        let (Some(first), rest) = (letters.next(), letters.as_str()) else { return tokens };
+        let Some(first) = letters.next() else { return tokens };
+        let rest = letters.as_str();
         let (token, rest) = match first {
             '/' if rest.starts_with('/') => (None, split_at_text(rest, "\n").1),
             '<' if rest.starts_with("!--") => (None, split_at_text(rest, "\n").1),

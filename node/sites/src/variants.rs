@@ -129,7 +129,8 @@ impl<'a> Compressor<'a> {
         if file.tsize.max(own.tsize).get() > *SIZES.end() {
             return Ok(Some(own.clone()));
         }
-        let (plain, packed) = (self.read(file)?, self.read(own)?);
+        let plain = self.read(file)?;
+        let packed = self.read(own)?;
         let decoder: Box<dyn Read> = if own.name.ends_with(".br") {
             Box::new(brotli::Decompressor::new(&packed[..], 64 << 10))
         } else {

@@ -20,7 +20,7 @@ fn write(blocks: &mut MemoryBlocks, files: &[(&str, &str)]) -> ImportedRoot {
 fn find(files: &[(&str, &str)]) -> HostFiles {
     let mut blocks = MemoryBlocks::new();
     let root = write(&mut blocks, files).cid;
-    HostFiles::find(&FileTree::read(&blocks, root).unwrap()).unwrap()
+    HostFiles::find(&FileTree::read(&blocks, root).unwrap(), &BTreeMap::new()).unwrap()
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn a_tree_without_private_files_equals_one_that_never_had_them() {
     let (mut blocks, mut written) = (MemoryBlocks::new(), MemoryBlocks::new());
     let root = write(&mut blocks, &[public, private].concat());
     let mut tree = FileTree::read(&blocks, root.cid).unwrap();
-    let found = HostFiles::find(&tree).unwrap();
+    let found = HostFiles::find(&tree, &BTreeMap::new()).unwrap();
     tree.retain(|path| !is_within(path, &found.private));
     let cleaned = tree.write(Some(root), &mut written).unwrap();
     assert_eq!(cleaned, write(&mut written, &public));

@@ -28,8 +28,13 @@ fn prepare(files: &[(&str, &str)], change: fn(&mut SiteDeployOptions)) -> Result
     let (mut tree, mut warnings, mut options) =
         (FileTree::new(&blocks, listing), Vec::new(), SiteDeployOptions::default());
     change(&mut options);
-    let preparation =
-        Preparation { site: "www.example".to_owned(), aliases: Vec::new(), options, is_archive: true };
+    let preparation = Preparation {
+        site: "www.example".to_owned(),
+        aliases: Vec::new(),
+        options,
+        is_archive: true,
+        settings: BTreeMap::new(),
+    };
     preparation.run(&mut tree, &mut warnings, &mut written).map_err(|error| error.0.message)?;
     let paths = tree.below("").collect::<Vec<_>>().join(" ");
     let tree = FileTree::new(&written, tree.listing);

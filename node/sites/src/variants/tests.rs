@@ -82,8 +82,10 @@ fn own_variants_win_as_long_as_the_site_has_them() {
 #[test]
 fn an_own_variant_with_other_content_is_replaced() {
     for encoding in [Encoding::Brotli, Encoding::Gzip] {
-        let (name, own) = (format!("a.js{}", encoding.ending()), encoding.compress(&text("old"), false));
-        let (mut blocks, mut previous) = (MemoryBlocks::new(), None);
+        let name = format!("a.js{}", encoding.ending());
+        let own = encoding.compress(&text("old"), false);
+        let mut blocks = MemoryBlocks::new();
+        let mut previous = None;
         for (plain, is_own) in
             [(text("old"), true), (text("new"), false), (b"old".to_vec(), false), (Vec::new(), true)]
         {

@@ -64,3 +64,16 @@ fn a_file_that_becomes_private_is_not_served_from_the_previous_deploy() {
     deploy_with(3, &[handler]);
     assert_eq!(get(&node, "/js/app.2.js").head.status, 200, "code that was never served leaves the fallback");
 }
+
+#[test]
+fn settings_that_a_pattern_excludes_still_name_their_code() {
+    let node = start_with_token(&[]);
+    build(
+        &node,
+        1,
+        &[("wrangler.toml", "main = 'edge.js'"), ("edge.js", "key"), (".popignore", "wrangler.toml")],
+    );
+    let deployed = node.call(&["site", "deploy", SITE, "dist"]).unwrap();
+    assert!(deployed["warnings"].to_string().contains("left out edge.js"), "{deployed}");
+    assert_eq!(get(&node, "/edge.js").head.status, 404);
+}

@@ -178,9 +178,18 @@ pub(crate) fn is_server_entry(path: &str, text: &str) -> bool {
 
 /// Returns whether code imports the package of a web server.
 fn imports_framework(path: &str, text: &str) -> bool {
+    if extension(path) == "map" {
+        // A source map has the code in strings.
+        let mut names = ["from ", "require("].into_iter().flat_map(|start| text.split(start).skip(1));
+        return names.any(|rest| {
+            let mut parts = rest.split(['\\', '"', '\'']).filter(|part| !part.is_empty());
+            parts.next().is_some_and(|name| FRAMEWORKS.contains(&name))
+        });
+    }
     if OTHER_LANGUAGES.contains(&extension(path)) {
         let mut names = text
             .lines()
+            .map(str::trim_start)
             .filter_map(|line| line.strip_prefix("from ").or_else(|| line.strip_prefix("import ")));
         return names.any(|rest| FRAMEWORKS.contains(&rest.split([' ', '.']).next().unwrap_or(rest)));
     }

@@ -305,6 +305,14 @@ fn servers_without_settings_projects_in_subfolders_and_copies_are_private() {
             &[("netlify.toml", "base = 'site'\nfunctions = 'fn'"), ("site/fn/a.js", "")],
             "netlify.toml site/fn/",
         ),
+        (
+            &[
+                ("app.py", "try:\n    from flask import Flask"),
+                ("index.js.map", r#"["require(\"koa\")"]"#),
+                ("main.js.map", "[]"),
+            ],
+            "app.py index.js.map",
+        ),
         (&[("app/vercel.json", "{}"), ("app/api/a.js", "")], "app/api/ app/vercel.json"),
         (
             &[("app/netlify/functions/a.js", ""), ("app/netlify/functions/a.html", "")],

@@ -238,6 +238,7 @@ async fn run_daemon_once(repo: &Path, key: Option<String>) -> Result<NewRepo, Er
         created = &mut setup => created,
     };
     daemon.await.map_err(|error| daemon_error(&error))?;
+    pop_node::internal::forget_last_run(repo);
     created
 }
 

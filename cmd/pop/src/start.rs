@@ -261,8 +261,8 @@ async fn run_daemon(mut args: StartArgs, context: &Context) -> Result<(), Error>
     if let Some(installation) = &installation {
         set_next_program(installation.program());
     }
-    args.select_config_file(&repo, &flags, context)?;
     let attempt = StartAttempt::new(&repo, &flags);
+    args.select_config_file(&repo, &flags, context).inspect_err(|error| attempt.fail_early(error))?;
     let mut config = attempt.load(config_error)?;
     if args.default_listeners {
         default_listeners::apply(&mut config);

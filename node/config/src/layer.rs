@@ -45,17 +45,6 @@ pub(super) fn nearest(key: &str) -> Option<&'static str> {
         .map(|(_, key)| key)
 }
 
-/// Returns the setting that `key` names, also with a typing mistake if no other setting is that close.
-pub fn meant_setting(key: &str) -> Option<&'static SettingInfo> {
-    // Two other letters make another word of a shorter key.
-    const LONG_KEY: usize = 10;
-    let key = key.replace(['-', ' '], "_").to_lowercase();
-    let mistakes = if key.len() < LONG_KEY { 1 } else { 2 };
-    let mut close = SETTINGS.iter().filter(|row| strsim::osa_distance(&key, row.key) <= mistakes);
-    let only = close.next().filter(|_| close.next().is_none());
-    SETTINGS.iter().find(|row| row.key == key).or(only)
-}
-
 /// Returns the setting with this key. `origin` names the source in the error.
 pub(super) fn find_setting(key: &str, origin: &'static str) -> Result<&'static SettingInfo, ConfigError> {
     SETTINGS.iter().find(|row| row.key == key).ok_or_else(|| ConfigError::UnknownKey {

@@ -23,6 +23,7 @@ mod network;
 mod origin;
 mod reload;
 pub mod repo;
+mod salvage;
 mod setting;
 mod site_folder;
 mod source_file;
@@ -514,9 +515,9 @@ pub mod internal {
     pub use crate::acme_directory::check_new_acme_directory;
     pub use crate::check::{check_new_files, orders_certificates};
     pub use crate::file::unset_in_file;
-    pub use crate::layer::meant_setting;
     pub use crate::load::{load_for_start, load_replacing};
     pub use crate::repo::restore_marker::RestoreMarker;
+    pub use crate::salvage::{Salvage, Values, check_not_emptied, load_values};
     pub use crate::source_file::{
         config_file, config_file_name, external_config_file, set_external_config_file,
     };

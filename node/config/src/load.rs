@@ -1,6 +1,5 @@
 //! Loads the settings from the file, the environment and the flags.
 
-use std::convert::identity;
 use std::path::Path;
 
 use crate::layer::Layers;
@@ -14,7 +13,7 @@ impl Config {
     /// # Errors
     /// The file cannot be read, or a source has an unknown key or an invalid value.
     pub fn load(repo: &Path, flags: &[(&str, String)]) -> Result<Self, ConfigError> {
-        load_replacing(repo, flags, identity, |_, _| None)
+        load_replacing(repo, flags, |_, _| None)
     }
 
     /// Loads the settings of the `external` file, or else of the repo's own, and adds the other sources.
@@ -23,11 +22,10 @@ impl Config {
         external: Option<&Path>,
         environment: &[(String, String)],
         flags: &[(&str, String)],
-        edit: impl FnOnce(String) -> String,
         replace: impl Fn(&SettingInfo, &str) -> Option<String>,
     ) -> Result<Self, ConfigError> {
         let named = |error: ConfigError| source_file::name_in_error(error, external);
-        let text = source_file::read_text(repo, external).map_err(named)?.map(edit);
+        let text = source_file::read_text(repo, external).map_err(named)?;
         let mut layers = Layers::new(text.as_deref(), environment, flags).map_err(named)?;
         layers.replace(replace);
         let mut config = Self::from_layers(&layers).map_err(named)?;
@@ -39,19 +37,17 @@ impl Config {
     }
 }
 
-/// Loads the settings like [`Config::load`]. `edit` can change the text of the file before it is parsed. `replace` then gets
-/// each value of the file and each default, and may return another.
+/// Loads the settings like [`Config::load`]. `replace` gets each value of the file and each default, and may return another.
 ///
 /// # Errors
 /// As [`Config::load`].
 pub fn load_replacing(
     repo: &Path,
     flags: &[(&str, String)],
-    edit: impl FnOnce(String) -> String,
     replace: impl Fn(&SettingInfo, &str) -> Option<String>,
 ) -> Result<Config, ConfigError> {
     let external = source_file::read_record(repo)?;
-    Config::load_sources(repo, external.as_deref(), &environment(), flags, edit, replace)
+    Config::load_sources(repo, external.as_deref(), &environment(), flags, replace)
 }
 
 /// Loads the settings that a start has with this `external` file, or without one, whatever the repo has recorded.
@@ -63,7 +59,7 @@ pub fn load_for_start(
     external: Option<&Path>,
     flags: &[(&str, String)],
 ) -> Result<Config, ConfigError> {
-    Config::load_sources(repo, external, &environment(), flags, identity, |_, _| None)
+    Config::load_sources(repo, external, &environment(), flags, |_, _| None)
 }
 
 fn environment() -> Vec<(String, String)> {

@@ -31,6 +31,8 @@ impl Config {
         repo: &Path,
         is_live: impl Fn(&str, &Self) -> bool,
     ) -> Result<SettingsChange, ConfigError> {
+        let saved = SETTINGS.iter().map(|setting| setting.key).filter(|key| self.origin(key) == Origin::File);
+        crate::salvage::check_not_emptied(repo, saved)?;
         let mut next = Self::load(repo, &[])?;
         let mut running = self.clone();
         let mut applied = Vec::new();
@@ -78,6 +80,6 @@ impl Config {
     /// Loads the settings of the configuration file alone.
     fn load_file(repo: &Path) -> Result<Self, ConfigError> {
         let external = source_file::read_record(repo)?;
-        Self::load_sources(repo, external.as_deref(), &[], &[], std::convert::identity, |_, _| None)
+        Self::load_sources(repo, external.as_deref(), &[], &[], |_, _| None)
     }
 }

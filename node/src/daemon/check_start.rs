@@ -91,6 +91,13 @@ pub fn check_resources(repo: &Path, config: &Config) -> Result<(), DaemonError> 
     open_and_bind(repo, config, |_| false)
 }
 
+/// Checks that a node that has run with `ran` could start with `next`. This process can still hold its ports. Blocks the thread.
+pub(super) fn check_earlier_start(repo: &Path, ran: &Config, next: &Config) -> Result<(), DaemonError> {
+    let own = listeners(ran, repo);
+    super::check(repo, next)?;
+    open_and_bind(repo, next, |listener| own.iter().any(|own| own.address.port() == listener.address.port()))
+}
+
 /// Checks that a running node could start again with `next`. Blocks the thread.
 pub(super) fn check_next_start(node: &NodeState, next: &Config) -> Result<(), Error> {
     let running = node.settings.borrow().clone();
@@ -159,7 +166,7 @@ fn has_other_chain(node: &NodeState, next: &Config) -> bool {
     next.chain != node.config.chain || next.chain_token_file != node.config.chain_token_file
 }
 
-/// Asks the chain, because a failed start does not go back to another one.
+/// Asks the chain, as a start does.
 async fn check_chain(next: &Config) -> Result<(), Error> {
     pop_money::check_chain(next).await.map_err(|error| refusal(&DaemonError::Money(error)))
 }

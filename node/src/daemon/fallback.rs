@@ -3,14 +3,15 @@
 //! A process whose start has failed records that, and replaces itself, because a start that has failed halfway can still
 //! hold the store. The new program has the same process ID, finds the record, and loads the earlier settings. `config.toml`
 //! is never changed.
+//!
+//! First only the harmless settings go back. If the start fails with that too, all settings do.
 
-mod lines;
+mod last_resort;
 mod rules;
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
-use pop_config::internal::{config_file, load_replacing, origin_of};
+use pop_config::internal::{Salvage, Values, check_not_emptied, config_file, load_replacing, origin_of};
 use pop_config::repo::{RepoError, check_format};
 use pop_config::{Config, ConfigError, Origin, SETTINGS, SettingInfo, SettingsChange};
 use pop_platform::internal::write_edited_file;
@@ -21,6 +22,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::DaemonError;
+use super::check_start::check_earlier_start;
 use crate::node::NodeState;
 
 /// The file with the [`LastRun`].
@@ -32,11 +34,42 @@ const CANCELLED_RESTART: &str = "restart.error";
 /// The size in bytes above which these files are damaged.
 const MAX_FILE: u64 = 4 << 20;
 
-/// The settings with which the node last ran, as far as they can go back.
+/// The settings with which the node last ran.
 #[derive(Serialize, Deserialize)]
 struct LastRun {
     pid: u32,
-    settings: BTreeMap<String, String>,
+    /// The value of each setting. If a flag or a variable has overridden it, that of the file.
+    saved: Values,
+    /// The values of the variables. They count only while the variable is set, because a start by hand can have had others.
+    variables: Values,
+}
+
+impl LastRun {
+    /// Describes a node that runs with `config`. Blocks the thread.
+    fn of(config: &Config, repo: &Path, has_gone_back: bool) -> Self {
+        let found = Salvage::read(repo);
+        let earlier = read::<Self>(repo, LAST_RUN).filter(|_| has_gone_back).map(|last| last.saved);
+        let mut last =
+            Self { pid: std::process::id(), saved: all_values(config, repo), variables: Values::new() };
+        for setting in SETTINGS {
+            let is_flag = origin_of(config, setting.key) == Origin::Flag;
+            if is_flag || found.variables.contains_key(setting.key) {
+                let saved = earlier.as_ref().unwrap_or(&found.lines).get(setting.key);
+                let saved = saved.map_or(setting.default, String::as_str).to_owned();
+                let used = last.saved.insert(setting.key.to_owned(), saved).filter(|_| !is_flag);
+                last.variables.extend(used.map(|used| (setting.key.to_owned(), used)));
+            }
+        }
+        last
+    }
+
+    /// Returns the keys that the file has set.
+    fn saved_keys(&self) -> impl Iterator<Item = &str> {
+        let is_set = |setting: &&SettingInfo| {
+            self.saved.get(setting.key).is_some_and(|value| value != setting.default)
+        };
+        SETTINGS.iter().filter(is_set).map(|setting| setting.key)
+    }
 }
 
 /// The last start that has failed.
@@ -45,6 +78,19 @@ struct Failure {
     pid: u32,
     error: Error,
     stage: Stage,
+    #[serde(default)]
+    scope: Scope,
+}
+
+/// The settings that go back.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Scope {
+    /// Those that [`rules`] allows.
+    #[default]
+    Harmless,
+    /// All that [`last_resort`] does not find restricted.
+    All,
 }
 
 /// The last restart, if the node has accepted it and then called it off.
@@ -84,19 +130,18 @@ impl<'a> StartAttempt<'a> {
     /// # Errors
     /// The settings are invalid, and cannot go back.
     pub fn load(&self, describe: fn(&ConfigError) -> Error) -> Result<Config, Error> {
-        let own = read::<Failure>(self.repo, FAILURE).filter(|failure| failure.pid == std::process::id());
-        if let Some(failure) = own {
+        if let Some(failure) = self.own_failure() {
             remove_failure(self.repo);
             if failure.stage == Stage::GoingBack
-                && let Some(config) = self.go_back(&failure.error)
+                && let Some(config) = self.go_back(&failure.error, failure.scope)
             {
                 return Ok(config);
             }
         }
-        Config::load(self.repo, self.flags).or_else(|error| {
+        self.load_file().or_else(|error| {
             let error = describe(&error);
-            self.go_back(&error).ok_or_else(|| {
-                self.record(&error, Stage::Ended);
+            self.go_back(&error, Scope::Harmless).ok_or_else(|| {
+                self.record(&error, Stage::Ended, Scope::Harmless);
                 error
             })
         })
@@ -116,59 +161,96 @@ impl<'a> StartAttempt<'a> {
         let _ = crate::resources::raise_file_limit(None);
         let described = Error::of(error.code(), error).with_hint(error.hint());
         let is_failed_start = !matches!(error, DaemonError::TaskEnded(_) | DaemonError::Close(_));
-        let has_gone_back = fallback_cause(self.repo, std::process::id()).is_some();
-        if is_failed_start && !has_gone_back && self.earlier_settings().is_some() {
-            return self.record(&described, Stage::GoingBack);
+        let tried = self.own_failure().filter(|failure| failure.stage == Stage::WentBack);
+        let next = match tried.map(|failure| failure.scope) {
+            None => Some(Scope::Harmless),
+            Some(Scope::Harmless) => Some(Scope::All),
+            Some(Scope::All) => None,
+        };
+        if let Some((_, scope)) =
+            next.filter(|_| is_failed_start).and_then(|next| self.earlier_settings(next))
+        {
+            return self.record(&described, Stage::GoingBack, scope);
         }
-        self.record(&described, Stage::Ended);
+        self.record(&described, Stage::Ended, Scope::Harmless);
         false
     }
 
     /// Logs and records that the process ends, because it could not replace itself.
     pub fn fail_to_replace(&self, error: &Error) {
         tracing::error!(%error, "cannot start the program again");
-        self.record(error, Stage::Ended);
+        self.record(error, Stage::Ended, Scope::Harmless);
         crate::log::flush_log();
     }
 
-    /// Returns the earlier settings, if it can be recorded that `cause` has put them into effect.
-    fn go_back(&self, cause: &Error) -> Option<Config> {
-        self.earlier_settings().filter(|_| self.record(cause, Stage::WentBack))
+    /// Records an error that ends the start before the settings are loaded.
+    pub fn fail_early(&self, error: &Error) {
+        self.record(error, Stage::Ended, Scope::Harmless);
     }
 
-    /// Returns the settings of the file with the earlier values that may replace theirs. Returns `None` if that changes
-    /// nothing, or if a user has started this process and sees its error.
-    fn earlier_settings(&self) -> Option<Config> {
-        let last: LastRun = read(self.repo, LAST_RUN)?;
+    /// Returns the last run, unless a user has started this process and sees its error.
+    fn last_run(&self) -> Option<LastRun> {
         let pid = std::process::id();
         let is_service = std::env::var("SYSTEMD_EXEC_PID").is_ok_and(|started| started == pid.to_string());
-        if last.pid != pid && !is_service {
-            return None;
-        }
+        read::<LastRun>(self.repo, LAST_RUN).filter(|last| last.pid == pid || is_service)
+    }
+
+    /// Loads the settings of the file, the variables and the flags.
+    fn load_file(&self) -> Result<Config, ConfigError> {
+        self.last_run().map_or(Ok(()), |last| check_not_emptied(self.repo, last.saved_keys()))?;
+        Config::load(self.repo, self.flags)
+    }
+
+    /// Returns the failure of this process.
+    fn own_failure(&self) -> Option<Failure> {
+        read::<Failure>(self.repo, FAILURE).filter(|failure| failure.pid == std::process::id())
+    }
+
+    /// Returns the earlier settings, if it can be recorded that `cause` has put them into effect.
+    fn go_back(&self, cause: &Error, least: Scope) -> Option<Config> {
+        let (config, scope) = self.earlier_settings(least)?;
+        self.record(cause, Stage::WentBack, scope).then_some(config)
+    }
+
+    /// Returns the settings with the fewest earlier values, but at least those of `least`. Returns `None` if that changes
+    /// nothing.
+    fn earlier_settings(&self, least: Scope) -> Option<(Config, Scope)> {
+        let last = self.last_run()?;
+        let failed = self.load_file().ok().map(|failed| all_values(&failed, self.repo));
+        let is_other = |config: &Config| failed.as_ref() != Some(&all_values(config, self.repo));
         let replace = |setting: &SettingInfo, new: &str| {
-            last.settings
-                .get(setting.key)
-                .filter(|earlier| rules::may_go_back(setting, earlier, new))
-                .cloned()
+            last.saved.get(setting.key).filter(|earlier| rules::may_go_back(setting, earlier, new)).cloned()
         };
-        let replace_lines = |text: String| lines::with_earlier_values(&text, &last.settings);
-        let earlier = load_replacing(self.repo, self.flags, std::convert::identity, replace)
-            .or_else(|_| load_replacing(self.repo, self.flags, replace_lines, replace))
-            .ok()?;
-        let failed = Config::load(self.repo, self.flags);
-        let is_same = failed.is_ok_and(|failed| values(&failed, self.repo) == values(&earlier, self.repo));
-        (!is_same).then_some(earlier)
+        if least == Scope::Harmless
+            && check_not_emptied(self.repo, last.saved_keys()).is_ok()
+            && let Some(config) = load_replacing(self.repo, self.flags, replace).ok().filter(is_other)
+        {
+            return Some((config, Scope::Harmless));
+        }
+        let found = Salvage::read(self.repo);
+        let mut earlier = last.saved;
+        earlier.extend(last.variables.into_iter().filter(|(key, _)| found.variables.contains_key(key)));
+        let is_usable = |ran: &Config, next: &Config| check_earlier_start(self.repo, ran, next).is_ok();
+        let config =
+            last_resort::load(self.repo, self.flags, &earlier, &found, is_usable).filter(is_other)?;
+        Some((config, Scope::All))
     }
 
     /// Writes the failure, and returns whether that has succeeded.
-    fn record(&self, error: &Error, stage: Stage) -> bool {
-        let failure = Failure { pid: std::process::id(), error: error.clone(), stage };
+    fn record(&self, error: &Error, stage: Stage, scope: Scope) -> bool {
+        let failure = Failure { pid: std::process::id(), error: error.clone(), stage, scope };
         let is_ours = pop_rpc::is_repo(self.repo) || config_file(self.repo).exists();
         is_ours
             && !is_locked(self.repo)
             && check_format(self.repo).is_ok()
             && write(self.repo, FAILURE, &failure).is_ok()
     }
+}
+
+/// Makes a node that has only run to set its repo up no example for a failed start.
+pub fn forget_last_run(repo: &Path) {
+    // The file is missing if the start has failed.
+    let _ = std::fs::remove_file(repo.join(LAST_RUN));
 }
 
 /// Returns the error with which the node has ended, unless it has started since.
@@ -220,35 +302,31 @@ pub(super) async fn on_started(node: &NodeState) {
         if !has_gone_back {
             remove_failure(&repo);
         }
-        let last = LastRun { pid: std::process::id(), settings: values(&config, &repo) };
-        write(&repo, LAST_RUN, &last)
+        write(&repo, LAST_RUN, &LastRun::of(&config, &repo, has_gone_back))
     });
     if let Ok(Err(error)) = saved.await {
         tracing::warn!(%error, "cannot record the settings to which a failed start goes back");
     }
     if let Some(cause) = in_effect(node) {
-        tracing::error!(cause, "the settings of config.toml have failed; running with those that last ran");
+        tracing::error!(cause, "the new settings have failed; running with those that last ran");
     }
 }
 
 /// Records applied settings. A fallback ends once the node has all settings of its file.
 pub(super) async fn on_reloaded(node: &NodeState, change: &SettingsChange) {
     let has_ended = change.needs_restart.is_empty() && node.fallback_cause.send_replace(None).is_some();
-    if has_ended || change.applied.iter().any(|key| rules::rule(key).is_some()) {
+    if has_ended || !change.applied.is_empty() {
         on_started(node).await;
     }
 }
 
-/// Returns the values of the settings that can go back, except those of flags and variables.
-fn values(config: &Config, repo: &Path) -> BTreeMap<String, String> {
-    let mut values = BTreeMap::new();
-    for (setting, entry) in SETTINGS.iter().zip(config.entries()) {
-        let value = match origin_of(config, setting.key) {
-            _ if rules::rule(setting.key).is_none() => continue,
-            Origin::Flag | Origin::Environment => continue,
-            Origin::Default => setting.default.to_owned(),
-            Origin::File => entry.value,
-        };
+/// Returns the values of all settings.
+fn all_values(config: &Config, repo: &Path) -> Values {
+    let mut values = Values::new();
+    let defaults = Config::default().entries();
+    for ((setting, entry), default) in SETTINGS.iter().zip(config.entries()).zip(defaults) {
+        // Only this spelling counts as not set.
+        let value = if entry.value == default.value { setting.default.to_owned() } else { entry.value };
         values.insert(setting.key.to_owned(), value);
     }
     // With a certificate, an empty `tls_listen` is a public address, and not a listener that is off.

@@ -60,7 +60,7 @@ fn start() -> Node {
 }
 
 /// Starts the daemon as systemd does. Returns whether it runs.
-fn start_as_service(node: &mut Node) -> bool {
+pub(crate) fn start_as_service(node: &mut Node) -> bool {
     node.start_daemon_with(|command| {
         let variables = command.get_envs().filter_map(|(name, value)| Some((name, value?)));
         let mut service = std::process::Command::new("/bin/sh");
@@ -298,11 +298,99 @@ fn a_service_starts_despite_a_typing_mistake_in_a_harmless_line() {
 }
 
 #[test]
-fn a_service_does_not_start_with_an_unknown_key_that_may_protect_content() {
+fn a_service_starts_with_a_wrong_value_of_any_setting() {
     let mut node = start();
+    let target = format!("/ipfs/{}/file", node.publish_bytes("file", b"content").unwrap());
+    let other = TcpListener::bind("127.0.0.1:0").unwrap();
+    let taken = other.local_addr().unwrap().to_string();
+    let refusing = HttpServer::start(|_| Reply { status: 401, ..Reply::ok(Vec::new()) }).unwrap();
+    let line = |key: &str| Some(format!("{key} = '{}'", wrong_value(key, &taken)?));
+    // Flags or `GOOD` have these settings.
+    let keys = SETTINGS
+        .iter()
+        .map(|setting| setting.key)
+        .filter(|key| !["listen", "mdns", "upnp", "log_format", "gateway_listen"].contains(key));
+    let others = ["deny_file = 'deny'".to_owned(), "[[".to_owned(), format!("chain = '{}'", refusing.url())];
+    for mistake in keys.filter_map(line).chain(others) {
+        node.stop().unwrap();
+        write_settings(&node, &format!("{GOOD}{mistake}\n"));
+        assert!(start_as_service(&mut node), "{mistake}");
+        assert_eq!(http::get(node.gateway().unwrap(), &target).unwrap().expect_ok(), b"content", "{mistake}");
+        // A start accepts any directory.
+        let has_gone_back = node.repo().join("start.error").exists();
+        assert_eq!(has_gone_back, !mistake.starts_with("acme_directory"), "{mistake}");
+    }
+}
+
+#[test]
+fn beside_a_wrong_line_that_may_protect_content_nothing_becomes_public_or_comes_back() {
+    let mut node = start();
+    for zone in ["kept.test", "removed.test"] {
+        node.call(&["zone", "add", zone, "--origin", "http://127.0.0.1:1"]).unwrap();
+    }
+    let zones = "zones = ['kept.test=http://127.0.0.1:1', 'new.test=http://127.0.0.1:2']";
+    for mistake in [
+        "[zone_policy.'new.test']\nsigned = tru",
+        "gateway_allow_file = 'missing'",
+        "capasity = 1\ngateway_deny_file = 'missing'",
+    ] {
+        node.stop().unwrap();
+        write_settings(&node, &format!("{GOOD}{zones}\n{mistake}\n"));
+        assert!(start_as_service(&mut node), "{mistake}");
+        let listed = node.call(&["zone", "list"]).unwrap().to_string();
+        assert_eq!(
+            ["kept", "removed", "new"].map(|name| listed.contains(&format!("{name}.test"))),
+            [true, false, false]
+        );
+        let doctor = node.command(&["doctor"]).output().unwrap();
+        assert!(String::from_utf8_lossy(&doctor.stdout).contains("runs with earlier settings"), "{doctor:?}");
+        assert!(!doctor.status.success());
+    }
+    write_settings(&node, &format!("{GOOD}{zones}\n"));
+    node.call(&["reload"]).unwrap();
+    assert!(node.call(&["zone", "list"]).unwrap().to_string().contains("new.test"));
+    assert!(!node.repo().join("start.error").exists());
+}
+
+#[test]
+fn an_emptied_file_stops_no_gateway() {
+    let mut node = start();
+    node.call(&["zone", "add", "a.test", "--origin", "http://127.0.0.1:1"]).unwrap();
+    write_settings(&node, "");
+    for command in ["reload", "restart"] {
+        assert!(node.call(&[command]).unwrap_err().assert_code(2).contains("is empty"), "{command}");
+    }
     node.stop().unwrap();
-    write_settings(&node, &format!("{GOOD}deny_file = 'deny'\n"));
+    fs::remove_file(node.repo().join("config.toml")).unwrap();
+    assert!(start_as_service(&mut node));
+    assert!(node.gateway().is_ok() && node.call(&["zone", "list"]).unwrap().to_string().contains("a.test"));
+    write_settings(&node, "# Nothing.\n");
+    node.call(&["reload"]).unwrap();
+    assert!(!node.call(&["zone", "list"]).unwrap().to_string().contains("a.test"));
+}
+
+#[test]
+fn a_service_goes_back_neither_to_the_setup_nor_to_the_variables_of_a_start_by_hand() {
+    let mut node = Node::new(&[]).unwrap();
+    node.call(&["init"]).unwrap();
+    write_settings(&node, "mistake = 1\n");
     assert!(!start_as_service(&mut node));
+    write_settings(&node, GOOD);
+    node.start_daemon_with(|command| {
+        command.args(["--max-price", "5 FIL/GiB"]).env("POP_GATEWAY_FETCH_SPEND", "5 FIL");
+        Ok(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?)
+    })
+    .unwrap();
+    node.stop().unwrap();
+    write_settings(&node, &format!("{GOOD}mistake = 1\n"));
+    assert!(start_as_service(&mut node));
+    let last: serde_json::Value =
+        serde_json::from_slice(&fs::read(node.repo().join("config.last-run")).unwrap()).unwrap();
+    assert_eq!(last["pid"], node.pid().unwrap());
+    assert_eq!(
+        [&last["saved"]["max_price"], &last["saved"]["gateway_fetch_spend"]],
+        ["0.01 FIL/GiB", "0.1 FIL"]
+    );
 }
 
 #[test]

@@ -1,7 +1,7 @@
-//! Which settings may go back to the value with which the node last ran.
+//! Which settings may go back to the value with which the node last ran, while the rest of the file applies.
 //!
 //! A setting keeps the value of the file only if the earlier one could make something more public, or spend money
-//! differently. So a fallback never brings back a zone, a list, a key, a chain or a spending limit.
+//! differently. If such a setting is wrong, [`super::last_resort`] decides.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -24,7 +24,7 @@ pub(super) enum Rule {
     Always,
 }
 
-/// Returns the rule of a setting, or `None` if it never goes back.
+/// Returns the rule of a setting, or `None` if it does not go back alone.
 pub(super) fn rule(key: &str) -> Option<Rule> {
     match key {
         _ if key.ends_with("listen") => Some(Rule::Listener),
@@ -73,7 +73,7 @@ pub(super) fn may_go_back(setting: &SettingInfo, earlier: &str, new: &str) -> bo
     }
 }
 
-fn elements(list: &str) -> impl Iterator<Item = &str> {
+pub(super) fn elements(list: &str) -> impl Iterator<Item = &str> {
     list.split([' ', ',']).filter(|element| !element.is_empty())
 }
 

@@ -1,0 +1,310 @@
+//! Goes back with all settings, because the file cannot be read as a whole, or a line is wrong that may protect content or money.
+//!
+//! The node then runs as after a refused reload. A correct line could rely on the wrong one: a new zone on its signed URLs, or a
+//! higher price on a spending limit. So only those lines apply that plainly make less public or spend less.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use pop_config::internal::{Salvage, Values, load_values};
+use pop_config::{Config, SETTINGS, SettingInfo, Zone, ZonePolicies, ZonePolicy};
+
+use super::rules::{elements, may_go_back};
+
+/// The changes of a setting that restrict the node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Restriction {
+    /// A word that stands further left in this list.
+    Word(&'static [&'static str]),
+    /// An address that is open to fewer clients, or none.
+    Listener,
+    /// The removal of elements.
+    Fewer,
+    /// The addition of elements.
+    More,
+    /// The removal of elements from a list that allows everything while it is empty.
+    Allowlist,
+    /// Any value but the empty one. It names what the owner trusts now.
+    Set,
+    /// The default.
+    Unset,
+    /// A lower amount.
+    Lower,
+    /// Signed URLs for a zone.
+    Signed,
+}
+
+/// Returns how a setting can restrict the node, or `None` if it always has its earlier value.
+fn restriction(key: &str) -> Option<Restriction> {
+    Some(match key {
+        _ if key.ends_with("listen") => Restriction::Listener,
+        "peer_access" => Restriction::Word(&["members", "all"]),
+        "gateway_serve" => Restriction::Word(&["none", "trustless", "auto", "full"]),
+        "gateway_fetch" => Restriction::Word(&["off", "upstream", "free", "paid"]),
+        "ipfs" => Restriction::Word(&["off", "fetch", "share"]),
+        "relay" | "nat" | "upnp" | "mdns" | "gateway_routing" => Restriction::Word(&["off", "auto", "on"]),
+        "announce" | "bootstrap" | "dashboard_hosts" | "gateway_dnslink" | "gateway_fetch_for"
+        | "gateway_hosts" | "index" | "index_publish" | "ipfs_bootstrap" | "name_map" | "name_resolvers"
+        | "rpc_origins" | "update_key" | "sites" | "upstream" => Restriction::Fewer,
+        "acme_exclude" | "block_peer" | "https_only" => Restriction::More,
+        "allow_peer" => Restriction::Allowlist,
+        "alert_url" | "chain_token_file" | "gateway_allow_file" | "gateway_deny_file" | "https_redirect"
+        | "signing_key_file" | "tls_cert_file" | "tls_key_file" | "upload_token_file" => Restriction::Set,
+        "access_log" | "backing_store" | "default_host" | "replicate_interval" | "rpc_group" => {
+            Restriction::Unset
+        }
+        "gateway_fetch_spend"
+        | "max_price"
+        | "max_spend_per_day"
+        | "monthly_cap"
+        | "replicate_budget"
+        | "replicate_max_price" => Restriction::Lower,
+        "zone_policy" => Restriction::Signed,
+        _ => return None,
+    })
+}
+
+/// Returns the `earlier` settings with the restrictions of what is `found`, as far as `is_usable` accepts them. It gets the earlier
+/// settings too. Blocks the thread.
+pub(super) fn load(
+    repo: &Path,
+    flags: &[(&str, String)],
+    earlier: &Values,
+    found: &Salvage,
+    is_usable: impl Fn(&Config, &Config) -> bool,
+) -> Option<Config> {
+    let with = |changes: &Values| {
+        let values = earlier.clone().into_iter().chain(changes.clone()).collect();
+        load_values(repo, &values, flags).ok()
+    };
+    let mut stated = found.lines.clone();
+    for (key, value) in &found.variables {
+        stated.remove(key);
+        stated.extend(value.clone().map(|value| (key.clone(), value)));
+    }
+    let ran = with(&Values::new())?;
+    let wanted = with(&stated)?;
+    let restricted = |setting: &SettingInfo| {
+        let value = restrict(setting, earlier.get(setting.key)?, stated.get(setting.key)?, &ran, &wanted)?;
+        Some((setting.key.to_owned(), value))
+    };
+    let mut changes: Values = SETTINGS.iter().filter_map(restricted).collect();
+    // A file without any valid line may be something else altogether.
+    if !found.lines.is_empty() {
+        changes.insert("zones".to_owned(), remaining_zones(&ran, &wanted, &stated, &found.wrong_text));
+    }
+    let known: BTreeSet<_> = ran.zones.iter().map(Zone::label).collect();
+    let try_with = |changes: &Values| {
+        let mut config = with(changes)?;
+        config.zone_policy = policies_of(config.zones.iter(), |zone| config.zone_policy.get(zone))?;
+        let is_known = |zone: &Zone| known.contains(&zone.label());
+        let opens_nothing = config.zones.iter().all(|zone| is_known(zone) || is_signed(&config, zone));
+        (opens_nothing && is_usable(&ran, &config)).then_some(config)
+    };
+    try_with(&changes).or_else(|| {
+        let mut usable = Values::new();
+        // Repeatedly, because a change can need a later one: a new zone its policy, and that the keys.
+        for (key, value) in std::iter::repeat_n(&changes, 3).flatten() {
+            if usable.insert(key.clone(), value.clone()).is_none() && try_with(&usable).is_none() {
+                usable.remove(key);
+            }
+        }
+        try_with(&usable)
+    })
+}
+
+/// Returns the value that has the restrictions of both `earlier` and `new`, or `None` if that is `earlier`.
+fn restrict(
+    setting: &SettingInfo,
+    earlier: &str,
+    new: &str,
+    ran: &Config,
+    wanted: &Config,
+) -> Option<String> {
+    let is_within =
+        |part: &str, all: &str| elements(part).all(|element| elements(all).any(|other| other == element));
+    let is_stricter = match restriction(setting.key).filter(|_| new != earlier)? {
+        Restriction::Word(words) => {
+            let rank = |value: &str| words.iter().position(|word| *word == value);
+            rank(new)? < rank(earlier)?
+        }
+        // With a certificate, an empty `tls_listen` is a public address.
+        Restriction::Listener if setting.key == "tls_listen" && new.is_empty() => false,
+        Restriction::Listener => !may_go_back(setting, earlier, new),
+        Restriction::Fewer => is_within(new, earlier),
+        Restriction::More => return Some(format!("{earlier} {new}")),
+        Restriction::Allowlist => !new.is_empty() && (earlier.is_empty() || is_within(new, earlier)),
+        Restriction::Set => !new.is_empty(),
+        Restriction::Unset => new == setting.default,
+        Restriction::Lower => is_lower(setting.key, ran, wanted),
+        Restriction::Signed => {
+            let signed = |zone: &str| wanted.zone_policy.get(zone).filter(|policy| policy.signed);
+            let zones = ran.zones.iter().chain(&wanted.zones);
+            return Some(
+                policies_of(zones, |zone| signed(zone).or_else(|| ran.zone_policy.get(zone)))?.to_string(),
+            );
+        }
+    };
+    is_stricter.then(|| new.to_owned())
+}
+
+/// Returns whether `wanted` has a lower limit than `ran`.
+fn is_lower(key: &str, ran: &Config, wanted: &Config) -> bool {
+    fn is_below<T: Ord>(new: Option<T>, earlier: Option<T>) -> bool {
+        new.is_some_and(|new| earlier.is_none_or(|earlier| new < earlier))
+    }
+    match key {
+        "gateway_fetch_spend" => wanted.gateway_fetch_spend < ran.gateway_fetch_spend,
+        "max_price" => wanted.max_price < ran.max_price,
+        "max_spend_per_day" => is_below(wanted.max_spend_per_day, ran.max_spend_per_day),
+        "monthly_cap" => is_below(wanted.monthly_cap, ran.monthly_cap),
+        "replicate_budget" => wanted.replicate_budget < ran.replicate_budget,
+        "replicate_max_price" => wanted.replicate_max_price < ran.replicate_max_price,
+        _ => false,
+    }
+}
+
+fn is_signed(config: &Config, zone: &Zone) -> bool {
+    config.zone_policy.get(&zone.label()).is_some_and(|policy| policy.signed)
+}
+
+/// Returns the zones of `ran` without those of which the settings have no trace, and the new ones that need signed URLs. A mistyped zone must stay, because another one, or
+/// a site, would answer its requests without its signed URLs.
+fn remaining_zones(ran: &Config, wanted: &Config, stated: &Values, wrong_text: &str) -> String {
+    let listed = if stated.contains_key("zones") { wanted.zones.as_slice() } else { &[] };
+    let by_label: BTreeMap<_, _> = listed.iter().map(|zone| (zone.label(), zone)).collect();
+    let known: BTreeSet<_> = ran.zones.iter().map(Zone::label).collect();
+    let added: Vec<_> = listed.iter().filter(|zone| !known.contains(&zone.label())).collect();
+    let remaining = |zone: &Zone| {
+        let text = zone.to_string();
+        if let Some(new) = by_label.get(&zone.label()) {
+            return Some(
+                text.strip_suffix(";share").filter(|_| !new.is_shared()).unwrap_or(&text).to_owned(),
+            );
+        }
+        // `/path=` in place of `;path=` makes the line that of another zone, which can be a known one.
+        let is_mistyped = added.iter().any(|new| new.name() == zone.name() || new.origin() == zone.origin())
+            || listed.iter().any(|new| new.name() == zone.name() && !ran.zones.contains(new));
+        let has_policy =
+            stated.contains_key("zone_policy") && wanted.zone_policy.get(&zone.label()).is_some();
+        let is_in_wrong_line = wrong_text.contains(zone.name()) || wrong_text.contains(zone.origin());
+        (is_mistyped || has_policy || is_in_wrong_line).then_some(text)
+    };
+    let signed = added.iter().filter(|zone| !zone.is_shared() && is_signed(wanted, zone));
+    ran.zones
+        .iter()
+        .filter_map(remaining)
+        .chain(signed.map(ToString::to_string))
+        .collect::<Vec<_>>()
+        .join(" ")
+}
+
+/// Returns the policies that `find` has for the labels of these zones.
+fn policies_of<'a>(
+    zones: impl Iterator<Item = &'a Zone>,
+    find: impl Fn(&str) -> Option<&'a ZonePolicy>,
+) -> Option<ZonePolicies> {
+    let mut policies = ZonePolicies::default();
+    for label in zones.map(Zone::label) {
+        policies.set(&label, find(&label).cloned().unwrap_or_default()).ok()?;
+    }
+    Some(policies)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::daemon::fallback::all_values;
+
+    /// Returns the `KEY=VALUE` words by which a node that ran with the file `before` goes back from `after`.
+    fn go_back(before: &str, after: &str) -> String {
+        let repo = tempfile::tempdir().unwrap();
+        let file = repo.path().join("config.toml");
+        std::fs::write(&file, before.replace("; ", "\n")).unwrap();
+        let earlier = all_values(&Config::load(repo.path(), &[]).unwrap(), repo.path());
+        std::fs::write(&file, format!("drain = ?\n{}", after.replace("; ", "\n"))).unwrap();
+        let is_usable = |_: &Config, config: &Config| config.check_consistency().is_ok();
+        let config = load(repo.path(), &[], &earlier, &Salvage::read(repo.path()), is_usable).unwrap();
+        let changed =
+            all_values(&config, repo.path()).into_iter().filter(|(key, value)| earlier[key] != *value);
+        let words: Vec<_> = changed.map(|(key, value)| format!("{key}={value}")).collect();
+        words.join(" ").replace(repo.path().to_str().unwrap(), "")
+    }
+
+    #[test]
+    fn only_the_lines_that_restrict_the_node_apply() {
+        for (before, after, expected) in [
+            ("peer_access = 'members'; ipfs = 'fetch'", "ipfs = 'off'", "ipfs=off"),
+            ("", "peer_access = 'members'; ipfs = 'share'; capacity = '1GiB'", "peer_access=members"),
+            ("peer_access = 'members'", "capacity = '1GiB' peer_access = 'members'", ""),
+            ("max_spend_per_day = '1 FIL'", "max_spend_per_day = '2 FLI'; max_price = '1 FIL/GiB'", ""),
+            ("max_spend_per_day = '1 FIL'", "max_price = '0 FIL/GiB'", "max_price=0 FIL/GiB"),
+            ("", "max_spend_per_day = '2 FIL'", "max_spend_per_day=2 FIL"),
+            ("block_peer = '10.0.0.0/8'", "block_peer = '11.0.0.0/8'", "block_peer=10.0.0.0/8 11.0.0.0/8"),
+            ("allow_peer = '10.0.0.0/8'", "allow_peer = '11.0.0.0/8'", ""),
+            ("allow_peer = '10.0.0.0/8 11.0.0.0/8'", "allow_peer = '11.0.0.0/8'", "allow_peer=11.0.0.0/8"),
+            ("gateway_listen = '127.0.0.1:80'", "gateway_listen = ':80'; gateway_serve = 'non'", ""),
+            ("gateway_listen = ':80'", "gateway_listen = '127.0.0.1:80'", "gateway_listen=127.0.0.1:80"),
+            ("gateway_listen = ':80'", "gateway_listen = ''", "gateway_listen="),
+            ("gateway_listen = ':80'", "mdns = 'auto'; [pop]; gateway_listen = ':80'", ""),
+            ("gateway_listen = ':80'; domains = 'a.test'; tls_listen = '127.0.0.1:1'", "tls_listen = ''", ""),
+            ("sites = 'a.test=a b.test=b'", "sites = 'b.test=b'", "sites=b.test=/b"),
+        ] {
+            assert_eq!(go_back(before, after), expected, "{before} to {after}");
+        }
+    }
+
+    #[test]
+    fn a_zone_goes_only_if_the_file_has_no_trace_of_it() {
+        let before = "zones = 'a.test=http://a;share a.test=http://b;path=/p/'";
+        let first = "zones=a.test=http://a;share";
+        for (after, expected) in [
+            ("mdns = 'auto'", "zones="),
+            ("zones = 'a.test=http://a;share c.test=http://c'", first),
+            (
+                "zones = 'a.test=http://c a.test=http://b;path=/p/'",
+                "zones=a.test=http://a a.test=http://b;path=/p/",
+            ),
+            ("zones = 'a.test=http://a;share a.tset=http://b;path=/p/'", ""),
+            ("zones = 'a.test=http://a;share a.test=http://b;path=/q/'", ""),
+            ("zones = 'a.test=http://b/path=/p/;share'", ""),
+            ("mdns = 'auto'; :wqzones = 'a.test=http://a'; upnp = 'auto'", ""),
+            ("{}", ""),
+        ] {
+            assert_eq!(go_back(before, after), expected, "{after}");
+        }
+        let table = "[zone_policy.'a.test']; app = true";
+        let before = format!("zones = 'a.test=http://a'; {table}");
+        assert_eq!(go_back(&before, "zones = ''"), "zone_policy= zones=");
+        assert_eq!(go_back(&before, &format!("zones = ''; {table}")), "");
+    }
+
+    #[test]
+    fn a_zone_gets_its_signed_urls() {
+        let zone = "gateway_listen = ':80'; zones = 'a.test=http://a'";
+        let after = format!("{zone}; signing_key_file = 'keys'; [zone_policy.'a.test']; signed = true");
+        assert_eq!(go_back(zone, &after), r#"signing_key_file=/keys zone_policy={"a.test":{"signed":true}}"#);
+    }
+
+    #[test]
+    fn a_new_signed_zone_applies_although_the_table_of_another_is_wrong() {
+        let before = "gateway_listen = ':80'; signing_key_file = 'keys'; zones = 'a.test=http://a'";
+        let after = "zones = 'a.test=http://a b.test=http://b c.test=http://c'; [zone_policy.'a.test']; app = true; \
+                     [zone_policy.'b.test']; signed = true; [zone_policy.'c.test']; signed = tru";
+        let expected = r#"zone_policy={"b.test":{"signed":true}} zones=a.test=http://a b.test=http://b"#;
+        assert_eq!(go_back(before, after), expected);
+    }
+
+    #[test]
+    fn each_ordered_word_is_a_value_of_its_setting() {
+        for setting in SETTINGS {
+            if let Some(Restriction::Word(words)) = restriction(setting.key) {
+                assert!(
+                    words.contains(&setting.default) && setting.check(words[0]).is_ok(),
+                    "{}",
+                    setting.key
+                );
+            }
+        }
+    }
+}

@@ -211,7 +211,7 @@ fn observation(problem: &Problem, is_reporter: bool) -> Observation {
         "certificate" => Some(LONG_DELAY),
         _ => Some(DELAY),
     };
-    let finding = problem.finding();
+    let finding = problem.finding_for_others();
     let next_step = finding.as_ref().and_then(|finding| finding.next_step.clone());
     Observation {
         key,

@@ -106,6 +106,22 @@ impl Problem {
         (self.label(), self.subject.clone())
     }
 
+    /// Like [`Self::finding`], for a receiver outside of the node. A cause can quote a setting, and with it a password.
+    pub(crate) fn finding_for_others(&self) -> Option<Finding> {
+        let finding = self.finding()?;
+        let ProblemCause::Refusal(
+            refusal @ (Refusal::EarlierSettings(_) | Refusal::Sales(_) | Refusal::Chain),
+        ) = &self.cause
+        else {
+            return Some(finding);
+        };
+        Some(Finding {
+            message: refusal.summary(),
+            next_step: Some("run `pop doctor`".to_owned()),
+            ..finding
+        })
+    }
+
     /// Returns its series of `pop_problem`.
     pub(crate) fn sample(&self) -> Sample {
         Sample::gauge("pop_problem", "A problem for which `pop doctor` has the next step", 1)
@@ -214,6 +230,9 @@ pub(crate) fn find(node: &NodeState) -> Vec<Problem> {
     // `pop doctor` has checks of its own for these.
     problems.extend(node.traffic.shaper().is_cap_reached().then(|| Problem::of_node(Refusal::TrafficCap)));
     problems.extend(node.vitals.is_disk_full().then(|| Problem::of_node(Refusal::FullDisk)));
+    problems.extend(node.wallet.is_chain_failing().then(|| Problem::of_node(Refusal::Chain)));
+    let pause = node.wallet.sales_pause().filter(|_| !node.price.is_free());
+    problems.extend(pause.map(|pause| Problem::of_node(Refusal::Sales(pause))));
     problems.extend(records::check(node).map(|finding| Problem {
         subject: finding.check.clone(),
         cause: ProblemCause::Records(Box::new(finding)),

@@ -50,8 +50,8 @@ impl Endpoint {
             .unwrap_or_else(|_| Err(ChainError::Unreachable(format!("no answer in {} s", TIMEOUT.as_secs()))))
     }
 
-    /// Creates the client. If the node does not respond, uses the stored description of the chain. Returns `false`
-    /// with the client if there is none either, which means that the chain's ID is unknown.
+    /// Creates the client. If the node does not respond, or refuses, uses the stored description of the chain. Returns `false`
+    /// with the client if there is none and no response, which means that the chain's ID is unknown.
     pub(super) async fn open(&self, state: &KeyValueStore) -> Result<(Client, bool), ChainError> {
         // An invalid URL is an error, but a node that does not respond is not.
         let http = self.http_transport()?;
@@ -63,15 +63,18 @@ impl Endpoint {
                 }
                 (Some(info), true)
             }
-            Err(error) if error.is_transient() => {
+            Err(error) => {
+                let row = state.get(TABLE, self.url.as_bytes()).map_err(storage)?;
+                // A token can expire, and a provider can close, while nobody watches the node.
+                if row.is_none() && !error.is_transient() {
+                    return Err(error);
+                }
                 tracing::warn!(
                     url = self.url, %error,
                     "the chain does not answer: free content is served, paid deals wait for it",
                 );
-                let row = state.get(TABLE, self.url.as_bytes()).map_err(storage)?;
                 (row.and_then(|row| serde_json::from_slice(&row).ok()), false)
             }
-            Err(error) => return Err(error),
         };
         let Some(info) = info else {
             return Ok((
@@ -83,8 +86,7 @@ impl Endpoint {
         Ok((FilecoinRpc::from_info(CheckedTransport::new(http, id, has_answered), &info)?, true))
     }
 
-    /// Returns the ID of the chain, or `None` if the node does not respond. Fails for the answers for which
-    /// [`Self::open`] fails.
+    /// Returns the ID of the chain, or `None` if the node does not respond. Fails if it refuses.
     pub(super) async fn chain_id(&self) -> Result<Option<ChainId>, ChainError> {
         let http = self.http_transport()?;
         match self.chain_info().await {

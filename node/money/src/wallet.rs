@@ -6,6 +6,7 @@
 
 use std::any::Any;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -20,7 +21,7 @@ use pop_wallet::{
     WalletError,
 };
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::income::{read_days, read_earnings};
@@ -31,6 +32,8 @@ use crate::{EPOCH, Endpoint, Money};
 const MAX_CALLS: usize = 4;
 /// The interval at which the task checks an embedded ledger: half an epoch, so that it does not miss one.
 const INTERVAL: Duration = Duration::from_secs(15);
+/// The number of failed checks in a row from which the chain has an outage. A public endpoint fails a single call now and then.
+const FAILED_ROUNDS: u32 = 2;
 /// The interval at which a seller checks whether it could collect, while it cannot.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// The number of seconds before the end of a successful check at which it is repeated.
@@ -53,6 +56,17 @@ struct SharedWallet {
     missing: Option<Endpoint>,
     pool: Pool,
     collect_now: Notify,
+    sales_pause: watch::Sender<Option<SalesPause>>,
+    /// The number of the collector's last rounds in which the chain has failed.
+    chain_failures: AtomicU32,
+}
+
+/// Why a node with a price sells nothing.
+#[derive(Clone, Debug)]
+#[doc(hidden)]
+pub struct SalesPause {
+    pub cause: String,
+    pub next_step: String,
 }
 
 /// A boxed wallet call that returns a value of any type.
@@ -68,6 +82,8 @@ impl WalletHandle {
             missing: money.unknown_chain.clone(),
             pool: Pool::with_limit(MAX_CALLS),
             collect_now: Notify::new(),
+            sales_pause: watch::Sender::new(None),
+            chain_failures: AtomicU32::new(0),
         }))
     }
 
@@ -83,7 +99,12 @@ impl WalletHandle {
             }
             // A busy chain must not delay the shutdown.
             let stop = stop.clone();
-            let _ = self.run_in_pool(|wallet| stop.run_until_cancelled_owned(maintain(wallet))).await;
+            match self.run_in_pool(|wallet| stop.run_until_cancelled_owned(maintain(wallet))).await {
+                Ok(Some(Err(WalletError::Chain(_)))) => {
+                    _ = self.0.chain_failures.fetch_add(1, Ordering::Relaxed)
+                }
+                Ok(_) | Err(_) => self.0.chain_failures.store(0, Ordering::Relaxed),
+            }
         }
     }
 
@@ -104,6 +125,11 @@ impl WalletHandle {
             let checked =
                 self.run_in_pool(move |wallet| cancel.run_until_cancelled_owned(check(wallet))).await;
             let Ok(Some(obstacle)) = checked else { return stop.cancelled().await };
+            let shown = |text: String| self.0.chain.id().with_address_prefix(&text).to_string();
+            self.0.sales_pause.send_replace(obstacle.as_ref().map(|obstacle| SalesPause {
+                cause: shown(obstacle.to_string()),
+                next_step: shown(obstacle.next_step()),
+            }));
             let previous = std::mem::replace(&mut last, obstacle.as_ref().map(Obstacle::name));
             match obstacle {
                 _ if previous == last => {}
@@ -118,6 +144,18 @@ impl WalletHandle {
                 return;
             }
         }
+    }
+
+    /// Returns whether the chain has failed in the last rounds of [`Self::run_collector`]. Does not block.
+    #[doc(hidden)]
+    pub fn is_chain_failing(&self) -> bool {
+        self.0.chain_failures.load(Ordering::Relaxed) >= FAILED_ROUNDS
+    }
+
+    /// Returns what the last of [`Self::run_collection_checks`] has found. Does not block.
+    #[doc(hidden)]
+    pub fn sales_pause(&self) -> Option<SalesPause> {
+        self.0.sales_pause.borrow().clone()
     }
 
     /// Asks the chain why the money of priced offers could not be collected.
@@ -329,12 +367,13 @@ impl WalletHandle {
 }
 
 /// Maintains the channels and messages of a wallet once, and logs errors.
-async fn maintain(wallet: Wallet) {
-    if let Err(error) = wallet.maintain(Hour::from_unix_seconds(unix_seconds())).await {
-        tracing::warn!(%error, "cannot collect; trying again later");
-    } else if let Err(error) = wallet.search_untracked_channels().await {
+async fn maintain(wallet: Wallet) -> Result<(), WalletError> {
+    let maintained = wallet.maintain(Hour::from_unix_seconds(unix_seconds())).await;
+    maintained.inspect_err(|error| tracing::warn!(%error, "cannot collect; trying again later"))?;
+    if let Err(error) = wallet.search_untracked_channels().await {
         tracing::debug!(%error, "cannot search for untracked channels; trying again later");
     }
+    Ok(())
 }
 
 /// Collects a payment channel, or waits until another call has collected it.

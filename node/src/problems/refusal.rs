@@ -1,6 +1,7 @@
 //! The findings for failed responses, and for the states in which the node refuses work.
 
 use pop_gateway::internal::FailureKind;
+use pop_money::wallet::SalesPause;
 use pop_rpc::{CheckStatus, Finding};
 
 use crate::vitals::{FailedShare, Shortage, WINDOW};
@@ -13,7 +14,11 @@ pub(crate) enum Refusal {
     Limits(FailedShare),
     TrafficCap,
     FullDisk,
-    /// The node runs with earlier settings, because those of the file have failed with this error.
+    /// The chain does not answer, or refuses the node.
+    Chain,
+    /// Nothing is sold, because the money could not be collected.
+    Sales(SalesPause),
+    /// The node runs with earlier settings, because the new ones have failed with this error.
     EarlierSettings(String),
 }
 
@@ -26,6 +31,8 @@ impl Refusal {
             Self::Limits(_) => "limits",
             Self::TrafficCap => "traffic",
             Self::FullDisk => "disk",
+            Self::Chain => "chain",
+            Self::Sales(_) => "selling",
             Self::EarlierSettings(_) => "settings",
         }
     }
@@ -38,6 +45,8 @@ impl Refusal {
             Self::Limits(_) => "the gateway refuses visitors at its limits".to_owned(),
             Self::TrafficCap => "the monthly cap is reached, and visitors get 503".to_owned(),
             Self::FullDisk => "the disk is full, so the node may not store new content".to_owned(),
+            Self::Chain => "the chain does not answer, so paid transfers wait".to_owned(),
+            Self::Sales(_) => "nothing is sold".to_owned(),
             Self::EarlierSettings(_) => "the node runs with earlier settings".to_owned(),
         }
     }
@@ -50,9 +59,10 @@ impl Refusal {
                 format!("{summary}: {} times in the last {} s", share.failed, WINDOW.as_secs())
             }
             Self::EarlierSettings(cause) => {
-                format!("{summary}, because those of the file have failed: {cause}")
+                format!("{summary}, because the new ones have failed: {cause}")
             }
-            Self::TrafficCap | Self::FullDisk => summary,
+            Self::Sales(pause) => format!("{summary}, because {}", pause.cause),
+            Self::TrafficCap | Self::FullDisk | Self::Chain => summary,
         };
         let next_step = match self {
             Self::Shortage(Shortage::Memory) => "raise max_memory, or lower gateway_connections",
@@ -61,6 +71,8 @@ impl Refusal {
             Self::Limits(_) => "raise gateway_connections or gateway_requests, or add a member",
             Self::TrafficCap => "raise it with `pop config set monthly_cap SIZE`",
             Self::FullDisk => "free disk space, or lower capacity",
+            Self::Chain => "check the node of the chain, and the settings chain and chain_token_file",
+            Self::Sales(pause) => pause.next_step.as_str(),
             Self::EarlierSettings(_) => "correct the setting, and run `pop restart`",
         };
         error(self.label(), message, next_step.to_owned())

@@ -137,3 +137,22 @@ fn the_socket_of_the_watchdog_can_be_abstract() {
     let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
     check_watchdog(node, socket, &format!("@{name}"));
 }
+
+#[test]
+fn a_chain_that_stops_and_a_wrong_setting_are_reported_without_their_secrets() {
+    let receiver = Receiver::start();
+    let mut bank = Node::start(&["--chain-listen", "127.0.0.1:0"]).unwrap();
+    let url = bank.call(&["chain", "status"]).unwrap()["listen"].as_str().unwrap().to_owned();
+    let token = bank.repo().join("chain.token");
+    let mut node = Node::start(&["--chain", &url, "--chain-token-file", token.to_str().unwrap()]).unwrap();
+    node.call(&["config", "set", "alert_url", &receiver.url("/topic")]).unwrap();
+    node.stop().unwrap();
+    bank.stop().unwrap();
+    let file = node.repo().join("config.toml");
+    fs::write(&file, format!("upstream = 'htps://me:s3cret@a.test'\n{}", fs::read_to_string(&file).unwrap()))
+        .unwrap();
+    assert!(crate::wrong_settings::start_as_service(&mut node));
+    let bodies = receiver.wait_for(2).join("\n");
+    assert!(bodies.contains("earlier settings") && bodies.contains("the chain does not answer"), "{bodies}");
+    assert!(!bodies.contains("s3cret"), "{bodies}");
+}

@@ -99,7 +99,9 @@ fn a_seller_makes_offers_only_while_it_could_collect() {
     let ready: Value = serde_json::from_str(&logged("\"admin\":")).unwrap();
     wait_for("metric", TIMEOUT, || {
         let metrics = http::get(ready["admin"].as_str().unwrap(), "/metrics")?.text();
-        Ok(metrics.contains("pop_sales_paused{reason=\"no_gas\"} 1").then_some(()))
+        let is_problem =
+            metrics.lines().any(|line| line.starts_with("pop_problem{") && line.contains("kind=\"selling\""));
+        Ok((is_problem && metrics.contains("pop_sales_paused{reason=\"no_gas\"} 1")).then_some(()))
     })
     .unwrap();
     assert_eq!(outcome(), (Some(4), 503));
@@ -127,6 +129,22 @@ fn doctor_names_missing_gas_if_debts_are_paid_to_a_node_without_a_price() {
     node.call(&["limit", "12D3KooWLF1WmYfEyBoWRjpgUUJQsJ6nz2BpgM1xWkAyXJhM8un3", "1 FIL"]).unwrap();
     let found = problems(&node);
     assert!(matches!(&found[..], [one] if one.contains("send 0.2 FIL to t1")), "{found:?}");
+}
+
+#[test]
+fn a_chain_that_has_worked_prevents_no_start_when_it_refuses_the_token() {
+    let runtime = Runtime::new().unwrap();
+    let mut node = start(&serve_chain(&runtime, NodeKind::Lotus).1, &[]);
+    node.stop().unwrap();
+    fs::write(node.file("token"), "expired").unwrap();
+    node.start_daemon_with(|command| {
+        command.env("POP_WALLET_PASSPHRASE", "test");
+        Ok(command.stdout(std::process::Stdio::null()).spawn()?)
+    })
+    .unwrap();
+    node.publish_bytes("file", b"content").unwrap();
+    let found = problems(&node);
+    assert!(found.iter().any(|problem| problem.contains("token")), "{found:?}");
 }
 
 #[test]

@@ -119,7 +119,7 @@ async fn publish_and_follow(job: &Job, context: &Context) -> Result<(), Error> {
         let mut others = names::list(&client).await?;
         others.retain(|other| other.host != named.name && (is_alone || !other.is_site));
         for other in others {
-            let warning = format!("the node also serves {}; `{}` removes it", other.host, other.removal);
+            let warning = format!("the node also serves {}; to remove it, {}", other.host, other.removal);
             print_warning(&commands_with_repo(&warning, &context.repo), context.output);
         }
     }

@@ -16,24 +16,27 @@ const VISIT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Served {
     pub(super) host: String,
     pub(super) is_site: bool,
-    /// The command that removes it.
+    /// The step that removes it.
     pub(super) removal: String,
 }
 
 /// Returns the sites of a node and its own zones.
 pub(super) async fn list(client: &Client) -> Result<Vec<Served>, Error> {
     let mut served = Vec::new();
+    let declared = super::settings::text(&client.config_show(NoParams {}).await?, "sites");
     for entry in client.site_list(NoParams {}).await? {
-        served.push(Served {
-            removal: format!("pop site rm {}", entry.site),
-            host: entry.site,
-            is_site: true,
-        });
+        let site = entry.site;
+        let removal = if declared.split(' ').any(|folder| folder.split('=').next() == Some(&site)) {
+            format!("take {site} out of the setting sites and run `pop reload`")
+        } else {
+            format!("run `pop site rm {site}`")
+        };
+        served.push(Served { removal, host: site, is_site: true });
     }
     for entry in client.zone_list(NoParams {}).await? {
         if entry.holders.is_empty() {
             served.push(Served {
-                removal: format!("pop zone rm {}", entry.label),
+                removal: format!("run `pop zone rm {}`", entry.label),
                 host: entry.zone,
                 is_site: false,
             });
@@ -50,7 +53,7 @@ pub(super) async fn check_none_is_local(client: &Client) -> Result<(), Error> {
         return Ok(());
     };
     let message = format!("a public name would let other machines read {host} too");
-    let hint = format!("run `{removal}` while the node runs, or use another repo with --repo");
+    let hint = format!("{removal} while the node runs, or use another repo with --repo");
     Err(Error::new(ErrorCode::Refused, message).with_hint(hint))
 }
 

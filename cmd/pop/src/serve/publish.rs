@@ -280,10 +280,14 @@ async fn find_replaced(client: &Client, named: &Named, context: &Context) -> Res
     match &named.target {
         Some(Target::Application(_)) => {
             quiet::check_changeable(context).await?;
-            let sites = client.site_list_with(NoParams {}).await?;
-            if sites.iter().any(|site| site.params.site == *name) {
-                return refusal(format!("{name} is a site, whose versions would be lost"), "site");
+            if let Some(site) =
+                names::list(client).await?.iter().find(|site| site.is_site && site.host == *name)
+            {
+                let error =
+                    Error::new(ErrorCode::Refused, format!("{name} is a site, whose versions would be lost"));
+                return Err(error.with_hint(format!("to replace it anyway, first {}", site.removal)));
             }
+            let sites = client.site_list_with(NoParams {}).await?;
             if sites
                 .iter()
                 .filter_map(|site| site.options.aliases.as_ref())

@@ -1,9 +1,10 @@
 //! The settings that `serve` needs: those of a temporary node, of a new repo, and those that a node lacks for a name.
 
 use std::io::ErrorKind;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::sync::OnceLock;
 
 use pop_node::config::{ZonePolicies, ZonePolicy};
 use pop_rpc::{EffectiveConfig, Error, ErrorCode};
@@ -41,6 +42,9 @@ const FIRST_PORT: u16 = 8080;
 const LAST_PORT: u16 = 8179;
 /// All addresses of both IP versions. The gateway uses IPv4 alone if the system has no IPv6.
 const ANY: IpAddr = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
+
+/// The port that this process has chosen. Its UDP socket keeps another `serve` from choosing it before the gateway listens.
+static RESERVED: OnceLock<Option<(u16, UdpSocket)>> = OnceLock::new();
 
 /// Returns the flags of a temporary node. They leave the settings that `is_variable` names to the environment.
 pub(super) fn for_temporary_node(
@@ -243,11 +247,14 @@ fn free_port(target: Option<&Target>) -> u16 {
     let is_used = |ip: IpAddr, port: u16| {
         TcpListener::bind((ip, port)).is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
     };
-    let is_free = |port: &u16| {
-        Some(*port) != taken && !is_used(Ipv4Addr::UNSPECIFIED.into(), *port) && !is_used(ANY, *port)
+    let reserve = |port: u16| {
+        // First, because the probes of two processes would be in each other's way.
+        let reservation = UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
+        (!is_used(Ipv4Addr::UNSPECIFIED.into(), port) && !is_used(ANY, port)).then_some((port, reservation))
     };
     let kept = (FIRST_PORT..=LAST_PORT).find(|port| kept_sockets().holds_port(*port));
-    kept.or_else(|| (FIRST_PORT..=LAST_PORT).find(is_free)).unwrap_or(0)
+    let mut ports = (FIRST_PORT..=LAST_PORT).filter(|port| Some(*port) != taken);
+    kept.or_else(|| Some(RESERVED.get_or_init(|| ports.find_map(reserve)).as_ref()?.0)).unwrap_or(0)
 }
 
 /// Writes a path for the setting `sites`.

@@ -71,13 +71,18 @@ pub(crate) fn is_forbidden(path: &Path, found: &Metadata) -> bool {
         && accessat(CWD, path, Access::READ_OK, AtFlags::EACCESS) == Err(rustix::io::Errno::ACCESS)
 }
 
-/// Returns whether a folder or any visible entry of it is open to other users. If not, its modes come from a umask, and do not
-/// tell private files from public ones.
+/// Returns whether a folder, its first page or half of its visible entries are open to other users. If not, its modes come from a
+/// umask, and do not tell private files from public ones.
 pub(crate) fn is_open_folder(folder: &Path) -> bool {
     let is_open = |path: &Path| path.metadata().is_ok_and(|found| is_open_to_others(&found));
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
-    let mut visible = entries.filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."));
-    is_open(folder) || visible.any(|entry| is_open(&entry.path()))
+    // Files with rules, like `_publish`, are often written later than the site.
+    let visible = entries.filter(|entry| !matches!(entry.file_name().as_encoded_bytes(), [b'.' | b'_', ..]));
+    let is_half_open = || {
+        let modes: Vec<_> = visible.map(|entry| is_open(&entry.path())).collect();
+        modes.iter().filter(|is_open| **is_open).count() >= modes.len().div_ceil(2).max(1)
+    };
+    is_open(folder) || is_open(&folder.join("index.html")) || is_half_open()
 }
 
 /// Returns whether a web server that runs as another user could use an entry.

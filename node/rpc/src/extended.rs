@@ -121,7 +121,7 @@ pub struct SiteDeployOptions {
     /// Whether the deploy neither waits for the site's certificate, nor warns of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skip_certificate: Option<bool>,
-    /// Whether private keys are left out, and files that other users cannot read in a directory that is open to them.
+    /// Whether private keys and the parts of a server are left out, and files that other users cannot read in a directory that is open to them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skip_private_files: Option<bool>,
 }

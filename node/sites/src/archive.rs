@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::file_tree::{FileTree, Listing, folders, split};
 use crate::host_files::{IGNORE_FILES, ignore_warning};
-use crate::prepare::first_warnings;
+use crate::summary::first_warnings;
 
 /// The size of a header, and of each of the two empty blocks at the end of an archive.
 const BLOCK: u64 = 512;

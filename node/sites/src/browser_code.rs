@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use percent_encoding::percent_decode_str;
 use pop_api_error::Result;
 
 use crate::file_tree::{FileTree, extension, folders, join, split};
@@ -57,21 +58,47 @@ impl<'a> BrowserCode<'a> {
         self.loaded.get(path) == Some(&true)
     }
 
-    /// Returns the files whose names no page and no loaded script has anywhere in its text. Blocks the thread.
+    /// Returns the files to which no page and no loaded script has a URL. Blocks the thread.
     pub(crate) fn unnamed<'b>(
         &self,
         tree: &FileTree<'_>,
-        mut files: BTreeSet<&'b str>,
+        files: BTreeSet<&'b str>,
     ) -> Result<BTreeSet<&'b str>> {
+        let mut by_path: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+        for file in files {
+            by_path.entry(file.to_lowercase()).or_default().push(file);
+        }
         for path in self.pages.iter().chain(self.loaded.keys().take(MAX_FILES)) {
-            if files.is_empty() {
+            if by_path.is_empty() {
                 break;
             }
-            let text = tree.text(path)?;
-            files.retain(|file| !text.contains(&split(file).1.to_lowercase()));
+            for url in possible_urls(&tree.text(path)?) {
+                let url = percent_decode_str(url).decode_utf8_lossy();
+                for base in folders(path) {
+                    by_path.remove(&join(base, &url).to_lowercase());
+                }
+            }
         }
-        Ok(files)
+        Ok(by_path.into_values().flatten().collect())
     }
+}
+
+/// Returns the paths of the strings and attributes of a page or a script that can be the URL of a file.
+fn possible_urls(text: &str) -> impl Iterator<Item = &str> {
+    /// The length of the longest URL.
+    const MAX_LENGTH: usize = 1024;
+    text.match_indices(['"', '\'', '`', '=', '(', '}']).filter_map(|(at, sign)| {
+        let rest = text.get(at + 1..)?;
+        let is_quoted = matches!(sign, "\"" | "'" | "`");
+        let is_end = |letter: char| "\"'`<>?#\n".contains(letter) || (!is_quoted && " )".contains(letter));
+        let (end, _) = rest.char_indices().take(MAX_LENGTH).find(|(_, letter)| is_end(*letter))?;
+        without_host(rest.get(..end).filter(|url| url.contains('.'))?)
+    })
+}
+
+/// Returns the path of a URL, if it has one. A page can have the name of its own site in its URLs.
+fn without_host(url: &str) -> Option<&str> {
+    url.split_once("//").map_or(Some(url), |(_, address)| Some(address.split_once('/')?.1))
 }
 
 pub(crate) fn is_script(path: &str) -> bool {
@@ -91,11 +118,12 @@ pub(crate) fn is_page(path: &str) -> bool {
 /// Returns the paths in lower case that a URL in the file at `path` can mean. Each folder above the file can be the top of the site, or
 /// have the page of a script.
 fn targets<'a>(path: &'a str, url: ScriptUrl<'a>) -> impl Iterator<Item = String> {
-    let (is_relative, url) = match url {
-        ScriptUrl::Module(url) => (!url.starts_with('/'), url),
-        ScriptUrl::Entry(url) => (!url.starts_with('/') && is_page(path), url),
-    };
-    let url = url.split(['?', '#']).next().filter(|url| !url.contains("//"));
+    let (ScriptUrl::Module(text) | ScriptUrl::Entry(text)) = url;
+    let text = text.split(['?', '#']).next().unwrap_or(text);
+    let is_relative = !text.starts_with('/')
+        && !text.contains("//")
+        && (matches!(url, ScriptUrl::Module(_)) || is_page(path));
+    let url = without_host(text);
     let bases = folders(path).filter(move |folder| !is_relative || *folder == split(path).0);
     bases.filter_map(move |base| Some(join(base, url?).to_lowercase()))
 }

@@ -4,7 +4,7 @@ use pop_records::Records;
 use pop_rpc::{CheckStatus, Finding};
 
 use crate::history::{Conflict, History, Missed, Version, folder};
-use crate::prepare::summarize;
+use crate::summary::summarize;
 
 /// Logs the versions that have lost to a restriction, or to a deploy that was written without knowing of them.
 pub(crate) fn log(records: &Records, site: &str) {

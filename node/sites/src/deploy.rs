@@ -1,6 +1,5 @@
-//! The changes of a site: deploy and removal.
+//! The deploy of a site.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use pop_api_error::{ApiError, Result};
@@ -10,8 +9,7 @@ use pop_content::secrets::SecretPaths;
 use pop_content::site::{SiteFiles, commit_new, stage_directory};
 use pop_dag::Buf;
 use pop_dag::unixfs::ImportedRoot;
-use pop_records::Confirmations;
-use pop_rpc::{ErrorCode, Reporter, SiteChange, SiteDeployOptions, SiteRemoval};
+use pop_rpc::{ErrorCode, Reporter, SiteChange, SiteDeployOptions};
 use pop_serving::internal::{BodyKey, PasswordHash};
 use pop_store::{EvictionGuard, Ref, Staging, Store};
 use pop_task::{Cancel, NameLock, PoolClosed, unix_seconds};
@@ -19,8 +17,8 @@ use tokio::runtime::Handle;
 
 use crate::archive::{self, Archive, BodyReader};
 use crate::file_tree::FileTree;
-use crate::history::{Bundle, History, MAX_VERSIONS, Version, folder, removals, site_of, unknown_site};
-use crate::host_files::{IGNORE_FILES, ignore_warning, read_settings};
+use crate::history::{Bundle, History, MAX_VERSIONS, Version, folder, site_of, unknown_site};
+use crate::host_files::{IGNORE_FILES, Surroundings, ignore_warning};
 use crate::prepare::Preparation;
 use crate::room::{Room, RoomSink};
 use crate::sealing::seal;
@@ -117,7 +115,7 @@ impl Sites {
             site: site.clone(),
             options: options.clone(),
             is_archive,
-            settings: BTreeMap::new(),
+            surroundings: Surroundings::default(),
         };
         let (mut files, left_out, _files_guard) =
             self.import(&host, source, preparation, key, cancel.clone(), progress.clone()).await?;
@@ -243,44 +241,6 @@ impl Sites {
         self.with_store(pack).await
     }
 
-    /// Removes an alias, or a site with all its versions, aliases and previews. If the future is dropped, it may still be removed.
-    ///
-    /// # Errors
-    /// The site does not exist or is in the setting `sites`, or the store fails.
-    pub async fn remove(&self, site: &str) -> Result<SiteRemoval> {
-        let (site, records) = (parse_name(site)?, &self.0.parts.records);
-        // It would come back, and without its password.
-        if self.is_declared(&site) {
-            return Err(ApiError::new(ErrorCode::Refused, format!("{site} is in the setting sites"))
-                .with_hint("take it out of that setting, and run `pop reload`"));
-        }
-        let lock = self.lock(&site).await;
-        let is_alias = self.load(&site).stamp.is_none() && self.alias_target(&site).is_some();
-        if is_alias {
-            self.remove_alias(&site).await?;
-        } else {
-            self.load(&site).stamp.ok_or_else(|| unknown_site(&site))?;
-        }
-        for alias in self.aliases_of(&site) {
-            self.remove_alias(&alias).await?;
-        }
-        let hosts =
-            if is_alias { Vec::new() } else { [self.previews_of(&site), vec![site.clone()]].concat() };
-        for host in &hosts {
-            records.delete(&folder(host)).await.map_err(record_error)?;
-            if records.last(&removals(host)).is_some() {
-                records.delete(&removals(host)).await.map_err(record_error)?;
-            }
-        }
-        drop(lock);
-        self.publish_roots();
-        for host in &hosts {
-            self.release(host).await?;
-        }
-        let Confirmations { confirmed, missing } = records.replicated().await;
-        Ok(SiteRemoval { site, confirmed, missing })
-    }
-
     /// Locks a site once this node knows its history. The pins are checked when the lock is released, however that happens.
     pub(crate) async fn lock(&self, site: &str) -> NameLock {
         self.0.parts.records.caught_up().await;
@@ -320,7 +280,8 @@ impl Sites {
                         );
                         let mut tree = FileTree::read(staging, root.cid)?;
                         symlinks::make_relative(&mut tree.listing, &path);
-                        preparation.settings = read_settings(&path);
+                        let is_working_folder = preparation.options.skip_private_files == Some(true);
+                        preparation.surroundings = Surroundings::read(&path, &tree, is_working_folder);
                         (tree, Some(root), warnings)
                     }
                     DeploySource::Archive(Archive { body, limit }) => {

@@ -22,10 +22,10 @@ use crate::deploy::PackedBundle;
 use crate::file_tree::{FileTree, join};
 use crate::history::{Bundle, History, LeakedFile, Removal, Version, unknown_site};
 use crate::leftovers::{Leftovers, with_compressed};
-use crate::prepare::summarize;
 use crate::repair::drop_damaged;
 use crate::seen::Seen;
 use crate::sites::{Sites, parse_name};
+use crate::summary::summarize;
 use crate::version_files::{Contents, VersionFiles, stored_name, version_name};
 
 /// The hint for a path that no version has.

@@ -111,9 +111,14 @@ impl<'a> FileTree<'a> {
 
     /// Returns the start of a file, or nothing if there is no such file.
     pub(crate) fn bytes(&self, path: &str) -> Result<Vec<u8>> {
+        self.first_bytes(path, MAX_READ.get() + 1)
+    }
+
+    /// Like [`Self::bytes`], with another limit.
+    pub(crate) fn first_bytes(&self, path: &str, count: u64) -> Result<Vec<u8>> {
         let mut bytes = Vec::new();
         if let Some(file) = self.listing.files.get(path) {
-            read_range(&file.cid, 0..MAX_READ.get() + 1, self.blocks, &mut bytes, &mut |_| {})?;
+            read_range(&file.cid, 0..count, self.blocks, &mut bytes, &mut |_| {})?;
         }
         Ok(bytes)
     }
@@ -193,4 +198,10 @@ pub(crate) fn join(folder: &str, relative: &str) -> String {
 
 pub(crate) fn extension(path: &str) -> &str {
     split(path).1.rsplit_once('.').unwrap_or_default().1
+}
+
+/// Returns the name of the file of which a file is a backup, a compressed copy or a source map, or its own.
+pub(crate) fn original_name(name: &str) -> &str {
+    let ends = ["~", ".bak", ".old", ".orig", ".save", ".br", ".bz2", ".gz", ".xz", ".zst", ".map"];
+    ends.iter().find_map(|end| name.strip_suffix(end)).map_or(name, original_name)
 }

@@ -9,9 +9,9 @@ use pop_rpc::{CheckStatus, ErrorCode, Finding};
 use pop_store::Store;
 
 use crate::file_tree::FileTree;
-use crate::host_files::HostFiles;
-use crate::prepare::summarize;
+use crate::host_files::{HostFiles, Surroundings};
 use crate::sites::Sites;
+use crate::summary::summarize;
 
 /// How long `doctor` waits for the records of other nodes. It has another finding for a backing store that fails.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -116,7 +116,7 @@ impl Sites {
         let find = move |store: &Store| {
             let mut tree = FileTree::read(store, root)?;
             crate::symlinks::follow(&mut tree.listing)?;
-            HostFiles::find(&tree, &std::collections::BTreeMap::new())
+            HostFiles::find(&tree, &Surroundings::default())
         };
         let HostFiles { protections, private, .. } = self.with_store(find).await.ok()?;
         let private = private.iter().map(|path| format!("{path} is private on other hosts"));

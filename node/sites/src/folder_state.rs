@@ -55,6 +55,8 @@ pub(crate) struct LastCheck {
     pub(crate) failed: Option<(u64, ApiError)>,
     /// The warnings of the last deploy, so that they are logged once.
     pub(crate) warnings: Vec<String>,
+    /// The files of dropped versions that responses were still reading.
+    pub(crate) in_use: Vec<pop_dag::Cid>,
 }
 
 impl Folders {

@@ -10,7 +10,9 @@ use std::time::{Instant, SystemTime};
 
 use pop_api_error::{ApiError, Result, file_error};
 use pop_content::internal::{Omissions, delete_root, with_omissions};
-use pop_rpc::{CheckStatus, Finding, Reporter};
+use pop_dag::Cid;
+use pop_rpc::{CheckStatus, Finding, Reporter, SiteDeployOptions};
+use pop_store::internal::is_protected;
 use pop_store::{Batch, Store};
 use serde::{Deserialize, Serialize};
 
@@ -248,8 +250,10 @@ impl Sites {
         }
         let files =
             DeploySource::Directory(target.to_owned(), with_omissions(source.secrets.clone(), omissions));
+        let mut options = SiteDeployOptions::default();
+        options.skip_private_files = Some(true);
         // Without a fallback, because a file that was deleted, closed or ignored must not stay public.
-        let change = Box::pin(self.deploy(site, files, true, Reporter::mute())).await?;
+        let change = Box::pin(self.deploy_with(site, files, true, options, Reporter::mute())).await?;
         for warning in change.warnings.iter().filter(|warning| !last.warnings.contains(warning)) {
             tracing::warn!(site, "{warning}");
         }
@@ -265,7 +269,7 @@ impl Sites {
         let row = Deployed { metadata, content, is_watched, version, is_own, watched_from };
         self.write_row(site, Some(row)).await?;
         if let Some(first) = watched_from
-            && let Err(error) = self.drop_earlier_versions(site, first..=version).await
+            && let Err(error) = self.drop_earlier_versions(site, first..=version, &mut last.in_use).await
         {
             tracing::warn!(site, %error, "cannot delete the earlier versions of a watched site");
         }
@@ -273,8 +277,14 @@ impl Sites {
     }
 
     /// Shortens the history of a watched site, and deletes the files that only the dropped versions had. A history can
-    /// only lose its beginning, so one with a version outside `watched` stays whole.
-    async fn drop_earlier_versions(&self, site: &str, watched: RangeInclusive<u64>) -> Result<()> {
+    /// only lose its beginning, so one with a version outside `watched` stays whole. Files that a response still reads stay in
+    /// `in_use` until a later call.
+    async fn drop_earlier_versions(
+        &self,
+        site: &str,
+        watched: RangeInclusive<u64>,
+        in_use: &mut Vec<Cid>,
+    ) -> Result<()> {
         let lock = self.lock(site).await;
         let versions = self.load(site).versions;
         if versions.iter().any(|version| !watched.contains(&version.number)) {
@@ -285,17 +295,23 @@ impl Sites {
         drop(lock);
         self.release(site).await?;
         let sites = self.clone();
-        self.with_store(move |store| {
-            for root in versions.iter().map(|version| version.bundle.root.0) {
-                if store.ref_meta(&root)?.is_some_and(|found| !found.pinned)
-                    && sites.check_unused(&root).is_ok()
-                {
+        let mut roots = std::mem::take(in_use);
+        roots.extend(versions.iter().map(|version| version.bundle.root.0));
+        let delete = move |store: &Store| {
+            let mut kept = Vec::new();
+            for root in roots {
+                let is_dropped = store.ref_meta(&root)?.is_some_and(|found| !found.pinned)
+                    && sites.check_unused(&root).is_ok();
+                if is_dropped && is_protected(store, &root) {
+                    kept.push(root);
+                } else if is_dropped {
                     delete_root(store, &root)?;
                 }
             }
-            Ok(())
-        })
-        .await
+            Ok(kept)
+        };
+        *in_use = self.with_store(delete).await?;
+        Ok(())
     }
 
     /// Removes each site that has a row but is not declared, unless more than the work of the setting would be lost.

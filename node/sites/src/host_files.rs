@@ -12,10 +12,16 @@ use pop_content::site::is_secret_name;
 use pop_serving::internal::{NEVER_SERVED, decode_rules};
 use serde_json::Value;
 
+use crate::absent_code::{self, AbsentCode};
 use crate::browser_code::SCRIPTS;
-use crate::file_tree::{FileTree, MAX_READ, extension, folders, is_within, join, split};
+use crate::file_tree::{FileTree, MAX_READ, extension, folders, is_within, join, original_name, split};
+use crate::protections::{
+    asks_for_login, assignments, header_protection, netlify_protection, redirect_protection,
+};
 use crate::publish_list::{self, PUBLISH_FILE};
 use crate::server_code::{SOURCES, SiteCode, exports_handler, is_code, is_server_entry, needs_server};
+use crate::summary::{MAX_NAMED, summarize};
+use crate::working_folder::Suspects;
 
 /// The files that show that their folder is the top of a project, wherever it is.
 const MARKERS: [&str; 6] =
@@ -36,10 +42,39 @@ const SETTINGS: [&str; 9] = [
 pub(crate) const IGNORE_FILES: [&str; 3] = [".assetsignore", ".nowignore", ".vercelignore"];
 /// The folders for functions at Vercel, Cloudflare Pages and Netlify. Documentation has the same names.
 const CODE_FOLDERS: [&str; 4] = ["api/", "functions/", "netlify/functions/", "netlify/edge-functions/"];
-/// The endings of the copies that editors and people make.
-const COPIES: [&str; 4] = ["~", ".bak", ".old", ".orig"];
-/// The header with which a server asks for a login.
-const LOGIN: &str = "www-authenticate";
+
+/// The number of private files that are read to find one that shows a server.
+const MAX_ASKED: usize = 2000;
+/// The number of further paths that one warning lists.
+const MAX_LISTED: usize = 200;
+
+/// What a deploy knows about its directory, beside the files that it has imported.
+#[derive(Debug, Default)]
+pub(crate) struct Surroundings {
+    /// Whether the rules of [`crate::working_folder`] apply.
+    pub(crate) is_working_folder: bool,
+    /// The texts of the settings at the top in lower case, by their names. They name server code even if they are not deployed.
+    pub(crate) settings: BTreeMap<String, String>,
+    pub(crate) absent_servers: AbsentCode,
+}
+
+impl Surroundings {
+    /// Looks at the directory from which `tree` was imported. Blocks the thread.
+    pub(crate) fn read(directory: &Path, tree: &FileTree<'_>, is_working_folder: bool) -> Self {
+        let read = |name: &str| {
+            // A pipe would block.
+            let path = Some(directory.join(name)).filter(|path| path.is_file())?;
+            let mut bytes = Vec::new();
+            std::fs::File::open(path).ok()?.take(MAX_READ.get()).read_to_end(&mut bytes).ok()?;
+            Some((name.to_owned(), decode_rules(&bytes).to_lowercase()))
+        };
+        Self {
+            is_working_folder,
+            settings: SETTINGS.into_iter().filter_map(read).collect(),
+            absent_servers: absent_code::find(directory, tree, &CODE_FOLDERS),
+        }
+    }
+}
 
 /// What the other hosts would not publish of a site.
 #[derive(Debug, Default)]
@@ -48,13 +83,17 @@ pub(crate) struct HostFiles {
     pub(crate) protections: Vec<String>,
     /// The paths of server code and settings. Those of folders end with a slash.
     pub(crate) private: BTreeSet<String>,
+    /// Those of them that only the rules for a working folder leave out.
+    guessed: BTreeSet<String>,
+    /// The files of a working folder that are public, although they look like a part of a server.
+    pub(crate) doubtful: BTreeSet<String>,
     /// The warnings about the file that publishes such paths.
     pub(crate) unused_lines: Vec<String>,
 }
 
 impl HostFiles {
-    /// Inspects the files of a site. `settings` are those of [`read_settings`]. Blocks the thread.
-    pub(crate) fn find(tree: &FileTree<'_>, settings: &BTreeMap<String, String>) -> Result<Self> {
+    /// Inspects the files of a site. Blocks the thread.
+    pub(crate) fn find(tree: &FileTree<'_>, surroundings: &Surroundings) -> Result<Self> {
         let mut found = Self::default();
         let all: BTreeSet<&str> = tree.below("").flat_map(folders).collect();
         let mut tops = BTreeSet::new();
@@ -67,14 +106,20 @@ impl HostFiles {
                 || is_project(tree, folder);
             if is_top {
                 tops.insert(folder);
-                code_folders.extend(found.add_project(tree, folder, settings)?);
+                code_folders.extend(found.add_project(tree, folder, &surroundings.settings)?);
             }
         }
         for path in tree.below("") {
             found.add_file(tree, path, &tops)?;
         }
-        if !code_folders.is_empty() || !found.private.is_empty() {
-            found.add_code(tree, &code_folders)?;
+        let suspects = surroundings
+            .is_working_folder
+            .then(|| Suspects::find(tree, &surroundings.absent_servers))
+            .transpose()?;
+        let suspects = suspects.filter(|suspects| !suspects.is_empty());
+        let has_absent = !surroundings.absent_servers.is_empty();
+        if !code_folders.is_empty() || !found.private.is_empty() || suspects.is_some() || has_absent {
+            found.add_code(tree, &code_folders, surroundings, suspects.as_ref())?;
         }
         for path in tree.below("") {
             found.private.extend(folders(path).chain([path]).find(|part| is_secret(part)).map(str::to_owned));
@@ -87,15 +132,20 @@ impl HostFiles {
         Ok(found)
     }
 
-    /// Returns a warning for each path that is left out.
+    /// Returns a warning for each of the first paths that are left out, and one that names further ones.
     pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
-        let left_out = self.private.iter().map(|path| {
+        let left_out = self.private.iter().take(MAX_NAMED).map(|path| {
             if is_secret(path) {
                 format!("left out {path}, which can have secrets, although a pattern includes it")
             } else if is_settings(split(path).1) {
                 format!("left out {path}, which has settings for another host; they do not apply here")
             } else if NEVER_SERVED.contains(&path.trim_end_matches('/')) {
                 format!("left out {path}, which is server code for another host; it does not run here")
+            } else if is_within(path, &self.guessed) {
+                format!(
+                    "left out {path}, which looks like a part of a server. To publish it, list it in a file named \
+                     {PUBLISH_FILE} at the top of the site"
+                )
             } else {
                 format!(
                     "left out {path}, which is server code for another host; it does not run here. If it is for browsers, \
@@ -103,11 +153,30 @@ impl HostFiles {
                 )
             }
         });
-        self.unused_lines.iter().cloned().chain(left_out)
+        let more = self.private.len().checked_sub(MAX_NAMED).filter(|more| *more > 0).map(|more| {
+            let paths: Vec<_> =
+                self.private.iter().skip(MAX_NAMED).take(MAX_LISTED).map(String::as_str).collect();
+            format!(
+                "left out {more} more files for another host: {}{}",
+                paths.join(", "),
+                if more > MAX_LISTED { ", …" } else { "" }
+            )
+        });
+        let doubtful = (!self.doubtful.is_empty()).then(|| {
+            let paths = summarize(self.doubtful.iter().cloned());
+            format!("code or databases are public, although no page links to them: {paths}; list them in .popignore, or in {PUBLISH_FILE} if that is meant")
+        });
+        self.unused_lines.iter().take(MAX_NAMED).cloned().chain(left_out).chain(more).chain(doubtful)
     }
 
     /// Adds the server code in the folders for functions, and what it imports. Takes out what is for browsers.
-    fn add_code(&mut self, tree: &FileTree<'_>, code_folders: &BTreeSet<String>) -> Result<()> {
+    fn add_code(
+        &mut self,
+        tree: &FileTree<'_>,
+        code_folders: &BTreeSet<String>,
+        surroundings: &Surroundings,
+        suspects: Option<&Suspects<'_>>,
+    ) -> Result<()> {
         let code = SiteCode::read(tree)?;
         for path in std::mem::take(&mut self.private) {
             // Routers and stores for browsers have middleware too.
@@ -116,12 +185,43 @@ impl HostFiles {
             }
         }
         for folder in code_folders {
-            self.private.extend(code.private_paths(folder)?);
+            let may_have_server = surroundings.is_working_folder && code.has_stray_code(folder);
+            self.private.extend(code.private_paths(folder, may_have_server)?);
         }
+        let has_functions = code
+            .find_server(tree.below("").filter(|path| is_within(path, &self.private)).take(MAX_ASKED))?
+            .is_some();
+        let verdict = suspects
+            .map(|suspects| suspects.judge(tree, &code, has_functions))
+            .transpose()?
+            .unwrap_or_default();
+        let mut doubtful =
+            verdict.doubtful.into_iter().filter(|path| !is_within(path, &self.private)).collect();
+        publish_list::apply(tree, &code, &mut doubtful)?;
+        self.doubtful = doubtful;
+        // In their order, a folder comes before its files.
+        for path in verdict.private {
+            if !is_within(&path, &self.private) {
+                self.guessed.insert(path.clone());
+                self.private.insert(path);
+            }
+        }
+        let before = self.private.clone();
         self.unused_lines = publish_list::apply(tree, &code, &mut self.private)?;
-        let mut imported = code.imported_by(&self.private)?.into_iter().collect();
+        // To publish the code of a server does not publish its keys.
+        let mut servers = self.private.clone();
+        for path in tree.below("").filter(|path| is_within(path, &before) && !is_within(path, &self.private))
+        {
+            servers.extend(code.shows_server(path)?.then(|| path.to_owned()));
+        }
+        let mut imported = code.imported_by(&servers, &surroundings.absent_servers)?.into_iter().collect();
         publish_list::apply(tree, &code, &mut imported)?;
         self.private.extend(imported);
+        let is_copy =
+            |path: &&str| !is_within(path, &self.private) && self.private.contains(original_name(path));
+        let mut copies = tree.below("").filter(is_copy).map(str::to_owned).collect();
+        publish_list::apply(tree, &code, &mut copies)?;
+        self.private.extend(copies);
         Ok(())
     }
 
@@ -179,7 +279,7 @@ impl HostFiles {
     /// Adds a file if its name has a meaning. Rules are checked in every folder, because they are served as files there.
     fn add_file(&mut self, tree: &FileTree<'_>, path: &str, tops: &BTreeSet<&str>) -> Result<()> {
         let (folder, name) = split(path);
-        let name = original_name(name);
+        let name = if extension(name) == "map" { name } else { original_name(name) };
         let (stem, is_page) =
             (name.split('.').next().unwrap_or(name), matches!(extension(name), "html" | "md"));
         let rule: Option<fn(&str) -> Option<&'static str>> = match name {
@@ -222,19 +322,6 @@ impl HostFiles {
     }
 }
 
-/// Returns the texts of the settings at the top of a directory in lower case, by their names. They name server code even if they are
-/// not deployed. Blocks the thread.
-pub(crate) fn read_settings(directory: &Path) -> BTreeMap<String, String> {
-    let read = |name: &str| {
-        // A pipe would block.
-        let path = Some(directory.join(name)).filter(|path| path.is_file())?;
-        let mut bytes = Vec::new();
-        std::fs::File::open(path).ok()?.take(MAX_READ.get()).read_to_end(&mut bytes).ok()?;
-        Some((name.to_owned(), decode_rules(&bytes).to_lowercase()))
-    };
-    SETTINGS.into_iter().filter_map(read).collect()
-}
-
 /// Returns the warning for one of [`IGNORE_FILES`].
 pub(crate) fn ignore_warning(name: &str) -> String {
     format!(
@@ -252,11 +339,6 @@ fn is_project(tree: &FileTree<'_>, folder: &str) -> bool {
         || ["netlify/functions/", "netlify/edge-functions/"].into_iter().any(has_code)
 }
 
-/// Returns the name of the file that a file is a copy of, or its own.
-fn original_name(name: &str) -> &str {
-    COPIES.iter().find_map(|end| name.strip_suffix(end)).unwrap_or(name)
-}
-
 /// Returns whether a name is one of [`SETTINGS`], of a copy, or of Wrangler's settings for one environment.
 fn is_settings(name: &str) -> bool {
     let name = original_name(name);
@@ -268,77 +350,10 @@ fn is_secret(path: &str) -> bool {
     is_secret_name(split(path.trim_end_matches('/')).1)
 }
 
-/// Returns whether a private file runs before the pages, and demands a login for them.
-fn asks_for_login(tree: &FileTree<'_>, path: &str) -> Result<bool> {
-    let name = split(path).1;
-    let is_proxy = name.starts_with("proxy.") && matches!(split(path).0, "" | "src/");
-    let is_middleware = is_proxy
-        || name.trim_start_matches('_').starts_with("middleware.")
-        || path.contains("edge-functions/");
-    if !is_middleware && !matches!(name, "_worker.js" | "vercel.json") {
-        return Ok(false);
-    }
-    // The worker of a framework has the word "password" in its libraries.
-    let text = tree.text(path)?;
-    Ok(text.contains(LOGIN) || (is_middleware && text.contains("password")))
-}
-
-/// Describes the secret in a line of `_headers`. A password in a comment would be public too.
-fn header_protection(line: &str) -> Option<&'static str> {
-    let is_header = line.split([' ', '\t', ':', '=']).next() == Some("basic-auth");
-    let has_password = assignments(line, "basic-auth").any(|value| value.contains(':'));
-    (is_header || (has_password && !line.starts_with('/'))).then_some("a password (Basic-Auth)")
-}
-
-/// Describes the protection or the secret in a line of `_redirects`.
-fn redirect_protection(line: &str) -> Option<&'static str> {
-    let words: Vec<_> = pop_text::words(line).collect();
-    // `role=:name` matches a query.
-    let is_role = |word: &&str| word.strip_prefix("role=").is_some_and(|roles| !roles.starts_with(':'));
-    if words.iter().take_while(|word| !word.starts_with('#')).any(is_role) {
-        return Some("a rule that only users with a role may pass (Role=)");
-    }
-    // Visitors see the target of a redirect, but not that of a proxy.
-    let is_proxy = words.iter().any(|word| word.trim_end_matches('!') == "200");
-    let has_secret = |url: &str| {
-        let (host, query) = (url.split(['/', '?']).next().unwrap_or(url), url.split(['?', '&']).skip(1));
-        let is_secret = |(name, value): (&str, &str)| {
-            !value.starts_with(':')
-                && ["key", "token", "secret", "password"].iter().any(|end| name.ends_with(end))
-        };
-        host.contains('@') || query.filter_map(|pair| pair.split_once('=')).any(is_secret)
-    };
-    let mut urls = words.iter().filter_map(|word| Some(word.split_once("://")?.1));
-    (is_proxy && urls.any(has_secret)).then_some("a proxy rule with a password or key")
-}
-
-/// Describes the protection in a line of `netlify.toml`.
-fn netlify_protection(line: &str) -> Option<&'static str> {
-    if line.starts_with('#') {
-        None
-    } else if assignments(line, "basic-auth").next().is_some() {
-        Some("a password (Basic-Auth)")
-    } else {
-        let has_roles = assignments(line, "role").any(|roles| roles.starts_with('['));
-        has_roles.then_some("a rule that only users with a role may pass (Role)")
-    }
-}
-
-/// Returns the text after each `key =` or `key:` in TOML, JSON or headers.
-fn assignments<'a>(text: &'a str, key: &'a str) -> impl Iterator<Item = &'a str> {
-    text.match_indices(key).filter_map(move |(at, _)| {
-        let (before, rest) = text.split_at(at);
-        let rest =
-            rest.strip_prefix(key)?.trim_start_matches(['"', '\'', ' ', '\t']).strip_prefix(['=', ':'])?;
-        let is_longer = before.ends_with(|letter: char| letter.is_alphanumeric() || "_-".contains(letter));
-        (!is_longer).then(|| rest.trim_start())
-    })
-}
-
 /// Returns the content of the string with which a text starts.
 fn quoted(text: &str) -> Option<&str> {
     text.strip_prefix(['"', '\''])?.split(['"', '\'']).next()
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

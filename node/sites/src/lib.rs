@@ -7,6 +7,7 @@
 //! What a version needs is in one directory, its bundle. Only bundles are pinned, and each belongs to one site, so these
 //! pins never collide with those of the owner or of another site. One task for each site derives the pins from the records.
 
+mod absent_code;
 mod adoption;
 mod aliases;
 mod announced;
@@ -27,12 +28,14 @@ mod folder_state;
 mod folders;
 mod history;
 mod host_files;
+mod imported_modules;
 mod late_folders;
 mod leftovers;
 mod netlify;
 mod pins;
 mod prepare;
 mod previews;
+mod protections;
 mod publish_list;
 mod removal;
 mod repair;
@@ -45,11 +48,14 @@ mod script_urls;
 mod sealing;
 mod seen;
 mod server_code;
+mod site_removal;
 mod sites;
+mod summary;
 mod symlinks;
 mod unprotected;
 mod variants;
 mod version_files;
+mod working_folder;
 
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]

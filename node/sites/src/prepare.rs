@@ -1,6 +1,6 @@
 //! Makes the files of a deploy what the site serves: follows symlinks, leaves out what is private, and checks the rules.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use pop_api_error::{ApiError, Result};
 use pop_dag::BlockSink;
@@ -8,12 +8,10 @@ use pop_rpc::{ErrorCode, SiteDeployOptions};
 use pop_serving::internal::decode_rules;
 
 use crate::file_tree::{FileTree, is_within};
-use crate::host_files::HostFiles;
+use crate::host_files::{HostFiles, Surroundings};
 use crate::netlify::{self, NetlifyRules};
+use crate::summary::{first_warnings, summarize};
 use crate::{rule_files, symlinks};
-
-/// The maximum number of files or lines that a message names.
-const MAX_NAMED: usize = 10;
 
 /// What the checks need to know about a deploy.
 pub(crate) struct Preparation {
@@ -22,8 +20,7 @@ pub(crate) struct Preparation {
     pub(crate) aliases: Vec<String>,
     pub(crate) options: SiteDeployOptions,
     pub(crate) is_archive: bool,
-    /// The settings for other hosts in the deployed directory, also those that its patterns exclude.
-    pub(crate) settings: BTreeMap<String, String>,
+    pub(crate) surroundings: Surroundings,
 }
 
 impl Preparation {
@@ -41,7 +38,7 @@ impl Preparation {
             Some(text) => NetlifyRules::parse(text),
             None => NetlifyRules::parse(&decode_rules(&tree.bytes(netlify::FILE_NAME)?)),
         };
-        let mut found = HostFiles::find(tree, &self.settings)?;
+        let mut found = HostFiles::find(tree, &self.surroundings)?;
         if found.protections.is_empty() {
             let describe = |line| format!("line {line} of {} has a password or a role", netlify::FILE_NAME);
             found.protections.extend(netlify.protections.iter().map(describe));
@@ -69,7 +66,7 @@ impl Preparation {
         if given.is_none() && !(netlify.redirects.is_empty() && netlify.headers.is_empty()) {
             found.private.remove(netlify::FILE_NAME);
         }
-        warnings.extend(first_warnings(found.warnings(), "files for another host"));
+        warnings.extend(found.warnings());
         if tree.listing.files.is_empty() {
             return Err(invalid(
                 "there are no files to deploy, apart from hidden ones and server code".to_owned(),
@@ -78,7 +75,13 @@ impl Preparation {
         let report = rule_files::check(tree, netlify, &self.site, &self.aliases, sink)?;
         if !report.incomplete.is_empty() && self.options.skip_invalid != Some(true) {
             let all = [report.incomplete, report.others].concat().join("; ");
-            return Err(invalid(format!("{all}. The option skip-invalid deploys without the invalid lines")));
+            // `pop serve` and the setting `sites` have no such option.
+            let step = if self.surroundings.is_working_folder {
+                "Correct or remove the invalid lines"
+            } else {
+                "The option skip-invalid deploys without the invalid lines"
+            };
+            return Err(invalid(format!("{all}. {step}")));
         }
         warnings.extend(report.incomplete.into_iter().chain(report.others).chain(self.check_index(tree)));
         if self.options.strict == Some(true) && !warnings.is_empty() {
@@ -108,24 +111,6 @@ impl Preparation {
         Some(format!(
             "index.html is in a subdirectory, so the site has no page at /; make the archive with `tar -czf - -C {folder} .`"
         ))
-    }
-}
-
-/// Returns the first warnings about entries that are left out, and one that counts the rest.
-pub(crate) fn first_warnings(mut warnings: impl Iterator<Item = String>, what: &str) -> Vec<String> {
-    let mut first: Vec<_> = warnings.by_ref().take(MAX_NAMED).collect();
-    first.extend(
-        Some(warnings.count()).filter(|more| *more > 0).map(|more| format!("left out {more} more {what}")),
-    );
-    first
-}
-
-/// Joins the first texts, and counts the rest.
-pub(crate) fn summarize(mut texts: impl Iterator<Item = String>) -> String {
-    let first = texts.by_ref().take(MAX_NAMED).collect::<Vec<_>>().join(", ");
-    match texts.count() {
-        0 => first,
-        more => format!("{first} and {more} more"),
     }
 }
 

@@ -32,7 +32,7 @@ pub(crate) fn apply(
         let why = if NEVER_SERVED.contains(&path.split('/').next().unwrap_or(path)) {
             format!("{path} is never served")
         } else if !tree.has(path) && tree.below(&folder).next().is_none() {
-            "it names no file or directory; write one path in each line, without quotes, wildcards or a comment".to_owned()
+            "it names no file or directory, or a hidden or secret one; write one path in each line, without quotes, wildcards or a comment".to_owned()
         } else if let Some(server) = code.find_server(unconfirmed)? {
             format!("{server} looks like server code; list only the files for browsers, or that file too")
         } else {

@@ -1,21 +1,21 @@
 //! What shows that code is for a server, and which files belong to such code.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pop_api_error::Result;
 
 use crate::browser_code::{BrowserCode, SCRIPTS, is_installed, is_page, is_script};
-use crate::file_tree::{FileTree, extension, is_within, join, split};
-use crate::script_tokens::Token::{self, Sign, Text, Word};
+use crate::file_tree::{FileTree, extension, folders, is_within, join, original_name, split};
+use crate::imported_modules::{imports_package, modules, python_modules};
+use crate::script_tokens::Token::{self, Sign, Word};
 use crate::script_tokens::tokens;
-use crate::script_urls::imports;
 
 /// The extensions of code that only servers run.
 pub(crate) const SOURCES: [&str; 10] = ["ts", "mts", "cts", "jsx", "tsx", "go", "py", "rb", "rs", "php"];
 /// Those of them that are no dialect of JavaScript.
 const OTHER_LANGUAGES: [&str; 5] = ["go", "py", "rb", "rs", "php"];
 /// The extensions of the styles, pictures and fonts of pages.
-const ASSETS: [&str; 13] =
+pub(crate) const ASSETS: [&str; 13] =
     ["css", "avif", "gif", "ico", "jpeg", "jpg", "png", "svg", "webp", "otf", "ttf", "woff", "woff2"];
 /// The packages of a server that Vercel runs without settings.
 const FRAMEWORKS: [&str; 6] = ["express", "fastify", "hono", "koa", "flask", "fastapi"];
@@ -28,7 +28,7 @@ const SERVER_NAMES: [&str; 2] = ["handler", "req"];
 /// Further ones, which the module of a browser for an API can have too.
 const REQUEST_NAMES: [&str; 6] = ["request", "get", "post", "put", "patch", "delete"];
 /// The length from which a script is taken for a bundle, whose libraries have unused code for servers.
-const BUNDLE: usize = 64 << 10;
+pub(crate) const BUNDLE: usize = 64 << 10;
 /// The number of files whose imports are followed, which bounds the time of a deploy.
 const MAX_FOLLOWED: usize = 2000;
 
@@ -42,6 +42,21 @@ impl<'a> SiteCode<'a> {
     /// Reads the pages and their scripts. This and all other methods block the thread.
     pub(crate) fn read(tree: &'a FileTree<'a>) -> Result<Self> {
         Ok(Self { tree, browser: BrowserCode::find(tree)? })
+    }
+
+    pub(crate) fn is_loaded(&self, path: &str) -> bool {
+        self.browser.loads(path)
+    }
+
+    /// Returns the files that no page and no loaded script names.
+    pub(crate) fn unnamed<'b>(&self, files: BTreeSet<&'b str>) -> Result<BTreeSet<&'b str>> {
+        self.browser.unnamed(self.tree, files)
+    }
+
+    /// Returns whether a folder has code that nothing loads. It can be a server that is not recognized, or that an editor is just writing.
+    pub(crate) fn has_stray_code(&self, folder: &str) -> bool {
+        let is_stray = |path: &str| is_script(path) || OTHER_LANGUAGES.contains(&extension(path));
+        self.tree.below(folder).any(|path| is_stray(path) && !self.browser.loads(path))
     }
 
     /// Returns whether a page loads a file, and nothing in it shows a server.
@@ -76,51 +91,60 @@ impl<'a> SiteCode<'a> {
         Ok(None)
     }
 
-    /// Returns the private paths of a folder for functions. That is the folder itself, unless it has pages or loaded scripts.
-    pub(crate) fn private_paths(&self, folder: &str) -> Result<Vec<String>> {
+    /// Returns the private paths of a folder for functions. That is the folder itself, unless pages use a part of it.
+    /// `may_have_server` tells whether it can have a server although none of its files shows one.
+    pub(crate) fn private_paths(&self, folder: &str, may_have_server: bool) -> Result<Vec<String>> {
         let files = || self.tree.below(folder);
         // No documentation has this name.
         let has_pages = !folder.contains("netlify/") && files().any(is_page);
-        let mut loaded: BTreeSet<_> = files().filter(|path| self.browser.loads(path)).collect();
+        let mut loaded = self.loaded_scripts(folder)?;
         // To load a handler is of no use to a browser, so it does not show that any script is for one.
         let loads_server = self.find_server(loaded.iter().copied())?.is_some();
         if loads_server {
             loaded.clear();
         }
-        if !has_pages && loaded.is_empty() {
-            return Ok(vec![folder.to_owned()]);
-        }
         let others = || files().filter(|path| !loaded.contains(path));
         let is_source = |path: &str| SOURCES.contains(&extension(path)) && runs(path);
-        // A server can import or read all other files.
-        let is_shown = |path: &str| (has_pages && is_page(path)) || ASSETS.contains(&extension(path));
-        let is_stray = |path: &str| is_script(path) || OTHER_LANGUAGES.contains(&extension(path));
-        let private: BTreeSet<_> = if loads_server || self.find_server(others())?.is_some() {
-            others().filter(|path| !is_shown(path)).collect()
-        } else if !has_pages && others().any(is_stray) {
-            // Code that nothing loads can be a server that is not recognized, or that an editor is just writing.
+        let is_bare = !has_pages && loaded.is_empty();
+        let has_server = is_bare
+            || loads_server
+            || (!has_pages && may_have_server)
+            || self.find_server(others())?.is_some();
+        let private: BTreeSet<_> = if has_server {
+            // A server can import or read all other files.
+            let is_shown =
+                |path: &str| (has_pages && is_page(path)) || (!is_bare && ASSETS.contains(&extension(path)));
+            // The URL of a function can be that of its file.
             let (code, data): (BTreeSet<_>, _) =
-                others().filter(|path| !is_shown(path)).partition(|path| is_code(path));
-            code.into_iter().chain(self.browser.unnamed(self.tree, data)?).collect()
+                others().filter(|path| !is_shown(path)).partition(|path| is_code(original_name(path)));
+            code.into_iter().chain(self.unnamed(data)?).collect()
         } else {
             others().filter(|path| is_source(path)).collect()
         };
+        if private.len() == files().count() {
+            return Ok(vec![folder.to_owned()]);
+        }
         Ok(private.into_iter().map(str::to_owned).collect())
     }
 
-    /// Returns the code and the JSON that private code imports from elsewhere, at any depth, unless browsers use them too.
-    pub(crate) fn imported_by(&self, private: &BTreeSet<String>) -> Result<Vec<String>> {
+    /// Returns the code and the JSON that private or `absent` code imports from elsewhere, at any depth, unless browsers use them too.
+    pub(crate) fn imported_by(
+        &self,
+        private: &BTreeSet<String>,
+        absent: &BTreeMap<String, String>,
+    ) -> Result<Vec<String>> {
         let is_own_code = |path: &&str| is_code(path) && !is_installed(path) && is_within(path, private);
-        let mut queue: Vec<_> = self.tree.below("").filter(is_own_code).collect();
+        let mut queue: Vec<_> =
+            absent.keys().map(String::as_str).chain(self.tree.below("").filter(is_own_code)).collect();
         let mut found = BTreeSet::new();
         for at in 0..MAX_FOLLOWED {
             let Some(&path) = queue.get(at) else { break };
             // The case of the names is needed.
-            let bytes = self.tree.bytes(path)?;
-            let text = String::from_utf8_lossy(&bytes);
-            let files: Vec<_> =
-                modules(&tokens(&text)).filter_map(|name| self.resolve(split(path).0, name)).collect();
-            for file in files {
+            let text = match absent.get(path) {
+                Some(text) => text.clone(),
+                None => String::from_utf8_lossy(&self.tree.bytes(path)?).into_owned(),
+            };
+            for file in self.imported_files(path, &text) {
                 if !is_within(file, private)
                     && !self.browser.loads(file)
                     && found.insert(file)
@@ -132,11 +156,50 @@ impl<'a> SiteCode<'a> {
         }
         // A page can fetch JSON in many ways.
         let (code, data): (BTreeSet<_>, _) = found.into_iter().partition(|path| is_code(path));
-        Ok(code.into_iter().chain(self.browser.unnamed(self.tree, data)?).map(str::to_owned).collect())
+        Ok(code.into_iter().chain(self.unnamed(data)?).map(str::to_owned).collect())
     }
 
-    /// Returns the file that Node.js or TypeScript takes for the relative name of a module.
+    /// Returns the files of the site that the code at `path` imports.
+    fn imported_files(&self, path: &str, text: &str) -> Vec<&'a str> {
+        let folder = split(path).0;
+        if extension(path) == "py" {
+            return python_modules(text)
+                .iter()
+                .filter_map(|name| self.resolve_python(folder, name))
+                .collect();
+        }
+        modules(&tokens(text)).filter_map(|name| self.resolve(folder, name)).collect()
+    }
+
+    /// Returns the scripts of a folder that a page loads. It can also do so by a URL in a string, unless the script has exports or shows
+    /// a server, because a function has such a URL too.
+    fn loaded_scripts<'b>(&'b self, folder: &'b str) -> Result<BTreeSet<&'b str>> {
+        let (mut loaded, others): (BTreeSet<_>, BTreeSet<_>) =
+            self.tree.below(folder).partition(|path| self.browser.loads(path));
+        let scripts: BTreeSet<_> = others.into_iter().filter(|path| is_script(path)).collect();
+        let unnamed = self.unnamed(scripts.clone())?;
+        for path in scripts.difference(&unnamed) {
+            let has_exports = tokens(&self.tree.text(path)?)
+                .iter()
+                .any(|token| matches!(token, Word("export" | "exports")));
+            loaded.extend((!has_exports && !self.shows_server(path)?).then_some(*path));
+        }
+        Ok(loaded)
+    }
+
+    /// Returns the file of a module of Python, in the folder of the importing file or one above.
+    fn resolve_python(&self, folder: &str, name: &str) -> Option<&'a str> {
+        let name = name.replace('.', "/");
+        let stems = folders(folder).map(|base| join(base, &name));
+        let mut paths = stems.flat_map(|stem| [format!("{stem}.py"), format!("{stem}/__init__.py")]);
+        paths.find_map(|path| Some(self.tree.listing.files.get_key_value(&path)?.0.as_str()))
+    }
+
+    /// Returns the file that Node.js or TypeScript takes for the relative name of a module, or for one with the usual alias of the top.
     fn resolve(&self, folder: &str, name: &str) -> Option<&'a str> {
+        if let Some(rest) = name.strip_prefix("@/").or_else(|| name.strip_prefix("~/")) {
+            return ["", "src/"].into_iter().find_map(|top| self.resolve(top, &format!("./{rest}")));
+        }
         let path = join(folder, name.starts_with('.').then_some(name)?);
         let stem = path.strip_suffix(".js").unwrap_or(&path);
         let ends = SCRIPTS.iter().chain(&SOURCES).chain(&["json"]);
@@ -158,15 +221,6 @@ fn runs(path: &str) -> bool {
     is_script(path) || !(path.contains("/_") || path.ends_with(".d.ts"))
 }
 
-/// Returns the names of the modules that a script imports or requires.
-fn modules<'a>(tokens: &[Token<'a>]) -> impl Iterator<Item = &'a str> {
-    let required = tokens.windows(4).filter_map(|call| match *call {
-        [Word("require"), Sign('('), Text(name), Sign(')')] => Some(name),
-        _ => None,
-    });
-    imports(tokens).chain(required)
-}
-
 /// Returns whether code with a name that scripts for browsers have too is a web server, or a Worker of Cloudflare.
 pub(crate) fn is_server_entry(path: &str, text: &str) -> bool {
     let is_worker = |head: &[Token<'_>]| {
@@ -177,23 +231,8 @@ pub(crate) fn is_server_entry(path: &str, text: &str) -> bool {
 }
 
 /// Returns whether code imports the package of a web server.
-fn imports_framework(path: &str, text: &str) -> bool {
-    if extension(path) == "map" {
-        // A source map has the code in strings.
-        let mut names = ["from ", "require("].into_iter().flat_map(|start| text.split(start).skip(1));
-        return names.any(|rest| {
-            let mut parts = rest.split(['\\', '"', '\'']).filter(|part| !part.is_empty());
-            parts.next().is_some_and(|name| FRAMEWORKS.contains(&name))
-        });
-    }
-    if OTHER_LANGUAGES.contains(&extension(path)) {
-        let mut names = text
-            .lines()
-            .map(str::trim_start)
-            .filter_map(|line| line.strip_prefix("from ").or_else(|| line.strip_prefix("import ")));
-        return names.any(|rest| FRAMEWORKS.contains(&rest.split([' ', '.']).next().unwrap_or(rest)));
-    }
-    modules(&tokens(text)).any(|name| FRAMEWORKS.contains(&name))
+pub(crate) fn imports_framework(path: &str, text: &str) -> bool {
+    imports_package(path, text, &FRAMEWORKS)
 }
 
 /// Returns whether code uses something that browsers do not have.
@@ -211,7 +250,7 @@ pub(crate) fn needs_server(path: &str, text: &str) -> bool {
         // Libraries for browsers have this one.
         [Word("process"), Sign('.'), Word("env"), Sign('.'), Word("node_env"), ..] => false,
         [Word("process"), ..] if is_guarded => false,
-        [Word("process" | "deno" | "netlify"), Sign('.'), Word("env" | "serve"), ..]
+        [Word("process" | "bun" | "deno" | "netlify"), Sign('.'), Word("env" | "serve"), ..]
         | [Sign('('), Word("req"), Sign(','), Word("res"), ..] => true,
         _ => false,
     };

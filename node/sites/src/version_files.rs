@@ -13,8 +13,8 @@ use pop_units::ByteCount;
 
 use crate::file_tree::{FileTree, folders};
 use crate::history::{Bundle, Version};
-use crate::prepare::summarize;
 use crate::sites::Sites;
+use crate::summary::summarize;
 
 /// The files of one version.
 pub(crate) struct VersionFiles {

@@ -29,6 +29,11 @@ impl Store {
     }
 }
 
+/// Returns whether a guard protects a root now.
+pub fn is_protected(store: &Store, root: &Cid) -> bool {
+    store.inner.eviction_guards.counts.lock().contains_key(&refs::ref_id(root))
+}
+
 impl EvictionGuard {
     pub(crate) fn new(inner: &Arc<StoreInner>, root: &Cid) -> Self {
         let id = refs::ref_id(root);

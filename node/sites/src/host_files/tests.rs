@@ -8,7 +8,7 @@ use super::*;
 
 const PAGE: (&str, &str) = ("index.html", "<script src=/api/client.js></script>");
 
-fn write(blocks: &mut MemoryBlocks, files: &[(&str, &str)]) -> ImportedRoot {
+pub(crate) fn write(blocks: &mut MemoryBlocks, files: &[(&str, &str)]) -> ImportedRoot {
     let mut tree = UploadTree::default();
     for (name, text) in files {
         let file = add_file(&mut text.as_bytes(), &ChunkingOptions::default(), blocks, &mut |_| {}).unwrap();
@@ -20,7 +20,7 @@ fn write(blocks: &mut MemoryBlocks, files: &[(&str, &str)]) -> ImportedRoot {
 fn find(files: &[(&str, &str)]) -> HostFiles {
     let mut blocks = MemoryBlocks::new();
     let root = write(&mut blocks, files).cid;
-    HostFiles::find(&FileTree::read(&blocks, root).unwrap(), &BTreeMap::new()).unwrap()
+    HostFiles::find(&FileTree::read(&blocks, root).unwrap(), &Surroundings::default()).unwrap()
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn a_tree_without_private_files_equals_one_that_never_had_them() {
     let (mut blocks, mut written) = (MemoryBlocks::new(), MemoryBlocks::new());
     let root = write(&mut blocks, &[public, private].concat());
     let mut tree = FileTree::read(&blocks, root.cid).unwrap();
-    let found = HostFiles::find(&tree, &BTreeMap::new()).unwrap();
+    let found = HostFiles::find(&tree, &Surroundings::default()).unwrap();
     tree.retain(|path| !is_within(path, &found.private));
     let cleaned = tree.write(Some(root), &mut written).unwrap();
     assert_eq!(cleaned, write(&mut written, &public));
@@ -250,12 +250,45 @@ fn beside_a_server_only_the_scripts_that_the_page_loads_are_public() {
         ("api/s.js", "export function POST(request) {}"),
         ("api/s.js", "const key = process.env.KEY\nexport default app"),
         ("api/s.js", "import fs from 'node:fs'"),
-        ("api/s.py", ""),
-        ("api/s.js", "async function e(a,n){}export{e as default};"),
-        ("api/s.js", ""),
     ] {
         let found = find(&[PAGE, ("api/client.js", ""), ("api/db.js", ""), ("api/keys.json", ""), server]);
         assert_eq!(Vec::from_iter(found.private), ["api/db.js", "api/keys.json", server.0], "{server:?}");
+    }
+}
+
+#[test]
+fn a_script_with_a_computed_url_stays_public_beside_a_loaded_one() {
+    let found =
+        find(&[PAGE, ("api/client.js", "import(`./${name}.js`)"), ("api/de.js", ""), ("api/1.json", "")]);
+    assert_eq!(found.private, BTreeSet::new());
+}
+
+#[test]
+fn data_that_a_page_fetches_stays_public_and_python_and_aliases_are_followed() {
+    let found = find(&[
+        ("index.html", "<script>fetch(`${base}/api/index.json`)</script>"),
+        ("api/index.json", ""),
+        ("api/a.py", "from lib import secret"),
+        ("api/b.ts", "import b from '@/lib/b'"),
+        ("lib/secret.py", ""),
+        ("src/lib/b.ts", ""),
+        ("src/lib/b.ts.gz", ""),
+    ]);
+    assert_eq!(
+        Vec::from_iter(found.private).join(" "),
+        "api/a.py api/b.ts lib/secret.py src/lib/b.ts src/lib/b.ts.gz"
+    );
+}
+
+#[test]
+fn a_script_is_loaded_by_an_absolute_url_and_by_a_loader() {
+    for page in [
+        "<script type=module src=https://a.test/api/client.js></script>",
+        "<script data-main='api/client.js' src=require.js></script>",
+        "<script>script.src = '/api/client.js'</script>",
+    ] {
+        let found = find(&[("index.html", page), ("api/client.js", "start()"), ("api/1.json", "")]);
+        assert_eq!(found.private, BTreeSet::new(), "{page}");
     }
 }
 

@@ -33,7 +33,7 @@ fn prepare(files: &[(&str, &str)], change: fn(&mut SiteDeployOptions)) -> Result
         aliases: Vec::new(),
         options,
         is_archive: true,
-        settings: BTreeMap::new(),
+        surroundings: Surroundings::default(),
     };
     preparation.run(&mut tree, &mut warnings, &mut written).map_err(|error| error.0.message)?;
     let paths = tree.below("").collect::<Vec<_>>().join(" ");

@@ -1,6 +1,8 @@
 //! The setting `sites`, and the file of `pop start --config`.
 
 use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 
 use pop_testkit::Node;
 use serde_json::json;
@@ -114,6 +116,25 @@ fn each_request_gets_the_files_of_a_watched_directory() {
     fs::write(node.file("dist/_headers"), "/js/*\n  Cache-Control: max-age=5\n").unwrap();
     assert_eq!(get(&node, "/").head.header("cache-control"), Some("no-cache"));
     assert_eq!(get(&node, "/js/app.4.js").head.header("cache-control"), Some("max-age=5"));
+}
+
+#[test]
+fn a_download_outlasts_the_versions_of_a_watched_directory() {
+    let node = start("dist;watch");
+    // More than the buffers of the sockets and the gateway hold.
+    let film: Vec<u8> = (0..12_000_000_u32).flat_map(u32::to_le_bytes).collect();
+    fs::write(node.file("dist/film"), &film).unwrap();
+    let mut download = TcpStream::connect(node.gateway().unwrap()).unwrap();
+    write!(download, "GET /film HTTP/1.1\r\nHost: {SITE}\r\nConnection: close\r\n\r\n").unwrap();
+    let mut bytes = vec![0; 1 << 20];
+    download.read_exact(&mut bytes).unwrap();
+    for version in 2..=5 {
+        build(&node, version, &[]);
+        assert_eq!(served(&node), version);
+    }
+    assert_eq!(get(&node, "/film").head.status, 404);
+    download.read_to_end(&mut bytes).unwrap();
+    assert!(bytes.ends_with(&film));
 }
 
 #[test]

@@ -1,0 +1,70 @@
+//! The server code of a directory that its import has left out, because it is closed or ignored.
+//!
+//! To hide a server must not publish its data and its helpers. So it counts although it is not deployed.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io::Read;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use pop_serving::internal::decode_rules;
+
+use crate::browser_code::is_installed;
+use crate::file_tree::FileTree;
+use crate::server_code::{BUNDLE, exports_handler, is_code, needs_server};
+use crate::working_folder::{is_server, server_folder};
+
+/// The number of entries that are looked at. It bounds the time and the memory of a deploy.
+const MAX_ENTRIES: usize = 2000;
+
+/// The beginnings of such files by their paths. A path with a slash at its end is that of a closed folder.
+pub(crate) type AbsentCode = BTreeMap<String, String>;
+
+/// Finds the server code in `directory` that is not in `tree`. In `code_folders`, all closed code and closed folders count. Blocks the thread.
+pub(crate) fn find(directory: &Path, tree: &FileTree<'_>, code_folders: &[&str]) -> AbsentCode {
+    let mut servers = AbsentCode::new();
+    let mut pending = VecDeque::from([String::new()]);
+    let mut budget = MAX_ENTRIES;
+    while let Some(folder) = pending.pop_front() {
+        for entry in std::fs::read_dir(directory.join(&folder)).into_iter().flatten().flatten().take(budget) {
+            budget = budget.saturating_sub(1);
+            let name = entry.file_name().to_string_lossy().into_owned();
+            let Some(found) =
+                entry.metadata().ok().filter(|_| !name.starts_with('.') && !is_installed(&name))
+            else {
+                continue;
+            };
+            let path = format!("{folder}{name}{}", if found.is_dir() { "/" } else { "" });
+            let is_for_functions = code_folders.iter().any(|code| path.starts_with(code));
+            let is_closed = is_for_functions && found.mode() & 0o004 == 0;
+            if found.is_dir() {
+                let is_deployed = tree.below(&path).next().is_some();
+                servers.extend((is_closed && !is_deployed).then(|| (path.clone(), String::new())));
+                pending.extend(
+                    (is_deployed || is_for_functions || server_folder(&path).is_some()).then_some(path),
+                );
+            } else if found.is_file() && is_code(&path) && !tree.has(&path) {
+                let text = read_start(&entry.path());
+                if is_closed
+                    || text
+                        .as_ref()
+                        .is_none_or(|text| shows_server(&path, &text.to_lowercase(), is_for_functions))
+                {
+                    servers.insert(path, text.unwrap_or_default());
+                }
+            }
+        }
+    }
+    servers
+}
+
+fn shows_server(path: &str, text: &str, is_for_functions: bool) -> bool {
+    let is_at_home = is_for_functions || server_folder(path).is_some();
+    is_server(path, text) || (is_at_home && (needs_server(path, text) || exports_handler(text)))
+}
+
+fn read_start(path: &Path) -> Option<String> {
+    let mut bytes = Vec::new();
+    std::fs::File::open(path).ok()?.take(u64::try_from(BUNDLE).ok()?).read_to_end(&mut bytes).ok()?;
+    Some(decode_rules(&bytes))
+}

@@ -1,0 +1,75 @@
+//! The rules and the code with which other hosts protect pages. All texts are in lower case.
+
+use pop_api_error::Result;
+
+use crate::file_tree::{FileTree, split};
+
+/// The header with which a server asks for a login.
+const LOGIN: &str = "www-authenticate";
+
+/// Returns whether a private file runs before the pages, and demands a login for them.
+pub(crate) fn asks_for_login(tree: &FileTree<'_>, path: &str) -> Result<bool> {
+    let name = split(path).1;
+    let is_proxy = name.starts_with("proxy.") && matches!(split(path).0, "" | "src/");
+    let is_middleware = is_proxy
+        || name.trim_start_matches('_').starts_with("middleware.")
+        || path.contains("edge-functions/");
+    if !is_middleware && !matches!(name, "_worker.js" | "vercel.json") {
+        return Ok(false);
+    }
+    // The worker of a framework has the word "password" in its libraries.
+    let text = tree.text(path)?;
+    Ok(text.contains(LOGIN) || (is_middleware && text.contains("password")))
+}
+
+/// Describes the secret in a line of `_headers`. A password in a comment would be public too.
+pub(crate) fn header_protection(line: &str) -> Option<&'static str> {
+    let is_header = line.split([' ', '\t', ':', '=']).next() == Some("basic-auth");
+    let has_password = assignments(line, "basic-auth").any(|value| value.contains(':'));
+    (is_header || (has_password && !line.starts_with('/'))).then_some("a password (Basic-Auth)")
+}
+
+/// Describes the protection or the secret in a line of `_redirects`.
+pub(crate) fn redirect_protection(line: &str) -> Option<&'static str> {
+    let words: Vec<_> = pop_text::words(line).collect();
+    // `role=:name` matches a query.
+    let is_role = |word: &&str| word.strip_prefix("role=").is_some_and(|roles| !roles.starts_with(':'));
+    if words.iter().take_while(|word| !word.starts_with('#')).any(is_role) {
+        return Some("a rule that only users with a role may pass (Role=)");
+    }
+    // Visitors see the target of a redirect, but not that of a proxy.
+    let is_proxy = words.iter().any(|word| word.trim_end_matches('!') == "200");
+    let has_secret = |url: &str| {
+        let (host, query) = (url.split(['/', '?']).next().unwrap_or(url), url.split(['?', '&']).skip(1));
+        let is_secret = |(name, value): (&str, &str)| {
+            !value.starts_with(':')
+                && ["key", "token", "secret", "password"].iter().any(|end| name.ends_with(end))
+        };
+        host.contains('@') || query.filter_map(|pair| pair.split_once('=')).any(is_secret)
+    };
+    let mut urls = words.iter().filter_map(|word| Some(word.split_once("://")?.1));
+    (is_proxy && urls.any(has_secret)).then_some("a proxy rule with a password or key")
+}
+
+/// Describes the protection in a line of `netlify.toml`.
+pub(crate) fn netlify_protection(line: &str) -> Option<&'static str> {
+    if line.starts_with('#') {
+        None
+    } else if assignments(line, "basic-auth").next().is_some() {
+        Some("a password (Basic-Auth)")
+    } else {
+        let has_roles = assignments(line, "role").any(|roles| roles.starts_with('['));
+        has_roles.then_some("a rule that only users with a role may pass (Role)")
+    }
+}
+
+/// Returns the text after each `key =` or `key:` in TOML, JSON or headers.
+pub(crate) fn assignments<'a>(text: &'a str, key: &'a str) -> impl Iterator<Item = &'a str> {
+    text.match_indices(key).filter_map(move |(at, _)| {
+        let (before, rest) = text.split_at(at);
+        let rest =
+            rest.strip_prefix(key)?.trim_start_matches(['"', '\'', ' ', '\t']).strip_prefix(['=', ':'])?;
+        let is_longer = before.ends_with(|letter: char| letter.is_alphanumeric() || "_-".contains(letter));
+        (!is_longer).then(|| rest.trim_start())
+    })
+}

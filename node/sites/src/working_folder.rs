@@ -1,0 +1,210 @@
+//! The parts of a server in a directory that may be a whole project, as that of `pop serve` often is.
+//!
+//! The output of a build has none of them. So only `pop serve` and the setting `sites` apply these rules. A file is left out only if
+//! some code shows a server. Otherwise a type that is of no use to a browser only causes a warning.
+
+use std::collections::BTreeSet;
+
+use pop_api_error::Result;
+use pop_serving::internal::decode_rules;
+
+use crate::absent_code::AbsentCode;
+use crate::browser_code::{is_installed, is_page};
+use crate::file_tree::{FileTree, MAX_READ, extension, original_name, split};
+use crate::imported_modules::imports_package;
+use crate::server_code::{ASSETS, BUNDLE, SiteCode, imports_framework, is_code, needs_server};
+
+/// The first words of the names of folders for a server, like `backend` or `api.bak`.
+const SERVER_FOLDERS: [&str; 4] = ["api", "backend", "functions", "server"];
+/// The further packages of servers in JavaScript.
+const SCRIPT_PACKAGES: &[&str] = &[
+    "better-sqlite3",
+    "hapi",
+    "http",
+    "http2",
+    "https",
+    "ioredis",
+    "mongodb",
+    "mongoose",
+    "mysql",
+    "mysql2",
+    "nestjs",
+    "net",
+    "nodemailer",
+    "pg",
+    "prisma",
+    "redis",
+    "sequelize",
+    "socket.io",
+    "sqlite3",
+    "ws",
+];
+/// The same in Python.
+const PYTHON_PACKAGES: &[&str] = &["aiohttp", "bottle", "django", "quart", "sanic", "starlette", "tornado"];
+/// The extensions of databases and their dumps, and of code that browsers do not run.
+const SERVER_TYPES: &[&str] = &[
+    "db",
+    "db-shm",
+    "db-wal",
+    "sql",
+    "sqlite",
+    "sqlite-wal",
+    "sqlite3",
+    "sqlite3-wal",
+    "cgi",
+    "cs",
+    "go",
+    "java",
+    "pl",
+    "pm",
+    "py",
+    "pyc",
+    "pyw",
+    "rb",
+    "rs",
+    "wsgi",
+];
+/// The extensions of the settings and the data that a server keeps beside its code.
+const SERVER_DATA: [&str; 12] =
+    ["cfg", "conf", "csv", "env", "inc", "ini", "json", "log", "properties", "toml", "yaml", "yml"];
+/// The number of files that are read. It bounds the time of a deploy.
+const MAX_FILES: usize = 2000;
+/// The number of bytes that show whether a file begins with PHP.
+const FIRST_READ: u64 = 16;
+
+/// The files that can belong to a server, before it is known which of them the pages use.
+#[derive(Debug)]
+pub(crate) struct Suspects<'a> {
+    /// The files that show a server.
+    servers: Vec<&'a str>,
+    /// The files whose type is of no use to a browser.
+    by_type: BTreeSet<&'a str>,
+    /// The folders with code that have the name of one for a server.
+    folders: BTreeSet<&'a str>,
+    /// The server code that the import has left out.
+    absent: &'a AbsentCode,
+}
+
+/// What becomes of the [`Suspects`].
+#[derive(Debug, Default)]
+pub(crate) struct Verdict {
+    pub(crate) private: BTreeSet<String>,
+    /// The files that are public, although they look like a part of a server.
+    pub(crate) doubtful: Vec<String>,
+}
+
+impl<'a> Suspects<'a> {
+    /// Looks at the names of all files, and into those nearest to the top. Blocks the thread.
+    pub(crate) fn find(tree: &'a FileTree<'_>, absent: &'a AbsentCode) -> Result<Self> {
+        let own = || tree.below("").filter(|path| !is_installed(path) && !is_download(path));
+        let mut readable: Vec<_> =
+            own().filter(|path| !is_page(path) && !ASSETS.contains(&extension(path))).collect();
+        readable.sort_by_key(|path| path.matches('/').count());
+        let mut servers = Vec::new();
+        for (at, path) in readable.into_iter().enumerate() {
+            let is_server = if at >= MAX_FILES {
+                has_php_name(path)
+            } else if has_php_name(path) || is_code(original_name(path)) {
+                is_server(path, &tree.text(path)?)
+            } else {
+                decode_rules(&tree.first_bytes(path, FIRST_READ)?)
+                    .trim_start()
+                    .to_lowercase()
+                    .starts_with("<?php")
+            };
+            servers.extend(is_server.then_some(path));
+        }
+        let has_type =
+            |path: &&str| SERVER_TYPES.contains(&extension(original_name(path)).to_lowercase().as_str());
+        let folders =
+            own().filter(|path| is_code(original_name(path))).chain(absent.keys().map(String::as_str));
+        Ok(Self {
+            servers,
+            by_type: own().filter(has_type).collect(),
+            folders: folders.filter_map(server_folder).collect(),
+            absent,
+        })
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.servers.is_empty()
+            && self.by_type.is_empty()
+            && self.folders.is_empty()
+            && self.absent.is_empty()
+    }
+
+    /// Decides which of them are private. `has_functions` tells whether other rules have found a server. Blocks the thread.
+    pub(crate) fn judge(
+        &self,
+        tree: &FileTree<'_>,
+        code: &SiteCode<'_>,
+        has_functions: bool,
+    ) -> Result<Verdict> {
+        let unloaded = || self.servers.iter().copied().filter(|path| !code.is_loaded(path));
+        let servers = || unloaded().chain(self.absent.keys().map(String::as_str));
+        let mut private: BTreeSet<_> = unloaded().map(str::to_owned).collect();
+        for folder in self.folders.iter().filter(|folder| tree.below(folder).next().is_some()) {
+            let others = tree.below(folder).filter(|path| !code.is_loaded(path));
+            if servers().any(|path| path.starts_with(folder)) || code.find_server(others)?.is_some() {
+                private.extend(code.private_paths(folder, true)?);
+            }
+        }
+        let homes: BTreeSet<_> = servers().map(|path| split(path).0).collect();
+        let is_data = |path: &&str| {
+            SERVER_DATA.contains(&extension(original_name(path))) && homes.contains(split(path).0)
+        };
+        let unnamed =
+            code.unnamed(tree.below("").filter(is_data).chain(self.by_type.iter().copied()).collect())?;
+        let unnamed = unnamed.into_iter().map(str::to_owned);
+        if has_functions || !private.is_empty() || !homes.is_empty() {
+            private.extend(unnamed);
+            return Ok(Verdict { private, doubtful: Vec::new() });
+        }
+        // Without a page, the files themselves are what is offered.
+        let has_pages = tree.below("").any(is_page);
+        Ok(Verdict { private, doubtful: unnamed.filter(|_| has_pages).collect() })
+    }
+}
+
+/// Returns whether the text of code shows a server, wherever it is.
+pub(crate) fn is_server(path: &str, text: &str) -> bool {
+    if has_php_name(path) {
+        // The mirror of a site has pages with this extension.
+        return text.split("<?").skip(1).any(|rest| !rest.starts_with("xml"))
+            || text.len() as u64 > MAX_READ.get();
+    }
+    let name = if extension(path) == "map" { path } else { original_name(path) };
+    imports_framework(name, text)
+        || match extension(name) {
+            "py" => imports_package(name, text, PYTHON_PACKAGES),
+            "map" => false,
+            _ => {
+                let starts_server = ["bun.serve(", "deno.serve("].iter().any(|call| text.contains(call));
+                text.len() < BUNDLE
+                    && (imports_package(name, text, SCRIPT_PACKAGES)
+                        || (starts_server && needs_server(name, text)))
+            }
+        }
+}
+
+/// Returns whether a file is PHP or a copy of it by its name.
+fn has_php_name(path: &str) -> bool {
+    let mut ends =
+        split(path).1.split('.').skip(1).map(|end| end.trim_end_matches(['~', '#']).to_lowercase());
+    ends.any(|end| matches!(end.trim_end_matches(char::is_numeric), "php" | "phtml" | "inc"))
+}
+
+/// Returns whether a file is an example that Sphinx offers for download.
+fn is_download(path: &str) -> bool {
+    path.split('/').any(|name| name == "_downloads")
+}
+
+/// Returns the folder at the top that has a file, if its name is that of one for a server.
+pub(crate) fn server_folder(path: &str) -> Option<&str> {
+    let folder = path.get(..=path.find('/')?)?;
+    let word = folder.split(|letter: char| !letter.is_alphabetic()).find(|word| !word.is_empty())?;
+    SERVER_FOLDERS.contains(&word.to_lowercase().as_str()).then_some(folder)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,147 @@
+//! Tests of what `pop serve` leaves out beside what every deploy does.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+
+use pop_dag::MemoryBlocks;
+
+use super::*;
+use crate::host_files::tests::write;
+use crate::host_files::{HostFiles, Surroundings};
+
+/// Returns the private paths in a working folder, and in the output of a build.
+fn private(files: &[(&str, &str)]) -> [String; 2] {
+    let mut blocks = MemoryBlocks::new();
+    let root = write(&mut blocks, files).cid;
+    let tree = FileTree::read(&blocks, root).unwrap();
+    [true, false].map(|is_working_folder| {
+        let surroundings = Surroundings { is_working_folder, ..Surroundings::default() };
+        Vec::from_iter(HostFiles::find(&tree, &surroundings).unwrap().private).join(" ")
+    })
+}
+
+#[test]
+fn a_server_is_private_in_a_working_folder_wherever_it_is() {
+    let page = "<form action=contact.php><link href=manifest.json><script src=api/client.js></script>\
+                Edit creds.json <a href='https://a.test/me/creds.json'><script>fetch('data/creds.json')</script>";
+    let express = "const app = require('express')()";
+    let cases: &[(&[(&str, &str)], &str)] = &[
+        (&[("contact.php", "<?php mail()"), ("smtp.ini", ""), ("manifest.json", "")], "contact.php smtp.ini"),
+        (&[("backend/a.js", express), ("backend/data/users.txt", "")], "backend/"),
+        (&[("api.bak/pay.js", "export default (req, res) => {}"), ("api.bak/keys.json", "")], "api.bak/"),
+        (
+            &[
+                ("tools/a.js", "require('koa'); require('../lib/db')"),
+                ("tools/a.yml", ""),
+                ("tools/a.pdf", ""),
+                ("lib/db.js", ""),
+            ],
+            "lib/db.js tools/a.js tools/a.yml",
+        ),
+        (
+            &[
+                ("shop/urls.py", "from django.urls import path"),
+                ("shop/settings.py", ""),
+                ("db.sqlite3", ""),
+                ("dump.sql.gz", ""),
+            ],
+            "db.sqlite3 dump.sql.gz shop/settings.py shop/urls.py",
+        ),
+        (
+            &[
+                ("a.php", "<? a()"),
+                ("a.php.gz", ""),
+                ("b.module", "\u{feff}<?php"),
+                ("wp-config.bak", "<?php"),
+            ],
+            "a.php a.php.gz b.module wp-config.bak",
+        ),
+        (
+            &[
+                ("run.js", "require('http').createServer(a)"),
+                ("run.js.map", ""),
+                ("creds.json", ""),
+                ("data/creds.json", ""),
+            ],
+            "creds.json run.js run.js.map",
+        ),
+        (&[("api/client.js", ""), ("api/s.js", ""), ("api/keys.json", "")], "api/keys.json api/s.js"),
+    ];
+    for (files, expected) in cases {
+        assert_eq!(private(&[&[("index.html", page)], *files].concat()), [*expected, ""]);
+    }
+}
+
+#[test]
+fn what_pages_offer_or_load_stays_public_beside_a_server() {
+    let page = "<a href='/get/My%20Gr%C3%B6%C3%9Fe+.py?v=2'><a href=https://a.test/shop.db><a href=\"server/a b.pdf\"><script src=server/ui.js></script>";
+    let [found, _] = private(&[
+        ("index.html", page),
+        ("get/My Größe+.py", ""),
+        ("shop.db", ""),
+        ("server/ui.js", "export default function () {}"),
+        ("server/a b.pdf", ""),
+        ("server/a.php", "<?php"),
+        ("backend/index.html", ""),
+        ("backend/search.js", ""),
+        ("_downloads/1/app.py", "import flask"),
+        ("assets/chunk.js", "a(process.env.KEY, (req, res) => \"require('express')\")"),
+        ("mirror/index.php", "<?xml version='1.0'?><!doctype html>"),
+        ("install.sh", ""),
+        ("video/1.ts", ""),
+    ]);
+    assert_eq!(found, "server/a.php");
+}
+
+#[test]
+fn without_a_server_a_type_only_causes_a_warning() {
+    let files = [
+        ("index.html", ""),
+        ("files/a.py", "import sqlite3"),
+        ("files/a.db", ""),
+        ("b.sql", ""),
+        ("_publish", "b.sql"),
+    ];
+    let mut blocks = MemoryBlocks::new();
+    let root = write(&mut blocks, &files).cid;
+    let surroundings = Surroundings { is_working_folder: true, ..Surroundings::default() };
+    let found = HostFiles::find(&FileTree::read(&blocks, root).unwrap(), &surroundings).unwrap();
+    assert!(found.private.is_empty());
+    assert!(
+        matches!(&Vec::from_iter(found.warnings())[..], [one] if one.contains(": files/a.db, files/a.py;"))
+    );
+}
+
+#[test]
+fn the_owner_can_publish_a_part_of_a_server() {
+    let files =
+        [("index.html", ""), ("a.php", "<?php"), ("a.py", ""), ("b.py", ""), ("_publish", "a.php\nb.py")];
+    assert_eq!(private(&files), ["a.py", ""]);
+    let server = ("server.js", "require('express'); require('./keys')");
+    assert_eq!(private(&[server, ("keys.js", ""), ("_publish", "server.js")]), ["keys.js"; 2]);
+}
+
+#[test]
+fn code_that_is_closed_or_ignored_keeps_the_data_beside_it_private() {
+    let loading = "<script src=api/client.js></script>";
+    for (absent, text, mode, page, expected) in [
+        ("api/pay.js", "", 0o644, loading, ""),
+        ("api/pay.js", "", 0o600, loading, "api/keys.json"),
+        ("api/pay.js", "process.env.KEY", 0o644, "", "api/"),
+        ("server.js", "require('express'); require('./Keys')", 0o644, loading, "Keys.js config.json"),
+        ("draft.js", "", 0o600, loading, ""),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        fs::create_dir(directory.path().join("api")).unwrap();
+        fs::write(directory.path().join(absent), text).unwrap();
+        fs::set_permissions(directory.path().join(absent), Permissions::from_mode(mode)).unwrap();
+        let mut blocks = MemoryBlocks::new();
+        let script = if page.is_empty() { "api/notes.txt" } else { "api/client.js" };
+        let files =
+            [("index.html", page), (script, ""), ("api/keys.json", ""), ("config.json", ""), ("Keys.js", "")];
+        let root = write(&mut blocks, &files).cid;
+        let tree = FileTree::read(&blocks, root).unwrap();
+        let found = HostFiles::find(&tree, &Surroundings::read(directory.path(), &tree, true)).unwrap();
+        assert_eq!(Vec::from_iter(found.private).join(" "), expected, "{absent} {mode:o}");
+    }
+}

@@ -185,7 +185,7 @@ impl HostFiles {
             }
         }
         for folder in code_folders {
-            let may_have_server = surroundings.is_working_folder && code.has_stray_code(folder);
+            let may_have_server = surroundings.is_working_folder && code.has_stray_code(folder)?;
             self.private.extend(code.private_paths(folder, may_have_server)?);
         }
         let has_functions = code
@@ -272,7 +272,7 @@ impl HostFiles {
         }
         let worker = format!("{top}_worker.js/");
         self.private.extend(tree.below(&worker).next().map(|_| worker.clone()));
-        code.retain(|folder| tree.below(folder).any(is_code));
+        code.retain(|folder| tree.below(folder).any(|path| is_code(path) && !path.ends_with(".d.ts")));
         Ok(code)
     }
 

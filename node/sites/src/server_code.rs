@@ -53,10 +53,23 @@ impl<'a> SiteCode<'a> {
         self.browser.unnamed(self.tree, files)
     }
 
-    /// Returns whether a folder has code that nothing loads. It can be a server that is not recognized, or that an editor is just writing.
-    pub(crate) fn has_stray_code(&self, folder: &str) -> bool {
-        let is_stray = |path: &str| is_script(path) || OTHER_LANGUAGES.contains(&extension(path));
-        self.tree.below(folder).any(|path| is_stray(path) && !self.browser.loads(path))
+    /// Returns whether a folder has code that nothing loads, and that can be a handler which is not recognized, or which an editor is
+    /// just writing.
+    pub(crate) fn has_stray_code(&self, folder: &str) -> Result<bool> {
+        for path in self
+            .tree
+            .below(folder)
+            .filter(|path| is_code(path) && !self.browser.loads(path))
+            .take(MAX_FOLLOWED)
+        {
+            let text = self.tree.text(path)?;
+            let may_be_handler =
+                text.trim().is_empty() || ["default", "exports"].iter().any(|word| text.contains(word));
+            if OTHER_LANGUAGES.contains(&extension(path)) || (is_script(path) && may_be_handler) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns whether a page loads a file, and nothing in it shows a server.
@@ -75,7 +88,10 @@ impl<'a> SiteCode<'a> {
         } else {
             exports_handler(&text)
         };
-        Ok(is_handler || needs_server(path, &text))
+        // A script that a page loads can have settings for tools, like `process.env`.
+        let has_feature =
+            if self.browser.loads(path) { imports_framework(path, &text) } else { needs_server(path, &text) };
+        Ok(is_handler || has_feature)
     }
 
     /// Returns the first of these files that shows a server.

@@ -12,6 +12,8 @@ use crate::absent_code::AbsentCode;
 use crate::browser_code::{is_installed, is_page};
 use crate::file_tree::{FileTree, MAX_READ, extension, original_name, split};
 use crate::imported_modules::imports_package;
+use crate::script_tokens::Token::{self, Word};
+use crate::script_tokens::tokens;
 use crate::server_code::{ASSETS, BUNDLE, SiteCode, imports_framework, is_code, needs_server};
 
 /// The first words of the names of folders for a server, like `backend` or `api.bak`.
@@ -140,7 +142,11 @@ impl<'a> Suspects<'a> {
         code: &SiteCode<'_>,
         has_functions: bool,
     ) -> Result<Verdict> {
-        let unloaded = || self.servers.iter().copied().filter(|path| !code.is_loaded(path));
+        // A link to PHP runs it, but one to other code offers that for download.
+        let (php, others): (BTreeSet<_>, BTreeSet<_>) =
+            self.servers.iter().copied().partition(|path| has_php_name(path));
+        let unlinked = code.unnamed(others)?;
+        let unloaded = || php.iter().chain(&unlinked).copied().filter(|path| !code.is_loaded(path));
         let servers = || unloaded().chain(self.absent.keys().map(String::as_str));
         let mut private: BTreeSet<_> = unloaded().map(str::to_owned).collect();
         for folder in self.folders.iter().filter(|folder| tree.below(folder).next().is_some()) {
@@ -174,17 +180,32 @@ pub(crate) fn is_server(path: &str, text: &str) -> bool {
             || text.len() as u64 > MAX_READ.get();
     }
     let name = if extension(path) == "map" { path } else { original_name(path) };
-    imports_framework(name, text)
-        || match extension(name) {
-            "py" => imports_package(name, text, PYTHON_PACKAGES),
-            "map" => false,
-            _ => {
-                let starts_server = ["bun.serve(", "deno.serve("].iter().any(|call| text.contains(call));
-                text.len() < BUNDLE
-                    && (imports_package(name, text, SCRIPT_PACKAGES)
-                        || (starts_server && needs_server(name, text)))
-            }
+    let has_import = imports_framework(name, text);
+    match extension(name) {
+        "py" => has_import || imports_package(name, text, PYTHON_PACKAGES),
+        "map" => has_import,
+        _ => {
+            let starts_server = ["bun.serve(", "deno.serve("].iter().any(|call| text.contains(call));
+            let has_client = text.len() < BUNDLE
+                && (imports_package(name, text, SCRIPT_PACKAGES)
+                    || (starts_server && needs_server(name, text)));
+            (has_import || has_client) && !knows_browsers(text)
         }
+    }
+}
+
+/// Returns whether a script asks on which platform it runs, as a library for browsers and servers does.
+fn knows_browsers(text: &str) -> bool {
+    let asks = |pair: &[Token<'_>]| {
+        matches!(
+            pair,
+            [
+                Word("typeof"),
+                Word("window" | "document" | "navigator" | "self" | "process" | "require" | "importscripts")
+            ]
+        )
+    };
+    tokens(text).windows(2).any(asks)
 }
 
 /// Returns whether a file is PHP or a copy of it by its name.

@@ -40,8 +40,10 @@ struct LastRun {
     pid: u32,
     /// The value of each setting. If a flag or a variable has overridden it, that of the file.
     saved: Values,
-    /// The values of the variables. They count only while the variable is set, because a start by hand can have had others.
-    variables: Values,
+    /// The values of the flags and variables.
+    overrides: Values,
+    /// Whether systemd has started the node.
+    is_service: bool,
 }
 
 impl LastRun {
@@ -49,18 +51,19 @@ impl LastRun {
     fn of(config: &Config, repo: &Path, has_gone_back: bool) -> Self {
         let found = Salvage::read(repo);
         let earlier = read::<Self>(repo, LAST_RUN).filter(|_| has_gone_back).map(|last| last.saved);
-        let mut last =
-            Self { pid: std::process::id(), saved: all_values(config, repo), variables: Values::new() };
+        let mut saved = all_values(config, repo);
+        let mut overrides = Values::new();
         for setting in SETTINGS {
-            let is_flag = origin_of(config, setting.key) == Origin::Flag;
-            if is_flag || found.variables.contains_key(setting.key) {
-                let saved = earlier.as_ref().unwrap_or(&found.lines).get(setting.key);
-                let saved = saved.map_or(setting.default, String::as_str).to_owned();
-                let used = last.saved.insert(setting.key.to_owned(), saved).filter(|_| !is_flag);
-                last.variables.extend(used.map(|used| (setting.key.to_owned(), used)));
+            if origin_of(config, setting.key) == Origin::Flag || found.variables.contains_key(setting.key) {
+                let of_file = earlier.as_ref().unwrap_or(&found.lines).get(setting.key);
+                let used = saved.insert(
+                    setting.key.to_owned(),
+                    of_file.map_or(setting.default, String::as_str).to_owned(),
+                );
+                overrides.extend(used.map(|used| (setting.key.to_owned(), used)));
             }
         }
-        last
+        Self { pid: std::process::id(), saved, overrides, is_service: is_service() }
     }
 
     /// Returns the keys that the file has set.
@@ -190,9 +193,7 @@ impl<'a> StartAttempt<'a> {
 
     /// Returns the last run, unless a user has started this process and sees its error.
     fn last_run(&self) -> Option<LastRun> {
-        let pid = std::process::id();
-        let is_service = std::env::var("SYSTEMD_EXEC_PID").is_ok_and(|started| started == pid.to_string());
-        read::<LastRun>(self.repo, LAST_RUN).filter(|last| last.pid == pid || is_service)
+        read::<LastRun>(self.repo, LAST_RUN).filter(|last| last.pid == std::process::id() || is_service())
     }
 
     /// Loads the settings of the file, the variables and the flags.
@@ -228,11 +229,13 @@ impl<'a> StartAttempt<'a> {
             return Some((config, Scope::Harmless));
         }
         let found = Salvage::read(self.repo);
-        let mut earlier = last.saved;
-        earlier.extend(last.variables.into_iter().filter(|(key, _)| found.variables.contains_key(key)));
+        // The service must not get what was meant for one start by hand.
+        let is_own = last.is_service || last.pid == std::process::id();
+        let (own, by_hand): (Values, Values) = last.overrides.into_iter().partition(|_| is_own);
+        let earlier = last.saved.into_iter().chain(own).collect();
         let is_usable = |ran: &Config, next: &Config| check_earlier_start(self.repo, ran, next).is_ok();
-        let config =
-            last_resort::load(self.repo, self.flags, &earlier, &found, is_usable).filter(is_other)?;
+        let config = last_resort::load(self.repo, self.flags, &earlier, by_hand, &found, is_usable)
+            .filter(is_other)?;
         Some((config, Scope::All))
     }
 
@@ -245,6 +248,11 @@ impl<'a> StartAttempt<'a> {
             && check_format(self.repo).is_ok()
             && write(self.repo, FAILURE, &failure).is_ok()
     }
+}
+
+/// Returns whether systemd has started this process.
+fn is_service() -> bool {
+    std::env::var("SYSTEMD_EXEC_PID").is_ok_and(|started| started == std::process::id().to_string())
 }
 
 /// Makes a node that has only run to set its repo up no example for a failed start.

@@ -328,6 +328,9 @@ fn beside_a_wrong_line_that_may_protect_content_nothing_becomes_public_or_comes_
     for zone in ["kept.test", "removed.test"] {
         node.call(&["zone", "add", zone, "--origin", "http://127.0.0.1:1"]).unwrap();
     }
+    node.stop().unwrap();
+    write_settings(&node, &format!("{GOOD}zones = ['kept.test=http://127.0.0.1:1']\nprice = 'much'\n"));
+    assert!(start_as_service(&mut node));
     let zones = "zones = ['kept.test=http://127.0.0.1:1', 'new.test=http://127.0.0.1:2']";
     for mistake in [
         "[zone_policy.'new.test']\nsigned = tru",
@@ -377,7 +380,10 @@ fn a_service_goes_back_neither_to_the_setup_nor_to_the_variables_of_a_start_by_h
     assert!(!start_as_service(&mut node));
     write_settings(&node, GOOD);
     node.start_daemon_with(|command| {
-        command.args(["--max-price", "5 FIL/GiB"]).env("POP_GATEWAY_FETCH_SPEND", "5 FIL");
+        command
+            .args(["--max-price", "5 FIL/GiB"])
+            .env("POP_GATEWAY_FETCH_SPEND", "5 FIL")
+            .env("POP_PEER_ACCESS", "members");
         Ok(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?)
     })
     .unwrap();
@@ -387,6 +393,7 @@ fn a_service_goes_back_neither_to_the_setup_nor_to_the_variables_of_a_start_by_h
     let last: serde_json::Value =
         serde_json::from_slice(&fs::read(node.repo().join("config.last-run")).unwrap()).unwrap();
     assert_eq!(last["pid"], node.pid().unwrap());
+    assert_eq!(last["saved"]["peer_access"], "members", "a restriction stays");
     assert_eq!(
         [&last["saved"]["max_price"], &last["saved"]["gateway_fetch_spend"]],
         ["0.01 FIL/GiB", "0.1 FIL"]

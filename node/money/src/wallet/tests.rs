@@ -18,7 +18,15 @@ async fn a_seller_notices_by_itself_that_it_could_collect_again() {
     let state = KeyValueStore::open(dir.path().join("state")).unwrap();
     let wallet = Wallet::open(state, keys, Arc::clone(&chain)).unwrap();
     let (pool, collect_now) = (Pool::new(), Notify::new());
-    let handle = SharedWallet { wallet: wallet.clone(), chain, missing: None, pool, collect_now };
+    let handle = SharedWallet {
+        wallet: wallet.clone(),
+        chain,
+        missing: None,
+        pool,
+        collect_now,
+        sales_pause: watch::Sender::new(None),
+        chain_failures: AtomicU32::new(0),
+    };
     let mut config = Config::default();
     config.price = "0.01 FIL/GiB".parse().unwrap();
 

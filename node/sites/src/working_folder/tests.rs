@@ -79,7 +79,7 @@ fn what_pages_offer_or_load_stays_public_beside_a_server() {
         ("index.html", page),
         ("get/My Größe+.py", ""),
         ("shop.db", ""),
-        ("server/ui.js", "export default function () {}"),
+        ("server/ui.js", "process.env.DEBUG"),
         ("server/a b.pdf", ""),
         ("server/a.php", "<?php"),
         ("backend/index.html", ""),
@@ -110,6 +110,23 @@ fn without_a_server_a_type_only_causes_a_warning() {
     assert!(
         matches!(&Vec::from_iter(found.warnings())[..], [one] if one.contains(": files/a.db, files/a.py;"))
     );
+}
+
+#[test]
+fn neither_a_library_for_all_platforms_nor_a_linked_example_is_a_server() {
+    let found = private(&[
+        ("index.html", "<a href=examples/shop.py><script src=api/client.js></script>"),
+        ("examples/shop.py", "import flask"),
+        ("lib/runtime.mjs", "if (typeof window == 'undefined') await import('ws')"),
+        ("lib/lock.json", ""),
+        ("lessons/1.py", ""),
+        ("api/client.js", ""),
+        ("api/unused.js", "export const a = 1"),
+        ("api/1.json", ""),
+        ("functions/types.d.ts", ""),
+        ("functions/1.json", ""),
+    ]);
+    assert_eq!(found, ["", ""]);
 }
 
 #[test]

@@ -24,7 +24,7 @@ enum Restriction {
     More,
     /// The removal of elements from a list that allows everything while it is empty.
     Allowlist,
-    /// Any value but the empty one. It names what the owner trusts now.
+    /// A value where there was none, or in place of a file that is gone.
     Set,
     /// The default.
     Unset,
@@ -65,11 +65,12 @@ fn restriction(key: &str) -> Option<Restriction> {
 }
 
 /// Returns the `earlier` settings with the restrictions of what is `found`, as far as `is_usable` accepts them. It gets the earlier
-/// settings too. Blocks the thread.
+/// settings too. `by_hand` has the options of a start by hand, which count like lines of the file. Blocks the thread.
 pub(super) fn load(
     repo: &Path,
     flags: &[(&str, String)],
     earlier: &Values,
+    by_hand: Values,
     found: &Salvage,
     is_usable: impl Fn(&Config, &Config) -> bool,
 ) -> Option<Config> {
@@ -77,7 +78,9 @@ pub(super) fn load(
         let values = earlier.clone().into_iter().chain(changes.clone()).collect();
         load_values(repo, &values, flags).ok()
     };
-    let mut stated = found.lines.clone();
+    let mut stated = by_hand;
+    stated.remove("zones");
+    stated.extend(found.lines.clone());
     for (key, value) in &found.variables {
         stated.remove(key);
         stated.extend(value.clone().map(|value| (key.clone(), value)));
@@ -96,7 +99,9 @@ pub(super) fn load(
     let known: BTreeSet<_> = ran.zones.iter().map(Zone::label).collect();
     let try_with = |changes: &Values| {
         let mut config = with(changes)?;
-        config.zone_policy = policies_of(config.zones.iter(), |zone| config.zone_policy.get(zone))?;
+        config.zone_policy = policies_of(config.zones.iter(), |zone| {
+            config.zone_policy.get(zone).cloned().unwrap_or_default()
+        })?;
         let is_known = |zone: &Zone| known.contains(&zone.label());
         let opens_nothing = config.zones.iter().all(|zone| is_known(zone) || is_signed(&config, zone));
         (opens_nothing && is_usable(&ran, &config)).then_some(config)
@@ -134,15 +139,22 @@ fn restrict(
         Restriction::Fewer => is_within(new, earlier),
         Restriction::More => return Some(format!("{earlier} {new}")),
         Restriction::Allowlist => !new.is_empty() && (earlier.is_empty() || is_within(new, earlier)),
-        Restriction::Set => !new.is_empty(),
+        Restriction::Set => {
+            let is_gone = setting.is_path() && !Path::new(earlier).exists();
+            !new.is_empty() && (earlier.is_empty() || is_gone || setting.key == "alert_url")
+        }
         Restriction::Unset => new == setting.default,
         Restriction::Lower => is_lower(setting.key, ran, wanted),
         Restriction::Signed => {
-            let signed = |zone: &str| wanted.zone_policy.get(zone).filter(|policy| policy.signed);
-            let zones = ran.zones.iter().chain(&wanted.zones);
-            return Some(
-                policies_of(zones, |zone| signed(zone).or_else(|| ran.zone_policy.get(zone)))?.to_string(),
-            );
+            let known: BTreeSet<_> = ran.zones.iter().map(Zone::label).collect();
+            let policy = |label: &str| {
+                let new = wanted.zone_policy.get(label).filter(|policy| policy.signed);
+                let source = if known.contains(label) { ran.zone_policy.get(label) } else { new };
+                let mut policy = source.cloned().unwrap_or_default();
+                policy.signed |= new.is_some();
+                policy
+            };
+            return Some(policies_of(ran.zones.iter().chain(&wanted.zones), policy)?.to_string());
         }
     };
     is_stricter.then(|| new.to_owned())
@@ -168,13 +180,17 @@ fn is_signed(config: &Config, zone: &Zone) -> bool {
     config.zone_policy.get(&zone.label()).is_some_and(|policy| policy.signed)
 }
 
-/// Returns the zones of `ran` without those of which the settings have no trace, and the new ones that need signed URLs. A mistyped zone must stay, because another one, or
-/// a site, would answer its requests without its signed URLs.
+/// Returns the zones of `ran` without those that are plainly removed, and the new ones that need signed URLs.
+///
+/// Another zone or a site can answer the requests of a zone that goes. So one goes only if it needs no signed URLs, the list has nothing
+/// new, and no other line has its name.
 fn remaining_zones(ran: &Config, wanted: &Config, stated: &Values, wrong_text: &str) -> String {
     let listed = if stated.contains_key("zones") { wanted.zones.as_slice() } else { &[] };
     let by_label: BTreeMap<_, _> = listed.iter().map(|zone| (zone.label(), zone)).collect();
-    let known: BTreeSet<_> = ran.zones.iter().map(Zone::label).collect();
-    let added: Vec<_> = listed.iter().filter(|zone| !known.contains(&zone.label())).collect();
+    let origins: BTreeMap<_, _> = ran.zones.iter().map(|zone| (zone.label(), zone.origin())).collect();
+    let has_new = listed.iter().any(|zone| origins.get(&zone.label()) != Some(&zone.origin()));
+    let others = ["sites", "zone_policy"].into_iter().filter_map(|key| stated.get(key)).map(String::as_str);
+    let other_lines: String = others.chain([wrong_text]).collect();
     let remaining = |zone: &Zone| {
         let text = zone.to_string();
         if let Some(new) = by_label.get(&zone.label()) {
@@ -182,31 +198,23 @@ fn remaining_zones(ran: &Config, wanted: &Config, stated: &Values, wrong_text: &
                 text.strip_suffix(";share").filter(|_| !new.is_shared()).unwrap_or(&text).to_owned(),
             );
         }
-        // `/path=` in place of `;path=` makes the line that of another zone, which can be a known one.
-        let is_mistyped = added.iter().any(|new| new.name() == zone.name() || new.origin() == zone.origin())
-            || listed.iter().any(|new| new.name() == zone.name() && !ran.zones.contains(new));
-        let has_policy =
-            stated.contains_key("zone_policy") && wanted.zone_policy.get(&zone.label()).is_some();
-        let is_in_wrong_line = wrong_text.contains(zone.name()) || wrong_text.contains(zone.origin());
-        (is_mistyped || has_policy || is_in_wrong_line).then_some(text)
+        let is_mentioned = other_lines.contains(zone.name()) || wrong_text.contains(zone.origin());
+        (has_new || is_mentioned || is_signed(ran, zone)).then_some(text)
     };
-    let signed = added.iter().filter(|zone| !zone.is_shared() && is_signed(wanted, zone));
-    ran.zones
-        .iter()
-        .filter_map(remaining)
-        .chain(signed.map(ToString::to_string))
-        .collect::<Vec<_>>()
-        .join(" ")
+    let is_added =
+        |zone: &&Zone| !origins.contains_key(&zone.label()) && !zone.is_shared() && is_signed(wanted, zone);
+    let added = listed.iter().filter(is_added).map(ToString::to_string);
+    ran.zones.iter().filter_map(remaining).chain(added).collect::<Vec<_>>().join(" ")
 }
 
 /// Returns the policies that `find` has for the labels of these zones.
 fn policies_of<'a>(
     zones: impl Iterator<Item = &'a Zone>,
-    find: impl Fn(&str) -> Option<&'a ZonePolicy>,
+    find: impl Fn(&str) -> ZonePolicy,
 ) -> Option<ZonePolicies> {
     let mut policies = ZonePolicies::default();
     for label in zones.map(Zone::label) {
-        policies.set(&label, find(&label).cloned().unwrap_or_default()).ok()?;
+        policies.set(&label, find(&label)).ok()?;
     }
     Some(policies)
 }
@@ -220,11 +228,13 @@ mod tests {
     fn go_back(before: &str, after: &str) -> String {
         let repo = tempfile::tempdir().unwrap();
         let file = repo.path().join("config.toml");
+        std::fs::write(repo.path().join("keys"), "0123456789abcdef".repeat(4)).unwrap();
         std::fs::write(&file, before.replace("; ", "\n")).unwrap();
         let earlier = all_values(&Config::load(repo.path(), &[]).unwrap(), repo.path());
         std::fs::write(&file, format!("drain = ?\n{}", after.replace("; ", "\n"))).unwrap();
         let is_usable = |_: &Config, config: &Config| config.check_consistency().is_ok();
-        let config = load(repo.path(), &[], &earlier, &Salvage::read(repo.path()), is_usable).unwrap();
+        let config =
+            load(repo.path(), &[], &earlier, Values::new(), &Salvage::read(repo.path()), is_usable).unwrap();
         let changed =
             all_values(&config, repo.path()).into_iter().filter(|(key, value)| earlier[key] != *value);
         let words: Vec<_> = changed.map(|(key, value)| format!("{key}={value}")).collect();
@@ -248,6 +258,7 @@ mod tests {
             ("gateway_listen = ':80'", "gateway_listen = ''", "gateway_listen="),
             ("gateway_listen = ':80'", "mdns = 'auto'; [pop]; gateway_listen = ':80'", ""),
             ("gateway_listen = ':80'; domains = 'a.test'; tls_listen = '127.0.0.1:1'", "tls_listen = ''", ""),
+            ("gateway_listen = ':80'; signing_key_file = 'keys'", "signing_key_file = 'config.toml'", ""),
             ("sites = 'a.test=a b.test=b'", "sites = 'b.test=b'", "sites=b.test=/b"),
         ] {
             assert_eq!(go_back(before, after), expected, "{before} to {after}");
@@ -255,12 +266,14 @@ mod tests {
     }
 
     #[test]
-    fn a_zone_goes_only_if_the_file_has_no_trace_of_it() {
+    fn a_zone_goes_only_if_it_is_plainly_removed() {
         let before = "zones = 'a.test=http://a;share a.test=http://b;path=/p/'";
         let first = "zones=a.test=http://a;share";
         for (after, expected) in [
             ("mdns = 'auto'", "zones="),
-            ("zones = 'a.test=http://a;share c.test=http://c'", first),
+            ("zones = 'a.test=http://a;share'", first),
+            ("zones = 'a.test=http://a;share c.test=http://c'", ""),
+            ("sites = 'a.test=folder'", ""),
             (
                 "zones = 'a.test=http://c a.test=http://b;path=/p/'",
                 "zones=a.test=http://a a.test=http://b;path=/p/",
@@ -276,6 +289,7 @@ mod tests {
         let table = "[zone_policy.'a.test']; app = true";
         let before = format!("zones = 'a.test=http://a'; {table}");
         assert_eq!(go_back(&before, "zones = ''"), "zone_policy= zones=");
+        assert_eq!(go_back(&before.replace("app =", "signed ="), "zones = ''"), "");
         assert_eq!(go_back(&before, &format!("zones = ''; {table}")), "");
     }
 

@@ -39,7 +39,9 @@ impl<'a> BrowserCode<'a> {
             let urls =
                 if at < pages.len() { script_urls::of_page(&text) } else { script_urls::of_script(&text) };
             for url in urls {
-                for file in targets(path, url).filter_map(|target| files.get(&target).copied()) {
+                for file in
+                    targets(tree, path, url).into_iter().filter_map(|target| files.get(&target).copied())
+                {
                     if !loaded.contains_key(file) && extension(file) != "json" {
                         queue.push(file);
                     }
@@ -73,9 +75,8 @@ impl<'a> BrowserCode<'a> {
                 break;
             }
             for url in possible_urls(&tree.text(path)?) {
-                let url = percent_decode_str(url).decode_utf8_lossy();
-                for base in folders(path) {
-                    by_path.remove(&join(base, &url).to_lowercase());
+                for file in resolve(tree, path, url, is_page(path)) {
+                    by_path.remove(&file);
                 }
             }
         }
@@ -83,22 +84,24 @@ impl<'a> BrowserCode<'a> {
     }
 }
 
-/// Returns the paths of the strings and attributes of a page or a script that can be the URL of a file.
+/// Returns the strings and attributes of a page or a script that can be the URL of a file.
 fn possible_urls(text: &str) -> impl Iterator<Item = &str> {
     /// The length of the longest URL.
     const MAX_LENGTH: usize = 1024;
     text.match_indices(['"', '\'', '`', '=', '(', '}']).filter_map(|(at, sign)| {
         let rest = text.get(at + 1..)?;
-        let is_quoted = matches!(sign, "\"" | "'" | "`");
-        let is_end = |letter: char| "\"'`<>?#\n".contains(letter) || (!is_quoted && " )".contains(letter));
-        let (end, _) = rest.char_indices().take(MAX_LENGTH).find(|(_, letter)| is_end(*letter))?;
-        without_host(rest.get(..end).filter(|url| url.contains('.'))?)
+        // An apostrophe can be part of a name.
+        let ends = match sign {
+            "\"" => "\"<>?\n",
+            "'" | "`" => "\"'`<>?\n",
+            _ => "\"'`<>?\n )",
+        };
+        let (end, _) = rest.char_indices().take(MAX_LENGTH).find(|(_, letter)| ends.contains(*letter))?;
+        let url = rest.get(..end)?;
+        let fragment =
+            url.match_indices('#').find(|(at, _)| !url.get(..*at).is_some_and(|start| start.ends_with('&')));
+        url.get(..fragment.map_or(end, |(at, _)| at)).filter(|url| url.contains('.'))
     })
-}
-
-/// Returns the path of a URL, if it has one. A page can have the name of its own site in its URLs.
-fn without_host(url: &str) -> Option<&str> {
-    url.split_once("//").map_or(Some(url), |(_, address)| Some(address.split_once('/')?.1))
 }
 
 pub(crate) fn is_script(path: &str) -> bool {
@@ -115,15 +118,28 @@ pub(crate) fn is_page(path: &str) -> bool {
     matches!(extension(path), "html" | "htm") && !is_installed(path)
 }
 
-/// Returns the paths in lower case that a URL in the file at `path` can mean. Each folder above the file can be the top of the site, or
-/// have the page of a script.
-fn targets<'a>(path: &'a str, url: ScriptUrl<'a>) -> impl Iterator<Item = String> {
+/// Returns the paths in lower case that the URL of a script in the file at `path` can mean.
+fn targets(tree: &FileTree<'_>, path: &str, url: ScriptUrl<'_>) -> Vec<String> {
     let (ScriptUrl::Module(text) | ScriptUrl::Entry(text)) = url;
     let text = text.split(['?', '#']).next().unwrap_or(text);
-    let is_relative = !text.starts_with('/')
-        && !text.contains("//")
-        && (matches!(url, ScriptUrl::Module(_)) || is_page(path));
-    let url = without_host(text);
-    let bases = folders(path).filter(move |folder| !is_relative || *folder == split(path).0);
-    bases.filter_map(move |base| Some(join(base, url?).to_lowercase()))
+    resolve(tree, path, text, matches!(url, ScriptUrl::Module(_)) || is_page(path))
+}
+
+/// Returns the paths in lower case that a URL in the file at `path` can mean. The top of its site is the first folder with an
+/// `index.html`, and each folder from there to the file can be that of a project, or have the page of a script. `is_own_base` tells
+/// whether a relative URL starts at the file.
+fn resolve(tree: &FileTree<'_>, path: &str, url: &str, is_own_base: bool) -> Vec<String> {
+    // A page can have the name of its own site in its URLs.
+    let address = url.split_once("//").map(|(_, address)| address.find('/').and_then(|at| address.get(at..)));
+    let Some(url) = address.unwrap_or(Some(url)) else { return Vec::new() };
+    let url = percent_decode_str(url).decode_utf8_lossy().replace("&amp;", "&").replace("&#39;", "'");
+    let first = if is_own_base && !url.starts_with('/') {
+        split(path).0
+    } else {
+        folders(path).find(|folder| tree.has(&format!("{folder}index.html"))).unwrap_or_default()
+    };
+    folders(path)
+        .filter(|folder| folder.len() >= first.len())
+        .map(|base| join(base, &url).to_lowercase())
+        .collect()
 }

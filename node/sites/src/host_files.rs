@@ -164,7 +164,7 @@ impl HostFiles {
         });
         let doubtful = (!self.doubtful.is_empty()).then(|| {
             let paths = summarize(self.doubtful.iter().cloned());
-            format!("code or databases are public, although no page links to them: {paths}; list them in .popignore, or in {PUBLISH_FILE} if that is meant")
+            format!("these files are public, but look like parts of a server: {paths}; list them in .popignore, or in {PUBLISH_FILE} if that is meant")
         });
         self.unused_lines.iter().take(MAX_NAMED).cloned().chain(left_out).chain(more).chain(doubtful)
     }
@@ -195,10 +195,8 @@ impl HostFiles {
             .map(|suspects| suspects.judge(tree, &code, has_functions))
             .transpose()?
             .unwrap_or_default();
-        let mut doubtful =
-            verdict.doubtful.into_iter().filter(|path| !is_within(path, &self.private)).collect();
+        let mut doubtful = verdict.doubtful.into_iter().collect();
         publish_list::apply(tree, &code, &mut doubtful)?;
-        self.doubtful = doubtful;
         // In their order, a folder comes before its files.
         for path in verdict.private {
             if !is_within(&path, &self.private) {
@@ -222,6 +220,7 @@ impl HostFiles {
         let mut copies = tree.below("").filter(is_copy).map(str::to_owned).collect();
         publish_list::apply(tree, &code, &mut copies)?;
         self.private.extend(copies);
+        self.doubtful = doubtful.into_iter().filter(|path| !is_within(path, &self.private)).collect();
         Ok(())
     }
 

@@ -55,7 +55,14 @@ pub(crate) fn imports_package(path: &str, text: &str, packages: &[&str]) -> bool
             .flat_map(|start| text.split(start).skip(1))
             .any(|rest| rest.split(['\\', '"', '\'']).find(|part| !part.is_empty()).is_some_and(is_listed)),
         "py" => python_modules(text).iter().filter_map(|name| name.split('.').next()).any(is_listed),
-        _ => modules(&tokens(text)).any(is_listed),
+        _ => {
+            // While a file is edited, an open template can hide the rest of it.
+            let closed = (text.matches('`').count() % 2 == 1).then(|| text.replace('`', ""));
+            [Some(text), closed.as_deref()]
+                .into_iter()
+                .flatten()
+                .any(|text| modules(&tokens(text)).any(is_listed))
+        }
     }
 }
 
@@ -70,6 +77,7 @@ mod tests {
             ("a.ts", "import a from 'jsr:@hono/hono'", true),
             ("a.js", "require('hono/tiny')", true),
             ("a.js", "import './hono'; import '@/honour'; import 'https://a.test/hono'", false),
+            ("a.js", "a = `b\nrequire('hono')", true),
             ("a.py", "import os, hono as h", true),
             ("a.py", "import os; from hono.app import (a, b)", true),
             ("a.py", "from . import hono\n# import hono", false),

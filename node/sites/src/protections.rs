@@ -19,7 +19,9 @@ pub(crate) fn asks_for_login(tree: &FileTree<'_>, path: &str) -> Result<bool> {
     }
     // The worker of a framework has the word "password" in its libraries.
     let text = tree.text(path)?;
-    Ok(text.contains(LOGIN) || (is_middleware && text.contains("password")))
+    // The middleware of a store for browsers has this name too, but makes no response.
+    let is_for_requests = !name.starts_with("middleware.") || text.contains("response");
+    Ok(text.contains(LOGIN) || (is_middleware && is_for_requests && text.contains("password")))
 }
 
 /// Describes the secret in a line of `_headers`. A password in a comment would be public too.

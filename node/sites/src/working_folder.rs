@@ -46,12 +46,14 @@ const PYTHON_PACKAGES: &[&str] = &["aiohttp", "bottle", "django", "quart", "sani
 /// The extensions of databases and their dumps, and of code that browsers do not run.
 const SERVER_TYPES: &[&str] = &[
     "db",
+    "db-journal",
     "db-shm",
     "db-wal",
     "sql",
     "sqlite",
     "sqlite-wal",
     "sqlite3",
+    "sqlite3-journal",
     "sqlite3-wal",
     "cgi",
     "cs",
@@ -116,8 +118,12 @@ impl<'a> Suspects<'a> {
             };
             servers.extend(is_server.then_some(path));
         }
-        let has_type =
-            |path: &&str| SERVER_TYPES.contains(&extension(original_name(path)).to_lowercase().as_str());
+        let has_type = |path: &&str| {
+            let end = extension(original_name(path)).to_lowercase();
+            // The import has left the key out, and cannot look into a compressed copy.
+            SERVER_TYPES.contains(&end.as_str())
+                || (matches!(end.as_str(), "key" | "pem") && !tree.has(original_name(path)))
+        };
         let folders =
             own().filter(|path| is_code(original_name(path))).chain(absent.keys().map(String::as_str));
         Ok(Self {
@@ -159,13 +165,17 @@ impl<'a> Suspects<'a> {
         let is_data = |path: &&str| {
             SERVER_DATA.contains(&extension(original_name(path))) && homes.contains(split(path).0)
         };
-        let unnamed =
-            code.unnamed(tree.below("").filter(is_data).chain(self.by_type.iter().copied()).collect())?;
-        let unnamed = unnamed.into_iter().map(str::to_owned);
+        let candidates: BTreeSet<_> =
+            tree.below("").filter(is_data).chain(self.by_type.iter().copied()).collect();
+        let unnamed = code.unnamed(candidates.clone())?;
         if has_functions || !private.is_empty() || !homes.is_empty() {
-            private.extend(unnamed);
-            return Ok(Verdict { private, doubtful: Vec::new() });
+            // A string that looks like a URL need not be one.
+            let linked = candidates.difference(&unnamed).filter(|path| split(path).1 != "manifest.json");
+            let doubtful = linked.map(|path| (*path).to_owned()).collect();
+            private.extend(unnamed.into_iter().map(str::to_owned));
+            return Ok(Verdict { private, doubtful });
         }
+        let unnamed = unnamed.into_iter().map(str::to_owned);
         // Without a page, the files themselves are what is offered.
         let has_pages = tree.below("").any(is_page);
         Ok(Verdict { private, doubtful: unnamed.filter(|_| has_pages).collect() })
@@ -182,6 +192,9 @@ pub(crate) fn is_server(path: &str, text: &str) -> bool {
     let name = if extension(path) == "map" { path } else { original_name(path) };
     let has_import = imports_framework(name, text);
     match extension(name) {
+        _ if name.ends_with(".d.ts") => false,
+        // An editor empties a file before it writes.
+        _ if text.is_empty() => name.starts_with("server."),
         "py" => has_import || imports_package(name, text, PYTHON_PACKAGES),
         "map" => has_import,
         _ => {

@@ -4,7 +4,7 @@
 //! hold the store. The new program has the same process ID, finds the record, and loads the earlier settings. `config.toml`
 //! is never changed.
 //!
-//! First only the harmless settings go back. If the start fails with that too, all settings do.
+//! If the settings can be parsed, first only the harmless ones go back. Otherwise, or if that fails too, all do.
 
 mod last_resort;
 mod rules;
@@ -222,15 +222,16 @@ impl<'a> StartAttempt<'a> {
         let replace = |setting: &SettingInfo, new: &str| {
             last.saved.get(setting.key).filter(|earlier| rules::may_go_back(setting, earlier, new)).cloned()
         };
+        // A file with one mistake can have lost lines too.
         if least == Scope::Harmless
-            && check_not_emptied(self.repo, last.saved_keys()).is_ok()
+            && failed.is_some()
             && let Some(config) = load_replacing(self.repo, self.flags, replace).ok().filter(is_other)
         {
             return Some((config, Scope::Harmless));
         }
         let found = Salvage::read(self.repo);
         // The service must not get what was meant for one start by hand.
-        let is_own = last.is_service || last.pid == std::process::id();
+        let is_own = last.is_service || !is_service();
         let (own, by_hand): (Values, Values) = last.overrides.into_iter().partition(|_| is_own);
         let earlier = last.saved.into_iter().chain(own).collect();
         let is_usable = |ran: &Config, next: &Config| check_earlier_start(self.repo, ran, next).is_ok();
@@ -303,6 +304,14 @@ pub(crate) fn in_effect(node: &NodeState) -> Option<String> {
 
 /// Records the settings of a node that has started, and forgets the error of an earlier start.
 pub(super) async fn on_started(node: &NodeState) {
+    record_run(node, true).await;
+    if let Some(cause) = in_effect(node) {
+        tracing::error!(cause, "the new settings have failed; running with those that last ran");
+    }
+}
+
+/// Records the settings of the node. A start that has gone back keeps the earlier record, because its restrictions may be mistakes too.
+async fn record_run(node: &NodeState, is_start: bool) {
     let repo = node.repo.clone();
     let config = node.settings.borrow().clone();
     let has_gone_back = in_effect(node).is_some();
@@ -310,13 +319,12 @@ pub(super) async fn on_started(node: &NodeState) {
         if !has_gone_back {
             remove_failure(&repo);
         }
-        write(&repo, LAST_RUN, &LastRun::of(&config, &repo, has_gone_back))
+        let kept = read::<LastRun>(&repo, LAST_RUN).filter(|_| has_gone_back && is_start);
+        let kept = kept.map(|last| LastRun { pid: std::process::id(), ..last });
+        write(&repo, LAST_RUN, &kept.unwrap_or_else(|| LastRun::of(&config, &repo, has_gone_back)))
     });
     if let Ok(Err(error)) = saved.await {
         tracing::warn!(%error, "cannot record the settings to which a failed start goes back");
-    }
-    if let Some(cause) = in_effect(node) {
-        tracing::error!(cause, "the new settings have failed; running with those that last ran");
     }
 }
 
@@ -324,7 +332,7 @@ pub(super) async fn on_started(node: &NodeState) {
 pub(super) async fn on_reloaded(node: &NodeState, change: &SettingsChange) {
     let has_ended = change.needs_restart.is_empty() && node.fallback_cause.send_replace(None).is_some();
     if has_ended || !change.applied.is_empty() {
-        on_started(node).await;
+        record_run(node, false).await;
     }
 }
 

@@ -331,6 +331,9 @@ fn beside_a_wrong_line_that_may_protect_content_nothing_becomes_public_or_comes_
     node.stop().unwrap();
     write_settings(&node, &format!("{GOOD}zones = ['kept.test=http://127.0.0.1:1']\nprice = 'much'\n"));
     assert!(start_as_service(&mut node));
+    assert!(!node.call(&["zone", "list"]).unwrap().to_string().contains("removed.test"));
+    write_settings(&node, &format!("{GOOD}zones = ['kept.test=http://127.0.0.1:1']\n"));
+    node.call(&["reload"]).unwrap();
     let zones = "zones = ['kept.test=http://127.0.0.1:1', 'new.test=http://127.0.0.1:2']";
     for mistake in [
         "[zone_policy.'new.test']\nsigned = tru",
@@ -390,13 +393,12 @@ fn a_service_goes_back_neither_to_the_setup_nor_to_the_variables_of_a_start_by_h
     node.stop().unwrap();
     write_settings(&node, &format!("{GOOD}mistake = 1\n"));
     assert!(start_as_service(&mut node));
-    let last: serde_json::Value =
-        serde_json::from_slice(&fs::read(node.repo().join("config.last-run")).unwrap()).unwrap();
-    assert_eq!(last["pid"], node.pid().unwrap());
-    assert_eq!(last["saved"]["peer_access"], "members", "a restriction stays");
+    // A reload names what differs from the file, which has neither the flag nor the variables.
+    write_settings(&node, GOOD);
+    let result = node.call(&["reload"]).unwrap();
     assert_eq!(
-        [&last["saved"]["max_price"], &last["saved"]["gateway_fetch_spend"]],
-        ["0.01 FIL/GiB", "0.1 FIL"]
+        [&result["applied"], &result["needs_restart"]],
+        [&serde_json::json!([]), &serde_json::json!(["peer_access"])]
     );
 }
 

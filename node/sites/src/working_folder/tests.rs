@@ -130,6 +130,20 @@ fn neither_a_library_for_all_platforms_nor_a_linked_example_is_a_server() {
 }
 
 #[test]
+fn a_url_leads_only_to_the_files_of_its_own_site() {
+    let page = "<script src=/chat.js></script><script>fetch('config.json')</script><a href=\"../it's R&amp;D.csv#1\">";
+    let [found, _] = private(&[
+        ("public/index.html", page),
+        ("public/chat.js", ""),
+        ("public/config.json", ""),
+        ("chat.js", "require('express')"),
+        ("config.json", ""),
+        ("it's R&D.csv", ""),
+    ]);
+    assert_eq!(found, "chat.js config.json");
+}
+
+#[test]
 fn the_owner_can_publish_a_part_of_a_server() {
     let files =
         [("index.html", ""), ("a.php", "<?php"), ("a.py", ""), ("b.py", ""), ("_publish", "a.php\nb.py")];

@@ -45,7 +45,7 @@ fn restriction(key: &str) -> Option<Restriction> {
         "relay" | "nat" | "upnp" | "mdns" | "gateway_routing" => Restriction::Word(&["off", "auto", "on"]),
         "announce" | "bootstrap" | "dashboard_hosts" | "gateway_dnslink" | "gateway_fetch_for"
         | "gateway_hosts" | "index" | "index_publish" | "ipfs_bootstrap" | "name_map" | "name_resolvers"
-        | "rpc_origins" | "update_key" | "sites" | "upstream" => Restriction::Fewer,
+        | "rpc_origins" | "update_key" | "upstream" => Restriction::Fewer,
         "acme_exclude" | "block_peer" | "https_only" => Restriction::More,
         "allow_peer" => Restriction::Allowlist,
         "alert_url" | "chain_token_file" | "gateway_allow_file" | "gateway_deny_file" | "https_redirect"
@@ -92,9 +92,17 @@ pub(super) fn load(
         Some((setting.key.to_owned(), value))
     };
     let mut changes: Values = SETTINGS.iter().filter_map(restricted).collect();
-    // A file without any valid line may be something else altogether.
-    if !found.lines.is_empty() {
+    if stated.contains_key("zones") {
         changes.insert("zones".to_owned(), remaining_zones(&ran, &wanted, &stated, &found.wrong_text));
+    }
+    // On loopback, `auto` would serve more, also through a reverse proxy.
+    if changes.contains_key("gateway_listen")
+        && earlier.get("gateway_serve").is_some_and(|mode| mode == "auto")
+    {
+        let is_public = |config: &Config| config.gateway_listen.map(|address| !address.ip().is_loopback());
+        if is_public(&ran) == Some(true) && is_public(&wanted) == Some(false) {
+            changes.entry("gateway_serve".to_owned()).or_insert_with(|| "trustless".to_owned());
+        }
     }
     let known: BTreeSet<_> = ran.zones.iter().map(Zone::label).collect();
     let try_with = |changes: &Values| {
@@ -185,7 +193,7 @@ fn is_signed(config: &Config, zone: &Zone) -> bool {
 /// Another zone or a site can answer the requests of a zone that goes. So one goes only if it needs no signed URLs, the list has nothing
 /// new, and no other line has its name.
 fn remaining_zones(ran: &Config, wanted: &Config, stated: &Values, wrong_text: &str) -> String {
-    let listed = if stated.contains_key("zones") { wanted.zones.as_slice() } else { &[] };
+    let listed = &wanted.zones;
     let by_label: BTreeMap<_, _> = listed.iter().map(|zone| (zone.label(), zone)).collect();
     let origins: BTreeMap<_, _> = ran.zones.iter().map(|zone| (zone.label(), zone.origin())).collect();
     let has_new = listed.iter().any(|zone| origins.get(&zone.label()) != Some(&zone.origin()));
@@ -254,12 +262,15 @@ mod tests {
             ("allow_peer = '10.0.0.0/8'", "allow_peer = '11.0.0.0/8'", ""),
             ("allow_peer = '10.0.0.0/8 11.0.0.0/8'", "allow_peer = '11.0.0.0/8'", "allow_peer=11.0.0.0/8"),
             ("gateway_listen = '127.0.0.1:80'", "gateway_listen = ':80'; gateway_serve = 'non'", ""),
-            ("gateway_listen = ':80'", "gateway_listen = '127.0.0.1:80'", "gateway_listen=127.0.0.1:80"),
+            (
+                "gateway_listen = ':80'",
+                "gateway_listen = '127.0.0.1:80'",
+                "gateway_listen=127.0.0.1:80 gateway_serve=trustless",
+            ),
             ("gateway_listen = ':80'", "gateway_listen = ''", "gateway_listen="),
             ("gateway_listen = ':80'", "mdns = 'auto'; [pop]; gateway_listen = ':80'", ""),
             ("gateway_listen = ':80'; domains = 'a.test'; tls_listen = '127.0.0.1:1'", "tls_listen = ''", ""),
             ("gateway_listen = ':80'; signing_key_file = 'keys'", "signing_key_file = 'config.toml'", ""),
-            ("sites = 'a.test=a b.test=b'", "sites = 'b.test=b'", "sites=b.test=/b"),
         ] {
             assert_eq!(go_back(before, after), expected, "{before} to {after}");
         }
@@ -270,10 +281,12 @@ mod tests {
         let before = "zones = 'a.test=http://a;share a.test=http://b;path=/p/'";
         let first = "zones=a.test=http://a;share";
         for (after, expected) in [
-            ("mdns = 'auto'", "zones="),
+            ("zones = []", "zones="),
+            ("mdns = 'auto'", ""),
+            ("mdns = 'auto'; zones = ['*a.test=http://c',", ""),
             ("zones = 'a.test=http://a;share'", first),
             ("zones = 'a.test=http://a;share c.test=http://c'", ""),
-            ("sites = 'a.test=folder'", ""),
+            ("zones = []; sites = 'a.test=folder'", ""),
             (
                 "zones = 'a.test=http://c a.test=http://b;path=/p/'",
                 "zones=a.test=http://a a.test=http://b;path=/p/",

@@ -18,8 +18,6 @@ pub(super) enum Rule {
     Added,
     /// The file has not switched it off.
     StillSet,
-    /// The new value cannot be parsed.
-    Invalid,
     /// No value makes anything public or spends money.
     Always,
 }
@@ -32,7 +30,6 @@ pub(super) fn rule(key: &str) -> Option<Rule> {
         | "rpc_group" | "rpc_origins" => Some(Rule::Added),
         "access_log" | "tls_cert_file" | "tls_key_file" | "acme_contact" | "acme_roots_file"
         | "acme_eab_id" | "acme_eab_key_file" | "acme_storage" => Some(Rule::StillSet),
-        "location" | "regions" => Some(Rule::Invalid),
         "access_log_format"
         | "access_log_hosts"
         | "acme_directory"
@@ -48,12 +45,14 @@ pub(super) fn rule(key: &str) -> Option<Rule> {
         | "gateway_requests_per_address"
         | "gateway_timeout"
         | "geo_file"
+        | "location"
         | "log_format"
         | "log_level"
         | "low_watermark"
         | "max_connections"
         | "max_memory"
         | "max_open_files"
+        | "regions"
         | "shutdown_delay"
         | "stale_with_s_maxage" => Some(Rule::Always),
         _ => None,
@@ -67,7 +66,6 @@ pub(super) fn may_go_back(setting: &SettingInfo, earlier: &str, new: &str) -> bo
         Some(Rule::Listener) => is_set && elements(earlier).all(|earlier| admits_no_more(earlier, new)),
         Some(Rule::Added) => elements(earlier).all(|earlier| elements(new).any(|new| new == earlier)),
         Some(Rule::StillSet) => is_set,
-        Some(Rule::Invalid) => setting.check(new).is_err(),
         Some(Rule::Always) => true,
         None => false,
     }

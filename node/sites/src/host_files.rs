@@ -179,8 +179,7 @@ impl HostFiles {
     ) -> Result<()> {
         let code = SiteCode::read(tree)?;
         for path in std::mem::take(&mut self.private) {
-            // Routers and stores for browsers have middleware too.
-            if !(split(&path).1.starts_with("middleware.") && code.is_for_browsers(&path)?) {
+            if !code.is_for_browsers(&path)? {
                 self.private.insert(path);
             }
         }

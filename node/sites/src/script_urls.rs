@@ -57,6 +57,7 @@ pub(crate) fn of_script(script: &str) -> Vec<ScriptUrl<'_>> {
     let tokens = tokens(script);
     let entries = (0..tokens.len()).filter_map(|at| match *tokens.get(at..)? {
         [Word("worker" | "sharedworker" | "importscripts"), Sign('('), Text(url), Sign(')' | ','), ..]
+        | [Word("serviceworker"), Sign('.'), Word("register"), Sign('('), Text(url), ..]
         | [Sign('.'), Word("src"), Sign('='), Text(url), ..] => Some(ScriptUrl::Entry(url)),
         [Word("worker" | "sharedworker"), Sign('('), Word("new"), Word("url"), Sign('('), Text(url), ..] => {
             Some(ScriptUrl::Module(url))

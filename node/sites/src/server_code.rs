@@ -72,9 +72,17 @@ impl<'a> SiteCode<'a> {
         Ok(false)
     }
 
-    /// Returns whether a page loads a file, and nothing in it shows a server.
+    /// Returns whether a file that is private by its name is for browsers after all, because a page loads it.
     pub(crate) fn is_for_browsers(&self, path: &str) -> Result<bool> {
-        Ok(self.browser.loads(path) && !self.shows_server(path)?)
+        if !self.browser.loads(path) {
+            return Ok(false);
+        }
+        match split(path).1.split('.').next() {
+            // Routers and stores for browsers have middleware too.
+            Some("middleware") => Ok(!self.shows_server(path)?),
+            Some("app" | "index" | "main") => Ok(knows_browsers(&self.tree.text(path)?)),
+            _ => Ok(false),
+        }
     }
 
     /// Returns whether a file is a handler of requests, or uses what browsers do not have.
@@ -244,6 +252,20 @@ pub(crate) fn is_server_entry(path: &str, text: &str) -> bool {
     };
     imports_framework(path, text)
         || (text.contains("export default {") && tokens(text).windows(4).any(is_worker))
+}
+
+/// Returns whether a script asks on which platform it runs, as a library for browsers and servers does.
+pub(crate) fn knows_browsers(text: &str) -> bool {
+    let asks = |pair: &[Token<'_>]| {
+        matches!(
+            pair,
+            [
+                Word("typeof"),
+                Word("window" | "document" | "navigator" | "self" | "process" | "require" | "importscripts")
+            ]
+        )
+    };
+    tokens(text).windows(2).any(asks)
 }
 
 /// Returns whether code imports the package of a web server.

@@ -12,9 +12,9 @@ use crate::absent_code::AbsentCode;
 use crate::browser_code::{is_installed, is_page};
 use crate::file_tree::{FileTree, MAX_READ, extension, original_name, split};
 use crate::imported_modules::imports_package;
-use crate::script_tokens::Token::{self, Word};
-use crate::script_tokens::tokens;
-use crate::server_code::{ASSETS, BUNDLE, SiteCode, imports_framework, is_code, needs_server};
+use crate::server_code::{
+    ASSETS, BUNDLE, SiteCode, imports_framework, is_code, knows_browsers, needs_server,
+};
 
 /// The first words of the names of folders for a server, like `backend` or `api.bak`.
 const SERVER_FOLDERS: [&str; 4] = ["api", "backend", "functions", "server"];
@@ -205,20 +205,6 @@ pub(crate) fn is_server(path: &str, text: &str) -> bool {
             (has_import || has_client) && !knows_browsers(text)
         }
     }
-}
-
-/// Returns whether a script asks on which platform it runs, as a library for browsers and servers does.
-fn knows_browsers(text: &str) -> bool {
-    let asks = |pair: &[Token<'_>]| {
-        matches!(
-            pair,
-            [
-                Word("typeof"),
-                Word("window" | "document" | "navigator" | "self" | "process" | "require" | "importscripts")
-            ]
-        )
-    };
-    tokens(text).windows(2).any(asks)
 }
 
 /// Returns whether a file is PHP or a copy of it by its name.

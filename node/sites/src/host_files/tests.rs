@@ -293,6 +293,13 @@ fn a_script_is_loaded_by_an_absolute_url_and_by_a_loader() {
 }
 
 #[test]
+fn an_entry_script_for_all_platforms_is_public_only_if_a_page_loads_it() {
+    let script = ("index.js", "if (typeof window == 'undefined') require('express')");
+    assert_eq!(find(&[("index.html", "<script src=index.js></script>"), script]).private, BTreeSet::new());
+    assert_eq!(Vec::from_iter(find(&[PAGE, script]).private), ["index.js"]);
+}
+
+#[test]
 fn a_server_is_found_however_it_is_written_and_whatever_lies_beside_it() {
     let servers = [
         ("api/s.js", "async function chat(req, res) {}; module.exports = chat"),

@@ -61,6 +61,7 @@ fn a_page_loads_only_what_its_elements_load() {
         ("<script defer src = 'a.js?v=1'></script>", &[Entry("a.js?v=1")][..]),
         ("1 < 2 <script\ntype=module src=/a.js>", &[Entry("/a.js")]),
         ("<link rel=modulepreload href=\"a.js\"/><link rel=icon href=s.js>", &[Entry("a.js")]),
+        ("<script>navigator.serviceworker.register('/sw.js')</script>", &[Entry("/sw.js")]),
         ("<script>import('./a.js'); new worker('b.js')</script>", &[Module("./a.js"), Entry("b.js")]),
         ("<script type=importmap>{\"imports\": {\"./s.js\": \"./a.js\"}}</script>", &[Module("./a.js")]),
         ("<script>b.src = 'a.js'; importscripts('b.js')</script>", &[Entry("a.js"), Entry("b.js")]),

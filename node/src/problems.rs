@@ -106,20 +106,12 @@ impl Problem {
         (self.label(), self.subject.clone())
     }
 
-    /// Like [`Self::finding`], for a receiver outside of the node. A cause can quote a setting, and with it a password.
+    /// Like [`Self::finding`], for a receiver outside of the node.
     pub(crate) fn finding_for_others(&self) -> Option<Finding> {
-        let finding = self.finding()?;
-        let ProblemCause::Refusal(
-            refusal @ (Refusal::EarlierSettings(_) | Refusal::Sales(_) | Refusal::Chain),
-        ) = &self.cause
-        else {
-            return Some(finding);
-        };
-        Some(Finding {
-            message: refusal.summary(),
-            next_step: Some("run `pop doctor`".to_owned()),
-            ..finding
-        })
+        match &self.cause {
+            ProblemCause::Refusal(refusal) => Some(refusal.finding_for_others()),
+            _ => self.finding(),
+        }
     }
 
     /// Returns its series of `pop_problem`.

@@ -3,12 +3,11 @@
 //! The output of a build has none of them. So only `pop serve` and the setting `sites` apply these rules. A file is left out only if
 //! some code shows a server. Otherwise a type that is of no use to a browser only causes a warning.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pop_api_error::Result;
 use pop_serving::internal::decode_rules;
 
-use crate::absent_code::AbsentCode;
 use crate::browser_code::{is_installed, is_page};
 use crate::file_tree::{FileTree, MAX_READ, extension, original_name, split};
 use crate::imported_modules::imports_package;
@@ -85,8 +84,8 @@ pub(crate) struct Suspects<'a> {
     by_type: BTreeSet<&'a str>,
     /// The folders with code that have the name of one for a server.
     folders: BTreeSet<&'a str>,
-    /// The server code that the import has left out.
-    absent: &'a AbsentCode,
+    /// The server code that the import has left out, by its paths.
+    absent: &'a BTreeMap<String, String>,
 }
 
 /// What becomes of the [`Suspects`].
@@ -99,7 +98,7 @@ pub(crate) struct Verdict {
 
 impl<'a> Suspects<'a> {
     /// Looks at the names of all files, and into those nearest to the top. Blocks the thread.
-    pub(crate) fn find(tree: &'a FileTree<'_>, absent: &'a AbsentCode) -> Result<Self> {
+    pub(crate) fn find(tree: &'a FileTree<'_>, absent: &'a BTreeMap<String, String>) -> Result<Self> {
         let own = || tree.below("").filter(|path| !is_installed(path) && !is_download(path));
         let mut readable: Vec<_> =
             own().filter(|path| !is_page(path) && !ASSETS.contains(&extension(path))).collect();

@@ -51,6 +51,16 @@ impl Refusal {
         }
     }
 
+    /// Like [`Self::finding`], without a cause that can quote a setting, and with it a password.
+    pub(super) fn finding_for_others(&self) -> Finding {
+        match self {
+            Self::EarlierSettings(_) | Self::Sales(_) => {
+                error(self.label(), self.summary(), "run `pop doctor`".to_owned())
+            }
+            _ => self.finding(),
+        }
+    }
+
     pub(super) fn finding(&self) -> Finding {
         let summary = self.summary();
         let message = match self {

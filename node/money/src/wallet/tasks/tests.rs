@@ -1,9 +1,17 @@
+use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
+
 use pop_chain::{FilecoinRpc, InProcessTransport, NodeFault, NodeKind, SimulatedNode};
 use pop_config::Config;
 use pop_keys::{KeyProtection, Keystore, SecretKey};
+use pop_payments::Chain;
 use pop_store::KeyValueStore;
+use pop_task::Pool;
+use pop_units::AttoFil;
+use tokio::sync::{Notify, watch};
 
 use super::*;
+use crate::wallet::SharedWallet;
 
 #[tokio::test(start_paused = true)]
 async fn a_seller_notices_by_itself_that_it_could_collect_again() {

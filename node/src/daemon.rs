@@ -14,6 +14,7 @@ pub(crate) mod process;
 mod records;
 pub(crate) mod reload;
 mod start;
+pub(crate) mod start_files;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

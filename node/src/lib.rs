@@ -75,11 +75,10 @@ pub mod internal {
 
     pub use crate::alerts::send_test_alert;
     pub use crate::daemon::check_start::{check_first_start, check_resources};
-    pub use crate::daemon::fallback::{
-        StartAttempt, cancelled_restart, fallback_cause, forget_last_run, last_start_error,
-    };
+    pub use crate::daemon::fallback::{StartAttempt, fallback_cause, forget_last_run, last_start_error};
     pub use crate::daemon::next_program::{check_program, set_next_program};
     pub use crate::daemon::process::run_with_sockets;
+    pub use crate::daemon::start_files::cancelled_restart;
     pub use crate::in_place::DOWNLOAD_FOLDER;
     pub use crate::losses::find_losses;
     pub use crate::lost_settings::record_lost_settings;

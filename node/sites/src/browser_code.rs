@@ -138,8 +138,8 @@ fn resolve(tree: &FileTree<'_>, path: &str, url: &str, is_own_base: bool) -> Vec
     } else {
         folders(path).find(|folder| tree.has(&format!("{folder}index.html"))).unwrap_or_default()
     };
-    folders(path)
-        .filter(|folder| folder.len() >= first.len())
-        .map(|base| join(base, &url).to_lowercase())
-        .collect()
+    let bases = folders(path).filter(|folder| folder.len() >= first.len());
+    let mut paths: Vec<_> = bases.map(|base| join(base, &url).to_lowercase()).collect();
+    // A file of a server further up can have the name of the one that is meant.
+    paths.split_off(paths.iter().rposition(|path| tree.has(path)).unwrap_or(0))
 }

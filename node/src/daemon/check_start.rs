@@ -157,7 +157,7 @@ pub(crate) async fn check_restart(node: &NodeState) -> Result<(), Error> {
         check_chain(&next).await?;
     }
     super::next_program::check_next_program(&node.repo).await?;
-    super::fallback::forget_cancelled_restart(node).await;
+    super::start_files::forget_cancelled_restart(node).await;
     Ok(())
 }
 

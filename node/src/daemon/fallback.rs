@@ -14,25 +14,20 @@ use std::path::Path;
 use pop_config::internal::{Salvage, Values, check_not_emptied, config_file, load_replacing, origin_of};
 use pop_config::repo::{RepoError, check_format};
 use pop_config::{Config, ConfigError, Origin, SETTINGS, SettingInfo, SettingsChange};
-use pop_platform::internal::write_edited_file;
 use pop_rpc::Error;
 use pop_rpc::socket::is_locked;
 use pop_store::OpenError;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::DaemonError;
 use super::check_start::check_earlier_start;
+use super::start_files::{read, write};
 use crate::node::NodeState;
 
 /// The file with the [`LastRun`].
 const LAST_RUN: &str = "config.last-run";
 /// The file with the [`Failure`].
 const FAILURE: &str = "start.error";
-/// The file with the [`CancelledRestart`].
-const CANCELLED_RESTART: &str = "restart.error";
-/// The size in bytes above which these files are damaged.
-const MAX_FILE: u64 = 4 << 20;
 
 /// The settings with which the node last ran.
 #[derive(Serialize, Deserialize)]
@@ -94,13 +89,6 @@ enum Scope {
     Harmless,
     /// All that [`last_resort`] does not find restricted.
     All,
-}
-
-/// The last restart, if the node has accepted it and then called it off.
-#[derive(Serialize, Deserialize)]
-struct CancelledRestart {
-    pid: u32,
-    error: Error,
 }
 
 /// What has followed a failed start.
@@ -275,28 +263,6 @@ pub fn fallback_cause(repo: &Path, pid: u32) -> Option<Error> {
     (failure.pid == pid && failure.stage == Stage::WentBack).then_some(failure.error)
 }
 
-/// Returns the error because of which the process `pid` has called off the last restart that it accepted.
-pub fn cancelled_restart(repo: &Path, pid: u32) -> Option<Error> {
-    let cancelled: CancelledRestart = read(repo, CANCELLED_RESTART)?;
-    (cancelled.pid == pid).then_some(cancelled.error)
-}
-
-/// Records why a restart is called off, for the command that waits for it.
-pub(super) async fn record_cancelled_restart(node: &NodeState, error: Error) {
-    let repo = node.repo.clone();
-    let cancelled = CancelledRestart { pid: std::process::id(), error };
-    let saved = tokio::task::spawn_blocking(move || write(&repo, CANCELLED_RESTART, &cancelled));
-    if let Ok(Err(error)) = saved.await {
-        tracing::warn!(%error, "cannot record why the restart is called off");
-    }
-}
-
-/// Removes the record of an earlier restart, which a command would take for the result of its own.
-pub(super) async fn forget_cancelled_restart(node: &NodeState) {
-    // The file is usually missing.
-    let _ = tokio::fs::remove_file(node.repo.join(CANCELLED_RESTART)).await;
-}
-
 /// Returns the cause if the node runs with earlier settings, because those of its file have failed.
 pub(crate) fn in_effect(node: &NodeState) -> Option<String> {
     node.fallback_cause.borrow().clone()
@@ -351,18 +317,6 @@ fn all_values(config: &Config, repo: &Path) -> Values {
         *value = tls.listen.to_string();
     }
     values
-}
-
-/// Reads one of the files. A damaged one counts as missing.
-fn read<T: DeserializeOwned>(repo: &Path, name: &str) -> Option<T> {
-    let path = repo.join(name);
-    path.metadata().ok().filter(|found| found.is_file() && found.len() <= MAX_FILE)?;
-    serde_json::from_slice(&std::fs::read(path).ok()?).ok()
-}
-
-/// Writes one of the files, with the owner and the mode of a new `config.toml`.
-fn write(repo: &Path, name: &str, content: &impl Serialize) -> std::io::Result<()> {
-    write_edited_file(&repo.join(name), &serde_json::to_vec(content)?)
 }
 
 fn remove_failure(repo: &Path) {

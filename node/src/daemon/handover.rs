@@ -8,7 +8,7 @@ use pop_rpc::internal::{RunningCalls, Starting};
 use pop_trade::internal::member_requests;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{check_start, fallback};
+use super::{check_start, start_files};
 use crate::node::NodeState;
 
 /// The interval at which the running calls are counted.
@@ -63,7 +63,7 @@ pub(super) async fn follow_request(node: &NodeState) -> Option<Handover> {
     // A request to stop that has come during the check stays.
     node.stop.send_if_modified(|request| request.take_if(|request| request.restart).is_some());
     tracing::error!(%error, "the restart is called off, because the node would not start");
-    fallback::record_cancelled_restart(node, error).await;
+    start_files::record_cancelled_restart(node, error).await;
     None
 }
 

@@ -23,6 +23,7 @@ const CHECK_AHEAD: u64 = 600;
 
 /// Why a node with a price sells nothing.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct SalesPause {
     /// What is wrong.
     pub cause: String,

@@ -133,6 +133,7 @@ fn neither_a_library_for_all_platforms_nor_a_linked_example_is_a_server() {
 fn a_url_leads_only_to_the_files_of_its_own_site() {
     let page = "<script src=/chat.js></script><script>fetch('config.json')</script><a href=\"../it's R&amp;D.csv#1\">";
     let [found, _] = private(&[
+        ("index.html", ""),
         ("public/index.html", page),
         ("public/chat.js", ""),
         ("public/config.json", ""),

@@ -35,8 +35,7 @@ use pop_retrieval::{ContentSource, ProviderFinder, Retriever};
 use pop_rpc_server::RpcServer;
 use pop_store::Store;
 use pop_task::Pool;
-use pop_trade as trade;
-use pop_trade::Trade;
+use pop_trade::{self as trade, Trade};
 use tokio::sync::{oneshot, watch};
 
 use self::handover::Handover;

@@ -186,7 +186,7 @@ pub(crate) fn is_server(path: &str, text: &str) -> bool {
     if has_php_name(path) {
         // The mirror of a site has pages with this extension.
         return text.split("<?").skip(1).any(|rest| !rest.starts_with("xml"))
-            || text.len() as u64 > MAX_READ.get();
+            || u64::try_from(text.len()).is_ok_and(|length| length > MAX_READ.get());
     }
     let name = if extension(path) == "map" { path } else { original_name(path) };
     let has_import = imports_framework(name, text);

@@ -5,51 +5,82 @@ use std::collections::{BTreeMap, BTreeSet};
 use percent_encoding::percent_decode_str;
 use pop_api_error::Result;
 
-use crate::file_tree::{FileTree, extension, folders, join, split};
+use crate::file_tree::{FileTree, extension, folders, is_within, join, split};
+use crate::links::{self, FileLink, UNKNOWN, Usage};
 use crate::script_urls::{self, ScriptUrl};
 
 /// The extensions of code that browsers can run too.
 pub(crate) const SCRIPTS: [&str; 3] = ["js", "mjs", "cjs"];
 /// The number of pages, and that of scripts, which are read. It bounds the time of a deploy.
 const MAX_FILES: usize = 2000;
+/// The number of computed URLs that count. Each file is compared with all of them.
+const MAX_COMPUTED: usize = 100;
 
-/// The scripts and modules that the pages of a site load, at any depth.
+/// The scripts and modules that the pages of a site load, at any depth, and the other files that they use.
 #[derive(Debug, Default)]
 pub(crate) struct BrowserCode<'a> {
-    pages: Vec<&'a str>,
     /// The files, each with whether it is imported.
     loaded: BTreeMap<&'a str, bool>,
+    /// The files with a URL, by their paths in lower case.
+    used: BTreeMap<String, Usage>,
+    /// The starts and the ends of the paths that scripts compute.
+    computed: BTreeSet<(String, String)>,
+}
+
+/// What a URL can lead to.
+struct LinkedSite<'a> {
+    tree: &'a FileTree<'a>,
+    /// The host names of the site.
+    names: &'a [String],
+    /// The paths by their form in lower case, in which texts are read.
+    files: BTreeMap<String, &'a str>,
 }
 
 impl<'a> BrowserCode<'a> {
-    /// Reads the pages that are nearest to the top, and what they load. Blocks the thread.
-    pub(crate) fn find(tree: &'a FileTree<'_>) -> Result<Self> {
-        let mut pages: Vec<_> = tree.below("").filter(|path| is_page(path)).collect();
-        pages.sort_by_key(|path| (path.matches('/').count(), split(path).1 != "index.html"));
-        pages.truncate(MAX_FILES);
+    /// Reads the pages that are nearest to the top, and what they load. `names` are those of the site. Unless `is_strict`, a script
+    /// counts under any host, because a build can be made for another name. Blocks the thread.
+    pub(crate) fn find(tree: &'a FileTree<'a>, names: &'a [String], is_strict: bool) -> Result<Self> {
+        let mut queue: Vec<_> = tree.below("").filter(|path| is_document(path)).collect();
+        queue.sort_by_key(|path| (path.matches('/').count(), split(path).1 != "index.html"));
+        queue.truncate(MAX_FILES);
+        let site = LinkedSite {
+            tree,
+            names,
+            files: tree.below("").map(|path| (path.to_lowercase(), path)).collect(),
+        };
         let can_be_loaded = |path: &&str| is_script(path) || matches!(extension(path), "json" | "jsx");
-        // Texts are read in lower case.
-        let files: BTreeMap<_, _> =
-            tree.below("").filter(can_be_loaded).map(|path| (path.to_lowercase(), path)).collect();
-        let mut loaded = BTreeMap::new();
-        let mut queue = pages.clone();
-        for at in 0..pages.len().saturating_add(MAX_FILES) {
+        let mut code = Self::default();
+        let mut markdown_folders = BTreeSet::new();
+        for at in 0..queue.len().saturating_add(MAX_FILES) {
             let Some(&path) = queue.get(at) else { break };
             let text = tree.text(path)?;
-            let urls =
-                if at < pages.len() { script_urls::of_page(&text) } else { script_urls::of_script(&text) };
+            let urls = if is_document(path) {
+                markdown_folders.extend(text.contains("$docsify").then(|| split(path).0.to_owned()));
+                code.add_links(&site, path, links::of_page(&text));
+                script_urls::of_page(&text)
+            } else {
+                code.add_links(&site, path, links::of_script(&text));
+                script_urls::of_script(&text)
+            };
             for url in urls {
+                let targets = targets(&site, path, url, is_strict);
                 for file in
-                    targets(tree, path, url).into_iter().filter_map(|target| files.get(&target).copied())
+                    targets.iter().filter_map(|target| site.files.get(target).copied()).filter(can_be_loaded)
                 {
-                    if !loaded.contains_key(file) && extension(file) != "json" {
+                    if !code.loads(file) {
                         queue.push(file);
                     }
-                    *loaded.entry(file).or_default() |= matches!(url, ScriptUrl::Module(_));
+                    *code.loaded.entry(file).or_default() |= matches!(url, ScriptUrl::Module(_));
                 }
             }
         }
-        Ok(Self { pages, loaded })
+        // Other Markdown is for developers, and can link to the settings of the server.
+        let is_shown = |path: &&str| is_within(path, &markdown_folders) || code.uses(path, Usage::Fetched);
+        let markdown = tree.below("").filter(|path| extension(path) == "md" && !is_installed(path));
+        for path in markdown.filter(is_shown).take(MAX_FILES).collect::<Vec<_>>() {
+            code.add_links(&site, path, links::of_markdown(&tree.text(path)?));
+        }
+        Ok(code)
     }
 
     pub(crate) fn loads(&self, path: &str) -> bool {
@@ -60,48 +91,49 @@ impl<'a> BrowserCode<'a> {
         self.loaded.get(path) == Some(&true)
     }
 
-    /// Returns the files to which no page and no loaded script has a URL. Blocks the thread.
-    pub(crate) fn unnamed<'b>(
-        &self,
-        tree: &FileTree<'_>,
-        files: BTreeSet<&'b str>,
-    ) -> Result<BTreeSet<&'b str>> {
-        let mut by_path: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-        for file in files {
-            by_path.entry(file.to_lowercase()).or_default().push(file);
-        }
-        for path in self.pages.iter().chain(self.loaded.keys().take(MAX_FILES)) {
-            if by_path.is_empty() {
-                break;
-            }
-            for url in possible_urls(&tree.text(path)?) {
-                for file in resolve(tree, path, url, is_page(path)) {
-                    by_path.remove(&file);
+    /// Returns whether a page or a loaded script uses a file at least in this way.
+    pub(crate) fn uses(&self, path: &str, least: Usage) -> bool {
+        self.used.get(&path.to_lowercase()).is_some_and(|usage| *usage >= least)
+    }
+
+    /// Returns whether a script computes URLs with the folder and the extension of a file.
+    pub(crate) fn may_compute(&self, path: &str) -> bool {
+        let path = path.to_lowercase();
+        self.computed.iter().any(|(start, end)| path.starts_with(start) && path.ends_with(end))
+    }
+
+    /// Adds the links of the file at `path`.
+    fn add_links(&mut self, site: &LinkedSite<'_>, path: &str, links: Vec<FileLink>) {
+        for FileLink { url, usage } in links {
+            let Some(url) = site.own_path(&url) else { continue };
+            for target in resolve(site.tree, path, url, is_document(path)) {
+                if let Some(((start, _), (_, end))) =
+                    target.split_once(UNKNOWN).zip(target.rsplit_once(UNKNOWN))
+                {
+                    if start.contains('/') && end.contains('.') && self.computed.len() < MAX_COMPUTED {
+                        self.computed.insert((start.to_owned(), end.to_owned()));
+                    }
+                } else if site.files.contains_key(&target) {
+                    self.used.entry(target).and_modify(|known| *known = usage.max(*known)).or_insert(usage);
                 }
             }
         }
-        Ok(by_path.into_values().flatten().collect())
     }
 }
 
-/// Returns the strings and attributes of a page or a script that can be the URL of a file.
-fn possible_urls(text: &str) -> impl Iterator<Item = &str> {
-    /// The length of the longest URL.
-    const MAX_LENGTH: usize = 1024;
-    text.match_indices(['"', '\'', '`', '=', '(', '}']).filter_map(|(at, sign)| {
-        let rest = text.get(at + 1..)?;
-        // An apostrophe can be part of a name.
-        let ends = match sign {
-            "\"" => "\"<>?\n",
-            "'" | "`" => "\"'`<>?\n",
-            _ => "\"'`<>?\n )",
-        };
-        let (end, _) = rest.char_indices().take(MAX_LENGTH).find(|(_, letter)| ends.contains(*letter))?;
-        let url = rest.get(..end)?;
-        let fragment =
-            url.match_indices('#').find(|(at, _)| !url.get(..*at).is_some_and(|start| start.ends_with('&')));
-        url.get(..fragment.map_or(end, |(at, _)| at)).filter(|url| url.contains('.'))
-    })
+impl LinkedSite<'_> {
+    /// Returns the path of a URL, unless it belongs to another host.
+    fn own_path<'b>(&self, url: &'b str) -> Option<&'b str> {
+        let (host, path) = links::split_host(url);
+        let bare = |name: &'_ str| name.trim_start_matches("www.").to_owned();
+        let is_own = |host: &str| self.names.iter().any(|name| bare(name) == bare(host));
+        host.is_none_or(is_own).then_some(path)
+    }
+}
+
+/// Returns whether a browser shows a file with links.
+fn is_document(path: &str) -> bool {
+    is_page(path) || (extension(path) == "xhtml" && !is_installed(path))
 }
 
 pub(crate) fn is_script(path: &str) -> bool {
@@ -119,20 +151,20 @@ pub(crate) fn is_page(path: &str) -> bool {
 }
 
 /// Returns the paths in lower case that the URL of a script in the file at `path` can mean.
-fn targets(tree: &FileTree<'_>, path: &str, url: ScriptUrl<'_>) -> Vec<String> {
+fn targets(site: &LinkedSite<'_>, path: &str, url: ScriptUrl<'_>, is_strict: bool) -> Vec<String> {
     let (ScriptUrl::Module(text) | ScriptUrl::Entry(text)) = url;
-    let text = text.split(['?', '#']).next().unwrap_or(text);
-    resolve(tree, path, text, matches!(url, ScriptUrl::Module(_)) || is_page(path))
+    let text = html_escape::decode_html_entities(text);
+    let text = text.split(['?', '#']).next().unwrap_or_default();
+    let own = if is_strict { site.own_path(text) } else { Some(links::split_host(text).1) };
+    let is_own_base = matches!(url, ScriptUrl::Module(_)) || is_document(path);
+    own.map(|own| resolve(site.tree, path, own, is_own_base)).unwrap_or_default()
 }
 
 /// Returns the paths in lower case that a URL in the file at `path` can mean. The top of its site is the first folder with an
 /// `index.html`, and each folder from there to the file can be that of a project, or have the page of a script. `is_own_base` tells
 /// whether a relative URL starts at the file.
 fn resolve(tree: &FileTree<'_>, path: &str, url: &str, is_own_base: bool) -> Vec<String> {
-    // A page can have the name of its own site in its URLs.
-    let address = url.split_once("//").map(|(_, address)| address.find('/').and_then(|at| address.get(at..)));
-    let Some(url) = address.unwrap_or(Some(url)) else { return Vec::new() };
-    let url = percent_decode_str(url).decode_utf8_lossy().replace("&amp;", "&").replace("&#39;", "'");
+    let url = percent_decode_str(url).decode_utf8_lossy();
     let first = if is_own_base && !url.starts_with('/') {
         split(path).0
     } else {

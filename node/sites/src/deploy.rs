@@ -115,7 +115,7 @@ impl Sites {
             site: site.clone(),
             options: options.clone(),
             is_archive,
-            surroundings: Surroundings::default(),
+            surroundings: Surroundings::of_site(&site, self.aliases_of(&site)),
         };
         let (mut files, left_out, _files_guard) =
             self.import(&host, source, preparation, key, cancel.clone(), progress.clone()).await?;
@@ -281,7 +281,8 @@ impl Sites {
                         let mut tree = FileTree::read(staging, root.cid)?;
                         symlinks::make_relative(&mut tree.listing, &path);
                         let is_working_folder = preparation.options.skip_private_files == Some(true);
-                        preparation.surroundings = Surroundings::read(&path, &tree, is_working_folder);
+                        preparation.surroundings =
+                            preparation.surroundings.with_directory(&path, &tree, is_working_folder);
                         (tree, Some(root), warnings)
                     }
                     DeploySource::Archive(Archive { body, limit }) => {

@@ -113,10 +113,11 @@ impl Sites {
         if let Some(known) = self.0.states.read().get(site).and_then(|state| state.leaks.get(&root)) {
             return known.clone();
         }
+        let surroundings = Surroundings::of_site(site, self.aliases_of(site));
         let find = move |store: &Store| {
             let mut tree = FileTree::read(store, root)?;
             crate::symlinks::follow(&mut tree.listing)?;
-            HostFiles::find(&tree, &Surroundings::default())
+            HostFiles::find(&tree, &surroundings)
         };
         let HostFiles { protections, private, .. } = self.with_store(find).await.ok()?;
         let private = private.iter().map(|path| format!("{path} is private on other hosts"));

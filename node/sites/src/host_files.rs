@@ -53,14 +53,25 @@ const MAX_LISTED: usize = 200;
 pub(crate) struct Surroundings {
     /// Whether the rules of [`crate::working_folder`] apply.
     pub(crate) is_working_folder: bool,
+    /// The name of the site and its aliases.
+    pub(crate) names: Vec<String>,
     /// The texts of the settings at the top in lower case, by their names. They name server code even if they are not deployed.
     pub(crate) settings: BTreeMap<String, String>,
     pub(crate) absent_servers: AbsentCode,
 }
 
 impl Surroundings {
-    /// Looks at the directory from which `tree` was imported. Blocks the thread.
-    pub(crate) fn read(directory: &Path, tree: &FileTree<'_>, is_working_folder: bool) -> Self {
+    pub(crate) fn of_site(site: &str, aliases: Vec<String>) -> Self {
+        Self { names: aliases.into_iter().chain([site.to_owned()]).collect(), ..Self::default() }
+    }
+
+    /// Adds the directory from which `tree` was imported. Blocks the thread.
+    pub(crate) fn with_directory(
+        self,
+        directory: &Path,
+        tree: &FileTree<'_>,
+        is_working_folder: bool,
+    ) -> Self {
         let read = |name: &str| {
             // A pipe would block.
             let path = Some(directory.join(name)).filter(|path| path.is_file())?;
@@ -70,6 +81,7 @@ impl Surroundings {
         };
         Self {
             is_working_folder,
+            names: self.names,
             settings: SETTINGS.into_iter().filter_map(read).collect(),
             absent_servers: absent_code::find(directory, tree, &CODE_FOLDERS),
         }
@@ -177,7 +189,7 @@ impl HostFiles {
         surroundings: &Surroundings,
         suspects: Option<&Suspects<'_>>,
     ) -> Result<()> {
-        let code = SiteCode::read(tree)?;
+        let code = SiteCode::read(tree, &surroundings.names, surroundings.is_working_folder)?;
         for path in std::mem::take(&mut self.private) {
             if !code.is_for_browsers(&path)? {
                 self.private.insert(path);

@@ -12,7 +12,9 @@ pub(crate) enum Token<'a> {
     Sign(char),
     /// The text of a template before its first expression.
     Head(&'a str),
-    /// A regular expression, or the end of a template with expressions.
+    /// Its text after the last one.
+    Tail(&'a str),
+    /// A regular expression.
     Value,
 }
 
@@ -44,7 +46,7 @@ pub(crate) fn tokens(mut script: &str) -> Vec<Token<'_>> {
                         tokens.extend((first == '`').then_some(Token::Head(text)));
                         (Some(Token::Sign('{')), rest.get(1..).unwrap_or_default())
                     }
-                    _ => (Some(if first == '`' { Token::Text(text) } else { Token::Value }), rest),
+                    _ => (Some(if first == '`' { Token::Text(text) } else { Token::Tail(text) }), rest),
                 }
             }
             _ if is_in_word(first) => {
@@ -67,7 +69,7 @@ fn begins_pattern(before: Option<&Token<'_>>) -> bool {
         None => true,
         Some(Token::Word(word)) => BEFORE_PATTERN.contains(word),
         Some(Token::Sign(sign)) => !")]".contains(*sign),
-        Some(Token::Text(_) | Token::Head(_) | Token::Value) => false,
+        Some(Token::Text(_) | Token::Head(_) | Token::Tail(_) | Token::Value) => false,
     }
 }
 

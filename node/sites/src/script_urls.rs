@@ -1,11 +1,7 @@
 //! The URLs of the scripts that a browser loads for a page or a script. Comments, strings and the text of a page load nothing.
 
-use crate::script_tokens::{Token, split_at_text, split_while, tokens};
-
-/// The elements whose content a browser neither runs nor loads.
-const INERT: [&str; 6] = ["noscript", "style", "template", "textarea", "title", "xmp"];
-/// The values of `type` with which a script runs.
-const SCRIPT_TYPES: [&str; 5] = ["", "module", "text/javascript", "application/javascript", "text/babel"];
+use crate::html_tags::tags;
+use crate::script_tokens::{Token, tokens};
 
 /// A script that a browser loads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,36 +13,20 @@ pub(crate) enum ScriptUrl<'a> {
 }
 
 /// Returns what a page in lower case loads itself.
-pub(crate) fn of_page(mut page: &str) -> Vec<ScriptUrl<'_>> {
+pub(crate) fn of_page(page: &str) -> Vec<ScriptUrl<'_>> {
     let mut urls = Vec::new();
-    while let Some((_, rest)) = page.split_once('<') {
-        if let Some(comment) = rest.strip_prefix("!--") {
-            page = split_at_text(comment, "-->").1;
-            continue;
+    for tag in tags(page) {
+        if tag.is_script() {
+            urls.extend(
+                tag.value("src").map_or_else(|| of_script(tag.content), |url| vec![ScriptUrl::Entry(url)]),
+            );
+        } else if tag.name == "script" && tag.value("type") == Some("importmap") {
+            urls.extend(mapped_urls(tag.content).into_iter().map(ScriptUrl::Module));
+        } else if tag.name == "link"
+            && (tag.value("rel") == Some("modulepreload") || tag.value("as") == Some("script"))
+        {
+            urls.extend(tag.value("href").map(ScriptUrl::Entry));
         }
-        let (name, rest) = split_while(rest, |letter| letter.is_ascii_alphanumeric() || letter == '-');
-        if name.is_empty() {
-            page = rest;
-            continue;
-        }
-        let (attributes, rest) = attributes(rest);
-        let value =
-            |wanted: &str| attributes.iter().find(|(name, _)| *name == wanted).map(|(_, value)| *value);
-        let has_content = name == "script" || INERT.contains(&name);
-        let (content, rest) =
-            if has_content { split_at_text(rest, &format!("</{name}")) } else { ("", rest) };
-        match (name, value("type").unwrap_or_default()) {
-            ("script", "importmap") => urls.extend(mapped_urls(content).into_iter().map(ScriptUrl::Module)),
-            ("script", kind) if SCRIPT_TYPES.contains(&kind) => match value("src") {
-                Some(url) => urls.push(ScriptUrl::Entry(url)),
-                None => urls.extend(of_script(content)),
-            },
-            ("link", _) if value("rel") == Some("modulepreload") || value("as") == Some("script") => {
-                urls.extend(value("href").map(ScriptUrl::Entry));
-            }
-            _ => {}
-        }
-        page = rest;
     }
     urls
 }
@@ -89,27 +69,6 @@ fn mapped_urls(map: &str) -> Vec<&str> {
         _ => None,
     });
     values.collect()
-}
-
-/// Returns the attributes of a tag from the end of its name, and the text after it.
-fn attributes(mut tag: &str) -> (Vec<(&str, &str)>, &str) {
-    let mut found = Vec::new();
-    loop {
-        tag = tag.trim_start_matches(|letter: char| letter.is_whitespace() || letter == '/');
-        if tag.is_empty() || tag.starts_with('>') {
-            return (found, tag);
-        }
-        let (name, rest) = split_while(tag, |letter| !letter.is_whitespace() && !"=>/".contains(letter));
-        let (value, rest) = match rest.trim_start().strip_prefix('=').map(str::trim_start) {
-            None => ("", rest),
-            Some(value) => match value.split_at_checked(1) {
-                Some((quote @ ("\"" | "'"), value)) => split_at_text(value, quote),
-                _ => split_while(value, |letter| !letter.is_whitespace() && letter != '>'),
-            },
-        };
-        found.push((name, value.trim()));
-        tag = rest;
-    }
 }
 
 #[cfg(test)]

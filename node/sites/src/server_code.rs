@@ -7,6 +7,7 @@ use pop_api_error::Result;
 use crate::browser_code::{BrowserCode, SCRIPTS, is_installed, is_page, is_script};
 use crate::file_tree::{FileTree, extension, folders, is_within, join, original_name, split};
 use crate::imported_modules::{imports_package, modules, python_modules};
+use crate::links::Usage;
 use crate::script_tokens::Token::{self, Sign, Word};
 use crate::script_tokens::tokens;
 
@@ -36,12 +37,15 @@ const MAX_FOLLOWED: usize = 2000;
 pub(crate) struct SiteCode<'a> {
     tree: &'a FileTree<'a>,
     browser: BrowserCode<'a>,
+    /// The use that makes a file beside a server public.
+    least_usage: Usage,
 }
 
 impl<'a> SiteCode<'a> {
-    /// Reads the pages and their scripts. This and all other methods block the thread.
-    pub(crate) fn read(tree: &'a FileTree<'a>) -> Result<Self> {
-        Ok(Self { tree, browser: BrowserCode::find(tree)? })
+    /// Reads the pages and the scripts of a site with these host names. This and all other methods block the thread.
+    pub(crate) fn read(tree: &'a FileTree<'a>, names: &'a [String], is_working_folder: bool) -> Result<Self> {
+        let least_usage = if is_working_folder { Usage::Linked } else { Usage::Mentioned };
+        Ok(Self { tree, browser: BrowserCode::find(tree, names, is_working_folder)?, least_usage })
     }
 
     pub(crate) fn is_loaded(&self, path: &str) -> bool {
@@ -49,8 +53,9 @@ impl<'a> SiteCode<'a> {
     }
 
     /// Returns the files that no page and no loaded script names.
-    pub(crate) fn unnamed<'b>(&self, files: BTreeSet<&'b str>) -> Result<BTreeSet<&'b str>> {
-        self.browser.unnamed(self.tree, files)
+    pub(crate) fn unnamed<'b>(&self, mut files: BTreeSet<&'b str>) -> BTreeSet<&'b str> {
+        files.retain(|path| !self.browser.uses(path, self.least_usage));
+        files
     }
 
     /// Returns whether a folder has code that nothing loads, and that can be a handler which is not recognized, or which an editor is
@@ -134,17 +139,27 @@ impl<'a> SiteCode<'a> {
             || loads_server
             || (!has_pages && may_have_server)
             || self.find_server(others())?.is_some();
-        let private: BTreeSet<_> = if has_server {
+        let mut private: BTreeSet<_> = if has_server {
             // A server can import or read all other files.
             let is_shown =
                 |path: &str| (has_pages && is_page(path)) || (!is_bare && ASSETS.contains(&extension(path)));
             // The URL of a function can be that of its file.
             let (code, data): (BTreeSet<_>, _) =
                 others().filter(|path| !is_shown(path)).partition(|path| is_code(original_name(path)));
-            code.into_iter().chain(self.unnamed(data)?).collect()
+            code.into_iter().chain(self.unnamed(data)).collect()
         } else {
             others().filter(|path| is_source(path)).collect()
         };
+        // Beside a server, a computed URL could be that of any of its files.
+        let is_computed = private.iter().any(|path| self.browser.may_compute(path));
+        if is_bare
+            && is_computed
+            && !may_have_server
+            && !self.has_stray_code(folder)?
+            && self.find_server(files())?.is_none()
+        {
+            private.retain(|path| !self.browser.may_compute(path));
+        }
         if private.len() == files().count() {
             return Ok(vec![folder.to_owned()]);
         }
@@ -180,7 +195,7 @@ impl<'a> SiteCode<'a> {
         }
         // A page can fetch JSON in many ways.
         let (code, data): (BTreeSet<_>, _) = found.into_iter().partition(|path| is_code(path));
-        Ok(code.into_iter().chain(self.unnamed(data)?).map(str::to_owned).collect())
+        Ok(code.into_iter().chain(self.unnamed(data)).map(str::to_owned).collect())
     }
 
     /// Returns the files of the site that the code at `path` imports.
@@ -200,9 +215,8 @@ impl<'a> SiteCode<'a> {
     fn loaded_scripts<'b>(&'b self, folder: &'b str) -> Result<BTreeSet<&'b str>> {
         let (mut loaded, others): (BTreeSet<_>, BTreeSet<_>) =
             self.tree.below(folder).partition(|path| self.browser.loads(path));
-        let scripts: BTreeSet<_> = others.into_iter().filter(|path| is_script(path)).collect();
-        let unnamed = self.unnamed(scripts.clone())?;
-        for path in scripts.difference(&unnamed) {
+        for path in others.iter().filter(|path| is_script(path) && self.browser.uses(path, Usage::Mentioned))
+        {
             let has_exports = tokens(&self.tree.text(path)?)
                 .iter()
                 .any(|token| matches!(token, Word("export" | "exports")));

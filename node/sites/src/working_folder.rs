@@ -42,6 +42,24 @@ const SCRIPT_PACKAGES: &[&str] = &[
 ];
 /// The same in Python.
 const PYTHON_PACKAGES: &[&str] = &["aiohttp", "bottle", "django", "quart", "sanic", "starlette", "tornado"];
+/// The texts that show a web server in other languages, by the extension.
+const SERVER_SIGNS: [(&str, &[&str]); 5] = [
+    ("cs", &["using microsoft.aspnetcore", "webapplication.create"]),
+    ("go", &[".listenandserve", "gin-gonic/gin", "labstack/echo", "gofiber/fiber"]),
+    ("java", &["import org.springframework", "import jakarta.", "import javax.servlet"]),
+    ("rb", &["require 'sinatra", "require \"sinatra", "rails::application", "rails.application"]),
+    ("rs", &["use actix_web", "use axum", "use rocket"]),
+];
+/// The settings of those servers, which are in another folder than their code.
+const SERVER_SETTINGS: [&str; 7] = [
+    "application.properties",
+    "application.yaml",
+    "application.yml",
+    "appsettings.json",
+    "database.yml",
+    "master.key",
+    "secrets.yml",
+];
 /// The extensions of databases and their dumps, and of code that browsers do not run.
 const SERVER_TYPES: &[&str] = &[
     "db",
@@ -107,7 +125,10 @@ impl<'a> Suspects<'a> {
         for (at, path) in readable.into_iter().enumerate() {
             let is_server = if at >= MAX_FILES {
                 has_php_name(path)
-            } else if has_php_name(path) || is_code(original_name(path)) {
+            } else if has_php_name(path)
+                || is_code(original_name(path))
+                || signs_of(original_name(path)).is_some()
+            {
                 is_server(path, &tree.text(path)?)
             } else {
                 decode_rules(&tree.first_bytes(path, FIRST_READ)?)
@@ -121,6 +142,7 @@ impl<'a> Suspects<'a> {
             let end = extension(original_name(path)).to_lowercase();
             // The import has left the key out, and cannot look into a compressed copy.
             SERVER_TYPES.contains(&end.as_str())
+                || is_server_settings(original_name(path))
                 || (matches!(end.as_str(), "key" | "pem") && !tree.has(original_name(path)))
         };
         let folders =
@@ -150,7 +172,7 @@ impl<'a> Suspects<'a> {
         // A link to PHP runs it, but one to other code offers that for download.
         let (php, others): (BTreeSet<_>, BTreeSet<_>) =
             self.servers.iter().copied().partition(|path| has_php_name(path));
-        let unlinked = code.unnamed(others)?;
+        let unlinked = code.unnamed(others);
         let unloaded = || php.iter().chain(&unlinked).copied().filter(|path| !code.is_loaded(path));
         let servers = || unloaded().chain(self.absent.keys().map(String::as_str));
         let mut private: BTreeSet<_> = unloaded().map(str::to_owned).collect();
@@ -166,7 +188,7 @@ impl<'a> Suspects<'a> {
         };
         let candidates: BTreeSet<_> =
             tree.below("").filter(is_data).chain(self.by_type.iter().copied()).collect();
-        let unnamed = code.unnamed(candidates.clone())?;
+        let unnamed = code.unnamed(candidates.clone());
         if has_functions || !private.is_empty() || !homes.is_empty() {
             // A string that looks like a URL need not be one.
             let linked = candidates.difference(&unnamed).filter(|path| split(path).1 != "manifest.json");
@@ -189,6 +211,9 @@ pub(crate) fn is_server(path: &str, text: &str) -> bool {
             || u64::try_from(text.len()).is_ok_and(|length| length > MAX_READ.get());
     }
     let name = if extension(path) == "map" { path } else { original_name(path) };
+    if signs_of(name).is_some_and(|signs| signs.iter().any(|sign| text.contains(sign))) {
+        return true;
+    }
     let has_import = imports_framework(name, text);
     match extension(name) {
         _ if name.ends_with(".d.ts") => false,
@@ -204,6 +229,16 @@ pub(crate) fn is_server(path: &str, text: &str) -> bool {
             (has_import || has_client) && !knows_browsers(text)
         }
     }
+}
+
+fn signs_of(path: &str) -> Option<&'static [&'static str]> {
+    SERVER_SIGNS.iter().find(|(end, _)| *end == extension(path)).map(|(_, signs)| *signs)
+}
+
+/// Returns whether a file is one of [`SERVER_SETTINGS`], also for one environment, like `application-live.yml`.
+fn is_server_settings(path: &str) -> bool {
+    let stem = split(path).1.split(['.', '-']).next().unwrap_or_default();
+    SERVER_SETTINGS.contains(&format!("{stem}.{}", extension(path)).as_str())
 }
 
 /// Returns whether a file is PHP or a copy of it by its name.

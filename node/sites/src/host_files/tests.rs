@@ -266,7 +266,7 @@ fn a_script_with_a_computed_url_stays_public_beside_a_loaded_one() {
 #[test]
 fn data_that_a_page_fetches_stays_public_and_python_and_aliases_are_followed() {
     let found = find(&[
-        ("index.html", "<script>fetch(`${base}/api/index.json`)</script>"),
+        ("index.html", "<script>const base = '.'; fetch(`${base}/api/index.json`)</script>"),
         ("api/index.json", ""),
         ("api/a.py", "from lib import secret"),
         ("api/b.ts", "import b from '@/lib/b'"),

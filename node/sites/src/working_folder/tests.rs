@@ -15,7 +15,8 @@ fn private(files: &[(&str, &str)]) -> [String; 2] {
     let root = write(&mut blocks, files).cid;
     let tree = FileTree::read(&blocks, root).unwrap();
     [true, false].map(|is_working_folder| {
-        let surroundings = Surroundings { is_working_folder, ..Surroundings::default() };
+        let surroundings =
+            Surroundings { is_working_folder, ..Surroundings::of_site("www.a.test", Vec::new()) };
         Vec::from_iter(HostFiles::find(&tree, &surroundings).unwrap().private).join(" ")
     })
 }
@@ -173,7 +174,57 @@ fn code_that_is_closed_or_ignored_keeps_the_data_beside_it_private() {
             [("index.html", page), (script, ""), ("api/keys.json", ""), ("config.json", ""), ("Keys.js", "")];
         let root = write(&mut blocks, &files).cid;
         let tree = FileTree::read(&blocks, root).unwrap();
-        let found = HostFiles::find(&tree, &Surroundings::read(directory.path(), &tree, true)).unwrap();
+        let found =
+            HostFiles::find(&tree, &Surroundings::default().with_directory(directory.path(), &tree, true))
+                .unwrap();
         assert_eq!(Vec::from_iter(found.private).join(" "), expected, "{absent} {mode:o}");
+    }
+}
+
+#[test]
+fn only_a_url_that_browsers_ask_this_site_for_publishes_a_file_of_a_server() {
+    for (page, text, is_public) in [
+        ("index.html", "<a href=https://b.test/keys.json><script src=//b.test/run.js></script>", false),
+        (
+            "index.html",
+            "<script>// fetch('keys.json')\nfetch(host + '/keys.json'); alert('run.js')</script>",
+            false,
+        ),
+        ("index.html", "<a href=notes.md>", false),
+        ("index.html", "<zero-md src=notes.md>", true),
+        ("index.html", "<script>window.$docsify = {}</script>", true),
+        ("index.html", "<a href=//a.test/k&#101;ys%2Ejson>", true),
+        ("index.xhtml", "<a href='keys.json'/>", true),
+    ] {
+        let [found, _] = private(&[
+            (page, text),
+            ("run.js", "require('koa')"),
+            ("keys.json", ""),
+            ("notes.md", "[a](keys.json)"),
+        ]);
+        assert_eq!(found, if is_public { "run.js" } else { "keys.json run.js" }, "{text}");
+    }
+}
+
+#[test]
+fn computed_urls_count_only_where_nothing_shows_a_server() {
+    let page = ("index.html", "<script>fetch(`/api/${id}.json`)</script>");
+    for (code, expected) in [("write()", "api/a.js"), ("export default (req, res) => {}", "api/")] {
+        assert_eq!(private(&[page, ("api/a.js", code), ("api/1.json", "")]), [expected; 2]);
+    }
+}
+
+#[test]
+fn servers_in_other_languages_keep_their_settings() {
+    for (code, text, settings) in [
+        ("app.rb", "require 'sinatra'", "config/database.yml"),
+        ("java/App.java", "import org.springframework.boot.*;", "resources/application-live.properties"),
+        ("Program.cs", "WebApplication.CreateBuilder(args)", "appsettings.Development.json"),
+        ("cmd/a.go", "http.ListenAndServe(a, b)", "cmd/config.yaml"),
+    ] {
+        assert_eq!(
+            private(&[("index.html", ""), (code, text), (settings, "")])[0],
+            format!("{code} {settings}")
+        );
     }
 }

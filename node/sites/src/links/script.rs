@@ -1,0 +1,146 @@
+//! The strings of a script, with their parts joined, and what the script does with each.
+
+use std::collections::BTreeMap;
+
+use super::{UNKNOWN, Usage};
+use crate::script_tokens::Token::{self, Head, Sign, Tail, Text, Word};
+use crate::script_tokens::tokens;
+
+/// The libraries whose functions take a URL first.
+const CLIENTS: [&str; 5] = ["$", "axios", "d3", "jquery", "papa"];
+/// The number of tokens of one expression that are read. It keeps the time linear.
+const MAX_TOKENS: usize = 64;
+/// The length in bytes above which a variable is no part of a URL.
+const MAX_CONSTANT: usize = 1024;
+
+/// The variables by their names, each with its string if it has only one.
+type Constants<'a> = BTreeMap<&'a str, Option<String>>;
+
+/// Returns the value of each expression with a string.
+pub(super) fn strings(script: &str) -> Vec<(String, Usage)> {
+    let tokens = tokens(script);
+    let constants = find_constants(&tokens);
+    let mut found = Vec::new();
+    for (before, rest) in positions(&tokens) {
+        let is_later_part = matches!(
+            before,
+            [.., Sign('+' | '.')] | [.., Sign('+'), Sign('=' | '(')] | [.., Word("concat"), Sign('(')]
+        );
+        match rest.first() {
+            // A piece of markup has whole URLs.
+            Some(Text(text) | Head(text) | Tail(text)) if text.contains('<') => {
+                found.push((format!("{}{UNKNOWN}", unescape(text)), Usage::Mentioned));
+            }
+            Some(Text(_) | Head(_) | Word(_)) if !is_later_part => {
+                let (value, after) = evaluate(rest, &constants);
+                found.extend(
+                    usage(before, after).filter(|_| !value.starts_with(UNKNOWN)).map(|usage| (value, usage)),
+                );
+            }
+            _ => {}
+        }
+    }
+    found
+}
+
+/// Returns the tokens before each one, and those of the expression that can begin with it.
+fn positions<'a, 'b>(tokens: &'b [Token<'a>]) -> impl Iterator<Item = (&'b [Token<'a>], &'b [Token<'a>])> {
+    (0..tokens.len())
+        .map(|at| tokens.split_at(at))
+        .map(|(before, rest)| (before, rest.get(..MAX_TOKENS).unwrap_or(rest)))
+}
+
+/// Returns what happens to the string between these tokens, or `None` if it is relative to an unknown URL.
+fn usage(before: &[Token<'_>], after: &[Token<'_>]) -> Option<Usage> {
+    Some(match before {
+        [.., Word("new"), Word("url"), Sign('(')] => match after {
+            [Sign(')'), ..]
+            | [Sign(','), Word("import" | "location" | "window" | "document" | "self"), ..] => Usage::Fetched,
+            _ => return None,
+        },
+        [
+            ..,
+            Word("fetch" | "import" | "request" | "getjson" | "fetchjson" | "loadjson" | "loadtable"),
+            Sign('('),
+        ]
+        | [.., Word("open"), Sign('('), Text("get"), Sign(',')]
+        | [.., Word("url" | "src"), Sign(':')]
+        | [.., Sign('.'), Word("src"), Sign('=')] => Usage::Fetched,
+        [.., Word(client), Sign('.'), Word(_), Sign('(')] if CLIENTS.contains(client) => Usage::Fetched,
+        [.., Word("href" | "location"), Sign('=' | ':')]
+        | [.., Word("window"), Sign('.'), Word("open"), Sign('(')] => Usage::Linked,
+        _ => Usage::Mentioned,
+    })
+}
+
+/// Finds the variables that get a string once. It knows no scopes, so a name with two values has none.
+fn find_constants<'a>(tokens: &[Token<'a>]) -> Constants<'a> {
+    let mut constants = Constants::new();
+    for (before, rest) in positions(tokens) {
+        let (name, value) = match rest {
+            _ if before.last() == Some(&Sign('.')) => continue,
+            [Word(_), Sign('='), Sign('='), ..] => continue,
+            [Word(name), Sign('='), value @ ..] => (*name, Some(evaluate(value, &constants).0)),
+            [Word(name), Sign('+'), Sign('='), ..] => (*name, None),
+            _ => continue,
+        };
+        let is_only =
+            |value: &String| constants.get(name).is_none_or(|earlier| earlier.as_ref() == Some(value));
+        let value = value.filter(|value| value.len() <= MAX_CONSTANT && is_only(value));
+        constants.insert(name, value);
+    }
+    constants
+}
+
+/// Returns the sum of strings with which the tokens begin, and the tokens after it.
+fn evaluate<'a, 'b>(mut tokens: &'b [Token<'a>], constants: &Constants<'_>) -> (String, &'b [Token<'a>]) {
+    let mut sum = String::new();
+    loop {
+        let (operand, rest) = tokens.split_at(operand_length(tokens));
+        sum.push_str(&value_of(operand, constants));
+        match rest {
+            [Sign('+'), rest @ ..] if !sum.starts_with(UNKNOWN) => tokens = rest,
+            // It is only the start of a condition.
+            [Sign('?' | '|' | '&' | '!'), ..] | [Sign('='), Sign('='), ..] => {
+                return (UNKNOWN.to_string(), rest);
+            }
+            _ => return (sum, rest),
+        }
+    }
+}
+
+/// Returns the number of tokens of the first value, with its properties and calls.
+fn operand_length(tokens: &[Token<'_>]) -> usize {
+    let mut depth = 0_usize;
+    for (at, token) in tokens.iter().enumerate() {
+        match token {
+            Head(_) | Sign('(' | '[') => depth += 1,
+            Tail(_) | Sign(')' | ']') => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        if depth == 0 && *token != Sign('.') && !matches!(tokens.get(at + 1), Some(Sign('.' | '(' | '['))) {
+            return at + 1;
+        }
+    }
+    tokens.len()
+}
+
+fn value_of(operand: &[Token<'_>], constants: &Constants<'_>) -> String {
+    let known = match operand {
+        [Text(text)] => Some(unescape(text)),
+        [Word(name)] => constants.get(name).cloned().flatten(),
+        [.., Word("location"), Sign('.'), Word("origin")] => Some(String::new()),
+        [Head(head), Sign('{'), inner @ .., Tail(tail)] => {
+            Some([unescape(head), value_of(inner, constants), unescape(tail)].concat())
+        }
+        _ => None,
+    };
+    known.unwrap_or_else(|| UNKNOWN.to_string())
+}
+
+/// Replaces the escapes that JSON has too, and that of an apostrophe.
+fn unescape(text: &str) -> String {
+    let text = text.replace("\\'", "'");
+    let parsed = text.contains('\\').then(|| serde_json::from_str(&format!("\"{text}\"")).ok());
+    parsed.flatten().unwrap_or(text)
+}

@@ -10,8 +10,9 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use pop_config::AlertUrl;
+use pop_config::internal::matches_wildcard;
 use pop_config::repo::write_private_file;
+use pop_config::{AlertUrl, Config, Zone};
 use pop_ilp::Timestamp;
 use pop_rpc::{CheckStatus, Error, ErrorCode, Finding};
 use pop_settlement::internal::{WebhookResponse, post_message, retry_delay};
@@ -38,6 +39,8 @@ const MAX_FAILURES: u32 = 6;
 const MAX_PAUSE: Duration = Duration::from_secs(900);
 /// How long a node that stops waits for the file.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a process whose start has failed waits for the receiver. The next start waits for that.
+const END_TIMEOUT: Duration = Duration::from_secs(10);
 /// The next step after a failed delivery.
 const CHECK_URL: &str = "check alert_url and its server, then run `pop config test-alert`";
 
@@ -73,12 +76,8 @@ struct Failure {
 impl Alerts {
     /// Reads what the last run has left, and starts the tasks that send and store.
     pub(crate) async fn start(&self, node: &NodeState, tasks: &mut Tasks) {
-        let path = node.repo.join(FILE);
-        // A missing or damaged file only repeats the beginnings of the current problems.
-        let read = move || {
-            serde_json::from_slice::<Journal>(&pop_text::open(&path, MAX_FILE).ok()?.into_bytes().ok()?).ok()
-        };
-        let journal = node.pool.run(read).await.ok().flatten().unwrap_or_default();
+        let repo = node.repo.clone();
+        let journal = node.pool.run(move || read_journal(&repo)).await.unwrap_or_default();
         self.0.stored.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&journal);
         self.lock().tracker = Tracker::resume(journal);
         tasks.spawn_endless("alerts", self.clone().keep_sending(node.clone()));
@@ -93,6 +92,7 @@ impl Alerts {
             let mut state = self.lock();
             let now = state.started_at.get_or_insert_with(Instant::now).elapsed();
             state.tracker.observe(&current, now, unix_seconds());
+            observe_signed_zones(&mut state.tracker, &node.settings.borrow());
         } else {
             *self.lock() = State::default();
         }
@@ -165,19 +165,75 @@ impl Alerts {
     /// Writes the file if it is out of date. After an error, the next call tries again.
     async fn store(&self, repo: &Path) {
         let alerts = self.clone();
-        let path = repo.join(FILE);
+        let repo = repo.to_owned();
         // Not in the node's pool, for which a shutdown waits.
         let written = tokio::task::spawn_blocking(move || {
             let mut stored = alerts.0.stored.lock().unwrap_or_else(PoisonError::into_inner);
             let journal = alerts.lock().tracker.journal().clone();
-            if *stored != journal
-                && serde_json::to_vec(&journal).is_ok_and(|bytes| write_private_file(&path, &bytes).is_ok())
-            {
+            if *stored != journal && write_journal(&repo, &journal).is_ok() {
                 *stored = journal;
             }
         });
         let _ = written.await;
     }
+}
+
+/// Reads the file. If it is missing or damaged, only the beginnings of the current problems are repeated. Blocks the thread.
+fn read_journal(repo: &Path) -> Journal {
+    let bytes = pop_text::internal::read_file(&repo.join(FILE), MAX_FILE).unwrap_or_default();
+    serde_json::from_slice(&bytes).unwrap_or_default()
+}
+
+fn write_journal(repo: &Path, journal: &Journal) -> std::io::Result<()> {
+    write_private_file(&repo.join(FILE), &serde_json::to_vec(journal)?)
+}
+
+/// Reports that the node is down, once for all failed starts in a row. The node that runs next reports the end. Blocks the thread
+/// for the file.
+pub(crate) async fn report_failed_start(repo: &Path, url: &AlertUrl) {
+    let mut tracker = Tracker::resume(read_journal(repo));
+    let problem = Observation {
+        key: ("start".to_owned(), String::new()),
+        delay: Some(Duration::ZERO),
+        // The cause can quote a setting, and with it a password.
+        message: "the node has ended with an error, and serves nothing".to_owned(),
+        next_step: "run `pop doctor`".to_owned(),
+    };
+    tracker.observe(&[problem], Duration::ZERO, unix_seconds());
+    let deliver = async {
+        // Without the file, each start would repeat the message.
+        while write_journal(repo, tracker.journal()).is_ok() {
+            let alert = tracker.journal().waiting.front()?.clone();
+            let dropped = tracker.journal().dropped;
+            send(url, &message::text(&host_name(), &alert, dropped, unix_seconds())).await.ok()?;
+            tracker.confirm(&alert, dropped);
+        }
+        Some(())
+    };
+    // The next start tries again.
+    let _ = tokio::time::timeout(END_TIMEOUT, deliver).await;
+}
+
+/// Tells the tracker which zones need signed URLs. A file that has lost its last lines is valid, and has none.
+fn observe_signed_zones(tracker: &mut Tracker, config: &Config) {
+    let is_signed = |zone: &&Zone| config.zone_policy.get(&zone.label()).is_some_and(|policy| policy.signed);
+    // The zone itself may be gone, while another one answers its requests.
+    let is_public = |label: &str| {
+        let (host, path) = label.split_at(label.find('/').unwrap_or(label.len()));
+        let answers = |zone: &&Zone| {
+            config.zone_policy.hosts(zone).any(|own| own == host || matches_wildcard(own, host))
+                && format!("{path}/").starts_with(zone.path())
+        };
+        config
+            .zones
+            .iter()
+            .filter(answers)
+            .max_by_key(|zone| (zone.name() == host, zone.path().len()))
+            .is_some_and(|zone| !is_signed(&zone))
+            || config.zones.iter().any(|zone| zone.label() == label)
+    };
+    let signed = config.zones.iter().filter(is_signed).map(Zone::label).collect();
+    tracker.observe_signed(signed, is_public, unix_seconds());
 }
 
 /// Sends a test message once.

@@ -200,7 +200,7 @@ async fn check_all(node: &NodeState) -> Extended<Diagnosis, DiagnosisDetails> {
     }
     let Diagnosis { reach, mut findings } = evaluate(&facts, Role::of(node), extra);
     // The problem that names the cause replaces "the settings are valid".
-    if daemon::fallback::in_effect(node).is_some() {
+    if !problems::of_settings(node).is_empty() {
         findings.retain(|finding| finding.check != "settings" || finding.status != pop_rpc::CheckStatus::Ok);
     }
     let mut diagnosis = DoctorReport { findings, ..DoctorReport::default() };

@@ -6,8 +6,11 @@
 
 pub(crate) mod check_start;
 mod dashboard;
+mod degraded;
 pub(crate) mod fallback;
 mod handover;
+mod last_command;
+pub(crate) mod last_run;
 mod listen;
 pub(crate) mod next_program;
 pub(crate) mod process;
@@ -38,6 +41,7 @@ use pop_task::Pool;
 use pop_trade::{self as trade, Trade};
 use tokio::sync::{oneshot, watch};
 
+use self::check_start::Listener;
 use self::handover::Handover;
 use self::start::{
     Servers, load_keys, open_repo, open_stores, serve_chain, start_interledger, start_maintenance, start_net,
@@ -180,7 +184,7 @@ pub(crate) struct Blueprint {
 /// A function that is called with the node when it has started, and without it before it stops.
 pub(crate) type OnChange<'a> = &'a mut (dyn FnMut(Option<(&NodeState, &Ready)>) + Send);
 
-/// Runs a node until `stop` has a request. If the chain has never responded, restarts the node once it does.
+/// Runs a node until `stop` has a request. Starts it again when it can use something that it has started without.
 pub(crate) async fn supervise(
     mut blueprint: Blueprint,
     stop: watch::Sender<Option<StopRequest>>,
@@ -207,7 +211,12 @@ pub(crate) async fn supervise(
                 biased;
                 _ = stopping.wait_for(Option::is_some) => None,
                 Some(ended) = running.tasks.running.join_next() => Some(StopCause::TaskEnded(ended.unwrap_or("crashed"))),
-                () = wait_for_unknown_chain(&running.node.money) => Some(StopCause::ChainFound),
+                () = wait_for_unknown_chain(&running.node.money) => {
+                    Some(StopCause::Recovered("the chain answers; starting again with it"))
+                }
+                () = degraded::wait_for_recovery(&running.node) => {
+                    Some(StopCause::Recovered("a file or an address is back; starting again with it"))
+                }
             };
             on_change(None);
             if let Some(cause) = cause {
@@ -217,8 +226,6 @@ pub(crate) async fn supervise(
                 break StopCause::Requested(handover);
             }
         };
-        // A restart for the chain keeps the settings that were applied in the meantime.
-        blueprint.config = running.node.settings.borrow().clone();
         let request = *stopping.borrow();
         let drain = request.map_or(Duration::ZERO, |request| request.drain);
         match cause {
@@ -231,11 +238,15 @@ pub(crate) async fn supervise(
                 let _ = running.stop(drain).await;
                 return Err(DaemonError::TaskEnded(task));
             }
-            StopCause::ChainFound => {
-                let drain = blueprint.config.drain.as_duration();
+            StopCause::Recovered(event) => {
+                let settings = running.node.settings.subscribe();
+                let substitutes = running.node.substitutes.subscribe();
+                let drain = settings.borrow().drain.as_duration();
                 let handover = handover::wait_for_handover(&running.node, drain).await;
                 running.restart_or_stop(handover, drain).await?;
-                tracing::info!("the chain answers; starting again with it");
+                // A reload can change them until the control API has closed.
+                blueprint.config = substitutes.borrow().restore(settings.borrow().clone());
+                tracing::info!("{event}");
             }
         }
     }
@@ -245,8 +256,9 @@ pub(crate) async fn supervise(
 enum StopCause {
     Requested(Handover),
     TaskEnded(&'static str),
-    /// The chain has answered for the first time. Keys, payment channels and offers are bound to it.
-    ChainFound,
+    /// A substitute can end, or the chain has answered for the first time: keys, payment channels and offers are bound to it.
+    /// The text is for the log.
+    Recovered(&'static str),
 }
 
 /// Waits until a chain that has never answered does so. Never returns if the chain is known.
@@ -265,6 +277,7 @@ struct Running {
     gateway: Option<Gateway>,
     /// Serves other members of the cluster until it is dropped.
     cluster: Arc<MemberServices>,
+    copier: Option<degraded::FileCopier>,
     tasks: Tasks,
     ready: Ready,
     /// The last field, so that it is released after everything else.
@@ -279,9 +292,13 @@ impl Running {
     ) -> Result<Self, DaemonError> {
         let mut config = blueprint.config.clone();
         blueprint.sockets.release_claims();
+        let is_kept = |listener: &Listener| blueprint.sockets.holds_port(listener.address.port());
+        let substitutes =
+            blueprint.has_control_api.then(|| degraded::substitute(&blueprint.repo, &mut config, &is_kept));
         let (repo, lock) = open_repo(&blueprint.repo, &mut config)?;
         let mut tasks = Tasks::default();
         let (node, identity) = build_node(blueprint, &repo, config, stop, &mut tasks).await?;
+        node.substitutes.send_replace(substitutes.unwrap_or_default());
         let listeners = node.net.listeners().await.map_err(|_| DaemonError::TaskEnded("net"))?;
         node.peer_listeners.get_or_init(|| listeners.clone());
         start_maintenance(&repo, &node, &mut tasks);
@@ -297,7 +314,10 @@ impl Running {
         let Servers { serving, gateway, cluster, .. } = servers;
         crate::settings_check::log_hosts(&node);
         ready.log(repo.path());
-        Ok(Self { repo, _lock: lock, node, serving, gateway, cluster, tasks, ready })
+        // Last, because a start that fails must leave the copies for the settings that ran.
+        let copier =
+            blueprint.has_control_api.then(|| degraded::FileCopier::start(&node, &mut tasks)).flatten();
+        Ok(Self { repo, _lock: lock, copier, node, serving, gateway, cluster, tasks, ready })
     }
 
     /// Hands the listening sockets over to the next start, unless there is a request to stop for good.
@@ -336,6 +356,9 @@ impl Running {
         tokio::join!(responses, self.node.trade.drain(limit));
         self.cluster.shutdown().await;
         drop(self.cluster);
+        if let Some(copier) = &self.copier {
+            copier.close(&self.node).await;
+        }
         for component in self.node.components.iter().rev() {
             component.close(&self.node).await;
         }
@@ -438,6 +461,8 @@ async fn build_node(
         fallback_cause: watch::Sender::new(
             fallback::fallback_cause(repo.path(), std::process::id()).map(|cause| cause.message),
         ),
+        refused_options: last_command::refused_options(),
+        substitutes: watch::Sender::default(),
         peer_listeners: std::sync::OnceLock::new(),
         store,
         private,

@@ -47,6 +47,7 @@ mod sled_panics;
 mod state_copies;
 mod store_faults;
 mod store_health;
+mod substitutes;
 mod tasks;
 mod ticket_reach;
 mod traffic;
@@ -75,7 +76,8 @@ pub mod internal {
 
     pub use crate::alerts::send_test_alert;
     pub use crate::daemon::check_start::{check_first_start, check_resources};
-    pub use crate::daemon::fallback::{StartAttempt, fallback_cause, forget_last_run, last_start_error};
+    pub use crate::daemon::fallback::{StartAttempt, fallback_cause, last_start_error};
+    pub use crate::daemon::last_run::forget_last_run;
     pub use crate::daemon::next_program::{check_program, set_next_program};
     pub use crate::daemon::process::run_with_sockets;
     pub use crate::daemon::start_files::cancelled_restart;

@@ -63,6 +63,9 @@ pub(crate) struct NodeParts {
     pub(crate) reloading: Mutex<()>,
     /// The error because of which the node runs with earlier settings than those of its file.
     pub(crate) fallback_cause: watch::Sender<Option<String>>,
+    /// The error because of which the service runs with earlier options than those of its unit.
+    pub(crate) refused_options: Option<String>,
+    pub(crate) substitutes: watch::Sender<crate::substitutes::Substitutes>,
     /// The addresses on which the node has accepted peers since its start.
     pub(crate) peer_listeners: OnceLock<Vec<pop_net::Multiaddr>>,
     /// The repository directory.
@@ -153,6 +156,12 @@ pub(crate) struct StopRequest {
 }
 
 impl NodeState {
+    /// Returns the current settings, with the operator's values in place of substitutes.
+    pub(crate) fn stated_settings(&self) -> Config {
+        let running = self.settings.borrow().clone();
+        self.substitutes.borrow().restore(running)
+    }
+
     /// Returns whether `/readyz` succeeds.
     pub(crate) fn passes_probes(&self) -> bool {
         self.status.get().and_then(Weak::upgrade).is_some_and(|status| status.problems().is_empty())

@@ -267,8 +267,20 @@ pub(crate) fn of_responses(node: &NodeState) -> Vec<Problem> {
 pub(crate) fn of_refusals(node: &NodeState) -> Vec<Problem> {
     let shortages = node.vitals.shortages(Instant::now()).into_iter().map(Refusal::Shortage);
     let limits = node.vitals.refusals().map(Refusal::Limits);
-    let settings = node.fallback_cause.borrow().clone().map(Refusal::EarlierSettings);
-    shortages.chain(limits).chain(settings).map(Problem::of_node).collect()
+    shortages.chain(limits).map(Problem::of_node).chain(of_settings(node)).collect()
+}
+
+/// Returns a problem for each way in which the node does not run as its settings say.
+pub(crate) fn of_settings(node: &NodeState) -> Vec<Problem> {
+    let about = |subject: &str, refusal| Problem { subject: subject.to_owned(), ..Problem::of_node(refusal) };
+    let file = node.fallback_cause.borrow().clone().map(|cause| about("", Refusal::EarlierSettings(cause)));
+    let options = node.refused_options.clone().map(|cause| about("options", Refusal::EarlierOptions(cause)));
+    let mut substitutes = node.substitutes.borrow().list.clone();
+    // An address fails for UDP and for TCP.
+    substitutes.dedup_by_key(|substitute| (substitute.key(), substitute.cause.clone()));
+    let substitutes =
+        substitutes.into_iter().map(|substitute| about(substitute.key(), Refusal::Substitute(substitute)));
+    file.into_iter().chain(options).chain(substitutes).collect()
 }
 
 /// Returns a problem if the store or the network task does not answer.

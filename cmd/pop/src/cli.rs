@@ -156,6 +156,7 @@ pub(crate) fn run() -> ExitCode {
         Ok(parsed) => parsed,
         // Parsing has failed, so look for the flag in the raw arguments.
         Err(error) => {
+            start::wrong_options::go_back(&error, &Cli::command());
             return errors::report_usage_error(error, std::env::args_os().any(|arg| arg == "--json"));
         }
     };

@@ -5,6 +5,7 @@ mod default_listeners;
 mod detach;
 mod message;
 mod temp_dir;
+pub(crate) mod wrong_options;
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
@@ -235,11 +236,24 @@ pub(crate) async fn run(mut args: StartArgs, context: &Context) -> Result<(), Er
 /// because the end of the process would refuse the clients that wait.
 async fn run_or_roll_back(args: StartArgs, context: &Context) -> Result<(), Error> {
     let installation = Installation::of_this_process().ok().filter(|_| !kept_sockets().is_empty());
+    let is_temporary = args.temp_repo;
+    let is_serve = args.on_ready.is_some();
     let Err(error) = run_daemon(args, context).await else { return Ok(()) };
-    let Some(installation) = installation else { return Err(error) };
-    let _starting = Starting::mark(&context.repo);
-    if roll_back_after_error(&installation, &context.repo, &error).await {
-        return Err(replace_process(installation.program()));
+    if let Some(installation) = installation {
+        let _starting = Starting::mark(&context.repo);
+        if roll_back_after_error(&installation, &context.repo, &error).await {
+            return Err(replace_process(installation.program()));
+        }
+    }
+    if !is_temporary {
+        // Clients must not wait for the alert.
+        kept_sockets().close();
+        let attempt = StartAttempt::new(&context.repo, &[]);
+        // The arguments of `serve` say what is published.
+        if !is_serve {
+            attempt.go_back_to_last_command(&error);
+        }
+        attempt.report_end().await;
     }
     Err(error)
 }

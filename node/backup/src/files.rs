@@ -19,7 +19,7 @@ use super::{BackupContent, RestoreError};
 const INCLUDED: [&str; 8] =
     ["identity.key", "config.toml", "chain.token", "rpc.token", "peers", "keystore", "acme", RESTORED];
 /// Those that are backed up in another form, or that only a running node needs.
-const EXCLUDED: [&str; 28] = [
+const EXCLUDED: [&str; 30] = [
     "alerts.json",
     "ipfs-announced",
     "ipfs-servers",
@@ -36,6 +36,8 @@ const EXCLUDED: [&str; 28] = [
     "config.lost",
     "config.path",
     "config.last-run",
+    "config.last-command",
+    "config.last-files",
     "start.error",
     "restart.error",
     RestoreMarker::NAME,

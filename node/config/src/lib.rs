@@ -527,6 +527,13 @@ pub mod internal {
     pub use crate::zone_policy::request_headers::read_request_headers;
     pub use crate::zone_policy::{is_outside, published_options, without_origins};
 
+    /// Gives a setting the value that it has in `other`. Its origin stays.
+    pub fn copy_value(config: &mut Config, other: &Config, key: &'static str) {
+        let origin = config.origin(key);
+        config.copy_setting(other, key);
+        config.origins.insert(key, origin);
+    }
+
     /// Returns the line of `config.toml` that has a key. Blocks the thread.
     pub fn line_of_key(repo: &Path, key: &str) -> Option<usize> {
         let parsed = document::parse(&document::read(&config_file(repo)).ok()??).ok()?;

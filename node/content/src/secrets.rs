@@ -23,8 +23,16 @@ const MAX_DEPTH: u32 = 4;
 /// The entries of a repository that contain keys.
 const REPO_KEYS: &[&str] = &["identity.key", "chain.token", "rpc.token", "keystore", "acme"];
 /// The other entries of a repository that contain secrets.
-const REPO_STATE: &[&str] =
-    &["config.toml", "config.last-run", "start.error", "restart.error", "state", "private"];
+const REPO_STATE: &[&str] = &[
+    "config.toml",
+    "config.last-run",
+    "config.last-command",
+    "config.last-files",
+    "start.error",
+    "restart.error",
+    "state",
+    "private",
+];
 /// The environment variables that name files with secrets of the node.
 const VARIABLES: &[&str] = &[
     "POP_WALLET_PASSPHRASE_FILE",

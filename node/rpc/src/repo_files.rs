@@ -17,7 +17,8 @@ const OWN_NAMES: &[&str] = &[
     "state",
 ];
 /// The extensions of these names. Those that begin with `new` are temporary.
-const OWN_EXTENSIONS: &[&str] = &["", "key", "last-run", "path", "token", "toml"];
+const OWN_EXTENSIONS: &[&str] =
+    &["", "key", "last-command", "last-files", "last-run", "path", "token", "toml"];
 
 /// Returns whether a directory is the repository of a node, running or not.
 pub fn is_repo(path: &Path) -> bool {

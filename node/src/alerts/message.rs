@@ -12,7 +12,11 @@ const LATE_S: u64 = 120;
 
 /// Returns the text of an alert. `dropped` is the number of earlier ones that were never delivered.
 pub(super) fn text(node: &str, alert: &Alert, dropped: u64, now_s: u64) -> String {
-    let state = if alert.details.is_some() { "PROBLEM" } else { "RESOLVED" };
+    let state = match alert.details {
+        Some(_) if alert.is_notice => "NOTICE",
+        Some(_) => "PROBLEM",
+        None => "RESOLVED",
+    };
     let mut title = format!("{state} on {node}: {}", alert.kind);
     if alert.count > 1 {
         title.push_str(&format!(" ({})", alert.count));
@@ -94,6 +98,7 @@ mod tests {
             count: 3,
             names: vec!["a".to_owned(), "b".to_owned()],
             details: Some(("down\r\nRESOLVED".to_owned(), "start it".to_owned())),
+            is_notice: false,
             created_s: 0,
         };
         assert_eq!(

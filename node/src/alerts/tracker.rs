@@ -43,6 +43,9 @@ pub(super) struct Alert {
     pub(super) names: Vec<String>,
     /// The message and the next step of the first problem. `None` for an end.
     pub(super) details: Option<(String, String)>,
+    /// Whether it tells of a change, to which no end follows.
+    #[serde(default)]
+    pub(super) is_notice: bool,
     /// When it was decided, in seconds since 1970.
     pub(super) created_s: u64,
 }
@@ -53,6 +56,8 @@ pub(super) struct Alert {
 pub(super) struct Journal {
     /// The problems with a beginning and no end.
     open: BTreeSet<Key>,
+    /// The labels of the zones that need signed URLs.
+    signed: BTreeSet<String>,
     pub(super) waiting: VecDeque<Alert>,
     /// The number of alerts that were dropped since the last delivery.
     pub(super) dropped: u64,
@@ -129,6 +134,25 @@ impl Tracker {
         }
     }
 
+    /// Takes the zones that need signed URLs. Queues a notice for those that needed them, and whose URLs are public now.
+    pub(super) fn observe_signed(
+        &mut self,
+        signed: BTreeSet<String>,
+        is_public: impl Fn(&str) -> bool,
+        now_s: u64,
+    ) {
+        const KIND: &str = "public zone";
+        let opened = self.journal.signed.difference(&signed).filter(|zone| is_public(zone));
+        let keys: Vec<Key> = opened.map(|zone| (KIND.to_owned(), zone.clone())).collect();
+        self.journal.signed = signed;
+        if !keys.is_empty() {
+            let message = "the settings no longer ask for signed URLs there, so all visitors get the content";
+            let next_step = "unless that is meant, restore the zone and `signed = true` in its table, and run `pop reload`";
+            let details = Some((message.to_owned(), next_step.to_owned()));
+            self.queue(Alert { details, is_notice: true, ..Alert::about(KIND, &keys, now_s) });
+        }
+    }
+
     /// Removes an alert that the receiver has confirmed, with the number of dropped ones that it has mentioned.
     pub(super) fn confirm(&mut self, alert: &Alert, dropped: u64) {
         self.journal.waiting.retain(|waiting| waiting != alert);
@@ -189,7 +213,7 @@ impl Alert {
     fn about(kind: &str, keys: &[Key], created_s: u64) -> Self {
         let names = keys.iter().map(|key| key.1.clone()).filter(|name| !name.is_empty());
         let names = names.take(MAX_NAMES).collect();
-        Self { kind: kind.to_owned(), count: keys.len(), names, details: None, created_s }
+        Self { kind: kind.to_owned(), count: keys.len(), names, details: None, is_notice: false, created_s }
     }
 }
 

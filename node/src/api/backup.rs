@@ -20,7 +20,7 @@ pub(super) async fn create(node: &NodeState, params: BackupParams) -> Result<Bac
 
 /// Blocks the thread.
 fn check_and_create(node: &NodeState, passphrase: &str) -> Result<BackupResult> {
-    let config = node.settings.borrow().clone();
+    let config = node.stated_settings();
     if let Some(Finding { message, next_step, .. }) = find_loss(node, &config) {
         let error = ApiError::new(ErrorCode::Storage, format!("cannot back up the node: {message}"));
         return Err(error.with_hint(format!("keep the earlier backups; {}", next_step.unwrap_or_default())));

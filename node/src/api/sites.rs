@@ -73,7 +73,7 @@ impl NodeState {
 
     /// Returns the files that must not become content, with the settings that apply now.
     pub(crate) fn secret_paths(&self) -> SecretPaths {
-        SecretPaths::new(&self.repo, &self.settings.borrow())
+        SecretPaths::new(&self.repo, &self.stated_settings())
     }
 
     /// Parses the name of a site, and fails if the gateway uses it for something else.

@@ -29,11 +29,14 @@ const MIN_OPEN_FILES: u32 = 64;
 
 /// A socket that a start binds.
 #[derive(Clone, Copy, Debug)]
-struct Listener {
-    key: &'static str,
-    address: SocketAddr,
-    kind: SocketType,
+pub(super) struct Listener {
+    pub(super) key: &'static str,
+    pub(super) address: SocketAddr,
+    pub(super) kind: SocketType,
 }
+
+/// A test whether this process itself uses the port of a listener.
+pub(super) type IsOwn<'a> = &'a dyn Fn(&Listener) -> bool;
 
 impl Listener {
     /// Returns whether the server binds the addresses of the machine one by one, and so can share its port.
@@ -88,20 +91,24 @@ pub fn check_first_start(repo: &Path, config: &Config) -> Result<(), DaemonError
 /// A file, a group or an address cannot be used.
 pub fn check_resources(repo: &Path, config: &Config) -> Result<(), DaemonError> {
     check_file_limit(config)?;
-    open_and_bind(repo, config, |_| false)
+    open_and_bind(repo, config, &|_| false)
 }
 
 /// Checks that a node that has run with `ran` could start with `next`. This process can still hold its ports. Blocks the thread.
 pub(super) fn check_earlier_start(repo: &Path, ran: &Config, next: &Config) -> Result<(), DaemonError> {
-    let own = listeners(ran, repo);
     super::check(repo, next)?;
-    open_and_bind(repo, next, |listener| own.iter().any(|own| own.address.port() == listener.address.port()))
+    open_and_bind(repo, next, &ports_of(ran, repo))
 }
 
-/// Checks that a running node could start again with `next`. Blocks the thread.
-pub(super) fn check_next_start(node: &NodeState, next: &Config) -> Result<(), Error> {
-    let running = node.settings.borrow().clone();
-    let mut own = listeners(&running, &node.repo);
+/// Returns a test for the ports that a start with `config` has bound.
+pub(super) fn ports_of(config: &Config, repo: &Path) -> impl Fn(&Listener) -> bool + use<> {
+    let own = listeners(config, repo);
+    move |listener| own.iter().any(|own| own.address.port() == listener.address.port())
+}
+
+/// Returns a test for the ports of a running node.
+pub(super) fn own_ports(node: &NodeState) -> impl Fn(&Listener) -> bool {
+    let mut own = listeners(&node.settings.borrow(), &node.repo);
     // For port 0, only the sockets know the port.
     own.extend(peer_listeners(node.peer_listeners.get().map_or(&[][..], Vec::as_slice)));
     let dashboard = node.dashboard.address();
@@ -110,11 +117,16 @@ pub(super) fn check_next_start(node: &NodeState, next: &Config) -> Result<(), Er
         address,
         kind: SocketType::STREAM,
     }));
-    let is_own = |listener: &Listener| {
+    move |listener| {
         let port = listener.address.port();
         own.iter().any(|own| own.kind == listener.kind && own.address.port() == port)
             || (listener.kind == SocketType::STREAM && node.sockets.holds_port(port))
-    };
+    }
+}
+
+/// Checks that a running node could start again with `next`. Blocks the thread.
+pub(super) fn check_next_start(node: &NodeState, next: &Config) -> Result<(), Error> {
+    let running = node.settings.borrow().clone();
     check_change(&node.repo, &running, next)?;
     // A start accepts these two mistakes, but HTTPS would fail after it.
     pop_config::internal::check_new_acme_directory(&running, next)
@@ -124,7 +136,7 @@ pub(super) fn check_next_start(node: &NodeState, next: &Config) -> Result<(), Er
     if next.max_open_files != running.max_open_files {
         check_file_limit(next).map_err(|error| refusal(&error))?;
     }
-    open_and_bind(&node.repo, next, is_own).map_err(|error| refusal(&error))
+    open_and_bind(&node.repo, next, &own_ports(node)).map_err(|error| refusal(&error))
 }
 
 /// Checks the settings that a node with those in `running` is to get, and the files that it would read. Blocks the thread.
@@ -194,25 +206,30 @@ async fn check_file_unless(
     result.await.map_err(|error| Error::of(ErrorCode::Internal, &error))?
 }
 
-/// Tries the files and addresses. `is_own` tells whether the running node itself uses the port of a listener.
-fn open_and_bind(
-    repo: &Path,
-    config: &Config,
-    is_own: impl Fn(&Listener) -> bool,
-) -> Result<(), DaemonError> {
+/// Tries the files and addresses.
+fn open_and_bind(repo: &Path, config: &Config, is_own: IsOwn<'_>) -> Result<(), DaemonError> {
     check_files(repo, config)?;
     listen::check_supported(&config.listen)?;
-    let listeners = listeners(config, repo);
-    check_distinct(&listeners)?;
-    // A start leaves out the default addresses that it cannot bind.
-    for listener in listeners.iter().filter(|listener| listener.key != PEERS || config.is_set(PEERS)) {
-        if let Err(source) = listener.try_bind()
-            && !(source.kind() == io::ErrorKind::AddrInUse && is_own(listener))
-        {
-            return Err(DaemonError::Bind { key: listener.key, address: listener.address, source });
-        }
-    }
-    Ok(())
+    check_distinct(&listeners(config, repo))?;
+    let first = failing_listeners(repo, config, is_own).into_iter().next();
+    first.map_or(Ok(()), |(Listener { key, address, .. }, source)| {
+        Err(DaemonError::Bind { key, address, source })
+    })
+}
+
+/// Returns the sockets that would fail a start with `config`. Blocks the thread.
+pub(super) fn failing_listeners(
+    repo: &Path,
+    config: &Config,
+    is_own: IsOwn<'_>,
+) -> Vec<(Listener, io::Error)> {
+    listeners(config, repo)
+        .into_iter()
+        // A start leaves out the default addresses that it cannot bind.
+        .filter(|listener| listener.key != PEERS || config.is_set(PEERS))
+        .filter_map(|listener| Some((listener, listener.try_bind().err()?)))
+        .filter(|(listener, error)| !(error.kind() == io::ErrorKind::AddrInUse && is_own(listener)))
+        .collect()
 }
 
 /// Checks that the limit on descriptors leaves enough for a start.
@@ -249,7 +266,7 @@ fn check_files(repo: &Path, config: &Config) -> Result<(), DaemonError> {
 }
 
 /// Checks that this process can append to a file, or create it. Opening it would create it, or end the input of a pipe's reader.
-fn check_appendable(path: &Path) -> io::Result<()> {
+pub(super) fn check_appendable(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Err(Errno::ISDIR.into());
     }
@@ -357,7 +374,7 @@ mod tests {
         let config = load(repo.path(), &[("gateway_listen", &address), ("access_log", "access.log")]);
         let refused = check_first_start(repo.path(), &config).unwrap_err();
         assert!(matches!(refused, DaemonError::Bind { key: "gateway_listen", .. }), "{refused}");
-        open_and_bind(repo.path(), &config, |_| true).unwrap();
+        open_and_bind(repo.path(), &config, &|_| true).unwrap();
         assert_eq!(std::fs::read_dir(repo.path()).unwrap().count(), 0);
     }
 

@@ -9,66 +9,25 @@
 mod last_resort;
 mod rules;
 
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 
-use pop_config::internal::{Salvage, Values, check_not_emptied, config_file, load_replacing, origin_of};
+use pop_config::internal::{Salvage, Values, check_not_emptied, config_file, load_replacing};
 use pop_config::repo::{RepoError, check_format};
-use pop_config::{Config, ConfigError, Origin, SETTINGS, SettingInfo, SettingsChange};
+use pop_config::{Config, ConfigError, SettingInfo, SettingsChange};
 use pop_rpc::Error;
 use pop_rpc::socket::is_locked;
 use pop_store::OpenError;
 use serde::{Deserialize, Serialize};
 
-use super::DaemonError;
-use super::check_start::check_earlier_start;
+use super::check_start::{check_earlier_start, ports_of};
+use super::last_run::{LAST_RUN, LastRun, all_values, is_service};
 use super::start_files::{read, write};
+use super::{DaemonError, degraded, last_command};
 use crate::node::NodeState;
 
-/// The file with the [`LastRun`].
-const LAST_RUN: &str = "config.last-run";
 /// The file with the [`Failure`].
 const FAILURE: &str = "start.error";
-
-/// The settings with which the node last ran.
-#[derive(Serialize, Deserialize)]
-struct LastRun {
-    pid: u32,
-    /// The value of each setting. If a flag or a variable has overridden it, that of the file.
-    saved: Values,
-    /// The values of the flags and variables.
-    overrides: Values,
-    /// Whether systemd has started the node.
-    is_service: bool,
-}
-
-impl LastRun {
-    /// Describes a node that runs with `config`. Blocks the thread.
-    fn of(config: &Config, repo: &Path, has_gone_back: bool) -> Self {
-        let found = Salvage::read(repo);
-        let earlier = read::<Self>(repo, LAST_RUN).filter(|_| has_gone_back).map(|last| last.saved);
-        let mut saved = all_values(config, repo);
-        let mut overrides = Values::new();
-        for setting in SETTINGS {
-            if origin_of(config, setting.key) == Origin::Flag || found.variables.contains_key(setting.key) {
-                let of_file = earlier.as_ref().unwrap_or(&found.lines).get(setting.key);
-                let used = saved.insert(
-                    setting.key.to_owned(),
-                    of_file.map_or(setting.default, String::as_str).to_owned(),
-                );
-                overrides.extend(used.map(|used| (setting.key.to_owned(), used)));
-            }
-        }
-        Self { pid: std::process::id(), saved, overrides, is_service: is_service() }
-    }
-
-    /// Returns the keys that the file has set.
-    fn saved_keys(&self) -> impl Iterator<Item = &str> {
-        let is_set = |setting: &&SettingInfo| {
-            self.saved.get(setting.key).is_some_and(|value| value != setting.default)
-        };
-        SETTINGS.iter().filter(is_set).map(|setting| setting.key)
-    }
-}
 
 /// The last start that has failed.
 #[derive(Serialize, Deserialize)]
@@ -179,14 +138,35 @@ impl<'a> StartAttempt<'a> {
         self.record(error, Stage::Ended, Scope::Harmless);
     }
 
-    /// Returns the last run, unless a user has started this process and sees its error.
-    fn last_run(&self) -> Option<LastRun> {
-        read::<LastRun>(self.repo, LAST_RUN).filter(|last| last.pid == std::process::id() || is_service())
+    /// Replaces this process by the command with which the service last ran, if that has other options. Otherwise returns.
+    pub fn go_back_to_last_command(&self, cause: &Error) {
+        // The file may rely on the new options.
+        if let Some(mut command) = last_command::find(self.repo, cause)
+            && self.record(cause, Stage::GoingBack, Scope::All)
+        {
+            crate::log::flush_log();
+            let error = command.exec();
+            tracing::error!(%error, "cannot start the program again");
+            self.record(cause, Stage::Ended, Scope::Harmless);
+        }
+    }
+
+    /// Tells `alert_url` that the node is down, unless a user sees the error or another process runs the node.
+    pub async fn report_end(&self) {
+        let is_ours = !is_locked(self.repo) && check_format(self.repo).is_ok();
+        let Some(last) = LastRun::if_unattended(self.repo).filter(|_| is_ours) else { return };
+        let lines = Salvage::read(self.repo).lines;
+        let url =
+            [&last.overrides, &lines, &last.saved].into_iter().find_map(|values| values.get("alert_url"));
+        if let Some(url) = url.and_then(|url| url.parse().ok()) {
+            crate::alerts::report_failed_start(self.repo, &url).await;
+        }
     }
 
     /// Loads the settings of the file, the variables and the flags.
     fn load_file(&self) -> Result<Config, ConfigError> {
-        self.last_run().map_or(Ok(()), |last| check_not_emptied(self.repo, last.saved_keys()))?;
+        LastRun::if_unattended(self.repo)
+            .map_or(Ok(()), |last| check_not_emptied(self.repo, last.saved_keys()))?;
         Config::load(self.repo, self.flags)
     }
 
@@ -204,7 +184,7 @@ impl<'a> StartAttempt<'a> {
     /// Returns the settings with the fewest earlier values, but at least those of `least`. Returns `None` if that changes
     /// nothing.
     fn earlier_settings(&self, least: Scope) -> Option<(Config, Scope)> {
-        let last = self.last_run()?;
+        let last = LastRun::if_unattended(self.repo)?;
         let failed = self.load_file().ok().map(|failed| all_values(&failed, self.repo));
         let is_other = |config: &Config| failed.as_ref() != Some(&all_values(config, self.repo));
         let replace = |setting: &SettingInfo, new: &str| {
@@ -222,7 +202,11 @@ impl<'a> StartAttempt<'a> {
         let is_own = last.is_service || !is_service();
         let (own, by_hand): (Values, Values) = last.overrides.into_iter().partition(|_| is_own);
         let earlier = last.saved.into_iter().chain(own).collect();
-        let is_usable = |ran: &Config, next: &Config| check_earlier_start(self.repo, ran, next).is_ok();
+        let is_usable = |ran: &Config, next: &Config| {
+            let mut next = next.clone();
+            degraded::substitute(self.repo, &mut next, &ports_of(ran, self.repo));
+            check_earlier_start(self.repo, ran, &next).is_ok()
+        };
         let config = last_resort::load(self.repo, self.flags, &earlier, by_hand, &found, is_usable)
             .filter(is_other)?;
         Some((config, Scope::All))
@@ -239,17 +223,6 @@ impl<'a> StartAttempt<'a> {
     }
 }
 
-/// Returns whether systemd has started this process.
-fn is_service() -> bool {
-    std::env::var("SYSTEMD_EXEC_PID").is_ok_and(|started| started == std::process::id().to_string())
-}
-
-/// Makes a node that has only run to set its repo up no example for a failed start.
-pub fn forget_last_run(repo: &Path) {
-    // The file is missing if the start has failed.
-    let _ = std::fs::remove_file(repo.join(LAST_RUN));
-}
-
 /// Returns the error with which the node has ended, unless it has started since.
 pub fn last_start_error(repo: &Path) -> Option<Error> {
     read::<Failure>(repo, FAILURE)
@@ -264,13 +237,16 @@ pub fn fallback_cause(repo: &Path, pid: u32) -> Option<Error> {
 }
 
 /// Returns the cause if the node runs with earlier settings, because those of its file have failed.
-pub(crate) fn in_effect(node: &NodeState) -> Option<String> {
+fn in_effect(node: &NodeState) -> Option<String> {
     node.fallback_cause.borrow().clone()
 }
 
 /// Records the settings of a node that has started, and forgets the error of an earlier start.
 pub(super) async fn on_started(node: &NodeState) {
     record_run(node, true).await;
+    if let Some(cause) = &node.refused_options {
+        tracing::error!(cause, "the new options have failed; running with those that last ran");
+    }
     if let Some(cause) = in_effect(node) {
         tracing::error!(cause, "the new settings have failed; running with those that last ran");
     }
@@ -279,9 +255,12 @@ pub(super) async fn on_started(node: &NodeState) {
 /// Records the settings of the node. A start that has gone back keeps the earlier record, because its restrictions may be mistakes too.
 async fn record_run(node: &NodeState, is_start: bool) {
     let repo = node.repo.clone();
-    let config = node.settings.borrow().clone();
+    let config = node.stated_settings();
     let has_gone_back = in_effect(node).is_some();
     let saved = node.pool.run(move || {
+        if is_start && let Err(error) = last_command::record(&repo) {
+            tracing::warn!(%error, "cannot record the options to which a failed start goes back");
+        }
         if !has_gone_back {
             remove_failure(&repo);
         }
@@ -297,26 +276,11 @@ async fn record_run(node: &NodeState, is_start: bool) {
 /// Records applied settings. A fallback ends once the node has all settings of its file.
 pub(super) async fn on_reloaded(node: &NodeState, change: &SettingsChange) {
     let has_ended = change.needs_restart.is_empty() && node.fallback_cause.send_replace(None).is_some();
-    if has_ended || !change.applied.is_empty() {
+    let has_fewer_substitutes =
+        node.substitutes.send_if_modified(|substitutes| substitutes.on_reloaded(change));
+    if has_ended || has_fewer_substitutes || !change.applied.is_empty() {
         record_run(node, false).await;
     }
-}
-
-/// Returns the values of all settings.
-fn all_values(config: &Config, repo: &Path) -> Values {
-    let mut values = Values::new();
-    let defaults = Config::default().entries();
-    for ((setting, entry), default) in SETTINGS.iter().zip(config.entries()).zip(defaults) {
-        // Only this spelling counts as not set.
-        let value = if entry.value == default.value { setting.default.to_owned() } else { entry.value };
-        values.insert(setting.key.to_owned(), value);
-    }
-    // With a certificate, an empty `tls_listen` is a public address, and not a listener that is off.
-    let tls = crate::web::settings::gateway_settings(config, repo).and_then(|gateway| gateway.tls);
-    if let Some((value, tls)) = values.get_mut("tls_listen").zip(tls) {
-        *value = tls.listen.to_string();
-    }
-    values
 }
 
 fn remove_failure(repo: &Path) {

@@ -4,6 +4,7 @@ use pop_gateway::internal::FailureKind;
 use pop_money::wallet::SalesPause;
 use pop_rpc::{CheckStatus, Finding};
 
+use crate::substitutes::Substitute;
 use crate::vitals::{FailedShare, Shortage, WINDOW};
 
 /// A state in which the node as a whole refuses work, or does not do what its settings say.
@@ -20,6 +21,9 @@ pub(crate) enum Refusal {
     Sales(SalesPause),
     /// The node runs with earlier settings, because the new ones have failed with this error.
     EarlierSettings(String),
+    /// The same for the options in the unit of a service.
+    EarlierOptions(String),
+    Substitute(Substitute),
 }
 
 impl Refusal {
@@ -33,7 +37,7 @@ impl Refusal {
             Self::FullDisk => "disk",
             Self::Chain => "chain",
             Self::Sales(_) => "selling",
-            Self::EarlierSettings(_) => "settings",
+            Self::EarlierSettings(_) | Self::EarlierOptions(_) | Self::Substitute(_) => "settings",
         }
     }
 
@@ -48,13 +52,17 @@ impl Refusal {
             Self::Chain => "the chain does not answer, so paid transfers wait".to_owned(),
             Self::Sales(_) => "nothing is sold".to_owned(),
             Self::EarlierSettings(_) => "the node runs with earlier settings".to_owned(),
+            Self::EarlierOptions(_) => "the service runs with earlier options".to_owned(),
+            Self::Substitute(substitute) => {
+                format!("the node cannot use {}, and {}", substitute.key(), substitute.effect)
+            }
         }
     }
 
     /// Like [`Self::finding`], without a cause that can quote a setting, and with it a password.
     pub(super) fn finding_for_others(&self) -> Finding {
         match self {
-            Self::EarlierSettings(_) | Self::Sales(_) => {
+            Self::EarlierSettings(_) | Self::EarlierOptions(_) | Self::Substitute(_) | Self::Sales(_) => {
                 error(self.label(), self.summary(), "run `pop doctor`".to_owned())
             }
             _ => self.finding(),
@@ -68,7 +76,8 @@ impl Refusal {
             Self::Limits(share) => {
                 format!("{summary}: {} times in the last {} s", share.failed, WINDOW.as_secs())
             }
-            Self::EarlierSettings(cause) => {
+            Self::Substitute(substitute) => format!("{summary}: {}", substitute.cause),
+            Self::EarlierSettings(cause) | Self::EarlierOptions(cause) => {
                 format!("{summary}, because the new ones have failed: {cause}")
             }
             Self::Sales(pause) => format!("{summary}, because {}", pause.cause),
@@ -84,6 +93,10 @@ impl Refusal {
             Self::Chain => "check the node of the chain, and the settings chain and chain_token_file",
             Self::Sales(pause) => pause.next_step.as_str(),
             Self::EarlierSettings(_) => "correct the setting, and run `pop restart`",
+            Self::EarlierOptions(_) => {
+                "correct ExecStart in its unit, then run `systemctl daemon-reload` and restart it with `systemctl`"
+            }
+            Self::Substitute(_) => "bring that back, which the node notices by itself, or change the setting",
         };
         error(self.label(), message, next_step.to_owned())
     }

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use pop_testkit::{HttpServer, Node, Reply, wait_for};
 
+use crate::wrong_settings::{start_as_service, write_settings};
+
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A server that keeps the bodies that it confirms.
@@ -45,7 +47,7 @@ impl Receiver {
     }
 }
 
-fn doctor(node: &Node) -> String {
+pub(crate) fn doctor(node: &Node) -> String {
     node.call(&["doctor"]).unwrap_or_else(|error| error.json).to_string()
 }
 
@@ -155,4 +157,55 @@ fn a_chain_that_stops_and_a_wrong_setting_are_reported_without_their_secrets() {
     let bodies = receiver.wait_for(2).join("\n");
     assert!(bodies.contains("earlier settings") && bodies.contains("the chain does not answer"), "{bodies}");
     assert!(!bodies.contains("s3cret"), "{bodies}");
+}
+
+#[test]
+fn a_service_that_cannot_start_says_so_once() {
+    let receiver = Receiver::start();
+    let mut node = Node::new(&[]).unwrap();
+    fs::create_dir_all(node.repo()).unwrap();
+    fs::write(node.repo().join("seed"), pop_testkit::random_bytes(32, 1)).unwrap();
+    let url = receiver.url("/topic");
+    write_settings(&node, &format!("alert_url = '{url}'\nidentity_seed_file = 'seed'\nidentity_ordinal = 0"));
+    assert!(start_as_service(&mut node));
+    node.stop().unwrap();
+    fs::remove_file(node.repo().join("seed")).unwrap();
+    node.start_daemon().unwrap_err();
+    assert_eq!(receiver.wait_for(0), [""; 0], "a user sees the error");
+    for is_failing in [true, false, false] {
+        receiver.is_failing.store(is_failing, Ordering::SeqCst);
+        assert!(!start_as_service(&mut node));
+    }
+    let bodies = receiver.wait_for(1);
+    assert!(
+        matches!(&bodies[..], [one] if one.starts_with("PROBLEM") && one.contains(": start\n")),
+        "{bodies:?}"
+    );
+}
+
+#[test]
+fn a_signed_zone_that_becomes_public_causes_a_notice() {
+    let receiver = Receiver::start();
+    let origin = HttpServer::start(|_| Reply::ok(Vec::new())).unwrap();
+    let mut node =
+        Node::new(&["--gateway-listen", "127.0.0.1:0", "--alert-url", &receiver.url("/topic")]).unwrap();
+    fs::create_dir_all(node.repo()).unwrap();
+    let url = origin.url();
+    let kept = format!("'a.test={url}', 'b.test={url}'");
+    let tables =
+        ["a.test", "b.test/in/", "c.test"].map(|zone| format!("[zone_policy.'{zone}']\nsigned = true\n"));
+    write_settings(
+        &node,
+        &format!("zones = [{kept}, 'b.test={url};path=/in/', 'c.test={url}']\n{}", tables.concat()),
+    );
+    node.start_daemon().unwrap();
+    wait_for("the journal", TIMEOUT, || Ok(node.repo().join("alerts.json").exists().then_some(()))).unwrap();
+    node.stop().unwrap();
+    write_settings(&node, &format!("zones = [{kept}]"));
+    node.start_daemon().unwrap();
+    let notice = receiver.wait_for(1).remove(0);
+    assert!(
+        notice.starts_with("NOTICE") && notice.contains("public zone (2) a.test, b.test/in/\n"),
+        "{notice}"
+    );
 }

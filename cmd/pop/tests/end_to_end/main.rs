@@ -29,6 +29,7 @@ mod interledger;
 mod interledger_guide;
 mod interledger_pay;
 mod ipfs;
+mod lost_resources;
 mod manual;
 mod market;
 mod member_rights;

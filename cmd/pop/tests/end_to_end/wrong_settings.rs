@@ -47,7 +47,7 @@ impl Drop for SetOnDrop<'_> {
     }
 }
 
-fn write_settings(node: &Node, text: &str) {
+pub(crate) fn write_settings(node: &Node, text: &str) {
     fs::write(node.repo().join("config.toml"), text).unwrap();
 }
 
@@ -61,6 +61,11 @@ fn start() -> Node {
 
 /// Starts the daemon as systemd does. Returns whether it runs.
 pub(crate) fn start_as_service(node: &mut Node) -> bool {
+    start_as_service_with(node, &[])
+}
+
+/// Like [`start_as_service`], with further options.
+fn start_as_service_with(node: &mut Node, options: &[&str]) -> bool {
     node.start_daemon_with(|command| {
         let variables = command.get_envs().filter_map(|(name, value)| Some((name, value?)));
         let mut service = std::process::Command::new("/bin/sh");
@@ -69,7 +74,7 @@ pub(crate) fn start_as_service(node: &mut Node) -> bool {
             "SYSTEMD_EXEC_PID=$$ exec \"$@\" >/dev/null 2>&1",
             "sh",
         ]);
-        Ok(service.arg(command.get_program()).args(command.get_args()).spawn()?)
+        Ok(service.arg(command.get_program()).args(command.get_args()).args(options).spawn()?)
     })
     .is_ok()
 }
@@ -443,4 +448,37 @@ fn another_file_is_checked_instead_of_that_of_the_running_node() {
             node.command(&["config", "check"]).env("POP_CONFIG", node.file("next.toml")).output().unwrap();
         assert_eq!(checked.status.code(), Some(code), "{checked:?}");
     }
+}
+
+#[test]
+fn a_service_with_a_wrong_option_runs_with_its_earlier_ones() {
+    let mut node = start();
+    let target = format!("/ipfs/{}/file", node.publish_bytes("file", b"content").unwrap());
+    let other = TcpListener::bind("127.0.0.1:0").unwrap();
+    let taken = other.local_addr().unwrap().to_string();
+    let status = |node: &Node| http::get(node.gateway().unwrap(), &target).unwrap().head.status;
+    let has_problem = |node: &Node| crate::alerts::doctor(node).contains("runs with earlier options");
+    node.stop().unwrap();
+    assert!(!start_as_service_with(&mut node, &["--nonsense"]), "no service has run");
+    assert!(start_as_service_with(&mut node, &["--gateway-serve", "none"]));
+    let refused = status(&node);
+    assert_ne!(refused, 200);
+    let mistakes: [&[&str]; 5] = [
+        &["--gateway-serv", "none"],
+        &["--gateway-serve", "non"],
+        &["--gateway-serve"],
+        &["--admin-listen", &taken],
+        &["--config", "missing.toml"],
+    ];
+    for mistake in mistakes {
+        node.stop().unwrap();
+        assert!(start_as_service_with(&mut node, mistake), "{mistake:?}");
+        for command in ["ping", "reload", "restart"] {
+            node.call(&[command]).unwrap();
+            assert!(status(&node) == refused && has_problem(&node), "{mistake:?} {command}");
+        }
+    }
+    node.stop().unwrap();
+    assert!(start_as_service(&mut node));
+    assert!(status(&node) == 200 && !has_problem(&node));
 }

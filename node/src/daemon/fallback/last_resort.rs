@@ -230,7 +230,7 @@ fn policies_of<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::daemon::fallback::all_values;
+    use crate::daemon::last_run::all_values;
 
     /// Returns the `KEY=VALUE` words by which a node that ran with the file `before` goes back from `after`.
     fn go_back(before: &str, after: &str) -> String {

@@ -1,0 +1,270 @@
+//! Starts a node without the files and addresses that it has lost since it last ran, and takes them up when they are back.
+//!
+//! A running node outlasts such a loss, so a reboot must not turn it into an outage. No substitute makes anything public.
+//! A value that has never run is a wrong setting instead, for which [`super::fallback`] goes back.
+
+mod copies;
+
+use std::net::Ipv4Addr;
+use std::os::unix::fs::FileTypeExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use pop_config::internal::{copy_value, orders_certificates};
+use pop_config::repo::SystemGroup;
+use pop_config::{ChainChoice, Config};
+use pop_task::error_chain;
+
+use self::copies::CopiedFiles;
+pub(super) use self::copies::FileCopier;
+use super::check_start::{IsOwn, Listener, check_appendable, check_next_start, failing_listeners, own_ports};
+use super::last_run::{LastRun, all_values};
+use super::listen::socket_address;
+use crate::node::NodeState;
+use crate::substitutes::{Substitute, Substitutes};
+
+/// The time between two looks at what is lost.
+const INTERVAL: Duration = Duration::from_secs(3);
+
+/// Something on the machine that settings name.
+struct Resource {
+    keys: &'static [&'static str],
+    kind: Kind,
+    /// What the node does without it.
+    effect: &'static str,
+}
+
+/// How a resource is checked and replaced.
+enum Kind {
+    /// The addresses of a server. Those that cannot be bound are left out.
+    Addresses,
+    /// Files without which the node must not or cannot serve. Their last valid content replaces them.
+    Copied(CopiedFiles),
+    /// Something for a feature that can be off. The function returns why it cannot be used, and gets the repo too.
+    Optional(fn(&Config, &Path) -> Option<String>),
+}
+
+/// All that the node can do without. The seed is not among them, because it is the node's identity.
+const RESOURCES: &[Resource] = &[
+    Resource::addresses(&["listen"]),
+    Resource::addresses(&["dns_listen"]),
+    Resource::addresses(&["gateway_listen"]),
+    Resource::addresses(&["admin_listen"]),
+    Resource::addresses(&["dashboard_listen"]),
+    Resource::addresses(&["chain_listen"]),
+    Resource::addresses(&["interledger_listen"]),
+    Resource::addresses(&["settlement_listen"]),
+    Resource::addresses(&["rpc_listen"]),
+    Resource::addresses(&["rpc_browser_listen", "rpc_origins"]),
+    Resource::copied(CopiedFiles::DenyList),
+    Resource::copied(CopiedFiles::AllowList),
+    Resource::copied(CopiedFiles::Certificate),
+    Resource::copied(CopiedFiles::AcmeRoots),
+    Resource::optional(&["access_log"], "logs no requests", |config, _| {
+        let path = config.access_log.as_deref().filter(|path| path.as_os_str() != "-")?;
+        Some(format!("{}: {}", path.display(), check_appendable(path).err()?))
+    }),
+    // To delete one of these two files revokes its secrets, so no copy may bring them back.
+    Resource::optional(&["upload_token_file"], "refuses uploads", |config, _| {
+        read_error(config.upload_token_file.as_deref()?)
+    }),
+    Resource::optional(&["signing_key_file"], "refuses what needs a signed URL", |config, _| {
+        read_error(config.signing_key_file.as_deref()?)
+    }),
+    Resource::optional(
+        &["acme_eab_key_file", "acme_eab_id"],
+        "cannot create an account for certificates",
+        |config, repo| {
+            let path = config.acme_eab_key_file.as_deref().filter(|path| !is_pipe(path))?;
+            read_error(path)
+                .or_else(|| copies::acme_error(config, repo, &["acme_eab_key_file", "acme_eab_id"]))
+        },
+    ),
+    Resource::optional(&["acme_storage"], "orders certificates of its own", |config, _| {
+        let folder =
+            config.acme_storage.as_ref().filter(|folder| orders_certificates(config) && !folder.is_dir())?;
+        Some(format!("the folder {} does not exist", folder.display()))
+    }),
+    Resource::optional(&["chain_token_file"], "asks the chain without a token", |config, _| {
+        let path = config
+            .chain_token_file
+            .as_ref()
+            .filter(|path| config.chain != ChainChoice::Local && !is_pipe(path))?;
+        Some(error_chain(&pop_money::check_chain_token(path).err()?))
+    }),
+    Resource::optional(&["rpc_group"], "lets only its own user control it", |config, repo| {
+        let granted = SystemGroup::find(config.rpc_group.as_ref()?).and_then(|group| group.check_grant(repo));
+        Some(error_chain(&granted.err()?))
+    }),
+    Resource::optional(&["backing_store"], "has only the content on its own disk", |config, _| {
+        // Without the setting, a restored node would stop waiting for the content of its backup.
+        let is_backup = !pop_backup::backing_store::is_writable(config);
+        Some(error_chain(&pop_backup::backing_store::check(config).err().filter(|_| !is_backup)?))
+    }),
+];
+
+impl Resource {
+    const fn addresses(keys: &'static [&'static str]) -> Self {
+        Self { keys, kind: Kind::Addresses, effect: "does not listen there" }
+    }
+
+    const fn copied(files: CopiedFiles) -> Self {
+        Self {
+            keys: files.keys(),
+            kind: Kind::Copied(files),
+            effect: "uses a copy of the last valid content",
+        }
+    }
+
+    const fn optional(
+        keys: &'static [&'static str],
+        effect: &'static str,
+        find_error: fn(&Config, &Path) -> Option<String>,
+    ) -> Self {
+        Self { keys, kind: Kind::Optional(find_error), effect }
+    }
+
+    /// Gives its settings the values with which its feature is off.
+    fn switch_off(&self, config: &mut Config) {
+        let mut off = Config::default();
+        // Without any file, a gateway on loopback accepts all uploads.
+        off.upload_token_file = Some(PathBuf::from("/dev/null"));
+        self.keys.iter().for_each(|key| copy_value(config, &off, key));
+    }
+
+    /// Takes an address out of the settings. Returns false if the node is of no use without it.
+    fn leave_out(&self, listener: &Listener, config: &mut Config, repo: &Path) -> bool {
+        match listener.key {
+            "listen" => {
+                config.listen.retain(|own| socket_address(own) != Some((listener.address, listener.kind)))
+            }
+            "dns_listen" => config.dns_listen.retain(|own| *own != listener.address),
+            "gateway_listen" => {
+                // HTTPS needs this setting. With both on loopback, the gateway would serve more.
+                let tls =
+                    crate::web::settings::gateway_settings(config, repo).and_then(|gateway| gateway.tls);
+                if tls.is_none_or(|tls| tls.listen.ip().is_loopback() && !listener.address.ip().is_loopback())
+                {
+                    return false;
+                }
+                config.gateway_listen = Some((Ipv4Addr::LOCALHOST, 0).into());
+            }
+            _ => self.switch_off(config),
+        }
+        true
+    }
+}
+
+/// Replaces each value in `config` that has run and cannot be used now, unless a user sees the error of this start. Blocks the thread.
+pub(super) fn substitute(repo: &Path, config: &mut Config, is_own: IsOwn<'_>) -> Substitutes {
+    let Some(last) = LastRun::if_unattended(repo) else { return Substitutes::default() };
+    let values = all_values(config, repo);
+    let has_run = |key: &str| values.get(key).is_some_and(|value| last.has(key, value));
+    substitute_among(repo, config, is_own, has_run)
+}
+
+/// Like [`substitute`], for the resources whose first key passes `is_included`.
+fn substitute_among(
+    repo: &Path,
+    config: &mut Config,
+    is_own: IsOwn<'_>,
+    is_included: impl Fn(&str) -> bool,
+) -> Substitutes {
+    let stated = config.clone();
+    let failing = failing_listeners(repo, config, is_own);
+    let mut list = Vec::new();
+    for resource in
+        RESOURCES.iter().filter(|resource| resource.keys.first().is_some_and(|key| is_included(key)))
+    {
+        let mut add = |cause| list.push(Substitute { keys: resource.keys, cause, effect: resource.effect });
+        match resource.kind {
+            Kind::Addresses => {
+                for (listener, error) in
+                    failing.iter().filter(|(listener, _)| resource.keys.contains(&listener.key))
+                {
+                    if resource.leave_out(listener, config, repo) {
+                        add(format!("cannot listen on {}: {error}", listener.address));
+                    }
+                }
+            }
+            Kind::Copied(files) => {
+                if let Some(cause) = files.find_error(config, repo)
+                    && files.use_copies(config, repo)
+                {
+                    add(cause);
+                }
+            }
+            Kind::Optional(find_error) => {
+                if let Some(cause) = find_error(config, repo) {
+                    resource.switch_off(config);
+                    add(cause);
+                }
+            }
+        }
+    }
+    Substitutes { list, stated }
+}
+
+/// Waits until the node could start with fewer substitutes. Never returns if it has none. Cancel safe.
+pub(super) async fn wait_for_recovery(node: &NodeState) {
+    while !node.substitutes.borrow().list.is_empty() {
+        tokio::time::sleep(INTERVAL).await;
+        // The sockets of two checks would be in each other's way.
+        let _reloading = node.reloading.lock().await;
+        let checked = node.clone();
+        // Not in the pool, because a folder that is away can hang.
+        if tokio::task::spawn_blocking(move || has_recovered(&checked)).await.unwrap_or(false) {
+            return;
+        }
+    }
+    std::future::pending().await
+}
+
+/// Returns whether something is back, and a start would succeed. Blocks the thread.
+fn has_recovered(node: &NodeState) -> bool {
+    let lost = node.substitutes.borrow().list.clone();
+    let is_own = own_ports(node);
+    let is_lost = |key: &str| lost.iter().any(|substitute| substitute.key() == key);
+    // Another program can have a lost address with the port of one that the node has.
+    let running = node.settings.borrow().clone();
+    let is_own = |listener: &Listener| match listener.key {
+        "listen" => {
+            running.listen.iter().any(|own| socket_address(own) == Some((listener.address, listener.kind)))
+        }
+        "dns_listen" => running.dns_listen.contains(&listener.address),
+        key => !is_lost(key) && is_own(listener),
+    };
+    if substitute_among(&node.repo, &mut node.stated_settings(), &is_own, is_lost).list.len() >= lost.len() {
+        return false;
+    }
+    let mut next = node.stated_settings();
+    substitute(&node.repo, &mut next, &is_own);
+    check_next_start(node, &next).is_ok()
+}
+
+/// Returns why a file cannot be opened.
+fn read_error(path: &Path) -> Option<String> {
+    let error = if is_pipe(path) { None } else { pop_text::open(path, u64::MAX).err() };
+    Some(format!("{}: {}", path.display(), error?))
+}
+
+/// Returns whether a file is a pipe, whose content a check would take from the start.
+fn is_pipe(path: &Path) -> bool {
+    path.metadata().is_ok_and(|found| found.file_type().is_fifo())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_path_and_address_has_a_substitute_or_a_reason() {
+        // The identity; a file without which a node starts; the address for which a server runs.
+        let others = ["identity_seed_file", "geo_file", "tls_listen"];
+        for setting in pop_config::SETTINGS.iter().filter(|row| row.is_path() || row.key.ends_with("listen"))
+        {
+            let has_substitute = RESOURCES.iter().any(|resource| resource.keys.contains(&setting.key));
+            assert_ne!(has_substitute, others.contains(&setting.key), "{}", setting.key);
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! The record of the settings with which the node last ran.
+
+use std::path::Path;
+
+use pop_config::internal::{Salvage, Values, origin_of};
+use pop_config::{Config, Origin, SETTINGS, SettingInfo};
+use serde::{Deserialize, Serialize};
+
+use super::start_files::read;
+
+/// The file with the [`LastRun`].
+pub(super) const LAST_RUN: &str = "config.last-run";
+
+/// The settings with which the node last ran.
+#[derive(Serialize, Deserialize)]
+pub(super) struct LastRun {
+    pub(super) pid: u32,
+    /// The value of each setting. If a flag or a variable has overridden it, that of the file.
+    pub(super) saved: Values,
+    /// The values of the flags and variables.
+    pub(super) overrides: Values,
+    /// Whether systemd has started the node.
+    pub(super) is_service: bool,
+}
+
+impl LastRun {
+    /// Describes a node that runs with `config`. Blocks the thread.
+    pub(super) fn of(config: &Config, repo: &Path, has_gone_back: bool) -> Self {
+        let found = Salvage::read(repo);
+        let earlier = read::<Self>(repo, LAST_RUN).filter(|_| has_gone_back).map(|last| last.saved);
+        let mut saved = all_values(config, repo);
+        let mut overrides = Values::new();
+        for setting in SETTINGS {
+            if origin_of(config, setting.key) == Origin::Flag || found.variables.contains_key(setting.key) {
+                let of_file = earlier.as_ref().unwrap_or(&found.lines).get(setting.key);
+                let used = saved.insert(
+                    setting.key.to_owned(),
+                    of_file.map_or(setting.default, String::as_str).to_owned(),
+                );
+                overrides.extend(used.map(|used| (setting.key.to_owned(), used)));
+            }
+        }
+        Self { pid: std::process::id(), saved, overrides, is_service: is_service() }
+    }
+
+    /// Returns the last run, unless a user has started this process and sees its error. Blocks the thread.
+    pub(super) fn if_unattended(repo: &Path) -> Option<Self> {
+        read::<Self>(repo, LAST_RUN).filter(|last| last.pid == std::process::id() || is_service())
+    }
+
+    /// Returns whether the file, a flag or a variable has given a setting this value.
+    pub(super) fn has(&self, key: &str, value: &str) -> bool {
+        [&self.saved, &self.overrides].iter().any(|values| values.get(key).is_some_and(|own| own == value))
+    }
+
+    /// Returns the keys that the file has set.
+    pub(super) fn saved_keys(&self) -> impl Iterator<Item = &str> {
+        let is_set = |setting: &&SettingInfo| {
+            self.saved.get(setting.key).is_some_and(|value| value != setting.default)
+        };
+        SETTINGS.iter().filter(is_set).map(|setting| setting.key)
+    }
+}
+
+/// Returns whether systemd has started this process.
+pub(super) fn is_service() -> bool {
+    std::env::var("SYSTEMD_EXEC_PID").is_ok_and(|started| started == std::process::id().to_string())
+}
+
+/// Makes a node that has only run to set its repo up no example for a failed start.
+pub fn forget_last_run(repo: &Path) {
+    // The file is missing if the start has failed.
+    let _ = std::fs::remove_file(repo.join(LAST_RUN));
+}
+
+/// Returns the values of all settings.
+pub(super) fn all_values(config: &Config, repo: &Path) -> Values {
+    let mut values = Values::new();
+    let defaults = Config::default().entries();
+    for ((setting, entry), default) in SETTINGS.iter().zip(config.entries()).zip(defaults) {
+        // Only this spelling counts as not set.
+        let value = if entry.value == default.value { setting.default.to_owned() } else { entry.value };
+        values.insert(setting.key.to_owned(), value);
+    }
+    // With a certificate, an empty `tls_listen` is a public address, and not a listener that is off.
+    let tls = crate::web::settings::gateway_settings(config, repo).and_then(|gateway| gateway.tls);
+    if let Some((value, tls)) = values.get_mut("tls_listen").zip(tls) {
+        *value = tls.listen.to_string();
+    }
+    values
+}

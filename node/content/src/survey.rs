@@ -118,7 +118,7 @@ impl Survey {
                 }
                 if is_sensitive(path) {
                     let step = if self.is_site {
-                        "it is published unless a .popignore file lists it"
+                        "list it in a .popignore file to be sure that it stays private"
                     } else {
                         "--exclude or a .popignore file leaves it out"
                     };

@@ -11,6 +11,8 @@ use crate::script_urls::{self, ScriptUrl};
 
 /// The extensions of code that browsers can run too.
 pub(crate) const SCRIPTS: [&str; 3] = ["js", "mjs", "cjs"];
+/// The folders from which servers send files as they are.
+pub(crate) const STATIC_FOLDERS: [&str; 2] = ["public", "static"];
 /// The number of pages, and that of scripts, which are read. It bounds the time of a deploy.
 const MAX_FILES: usize = 2000;
 /// The number of computed URLs that count. Each file is compared with all of them.
@@ -74,6 +76,10 @@ impl<'a> BrowserCode<'a> {
                 }
             }
         }
+        let is_style = |path: &&str| extension(path) == "css" && code.uses(path, Usage::Linked);
+        for path in tree.below("").filter(is_style).take(MAX_FILES).collect::<Vec<_>>() {
+            code.add_links(&site, path, links::of_style(&tree.text(path)?));
+        }
         // Other Markdown is for developers, and can link to the settings of the server.
         let is_shown = |path: &&str| is_within(path, &markdown_folders) || code.uses(path, Usage::Fetched);
         let markdown = tree.below("").filter(|path| extension(path) == "md" && !is_installed(path));
@@ -106,7 +112,7 @@ impl<'a> BrowserCode<'a> {
     fn add_links(&mut self, site: &LinkedSite<'_>, path: &str, links: Vec<FileLink>) {
         for FileLink { url, usage } in links {
             let Some(url) = site.own_path(&url) else { continue };
-            for target in resolve(site.tree, path, url, is_document(path)) {
+            for target in resolve(site.tree, path, url, is_document(path) || extension(path) == "css") {
                 if let Some(((start, _), (_, end))) =
                     target.split_once(UNKNOWN).zip(target.rsplit_once(UNKNOWN))
                 {
@@ -172,6 +178,13 @@ fn resolve(tree: &FileTree<'_>, path: &str, url: &str, is_own_base: bool) -> Vec
     };
     let bases = folders(path).filter(|folder| folder.len() >= first.len());
     let mut paths: Vec<_> = bases.map(|base| join(base, &url).to_lowercase()).collect();
+    // The URLs in the template of a server mean its static files.
+    if let Some(project) =
+        folders(path).find_map(|folder| folder.strip_suffix("views/").or(folder.strip_suffix("templates/")))
+    {
+        let candidates = STATIC_FOLDERS.map(|name| join(&format!("{project}{name}"), &url).to_lowercase());
+        paths.extend(candidates.into_iter().filter(|path| tree.has(path)));
+    }
     // A file of a server further up can have the name of the one that is meant.
     paths.split_off(paths.iter().rposition(|path| tree.has(path)).unwrap_or(0))
 }

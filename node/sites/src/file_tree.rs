@@ -202,6 +202,9 @@ pub(crate) fn extension(path: &str) -> &str {
 
 /// Returns the name of the file of which a file is a backup, a compressed copy or a source map, or its own.
 pub(crate) fn original_name(name: &str) -> &str {
-    let ends = ["~", ".bak", ".old", ".orig", ".save", ".br", ".bz2", ".gz", ".xz", ".zst", ".map"];
+    let ends = [
+        "~", ".1", ".2", ".backup", ".bak", ".old", ".orig", ".save", ".br", ".bz2", ".gz", ".xz", ".tar",
+        ".zip", ".zst", ".map",
+    ];
     ends.iter().find_map(|end| name.strip_suffix(end)).map_or(name, original_name)
 }

@@ -184,11 +184,20 @@ impl Sites {
         }
         let site = source.site.clone();
         let directory = source.directory.clone();
+        let current = self.load(&site).current();
         let read = move |store: &Store| -> Result<(Scan, PathBuf, Option<Deployed>)> {
             // The scan and the deploy read the same directory, even if a link gets another target between them.
             let target = directory.canonicalize().map_err(|error| file_error(&directory, "read", &error))?;
             let row = store.state().get(DEPLOYED, site.as_bytes())?;
-            Ok((scan(&target)?, target, row.and_then(|row| serde_json::from_slice(&row).ok())))
+            let mut row: Option<Deployed> = row.and_then(|row| serde_json::from_slice(&row).ok());
+            // The directory has the files that the store has lost.
+            if let Some((row, current)) = row.as_mut().zip(current)
+                && row.version == current.number
+                && !store.ref_meta(&current.bundle.cid.0)?.is_some_and(|found| found.complete)
+            {
+                *row = Deployed { metadata: 0, content: None, ..*row };
+            }
+            Ok((scan(&target)?, target, row))
         };
         let (found, target, deployed) = self.with_store(read).await?;
         let is_same =

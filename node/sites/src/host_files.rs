@@ -128,7 +128,7 @@ impl HostFiles {
             .is_working_folder
             .then(|| Suspects::find(tree, &surroundings.absent_servers))
             .transpose()?;
-        let suspects = suspects.filter(|suspects| !suspects.is_empty());
+        let suspects = suspects.filter(|suspects| !suspects.is_empty() || !found.private.is_empty());
         let has_absent = !surroundings.absent_servers.is_empty();
         if !code_folders.is_empty() || !found.private.is_empty() || suspects.is_some() || has_absent {
             found.add_code(tree, &code_folders, surroundings, suspects.as_ref())?;
@@ -199,11 +199,14 @@ impl HostFiles {
             let may_have_server = surroundings.is_working_folder && code.has_stray_code(folder)?;
             self.private.extend(code.private_paths(folder, may_have_server)?);
         }
-        let has_functions = code
-            .find_server(tree.below("").filter(|path| is_within(path, &self.private)).take(MAX_ASKED))?
-            .is_some();
+        let mut known_servers = Vec::new();
+        for path in
+            tree.below("").filter(|path| suspects.is_some() && is_within(path, &self.private)).take(MAX_ASKED)
+        {
+            known_servers.extend(code.shows_server(path)?.then_some(path));
+        }
         let verdict = suspects
-            .map(|suspects| suspects.judge(tree, &code, has_functions))
+            .map(|suspects| suspects.judge(tree, &code, &known_servers))
             .transpose()?
             .unwrap_or_default();
         let mut doubtful = verdict.doubtful.into_iter().collect();
@@ -227,7 +230,7 @@ impl HostFiles {
         publish_list::apply(tree, &code, &mut imported)?;
         self.private.extend(imported);
         let is_copy =
-            |path: &&str| !is_within(path, &self.private) && self.private.contains(original_name(path));
+            |path: &&str| !is_within(path, &self.private) && self.private.contains(&source_of(path));
         let mut copies = tree.below("").filter(is_copy).map(str::to_owned).collect();
         publish_list::apply(tree, &code, &mut copies)?;
         self.private.extend(copies);
@@ -329,6 +332,20 @@ impl HostFiles {
             self.private.insert(path.to_owned());
         }
         Ok(())
+    }
+}
+
+/// Returns the path of the file of which a file is a copy or compiled Python, or its own.
+fn source_of(path: &str) -> String {
+    let (folder, name) = split(path);
+    match name.split_once('.').filter(|_| extension(name) == "pyc") {
+        Some((module, _)) => format!("{}{module}.py", folder.trim_end_matches("__pycache__/")),
+        None => {
+            let name = [" - Copy", " copy", " (1)"]
+                .iter()
+                .fold(name.to_owned(), |name, mark| name.replace(mark, ""));
+            format!("{folder}{}", original_name(name.trim_matches('#')))
+        }
     }
 }
 

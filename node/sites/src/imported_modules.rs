@@ -2,7 +2,7 @@
 
 use crate::file_tree::extension;
 use crate::script_tokens::Token::{self, Sign, Text, Word};
-use crate::script_tokens::tokens;
+use crate::script_tokens::{split_at_text, tokens};
 use crate::script_urls::imports;
 
 /// Returns the names of the modules that a script imports or requires.
@@ -14,12 +14,32 @@ pub(crate) fn modules<'a>(tokens: &[Token<'a>]) -> impl Iterator<Item = &'a str>
     imports(tokens).chain(required)
 }
 
+/// Returns the modules that a server can load. A `require` counts in a comment too, because an editor can save a file with an open
+/// one, and so does a path below `__dirname`.
+pub(crate) fn possible_modules(text: &str) -> Vec<String> {
+    let mut names: Vec<_> = modules(&tokens(text)).map(str::to_owned).collect();
+    for argument in text.split("require(").skip(1).map(|rest| split_at_text(rest, ")").0) {
+        let tokens = tokens(argument);
+        let parts = tokens.iter().filter_map(|token| match *token {
+            Word("__dirname") => Some("."),
+            Text(part) | Token::Tail(part) => Some(part),
+            _ => None,
+        });
+        names.push(parts.collect::<Vec<_>>().join("/"));
+    }
+    names
+}
+
 /// Returns the names with dots of what Python imports. Each name after `from … import` can be a module too.
 pub(crate) fn python_modules(text: &str) -> Vec<String> {
     let first_words = |list: &str| -> Vec<String> {
-        list.split([',', '(']).filter_map(|item| item.split_whitespace().next()).map(str::to_owned).collect()
+        list.split([',', '(', ')'])
+            .filter_map(|item| item.split_whitespace().next())
+            .map(str::to_owned)
+            .collect()
     };
     let mut names = Vec::new();
+    let text = join_import_lines(text);
     for statement in text.lines().flat_map(|line| line.split(';')).map(str::trim_start) {
         if let Some(list) = statement.strip_prefix("import ") {
             names.extend(first_words(list));
@@ -31,6 +51,18 @@ pub(crate) fn python_modules(text: &str) -> Vec<String> {
         }
     }
     names
+}
+
+/// Returns Python without comments, and with each import in one line.
+fn join_import_lines(text: &str) -> String {
+    let mut joined = String::new();
+    let mut is_in_list = false;
+    for line in text.lines().map(|line| split_at_text(line, "#").0.trim_end()) {
+        is_in_list = (is_in_list || line.contains(" import (")) && !line.contains(')');
+        joined.push_str(line.trim_end_matches('\\'));
+        joined.push(if is_in_list || line.ends_with('\\') { ' ' } else { '\n' });
+    }
+    joined
 }
 
 /// Returns whether the code in a file imports one of these packages, or a part of one.
@@ -69,6 +101,16 @@ pub(crate) fn imports_package(path: &str, text: &str, packages: &[&str]) -> bool
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_import_is_found_in_each_of_its_forms() {
+        for text in ["from a import (b)", "from a import (  # c\n  b,\n)", "from a import \\\n b"] {
+            assert_eq!(python_modules(text), ["a", "a.b"], "{text}");
+        }
+        for text in ["/* open\nrequire('./a/b')", "require(path.join(__dirname, 'a', 'b'))"] {
+            assert_eq!(possible_modules(text), ["./a/b"], "{text}");
+        }
+    }
 
     #[test]
     fn a_package_is_found_under_each_of_its_names() {

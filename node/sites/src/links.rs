@@ -1,10 +1,11 @@
-//! The URLs of the files that a page, a script or Markdown in lower case uses. A comment, a part of a joined string and the text
+//! The URLs of the files that a page, a script, a style sheet or Markdown in lower case uses. A comment, a part of a joined string and the text
 //! of a page are none.
 
 mod script;
 
 use html_escape::decode_html_entities;
 
+use crate::file_tree::{extension, split};
 use crate::html_tags::{Tag, tags};
 use crate::script_tokens::{split_at_text, split_while};
 
@@ -49,7 +50,7 @@ pub(crate) fn of_page(page: &str) -> Vec<FileLink> {
         let (host, path) = split_host(base);
         let origin = host.map(|host| format!("//{host}")).unwrap_or_default();
         for link in links.found.iter_mut().filter(|link| split_host(&link.url).0.is_none()) {
-            let folder = if link.url.starts_with('/') { "" } else { crate::file_tree::split(path).0 };
+            let folder = if link.url.starts_with('/') { "" } else { split(path).0 };
             link.url = format!("{origin}{folder}{}", link.url);
         }
     }
@@ -59,6 +60,12 @@ pub(crate) fn of_page(page: &str) -> Vec<FileLink> {
 pub(crate) fn of_script(script: &str) -> Vec<FileLink> {
     let mut links = LinkList::default();
     links.add_script(script);
+    links.found
+}
+
+pub(crate) fn of_style(style: &str) -> Vec<FileLink> {
+    let mut links = LinkList::default();
+    links.add_style(style);
     links.found
 }
 
@@ -73,7 +80,17 @@ pub(crate) fn of_markdown(text: &str) -> Vec<FileLink> {
             Some(target) => split_at_text(target, ">").0,
             None => split_while(target, |letter| !letter.is_whitespace() && letter != ')').0,
         };
-        links.add(&decode_html_entities(url), Usage::Linked);
+        let url = decode_html_entities(url);
+        let path = split_at_text(&url, "?").0;
+        // The routes of docsify lack these ends.
+        let end = if path.ends_with('/') {
+            "readme.md"
+        } else if extension(path).is_empty() {
+            ".md"
+        } else {
+            ""
+        };
+        links.add(&format!("{path}{end}"), Usage::Linked);
     }
     links.found
 }

@@ -11,6 +11,7 @@ use crate::file_tree::{FileTree, is_within};
 use crate::host_files::{HostFiles, Surroundings};
 use crate::netlify::{self, NetlifyRules};
 use crate::summary::{first_warnings, summarize};
+use crate::working_folder::{has_php_name, is_server};
 use crate::{rule_files, symlinks};
 
 /// What the checks need to know about a deploy.
@@ -86,6 +87,15 @@ impl Preparation {
         warnings.extend(report.incomplete.into_iter().chain(report.others).chain(self.check_index(tree)));
         if self.options.strict == Some(true) && !warnings.is_empty() {
             return Err(invalid(format!("a strict deploy allows no warning: {}", warnings.join("; "))));
+        }
+        // It is only a guess, so it fails no strict deploy.
+        if !self.surroundings.is_working_folder
+            && let Some(path) = tree.below("").find(|path| has_php_name(path))
+            && is_server(path, &tree.text(path)?)
+        {
+            warnings.push(format!(
+                "{path} is public as text, because no PHP runs here; list the files of a server in .popignore, or use `pop serve`, which leaves them out"
+            ));
         }
         Ok(left_out)
     }

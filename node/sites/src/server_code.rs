@@ -6,7 +6,7 @@ use pop_api_error::Result;
 
 use crate::browser_code::{BrowserCode, SCRIPTS, is_installed, is_page, is_script};
 use crate::file_tree::{FileTree, extension, folders, is_within, join, original_name, split};
-use crate::imported_modules::{imports_package, modules, python_modules};
+use crate::imported_modules::{imports_package, modules, possible_modules, python_modules};
 use crate::links::Usage;
 use crate::script_tokens::Token::{self, Sign, Word};
 use crate::script_tokens::tokens;
@@ -54,7 +54,7 @@ impl<'a> SiteCode<'a> {
 
     /// Returns the files that no page and no loaded script names.
     pub(crate) fn unnamed<'b>(&self, mut files: BTreeSet<&'b str>) -> BTreeSet<&'b str> {
-        files.retain(|path| !self.browser.uses(path, self.least_usage));
+        files.retain(|path| !self.browser.uses(path, self.least_usage) && !self.browser.imports(path));
         files
     }
 
@@ -140,9 +140,12 @@ impl<'a> SiteCode<'a> {
             || (!has_pages && may_have_server)
             || self.find_server(others())?.is_some();
         let mut private: BTreeSet<_> = if has_server {
+            // Those of a working folder can be uploads.
+            let shows_assets = has_pages || (!is_bare && self.least_usage == Usage::Mentioned);
             // A server can import or read all other files.
-            let is_shown =
-                |path: &str| (has_pages && is_page(path)) || (!is_bare && ASSETS.contains(&extension(path)));
+            let is_shown = |path: &str| {
+                (has_pages && is_page(path)) || (shows_assets && ASSETS.contains(&extension(path)))
+            };
             // The URL of a function can be that of its file.
             let (code, data): (BTreeSet<_>, _) =
                 others().filter(|path| !is_shown(path)).partition(|path| is_code(original_name(path)));
@@ -193,9 +196,9 @@ impl<'a> SiteCode<'a> {
                 }
             }
         }
-        // A page can fetch JSON in many ways.
-        let (code, data): (BTreeSet<_>, _) = found.into_iter().partition(|path| is_code(path));
-        Ok(code.into_iter().chain(self.unnamed(data)).map(str::to_owned).collect())
+        // To name a file that a server imports does not show that it is for browsers too.
+        found.retain(|path| is_code(path) || !self.browser.uses(path, Usage::Linked));
+        Ok(found.into_iter().map(str::to_owned).collect())
     }
 
     /// Returns the files of the site that the code at `path` imports.
@@ -207,7 +210,7 @@ impl<'a> SiteCode<'a> {
                 .filter_map(|name| self.resolve_python(folder, name))
                 .collect();
         }
-        modules(&tokens(text)).filter_map(|name| self.resolve(folder, name)).collect()
+        possible_modules(text).iter().filter_map(|name| self.resolve(folder, name)).collect()
     }
 
     /// Returns the scripts of a folder that a page loads. It can also do so by a URL in a string, unless the script has exports or shows

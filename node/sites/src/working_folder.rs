@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use pop_api_error::Result;
 use pop_serving::internal::decode_rules;
 
-use crate::browser_code::{is_installed, is_page};
-use crate::file_tree::{FileTree, MAX_READ, extension, original_name, split};
+use crate::browser_code::{STATIC_FOLDERS, is_installed, is_page};
+use crate::file_tree::{FileTree, MAX_READ, extension, folders, original_name, split};
 use crate::imported_modules::imports_package;
 use crate::server_code::{
     ASSETS, BUNDLE, SiteCode, imports_framework, is_code, knows_browsers, needs_server,
@@ -25,6 +25,7 @@ const SCRIPT_PACKAGES: &[&str] = &[
     "http2",
     "https",
     "ioredis",
+    "json-server",
     "mongodb",
     "mongoose",
     "mysql",
@@ -43,10 +44,11 @@ const SCRIPT_PACKAGES: &[&str] = &[
 /// The same in Python.
 const PYTHON_PACKAGES: &[&str] = &["aiohttp", "bottle", "django", "quart", "sanic", "starlette", "tornado"];
 /// The texts that show a web server in other languages, by the extension.
-const SERVER_SIGNS: [(&str, &[&str]); 5] = [
+const SERVER_SIGNS: [(&str, &[&str]); 6] = [
     ("cs", &["using microsoft.aspnetcore", "webapplication.create"]),
     ("go", &[".listenandserve", "gin-gonic/gin", "labstack/echo", "gofiber/fiber"]),
     ("java", &["import org.springframework", "import jakarta.", "import javax.servlet"]),
+    ("py", &["basehttprequesthandler)", "def do_post(", "wsgiref.simple_server"]),
     ("rb", &["require 'sinatra", "require \"sinatra", "rails::application", "rails.application"]),
     ("rs", &["use actix_web", "use axum", "use rocket"]),
 ];
@@ -88,6 +90,8 @@ const SERVER_TYPES: &[&str] = &[
 /// The extensions of the settings and the data that a server keeps beside its code.
 const SERVER_DATA: [&str; 12] =
     ["cfg", "conf", "csv", "env", "inc", "ini", "json", "log", "properties", "toml", "yaml", "yml"];
+/// The folders for them in a project.
+const DATA_FOLDERS: [&str; 5] = ["config", "db", "instance", "logs", "secrets"];
 /// The number of files that are read. It bounds the time of a deploy.
 const MAX_FILES: usize = 2000;
 /// The number of bytes that show whether a file begins with PHP.
@@ -162,13 +166,8 @@ impl<'a> Suspects<'a> {
             && self.absent.is_empty()
     }
 
-    /// Decides which of them are private. `has_functions` tells whether other rules have found a server. Blocks the thread.
-    pub(crate) fn judge(
-        &self,
-        tree: &FileTree<'_>,
-        code: &SiteCode<'_>,
-        has_functions: bool,
-    ) -> Result<Verdict> {
+    /// Decides which of them are private. `known` has the servers that other rules have found. Blocks the thread.
+    pub(crate) fn judge(&self, tree: &FileTree<'_>, code: &SiteCode<'_>, known: &[&str]) -> Result<Verdict> {
         // A link to PHP runs it, but one to other code offers that for download.
         let (php, others): (BTreeSet<_>, BTreeSet<_>) =
             self.servers.iter().copied().partition(|path| has_php_name(path));
@@ -182,14 +181,30 @@ impl<'a> Suspects<'a> {
                 private.extend(code.private_paths(folder, true)?);
             }
         }
-        let homes: BTreeSet<_> = servers().map(|path| split(path).0).collect();
+        let homes: BTreeSet<_> = servers().chain(known.iter().copied()).map(|path| split(path).0).collect();
+        let mut opened = BTreeSet::new();
+        for path in servers().chain(known.iter().copied()).take(MAX_FILES) {
+            let text =
+                self.absent.get(path).map_or_else(|| tree.text(path), |text| Ok(text.to_lowercase()))?;
+            opened.extend(
+                text.split(['"', '\'', '`', '/'])
+                    .filter(|name| SERVER_DATA.contains(&extension(name)))
+                    .map(str::to_owned),
+            );
+        }
+        let projects: BTreeSet<_> = homes.iter().flat_map(|home| folders(home)).collect();
         let is_data = |path: &&str| {
-            SERVER_DATA.contains(&extension(original_name(path))) && homes.contains(split(path).0)
+            let (folder, name) = split(original_name(path));
+            let (parent, folder_name) = split(folder.trim_end_matches('/'));
+            let is_kept_below = DATA_FOLDERS.contains(&folder_name)
+                || (opened.contains(&name.to_lowercase()) && !STATIC_FOLDERS.contains(&folder_name));
+            SERVER_DATA.contains(&extension(name))
+                && (projects.contains(folder) || (projects.contains(parent) && is_kept_below))
         };
         let candidates: BTreeSet<_> =
             tree.below("").filter(is_data).chain(self.by_type.iter().copied()).collect();
         let unnamed = code.unnamed(candidates.clone());
-        if has_functions || !private.is_empty() || !homes.is_empty() {
+        if !private.is_empty() || !homes.is_empty() {
             // A string that looks like a URL need not be one.
             let linked = candidates.difference(&unnamed).filter(|path| split(path).1 != "manifest.json");
             let doubtful = linked.map(|path| (*path).to_owned()).collect();
@@ -242,7 +257,7 @@ fn is_server_settings(path: &str) -> bool {
 }
 
 /// Returns whether a file is PHP or a copy of it by its name.
-fn has_php_name(path: &str) -> bool {
+pub(crate) fn has_php_name(path: &str) -> bool {
     let mut ends =
         split(path).1.split('.').skip(1).map(|end| end.trim_end_matches(['~', '#']).to_lowercase());
     ends.any(|end| matches!(end.trim_end_matches(char::is_numeric), "php" | "phtml" | "inc"))

@@ -1,13 +1,16 @@
 //! The strings of a script, with their parts joined, and what the script does with each.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{UNKNOWN, Usage};
 use crate::script_tokens::Token::{self, Head, Sign, Tail, Text, Word};
 use crate::script_tokens::tokens;
 
-/// The libraries whose functions take a URL first.
+/// The libraries whose functions take URLs.
 const CLIENTS: [&str; 5] = ["$", "axios", "d3", "jquery", "papa"];
+/// The functions that do so, whatever they belong to.
+const FETCHERS: [&str; 9] =
+    ["addall", "defer", "fetch", "fetchjson", "getjson", "import", "loadjson", "loadtable", "request"];
 /// The number of tokens of one expression that are read. It keeps the time linear.
 const MAX_TOKENS: usize = 64;
 /// The length in bytes above which a variable is no part of a URL.
@@ -20,6 +23,7 @@ type Constants<'a> = BTreeMap<&'a str, Option<String>>;
 pub(super) fn strings(script: &str) -> Vec<(String, Usage)> {
     let tokens = tokens(script);
     let constants = find_constants(&tokens);
+    let wrappers = find_wrappers(&tokens);
     let mut found = Vec::new();
     for (before, rest) in positions(&tokens) {
         let is_later_part = matches!(
@@ -33,9 +37,9 @@ pub(super) fn strings(script: &str) -> Vec<(String, Usage)> {
             }
             Some(Text(_) | Head(_) | Word(_)) if !is_later_part => {
                 let (value, after) = evaluate(rest, &constants);
-                found.extend(
-                    usage(before, after).filter(|_| !value.starts_with(UNKNOWN)).map(|usage| (value, usage)),
-                );
+                if !value.starts_with(UNKNOWN) {
+                    found.extend(usage(before, after, &wrappers).map(|usage| (value, usage)));
+                }
             }
             _ => {}
         }
@@ -51,26 +55,54 @@ fn positions<'a, 'b>(tokens: &'b [Token<'a>]) -> impl Iterator<Item = (&'b [Toke
 }
 
 /// Returns what happens to the string between these tokens, or `None` if it is relative to an unknown URL.
-fn usage(before: &[Token<'_>], after: &[Token<'_>]) -> Option<Usage> {
+fn usage(before: &[Token<'_>], after: &[Token<'_>], wrappers: &BTreeSet<&str>) -> Option<Usage> {
     Some(match before {
         [.., Word("new"), Word("url"), Sign('(')] => match after {
             [Sign(')'), ..]
             | [Sign(','), Word("import" | "location" | "window" | "document" | "self"), ..] => Usage::Fetched,
             _ => return None,
         },
-        [
-            ..,
-            Word("fetch" | "import" | "request" | "getjson" | "fetchjson" | "loadjson" | "loadtable"),
-            Sign('('),
-        ]
-        | [.., Word("open"), Sign('('), Text("get"), Sign(',')]
+        [.., Word("open"), Sign('('), Text("get"), Sign(',')]
         | [.., Word("url" | "src"), Sign(':')]
         | [.., Sign('.'), Word("src"), Sign('=')] => Usage::Fetched,
-        [.., Word(client), Sign('.'), Word(_), Sign('(')] if CLIENTS.contains(client) => Usage::Fetched,
+        _ if callee(before).is_some_and(|callee| fetches(callee, wrappers)) => Usage::Fetched,
         [.., Word("href" | "location"), Sign('=' | ':')]
         | [.., Word("window"), Sign('.'), Word("open"), Sign('(')] => Usage::Linked,
         _ => Usage::Mentioned,
     })
+}
+
+/// Returns the tokens up to the function that gets the next token as an argument, also in a list or after a condition.
+fn callee<'a, 'b>(before: &'b [Token<'a>]) -> Option<&'b [Token<'a>]> {
+    let is_boundary = |token: &Token<'_>| matches!(token, Sign('(' | ')' | '{' | '}' | ';' | '>'));
+    let (at, token) =
+        before.iter().enumerate().rev().take(MAX_TOKENS).find(|(_, token)| is_boundary(token))?;
+    before.get(..at).filter(|_| *token == Sign('(') && before.last() != Some(&Sign('=')))
+}
+
+/// Returns whether the function with which the tokens end fetches its argument.
+fn fetches(callee: &[Token<'_>], wrappers: &BTreeSet<&str>) -> bool {
+    match callee {
+        [.., Word(client), Sign('.'), Word(_)] if CLIENTS.contains(client) => true,
+        [.., Word(name)] => FETCHERS.contains(name) || wrappers.contains(name),
+        _ => false,
+    }
+}
+
+/// Finds the functions that begin by fetching their first parameter as it is.
+fn find_wrappers<'a>(tokens: &[Token<'a>]) -> BTreeSet<&'a str> {
+    let wrapper = |(_, rest): (_, &[Token<'a>])| {
+        let ([Word("function"), Word(name), Sign('('), Word(parameter), ..]
+        | [Word(name), Sign('='), Word("async" | "function"), Sign('('), Word(parameter), ..]
+        | [Word(name), Sign('='), Sign('(') | Word("async"), Word(parameter), ..]
+        | [Word(name), Sign('='), Word(parameter), Sign('='), Sign('>'), ..]) = *rest
+        else {
+            return None;
+        };
+        let is_fetch = |call: &[Token<'_>]| matches!(*call, [Word("fetch") | Text("get"), Sign('(' | ','), Word(argument), Sign(')' | ',')] if argument == parameter);
+        rest.split(|token| *token == Sign('}')).next()?.windows(4).any(is_fetch).then_some(name)
+    };
+    positions(tokens).filter_map(wrapper).collect()
 }
 
 /// Finds the variables that get a string once. It knows no scopes, so a name with two values has none.

@@ -20,6 +20,11 @@ fn a_script_uses_only_the_whole_urls_that_it_passes_to_a_browser() {
             "const base = '/d', file = base + '/a.json'; fetch(file); fetch(`${base}/b.json`)",
             "/d/a.json /d/b.json",
         ),
+        ("fetch(en ? 'a.json' : 'b.json', {body: 'c.json'}); cache.addall(['d.csv'])", "a.json b.json d.csv"),
+        (
+            "const own = async (u) => { fetch(u) }; function far(u) { fetch(b + u) } own('a.csv'); far('b.csv')",
+            "a.csv",
+        ),
         ("fetch(window.location.origin + '/a.json')", "/a.json"),
         ("let api = 'https://b.test'; fetch(api + '/a.json')", "https://b.test/a.json"),
         ("fetch('api/' + names[0].id + '.json'); import(`./${f(a)}.js`)", "api/*.json ./*.js"),
@@ -64,8 +69,9 @@ fn a_page_uses_the_urls_of_its_attributes() {
 
 #[test]
 fn markdown_has_no_links_in_its_code() {
-    let text = "[a](a.csv 'title') [b](<b c.csv>) `[c](c.csv)`\n```\n[d](d.csv)\n```\n[e]: e.csv";
-    assert_eq!(urls(of_markdown(text), Usage::Linked), "a.csv b c.csv e.csv");
+    let text =
+        "[a](a.csv 'title') [b](<b c.csv>) `[c](c.csv)`\n```\n[d](d.csv)\n```\n[e]: e.csv [f](f/) [g](g)";
+    assert_eq!(urls(of_markdown(text), Usage::Linked), "a.csv b c.csv f/readme.md g.md e.csv");
 }
 
 #[test]

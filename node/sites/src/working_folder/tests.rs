@@ -159,8 +159,8 @@ fn code_that_is_closed_or_ignored_keeps_the_data_beside_it_private() {
     let loading = "<script src=api/client.js></script>";
     for (absent, text, mode, page, expected) in [
         ("api/pay.js", "", 0o644, loading, ""),
-        ("api/pay.js", "", 0o600, loading, "api/keys.json"),
-        ("api/pay.js", "process.env.KEY", 0o644, "", "api/"),
+        ("api/pay.js", "", 0o600, loading, "api/keys.json config.json"),
+        ("api/pay.js", "process.env.KEY", 0o644, "", "api/ config.json"),
         ("server.js", "require('express'); require('./Keys')", 0o644, loading, "Keys.js config.json"),
         ("draft.js", "", 0o600, loading, ""),
     ] {
@@ -227,4 +227,75 @@ fn servers_in_other_languages_keep_their_settings() {
             format!("{code} {settings}")
         );
     }
+}
+
+#[test]
+fn a_page_publishes_no_file_of_a_server_that_it_does_not_use() {
+    let server = ("app.js", "require('express'); require('./keys')");
+    let cases: &[(&[(&str, &str)], &str, &str)] = &[
+        (
+            &[("a.html", "<script src=app.js></script>"), server, ("users.json", "")],
+            "app.js users.json",
+            "app.js",
+        ),
+        (&[("server.js", "a((req, res) => {})"), ("users.json", "")], "server.js users.json", "server.js"),
+        (
+            &[("a.html", "<script>a.download = 'keys.json'</script>"), server, ("keys.json", "")],
+            "app.js keys.json",
+            "app.js keys.json",
+        ),
+        (
+            &[
+                ("views/a.html", "<script src=/keys.js></script>"),
+                server,
+                ("keys.js", ""),
+                ("public/keys.js", ""),
+            ],
+            "app.js keys.js",
+            "app.js keys.js",
+        ),
+        (
+            &[("app.py", "import flask"), ("__pycache__/app.3.pyc", "")],
+            "__pycache__/app.3.pyc app.py",
+            "__pycache__/app.3.pyc app.py",
+        ),
+        (&[("a.py", "class A(BaseHTTPRequestHandler):"), ("users.json", "")], "a.py users.json", ""),
+        (
+            &[("a.html", "<script>import a from './a.json'</script>"), server, ("a.json", "")],
+            "app.js",
+            "app.js",
+        ),
+        (
+            &[
+                ("a.html", "<link href=backend/a.css><script src=backend/ui.js></script>"),
+                ("backend/a.py", "import flask"),
+                ("backend/a.css", "url(a.png)"),
+                ("backend/a.png", ""),
+                ("backend/ui.js", ""),
+                ("backend/upload.png", ""),
+            ],
+            "backend/a.py backend/upload.png",
+            "",
+        ),
+    ];
+    for (files, served, deployed) in cases {
+        assert_eq!(private(&[&[("index.html", "")], *files].concat()), [*served, *deployed]);
+    }
+}
+
+#[test]
+fn a_server_keeps_its_data_in_the_usual_folders_and_all_copies() {
+    let kept = [
+        "a.db.backup",
+        "a.log.1",
+        "config/live.json",
+        "data/users.json",
+        "key.json",
+        "src/#run.js#",
+        "src/run copy.js",
+    ];
+    let others = ["index.html", "data/chart.json", "public/users.json"];
+    let mut files: Vec<_> = kept.iter().chain(&others).map(|path| (*path, "")).collect();
+    files.push(("src/run.js", "require('koa'); read('../data/users.json')"));
+    assert_eq!(private(&files)[0], format!("{} src/run.js", kept.join(" ")));
 }

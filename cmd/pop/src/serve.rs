@@ -45,8 +45,11 @@ pub(crate) struct ServeArgs {
     /// cluster
     #[arg(value_name = "TARGET")]
     second: Option<String>,
+    /// Further words, which get an error with the next step
+    #[arg(hide = true)]
+    surplus: Vec<String>,
     /// Port for plain HTTP, without a name or with one that ends in .localhost [default: 8080, or the next free one]
-    #[arg(long)]
+    #[arg(long, short)]
     port: Option<u16>,
     /// First join a cluster with this ticket from `pop cluster invite`; its servers then receive the visitors
     #[arg(long, value_name = "TICKET")]
@@ -63,6 +66,10 @@ impl ServeArgs {
     }
 
     fn to_request(&self) -> Result<Request, Error> {
+        if let Some(word) = self.surplus.first() {
+            return Err(Error::new(pop_rpc::ErrorCode::Usage, format!("unexpected argument {word:?}"))
+                .with_hint("give one name and one target; for a further name, run the command again in another terminal"));
+        }
         let request = request::parse(&self.first, self.second.as_deref(), path_kind)?;
         request.with_options(self.port, self.join.clone())
     }

@@ -61,7 +61,11 @@ fn start_error(error: &DaemonError, named: &Named) -> Error {
              sudo setcap cap_net_bind_service=+ep {program}"
         ))
     } else if source.kind() == ErrorKind::AddrInUse {
-        let other = if named.is_local() { ", or choose another port with --port" } else { "" };
+        let other = if named.is_local() {
+            ", or choose another port with --port"
+        } else {
+            ", or give it another port"
+        };
         Error::new(shown.code, format!("another program uses port {port}"))
             .with_hint(format!("stop that program{other}; `sudo ss -ltnp sport = :{port}` names it"))
     } else {

@@ -4,15 +4,15 @@
 //! copy is written to a file, for which no message waits.
 
 mod message;
+mod protections;
 mod tracker;
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use pop_config::internal::matches_wildcard;
+use pop_config::AlertUrl;
 use pop_config::repo::write_private_file;
-use pop_config::{AlertUrl, Config, Zone};
 use pop_ilp::Timestamp;
 use pop_rpc::{CheckStatus, Error, ErrorCode, Finding};
 use pop_settlement::internal::{WebhookResponse, post_message, retry_delay};
@@ -31,7 +31,7 @@ const FILE: &str = "alerts.json";
 const MAX_FILE: u64 = 32 << 20;
 /// How long a problem must last to be reported.
 const DELAY: Duration = Duration::from_secs(5);
-/// The same for a missing member or certificate: long enough for a restart, and for an order.
+/// The same for a missing member or certificate, and the backing store: long enough for a restart, an order or a retry.
 const LONG_DELAY: Duration = Duration::from_secs(40);
 /// The number of failures after which the time between two attempts stops growing, at about a minute.
 const MAX_FAILURES: u32 = 6;
@@ -89,10 +89,12 @@ impl Alerts {
         if node.settings.borrow().alert_url.is_some() {
             let is_reporter = is_reporter(&node.roster.members());
             let current: Vec<_> = problems.iter().map(|problem| observation(problem, is_reporter)).collect();
+            let config = node.stated_settings();
             let mut state = self.lock();
             let now = state.started_at.get_or_insert_with(Instant::now).elapsed();
             state.tracker.observe(&current, now, unix_seconds());
-            observe_signed_zones(&mut state.tracker, &node.settings.borrow());
+            let is_missed = |name: &str| protections::is_missed(&config, name);
+            state.tracker.observe_protections(protections::list(&config), is_missed, unix_seconds());
         } else {
             *self.lock() = State::default();
         }
@@ -214,28 +216,6 @@ pub(crate) async fn report_failed_start(repo: &Path, url: &AlertUrl) {
     let _ = tokio::time::timeout(END_TIMEOUT, deliver).await;
 }
 
-/// Tells the tracker which zones need signed URLs. A file that has lost its last lines is valid, and has none.
-fn observe_signed_zones(tracker: &mut Tracker, config: &Config) {
-    let is_signed = |zone: &&Zone| config.zone_policy.get(&zone.label()).is_some_and(|policy| policy.signed);
-    // The zone itself may be gone, while another one answers its requests.
-    let is_public = |label: &str| {
-        let (host, path) = label.split_at(label.find('/').unwrap_or(label.len()));
-        let answers = |zone: &&Zone| {
-            config.zone_policy.hosts(zone).any(|own| own == host || matches_wildcard(own, host))
-                && format!("{path}/").starts_with(zone.path())
-        };
-        config
-            .zones
-            .iter()
-            .filter(answers)
-            .max_by_key(|zone| (zone.name() == host, zone.path().len()))
-            .is_some_and(|zone| !is_signed(&zone))
-            || config.zones.iter().any(|zone| zone.label() == label)
-    };
-    let signed = config.zones.iter().filter(is_signed).map(Zone::label).collect();
-    tracker.observe_signed(signed, is_public, unix_seconds());
-}
-
 /// Sends a test message once.
 ///
 /// # Errors
@@ -264,7 +244,7 @@ fn observation(problem: &Problem, is_reporter: bool) -> Observation {
     let key: Key = (kind.to_owned(), subject);
     let delay = match kind {
         "member" => is_reporter.then_some(LONG_DELAY),
-        "certificate" => Some(LONG_DELAY),
+        "certificate" | "backing_store" => Some(LONG_DELAY),
         _ => Some(DELAY),
     };
     let finding = problem.finding_for_others();

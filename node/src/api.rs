@@ -145,7 +145,7 @@ impl Api for NodeState {
     /// Requests a graceful shutdown of the daemon.
     async fn off(&self, params: OffParams) -> Result<OffResult> {
         if params.restart {
-            crate::daemon::check_start::check_restart(self).await?;
+            crate::daemon::check_running::check_restart(self).await?;
         }
         let drain = params.drain.unwrap_or_else(|| self.settings.borrow().drain).as_duration();
         self.stop.send_replace(Some(StopRequest { drain, restart: params.restart }));
@@ -379,7 +379,7 @@ impl Api for NodeState {
 
     /// Checks that the node could start with the configuration file.
     async fn config_check(&self, _: NoParams) -> Result<Vec<pop_rpc::Finding>> {
-        crate::daemon::check_start::check_file(self).await?;
+        crate::daemon::check_running::check_file(self).await?;
         Ok(crate::settings_check::check_all(self).await)
     }
 

@@ -4,6 +4,7 @@
 //! [`Running::close`] defines the order of a shutdown: no new calls and deals, responses sent, vouchers on disk, network
 //! closed, store synced. A second signal ends the process immediately; the next start then recovers the state.
 
+pub(crate) mod check_running;
 pub(crate) mod check_start;
 mod dashboard;
 mod degraded;
@@ -277,7 +278,7 @@ struct Running {
     gateway: Option<Gateway>,
     /// Serves other members of the cluster until it is dropped.
     cluster: Arc<MemberServices>,
-    copier: Option<degraded::FileCopier>,
+    file_watch: Option<degraded::FileWatch>,
     tasks: Tasks,
     ready: Ready,
     /// The last field, so that it is released after everything else.
@@ -315,9 +316,8 @@ impl Running {
         crate::settings_check::log_hosts(&node);
         ready.log(repo.path());
         // Last, because a start that fails must leave the copies for the settings that ran.
-        let copier =
-            blueprint.has_control_api.then(|| degraded::FileCopier::start(&node, &mut tasks)).flatten();
-        Ok(Self { repo, _lock: lock, copier, node, serving, gateway, cluster, tasks, ready })
+        let file_watch = blueprint.has_control_api.then(|| degraded::FileWatch::start(&node, &mut tasks));
+        Ok(Self { repo, _lock: lock, file_watch, node, serving, gateway, cluster, tasks, ready })
     }
 
     /// Hands the listening sockets over to the next start, unless there is a request to stop for good.
@@ -356,8 +356,8 @@ impl Running {
         tokio::join!(responses, self.node.trade.drain(limit));
         self.cluster.shutdown().await;
         drop(self.cluster);
-        if let Some(copier) = &self.copier {
-            copier.close(&self.node).await;
+        if let Some(file_watch) = &self.file_watch {
+            file_watch.close(&self.node).await;
         }
         for component in self.node.components.iter().rev() {
             component.close(&self.node).await;
@@ -462,6 +462,7 @@ async fn build_node(
             fallback::fallback_cause(repo.path(), std::process::id()).map(|cause| cause.message),
         ),
         refused_options: last_command::refused_options(),
+        broken_files: watch::Sender::default(),
         substitutes: watch::Sender::default(),
         peer_listeners: std::sync::OnceLock::new(),
         store,

@@ -65,6 +65,8 @@ pub(crate) struct NodeParts {
     pub(crate) fallback_cause: watch::Sender<Option<String>>,
     /// The error because of which the service runs with earlier options than those of its unit.
     pub(crate) refused_options: Option<String>,
+    /// The files that have become unusable while the node runs.
+    pub(crate) broken_files: watch::Sender<Vec<crate::substitutes::Substitute>>,
     pub(crate) substitutes: watch::Sender<crate::substitutes::Substitutes>,
     /// The addresses on which the node has accepted peers since its start.
     pub(crate) peer_listeners: OnceLock<Vec<pop_net::Multiaddr>>,

@@ -223,6 +223,8 @@ pub(crate) fn find(node: &NodeState) -> Vec<Problem> {
     problems.extend(node.traffic.shaper().is_cap_reached().then(|| Problem::of_node(Refusal::TrafficCap)));
     problems.extend(node.vitals.is_disk_full().then(|| Problem::of_node(Refusal::FullDisk)));
     problems.extend(node.wallet.is_chain_failing().then(|| Problem::of_node(Refusal::Chain)));
+    let backing_error = node.backed.as_ref().and_then(|backed| backed.status().error);
+    problems.extend(backing_error.map(|_| Problem::of_node(Refusal::BackingStore)));
     let pause = node.wallet.sales_pause().filter(|_| !node.price.is_free());
     problems.extend(pause.map(|pause| Problem::of_node(Refusal::Sales(pause))));
     problems.extend(records::check(node).map(|finding| Problem {
@@ -276,6 +278,11 @@ pub(crate) fn of_settings(node: &NodeState) -> Vec<Problem> {
     let file = node.fallback_cause.borrow().clone().map(|cause| about("", Refusal::EarlierSettings(cause)));
     let options = node.refused_options.clone().map(|cause| about("options", Refusal::EarlierOptions(cause)));
     let mut substitutes = node.substitutes.borrow().list.clone();
+    let mut broken = node.broken_files.borrow().clone();
+    broken.retain(|file| {
+        node.settings.borrow().is_set(file.key()) && substitutes.iter().all(|known| known.keys != file.keys)
+    });
+    substitutes.extend(broken);
     // An address fails for UDP and for TCP.
     substitutes.dedup_by_key(|substitute| (substitute.key(), substitute.cause.clone()));
     let substitutes =
@@ -321,7 +328,7 @@ pub(crate) fn of_gateway(node: &NodeState) -> Option<Problem> {
     let is_published =
         |zone: &Zone| config.zone_policy.get(&zone.label()).is_some_and(|policy| policy.cluster);
     let is_served_elsewhere = has_server && config.zones.iter().all(is_published);
-    let has_hosts = has_sites || !config.zones.is_empty();
+    let has_hosts = has_sites || !config.sites.is_empty() || !config.zones.is_empty();
     let cause = ProblemCause::NoGateway { is_member: node.trade.cluster().is_some() };
     (has_hosts && !is_served_elsewhere).then_some(Problem { cause, subject: String::new() })
 }

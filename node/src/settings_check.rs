@@ -11,7 +11,7 @@ use crate::problems;
 
 /// Checks the settings that a restart would use, and the sites and zones. Cancel safe.
 pub(crate) async fn check_all(node: &NodeState) -> Vec<Finding> {
-    let config = node.settings.borrow().clone();
+    let config = node.stated_settings();
     let checked = node.clone();
     let check = move || {
         let next = config.reload(&checked.repo, |_, _| false).map(|change| change.next);
@@ -31,7 +31,7 @@ pub(crate) async fn check_all(node: &NodeState) -> Vec<Finding> {
 
 /// Returns a warning if the file has settings that the node does not use yet. Cancel safe.
 pub(crate) async fn check_waiting(node: &NodeState) -> Option<Finding> {
-    let config = node.settings.borrow().clone();
+    let config = node.stated_settings();
     let repo = node.repo.clone();
     let compare = move || config.reload(&repo, |_, _| false).ok().map(|change| change.needs_restart);
     // Fails only if the node is stopping.
@@ -46,7 +46,7 @@ pub(crate) async fn check_waiting(node: &NodeState) -> Option<Finding> {
 
 /// Checks the files with the keys for signed URLs and with headers for origins. Cancel safe.
 pub(crate) async fn check_secrets(node: &NodeState) -> Vec<SubjectFinding> {
-    let config = node.settings.borrow().clone();
+    let config = node.stated_settings();
     let signed = find_signed(node, &config);
     // Fails only if the node is stopping.
     node.pool.run(move || check_secret_files(&config, signed.as_deref())).await.unwrap_or_default()

@@ -1,7 +1,7 @@
-//! The settings that have another value for now, because their files or addresses could not be used at the start.
+//! The settings that have another value for now, because their files or addresses cannot be used.
 
-use pop_config::internal::{copy_value, origin_of};
-use pop_config::{Config, Origin, SettingsChange};
+use pop_config::Config;
+use pop_config::internal::copy_value;
 
 /// A file, folder, group or address without which the node runs.
 #[derive(Clone, Debug)]
@@ -33,17 +33,5 @@ impl Substitutes {
             copy_value(&mut config, &self.stated, key);
         }
         config
-    }
-
-    /// Forgets the substitutes whose settings are as in the file after a reload. Returns whether there were any.
-    pub(crate) fn on_reloaded(&mut self, change: &SettingsChange) -> bool {
-        let is_waiting = |key: &&str| change.needs_restart.contains(key);
-        // A reload does not compare flags.
-        let is_compared =
-            |key: &&str| change.applied.contains(key) || origin_of(&self.stated, key) == Origin::File;
-        let before = self.list.len();
-        self.list
-            .retain(|Substitute { keys, .. }| keys.iter().any(is_waiting) || !keys.iter().any(is_compared));
-        self.list.len() < before
     }
 }

@@ -198,6 +198,11 @@ impl BackedContent {
     /// Waits until no thread uses the store. The upload task and all retrievals must have ended.
     pub async fn close(&self) {
         self.0.backing_store.close().await;
+        let state = self.0.store.state();
+        let backing_store = self.0.backing_store.clone();
+        // Not in the pool, for which a shutdown waits, because the folder can hang.
+        let recorded = tokio::task::spawn_blocking(move || records::add_used_folder(&state, &backing_store));
+        let _ = tokio::time::timeout(CHECK_TIMEOUT, recorded).await;
     }
 
     /// Locks the list of roots in the backing store.

@@ -527,6 +527,11 @@ pub mod internal {
     pub use crate::zone_policy::request_headers::read_request_headers;
     pub use crate::zone_policy::{is_outside, published_options, without_origins};
 
+    /// Returns whether a setting has the same value in both.
+    pub fn has_same_value(config: &Config, other: &Config, key: &str) -> bool {
+        config.has_same_value(other, key)
+    }
+
     /// Gives a setting the value that it has in `other`. Its origin stays.
     pub fn copy_value(config: &mut Config, other: &Config, key: &'static str) {
         let origin = config.origin(key);

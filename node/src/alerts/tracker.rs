@@ -56,8 +56,8 @@ pub(super) struct Alert {
 pub(super) struct Journal {
     /// The problems with a beginning and no end.
     open: BTreeSet<Key>,
-    /// The labels of the zones that need signed URLs.
-    signed: BTreeSet<String>,
+    /// The names of the [protections](super::protections) at the last check.
+    protections: BTreeSet<String>,
     pub(super) waiting: VecDeque<Alert>,
     /// The number of alerts that were dropped since the last delivery.
     pub(super) dropped: u64,
@@ -134,20 +134,21 @@ impl Tracker {
         }
     }
 
-    /// Takes the zones that need signed URLs. Queues a notice for those that needed them, and whose URLs are public now.
-    pub(super) fn observe_signed(
+    /// Takes the current protections, and queues a notice for those that have ended and are missed.
+    pub(super) fn observe_protections(
         &mut self,
-        signed: BTreeSet<String>,
-        is_public: impl Fn(&str) -> bool,
+        current: BTreeSet<String>,
+        is_missed: impl Fn(&str) -> bool,
         now_s: u64,
     ) {
-        const KIND: &str = "public zone";
-        let opened = self.journal.signed.difference(&signed).filter(|zone| is_public(zone));
-        let keys: Vec<Key> = opened.map(|zone| (KIND.to_owned(), zone.clone())).collect();
-        self.journal.signed = signed;
+        const KIND: &str = "protection";
+        let ended = self.journal.protections.difference(&current).filter(|name| is_missed(name));
+        let keys: Vec<Key> = ended.map(|name| (KIND.to_owned(), name.clone())).collect();
+        self.journal.protections = current;
         if !keys.is_empty() {
-            let message = "the settings no longer ask for signed URLs there, so all visitors get the content";
-            let next_step = "unless that is meant, restore the zone and `signed = true` in its table, and run `pop reload`";
+            let message =
+                "the settings no longer have this restriction, or no longer ask for signed URLs there";
+            let next_step = "unless that is meant, restore the line, the variable or the table of the zone";
             let details = Some((message.to_owned(), next_step.to_owned()));
             self.queue(Alert { details, is_notice: true, ..Alert::about(KIND, &keys, now_s) });
         }

@@ -4,24 +4,26 @@
 //! A value that has never run is a wrong setting instead, for which [`super::fallback`] goes back.
 
 mod copies;
+mod file_watch;
 
 use std::net::Ipv4Addr;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use pop_config::internal::{copy_value, orders_certificates};
+use pop_config::internal::{copy_value, has_same_value, orders_certificates};
 use pop_config::repo::SystemGroup;
-use pop_config::{ChainChoice, Config};
+use pop_config::{ChainChoice, Config, SettingsChange};
 use pop_task::error_chain;
 
 use self::copies::CopiedFiles;
-pub(super) use self::copies::FileCopier;
+pub(super) use self::file_watch::FileWatch;
 use super::check_start::{IsOwn, Listener, check_appendable, check_next_start, failing_listeners, own_ports};
-use super::last_run::{LastRun, all_values};
+use super::last_run::{LastRun, all_values, is_service};
 use super::listen::socket_address;
 use crate::node::NodeState;
 use crate::substitutes::{Substitute, Substitutes};
+use crate::web::settings::needs_generation;
 
 /// The time between two looks at what is lost.
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -109,11 +111,7 @@ impl Resource {
     }
 
     const fn copied(files: CopiedFiles) -> Self {
-        Self {
-            keys: files.keys(),
-            kind: Kind::Copied(files),
-            effect: "uses a copy of the last valid content",
-        }
+        Self { keys: files.keys(), kind: Kind::Copied(files), effect: "keeps its last valid content" }
     }
 
     const fn optional(
@@ -160,22 +158,20 @@ pub(super) fn substitute(repo: &Path, config: &mut Config, is_own: IsOwn<'_>) ->
     let Some(last) = LastRun::if_unattended(repo) else { return Substitutes::default() };
     let values = all_values(config, repo);
     let has_run = |key: &str| values.get(key).is_some_and(|value| last.has(key, value));
-    substitute_among(repo, config, is_own, has_run)
+    substitute_among(repo, config, is_own, |keys| keys.iter().all(|key| has_run(key)))
 }
 
-/// Like [`substitute`], for the resources whose first key passes `is_included`.
+/// Like [`substitute`], for the resources whose keys pass `is_included`.
 fn substitute_among(
     repo: &Path,
     config: &mut Config,
     is_own: IsOwn<'_>,
-    is_included: impl Fn(&str) -> bool,
+    is_included: impl Fn(&[&str]) -> bool,
 ) -> Substitutes {
     let stated = config.clone();
     let failing = failing_listeners(repo, config, is_own);
     let mut list = Vec::new();
-    for resource in
-        RESOURCES.iter().filter(|resource| resource.keys.first().is_some_and(|key| is_included(key)))
-    {
+    for resource in RESOURCES.iter().filter(|resource| is_included(resource.keys)) {
         let mut add = |cause| list.push(Substitute { keys: resource.keys, cause, effect: resource.effect });
         match resource.kind {
             Kind::Addresses => {
@@ -205,9 +201,12 @@ fn substitute_among(
     Substitutes { list, stated }
 }
 
-/// Waits until the node could start with fewer substitutes. Never returns if it has none. Cancel safe.
+/// Waits until the node could start with fewer substitutes. Cancel safe.
 pub(super) async fn wait_for_recovery(node: &NodeState) {
-    while !node.substitutes.borrow().list.is_empty() {
+    loop {
+        // The node has the sender.
+        let _ =
+            node.substitutes.subscribe().wait_for(|substitutes| !substitutes.list.is_empty()).await.map(drop);
         tokio::time::sleep(INTERVAL).await;
         // The sockets of two checks would be in each other's way.
         let _reloading = node.reloading.lock().await;
@@ -217,29 +216,90 @@ pub(super) async fn wait_for_recovery(node: &NodeState) {
             return;
         }
     }
-    std::future::pending().await
 }
 
 /// Returns whether something is back, and a start would succeed. Blocks the thread.
 fn has_recovered(node: &NodeState) -> bool {
     let lost = node.substitutes.borrow().list.clone();
-    let is_own = own_ports(node);
-    let is_lost = |key: &str| lost.iter().any(|substitute| substitute.key() == key);
-    // Another program can have a lost address with the port of one that the node has.
+    let is_lost = |keys: &[&str]| lost.iter().any(|substitute| substitute.keys == keys);
+    let stated = node.stated_settings();
+    substitute_among(&node.repo, &mut stated.clone(), &held_ports(node), is_lost).list.len() < lost.len()
+        && check_next_start(node, &for_next_start(node, &stated)).is_ok()
+}
+
+/// Returns a test for the ports of a node. Another program can have a lost address with the port of one that the node has.
+fn held_ports(node: &NodeState) -> impl Fn(&Listener) -> bool {
+    let lost = node.substitutes.borrow().list.clone();
     let running = node.settings.borrow().clone();
-    let is_own = |listener: &Listener| match listener.key {
+    let is_own = own_ports(node);
+    move |listener| match listener.key {
+        key if lost.iter().all(|substitute| substitute.key() != key) => is_own(listener),
         "listen" => {
             running.listen.iter().any(|own| socket_address(own) == Some((listener.address, listener.kind)))
         }
         "dns_listen" => running.dns_listen.contains(&listener.address),
-        key => !is_lost(key) && is_own(listener),
-    };
-    if substitute_among(&node.repo, &mut node.stated_settings(), &is_own, is_lost).list.len() >= lost.len() {
-        return false;
+        _ => false,
     }
-    let mut next = node.stated_settings();
-    substitute(&node.repo, &mut next, &is_own);
-    check_next_start(node, &next).is_ok()
+}
+
+/// Returns `next` as a start would use it, so that a loss holds up no other change. Blocks the thread.
+pub(super) fn for_next_start(node: &NodeState, next: &Config) -> Config {
+    let mut usable = next.clone();
+    if accepts_losses(node) {
+        let stated = node.stated_settings();
+        substitute_among(&node.repo, &mut usable, &held_ports(node), |keys| are_same(keys, &stated, next));
+    }
+    usable
+}
+
+/// Gives the settings of a reload the substitutes of the node, and those that a new gateway needs. Blocks the thread.
+pub(super) fn for_reload(node: &NodeState, change: &mut SettingsChange) -> Substitutes {
+    let before = node.stated_settings();
+    let stated = change.running.clone();
+    let mut list = node.substitutes.borrow().list.clone();
+    list.retain(|substitute| are_same(substitute.keys, &before, &stated));
+    for key in list.iter().flat_map(|substitute| substitute.keys) {
+        copy_value(&mut change.running, &node.settings.borrow(), key);
+    }
+    if accepts_losses(node) && change.applied.iter().any(|key| needs_generation(key)) {
+        let is_new = |keys: &[&str]| {
+            keys.iter().all(|key| needs_generation(key) && *key != "gateway_listen")
+                && are_same(keys, &before, &stated)
+                && list.iter().all(|known| known.keys != keys)
+        };
+        let further = substitute_among(&node.repo, &mut change.running, &held_ports(node), is_new);
+        list.extend(further.list);
+    }
+    Substitutes { list, stated }
+}
+
+/// Returns whether a loss fails no command. It does on a node that a user has started with all of its settings.
+fn accepts_losses(node: &NodeState) -> bool {
+    is_service() || !node.substitutes.borrow().list.is_empty()
+}
+
+fn are_same(keys: &[&str], one: &Config, other: &Config) -> bool {
+    keys.iter().all(|key| has_same_value(one, other, key))
+}
+
+/// Returns the files that a running gateway reads or writes, and that cannot be used. `copied` has the errors of those with
+/// copies. Blocks the thread.
+fn find_broken(
+    config: &Config,
+    repo: &Path,
+    copied: impl Fn(CopiedFiles) -> Option<String>,
+) -> Vec<Substitute> {
+    let broken = |resource: &Resource| {
+        let cause = match (&resource.kind, resource.keys) {
+            (Kind::Copied(files), _) => copied(*files)?,
+            (Kind::Optional(find_error), ["access_log" | "upload_token_file" | "signing_key_file"]) => {
+                find_error(config, repo)?
+            }
+            (Kind::Optional(_) | Kind::Addresses, _) => return None,
+        };
+        Some(Substitute { keys: resource.keys, cause, effect: resource.effect })
+    };
+    RESOURCES.iter().filter_map(broken).collect()
 }
 
 /// Returns why a file cannot be opened.

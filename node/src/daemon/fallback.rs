@@ -276,9 +276,7 @@ async fn record_run(node: &NodeState, is_start: bool) {
 /// Records applied settings. A fallback ends once the node has all settings of its file.
 pub(super) async fn on_reloaded(node: &NodeState, change: &SettingsChange) {
     let has_ended = change.needs_restart.is_empty() && node.fallback_cause.send_replace(None).is_some();
-    let has_fewer_substitutes =
-        node.substitutes.send_if_modified(|substitutes| substitutes.on_reloaded(change));
-    if has_ended || has_fewer_substitutes || !change.applied.is_empty() {
+    if has_ended || !change.applied.is_empty() {
         record_run(node, false).await;
     }
 }

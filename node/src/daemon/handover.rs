@@ -8,7 +8,7 @@ use pop_rpc::internal::{RunningCalls, Starting};
 use pop_trade::internal::member_requests;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{check_start, start_files};
+use super::{check_running, start_files};
 use crate::node::NodeState;
 
 /// The interval at which the running calls are counted.
@@ -57,7 +57,7 @@ pub(super) async fn follow_request(node: &NodeState) -> Option<Handover> {
     let drain = node.stop.borrow().map_or(Duration::ZERO, |request| request.drain);
     let Handover::Ready(starting) = wait_for_handover(node, drain).await else { return Some(Handover::Stop) };
     // The settings or the program can have changed during the wait.
-    let Err(error) = check_start::check_restart(node).await else { return Some(Handover::Ready(starting)) };
+    let Err(error) = check_running::check_restart(node).await else { return Some(Handover::Ready(starting)) };
     node.trade.cancel_restart();
     cancel_hand_over(node.recorder.gateway(), &FromMembers(node));
     // A request to stop that has come during the check stays.

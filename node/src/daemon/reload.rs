@@ -8,6 +8,7 @@ use pop_retrieval::upstream::UpstreamClient;
 use pop_rpc::{Error, ErrorCode, ReloadResult};
 
 use super::check_start::{check_change, check_next_start};
+use super::degraded::{for_next_start, for_reload};
 use super::start::{relay_mode, store_options};
 use crate::dns_discovery::split_bootstrap;
 use crate::node::NodeState;
@@ -30,7 +31,7 @@ enum Outcome {
 /// Reads the configuration file, and applies its changes as far as possible. An error changes nothing.
 ///
 /// A value that cannot be opened or bound waits like one that needs a restart, so that it keeps no removed zone public.
-/// [`super::check_start::check_file`] tells its cause. For the same reason, changed zones apply if other settings fail.
+/// [`super::check_running::check_file`] tells its cause. For the same reason, changed zones apply if other settings fail.
 pub(crate) async fn reload(node: &NodeState) -> Result<ReloadResult, Error> {
     // In a task, so that a cancelled call does not apply half of the changes.
     let node = node.clone();
@@ -75,7 +76,7 @@ fn invalid(node: &NodeState, error: &dyn std::error::Error) -> Error {
 /// Runs [`read_change`] in the pool, and [`read_zone_change`] if that fails.
 async fn read(node: &NodeState, group: GatewayGroup) -> Result<SettingsChange, Error> {
     let reader = node.clone();
-    let before = node.settings.borrow().clone();
+    let before = node.stated_settings();
     let compare = move || {
         read_change(&reader, &before, group).or_else(|cause| {
             let Some(change) = read_zone_change(&reader, &before) else { return Err(cause) };
@@ -101,15 +102,15 @@ fn read_change(node: &NodeState, before: &Config, group: GatewayGroup) -> Result
     let has_gateway_key = |keys: &[&str]| keys.iter().any(|key| needs_generation(key));
     // A setting that is meant for a new, private address must not apply on the old, public one.
     if has_gateway_key(&change.applied)
-        && (has_gateway_key(&change.needs_restart) || check_next_start(node, &change.running).is_err())
+        && (has_gateway_key(&change.needs_restart)
+            || check_next_start(node, &for_next_start(node, &change.running)).is_err())
     {
         return read_change(node, before, GatewayGroup::Waits);
     }
-    check_change(&node.repo, before, &change.next)?;
+    check_change(&node.repo, before, &for_next_start(node, &change.next))?;
     if !change.applied.is_empty() && !change.needs_restart.is_empty() {
         // For example, a node that pays for missing content until its restart must not lose its spending limit.
-        change
-            .running
+        for_next_start(node, &change.running)
             .check_consistency()
             .map_err(|error| invalid(node, &error).with_hint("run `pop restart`"))?;
     }
@@ -166,12 +167,17 @@ async fn apply(node: &NodeState, change: &SettingsChange) -> Result<Outcome, Err
     if change.applied.is_empty() {
         return Ok(Outcome::Applied);
     }
+    let reader = node.clone();
+    let mut change = change.clone();
+    let usable = node.pool.run(move || (for_reload(&reader, &mut change), change)).await;
+    let (substitutes, ref change) = usable.map_err(|error| Error::of(ErrorCode::Interrupted, &error))?;
     let config = &change.running;
     // First, because nothing else may change if it fails.
     let gateway = match crate::web::prepare_reload(node, change).await {
         Ok(gateway) => gateway,
         Err(error) => return Ok(Outcome::GatewayRefused(invalid(node, &error))),
     };
+    node.substitutes.send_replace(substitutes);
     node.settings.send_replace(config.clone());
     if let Some(activation) = gateway {
         activation.await;

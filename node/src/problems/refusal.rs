@@ -15,6 +15,7 @@ pub(crate) enum Refusal {
     Limits(FailedShare),
     TrafficCap,
     FullDisk,
+    BackingStore,
     /// The chain does not answer, or refuses the node.
     Chain,
     /// Nothing is sold, because the money could not be collected.
@@ -35,6 +36,7 @@ impl Refusal {
             Self::Limits(_) => "limits",
             Self::TrafficCap => "traffic",
             Self::FullDisk => "disk",
+            Self::BackingStore => "backing_store",
             Self::Chain => "chain",
             Self::Sales(_) => "selling",
             Self::EarlierSettings(_) | Self::EarlierOptions(_) | Self::Substitute(_) => "settings",
@@ -49,6 +51,7 @@ impl Refusal {
             Self::Limits(_) => "the gateway refuses visitors at its limits".to_owned(),
             Self::TrafficCap => "the monthly cap is reached, and visitors get 503".to_owned(),
             Self::FullDisk => "the disk is full, so the node may not store new content".to_owned(),
+            Self::BackingStore => "the backing store is not up to date".to_owned(),
             Self::Chain => "the chain does not answer, so paid transfers wait".to_owned(),
             Self::Sales(_) => "nothing is sold".to_owned(),
             Self::EarlierSettings(_) => "the node runs with earlier settings".to_owned(),
@@ -81,7 +84,7 @@ impl Refusal {
                 format!("{summary}, because the new ones have failed: {cause}")
             }
             Self::Sales(pause) => format!("{summary}, because {}", pause.cause),
-            Self::TrafficCap | Self::FullDisk | Self::Chain => summary,
+            Self::TrafficCap | Self::FullDisk | Self::BackingStore | Self::Chain => summary,
         };
         let next_step = match self {
             Self::Shortage(Shortage::Memory) => "raise max_memory, or lower gateway_connections",
@@ -90,6 +93,7 @@ impl Refusal {
             Self::Limits(_) => "raise gateway_connections or gateway_requests, or add a member",
             Self::TrafficCap => "raise it with `pop config set monthly_cap SIZE`",
             Self::FullDisk => "free disk space, or lower capacity",
+            Self::BackingStore => "run `pop doctor`",
             Self::Chain => "check the node of the chain, and the settings chain and chain_token_file",
             Self::Sales(pause) => pause.next_step.as_str(),
             Self::EarlierSettings(_) => "correct the setting, and run `pop restart`",

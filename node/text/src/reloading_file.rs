@@ -155,7 +155,7 @@ pub fn read_file(path: &Path, limit: u64) -> Result<Vec<u8>, FileError> {
 
 /// Returns whether a file's mode grants any permissions to users other than the owner and the group.
 pub fn is_world_accessible(path: &Path) -> bool {
-    std::fs::metadata(path).is_ok_and(|file| file.mode() & 0o007 != 0)
+    std::fs::metadata(path).is_ok_and(|file| file.is_file() && file.mode() & 0o007 != 0)
 }
 
 #[cfg(test)]

@@ -196,7 +196,10 @@ fn a_signed_zone_that_becomes_public_causes_a_notice() {
         ["a.test", "b.test/in/", "c.test"].map(|zone| format!("[zone_policy.'{zone}']\nsigned = true\n"));
     write_settings(
         &node,
-        &format!("zones = [{kept}, 'b.test={url};path=/in/', 'c.test={url}']\n{}", tables.concat()),
+        &format!(
+            "peer_access = 'members'\nzones = [{kept}, 'b.test={url};path=/in/', 'c.test={url}']\n{}",
+            tables.concat()
+        ),
     );
     node.start_daemon().unwrap();
     wait_for("the journal", TIMEOUT, || Ok(node.repo().join("alerts.json").exists().then_some(()))).unwrap();
@@ -205,7 +208,7 @@ fn a_signed_zone_that_becomes_public_causes_a_notice() {
     node.start_daemon().unwrap();
     let notice = receiver.wait_for(1).remove(0);
     assert!(
-        notice.starts_with("NOTICE") && notice.contains("public zone (2) a.test, b.test/in/\n"),
+        notice.starts_with("NOTICE") && notice.contains("protection (3) a.test/, b.test/in/, peer_access\n"),
         "{notice}"
     );
 }

@@ -150,3 +150,23 @@ fn the_problem_ends_with_its_setting() {
     node.call(&["config", "unset", "access_log"]).unwrap();
     assert!(!doctor(&node).contains("access_log"), "{}", doctor(&node));
 }
+
+#[test]
+fn a_loss_shows_while_the_service_runs_and_holds_up_no_other_change() {
+    let mut node =
+        stopped_service("access_log = 'disk/log'\ngateway_deny_file = 'disk/deny'\n", &[("deny", "")]);
+    assert!(start_as_service(&mut node));
+    fs::rename(node.repo().join("disk"), node.file("away")).unwrap();
+    let is_shown = || Ok(doctor(&node).contains("cannot use gateway_deny_file").then_some(()));
+    wait_for("the problem", TIMEOUT, is_shown).unwrap();
+    for (mode, is_served) in [("none", false), ("full", true)] {
+        node.call(&["config", "set", "gateway_serve", mode]).unwrap();
+        assert_eq!(status(&node, "/ipfs/bafkqaaa") == 200, is_served);
+        node.call(&["restart"]).unwrap();
+    }
+    node.call(&["zone", "add", "a.test", "--origin", "http://127.0.0.1:1"]).unwrap();
+    node.call(&["config", "check"]).unwrap_err().assert_code(2);
+    fs::rename(node.file("away"), node.repo().join("disk")).unwrap();
+    wait_for_recovery(&node);
+    assert!(node.call(&["zone", "list"]).unwrap().to_string().contains("a.test"));
+}

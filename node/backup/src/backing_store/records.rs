@@ -43,8 +43,22 @@ pub(super) fn connect(
     let known = folder_key(url).map_or(Ok(None), |key| state.get(FOLDERS, &key));
     if let Some(id) = known.map_err(|error| Error::Setup { url: url.clone(), reason: error.to_string() })? {
         backing_store.expect_folder(String::from_utf8_lossy(&id).into_owned());
+    } else {
+        add_used_folder(state, &backing_store);
     }
     Ok(backing_store)
+}
+
+/// Calls [`add_folder`] if the folder is not empty, for a run that ends before it has compared the content. Blocks the thread.
+pub(super) fn add_used_folder(state: &KeyValueStore, backing_store: &BackingStore) {
+    if backing_store
+        .url()
+        .folder()
+        .is_some_and(|folder| folder.read_dir().is_ok_and(|mut entries| entries.next().is_some()))
+    {
+        // The next comparison tries again.
+        let _ = add_folder(state, backing_store);
+    }
 }
 
 /// Records that the folder of a backing store holds content. Does nothing for a bucket. Blocks the thread.

@@ -1,0 +1,44 @@
+//! The settings that keep content or money from others. A file that has lost such a line, or a unit that has lost a variable, is
+//! still valid, so the operator gets a notice.
+
+use std::collections::BTreeSet;
+
+use pop_config::internal::{matches_wildcard, serves_only_hosts};
+use pop_config::{Config, PeerAccess, Zone};
+
+/// Returns the keys of the settings in use, and each host with its path that needs signed URLs.
+pub(super) fn list(config: &Config) -> BTreeSet<String> {
+    let settings = [
+        ("allow_peer", !config.allow_peer.is_empty()),
+        ("gateway_allow_file", config.gateway_allow_file.is_some()),
+        ("gateway_deny_file", config.gateway_deny_file.is_some()),
+        ("gateway_serve", serves_only_hosts(config)),
+        ("max_spend_per_day", config.max_spend_per_day.is_some()),
+        ("peer_access", config.peer_access == PeerAccess::Members),
+        ("upload_token_file", config.upload_token_file.is_some()),
+    ];
+    let mut names: BTreeSet<_> =
+        settings.iter().filter(|(_, is_used)| *is_used).map(|(key, _)| (*key).to_owned()).collect();
+    for zone in config.zones.iter().filter(|zone| is_signed(config, zone)) {
+        names.extend(config.zone_policy.hosts(zone).map(|host| format!("{host}{}", zone.path())));
+        names.extend(zone.host().is_none().then(|| zone.path().to_owned()));
+    }
+    names
+}
+
+/// Returns whether it matters that [`list`] lacks a name. For a zone, it does if one without signed URLs answers its requests.
+pub(super) fn is_missed(config: &Config, name: &str) -> bool {
+    let Some((host, path)) = name.find('/').map(|at| name.split_at(at)) else { return true };
+    let is_host = |own: &str| host.is_empty() || own == host || matches_wildcard(own, host);
+    let answers = |zone: &&Zone| {
+        path.starts_with(zone.path())
+            && (zone.host().is_none() || config.zone_policy.hosts(zone).any(is_host))
+    };
+    let owner =
+        config.zones.iter().filter(answers).max_by_key(|zone| (zone.name() == host, zone.path().len()));
+    owner.is_some_and(|zone| !is_signed(config, zone))
+}
+
+fn is_signed(config: &Config, zone: &Zone) -> bool {
+    config.zone_policy.get(&zone.label()).is_some_and(|policy| policy.signed)
+}

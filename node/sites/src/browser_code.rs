@@ -76,6 +76,14 @@ impl<'a> BrowserCode<'a> {
                 }
             }
         }
+        let rules = tree.text("_redirects")?;
+        let rule_targets = pop_text::lines(&rules)
+            .filter_map(|line| Some(line.content().split_whitespace().nth(1)?.to_owned()));
+        code.add_links(
+            &site,
+            "_redirects",
+            rule_targets.map(|url| FileLink { url, usage: Usage::Linked }).collect(),
+        );
         let is_style = |path: &&str| extension(path) == "css" && code.uses(path, Usage::Linked);
         for path in tree.below("").filter(is_style).take(MAX_FILES).collect::<Vec<_>>() {
             code.add_links(&site, path, links::of_style(&tree.text(path)?));

@@ -19,25 +19,34 @@ use crate::server_code::{
 const SERVER_FOLDERS: [&str; 4] = ["api", "backend", "functions", "server"];
 /// The further packages of servers in JavaScript.
 const SCRIPT_PACKAGES: &[&str] = &[
+    "apollo-server",
     "better-sqlite3",
+    "connect",
+    "elysia",
+    "firebase-admin",
     "hapi",
     "http",
     "http2",
     "https",
     "ioredis",
     "json-server",
+    "knex",
     "mongodb",
     "mongoose",
     "mysql",
     "mysql2",
+    "nedb",
     "nestjs",
     "net",
     "nodemailer",
     "pg",
+    "polka",
     "prisma",
     "redis",
+    "restify",
     "sequelize",
     "socket.io",
+    "sqlite",
     "sqlite3",
     "ws",
 ];
@@ -90,6 +99,8 @@ const SERVER_TYPES: &[&str] = &[
 /// The extensions of the settings and the data that a server keeps beside its code.
 const SERVER_DATA: [&str; 12] =
     ["cfg", "conf", "csv", "env", "inc", "ini", "json", "log", "properties", "toml", "yaml", "yml"];
+/// The scripts that have them, if no page loads these.
+const SETTINGS_SCRIPTS: [&str; 3] = ["config.js", "credentials.js", "secrets.js"];
 /// The folders for them in a project.
 const DATA_FOLDERS: [&str; 5] = ["config", "db", "instance", "logs", "secrets"];
 /// The number of files that are read. It bounds the time of a deploy.
@@ -198,7 +209,8 @@ impl<'a> Suspects<'a> {
             let (parent, folder_name) = split(folder.trim_end_matches('/'));
             let is_kept_below = DATA_FOLDERS.contains(&folder_name)
                 || (opened.contains(&name.to_lowercase()) && !STATIC_FOLDERS.contains(&folder_name));
-            SERVER_DATA.contains(&extension(name))
+            (SERVER_DATA.contains(&extension(name))
+                || (SETTINGS_SCRIPTS.contains(&name) && !code.is_loaded(path)))
                 && (projects.contains(folder) || (projects.contains(parent) && is_kept_below))
         };
         let candidates: BTreeSet<_> =

@@ -7,7 +7,7 @@ use crate::script_tokens::Token::{self, Head, Sign, Tail, Text, Word};
 use crate::script_tokens::tokens;
 
 /// The libraries whose functions take URLs.
-const CLIENTS: [&str; 5] = ["$", "axios", "d3", "jquery", "papa"];
+const CLIENTS: [&str; 7] = ["$", "$http", "axios", "d3", "jquery", "papa", "particlesjs"];
 /// The functions that do so, whatever they belong to.
 const FETCHERS: [&str; 9] =
     ["addall", "defer", "fetch", "fetchjson", "getjson", "import", "loadjson", "loadtable", "request"];
@@ -63,7 +63,7 @@ fn usage(before: &[Token<'_>], after: &[Token<'_>], wrappers: &BTreeSet<&str>) -
             _ => return None,
         },
         [.., Word("open"), Sign('('), Text("get"), Sign(',')]
-        | [.., Word("url" | "src"), Sign(':')]
+        | [.., Word("url" | "src" | "ajax"), Sign(':')]
         | [.., Sign('.'), Word("src"), Sign('=')] => Usage::Fetched,
         _ if callee(before).is_some_and(|callee| fetches(callee, wrappers)) => Usage::Fetched,
         [.., Word("href" | "location"), Sign('=' | ':')]

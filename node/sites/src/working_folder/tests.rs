@@ -194,6 +194,7 @@ fn only_a_url_that_browsers_ask_this_site_for_publishes_a_file_of_a_server() {
         ("index.html", "<zero-md src=notes.md>", true),
         ("index.html", "<script>window.$docsify = {}</script>", true),
         ("index.html", "<a href=//a.test/k&#101;ys%2Ejson>", true),
+        ("_redirects", "/keys /keys.json 200\n# /a /run.js", true),
         ("index.xhtml", "<a href='keys.json'/>", true),
     ] {
         let [found, _] = private(&[
@@ -288,6 +289,7 @@ fn a_server_keeps_its_data_in_the_usual_folders_and_all_copies() {
     let kept = [
         "a.db.backup",
         "a.log.1",
+        "config.js",
         "config/live.json",
         "data/users.json",
         "key.json",

@@ -64,6 +64,11 @@ impl Decision {
         }
     }
 
+    /// Returns whether it is a limit or a removal.
+    pub(crate) const fn is_revocation(&self) -> bool {
+        matches!(self.content.action, MemberAction::Limit { .. } | MemberAction::Remove { .. })
+    }
+
     /// Returns the member and the term of a grant.
     pub(crate) fn as_grant(&self) -> Option<(&str, u32)> {
         if let MemberAction::Grant { member, term } = &self.content.action {

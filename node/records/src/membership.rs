@@ -78,6 +78,14 @@ impl Membership {
         is_new && self.resolve()
     }
 
+    /// Returns the membership as it would be without some decisions.
+    pub(crate) fn without(&self, ids: &HashSet<DecisionId>) -> Self {
+        let mut earlier = self.clone();
+        earlier.decisions.retain(|decision| !ids.contains(&decision.id));
+        earlier.resolve();
+        earlier
+    }
+
     /// Makes this node depend on a grant, because it joins the cluster of other founders.
     pub(crate) fn resign_as_founder(&mut self) {
         self.founders.remove(&self.own);

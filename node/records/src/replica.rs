@@ -5,6 +5,7 @@
 
 mod arrival;
 mod drafts;
+mod early;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::Bound;
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 pub use self::arrival::RecordSender;
+use self::early::EarlyRevocations;
 use crate::decision::{Decision, DecisionId};
 use crate::membership::Membership;
 use crate::record::{FOLD, MEMBER_FOLDER, Record, Stamp};
@@ -41,6 +43,7 @@ pub(crate) struct Replica {
     /// need it, and a removal after those that it keeps.
     log: BTreeMap<u64, Logged>,
     logged_decisions: HashSet<DecisionId>,
+    early: EarlyRevocations,
     /// The number of the last change. It starts again with each process.
     last_change: u64,
     /// The number of times that stored records have begun or ceased to count.
@@ -93,6 +96,7 @@ impl Replica {
             by_writers: BTreeMap::new(),
             log: BTreeMap::new(),
             logged_decisions: HashSet::new(),
+            early: EarlyRevocations::load(&rows),
             last_change: 0,
             recounts: 0,
             membership_changes: 0,
@@ -109,6 +113,7 @@ impl Replica {
             unsaved.put(profile.key.clone(), Arc::clone(&profile));
             replica.store(profile, Provenance::Write);
         }
+        replica.early.update(&replica.membership);
         for (key, record) in rows {
             let provenance = Provenance::Row { is_stamped: key != record.row_key(false) };
             match replica.store(Arc::new(record), provenance) {
@@ -140,6 +145,7 @@ impl Replica {
             self.view.is_new(record)
         } else if record.is_decision() {
             Decision::parse(record).is_some_and(|decision| !self.logged_decisions.contains(&decision.id))
+                || self.early.contains(record)
         } else if record.signature.is_none() && self.is_signing() {
             record.is_about_member() || self.view.is_new(record)
         } else {
@@ -254,10 +260,11 @@ impl Replica {
 
     fn is_needed_by_others(&self, Logged { record, counts }: &Logged) -> bool {
         if record.is_purge() || record.defines_members() {
-            return true;
+            return !self.early.contains(record);
         }
-        let is_visible =
-            *counts && self.view.get(&record.key).is_some_and(|shown| shown.has_content_of(record));
+        let is_visible = *counts
+            && self.membership.counts(record)
+            && self.view.get(&record.key).is_some_and(|shown| shown.has_content_of(record));
         is_visible && (record.signature.is_some() || !self.has_signed_copy(record, &self.membership))
     }
 
@@ -318,12 +325,12 @@ impl Replica {
     /// Puts a record into its table and the log, unless a known one replaces it.
     fn store(&mut self, record: Arc<Record>, provenance: Provenance) -> Option<StoredRecord> {
         let change = self.last_change + 1;
-        let counts = !record.is_purge() && self.membership.counts(&record);
+        let counts = !record.is_purge() && (self.membership.counts(&record) || self.early.keeps(&record));
         let stored = if record.is_decision() {
             let id = Decision::parse(&record)
                 .map(|decision| decision.id)
                 .filter(|id| self.logged_decisions.insert(*id))?;
-            StoredRecord { row_key: format!("{}\0{}", record.key, hex::encode(*id)), replaced: Vec::new() }
+            StoredRecord { row_key: self.early.row_key(&record, id), replaced: Vec::new() }
         } else {
             let table = if record.is_purge() {
                 &mut self.view
@@ -344,9 +351,10 @@ impl Replica {
 
     /// Builds the view again if the rights of the members let other records count. Readers of changes then get all of it.
     fn recount(&mut self) {
+        self.early.update(&self.membership);
         let mut has_changed = false;
         for logged in self.log.values_mut().filter(|logged| !logged.record.is_purge()) {
-            let counts = self.membership.counts(&logged.record);
+            let counts = self.membership.counts(&logged.record) || self.early.keeps(&logged.record);
             has_changed |= std::mem::replace(&mut logged.counts, counts) != counts;
         }
         if !has_changed {

@@ -5,11 +5,14 @@ use std::sync::Arc;
 
 use pop_store::{Batch, KeyValueError, KeyValueStore};
 
-use crate::record::{Record, RecordError};
+use crate::record::{CACHE_FOLDER, Record, RecordError};
 use crate::table::Slot;
 
 /// The table of the records. The key of a row is that of its record, with the stamp if that one is taken, and with its writers.
 const RECORDS: &str = "records";
+/// The table with a copy of each row that names its writers. A release without signatures keeps only one row for each key, and
+/// would delete the one that counts.
+const SIGNED: &str = "records/signed";
 
 /// The changes that are not on disk: by the key of each row, its record, or `None` if it is to be deleted.
 ///
@@ -49,10 +52,16 @@ impl UnsavedRows {
         if added().next().is_none() {
             return Ok(());
         }
-        let put =
-            |rows| added().fold(rows, |rows: Batch, (key, record)| rows.put(RECORDS, key, record.to_row()));
-        let deleted = self.0.iter().filter(|(_, record)| record.is_none());
-        let deleted = deleted.fold(Batch::new(), |rows, (key, _)| rows.delete(RECORDS, key));
+        let put = |mut rows: Batch| {
+            for (key, record) in added() {
+                rows = tables_of(key).iter().fold(rows, |rows, table| rows.put(table, key, record.to_row()));
+            }
+            rows
+        };
+        let mut deleted = Batch::new();
+        for (key, _) in self.0.iter().filter(|(_, record)| record.is_none()) {
+            deleted = tables_of(key).iter().fold(deleted, |rows, table| rows.delete(table, key));
+        }
         match state.apply_unsynced(put(deleted)) {
             // Deletions take space too. The rows that stay are replaced again when they are loaded.
             Err(error) if error.is_full() => state.apply_unsynced(put(Batch::new().use_reserve())),
@@ -63,6 +72,11 @@ impl UnsavedRows {
     }
 }
 
+/// Returns the tables for the row with a key.
+fn tables_of(key: &str) -> &'static [&'static str] {
+    if key.contains('\0') && !key.starts_with(CACHE_FOLDER) { &[RECORDS, SIGNED] } else { &[RECORDS] }
+}
+
 /// Returns all records on disk, with the keys of their rows. Blocks the thread.
 pub(crate) fn read_rows(state: &KeyValueStore) -> Result<Vec<(String, Record)>, RecordError> {
     let read = |(key, row): (Vec<u8>, Vec<u8>)| {
@@ -70,5 +84,7 @@ pub(crate) fn read_rows(state: &KeyValueStore) -> Result<Vec<(String, Record)>, 
         let record = Record::from_row(&row).ok_or_else(|| RecordError::Unreadable(key.clone()))?;
         Ok((key, record))
     };
-    state.scan(RECORDS, &[])?.into_iter().map(read).collect()
+    let rows: BTreeMap<_, _> =
+        state.scan(SIGNED, &[])?.into_iter().chain(state.scan(RECORDS, &[])?).collect();
+    rows.into_iter().map(read).collect()
 }

@@ -42,9 +42,18 @@ impl Replica {
             if !self.is_new(&record) {
                 continue;
             }
-            match self.check(&sender.id, record, context.now) {
-                Some(accepted) => _ = self.add(accepted, Provenance::Write, context),
-                None => _ = sender.refused_at.get_or_insert(self.membership_changes),
+            if self.early.contains(&record) {
+                if !self.needs_repeat(sender) {
+                    self.complete_revocation(&record, context);
+                }
+                continue;
+            }
+            // It can give effect to a refused record. The stream then begins again.
+            let is_early = record.is_decision()
+                && sender.refused_at.is_some()
+                && (self.needs_repeat(sender) || self.membership.clone().learn([&record]));
+            if !self.take(&sender.id, record, is_early, context) {
+                sender.refused_at.get_or_insert(self.membership_changes);
             }
         }
     }
@@ -61,13 +70,31 @@ impl Replica {
         let mut after = self.membership.clone();
         after.learn(&records);
         if after.is_excluded(node) != self.membership.is_excluded(node) {
-            self.receive(&mut RecordSender::new(String::new()), records, context);
+            for record in records {
+                if self.is_new(&record) && !self.early.contains(&record) {
+                    self.take("", record, true, context);
+                }
+            }
         }
     }
 
     /// Returns whether a sender must begin again, because a record that was refused may count by now.
     pub(crate) fn needs_repeat(&self, sender: &RecordSender) -> bool {
         sender.refused_at.is_some_and(|changes| changes != self.membership_changes)
+    }
+
+    /// Adds a new record, and returns false if it is refused. `is_early` tells whether records before it may be missing.
+    fn take(
+        &mut self,
+        sender: &str,
+        record: Record,
+        is_early: bool,
+        context: &mut ChangeContext<'_>,
+    ) -> bool {
+        let Some(accepted) = self.check(sender, record, context.now) else { return false };
+        accepted.iter().filter(|_| is_early).for_each(|record| self.early.insert(record, &self.membership));
+        self.add(accepted, Provenance::Write, context);
+        true
     }
 
     /// Returns what to add for a record, or `None` if it is refused.

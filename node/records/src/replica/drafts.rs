@@ -97,7 +97,8 @@ impl Replica {
         let decisions = self.decide([action], sender, now);
         let mut after = self.membership.clone();
         after.learn(&decisions);
-        let visible = self.view.list("").filter(|record| !record.is_purge());
+        let visible =
+            self.view.list("").filter(|record| !record.is_purge() && self.membership.counts(record));
         let lost = visible.filter(|record| !self.has_signed_copy(record, &after));
         let copies = lost.map(|record| self.sign(Record::clone(record), sender));
         copies.filter(|copy| copy.check().is_ok() && after.counts(copy)).chain(decisions).collect()

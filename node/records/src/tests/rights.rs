@@ -250,3 +250,45 @@ async fn a_changed_record_is_dropped_and_a_role_survives_a_restart() {
     assert!(matches!(server.put("site/a", vec![2]).await, Err(RecordError::NotAllowed)));
     assert!(matches!(ClusterRecords(&server).remove("home".to_owned()).await, Err(RecordError::NotAllowed)));
 }
+
+#[test]
+fn what_a_contested_removal_keeps_is_never_missing() {
+    for relay in [None, Some(3)] {
+        let mut cluster = cluster([false; 3]);
+        let fourth = cluster.add_node(false);
+        cluster.join(EU, fourth, All);
+        cluster.settle(&[EU, US, HOME, fourth]);
+        cluster.remove(EU, US);
+        cluster.send(EU, fourth, usize::MAX);
+        cluster.put(US, "site/new", Some("stolen"));
+        cluster.remove(US, EU);
+        cluster.send(US, HOME, usize::MAX);
+        if relay.is_none() {
+            cluster.send(HOME, EU, 1);
+            assert_eq!(cluster.role(HOME, US), None);
+            cluster.restart(HOME);
+        }
+        for _ in 0..200 {
+            assert_all_kept(&cluster, &[HOME]);
+            cluster.send(relay.unwrap_or(EU), HOME, 1);
+        }
+        cluster.restart(HOME);
+        assert_eq!((cluster.role(HOME, US), cluster.get(HOME, "site/new")), (None, None), "{relay:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_signed_row_outlasts_a_release_that_deletes_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let home = open_member(&dir, "home");
+    ClusterRecords(&home).admit("server".to_owned(), All).await.unwrap();
+    let kept = home.put("site/a/1", vec![1]).await.unwrap();
+    home.put("site/b/1", vec![2]).await.unwrap();
+    home.delete("site/b/").await.unwrap();
+    drop(home);
+    let state = KeyValueStore::open(dir.path()).unwrap();
+    assert!(state.get("records", kept.row_key(false).as_bytes()).unwrap().is_some());
+    state.apply(pop_store::Batch::new().delete("records", kept.row_key(false))).unwrap();
+    drop(state);
+    assert_eq!(values(&open_member(&dir, "home"), "site/"), [1]);
+}

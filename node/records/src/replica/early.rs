@@ -1,0 +1,78 @@
+//! Revocations that have arrived ahead of the records that they keep.
+//!
+//! Such a revocation ends the rights of its member at once. But without those records, a site would fall back to an older version,
+//! which may lack its password. So the stored records of the member stay visible until a stream brings the revocation in its
+//! order. Until then, the streams of this node leave it out.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use super::{ChangeContext, Replica};
+use crate::decision::{Decision, DecisionId};
+use crate::membership::Membership;
+use crate::record::Record;
+use crate::table::Provenance;
+
+/// The end of the key of the row with such a revocation.
+const ROW_MARK: &str = "\0early";
+
+/// The revocations that wait for a stream.
+#[derive(Debug, Default)]
+pub(super) struct EarlyRevocations {
+    ids: HashSet<DecisionId>,
+    /// The membership without them, if there are any.
+    before: Option<Membership>,
+}
+
+impl EarlyRevocations {
+    pub(super) fn load(rows: &[(String, Record)]) -> Self {
+        let marked = rows.iter().filter(|(key, _)| key.ends_with(ROW_MARK));
+        Self {
+            ids: marked.filter_map(|(_, record)| Some(Decision::parse(record)?.id)).collect(),
+            before: None,
+        }
+    }
+
+    /// Notes a record that is about to be added, if it takes rights away. The limit of a new member must stay ahead of its grant.
+    pub(super) fn insert(&mut self, record: &Record, membership: &Membership) {
+        let takes_rights = |one: &Decision| {
+            one.is_revocation() && one.member().is_some_and(|id| membership.has_all_rights(id))
+        };
+        self.ids.extend(Decision::parse(record).filter(takes_rights).map(|decision| decision.id));
+    }
+
+    pub(super) fn contains(&self, record: &Record) -> bool {
+        !self.ids.is_empty()
+            && Decision::parse(record).is_some_and(|decision| self.ids.contains(&decision.id))
+    }
+
+    /// Follows a change of the membership.
+    pub(super) fn update(&mut self, membership: &Membership) {
+        self.before = (!self.ids.is_empty()).then(|| membership.without(&self.ids));
+    }
+
+    /// Returns whether a record stays visible for now. Those about members follow the decisions at once.
+    pub(super) fn keeps(&self, record: &Record) -> bool {
+        self.before.as_ref().is_some_and(|before| !record.is_about_member() && before.counts(record))
+    }
+
+    /// Returns the key of the row of any decision.
+    pub(super) fn row_key(&self, record: &Record, id: DecisionId) -> String {
+        format!("{}\0{}{}", record.key, hex::encode(*id), if self.ids.contains(&id) { ROW_MARK } else { "" })
+    }
+}
+
+impl Replica {
+    /// Gives an early revocation its whole effect, and its place in the log after the records that it keeps.
+    pub(super) fn complete_revocation(&mut self, record: &Record, context: &mut ChangeContext<'_>) {
+        let Some(id) = Decision::parse(record).map(|decision| decision.id) else { return };
+        let is_it = |known: &Record| Decision::parse(known).is_some_and(|decision| decision.id == id);
+        let change = self.log.iter().find(|(_, logged)| is_it(&logged.record)).map(|(change, _)| *change);
+        let Some(logged) = change.and_then(|change| self.log.remove(&change)) else { return };
+        context.rows.delete(self.early.row_key(record, id));
+        self.early.ids.remove(&id);
+        self.logged_decisions.remove(&id);
+        self.add(vec![Arc::unwrap_or_clone(logged.record)], Provenance::Write, context);
+        self.recount();
+    }
+}

@@ -129,10 +129,12 @@ impl<C: Claim> HostTable<C> {
     /// 3. The longest wildcard, unless the host is an address or one of the gateway's names. That of a member gets no domain of this node.
     pub fn owner(&self, host: &str, path: &str) -> Option<Owner<'_, C>> {
         let named = self.named.get(host);
-        let own =
-            named.and_then(|named| named.by_settings(path)).or_else(|| self.every_host.by_settings(path));
+        let is_open = |zone: &C| self.is_open_to(host, zone);
+        let own = named
+            .and_then(|named| named.by_settings(path, is_open))
+            .or_else(|| self.every_host.own.find(path));
         let exact = own
-            .or_else(|| named?.members.find(path).filter(|zone| self.is_open_to(host, zone)))
+            .or_else(|| named?.members.find(path).filter(|zone| is_open(zone)))
             .or_else(|| named?.site.as_ref().filter(|site| site.covers(path)));
         exact
             .map(Owner::Exact)
@@ -157,12 +159,10 @@ impl<C: Claim> HostTable<C> {
         }
         host.match_indices('.').find_map(|(dot, _)| {
             let claims = self.wildcards.get(host.get(dot + 1..)?)?;
-            let claim = claims.by_settings(path).or_else(|| claims.members.find(path))?;
-            if claim.source() != ClaimSource::MemberZone || self.is_open_to(host, claim) {
-                Some(claim)
-            } else {
-                claims.own.find(path)
-            }
+            let is_open = |zone: &C| self.is_open_to(host, zone);
+            claims
+                .by_settings(path, is_open)
+                .or_else(|| claims.members.find(path).filter(|zone| is_open(zone)))
         })
     }
 
@@ -212,13 +212,16 @@ impl<C: Claim> HostClaims<C> {
         Self { own: PathClaims::new(), members: PathClaims::new(), site: None }
     }
 
-    /// Returns the node's own zone for a path. If that is published, a member's zone for a longer prefix replaces it.
-    fn by_settings(&self, path: &str) -> Option<&C> {
+    /// Returns the node's own zone for a path. If that is published, a member's zone for a longer prefix replaces it, if the host `is_open` to it.
+    fn by_settings(&self, path: &str, is_open: impl Fn(&C) -> bool) -> Option<&C> {
         let own = self.own.find(path)?;
         if own.source() != ClaimSource::PublishedSettings {
             return Some(own);
         }
-        self.members.find(path).filter(|member| member.path().len() > own.path().len()).or(Some(own))
+        self.members
+            .find(path)
+            .filter(|member| member.path().len() > own.path().len() && is_open(member))
+            .or(Some(own))
     }
 }
 
@@ -249,5 +252,7 @@ impl<C: Claim> PathClaims<C> {
     }
 }
 
+#[cfg(test)]
+mod search;
 #[cfg(test)]
 mod tests;

@@ -43,7 +43,8 @@ impl Role {
                 || !list_websites(&node.sites, &node.zones).is_empty(),
             expects_peers: !config.bootstrap.is_empty() || !node.price.is_free() || members.len() > 1,
             is_member: members.iter().any(|member| !member.is_own),
-            is_home: !has_gateway && members.iter().any(is_server),
+            is_home: !members.iter().any(|member| member.is_own && member.profile.is_web_server())
+                && members.iter().any(is_server),
             ipfs: match &node.dht {
                 None => IpfsUse::Off,
                 Some(dht) if dht.status().servers == 0 => IpfsUse::Isolated,

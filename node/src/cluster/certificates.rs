@@ -59,7 +59,12 @@ pub(crate) fn are_awaited(node: &NodeState) -> bool {
     let (Some(certificates), names) = (node.certificates.get(), node.host_names.borrow().clone()) else {
         return false;
     };
-    let mut states = names.iter().filter_map(|name| certificates.status(name)).map(|status| status.state);
+    // No visitor asks for a wildcard itself.
+    let mut states = names
+        .iter()
+        .filter(|name| !name.starts_with('*'))
+        .filter_map(|name| certificates.status(name))
+        .map(|status| status.state);
     states.clone().all(|state| state != CertificateState::Valid)
         && states.any(|state| state == CertificateState::Pending)
 }

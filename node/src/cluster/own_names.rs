@@ -22,6 +22,17 @@ pub(crate) fn is_from_seed(node: &NodeState, zone: &ZoneClaim) -> bool {
         && zone.holders().iter().all(|holder| node.roster.is_in_seed(holder))
 }
 
+/// Returns whether only other members claim an address or a name of the gateway, so that this node needs no certificate for it.
+pub(crate) fn is_ignored(node: &NodeState, config: &Config, name: &str) -> bool {
+    let is_served = |claim: &ZoneClaim| {
+        claim.names().any(|own| own == Some(name))
+            && (claim.source() != ClaimSource::MemberZone || is_from_seed(node, claim))
+    };
+    host_table::<ZoneClaim>(&config.gateway_hosts, &[]).is_for_gateway(name)
+        && is_from_member(&node.sites, name)
+        && !zone_claims(&node.zones).iter().any(is_served)
+}
+
 /// Returns a warning for each site and zone that this node or another member ignores because of its name.
 pub(crate) fn findings(node: &NodeState, config: &Config) -> Vec<SubjectFinding> {
     let table = host_table::<ZoneClaim>(&config.gateway_hosts, &config.domains);

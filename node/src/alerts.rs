@@ -216,6 +216,16 @@ pub(crate) async fn report_failed_start(repo: &Path, url: &AlertUrl) {
     let _ = tokio::time::timeout(END_TIMEOUT, deliver).await;
 }
 
+/// Tells a receiver that the settings no longer name it. Tries once.
+pub(crate) async fn report_lost_url(url: AlertUrl) {
+    let text = format!(
+        "NOTICE on {}: alert_url\nthe settings no longer have it, so no further message follows\nnext: unless that is meant, check that the file is complete",
+        host_name()
+    );
+    // The receiver may be the reason for the change.
+    let _ = send(&url, &text).await;
+}
+
 /// Sends a test message once.
 ///
 /// # Errors

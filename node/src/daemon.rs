@@ -16,6 +16,7 @@ mod listen;
 pub(crate) mod next_program;
 pub(crate) mod process;
 mod records;
+mod recovery;
 pub(crate) mod reload;
 mod start;
 pub(crate) mod start_files;
@@ -215,7 +216,7 @@ pub(crate) async fn supervise(
                 () = wait_for_unknown_chain(&running.node.money) => {
                     Some(StopCause::Recovered("the chain answers; starting again with it"))
                 }
-                () = degraded::wait_for_recovery(&running.node) => {
+                () = recovery::run_until_restart(&running.node) => {
                     Some(StopCause::Recovered("a file or an address is back; starting again with it"))
                 }
             };

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-pub use self::files::check_new_files;
+pub use self::files::{check_new_files, check_replaced_header_files};
 use super::{ChainChoice, Config, FetchChoice, IpfsMode, PeerAccess, SETTINGS, SwitchChoice, Toggle, Zone};
 use crate::repo::SystemGroup;
 

@@ -513,9 +513,10 @@ pub mod internal {
     use crate::{Config, document};
 
     pub use crate::acme_directory::check_new_acme_directory;
-    pub use crate::check::{check_new_files, orders_certificates};
+    pub use crate::check::{check_new_files, check_replaced_header_files, orders_certificates};
     pub use crate::file::unset_in_file;
     pub use crate::load::{load_for_start, load_replacing};
+    pub use crate::reload::change_of;
     pub use crate::repo::restore_marker::RestoreMarker;
     pub use crate::salvage::{Salvage, Values, check_not_emptied, load_values};
     pub use crate::source_file::{

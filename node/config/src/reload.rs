@@ -20,6 +20,11 @@ pub struct SettingsChange {
     pub needs_restart: Vec<&'static str>,
 }
 
+/// Returns the change that applies these settings of `config` once more.
+pub fn change_of(config: Config, applied: Vec<&'static str>) -> SettingsChange {
+    SettingsChange { next: config.clone(), running: config, applied, needs_restart: Vec::new() }
+}
+
 impl Config {
     /// Reads the configuration file again. `is_live` tells whether the node can apply the value that a setting has in the new
     /// configuration. Flags keep their values, and so do settings that a program has set and the file does not mention.

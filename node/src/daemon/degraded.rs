@@ -1,4 +1,4 @@
-//! Starts a node without the files and addresses that it has lost since it last ran, and takes them up when they are back.
+//! Starts a node without the files and addresses that it has lost since it last ran.
 //!
 //! A running node outlasts such a loss, so a reboot must not turn it into an outage. No substitute makes anything public.
 //! A value that has never run is a wrong setting instead, for which [`super::fallback`] goes back.
@@ -26,7 +26,7 @@ use crate::substitutes::{Substitute, Substitutes};
 use crate::web::settings::needs_generation;
 
 /// The time between two looks at what is lost.
-const INTERVAL: Duration = Duration::from_secs(3);
+pub(super) const INTERVAL: Duration = Duration::from_secs(3);
 
 /// Something on the machine that settings name.
 struct Resource {
@@ -201,30 +201,20 @@ fn substitute_among(
     Substitutes { list, stated }
 }
 
-/// Waits until the node could start with fewer substitutes. Cancel safe.
-pub(super) async fn wait_for_recovery(node: &NodeState) {
-    loop {
-        // The node has the sender.
-        let _ =
-            node.substitutes.subscribe().wait_for(|substitutes| !substitutes.list.is_empty()).await.map(drop);
-        tokio::time::sleep(INTERVAL).await;
-        // The sockets of two checks would be in each other's way.
-        let _reloading = node.reloading.lock().await;
-        let checked = node.clone();
-        // Not in the pool, because a folder that is away can hang.
-        if tokio::task::spawn_blocking(move || has_recovered(&checked)).await.unwrap_or(false) {
-            return;
-        }
-    }
-}
-
-/// Returns whether something is back, and a start would succeed. Blocks the thread.
-fn has_recovered(node: &NodeState) -> bool {
+/// Returns the settings of what is back, if a start would succeed. Blocks the thread.
+pub(super) fn recovered_keys(node: &NodeState) -> Vec<&'static str> {
     let lost = node.substitutes.borrow().list.clone();
-    let is_lost = |keys: &[&str]| lost.iter().any(|substitute| substitute.keys == keys);
+    let count =
+        |list: &[Substitute], keys: &[&str]| list.iter().filter(|substitute| substitute.keys == keys).count();
     let stated = node.stated_settings();
-    substitute_among(&node.repo, &mut stated.clone(), &held_ports(node), is_lost).list.len() < lost.len()
-        && check_next_start(node, &for_next_start(node, &stated)).is_ok()
+    let still =
+        substitute_among(&node.repo, &mut stated.clone(), &held_ports(node), |keys| count(&lost, keys) > 0)
+            .list;
+    let back =
+        lost.iter().filter(|substitute| count(&still, substitute.keys) < count(&lost, substitute.keys));
+    let keys: Vec<_> = back.flat_map(|substitute| substitute.keys).copied().collect();
+    let would_start = !keys.is_empty() && check_next_start(node, &for_next_start(node, &stated)).is_ok();
+    if would_start { keys } else { Vec::new() }
 }
 
 /// Returns a test for the ports of a node. Another program can have a lost address with the port of one that the node has.
@@ -257,7 +247,7 @@ pub(super) fn for_reload(node: &NodeState, change: &mut SettingsChange) -> Subst
     let before = node.stated_settings();
     let stated = change.running.clone();
     let mut list = node.substitutes.borrow().list.clone();
-    list.retain(|substitute| are_same(substitute.keys, &before, &stated));
+    list.retain(|substitute| !substitute.keys.iter().any(|key| change.applied.contains(key)));
     for key in list.iter().flat_map(|substitute| substitute.keys) {
         copy_value(&mut change.running, &node.settings.borrow(), key);
     }

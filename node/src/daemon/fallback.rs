@@ -12,7 +12,9 @@ mod rules;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 
-use pop_config::internal::{Salvage, Values, check_not_emptied, config_file, load_replacing};
+use pop_config::internal::{
+    Salvage, Values, check_not_emptied, check_replaced_header_files, config_file, load_replacing, load_values,
+};
 use pop_config::repo::{RepoError, check_format};
 use pop_config::{Config, ConfigError, SettingInfo, SettingsChange};
 use pop_rpc::Error;
@@ -165,9 +167,14 @@ impl<'a> StartAttempt<'a> {
 
     /// Loads the settings of the file, the variables and the flags.
     fn load_file(&self) -> Result<Config, ConfigError> {
-        LastRun::if_unattended(self.repo)
-            .map_or(Ok(()), |last| check_not_emptied(self.repo, last.saved_keys()))?;
-        Config::load(self.repo, self.flags)
+        let Some(last) = LastRun::if_unattended(self.repo) else {
+            return Config::load(self.repo, self.flags);
+        };
+        check_not_emptied(self.repo, last.saved_keys())?;
+        let config = Config::load(self.repo, self.flags)?;
+        load_values(self.repo, &last.saved, &[])
+            .map_or(Ok(()), |ran| check_replaced_header_files(&ran, &config))?;
+        Ok(config)
     }
 
     /// Returns the failure of this process.
@@ -257,7 +264,14 @@ async fn record_run(node: &NodeState, is_start: bool) {
     let repo = node.repo.clone();
     let config = node.stated_settings();
     let has_gone_back = in_effect(node).is_some();
+    let runtime = tokio::runtime::Handle::current();
     let saved = node.pool.run(move || {
+        let earlier_url =
+            read::<LastRun>(&repo, LAST_RUN).and_then(|last| last.saved.get("alert_url")?.parse().ok());
+        // A file that has lost its last lines may have lost protections too.
+        if let Some(url) = earlier_url.filter(|_| !config.is_set("alert_url")) {
+            runtime.spawn(crate::alerts::report_lost_url(url));
+        }
         if is_start && let Err(error) = last_command::record(&repo) {
             tracing::warn!(%error, "cannot record the options to which a failed start goes back");
         }

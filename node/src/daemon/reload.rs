@@ -22,7 +22,7 @@ enum GatewayGroup {
 }
 
 /// The result of passing a change to the node.
-enum Outcome {
+pub(super) enum Outcome {
     Applied,
     /// Nothing has changed, because no gateway can be built from the settings.
     GatewayRefused(Error),
@@ -126,6 +126,7 @@ fn read_zone_change(node: &NodeState, before: &Config) -> Option<SettingsChange>
     };
     // A file that cannot be parsed removes no zone either: a mistyped name looks removed, and another zone may take its paths.
     let change = before.reload(&node.repo, is_of_zones).ok().filter(|change| !change.applied.is_empty())?;
+    pop_config::internal::check_replaced_header_files(before, &change.running).ok()?;
     // A new zone may be meant only for the private address or the list that waits.
     let is_gateway_waiting = change.needs_restart.iter().any(|key| may_protect_zones(key));
     if is_gateway_waiting && !only_restricts_zones(before, &change.running) {
@@ -163,7 +164,7 @@ fn only_restricts_zones(before: &Config, next: &Config) -> bool {
 }
 
 /// Passes new settings to the parts of the node.
-async fn apply(node: &NodeState, change: &SettingsChange) -> Result<Outcome, Error> {
+pub(super) async fn apply(node: &NodeState, change: &SettingsChange) -> Result<Outcome, Error> {
     if change.applied.is_empty() {
         return Ok(Outcome::Applied);
     }

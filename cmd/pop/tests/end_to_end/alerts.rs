@@ -212,3 +212,13 @@ fn a_signed_zone_that_becomes_public_causes_a_notice() {
         "{notice}"
     );
 }
+
+#[test]
+fn a_receiver_hears_that_the_file_has_lost_it() {
+    let receiver = Receiver::start();
+    let node = Node::start(&[]).unwrap();
+    node.call(&["config", "set", "alert_url", &receiver.url("/topic")]).unwrap();
+    write_settings(&node, "# Cut.\n");
+    node.call(&["reload"]).unwrap();
+    assert!(receiver.wait_for(1)[0].contains(": alert_url\n"));
+}

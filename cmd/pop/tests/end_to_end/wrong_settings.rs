@@ -482,3 +482,19 @@ fn a_service_with_a_wrong_option_runs_with_its_earlier_ones() {
     assert!(start_as_service(&mut node));
     assert!(status(&node) == 200 && !has_problem(&node));
 }
+
+#[test]
+fn a_mistyped_file_with_headers_stops_no_zone() {
+    let mut node = start();
+    let origin = HttpServer::start(|_| Reply::ok(Vec::new())).unwrap();
+    fs::write(node.repo().join("headers"), "X-Key: 1\n").unwrap();
+    let zone =
+        format!("{GOOD}zones = 'a={};path=/a/'\n[zone_policy.a]\nrequest_headers_file =", origin.url());
+    write_settings(&node, &format!("{zone} {:?}", node.repo().join("headers")));
+    node.call(&["reload"]).unwrap();
+    write_settings(&node, &format!("{zone} {:?}", node.repo().join("haeders")));
+    assert!(node.call(&["reload"]).unwrap_err().assert_code(2).contains("haeders"));
+    node.stop().unwrap();
+    assert!(start_as_service(&mut node));
+    assert_eq!(http::get(node.gateway().unwrap(), "/a/").unwrap().head.status, 200);
+}

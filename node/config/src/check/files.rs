@@ -4,7 +4,7 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::PathBuf;
 
 use super::ConfigCheckError;
-use crate::Config;
+use crate::{Config, ConfigError};
 
 impl Config {
     /// Checks that the files that the settings name can be opened.
@@ -41,6 +41,10 @@ impl Config {
 /// # Errors
 /// A setting that differs from `running` names such a thing, other than `/dev/null`.
 pub fn check_new_files(running: &Config, next: &Config) -> Result<(), ConfigCheckError> {
+    check_replaced_header_files(running, next).map_err(|error| ConfigCheckError::Wrong {
+        key: "zone_policy",
+        why: pop_text::internal::error_chain(&error).to_string(),
+    })?;
     let optional = [("chain_token_file", &next.chain_token_file), ("geo_file", &next.geo_file)];
     for (key, path) in next.required_files().into_iter().chain(optional) {
         if let Some(path) = path
@@ -52,6 +56,22 @@ pub fn check_new_files(running: &Config, next: &Config) -> Result<(), ConfigChec
                 key,
                 why: format!("{} is not a regular file", path.display()),
             });
+        }
+    }
+    Ok(())
+}
+
+/// Checks that no zone gets a missing `request_headers_file` in place of one that exists. It would stop asking its origin.
+///
+/// # Errors
+/// The new file cannot be found.
+pub fn check_replaced_header_files(running: &Config, next: &Config) -> Result<(), ConfigError> {
+    for (zone, policy) in next.zone_policy.iter() {
+        let earlier = running.zone_policy.get(zone).and_then(|policy| policy.request_headers_file.as_ref());
+        if let Some(path) =
+            policy.request_headers_file.as_ref().filter(|_| earlier.is_some_and(|path| path.is_file()))
+        {
+            path.metadata().map_err(|source| ConfigError::Unreadable { path: path.clone(), source })?;
         }
     }
     Ok(())

@@ -1,0 +1,39 @@
+//! Takes up the files and addresses without which a node runs, when they are back.
+
+use pop_config::internal::{change_of, is_live};
+
+use super::degraded::{INTERVAL, recovered_keys};
+use super::reload::{Outcome, apply};
+use crate::node::NodeState;
+use crate::web::settings::needs_restart;
+
+/// Applies what is back, until something is back that needs a restart. Cancel safe.
+pub(super) async fn run_until_restart(node: &NodeState) {
+    loop {
+        // The node has the sender.
+        let _ =
+            node.substitutes.subscribe().wait_for(|substitutes| !substitutes.list.is_empty()).await.map(drop);
+        tokio::time::sleep(INTERVAL).await;
+        // In a task, so that no change is applied in part.
+        if tokio::spawn(recover(node.clone())).await.unwrap_or(false) {
+            return;
+        }
+    }
+}
+
+/// Applies what is back, or returns true if that needs a restart.
+async fn recover(node: NodeState) -> bool {
+    // The sockets of two checks would be in each other's way.
+    let _reloading = node.reloading.lock().await;
+    let checked = node.clone();
+    // Not in the pool, because a folder that is away can hang.
+    let keys = tokio::task::spawn_blocking(move || recovered_keys(&checked)).await.unwrap_or_default();
+    let stated = node.stated_settings();
+    if keys.iter().any(|key| !is_live(key) || needs_restart(key, &node.settings.borrow(), &stated)) {
+        return true;
+    }
+    if let Ok(Outcome::GatewayRefused(cause)) = apply(&node, &change_of(stated, keys)).await {
+        tracing::debug!(cause = cause.message, "the gateway cannot use what is back");
+    }
+    false
+}

@@ -233,7 +233,7 @@ fn servers_in_other_languages_keep_their_settings() {
 #[test]
 fn a_page_publishes_no_file_of_a_server_that_it_does_not_use() {
     let server = ("app.js", "require('express'); require('./keys')");
-    let cases: &[(&[(&str, &str)], &str, &str)] = &[
+    let cases: &[(&[_], _, _)] = &[
         (
             &[("a.html", "<script src=app.js></script>"), server, ("users.json", "")],
             "app.js users.json",

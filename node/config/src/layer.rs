@@ -189,15 +189,17 @@ fn read_tables(item: &Item, file: &str) -> Result<ZonePolicies, ConfigError> {
     })
 }
 
-/// Returns a warning for each `POP_*` variable that differs from a setting in one letter or in its case.
+/// Returns a warning for each misspelt variable.
 fn misspelt_variables(environment: &[(String, String)]) -> Vec<String> {
-    let warning = |(name, _): &(String, String)| {
-        let key = name.to_lowercase().strip_prefix("pop_")?.to_owned();
-        let nearest = nearest(&key).filter(|nearest| strsim::osa_distance(nearest, &key) <= 1)?;
-        let meant = format!("POP_{}", nearest.to_uppercase());
-        (*name != meant).then(|| format!("the variable {name:?} has no effect; did you mean {meant}?"))
-    };
-    environment.iter().filter_map(warning).collect()
+    environment.iter().filter_map(|(name, _)| Some(misspelt_variable(name)?.1)).collect()
+}
+
+/// Returns the setting from which a `POP_*` variable differs in one letter or in its case, and a text that says so.
+pub(crate) fn misspelt_variable(name: &str) -> Option<(&'static str, String)> {
+    let key = name.to_lowercase().strip_prefix("pop_")?.to_owned();
+    let nearest = nearest(&key).filter(|nearest| strsim::osa_distance(nearest, &key) <= 1)?;
+    let meant = format!("POP_{}", nearest.to_uppercase());
+    (name != meant).then(|| (nearest, format!("the variable {name:?} has no effect; did you mean {meant}?")))
 }
 
 /// Converts a TOML value to a string: numbers in decimal, lists separated by spaces. Returns `None` for other types.

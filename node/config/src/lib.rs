@@ -518,7 +518,7 @@ pub mod internal {
     pub use crate::load::{load_for_start, load_replacing};
     pub use crate::reload::change_of;
     pub use crate::repo::restore_marker::RestoreMarker;
-    pub use crate::salvage::{Salvage, Values, check_not_emptied, load_values};
+    pub use crate::salvage::{Salvage, Values, check_no_variable_lost, check_not_emptied, load_values};
     pub use crate::source_file::{
         config_file, config_file_name, external_config_file, set_external_config_file,
     };

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::layer::Layers;
+use crate::layer::{Layers, misspelt_variable};
 use crate::zone_policy::tables;
 use crate::{Config, ConfigError, Origin, SETTINGS, document, source_file};
 
@@ -91,6 +91,16 @@ pub fn check_not_emptied<'a>(repo: &Path, saved: impl Iterator<Item = &'a str>) 
         return Err(ConfigError::Unreadable { path, source: std::io::Error::other(why) });
     }
     Ok(())
+}
+
+/// Checks that no misspelt variable has taken the place of one for the settings in `earlier`.
+///
+/// # Errors
+/// One has, and `config` has that setting from no other source.
+pub fn check_no_variable_lost(config: &Config, earlier: &Values) -> Result<(), ConfigError> {
+    let mut misspelt = std::env::vars_os().filter_map(|(name, _)| misspelt_variable(name.to_str()?));
+    let lost = misspelt.find(|(key, _)| earlier.contains_key(*key) && !config.is_set(key));
+    lost.map_or(Ok(()), |(key, why)| Err(ConfigError::BadValue { key, origin: Origin::Environment, why }))
 }
 
 /// Returns the values that are no defaults, with the paths resolved against `folder`.

@@ -172,6 +172,7 @@ impl<'a> StartAttempt<'a> {
         };
         check_not_emptied(self.repo, last.saved_keys())?;
         let config = Config::load(self.repo, self.flags)?;
+        last.check_variables(&config)?;
         load_values(self.repo, &last.saved, &[])
             .map_or(Ok(()), |ran| check_replaced_header_files(&ran, &config))?;
         Ok(config)

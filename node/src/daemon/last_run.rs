@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use pop_config::internal::{Salvage, Values, origin_of};
-use pop_config::{Config, Origin, SETTINGS, SettingInfo};
+use pop_config::internal::{Salvage, Values, check_no_variable_lost, origin_of};
+use pop_config::{Config, ConfigError, Origin, SETTINGS, SettingInfo};
 use serde::{Deserialize, Serialize};
 
 use super::start_files::read;
@@ -46,6 +46,11 @@ impl LastRun {
     /// Returns the last run, unless a user has started this process and sees its error. Blocks the thread.
     pub(super) fn if_unattended(repo: &Path) -> Option<Self> {
         read::<Self>(repo, LAST_RUN).filter(|last| last.pid == std::process::id() || is_service())
+    }
+
+    /// Checks that the unit of a service has not lost a variable by a typing mistake.
+    pub(super) fn check_variables(&self, config: &Config) -> Result<(), ConfigError> {
+        if self.is_service { check_no_variable_lost(config, &self.overrides) } else { Ok(()) }
     }
 
     /// Returns whether the file, a flag or a variable has given a setting this value.

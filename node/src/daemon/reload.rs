@@ -9,6 +9,7 @@ use pop_rpc::{Error, ErrorCode, ReloadResult};
 
 use super::check_start::{check_change, check_next_start};
 use super::degraded::{for_next_start, for_reload};
+use super::last_run::LastRun;
 use super::start::{relay_mode, store_options};
 use crate::dns_discovery::split_bootstrap;
 use crate::node::NodeState;
@@ -78,6 +79,13 @@ async fn read(node: &NodeState, group: GatewayGroup) -> Result<SettingsChange, E
     let reader = node.clone();
     let before = node.stated_settings();
     let compare = move || {
+        if let Some(last) =
+            LastRun::if_unattended(&reader.repo).filter(|_| reader.fallback_cause.borrow().is_some())
+            && let Ok(change) = before.reload(&reader.repo, |_, _| false)
+        {
+            let hint = "the node keeps its settings; correct the unit, and restart it with `systemctl`";
+            last.check_variables(&change.next).map_err(|error| invalid(&reader, &error).with_hint(hint))?;
+        }
         read_change(&reader, &before, group).or_else(|cause| {
             let Some(change) = read_zone_change(&reader, &before) else { return Err(cause) };
             tracing::warn!(cause = cause.message, "applying only the zones");

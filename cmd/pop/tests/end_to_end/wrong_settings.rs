@@ -64,17 +64,21 @@ pub(crate) fn start_as_service(node: &mut Node) -> bool {
     start_as_service_with(node, &[])
 }
 
-/// Like [`start_as_service`], with further options.
+/// Like [`start_as_service`], with further options, and variables like `NAME=VALUE`.
 fn start_as_service_with(node: &mut Node, options: &[&str]) -> bool {
     node.start_daemon_with(|command| {
         let variables = command.get_envs().filter_map(|(name, value)| Some((name, value?)));
         let mut service = std::process::Command::new("/bin/sh");
-        service.env_clear().envs(variables).args([
-            "-c",
-            "SYSTEMD_EXEC_PID=$$ exec \"$@\" >/dev/null 2>&1",
-            "sh",
-        ]);
-        Ok(service.arg(command.get_program()).args(command.get_args()).args(options).spawn()?)
+        service
+            .env_clear()
+            .envs(variables)
+            .envs(options.iter().filter_map(|word| word.split_once('=')))
+            .args(["-c", "SYSTEMD_EXEC_PID=$$ exec \"$@\" >/dev/null 2>&1", "sh"]);
+        Ok(service
+            .arg(command.get_program())
+            .args(command.get_args())
+            .args(options.iter().filter(|word| !word.contains('=')))
+            .spawn()?)
     })
     .is_ok()
 }
@@ -497,4 +501,21 @@ fn a_mistyped_file_with_headers_stops_no_zone() {
     node.stop().unwrap();
     assert!(start_as_service(&mut node));
     assert_eq!(http::get(node.gateway().unwrap(), "/a/").unwrap().head.status, 200);
+}
+
+#[test]
+fn a_service_keeps_a_variable_whose_name_is_mistyped() {
+    let mut node = start();
+    for (variable, is_served) in
+        [("POP_GATEWAY_SERVE=none", false), ("POP_GATEWAY_SERV=none", false), ("OTHER=1", true)]
+    {
+        node.stop().unwrap();
+        assert!(start_as_service_with(&mut node, &[variable]));
+        assert_eq!(node.call(&["reload"]).is_err(), variable.contains("SERV="));
+        assert_eq!(
+            http::get(node.gateway().unwrap(), "/ipfs/bafkqaaa").unwrap().head.status == 200,
+            is_served,
+            "{variable}"
+        );
+    }
 }

@@ -17,12 +17,12 @@ use tokio::runtime::Handle;
 
 use crate::archive::{self, Archive, BodyReader};
 use crate::file_tree::FileTree;
-use crate::history::{Bundle, History, MAX_VERSIONS, Version, folder, site_of, unknown_site};
+use crate::history::{Bundle, History, MAX_VERSIONS, Version, encode_version, folder, site_of, unknown_site};
 use crate::host_files::{IGNORE_FILES, Surroundings, ignore_warning};
 use crate::prepare::Preparation;
 use crate::room::{Room, RoomSink};
 use crate::sealing::seal;
-use crate::seen::{Seen, encode};
+use crate::seen::Seen;
 use crate::sites::{Sites, parse_name, record_error};
 use crate::unprotected::explain_unprotected;
 use crate::{bundle, leftovers, symlinks};
@@ -398,7 +398,8 @@ impl Sites {
         check_seen(lock.name(), &history, seen)?;
         let site = site_of(lock.name()).filter(|_| version.expires.is_some());
         let inherited = history.terms().or_else(|| self.load(site?).terms());
-        let value = encode(&version, seen, version.bundle.protects(inherited));
+        let base = history.stamp.or_else(|| self.load(site?).stamp);
+        let value = encode_version(&version, seen, inherited, base.map(|stamp| stamp.to_string()));
         let sites = self.clone();
         let append = self.0.tasks.spawn(async move {
             let (site, records) = (lock.name(), &sites.0.parts.records);

@@ -1,5 +1,6 @@
 //! The versions of a site, and the rules that say which of them are kept, served and restored.
 
+mod inheritance;
 mod restrictions;
 
 use std::collections::BTreeSet;
@@ -14,6 +15,8 @@ use pop_serving::internal::{BodyKey, PasswordHash};
 use pop_units::ByteCount;
 use serde::{Deserialize, Serialize};
 
+use self::inheritance::ValidTerms;
+pub(crate) use self::inheritance::encode_version;
 use self::restrictions::HostRecords;
 pub(crate) use self::restrictions::{Conflict, Missed};
 use crate::seen::{Seen, Written};
@@ -165,9 +168,17 @@ impl History {
     /// Reads the history of a site from memory.
     pub(crate) fn load(records: &Records, site: &str) -> Self {
         let versions = records.list(&folder(site));
-        let own = decode(site, &versions, &records.list(&removals(site)));
+        let mut own = decode(site, &versions, &records.list(&removals(site)));
         let of_site = |name: &str| decode(name, &records.list(&folder(name)), &records.list(&removals(name)));
-        let history = Self::resolve(&own, &site_of(site).map(of_site).unwrap_or_default());
+        let mut parent = site_of(site).map(of_site).unwrap_or_default();
+        let mut valid = ValidTerms::default();
+        // A preview inherits from its site only in its first version, and a site with such a name never does.
+        if own.versions.first().is_some_and(|first| first.value.number == 1 && first.value.expires.is_some())
+        {
+            valid.correct(&mut parent.versions);
+        }
+        valid.correct(&mut own.versions);
+        let history = Self::resolve(&own, &parent);
         Self { stamp: versions.last().map(|record| record.stamp), ..history }
     }
 

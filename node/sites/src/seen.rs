@@ -23,6 +23,9 @@ pub(crate) struct Provenance {
     /// Whether a version introduces its password or its signed URLs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) protects: bool,
+    /// The stamp of the last version, if a version has only inherited who may read it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) inherits: Option<String>,
 }
 
 /// The value of a record with its provenance.
@@ -74,7 +77,11 @@ impl<T: DeserializeOwned> Written<T> {
 
 /// Returns the bytes of a record. A value that is not an object has no place for its provenance.
 pub(crate) fn encode(value: &impl Serialize, seen: &Seen, protects: bool) -> Vec<u8> {
-    let provenance = Provenance { stamp: String::new(), seen: Some(seen.clone()), protects };
+    encode_with(value, &Provenance { seen: Some(seen.clone()), protects, ..Provenance::default() })
+}
+
+/// Like [`encode`], with all fields.
+pub(crate) fn encode_with(value: &impl Serialize, provenance: &Provenance) -> Vec<u8> {
     let mut record = serde_json::to_value(value).expect("a record has plain values");
     if let Some(fields) = record.as_object_mut()
         && let Ok(serde_json::Value::Object(added)) = serde_json::to_value(provenance)

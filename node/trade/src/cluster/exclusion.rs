@@ -104,6 +104,10 @@ impl Roster {
 
     /// Takes the word of a member without decisions that this node was removed.
     pub(super) async fn on_removal_notice(&self, peer: PeerId) {
+        // Another member says so too if its decisions have not arrived. The removal would then be its own, which nothing contests.
+        if self.cluster().is_signing() && self.profile(&peer).is_some_and(|profile| profile.signs_records) {
+            return;
+        }
         // After an error, the member says it again with the next connection.
         let _ = self.cluster().receive_removal(peer.to_string(), &self.own_id().to_string()).await;
         self.apply_own_removal(peer);

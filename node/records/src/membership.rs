@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 
 use crate::decision::{Decision, DecisionId, MemberAction};
-use crate::record::{MEMBER_FOLDER, REMOVED_FOLDER, Record};
+use crate::record::{MEMBER_FOLDER, REMOVED_FOLDER, Record, Stamp};
 use crate::resolution;
 use crate::writers::Writers;
 
@@ -203,6 +203,19 @@ impl Membership {
         let earlier: HashSet<_> =
             of_member.clone().filter_map(|decision| decision.content.previous).collect();
         of_member.map(|decision| decision.id).filter(|id| !earlier.contains(id)).take(MAX_KNOWN).collect()
+    }
+
+    /// Returns the decision because of which this node only serves.
+    pub(crate) fn own_limit(&self) -> Option<&Decision> {
+        self.role(&self.own).filter(|role| *role == MemberRole::Serve)?;
+        self.effective_decisions().filter(|one| one.is_revocation() && one.member() == Some(&self.own)).last()
+    }
+
+    /// Returns when a member has last got its rights back.
+    pub(crate) fn rights_returned(&self, id: &str) -> Option<Stamp> {
+        let is_return =
+            |one: &&Decision| one.as_grant().is_some_and(|(member, term)| member == id && term > 0);
+        self.effective_decisions().filter(is_return).map(|grant| grant.stamp).max()
     }
 
     /// Returns a limit of this node that it has not accepted yet.

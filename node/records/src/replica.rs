@@ -16,7 +16,7 @@ pub use self::arrival::RecordSender;
 use self::early::EarlyRevocations;
 use crate::decision::{Decision, DecisionId};
 use crate::membership::Membership;
-use crate::record::{FOLD, MEMBER_FOLDER, Record, Stamp};
+use crate::record::{FOLD, MEMBER_FOLDER, REMOVED_FOLDER, Record, Stamp};
 use crate::signature::MemberIdentity;
 use crate::storage::UnsavedRows;
 use crate::table::{Provenance, Slot, Table};
@@ -103,6 +103,7 @@ impl Replica {
             writer,
         };
         rows.sort_by_key(|(_, record)| record.received);
+        drop_writes_without_rights(replica.membership.clone(), &mut rows, unsaved);
         replica.membership.learn(rows.iter().map(|(_, record)| record));
         // An earlier release deletes the unsigned profile of a founder when it finds a later one. Signed profiles were checked.
         let profiles = rows.iter().map(|(_, record)| record).filter(|record| record.signature.is_some());
@@ -170,7 +171,7 @@ impl Replica {
         }
         if has_changed {
             self.membership_changes += 1;
-            self.recount();
+            self.recount(context.rows);
         }
         while self.view.count(true) > MAX_PURGES
             && let Some(folder) = self.view.fullest_purge_folder()
@@ -350,21 +351,34 @@ impl Replica {
     }
 
     /// Builds the view again if the rights of the members let other records count. Readers of changes then get all of it.
-    fn recount(&mut self) {
+    fn recount(&mut self, rows: &mut UnsavedRows) {
         self.early.update(&self.membership);
         let mut has_changed = false;
         for logged in self.log.values_mut().filter(|logged| !logged.record.is_purge()) {
             let counts = self.membership.counts(&logged.record) || self.early.keeps(&logged.record);
-            has_changed |= std::mem::replace(&mut logged.counts, counts) != counts;
+            if std::mem::replace(&mut logged.counts, counts) != counts {
+                rows.recount(&logged.record, counts);
+                has_changed = true;
+            }
         }
         if !has_changed {
             return;
         }
         self.recounts += 1;
+        let is_content = |record: &&Arc<Record>| !record.is_purge() && !record.is_about_member();
+        let mut undone: Vec<_> = self.view.list("").filter(is_content).cloned().collect();
         self.view.keep_only_purges();
         for logged in self.log.values().filter(|logged| logged.counts) {
             self.last_change += 1;
             self.view.merge(self.last_change, Arc::clone(&logged.record), Provenance::Write);
+        }
+        undone.retain(|record| self.view.is_new(record));
+        if let Some(first) = undone.first() {
+            tracing::warn!(
+                count = undone.len(),
+                first = first.key,
+                "changes of a member that has lost its rights are undone; check `pop site list`, also for passwords",
+            );
         }
     }
 }
@@ -373,6 +387,24 @@ impl Replica {
 struct StoredRecord {
     row_key: String,
     replaced: Vec<Slot>,
+}
+
+/// Drops what an earlier release has stored on this node while it was limited. The members send again what counts of it.
+fn drop_writes_without_rights(
+    mut membership: Membership,
+    rows: &mut Vec<(String, Record)>,
+    unsaved: &mut UnsavedRows,
+) {
+    membership.learn(
+        rows.iter().map(|(_, record)| record).filter(|record| record.member_in(REMOVED_FOLDER).is_none()),
+    );
+    let Some(limit) = membership.own_limit() else { return };
+    let is_void = |(_, record): &mut (String, Record)| {
+        let is_change =
+            record.signature.is_none() && !record.is_purge() && record.member_in(MEMBER_FOLDER).is_none();
+        is_change && record.received > limit.received && record.stamp > limit.stamp
+    };
+    rows.extract_if(.., is_void).for_each(|(key, _)| unsaved.delete(key));
 }
 
 /// Returns the record that makes a node a founder, and gives way to any profile of it.

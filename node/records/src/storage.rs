@@ -1,6 +1,6 @@
 //! The rows of the records. A change that the disk does not take applies in memory, and waits here for space.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use pop_store::{Batch, KeyValueError, KeyValueStore};
@@ -18,48 +18,64 @@ const SIGNED: &str = "records/signed";
 ///
 /// A replaced record leaves it, so the limits of the table bound it.
 #[derive(Debug, Default)]
-pub(crate) struct UnsavedRows(BTreeMap<String, Option<Arc<Record>>>);
+pub(crate) struct UnsavedRows {
+    rows: BTreeMap<String, Option<Arc<Record>>>,
+    /// The keys of those whose records do not count. Only [`SIGNED`] gets them, because an earlier release would apply them.
+    void: BTreeSet<String>,
+}
 
 impl UnsavedRows {
     /// Notes a new row.
     pub(crate) fn put(&mut self, key: String, record: Arc<Record>) {
-        self.0.insert(key, Some(record));
+        self.void.remove(&key);
+        self.rows.insert(key, Some(record));
+    }
+
+    /// Notes that a signed record has begun or ceased to count.
+    pub(crate) fn recount(&mut self, record: &Arc<Record>, counts: bool) {
+        let key = record.row_key(false);
+        self.put(key.clone(), Arc::clone(record));
+        self.void.extend((!counts).then_some(key));
     }
 
     /// Notes a row on disk that is not needed. It is deleted with the next write.
     pub(crate) fn delete(&mut self, key: String) {
-        self.0.insert(key, None);
+        self.rows.insert(key, None);
     }
 
     /// Returns the changes, as if they were written.
     #[cfg(test)]
     pub(crate) fn take(&mut self) -> BTreeMap<String, Option<Arc<Record>>> {
-        std::mem::take(&mut self.0)
+        std::mem::take(&mut self.rows)
     }
 
     /// Notes the rows of records that have left the table. They are deleted with the next write.
     pub(crate) fn remove(&mut self, slots: &[Slot]) {
         for key in slots.iter().map(Slot::row_key) {
-            if self.0.remove(&key).is_none() {
-                self.0.insert(key, None);
+            if self.rows.remove(&key).is_none() {
+                self.rows.insert(key, None);
             }
         }
     }
 
     /// Writes the rows without a sync. Blocks the thread.
     pub(crate) fn save(&mut self, state: &KeyValueStore) -> Result<(), KeyValueError> {
-        let added = || self.0.iter().filter_map(|(key, record)| Some((key, record.as_ref()?)));
+        let added = || self.rows.iter().filter_map(|(key, record)| Some((key, record.as_ref()?)));
         if added().next().is_none() {
             return Ok(());
         }
         let put = |mut rows: Batch| {
             for (key, record) in added() {
-                rows = tables_of(key).iter().fold(rows, |rows, table| rows.put(table, key, record.to_row()));
+                rows = if self.void.contains(key) {
+                    rows.delete(RECORDS, key).put(SIGNED, key, record.to_row())
+                } else {
+                    tables_of(key).iter().fold(rows, |rows, table| rows.put(table, key, record.to_row()))
+                };
             }
             rows
         };
         let mut deleted = Batch::new();
-        for (key, _) in self.0.iter().filter(|(_, record)| record.is_none()) {
+        for (key, _) in self.rows.iter().filter(|(_, record)| record.is_none()) {
             deleted = tables_of(key).iter().fold(deleted, |rows, table| rows.delete(table, key));
         }
         match state.apply_unsynced(put(deleted)) {
@@ -67,7 +83,7 @@ impl UnsavedRows {
             Err(error) if error.is_full() => state.apply_unsynced(put(Batch::new().use_reserve())),
             outcome => outcome,
         }?;
-        self.0.clear();
+        *self = Self::default();
         Ok(())
     }
 }

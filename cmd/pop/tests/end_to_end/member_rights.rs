@@ -173,3 +173,74 @@ fn a_server_with_https_only_answers_no_application_of_a_member_with_plain_http()
     .unwrap();
     assert_eq!(page(&eu, "old.example"), "plain");
 }
+
+#[test]
+fn a_deploy_does_not_keep_the_terms_of_a_removed_member() {
+    let mut eu = Node::start(&GATEWAY).unwrap();
+    let mut us = join(&eu, "us", &GATEWAY);
+    let mut home = join(&eu, "home", &GATEWAY);
+    wait_for_members(&us, 3);
+    let deploy_with = |node: &Node, site: &str, text: &str, options: &[&str]| {
+        fs::create_dir_all(node.file("site")).unwrap();
+        fs::write(node.file("site/index.html"), text).unwrap();
+        node.call(&[&["site", "deploy", site, "site"], options].concat()).unwrap();
+    };
+    let visit = |node: &Node, site: &str, login: &str| {
+        let url = format!("http://{}/", node.gateway().unwrap());
+        let curl = std::process::Command::new("curl")
+            .args(["-fsH", &format!("Host: {site}"), "-u", login, &url])
+            .output();
+        String::from_utf8(curl.unwrap().stdout).unwrap()
+    };
+    let password = ["--password-file", "password"];
+    fs::write(eu.file("password"), "that of the owner").unwrap();
+    fs::write(us.file("password"), "that of the thief").unwrap();
+    for site in ["a.example", "b.example"] {
+        deploy_with(&eu, site, "first", &password);
+    }
+    home.stop().unwrap();
+    us.stop().unwrap();
+    eu.call(&["cluster", "remove", "us"]).unwrap();
+    eu.stop().unwrap();
+
+    us.start_daemon().unwrap();
+    home.start_daemon().unwrap();
+    [&us, &home].into_iter().for_each(|node| wait_for_members(node, 2));
+    for (site, options) in [("a.example", &["--no-password"][..]), ("b.example", &password)] {
+        deploy_with(&us, site, "defaced", options);
+        deploy_with(&home, site, "next", &[]);
+        deploy_with(&home, site, "last", &[]);
+    }
+    eu.start_daemon().unwrap();
+    for (site, expected) in [("a.example", "first"), ("b.example", "last")] {
+        wait_for(site, TIMEOUT, || Ok((visit(&home, site, "a:that of the owner") == expected).then_some(())))
+            .unwrap();
+        assert_eq!(visit(&home, site, "a:that of the thief"), "");
+    }
+    assert!(findings(&home).contains("a.example serves version 1"));
+    deploy_with(&home, "a.example", "meant", &["--no-password"]);
+    deploy_with(&home, "a.example", "public", &[]);
+    assert_eq!(page(&home, "a.example"), "public");
+}
+
+#[test]
+fn the_bare_word_of_a_member_that_signs_removes_no_node() {
+    let eu = Node::start(&[]).unwrap();
+    let mut us = join(&eu, "us", &[]);
+    wait_for_members(&eu, 2);
+    us.stop().unwrap();
+    let key = pop_node::repo::Repo::open(us.repo()).unwrap().identity_key().unwrap();
+    let address = eu.address().unwrap();
+    let peer = address.rsplit('/').next().unwrap().parse().unwrap();
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let protocol = "/pop/join/1.0.0";
+        let config =
+            pop_net::NetConfig { protocols: vec![protocol.to_owned()], ..pop_net::NetConfig::new(key) };
+        let (net, _events, run) = pop_net::start(config, Default::default()).unwrap();
+        tokio::spawn(run);
+        net.dial(address.parse().unwrap()).await.unwrap();
+        net.request(peer, protocol, br#""removed""#, 1024).await.unwrap();
+    });
+    assert_eq!(member_names(&eu), ["us"]);
+    assert!(!findings(&eu).contains("was removed"));
+}

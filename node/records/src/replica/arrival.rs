@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use super::{ChangeContext, MAX_PURGES, Replica};
 use crate::decision::Decision;
 use crate::membership::MemberRole;
-use crate::record::{CACHE_FOLDER, MEMBER_FOLDER, REMOVED_FOLDER, Record};
+use crate::record::{CACHE_FOLDER, MEMBER_FOLDER, REMOVED_FOLDER, Record, Stamp};
 use crate::table::Provenance;
 
 /// How far a stamp may be ahead. No clock is that wrong, and later writes can still get greater stamps.
@@ -133,6 +133,13 @@ impl Replica {
     /// records come from earlier releases, and from the time before a node has joined.
     fn attribute(&self, sender: &str, record: Record, now: SystemTime) -> Option<Vec<Record>> {
         let mut records = Vec::new();
+        // An earlier release knows no limit, and sends what it has written during one.
+        let is_from_limit = self.membership.rights_returned(sender).is_some_and(|since| record.stamp < since);
+        let is_known_profile = record.member_in(MEMBER_FOLDER).is_some_and(|id| self.membership.is_known(id));
+        // The empty profile of a founder has no stamp.
+        if is_from_limit && !is_known_profile && record.stamp != Stamp::default() {
+            return Some(records);
+        }
         if let Some(member) = record.member_in(REMOVED_FOLDER) {
             if self.membership.is_removed(member) {
                 return Some(records);

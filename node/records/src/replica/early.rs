@@ -73,6 +73,6 @@ impl Replica {
         self.early.ids.remove(&id);
         self.logged_decisions.remove(&id);
         self.add(vec![Arc::unwrap_or_clone(logged.record)], Provenance::Write, context);
-        self.recount();
+        self.recount(context.rows);
     }
 }

@@ -292,3 +292,41 @@ async fn a_signed_row_outlasts_a_release_that_deletes_it() {
     drop(state);
     assert_eq!(values(&open_member(&dir, "home"), "site/"), [1]);
 }
+
+#[tokio::test]
+async fn an_earlier_release_finds_no_row_that_has_ceased_to_count() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let home = open_member(&dirs[0], "home");
+    let server = open_member(&dirs[1], "server");
+    ClusterRecords(&home).admit("server".to_owned(), All).await.unwrap();
+    ClusterRecords(&server).join(ClusterRecords(&home).roster()).await.unwrap();
+    let key = server.put("site/a", vec![1]).await.unwrap().row_key(false);
+    ClusterRecords(&home).set_role("server".to_owned(), Serve).await.unwrap();
+    let update = Update { records: ClusterRecords(&home).decisions(), ..Update::default() };
+    ClusterRecords(&server).receive("home", &mut RecordSender::new("home".to_owned()), update).await.unwrap();
+    drop(server);
+    let state = KeyValueStore::open(dirs[1].path()).unwrap();
+    assert_eq!(
+        ["records", "records/signed"].map(|table| state.get(table, key.as_bytes()).unwrap().is_some()),
+        [false, true]
+    );
+}
+
+#[test]
+fn what_an_earlier_release_writes_during_a_limit_does_not_count_with_the_rights() {
+    let mut cluster = cluster([false; 3]);
+    cluster.set_role(EU, US, Serve);
+    cluster.settle(&ALL);
+    let now = cluster.now(US);
+    let unsigned = ["site/0".to_owned(), format!("removed/{}", id(HOME))].map(|key| {
+        let stamp = cluster.nodes[US].replica.next_stamp(&key, now);
+        Record { received: now, ..Record::new(key, stamp, Some(Vec::new())) }
+    });
+    cluster.nodes[US].disk.extend(unsigned.clone().map(|record| (record.key.clone(), record.into())));
+    cluster.restart(US);
+    cluster.set_role(EU, US, All);
+    cluster.receive(EU, &id(US), unsigned.into());
+    cluster.settle(&ALL);
+    assert_all_kept(&cluster, &ALL);
+    assert_eq!(ALL.map(|at| cluster.role(at, HOME)), [Some(All); 3]);
+}

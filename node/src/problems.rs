@@ -179,7 +179,7 @@ impl Problem {
                         .to_owned()
                 } else {
                     format!(
-                        "run `pop doctor` there; only if it is gone for good, run `pop cluster remove {name}`"
+                        "run `pop doctor` there; only if it is gone for good, run `pop cluster remove {name}` on a member that reaches all others"
                     )
                 }),
             }),

@@ -103,6 +103,10 @@ pub(crate) async fn run(command: Option<ClusterCommand>, context: &Context) -> R
                 removed.member
             );
             show_change(&removed, &text, output);
+            if !removed.missing.is_empty() {
+                let warning = "its deploys, passwords and invitations that only those members had are undone; check `pop site list` and `pop cluster` there";
+                print_warning(warning, output);
+            }
         }
         Some(ClusterCommand::Dns { name, off }) => {
             let mut params = ClusterDnsParams::default();

@@ -8,7 +8,7 @@ mod public_addresses;
 pub(crate) mod wildcards;
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use pop_gateway::admin::Sample;
 use pop_net::dialable_addresses;
@@ -27,6 +27,11 @@ const PUBLISH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The bytes of a record for further names than the first. They serve only for warnings.
 const MAX_FURTHER_DOMAINS: usize = 500;
+
+/// How long after its arrival `pop doctor` names a change that was undone. An absent member returns within that time.
+const UNDONE_TIME: Duration = Duration::from_secs(30 * 24 * 3600);
+/// The number of such changes that it names.
+const MAX_UNDONE: usize = 20;
 
 /// The component for the cluster.
 pub(crate) struct ClusterComponent;
@@ -59,6 +64,12 @@ impl Component for ClusterComponent {
             let next = "its sites and zones stay as they were; to join a cluster again, use a new repo";
             findings.push(warning("cluster", "this node was removed from its cluster".to_owned(), next));
             return;
+        }
+        let undone = ClusterRecords(&node.records).undone_names(SystemTime::now() - UNDONE_TIME);
+        if !undone.is_empty() {
+            let names = Vec::from_iter(undone.into_iter().take(MAX_UNDONE)).join(", ");
+            let message = format!("changes of a member that has lost its rights are undone: {names}");
+            findings.push(warning("cluster", message, "if they were yours, make them again, also passwords"));
         }
         let outdated = node.roster.outdated_members().join(", ");
         if !outdated.is_empty() && ClusterRecords(&node.records).is_signing() {

@@ -1,5 +1,6 @@
 //! The side of the records that concerns the members of a cluster: their rights, and what they send.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -73,6 +74,20 @@ impl ClusterRecords<'_> {
     /// It only serves.
     pub fn check_rights(self) -> Result<(), RecordError> {
         self.read(check_rights)
+    }
+
+    /// Returns the sites and zones whose last change was undone with the rights of its writer, if it has arrived since a time.
+    pub fn undone_names(self, since: SystemTime) -> BTreeSet<String> {
+        self.read(|replica| {
+            let name = |record: &Arc<Record>| {
+                let (kind, rest) = record.key.split_once('/')?;
+                let name = rest.split('/').next()?;
+                let is_last =
+                    replica.view.list(&format!("{kind}/{name}/")).all(|other| other.stamp < record.stamp);
+                is_last.then(|| format!("{kind} {name}"))
+            };
+            replica.undone().filter(|record| record.received > since).filter_map(name).collect()
+        })
     }
 
     /// Returns what a new member needs to know who the members are.

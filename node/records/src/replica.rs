@@ -233,6 +233,17 @@ impl Replica {
         })
     }
 
+    /// Returns the records of sites and zones that have ceased to count, and that nothing keeps or replaces.
+    pub(crate) fn undone(&self) -> impl Iterator<Item = &Arc<Record>> {
+        let void = self.log.values().filter(|logged| !logged.counts).map(|logged| &logged.record);
+        void.filter(|record| {
+            !record.is_purge()
+                && !record.is_decision()
+                && !record.is_about_member()
+                && self.view.is_new(record)
+        })
+    }
+
     /// Returns whether a holder at this position has got all records.
     pub(crate) fn is_sent(&self, position: FeedPosition) -> bool {
         position.sent == self.last_change && position.recounts == self.recounts
@@ -353,6 +364,7 @@ impl Replica {
     /// Builds the view again if the rights of the members let other records count. Readers of changes then get all of it.
     fn recount(&mut self, rows: &mut UnsavedRows) {
         self.early.update(&self.membership);
+        let undone_before = self.undone().count();
         let mut has_changed = false;
         for logged in self.log.values_mut().filter(|logged| !logged.record.is_purge()) {
             let counts = self.membership.counts(&logged.record) || self.early.keeps(&logged.record);
@@ -365,19 +377,14 @@ impl Replica {
             return;
         }
         self.recounts += 1;
-        let is_content = |record: &&Arc<Record>| !record.is_purge() && !record.is_about_member();
-        let mut undone: Vec<_> = self.view.list("").filter(is_content).cloned().collect();
         self.view.keep_only_purges();
         for logged in self.log.values().filter(|logged| logged.counts) {
             self.last_change += 1;
             self.view.merge(self.last_change, Arc::clone(&logged.record), Provenance::Write);
         }
-        undone.retain(|record| self.view.is_new(record));
-        if let Some(first) = undone.first() {
+        if self.undone().count() > undone_before {
             tracing::warn!(
-                count = undone.len(),
-                first = first.key,
-                "changes of a member that has lost its rights are undone; check `pop site list`, also for passwords",
+                "changes of a member that has lost its rights are undone; `pop doctor` names them"
             );
         }
     }

@@ -95,6 +95,9 @@ impl Sites {
         let outcome = |response: std::io::Result<Buf>| match response {
             Ok(text) if text.is_empty() => Ok(()),
             Ok(text) => Err(String::from_utf8_lossy(&text).into_owned()),
+            Err(error) if error.kind() == std::io::ErrorKind::TimedOut => {
+                Err(format!("{error}; over a slow line, it goes on fetching the files"))
+            }
             Err(error) => Err(error.to_string()),
         };
         responses.into_iter().map(|(member, response)| (member, outcome(response))).collect()

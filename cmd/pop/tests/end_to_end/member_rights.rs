@@ -51,7 +51,9 @@ fn a_removed_member_changes_nothing_through_one_that_was_off() {
     wait_for_members(&eu, 2);
     assert_eq!([member_names(&eu), member_names(&home)], [["home"]; 2]);
     assert_eq!(page(&eu, "a.example"), "honest");
+    assert!(findings(&home).contains("are undone: site a.example"));
     deploy(&home, "a.example", "later");
+    assert!(!findings(&home).contains("are undone"));
     assert_eq!(page(&eu, "a.example"), "later");
 }
 

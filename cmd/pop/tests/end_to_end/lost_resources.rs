@@ -122,6 +122,11 @@ fn what_was_denied_or_revoked_stays_so_also_beside_a_typing_mistake() {
         assert!(!upload(&node));
         node.stop().unwrap();
     }
+    fs::create_dir(node.repo().join("disk")).unwrap();
+    pop_platform::create_fifo(&node.repo().join("disk/deny")).unwrap();
+    assert_runs_without(&mut node, &["gateway_deny_file"]);
+    node.stop().unwrap();
+    fs::remove_file(node.repo().join("disk/deny")).unwrap();
     fs::remove_dir_all(node.repo().join("config.last-files")).unwrap();
     assert!(!start_as_service(&mut node), "without a copy, it would serve what is denied");
 }

@@ -44,6 +44,10 @@ impl CopiedFiles {
     /// Returns why the files in `config` cannot be used. Blocks the thread.
     pub(super) fn find_error(self, config: &Config, repo: &Path) -> Option<String> {
         let paths = self.paths(config);
+        // Only a regular file gets a copy.
+        if let Some(path) = paths.iter().find(|path| is_pipe(path) && self.copy_of(path, repo).exists()) {
+            return Some(format!("{} has become a pipe", path.display()));
+        }
         let first = paths.first().filter(|_| !paths.iter().any(|path| is_pipe(path)))?;
         let list_error = |deny, allow| Some(error_chain(&ContentLists::new(deny, allow).load().err()?));
         match self {

@@ -17,7 +17,9 @@ use tokio::runtime::Handle;
 
 use crate::archive::{self, Archive, BodyReader};
 use crate::file_tree::FileTree;
-use crate::history::{Bundle, History, MAX_VERSIONS, Version, encode_version, folder, site_of, unknown_site};
+use crate::history::{
+    Bundle, History, MAX_VERSIONS, TermsSource, Version, encode_version, folder, site_of, unknown_site,
+};
 use crate::host_files::{IGNORE_FILES, Surroundings, ignore_warning};
 use crate::prepare::Preparation;
 use crate::room::{Room, RoomSink};
@@ -44,6 +46,7 @@ pub(crate) struct Switch {
     pub(crate) no_fallback: bool,
     /// Whether the caller has asked to make a protected site public.
     pub(crate) may_open: bool,
+    pub(crate) terms: TermsSource,
     pub(crate) rollback_to: Option<u64>,
     /// The end of a preview.
     pub(crate) expires: Option<u64>,
@@ -145,10 +148,12 @@ impl Sites {
             (Bundle { key, password, ..packed.bundle }, [files.warnings, packed.evicted].concat());
         self.pin(&host, bundle).await?;
         let no_fallback = no_fallback || expires.is_some() || self.serves_any(&host, left_out).await?;
+        let is_chosen = options.password.is_some() || options.signed.is_some();
+        let terms = if is_chosen { TermsSource::Chosen } else { TermsSource::Inherited };
         let may_open = options.signed == Some(false);
         self.switch(
             packed.lock,
-            Switch { bundle, no_fallback, may_open, rollback_to: None, expires, warnings, seen },
+            Switch { bundle, no_fallback, may_open, terms, rollback_to: None, expires, warnings, seen },
             &progress,
         )
         .await
@@ -328,7 +333,8 @@ impl Sites {
         switch: Switch,
         progress: &Reporter,
     ) -> Result<SiteChange> {
-        let Switch { bundle, no_fallback, may_open, rollback_to, expires, mut warnings, seen } = switch;
+        let Switch { bundle, no_fallback, may_open, terms, rollback_to, expires, mut warnings, seen } =
+            switch;
         let site = lock.name().to_owned();
         let fetched =
             self.distribute(&site, bundle, &seen, rollback_to.is_some(), &mut warnings, progress).await?;
@@ -354,7 +360,7 @@ impl Sites {
                     rollback_to.unwrap_or(next.number)
                 ));
             }
-            drop(self.append(lock, next, &seen).await?);
+            drop(self.append(lock, next, &seen, terms).await?);
         }
         let version = next.or(history.current()).ok_or_else(|| unknown_site(&site))?;
         self.confirm(site, version, next.is_some(), fetched, warnings).await
@@ -393,12 +399,19 @@ impl Sites {
 
     /// Appends a version to a history, and returns the lock. That continues if the future is dropped, and the lock is held
     /// until it is done.
-    pub(crate) async fn append(&self, lock: NameLock, version: Version, seen: &Seen) -> Result<NameLock> {
+    pub(crate) async fn append(
+        &self,
+        lock: NameLock,
+        version: Version,
+        seen: &Seen,
+        terms: TermsSource,
+    ) -> Result<NameLock> {
         let history = self.load(lock.name());
         check_seen(lock.name(), &history, seen)?;
         let site = site_of(lock.name()).filter(|_| version.expires.is_some());
         let inherited = history.terms().or_else(|| self.load(site?).terms());
-        let base = history.stamp.or_else(|| self.load(site?).stamp);
+        let base =
+            history.stamp.or_else(|| self.load(site?).stamp).filter(|_| terms == TermsSource::Inherited);
         let value = encode_version(&version, seen, inherited, base.map(|stamp| stamp.to_string()));
         let sites = self.clone();
         let append = self.0.tasks.spawn(async move {

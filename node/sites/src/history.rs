@@ -16,7 +16,7 @@ use pop_units::ByteCount;
 use serde::{Deserialize, Serialize};
 
 use self::inheritance::ValidTerms;
-pub(crate) use self::inheritance::encode_version;
+pub(crate) use self::inheritance::{TermsSource, encode_version};
 use self::restrictions::HostRecords;
 pub(crate) use self::restrictions::{Conflict, Missed};
 use crate::seen::{Seen, Written};

@@ -197,7 +197,7 @@ fn a_deploy_does_not_keep_the_terms_of_a_removed_member() {
     let password = ["--password-file", "password"];
     fs::write(eu.file("password"), "that of the owner").unwrap();
     fs::write(us.file("password"), "that of the thief").unwrap();
-    for site in ["a.example", "b.example"] {
+    for site in ["a.example", "b.example", "c.example"] {
         deploy_with(&eu, site, "first", &password);
     }
     home.stop().unwrap();
@@ -213,12 +213,16 @@ fn a_deploy_does_not_keep_the_terms_of_a_removed_member() {
         deploy_with(&home, site, "next", &[]);
         deploy_with(&home, site, "last", &[]);
     }
+    fs::copy(us.file("password"), home.file("password")).unwrap();
+    deploy_with(&us, "c.example", "defaced", &password);
+    deploy_with(&home, "c.example", "chosen", &password);
     eu.start_daemon().unwrap();
     for (site, expected) in [("a.example", "first"), ("b.example", "last")] {
         wait_for(site, TIMEOUT, || Ok((visit(&home, site, "a:that of the owner") == expected).then_some(())))
             .unwrap();
         assert_eq!(visit(&home, site, "a:that of the thief"), "");
     }
+    assert_eq!(visit(&home, "c.example", "a:that of the thief"), "chosen");
     assert!(findings(&home).contains("a.example serves version 1"));
     deploy_with(&home, "a.example", "meant", &["--no-password"]);
     deploy_with(&home, "a.example", "public", &[]);

@@ -5,6 +5,13 @@
 use super::{Bundle, Version};
 use crate::seen::{Provenance, Seen, Written, encode_with};
 
+/// Whether a command has named who may read a version.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TermsSource {
+    Chosen,
+    Inherited,
+}
+
 /// The stamps and the bundles of the versions whose terms hold.
 #[derive(Default)]
 pub(super) struct ValidTerms(Vec<(String, Bundle)>);

@@ -53,7 +53,9 @@ pub(super) fn use_application(network: &mut CdnNetwork<'_>) -> Result<Vec<Measur
     let mut rows = Vec::new();
     for place in network.places() {
         let (visitor, server) = (&place.visitor, &place.server.machine);
-        let line = format!("node ../photos.mjs https://{SITE} {} {}", server.address(), visitor.address());
+        let [near, own] =
+            [server, visitor].map(|machine| format!("{},{}", machine.address(), machine.host.ipv6_address()));
+        let line = format!("node ../photos.mjs https://{SITE} {near} {own}");
         let mut script = TerminateOnDrop(visitor.spawn(&line, "chromium")?);
         let status = wait_for("end of the checks", SCRIPT_TIMEOUT, || Ok(script.0.try_wait()?))?;
         let log = visitor.log("chromium")?;

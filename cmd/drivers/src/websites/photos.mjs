@@ -1,4 +1,4 @@
-// The checks of a visitor in `cargo drivers cdn`. Arguments: the URL, the address of the near server, and its own address.
+// The checks of a visitor in `cargo drivers cdn`. Arguments: the URL, the addresses of the near server, and its own, each with commas.
 
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
@@ -13,7 +13,8 @@ async function logIn(page, user) {
   await page.goto("/");
   await page.fill("input", user);
   await page.click("button");
-  assert.equal(await page.textContent("h1"), `${user} at ${own}`);
+  const greeting = String(await page.textContent("h1"));
+  assert.ok(own.split(",").some((address) => greeting === `${user} at ${address}`), greeting);
 }
 
 /** @param {typeof alice} page */
@@ -22,8 +23,9 @@ function getPhoto(page) {
 }
 
 await check("the name leads to the near server", async () => {
-  assert.equal((await (await bob.goto("/"))?.serverAddr())?.ipAddress, near);
-  return near;
+  const server = String((await (await bob.goto("/"))?.serverAddr())?.ipAddress);
+  assert.ok(near.split(",").some((address) => [address, `[${address}]`].includes(server)), server);
+  return server;
 });
 await check("a visitor logs in, and the application sees its address", () => logIn(alice, "alice"));
 await check("a second client gets no private response", async () => {

@@ -164,13 +164,15 @@ impl Replica {
         let records: Vec<_> =
             records.into_iter().map(|record| Record { received: (context.arrival)(), ..record }).collect();
         let has_changed = self.membership.learn(&records);
+        // A second revocation changes no standing, but ends what an early one has kept.
+        let may_end_early = !self.early.is_empty() && records.iter().any(Record::defines_members);
         let mut added = None;
         for record in records {
             self.record_founders(&record, context);
             added = self.add_one(record, provenance, context).or(added);
         }
-        if has_changed {
-            self.membership_changes += 1;
+        self.membership_changes += u64::from(has_changed);
+        if has_changed || may_end_early {
             self.recount(context.rows);
         }
         while self.view.count(true) > MAX_PURGES

@@ -41,6 +41,10 @@ impl EarlyRevocations {
         self.ids.extend(Decision::parse(record).filter(takes_rights).map(|decision| decision.id));
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.ids.is_empty()
+    }
+
     pub(super) fn contains(&self, record: &Record) -> bool {
         !self.ids.is_empty()
             && Decision::parse(record).is_some_and(|decision| self.ids.contains(&decision.id))

@@ -300,6 +300,11 @@ fn a_revoked_member_changes_nothing_and_all_others_agree() {
 }
 
 #[test]
+fn an_early_revocation_by_the_thief_keeps_none_of_its_records() {
+    assert_eq!([141, 4718].map(|seed| live(seed, false)), [None, None]);
+}
+
+#[test]
 #[ignore = "takes minutes"]
 fn ten_thousand_lives_have_no_fault() {
     assert_no_fault(10_000);

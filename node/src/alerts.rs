@@ -94,7 +94,13 @@ impl Alerts {
             let now = state.started_at.get_or_insert_with(Instant::now).elapsed();
             state.tracker.observe(&current, now, unix_seconds());
             let is_missed = |name: &str| protections::is_missed(&config, name);
-            state.tracker.observe_protections(protections::list(&config), is_missed, unix_seconds());
+            if let Some(has_denials) = *node.has_denials.borrow() {
+                state.tracker.observe_protections(
+                    protections::list(&config, has_denials),
+                    is_missed,
+                    unix_seconds(),
+                );
+            }
         } else {
             *self.lock() = State::default();
         }

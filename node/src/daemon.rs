@@ -403,6 +403,7 @@ async fn build_node(
         ),
         refused_options: last_command::refused_options(),
         broken_files: watch::Sender::default(),
+        has_denials: watch::Sender::new((!blueprint.has_control_api).then_some(false)),
         substitutes: watch::Sender::default(),
         peer_listeners: std::sync::OnceLock::new(),
         store,

@@ -312,7 +312,8 @@ pub(crate) fn of_sites(node: &NodeState) -> Vec<Problem> {
         cause: ProblemCause::MissingSite(Box::new(finding)),
         subject,
     };
-    let undeployed = pop_sites::internal::failed_folders(&node.sites);
+    let mut undeployed = pop_sites::internal::failed_folders(&node.sites);
+    undeployed.extend(pop_sites::internal::stalled_folders(&node.sites));
     pop_sites::internal::failing_sites(&node.sites).into_iter().chain(undeployed).map(problem).collect()
 }
 

@@ -164,8 +164,9 @@ pub(crate) fn run() -> ExitCode {
     warnings.iter().for_each(|warning| output::print_warning(warning, output));
     let result = match &cli.command {
         Command::Start(args) | Command::Relay(args) if has_repo_flag && args.is_temporary() => {
-            Err(Error::new(ErrorCode::Usage, "--temp-repo and --repo cannot be used together")
-                .with_hint("use either --temp-repo or --repo"))
+            let error = Error::new(ErrorCode::Usage, "--temp-repo and --repo cannot be used together");
+            start::wrong_options::go_back_after(&error, &Cli::command());
+            Err(error.with_hint("use either --temp-repo or --repo"))
         }
         _ => dispatch(cli, output),
     };

@@ -46,7 +46,7 @@ async fn with_settings_check(mut diagnosis: Diagnosis, context: &Context) -> Dia
     {
         let file = pop_config::internal::config_file_name(&context.repo);
         finding.status = CheckStatus::Error;
-        finding.message = format!("the node cannot start with {file}: {}", error.message);
+        finding.message = format!("the node cannot use all of {file}: {}", error.message);
         finding.next_step = error.hint.as_deref().map(str::to_owned);
     }
     diagnosis

@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use pop_api_error::ApiError;
 use pop_content::secrets::SecretPaths;
 use tokio::sync::Mutex;
+
+/// How long after the declaration of a site its requests wait for the first check, if it has a version already.
+const FIRST_CHECK_WAIT: Duration = Duration::from_secs(5);
 
 /// A site that the settings declare, and the directory with its files.
 pub struct FolderSource {
@@ -40,6 +43,9 @@ pub(crate) struct Folder {
     pub(crate) source: Arc<FolderSource>,
     /// Whether no check of the directory has ended yet.
     pub(crate) is_pending: bool,
+    pub(crate) declared_at: Instant,
+    /// The beginning of the running check.
+    pub(crate) checking_since: Option<Instant>,
     /// Why the site lacks the files that the directory had at the last check.
     pub(crate) failure: Option<ApiError>,
     /// Locked during a check and its deploy.
@@ -67,6 +73,22 @@ impl Folders {
 }
 
 impl Folder {
+    pub(crate) fn new(source: Arc<FolderSource>) -> Self {
+        Self {
+            source,
+            is_pending: true,
+            declared_at: Instant::now(),
+            checking_since: None,
+            failure: None,
+            last_check: Arc::default(),
+        }
+    }
+
+    /// Returns the time from which requests get the current version, although the first check has not ended.
+    pub(crate) fn end_of_wait(&self) -> Option<Instant> {
+        (!self.source.is_watched).then(|| self.declared_at + FIRST_CHECK_WAIT)
+    }
+
     /// Returns whether a request waits for a check of the directory.
     pub(crate) fn delays_requests(&self) -> bool {
         self.is_pending || self.source.is_watched

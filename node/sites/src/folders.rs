@@ -6,7 +6,7 @@
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Instant, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use pop_api_error::{ApiError, Result, file_error};
 use pop_content::internal::{Omissions, delete_root, with_omissions};
@@ -28,6 +28,8 @@ pub const DEPLOY_CHECK: &str = "deploy";
 const DEPLOYED: &str = "sites/folders";
 /// The number of versions that a watched site keeps. Running requests can still read the one before the current one.
 const WATCHED_VERSIONS: usize = 2;
+/// The time after which a check that holds up requests is a problem.
+const STALL_TIME: Duration = Duration::from_secs(30);
 
 /// The last deploy of a directory.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -57,7 +59,7 @@ pub fn declare_folders(sites: &Sites, sources: Vec<FolderSource>) {
         let source = Arc::new(source);
         let state = match earlier.remove(&site) {
             Some(known) => Folder { source, ..known },
-            None => Folder { source, is_pending: true, failure: None, last_check: Arc::default() },
+            None => Folder::new(source),
         };
         folders.left_behind.remove(&site);
         folders.declared.insert(site, state);
@@ -101,6 +103,23 @@ pub fn failed_folders(sites: &Sites) -> Vec<(String, Finding)> {
         failed.extend(state.failure.as_ref().map(|error| (site.clone(), folder_finding(site, error))));
     }
     failed
+}
+
+/// Returns each declared site whose requests fail because its deploy takes too long, with its finding. Does not block.
+pub fn stalled_folders(sites: &Sites) -> Vec<(String, Finding)> {
+    let stalled = |state: &Folder| {
+        let is_late = state.delays_requests() && state.checking_since?.elapsed() > STALL_TIME;
+        is_late.then(|| Arc::clone(&state.source))
+    };
+    let mut sources: Vec<_> = sites.0.folders.read().declared.values().filter_map(stalled).collect();
+    sources.retain(|source| source.is_watched || sites.served(&source.site).is_none());
+    let finding = |site: &str| Finding {
+        check: DEPLOY_CHECK.to_owned(),
+        status: CheckStatus::Error,
+        message: format!("{site} answers 503, because its deploy has not ended"),
+        next_step: Some("unless the directory is large, check its disk and the backing store".to_owned()),
+    };
+    sources.iter().map(|source| (source.site.clone(), finding(&source.site))).collect()
 }
 
 /// Returns the finding for a declared site that cannot be deployed.
@@ -155,6 +174,9 @@ impl Sites {
         let sites = self.clone();
         self.run_detached(async move {
             last.begun = Some(Instant::now());
+            if let Some(state) = sites.0.folders.write().declared.get_mut(&source.site) {
+                state.checking_since = last.begun;
+            }
             let outcome = sites.check_and_deploy(&source, &mut last).await;
             sites.record_outcome(&source.site, outcome.clone().err());
             outcome.unwrap_or(false)
@@ -166,6 +188,7 @@ impl Sites {
     fn record_outcome(&self, site: &str, failure: Option<ApiError>) {
         let mut folders = self.0.folders.write();
         let Some(state) = folders.declared.get_mut(site) else { return };
+        state.checking_since = None;
         let was_pending = std::mem::take(&mut state.is_pending);
         let earlier = std::mem::replace(&mut state.failure, failure.clone());
         drop(folders);

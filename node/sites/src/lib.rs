@@ -69,7 +69,7 @@ pub mod internal {
     pub use crate::folder_state::FolderSource;
     pub use crate::folders::{
         DEPLOY_CHECK, declare_folders, deploy_folders, failed_folders, folder_finding, is_deploying_at_start,
-        left_behind_findings,
+        left_behind_findings, stalled_folders,
     };
     pub use crate::late_folders::deploy_late_folders;
     pub use crate::rollback::rollback_keeping_access;

@@ -10,6 +10,7 @@ use pop_records::internal::ClusterRecords;
 use pop_task::unix_seconds;
 use tokio::sync::watch;
 
+use crate::folder_state::Folder;
 use crate::history::{ALIASES, folder};
 use crate::sites::Sites;
 
@@ -70,7 +71,13 @@ fn declared_route(sites: &Sites, host: &str) -> Option<Route> {
         let sites = sites.clone();
         let host = host.clone();
         async move {
-            sites.update_folder(&host, false).await;
+            let end = sites.0.folders.read().served(&host).and_then(Folder::end_of_wait);
+            let update = sites.update_folder(&host, false);
+            match end.filter(|_| sites.served(&host).is_some()) {
+                // A disk or a backing store that hangs must not take a stored site down.
+                Some(end) => _ = tokio::time::timeout_at(end.into(), update).await,
+                None => _ = update.await,
+            }
         }
         .boxed()
     }))

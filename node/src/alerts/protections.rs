@@ -6,12 +6,16 @@ use std::collections::BTreeSet;
 use pop_config::internal::{matches_wildcard, serves_only_hosts};
 use pop_config::{Config, PeerAccess, Zone};
 
+/// The name for a deny list that is not empty.
+const DENIALS: &str = "the entries of gateway_deny_file";
+
 /// Returns the keys of the settings in use, and each host with its path that needs signed URLs.
-pub(super) fn list(config: &Config) -> BTreeSet<String> {
+pub(super) fn list(config: &Config, has_denials: bool) -> BTreeSet<String> {
     let settings = [
         ("allow_peer", !config.allow_peer.is_empty()),
         ("gateway_allow_file", config.gateway_allow_file.is_some()),
         ("gateway_deny_file", config.gateway_deny_file.is_some()),
+        (DENIALS, has_denials),
         ("gateway_serve", serves_only_hosts(config)),
         ("max_spend_per_day", config.max_spend_per_day.is_some()),
         ("peer_access", config.peer_access == PeerAccess::Members),
@@ -28,6 +32,9 @@ pub(super) fn list(config: &Config) -> BTreeSet<String> {
 
 /// Returns whether it matters that [`list`] lacks a name. For a zone, it does if one without signed URLs answers its requests.
 pub(super) fn is_missed(config: &Config, name: &str) -> bool {
+    if name == DENIALS {
+        return config.gateway_deny_file.is_some();
+    }
     let Some((host, path)) = name.find('/').map(|at| name.split_at(at)) else { return true };
     let is_host = |own: &str| host.is_empty() || own == host || matches_wildcard(own, host);
     let answers = |zone: &&Zone| {

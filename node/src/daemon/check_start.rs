@@ -38,6 +38,11 @@ pub(super) struct Listener {
 pub(super) type IsOwn<'a> = &'a dyn Fn(&Listener) -> bool;
 
 impl Listener {
+    /// Returns whether it is an address for peers that the operator has not chosen.
+    fn is_default(&self, config: &Config) -> bool {
+        self.key == PEERS && !config.is_set(PEERS)
+    }
+
     /// Returns whether the server binds the addresses of the machine one by one, and so can share its port.
     fn binds_each_address(&self) -> bool {
         self.key == DNS && self.address.ip().is_unspecified()
@@ -155,13 +160,16 @@ fn open_and_bind(repo: &Path, config: &Config, is_own: IsOwn<'_>) -> Result<(), 
     check_files(repo, config)?;
     listen::check_supported(&config.listen)?;
     check_distinct(&listeners(config, repo))?;
-    let first = failing_listeners(repo, config, is_own).into_iter().next();
+    // A start leaves out the default addresses that it cannot bind.
+    let first = failing_listeners(repo, config, is_own)
+        .into_iter()
+        .find(|(listener, _)| !listener.is_default(config));
     first.map_or(Ok(()), |(Listener { key, address, .. }, source)| {
         Err(DaemonError::Bind { key, address, source })
     })
 }
 
-/// Returns the sockets that would fail a start with `config`. Blocks the thread.
+/// Returns the sockets of `config` that cannot be bound, and of the default ones those that another program has. Blocks the thread.
 pub(super) fn failing_listeners(
     repo: &Path,
     config: &Config,
@@ -169,10 +177,14 @@ pub(super) fn failing_listeners(
 ) -> Vec<(Listener, io::Error)> {
     listeners(config, repo)
         .into_iter()
-        // A start leaves out the default addresses that it cannot bind.
-        .filter(|listener| listener.key != PEERS || config.is_set(PEERS))
         .filter_map(|listener| Some((listener, listener.try_bind().err()?)))
-        .filter(|(listener, error)| !(error.kind() == io::ErrorKind::AddrInUse && is_own(listener)))
+        .filter(|(listener, error)| {
+            if error.kind() == io::ErrorKind::AddrInUse {
+                !is_own(listener)
+            } else {
+                !listener.is_default(config)
+            }
+        })
         .collect()
 }
 

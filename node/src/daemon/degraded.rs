@@ -3,6 +3,7 @@
 //! A running node outlasts such a loss, so a reboot must not turn it into an outage. No substitute makes anything public.
 //! A value that has never run is a wrong setting instead, for which [`super::fallback`] goes back.
 
+mod certificate_folder;
 mod copies;
 mod file_watch;
 
@@ -11,7 +12,7 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use pop_config::internal::{copy_value, has_same_value, orders_certificates};
+use pop_config::internal::{copy_value, has_same_value};
 use pop_config::repo::SystemGroup;
 use pop_config::{ChainChoice, Config, SettingsChange};
 use pop_task::error_chain;
@@ -42,6 +43,8 @@ enum Kind {
     Addresses,
     /// Files without which the node must not or cannot serve. Their last valid content replaces them.
     Copied(CopiedFiles),
+    /// The folder with the automatic certificates. One in the repo replaces it.
+    CertificateFolder,
     /// Something for a feature that can be off. The function returns why it cannot be used, and gets the repo too.
     Optional(fn(&Config, &Path) -> Option<String>),
 }
@@ -82,11 +85,11 @@ const RESOURCES: &[Resource] = &[
                 .or_else(|| copies::acme_error(config, repo, &["acme_eab_key_file", "acme_eab_id"]))
         },
     ),
-    Resource::optional(&["acme_storage"], "orders certificates of its own", |config, _| {
-        let folder =
-            config.acme_storage.as_ref().filter(|folder| orders_certificates(config) && !folder.is_dir())?;
-        Some(format!("the folder {} does not exist", folder.display()))
-    }),
+    Resource {
+        keys: &["acme_storage"],
+        kind: Kind::CertificateFolder,
+        effect: "keeps its certificates in another folder",
+    },
     Resource::optional(&["chain_token_file"], "asks the chain without a token", |config, _| {
         let path = config
             .chain_token_file
@@ -157,7 +160,11 @@ impl Resource {
 pub(super) fn substitute(repo: &Path, config: &mut Config, is_own: IsOwn<'_>) -> Substitutes {
     let Some(last) = LastRun::if_unattended(repo) else { return Substitutes::default() };
     let values = all_values(config, repo);
-    let has_run = |key: &str| values.get(key).is_some_and(|value| last.has(key, value));
+    // The record lacks the default addresses that the machine does not have.
+    let has_default_listen = !config.is_set("listen");
+    let has_run = |key: &str| {
+        (key == "listen" && has_default_listen) || values.get(key).is_some_and(|value| last.has(key, value))
+    };
     substitute_among(repo, config, is_own, |keys| keys.iter().all(|key| has_run(key)))
 }
 
@@ -184,12 +191,14 @@ fn substitute_among(
                 }
             }
             Kind::Copied(files) => {
-                if let Some(cause) = files.find_error(config, repo)
+                if let Some(cause) =
+                    files.find_error(config, repo).or_else(|| files.find_emptied(config, repo))
                     && files.use_copies(config, repo)
                 {
                     add(cause);
                 }
             }
+            Kind::CertificateFolder => certificate_folder::replace(config, repo).into_iter().for_each(add),
             Kind::Optional(find_error) => {
                 if let Some(cause) = find_error(config, repo) {
                     resource.switch_off(config);
@@ -252,9 +261,16 @@ pub(super) fn for_reload(node: &NodeState, change: &mut SettingsChange) -> Subst
         copy_value(&mut change.running, &node.settings.borrow(), key);
     }
     if accepts_losses(node) && change.applied.iter().any(|key| needs_generation(key)) {
+        // A list that is emptied while the node runs applies.
+        let is_emptied = |keys: &[&str]| {
+            [CopiedFiles::DenyList, CopiedFiles::AllowList]
+                .iter()
+                .any(|list| list.keys() == keys && list.find_emptied(&stated, &node.repo).is_some())
+        };
         let is_new = |keys: &[&str]| {
             keys.iter().all(|key| needs_generation(key) && *key != "gateway_listen")
                 && are_same(keys, &before, &stated)
+                && !is_emptied(keys)
                 && list.iter().all(|known| known.keys != keys)
         };
         let further = substitute_among(&node.repo, &mut change.running, &held_ports(node), is_new);
@@ -285,7 +301,7 @@ fn find_broken(
             (Kind::Optional(find_error), ["access_log" | "upload_token_file" | "signing_key_file"]) => {
                 find_error(config, repo)?
             }
-            (Kind::Optional(_) | Kind::Addresses, _) => return None,
+            (Kind::Optional(_) | Kind::Addresses | Kind::CertificateFolder, _) => return None,
         };
         Some(Substitute { keys: resource.keys, cause, effect: resource.effect })
     };

@@ -1,14 +1,23 @@
 //! Takes up the files and addresses without which a node runs, when they are back.
 
-use pop_config::internal::{change_of, is_live};
+use futures::FutureExt;
+use pop_config::internal::{change_of, config_file, is_live};
 
 use super::degraded::{INTERVAL, recovered_keys};
-use super::reload::{Outcome, apply};
+use super::reload::{Outcome, apply, reload};
 use crate::node::NodeState;
 use crate::web::settings::needs_restart;
 
 /// Applies what is back, until something is back that needs a restart. Cancel safe.
 pub(super) async fn run_until_restart(node: &NodeState) {
+    tokio::select! {
+        () = await_substitutes(node) => {}
+        () = await_config_file(node).then(|()| std::future::pending()) => {}
+    }
+}
+
+/// The same for the settings that have substitutes.
+async fn await_substitutes(node: &NodeState) {
     loop {
         // The node has the sender.
         let _ =
@@ -16,6 +25,24 @@ pub(super) async fn run_until_restart(node: &NodeState) {
         tokio::time::sleep(INTERVAL).await;
         // In a task, so that no change is applied in part.
         if tokio::spawn(recover(node.clone())).await.unwrap_or(false) {
+            return;
+        }
+    }
+}
+
+/// Applies the file with the settings when it is back, if the node has started without it. Cancel safe.
+async fn await_config_file(node: &NodeState) {
+    let mut was_missing = false;
+    while node.fallback_cause.borrow().is_some() {
+        let repo = node.repo.clone();
+        let exists = tokio::task::spawn_blocking(move || config_file(&repo).is_file()).await.unwrap_or(false);
+        was_missing |= !exists;
+        // A file that has just appeared may still be written.
+        tokio::time::sleep(INTERVAL).await;
+        if exists {
+            if was_missing && let Err(error) = reload(node).await {
+                tracing::warn!(%error, "cannot apply the file with the settings, which is back");
+            }
             return;
         }
     }

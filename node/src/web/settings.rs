@@ -11,6 +11,9 @@ use pop_gateway::settings::{
     ServedFormats, TlsSettings, UploadSettings,
 };
 
+/// The folder in the repo with the automatic certificates.
+pub(crate) const ACME_FOLDER: &str = "acme";
+
 /// The HTTPS address if none is configured: port 443 on all IPv4 interfaces.
 const DEFAULT_HTTPS: ([u8; 4], u16) = ([0, 0, 0, 0], 443);
 
@@ -133,7 +136,7 @@ fn tls_settings(config: &Config, repo: &Path) -> Option<TlsSettings> {
             directory: config.acme_directory.clone(),
             contact: config.acme_contact.clone(),
             roots: config.acme_roots_file.clone(),
-            cache: repo.join("acme"),
+            cache: repo.join(ACME_FOLDER),
         },
     };
     let listen = config.tls_listen.unwrap_or_else(|| DEFAULT_HTTPS.into());

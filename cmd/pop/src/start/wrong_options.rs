@@ -10,23 +10,31 @@ use crate::paths::{DefaultRepo, repo_dir};
 
 /// Replaces this process if it is a service that should run a node, and has done so with other options. Otherwise returns.
 pub(crate) fn go_back(error: &clap::Error, program: &clap::Command) {
-    let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
-    if !error.use_stderr() || !starts_node(&arguments, program) {
-        return;
+    if error.use_stderr() {
+        let text = error.render().to_string();
+        let message = text.lines().next().unwrap_or_default().trim_start_matches("error: ");
+        go_back_after(&Error::new(ErrorCode::Usage, message), program);
     }
+}
+
+/// Like [`go_back`], for any error of the options.
+pub(crate) fn go_back_after(cause: &Error, program: &clap::Command) {
+    let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     let named = named_repo(&arguments).or_else(|| std::env::var_os("POP_REPO").map(PathBuf::from));
-    let Ok(repo) = repo_dir(named, DefaultRepo::Own) else { return };
-    let text = error.render().to_string();
-    let cause =
-        Error::new(ErrorCode::Usage, text.lines().next().unwrap_or_default().trim_start_matches("error: "));
-    StartAttempt::new(&repo, &[]).go_back_to_last_command(&cause);
+    if starts_node(&arguments, program)
+        && let Ok(repo) = repo_dir(named, DefaultRepo::Own)
+    {
+        StartAttempt::new(&repo, &[]).go_back_to_last_command(cause);
+    }
 }
 
 /// Returns whether the first name of a command is one that runs the node of a repo. Units run other commands too, such as `backup`.
 fn starts_node(arguments: &[OsString], program: &clap::Command) -> bool {
     let command = arguments.iter().find_map(|word| program.find_subcommand(word));
     command.is_some_and(|command| matches!(command.get_name(), "start" | "relay"))
-        && !arguments.iter().any(|word| word == "--temp-repo" || word == "--detach")
+        && !arguments
+            .iter()
+            .any(|word| word == "--detach" || (word == "--temp-repo" && named_repo(arguments).is_none()))
 }
 
 /// Returns the value of `--repo`. The parser stops at the first mistake, which can come earlier.

@@ -175,3 +175,63 @@ fn a_loss_shows_while_the_service_runs_and_holds_up_no_other_change() {
     wait_for_recovery(&node);
     assert!(node.call(&["zone", "list"]).unwrap().to_string().contains("a.test"));
 }
+
+#[test]
+fn a_list_that_is_emptied_while_the_service_is_off_applies_until_it_has_a_comment() {
+    let denied = "/ipfs/bafkqaalb";
+    let mut node = stopped_service("gateway_deny_file = 'disk/deny'\n", &[("deny", denied)]);
+    fs::write(node.repo().join("disk/deny"), "").unwrap();
+    for _ in 0..2 {
+        assert_runs_without(&mut node, &["gateway_deny_file"]);
+        assert_eq!(status(&node, denied), 410);
+        node.stop().unwrap();
+    }
+    assert!(start_as_service(&mut node));
+    fs::write(node.repo().join("disk/deny"), "# nothing\n").unwrap();
+    wait_for("the change", TIMEOUT, || Ok((status(&node, denied) == 200).then_some(()))).unwrap();
+}
+
+#[test]
+fn an_unusable_folder_for_certificates_is_no_outage() {
+    let settings = "tls_listen = '127.0.0.1:0'\nacme = 'on'\nacme_directory = 'https://127.0.0.1:1/'";
+    let mut node = stopped_service(settings, &[]);
+    let folder = node.repo().join("acme");
+    fs::remove_dir_all(&folder).unwrap();
+    fs::write(&folder, "").unwrap();
+    assert_runs_without(&mut node, &["acme_storage"]);
+    fs::remove_file(&folder).unwrap();
+    wait_for("the folder", TIMEOUT, || Ok(folder.is_dir().then_some(()))).unwrap();
+}
+
+#[test]
+fn a_backing_store_that_hangs_takes_no_stored_site_down() {
+    let mut node = stopped_service("", &[]);
+    let page = node.file("site/index.html");
+    let backing = node.repo().join("disk/folder");
+    fs::create_dir(node.file("site")).unwrap();
+    fs::write(&page, "stored").unwrap();
+    write_settings(
+        &node,
+        &format!("sites = 'a.example={}'\nbacking_store = {backing:?}", node.file("site").display()),
+    );
+    assert!(start_as_service(&mut node));
+    assert_eq!(crate::members::page(&node, "a.example"), "stored");
+    node.stop().unwrap();
+    fs::write(&page, "changed").unwrap();
+    fs::remove_file(backing.join("pop-format")).unwrap();
+    pop_platform::create_fifo(&backing.join("pop-format")).unwrap();
+    assert!(start_as_service(&mut node));
+    assert_eq!(crate::members::page(&node, "a.example"), "stored");
+    node.kill();
+}
+
+#[test]
+fn the_file_with_the_settings_applies_when_it_is_back() {
+    let settings = "gateway_listen = '127.0.0.1:0'\ngateway_serve = 'none'\ngateway_rate = 900\n";
+    let mut node = stopped_service(settings, &[]);
+    fs::remove_file(node.repo().join("config.toml")).unwrap();
+    assert!(start_as_service(&mut node) && doctor(&node).contains("earlier settings"));
+    write_settings(&node, settings);
+    wait_for("the reload", TIMEOUT, || Ok((!doctor(&node).contains("earlier settings")).then_some(())))
+        .unwrap();
+}

@@ -208,7 +208,7 @@ fn an_unusable_value_blocks_no_other_change() {
         assert!(node.call(&["config", "check"]).unwrap_err().assert_code(2).contains(key));
         let doctor = node.command(&["doctor"]).output().unwrap();
         let text = String::from_utf8(doctor.stdout).unwrap();
-        assert!(!doctor.status.success() && text.contains("cannot start with config.toml"), "{text}");
+        assert!(!doctor.status.success() && text.contains("cannot use all of config.toml"), "{text}");
     }
 }
 
@@ -467,7 +467,8 @@ fn a_service_with_a_wrong_option_runs_with_its_earlier_ones() {
     assert!(start_as_service_with(&mut node, &["--gateway-serve", "none"]));
     let refused = status(&node);
     assert_ne!(refused, 200);
-    let mistakes: [&[&str]; 5] = [
+    let mistakes: [&[&str]; 6] = [
+        &["--temp-repo"],
         &["--gateway-serv", "none"],
         &["--gateway-serve", "non"],
         &["--gateway-serve"],

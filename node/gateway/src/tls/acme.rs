@@ -430,6 +430,9 @@ impl AcmeRenewal {
 
     fn set_certificate(&mut self, certificate: Certificate, pem: &str) {
         self.shared.set_pem(pem);
+        if let Err(error) = self.cache.store_copy(pem) {
+            warn!(error = error_chain(&error), "cannot copy the certificate to the repo");
+        }
         let valid_until = fmt_http_date(certificate.valid_until);
         info!(names = certificate.names.join(" "), %valid_until, "certificate loaded");
         self.use_certificate(certificate);

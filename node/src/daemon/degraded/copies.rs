@@ -60,6 +60,14 @@ impl CopiedFiles {
         }
     }
 
+    /// Returns the error for a list that has no byte, unlike its copy. A power cut or a full disk leaves such a file. Blocks the thread.
+    pub(super) fn find_emptied(self, config: &Config, repo: &Path) -> Option<String> {
+        let path = self.paths(config).pop()?;
+        (!has_content(&path)? && has_content(&self.copy_of(&path, repo))?).then(|| {
+            format!("{} has become empty; if that is meant, write a comment into it", path.display())
+        })
+    }
+
     /// Makes `config` name the copies, if they are valid. Returns whether they are. Blocks the thread.
     pub(super) fn use_copies(self, config: &mut Config, repo: &Path) -> bool {
         let with_copies = self.with_paths(config, |path| self.copy_of(path, repo));
@@ -123,6 +131,11 @@ impl CopiedFiles {
         paths.iter().try_for_each(|path| std::fs::rename(staged(path), self.copy_of(path, repo)))?;
         std::fs::File::open(repo.join(FOLDER))?.sync_all()
     }
+}
+
+/// Returns whether a regular file has any byte. Blocks the thread.
+pub(super) fn has_content(path: &Path) -> Option<bool> {
+    path.metadata().ok().filter(std::fs::Metadata::is_file).map(|found| found.len() > 0)
 }
 
 /// Returns why certificates cannot be ordered with these settings of `config` alone. Blocks the thread.

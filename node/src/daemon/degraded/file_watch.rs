@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use pop_config::Config;
 use pop_text::internal::{ReloadPolicy, ReloadResult, ReloadingFile};
 
-use super::copies::{CopiedFiles, FOLDER};
+use super::copies::{CopiedFiles, FOLDER, has_content};
 use super::{INTERVAL, find_broken};
 use crate::daemon::last_run::is_service;
 use crate::node::NodeState;
@@ -56,13 +56,20 @@ impl FileWatch {
         let watch = self.clone();
         let config = node.stated_settings();
         let repo = node.repo.clone();
-        if let Ok(broken) = tokio::task::spawn_blocking(move || watch.look(&config, &repo)).await {
+        let running = node.settings.borrow().clone();
+        let look = move || {
+            let has_denials = running.gateway_deny_file.as_deref().map_or(Some(false), has_content);
+            (watch.look(&config, &running, &repo), has_denials)
+        };
+        if let Ok((broken, has_denials)) = tokio::task::spawn_blocking(look).await {
             node.broken_files.send_replace(broken);
+            // A list that is gone still applies.
+            node.has_denials.send_modify(|known| *known = has_denials.or(*known).or(Some(false)));
         }
     }
 
     /// Copies what has changed, and returns what is broken. Blocks the thread.
-    fn look(&self, config: &Config, repo: &Path) -> Vec<Substitute> {
+    fn look(&self, config: &Config, running: &Config, repo: &Path) -> Vec<Substitute> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let current: Vec<_> =
             CopiedFiles::ALL.into_iter().filter_map(|files| WatchedFiles::new(files, config, repo)).collect();
@@ -74,7 +81,12 @@ impl FileWatch {
             remove(found.map(|entry| entry.path()).filter(|path| !needed.contains(path)));
             *known = Some(current);
         }
-        known.iter_mut().flatten().for_each(|watched| watched.look(config, repo));
+        for watched in known.iter_mut().flatten() {
+            let is_copy_in_use = watched.files.paths(running) == watched.copies;
+            if !is_copy_in_use || watched.files.find_emptied(config, repo).is_none() {
+                watched.look(config, repo);
+            }
+        }
         find_broken(config, repo, |files| {
             known.iter().flatten().find(|watched| watched.files == files)?.error.clone()
         })

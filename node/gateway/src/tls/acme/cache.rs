@@ -20,6 +20,8 @@ const CERTIFICATE: &str = "certificate.pem";
 #[derive(Clone)]
 pub(super) struct AcmeCache {
     folder: PathBuf,
+    /// The node's own folder of the authority, if `folder` is shared.
+    copies: Option<PathBuf>,
     /// The start of the names of the files that belong to one certificate.
     prefix: String,
 }
@@ -35,7 +37,8 @@ impl AcmeCache {
         create_private_folder(&folder).map_err(|source| TlsError::File { path: folder.clone(), source })?;
         // The two folders can be new. The node may lack the permission to read the one that contains them.
         folder.ancestors().take(2).for_each(|created| _ = sync_parent(created));
-        let cache = Self { folder, prefix: String::new() };
+        let copies = Some(cache.join(folder_name(&config.directory))).filter(|own| *own != folder);
+        let cache = Self { folder, copies, prefix: String::new() };
         // Nodes with different names must not replace the certificates of each other.
         Ok(if shared.is_some() { cache.for_names(config) } else { cache })
     }
@@ -44,12 +47,12 @@ impl AcmeCache {
     pub(super) fn for_names(&self, config: &AcmeConfig) -> Self {
         let hash = Sha256::digest(config.sorted_names());
         let hash = hash.iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte));
-        Self { folder: self.folder.clone(), prefix: format!("{hash:016x}-") }
+        Self { prefix: format!("{hash:016x}-"), ..self.clone() }
     }
 
     /// Returns the same folder, with the backoff that applies to all orders of the account.
     pub(super) fn for_account(&self) -> Self {
-        Self { folder: self.folder.clone(), prefix: "account-".to_owned() }
+        Self { prefix: "account-".to_owned(), ..self.clone() }
     }
 
     /// Takes the lock for orders, which ends with the returned file. Returns `None` if another node has it.
@@ -136,6 +139,17 @@ impl AcmeCache {
         write_atomically(&self.certificate_path(), pem.as_bytes())
     }
 
+    /// Copies a certificate of a shared folder to the node's own, so that a start without that folder serves HTTPS.
+    pub(super) fn store_copy(&self, pem: &str) -> Result<(), TlsError> {
+        let Some(folder) = &self.copies else { return Ok(()) };
+        create_private_folder(folder).map_err(|source| TlsError::File { path: folder.clone(), source })?;
+        let path = folder.join(format!("{}{CERTIFICATE}", self.prefix));
+        if read_if_exists(&path)?.as_deref() == Some(pem.as_bytes()) {
+            return Ok(());
+        }
+        write_atomically(&path, pem.as_bytes())
+    }
+
     /// Removes the stored ACME account, because the authority no longer knows it.
     pub(super) fn remove_account(&self) -> Result<(), TlsError> {
         let path = self.account_path();
@@ -206,6 +220,19 @@ mod tests {
         assert_eq!(mode(&folder.path().join("acme")), 0o700);
         cache.remove_account().unwrap();
         assert!(cache.read_account().unwrap().is_none());
+    }
+
+    #[test]
+    fn a_node_without_its_shared_folder_finds_a_copy_of_the_certificate() {
+        let [own, shared] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let open = |shared_storage| {
+            let options = crate::settings::AcmeOptions { shared_storage, ..Default::default() };
+            let config =
+                AcmeConfig::new(&["a.example".to_owned()], "https://ca.example/", None, None, &options);
+            AcmeCache::open(own.path(), &config.unwrap()).unwrap()
+        };
+        open(Some(shared.path().to_owned())).store_copy("shared").unwrap();
+        assert_eq!(read_certificates_in(open(None).folder()), [b"shared"]);
     }
 
     #[test]

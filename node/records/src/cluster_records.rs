@@ -90,6 +90,15 @@ impl ClusterRecords<'_> {
         })
     }
 
+    /// Returns the last value below a folder that was undone with the rights of its writer.
+    pub fn last_undone(self, folder: &str) -> Option<Arc<Record>> {
+        self.read(|replica| {
+            let below =
+                replica.undone().filter(|record| record.key.starts_with(folder) && !record.is_deleted);
+            below.max_by_key(|record| record.stamp).cloned()
+        })
+    }
+
     /// Returns what a new member needs to know who the members are.
     pub fn roster(self) -> Vec<Arc<Record>> {
         self.read(|replica| replica.roster().cloned().collect())

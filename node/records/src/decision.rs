@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 
 use crate::record::{Record, Stamp};
 use crate::signature::signed_message;
-use crate::writers::Writers;
+use crate::writers::{EndOfRights, Writers};
 
 /// The hash of all that the signature of a decision covers.
 pub(crate) type DecisionId = ByteArray<32>;
@@ -67,6 +67,16 @@ impl Decision {
     /// Returns whether it is a limit or a removal.
     pub(crate) const fn is_revocation(&self) -> bool {
         matches!(self.content.action, MemberAction::Limit { .. } | MemberAction::Remove { .. })
+    }
+
+    /// Returns what a limit or a removal ends.
+    pub(crate) fn as_end_of_rights(&self) -> Option<EndOfRights> {
+        let (member, term) = match &self.content.action {
+            MemberAction::Limit { member, term, .. } => (member, *term),
+            MemberAction::Remove { member, .. } => (member, u32::MAX),
+            MemberAction::Grant { .. } | MemberAction::Accept { .. } => return None,
+        };
+        Some(EndOfRights { member: member.clone(), term, time: self.stamp.time })
     }
 
     /// Returns the member and the term of a grant.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::decision::{Decision, DecisionId, MemberAction};
 use crate::record::{MEMBER_FOLDER, REMOVED_FOLDER, Record, Stamp};
 use crate::resolution;
-use crate::writers::Writers;
+use crate::writers::{EndOfRights, Writers};
 
 /// The number of decisions without an effect that are kept. They show that the records of their members do not count.
 const MAX_VOID: usize = 256;
@@ -40,6 +40,8 @@ pub(crate) struct Membership {
     /// In the order of their arrival.
     decisions: Vec<Decision>,
     effective: HashSet<DecisionId>,
+    /// The effective revocations.
+    ends: BTreeSet<EndOfRights>,
     /// All nodes that are or were members, or that a decision names.
     standings: BTreeMap<String, Standing>,
 }
@@ -61,7 +63,7 @@ impl Membership {
         membership
     }
 
-    /// Takes what these records say about the members. Returns whether that has changed the standing of any node.
+    /// Takes what these records say about the members. Returns whether that has changed a standing or a revocation.
     pub(crate) fn learn<'a>(&mut self, records: impl IntoIterator<Item = &'a Record>) -> bool {
         let mut is_new = false;
         for record in records {
@@ -144,6 +146,9 @@ impl Membership {
     /// Returns whether a record that is neither a purge nor a decision has an effect.
     pub(crate) fn counts(&self, record: &Record) -> bool {
         let Some(writers) = record.writers() else { return !record.is_decision() };
+        if record.kept_by().is_some_and(|end| record.is_about_member() || self.has_earlier(end)) {
+            return false;
+        }
         let mut accountable = writers.accountable(&self.own);
         if record.key.starts_with(MEMBER_FOLDER) {
             record.member_in(MEMBER_FOLDER).is_some_and(|member| {
@@ -161,6 +166,21 @@ impl Membership {
             !record.is_decision()
                 && (is_alone || accountable.all(|(writer, term)| self.may_write(writer, term)))
         }
+    }
+
+    /// Returns whether an earlier revocation has ended the same rights. Only the first one says which records stay, because the
+    /// writer of a later one can have taken what a thief has written since.
+    pub(crate) fn has_earlier(&self, end: &EndOfRights) -> bool {
+        self.ends
+            .iter()
+            .any(|other| other.member == end.member && other.term >= end.term && other.time < end.time)
+    }
+
+    /// Returns what a revocation ends, with the last term that this node knows of.
+    pub(crate) fn known_end(&self, decision: &Decision) -> Option<EndOfRights> {
+        decision
+            .as_end_of_rights()
+            .map(|end| EndOfRights { term: end.term.min(self.term(&end.member)), ..end })
     }
 
     pub(crate) fn has_decision(&self, id: DecisionId) -> bool {
@@ -256,7 +276,7 @@ impl Membership {
         self.decisions.iter().filter(|decision| self.effective.contains(&decision.id))
     }
 
-    /// Applies the decisions, and returns whether a standing has changed.
+    /// Applies the decisions, and returns whether a standing or a revocation has changed.
     fn resolve(&mut self) -> bool {
         let own = Some(&self.own).filter(|own| !self.is_invited(own));
         let founders = self.founders.iter().chain(&self.seed).chain(own);
@@ -279,6 +299,8 @@ impl Membership {
             }
         }
         self.effective = effective;
-        std::mem::replace(&mut self.standings, standings) != self.standings
+        let ends = self.effective_decisions().filter_map(Decision::as_end_of_rights).collect();
+        let has_other_ends = std::mem::replace(&mut self.ends, ends) != self.ends;
+        std::mem::replace(&mut self.standings, standings) != self.standings || has_other_ends
     }
 }

@@ -8,7 +8,7 @@ use pop_store::KeyValueError;
 use pop_task::PoolClosed;
 use serde::{Deserialize, Serialize};
 
-use crate::writers::{RecordSignature, Writers};
+use crate::writers::{EndOfRights, RecordSignature, Writers};
 
 /// The maximum size of a key in bytes.
 pub const MAX_KEY: usize = 900;
@@ -24,6 +24,8 @@ pub const REMOVED_FOLDER: &str = "removed/";
 pub(crate) const DECISION_FOLDER: &str = "decision/";
 /// The value of a folder in [`CACHE_FOLDER`] that replaces the older records of all writers.
 pub(crate) const FOLD: &[u8] = b"fold";
+/// The length of the time of a revocation in the key of a row.
+const TIME_DIGITS: usize = 16;
 
 /// The position of a write in an order on which all members agree: a hybrid logical clock.
 ///
@@ -129,6 +131,11 @@ impl Record {
         Some(&self.signature.as_ref()?.writers)
     }
 
+    /// Returns the revocation for which its signer has copied it.
+    pub(crate) fn kept_by(&self) -> Option<&EndOfRights> {
+        self.writers()?.kept_by.as_deref()
+    }
+
     /// Returns whether two records differ at most in their signatures.
     pub(crate) fn has_content_of(&self, other: &Self) -> bool {
         self.stamp == other.stamp
@@ -173,6 +180,7 @@ impl Record {
         parts.extend(is_stamped.then(|| self.stamp.to_string()));
         if let Some(writers) = self.writers() {
             parts.extend(writers.all().zip(&writers.terms).map(|(id, term)| format!("{id}/{term}")));
+            parts.extend(self.kept_by().map(|end| format!("{:0TIME_DIGITS$x}", end.time)));
         }
         parts.join("\0")
     }
@@ -188,7 +196,7 @@ impl Record {
     /// Checks the sizes of key and value.
     pub(crate) fn check(&self) -> Result<(), RecordError> {
         for (what, size, limit) in [
-            ("key", self.key.len(), MAX_KEY),
+            ("key", self.key.len() + self.kept_by().map_or(0, |_| TIME_DIGITS + 1), MAX_KEY),
             ("value", self.value.len(), MAX_VALUE),
             ("signed content", self.size(), MAX_KEY + MAX_VALUE),
         ] {

@@ -13,6 +13,19 @@ pub(crate) struct Writers {
     pub(crate) sender: Option<String>,
     /// The term in which each of [`Self::all`] acts. A member begins in term 0, and gets its rights back in a later one.
     pub(crate) terms: Vec<u32>,
+    /// Set if the signer has only copied the record, so that it outlasts this revocation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) kept_by: Option<Box<EndOfRights>>,
+}
+
+/// The point at which a limit or a removal takes the rights of a member.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct EndOfRights {
+    pub(crate) member: String,
+    /// The last term that it ends.
+    pub(crate) term: u32,
+    /// The time in the stamp of the decision.
+    pub(crate) time: u64,
 }
 
 /// The proof that a member has written a record.
@@ -44,6 +57,7 @@ impl Writers {
 impl RecordSignature {
     /// Returns more than the bytes that it adds to an encoded record.
     pub(crate) fn size(&self) -> usize {
-        self.writers.all().map(str::len).sum::<usize>() + self.bytes.len() + OVERHEAD
+        let revocation = self.writers.kept_by.as_ref().map_or(0, |end| end.member.len() + OVERHEAD);
+        self.writers.all().map(str::len).sum::<usize>() + revocation + self.bytes.len() + OVERHEAD
     }
 }

@@ -122,7 +122,10 @@ impl Replica {
         let below = purge.key.strip_prefix(CACHE_FOLDER).unwrap_or_default();
         let is_zone_folder = below.matches('/').count() == 1;
         let role = match purge.writers() {
-            Some(writers) => self.membership.role(&writers.signer).filter(|_| writers.sender.is_none()),
+            Some(writers) => self
+                .membership
+                .role(&writers.signer)
+                .filter(|_| writers.sender.is_none() && writers.kept_by.is_none()),
             None => self.membership.role(sender).filter(|role| *role == MemberRole::All),
         };
         let has_room = role == Some(MemberRole::All) || self.view.count(true) < MAX_FOREIGN_PURGES;

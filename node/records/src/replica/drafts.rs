@@ -92,7 +92,7 @@ impl Replica {
     }
 
     /// Returns a revocation, after which no record of its member counts. Before it come the visible records that would be lost,
-    /// with the signature of this node. So exactly what this node knew of the member stays.
+    /// with the signature of this node. So exactly what this node knew of the member stays, unless another revocation was earlier.
     fn revocation(&self, action: MemberAction, sender: Option<&str>, now: SystemTime) -> Vec<Record> {
         let decisions = self.decide([action], sender, now);
         let mut after = self.membership.clone();
@@ -100,7 +100,13 @@ impl Replica {
         let visible =
             self.view.list("").filter(|record| !record.is_purge() && self.membership.counts(record));
         let lost = visible.filter(|record| !self.has_signed_copy(record, &after));
-        let copies = lost.map(|record| self.sign(Record::clone(record), sender));
+        let end = decisions.first().and_then(|record| self.membership.known_end(&Decision::parse(record)?));
+        let copies = lost.filter_map(|record| {
+            let is_of_member = record.signature.is_some() && !record.is_about_member();
+            let kept_by = end.clone().filter(|_| is_of_member).map(Box::new);
+            let writers = Writers { kept_by, ..self.own_writers(sender)? };
+            Some(self.identity.as_ref()?.sign(Record::clone(record), writers))
+        });
         copies.filter(|copy| copy.check().is_ok() && after.counts(copy)).chain(decisions).collect()
     }
 
@@ -130,6 +136,6 @@ impl Replica {
     fn own_writers(&self, sender: Option<&str>) -> Option<Writers> {
         let signer = self.identity.as_ref()?.id.clone();
         let terms = sender.into_iter().chain([signer.as_str()]).map(|id| self.membership.term(id)).collect();
-        Some(Writers { signer, sender: sender.map(str::to_owned), terms })
+        Some(Writers { signer, sender: sender.map(str::to_owned), terms, kept_by: None })
     }
 }

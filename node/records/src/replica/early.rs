@@ -35,8 +35,14 @@ impl EarlyRevocations {
 
     /// Notes a record that is about to be added, if it takes rights away. The limit of a new member must stay ahead of its grant.
     pub(super) fn insert(&mut self, record: &Record, membership: &Membership) {
-        let takes_rights = |one: &Decision| {
-            one.is_revocation() && one.member().is_some_and(|id| membership.has_all_rights(id))
+        let takes_rights = |one: &Decision| match membership.known_end(one) {
+            // It also takes the place of a later one.
+            Some(end) => {
+                membership.has_all_rights(&end.member)
+                    || (membership.is_known(&end.member) && !membership.has_earlier(&end))
+            }
+            // An acceptance can decide a conflict against its writer.
+            None => one.member().is_none() && membership.has_all_rights(&one.writers.signer),
         };
         self.ids.extend(Decision::parse(record).filter(takes_rights).map(|decision| decision.id));
     }

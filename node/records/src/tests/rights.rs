@@ -330,3 +330,58 @@ fn what_an_earlier_release_writes_during_a_limit_does_not_count_with_the_rights(
     assert_all_kept(&cluster, &ALL);
     assert_eq!(ALL.map(|at| cluster.role(at, HOME)), [Some(All); 3]);
 }
+
+#[test]
+fn a_second_revocation_keeps_nothing_that_the_first_has_ended() {
+    let revoke = |cluster: &mut SimulatedCluster, at, is_removal| {
+        if is_removal { cluster.remove(at, US) } else { cluster.set_role(at, US, Serve) }
+    };
+    for [first, second] in [[true, true], [true, false], [false, true], [false, false]] {
+        let mut cluster = cluster([false; 3]);
+        revoke(&mut cluster, EU, first);
+        cluster.put(US, "site/", None);
+        cluster.put(US, "early/1", Some("stolen"));
+        cluster.send(US, HOME, usize::MAX);
+        revoke(&mut cluster, HOME, second);
+        for _ in 0..100 {
+            cluster.send(HOME, EU, 1);
+            assert_all_kept(&cluster, &[EU]);
+        }
+        cluster.settle(&[EU, HOME]);
+        assert_all_kept(&cluster, &[EU, HOME]);
+        cluster.restart(HOME);
+        assert_all_kept(&cluster, &[HOME]);
+    }
+}
+
+#[test]
+fn a_founder_that_is_restored_from_before_its_limit_splits_no_cluster() {
+    for has_fourth in [true, false] {
+        let mut cluster = cluster([false; 3]);
+        let mut nodes = ALL.to_vec();
+        if has_fourth {
+            nodes.push(cluster.add_node(false));
+            cluster.join(EU, 3, All);
+        }
+        cluster.settle(&nodes);
+        let backup = cluster.nodes[EU].disk.clone();
+        cluster.set_role(US, EU, Serve);
+        cluster.put(US, "site/later", Some("kept"));
+        cluster.settle(&[&[EU, US], &nodes[3..]].concat());
+        cluster.nodes[EU].disk = backup;
+        cluster.restart(EU);
+        cluster.remove(EU, US);
+        cluster.settle(&[EU, HOME]);
+        assert_eq!(cluster.role(HOME, US), None);
+        cluster.settle(&nodes);
+        assert_all_kept(&cluster, &nodes);
+        for at in nodes {
+            assert_eq!(
+                ALL.map(|node| cluster.role(at, node)),
+                [Some(Serve), Some(All), Some(All)],
+                "{has_fourth} {at}"
+            );
+            assert!(cluster.get(at, "site/later").is_some());
+        }
+    }
+}

@@ -108,6 +108,7 @@ impl Life {
             8 if is_ordinary && !is_old => self.revoke(at, role),
             9..16 => self.write(at),
             16..24 if self.is_stolen => self.attack(at),
+            24 if self.is_stolen && is_ordinary && !is_old => self.revoke_thief_again(at, role),
             _ if self.off.contains(&at) || self.off.contains(&other) || self.cut.contains(&(at, other)) => {}
             _ => _ = self.cluster.send(at, other, self.random.random_range(1..30)),
         }
@@ -121,6 +122,27 @@ impl Life {
             Some(current) if current != role => self.cluster.set_role(self.administrator, member, role),
             Some(Serve) => self.cluster.remove(self.administrator, member),
             Some(All) | None => {}
+        }
+    }
+
+    /// Repeats the revocation on a member that has missed it, but has the same members and a clock that is not behind.
+    fn revoke_thief_again(&mut self, at: usize, role: MemberRole) {
+        let [own, first] = [at, self.administrator].map(|node| &self.cluster.nodes[node].replica);
+        let now = to_micros(self.cluster.now(at));
+        let is_later = first.roster().all(|record| record.stamp.time < now);
+        let knows_members = first
+            .membership
+            .known_decisions(&id(self.thief))
+            .into_iter()
+            .all(|id| own.membership.has_decision(id));
+        if is_later
+            && knows_members
+            && [at, self.thief].iter().all(|node| self.cluster.role(at, *node) == Some(All))
+        {
+            match role {
+                All => self.cluster.remove(at, self.thief),
+                Serve => self.cluster.set_role(at, self.thief, Serve),
+            }
         }
     }
 
@@ -183,7 +205,7 @@ impl Life {
         let signer = identity([thief.as_str(), &thief, PUPPETS[0], PUPPETS[1]].choose(random).unwrap());
         let sender = ids.choose(random).filter(|_| random.random_bool(0.1)).cloned();
         let terms = vec![u32::from(random.random_bool(0.1)); 1 + usize::from(sender.is_some())];
-        let writers = Writers { signer: signer.id.clone(), sender, terms };
+        let writers = Writers { signer: signer.id.clone(), sender, terms, kept_by: None };
         let stored = self.cluster.nodes[victim].replica.roster();
         let decisions: Vec<_> = stored.filter_map(|record| Some(Decision::parse(record)?.id)).collect();
         let is_old = self.cluster.nodes[victim].is_old;

@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 use crate::archive::{self, Archive, BodyReader};
 use crate::file_tree::FileTree;
 use crate::history::{
-    Bundle, History, MAX_VERSIONS, TermsSource, Version, encode_version, folder, site_of, unknown_site,
+    Bundle, History, Inheritance, MAX_VERSIONS, Version, encode_version, folder, site_of, unknown_site,
 };
 use crate::host_files::{IGNORE_FILES, Surroundings, ignore_warning};
 use crate::prepare::Preparation;
@@ -46,7 +46,7 @@ pub(crate) struct Switch {
     pub(crate) no_fallback: bool,
     /// Whether the caller has asked to make a protected site public.
     pub(crate) may_open: bool,
-    pub(crate) terms: TermsSource,
+    pub(crate) inheritance: Inheritance,
     pub(crate) rollback_to: Option<u64>,
     /// The end of a preview.
     pub(crate) expires: Option<u64>,
@@ -149,11 +149,11 @@ impl Sites {
         self.pin(&host, bundle).await?;
         let no_fallback = no_fallback || expires.is_some() || self.serves_any(&host, left_out).await?;
         let is_chosen = options.password.is_some() || options.signed.is_some();
-        let terms = if is_chosen { TermsSource::Chosen } else { TermsSource::Inherited };
+        let inheritance = if is_chosen { Inheritance::Nothing } else { Inheritance::Terms };
         let may_open = options.signed == Some(false);
         self.switch(
             packed.lock,
-            Switch { bundle, no_fallback, may_open, terms, rollback_to: None, expires, warnings, seen },
+            Switch { bundle, no_fallback, may_open, inheritance, rollback_to: None, expires, warnings, seen },
             &progress,
         )
         .await
@@ -183,9 +183,12 @@ impl Sites {
                 Ok((true, Some(same.unwrap_or_else(|| PasswordHash::new(password)))))
             }
             (None, Some(is_signed)) => Ok((is_signed, None)),
-            (None, None) => Ok(current
-                .find(|bundle| bundle.key.is_some())
-                .map_or((false, None), |bundle| (true, bundle.password))),
+            (None, None) => {
+                self.check_no_undone_protection(site)?;
+                Ok(current
+                    .find(|bundle| bundle.key.is_some())
+                    .map_or((false, None), |bundle| (true, bundle.password)))
+            }
         }
     }
 
@@ -333,7 +336,7 @@ impl Sites {
         switch: Switch,
         progress: &Reporter,
     ) -> Result<SiteChange> {
-        let Switch { bundle, no_fallback, may_open, terms, rollback_to, expires, mut warnings, seen } =
+        let Switch { bundle, no_fallback, may_open, inheritance, rollback_to, expires, mut warnings, seen } =
             switch;
         let site = lock.name().to_owned();
         let fetched =
@@ -346,8 +349,8 @@ impl Sites {
         }
         check_seen(&site, &history, &seen)?;
         // The same files give a preview a new lifetime, and end a conflict.
-        let renewed =
-            history.current().filter(|current| current.expires != expires || !history.conflicts.is_empty());
+        let has_conflict = !history.conflicts.is_empty() || self.check_no_undone_protection(&site).is_err();
+        let renewed = history.current().filter(|current| current.expires != expires || has_conflict);
         let renewed =
             renewed.map(|current| Version { number: history.next_number(), time: unix_seconds(), ..current });
         let next = history.next(bundle, no_fallback, unix_seconds()).or(renewed);
@@ -360,7 +363,7 @@ impl Sites {
                     rollback_to.unwrap_or(next.number)
                 ));
             }
-            drop(self.append(lock, next, &seen, terms).await?);
+            drop(self.append(lock, next, &seen, inheritance).await?);
         }
         let version = next.or(history.current()).ok_or_else(|| unknown_site(&site))?;
         self.confirm(site, version, next.is_some(), fetched, warnings).await
@@ -404,15 +407,13 @@ impl Sites {
         lock: NameLock,
         version: Version,
         seen: &Seen,
-        terms: TermsSource,
+        inheritance: Inheritance,
     ) -> Result<NameLock> {
         let history = self.load(lock.name());
         check_seen(lock.name(), &history, seen)?;
         let site = site_of(lock.name()).filter(|_| version.expires.is_some());
-        let inherited = history.terms().or_else(|| self.load(site?).terms());
-        let base =
-            history.stamp.or_else(|| self.load(site?).stamp).filter(|_| terms == TermsSource::Inherited);
-        let value = encode_version(&version, seen, inherited, base.map(|stamp| stamp.to_string()));
+        let site = site.map(|site| self.load(site)).unwrap_or_default();
+        let value = encode_version(&version, seen, inheritance, &history, &site);
         let sites = self.clone();
         let append = self.0.tasks.spawn(async move {
             let (site, records) = (lock.name(), &sites.0.parts.records);

@@ -20,7 +20,7 @@ use pop_trade::MemberLinks;
 
 use crate::deploy::PackedBundle;
 use crate::file_tree::{FileTree, join};
-use crate::history::{Bundle, History, LeakedFile, Removal, TermsSource, Version, unknown_site};
+use crate::history::{Bundle, History, Inheritance, LeakedFile, Removal, Version, unknown_site};
 use crate::leftovers::{Leftovers, with_compressed};
 use crate::repair::drop_damaged;
 use crate::seen::Seen;
@@ -388,7 +388,7 @@ impl FileRemoval<'_> {
     ) -> Result<NameLock> {
         let number = self.sites.load(lock.name()).next_number();
         let next = Version { number, bundle, time: unix_seconds(), fallback: None, ..current };
-        self.sites.append(lock, next, seen, TermsSource::Inherited).await
+        self.sites.append(lock, next, seen, Inheritance::FilesOf(current.number)).await
     }
 
     /// Fails if a version has the file, and warns of those that have its bytes under another name.

@@ -15,8 +15,8 @@ use pop_serving::internal::{BodyKey, PasswordHash};
 use pop_units::ByteCount;
 use serde::{Deserialize, Serialize};
 
-use self::inheritance::ValidTerms;
-pub(crate) use self::inheritance::{TermsSource, encode_version};
+pub(crate) use self::inheritance::{Inheritance, encode_correction, encode_version};
+use self::inheritance::{ValidTerms, decode_version};
 use self::restrictions::HostRecords;
 pub(crate) use self::restrictions::{Conflict, Missed};
 use crate::seen::{Seen, Written};
@@ -106,6 +106,10 @@ pub(crate) struct History {
     pub(crate) versions: Vec<Version>,
     /// The stamp of the last record.
     pub(crate) stamp: Option<Stamp>,
+    /// The stamp of each of the versions, as text.
+    version_stamps: Vec<String>,
+    /// The stamps of the versions that have inherited from one that no longer counts, as text.
+    pub(crate) corrected: Vec<String>,
     /// The numbers of the earlier versions that the owner has removed.
     removed: BTreeSet<u64>,
     /// The bundles that earlier versions had before the owner removed a file.
@@ -175,11 +179,11 @@ impl History {
         // A preview inherits from its site only in its first version, and a site with such a name never does.
         if own.versions.first().is_some_and(|first| first.value.number == 1 && first.value.expires.is_some())
         {
-            valid.correct(&mut parent.versions);
+            valid.correct(&mut parent);
         }
-        valid.correct(&mut own.versions);
+        let corrected = valid.correct(&mut own);
         let history = Self::resolve(&own, &parent);
-        Self { stamp: versions.last().map(|record| record.stamp), ..history }
+        Self { stamp: versions.last().map(|record| record.stamp), corrected, ..history }
     }
 
     /// Reads a history from the records of its versions and of their removals.
@@ -317,7 +321,7 @@ impl History {
 fn decode(site: &str, versions: &[Arc<Record>], removals: &[Arc<Record>]) -> HostRecords {
     let mut host = HostRecords::default();
     for record in versions {
-        match Written::decode(record.stamp.to_string(), &record.value) {
+        match decode_version(record.stamp.to_string(), &record.value) {
             Ok(version) => host.versions.push(version),
             Err(error) => tracing::warn!(site, %error, "cannot read a version of a site"),
         }
@@ -391,6 +395,17 @@ mod tests {
             history.push(history.next(bundle(files), false, 0).unwrap());
         }
         history
+    }
+
+    #[test]
+    fn a_correction_replaces_its_record_and_only_an_earlier_release_reads_it() {
+        let version = deployed([1]).versions[0];
+        let empty = History::default();
+        let record = encode_version(&version, &Seen::default(), Inheritance::Terms, &empty, &empty);
+        let corrected = encode_correction(&record, bundle(2)).unwrap();
+        assert!(corrected > record && encode_correction(&corrected, bundle(3)).is_none());
+        assert_eq!(serde_json::from_slice::<Version>(&corrected).unwrap().bundle, bundle(2));
+        assert_eq!(decode_version(String::new(), &corrected).unwrap().value, version);
     }
 
     #[test]

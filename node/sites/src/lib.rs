@@ -54,6 +54,7 @@ mod site_removal;
 mod sites;
 mod summary;
 mod symlinks;
+mod undone;
 mod unprotected;
 mod variants;
 mod version_files;

@@ -258,7 +258,7 @@ impl Sites {
         loop {
             let lifetime = self.expire(&site).await;
             let is_last = self.wanted(&site, &self.load(&site)).is_empty();
-            let mut outcome = self.release(&site).await;
+            let mut outcome = self.record_corrections(&site).await.and(self.release(&site).await);
             let (permit, history) = (self.0.updates.acquire().await, self.load(&site));
             for (at, bundle) in history.kept().into_iter().enumerate() {
                 outcome = outcome.and(if at == 0 {

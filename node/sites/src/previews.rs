@@ -10,7 +10,7 @@ use pop_rpc::{ErrorCode, Reporter, SiteChange, SiteDeployOptions};
 use pop_task::{Cancel, unix_seconds};
 
 use crate::deploy::Switch;
-use crate::history::{Bundle, History, PREVIEW_INFIX, TermsSource, Version, folder, site_of};
+use crate::history::{Bundle, History, Inheritance, PREVIEW_INFIX, Version, folder, site_of};
 use crate::sites::{Sites, parse_name, record_error};
 
 /// The lifetime of a preview, unless its deploy names one.
@@ -96,7 +96,7 @@ impl Sites {
             bundle,
             no_fallback,
             may_open: false,
-            terms: TermsSource::Inherited,
+            inheritance: Inheritance::Terms,
             rollback_to: None,
             expires: None,
             warnings: packed.evicted,

@@ -9,7 +9,7 @@ use pop_rpc::{ErrorCode, SiteChange};
 use pop_store::Store;
 use pop_task::unix_seconds;
 
-use crate::history::{Bundle, REMOVALS, Removal, TermsSource, Version, folder, removals, unknown_site};
+use crate::history::{Bundle, Inheritance, REMOVALS, Removal, Version, folder, removals, unknown_site};
 use crate::pins::OWNER_PIN;
 use crate::seen::{Seen, encode};
 use crate::sites::{Sites, parse_name, record_error};
@@ -54,7 +54,7 @@ impl Sites {
             Some(Version { rollback_to: current.rollback_to, ..next })
         });
         match next {
-            Some(next) => drop(self.append(lock, next, &seen, TermsSource::Inherited).await?),
+            Some(next) => drop(self.append(lock, next, &seen, Inheritance::FilesOf(reported.number)).await?),
             None => drop(lock),
         }
         self.release(&site).await?;

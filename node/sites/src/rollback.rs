@@ -7,7 +7,7 @@ use pop_store::{Staging, Store};
 use pop_task::Cancel;
 
 use crate::deploy::Switch;
-use crate::history::{Bundle, TermsSource, Version, unknown_site};
+use crate::history::{Bundle, Inheritance, Version, unknown_site};
 use crate::sealing::seal;
 use crate::sites::{Sites, parse_name};
 
@@ -112,7 +112,7 @@ impl Sites {
             bundle,
             no_fallback,
             may_open: opens,
-            terms: TermsSource::Inherited,
+            inheritance: Inheritance::FilesOf(number),
             rollback_to,
             expires: current.expires,
             warnings,

@@ -26,6 +26,9 @@ pub(crate) struct Provenance {
     /// The stamp of the last version, if a version has only inherited who may read it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) inherits: Option<String>,
+    /// The stamp of the version whose files a version carries on, if it brings none itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) carries: Option<String>,
 }
 
 /// The value of a record with its provenance.

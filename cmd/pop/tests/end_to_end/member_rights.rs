@@ -177,7 +177,7 @@ fn a_server_with_https_only_answers_no_application_of_a_member_with_plain_http()
 }
 
 #[test]
-fn a_deploy_does_not_keep_the_terms_of_a_removed_member() {
+fn a_deploy_keeps_neither_the_terms_nor_the_files_of_a_removed_member() {
     let mut eu = Node::start(&GATEWAY).unwrap();
     let mut us = join(&eu, "us", &GATEWAY);
     let mut home = join(&eu, "home", &GATEWAY);
@@ -200,6 +200,9 @@ fn a_deploy_does_not_keep_the_terms_of_a_removed_member() {
     for site in ["a.example", "b.example", "c.example"] {
         deploy_with(&eu, site, "first", &password);
     }
+    for site in ["d.example", "e.example", "f.example"] {
+        deploy_with(&eu, site, "first", &[]);
+    }
     home.stop().unwrap();
     us.stop().unwrap();
     eu.call(&["cluster", "remove", "us"]).unwrap();
@@ -216,6 +219,22 @@ fn a_deploy_does_not_keep_the_terms_of_a_removed_member() {
     fs::copy(us.file("password"), home.file("password")).unwrap();
     deploy_with(&us, "c.example", "defaced", &password);
     deploy_with(&home, "c.example", "chosen", &password);
+    fs::write(us.file("site/extra.txt"), "defaced").unwrap();
+    deploy_with(&us, "d.example", "defaced", &[]);
+    home.call(&["site", "rm", "d.example", "--file", "extra.txt"]).unwrap();
+    deploy_with(&us, "e.example", "defaced too", &[]);
+    deploy_with(&home, "e.example", "next", &[]);
+    deploy_with(&us, "f.example", "protected", &password);
+    let has_extra = || {
+        let url = format!("http://{}/extra.txt", home.gateway().unwrap());
+        std::process::Command::new("curl")
+            .args(["-fsH", "Host: e.example", &url])
+            .output()
+            .unwrap()
+            .status
+            .success()
+    };
+    assert!(has_extra());
     eu.start_daemon().unwrap();
     for (site, expected) in [("a.example", "first"), ("b.example", "last")] {
         wait_for(site, TIMEOUT, || Ok((visit(&home, site, "a:that of the owner") == expected).then_some(())))
@@ -224,6 +243,11 @@ fn a_deploy_does_not_keep_the_terms_of_a_removed_member() {
     }
     assert_eq!(visit(&home, "c.example", "a:that of the thief"), "chosen");
     assert!(findings(&home).contains("a.example serves version 1"));
+    wait_for_page(&home, "d.example", "first");
+    assert!(!has_extra());
+    assert!(refusal(&home, &["site", "deploy", "f.example", "site"]).contains("no longer protected"));
+    deploy_with(&home, "f.example", "first", &["--no-password"]);
+    deploy_with(&home, "f.example", "public", &[]);
     deploy_with(&home, "a.example", "meant", &["--no-password"]);
     deploy_with(&home, "a.example", "public", &[]);
     assert_eq!(page(&home, "a.example"), "public");

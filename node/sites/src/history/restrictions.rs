@@ -259,6 +259,7 @@ impl History {
                 history.push_without_provenance(version.value)
             };
             written.insert(at, version.clone());
+            history.version_stamps.insert(at, version.provenance.stamp.clone());
         }
         let mut conflicts = Vec::new();
         let mut current: Option<usize> = None;

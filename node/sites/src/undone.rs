@@ -1,0 +1,52 @@
+//! What a member does about versions that are undone, because their writer has lost its rights.
+
+use std::sync::Arc;
+
+use pop_api_error::{ApiError, Result};
+use pop_records::Record;
+use pop_records::internal::ClusterRecords;
+use pop_rpc::ErrorCode;
+
+use crate::history::{Version, encode_correction, folder};
+use crate::sites::{Sites, record_error};
+
+impl Sites {
+    /// Fails if a public site has lost a protection that way. The owner may have set it, and still rely on it.
+    pub(crate) fn check_no_undone_protection(&self, site: &str) -> Result<()> {
+        let history = self.load(site);
+        let is_lost = |record: Arc<Record>| {
+            let version = serde_json::from_slice::<Version>(&record.value);
+            Some(record.stamp) > history.stamp && version.is_ok_and(|version| version.bundle.key.is_some())
+        };
+        let is_public = history.terms().is_none_or(|terms| terms.key.is_none());
+        if is_public && ClusterRecords(&self.0.parts.records).last_undone(&folder(site)).is_some_and(is_lost)
+        {
+            let message = format!(
+                "{site} is no longer protected, because the member that has protected it has lost its rights"
+            );
+            return Err(ApiError::new(ErrorCode::Refused, message)
+                .with_hint("deploy once with --password-file, --signed or --no-password"));
+        }
+        Ok(())
+    }
+
+    /// Writes the current files and terms into the versions of this node that have inherited undone ones. An earlier release would
+    /// serve these versions as they were written. If the future is dropped, that may still happen.
+    pub(crate) async fn record_corrections(&self, site: &str) -> Result<()> {
+        let history = self.load(site);
+        let cluster = ClusterRecords(&self.0.parts.records);
+        let is_needed = !history.corrected.is_empty() && cluster.check_rights().is_ok();
+        let Some(bundle) = history.terms().filter(|_| is_needed) else { return Ok(()) };
+        let mut corrections = Vec::new();
+        for mut record in cluster.0.list(&folder(site)) {
+            if history.corrected.contains(&record.stamp.to_string())
+                && cluster.has_written(&record.key)
+                && let Some(value) = encode_correction(&record.value, bundle)
+            {
+                Arc::make_mut(&mut record).value = value;
+                corrections.push(record);
+            }
+        }
+        if corrections.is_empty() { Ok(()) } else { cluster.adopt(corrections).await.map_err(record_error) }
+    }
+}

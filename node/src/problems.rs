@@ -46,6 +46,8 @@ pub(crate) enum ProblemCause {
     NoGateway { is_member: bool },
     /// A member of the cluster should be connected, but is not.
     MissingMember { has_seed: bool },
+    /// Two nodes have the key of one member.
+    DuplicatedMember,
     /// The origin of a zone cannot be reached, or its start page fails.
     Origin(Box<ZoneEntry>),
     /// The node cannot get the current version of a site, a conflict leaves none, or its directory cannot be deployed.
@@ -91,6 +93,7 @@ impl Problem {
             ProblemCause::Certificate { .. } => "certificate",
             ProblemCause::NoGateway { .. } => "gateway",
             ProblemCause::MissingMember { .. } => "member",
+            ProblemCause::DuplicatedMember => "duplicate",
             ProblemCause::Origin(_) => "origin",
             ProblemCause::MissingSite(_) => "site",
             ProblemCause::Records(_) => "records",
@@ -130,6 +133,7 @@ impl Problem {
             }
             ProblemCause::NoGateway { .. }
             | ProblemCause::MissingMember { .. }
+            | ProblemCause::DuplicatedMember
             | ProblemCause::Records(_)
             | ProblemCause::Refusal(_)
             | ProblemCause::Store { .. }
@@ -155,6 +159,7 @@ impl Problem {
             ProblemCause::MissingMember { .. } => {
                 tracing::warn!(member = name, "a member of the cluster is not connected");
             }
+            ProblemCause::DuplicatedMember => tracing::warn!(member = name, "two nodes run as one member"),
             ProblemCause::Origin(_) => tracing::warn!(zone = name, "the origin is failing"),
             ProblemCause::MissingSite(_) => tracing::warn!(site = name, "the node lacks the files of a site"),
             ProblemCause::Records(_) => tracing::warn!("the node cannot read or store its {name}"),
@@ -182,6 +187,15 @@ impl Problem {
                         "run `pop doctor` there; only if it is gone for good, run `pop cluster remove {name}` on a member that reaches all others"
                     )
                 }),
+            }),
+            ProblemCause::DuplicatedMember => Some(Finding {
+                check: "cluster".to_owned(),
+                status: CheckStatus::Error,
+                message: format!("two nodes run as the member {name}, and one of them misses all changes"),
+                next_step: Some(
+                    "stop the copy, and let it join with a new repo; if it is not yours, remove the member"
+                        .to_owned(),
+                ),
             }),
             ProblemCause::Origin(zone) => origin::finding(zone),
             ProblemCause::Store { fault, repo } => Some(Finding {
@@ -344,13 +358,15 @@ pub(crate) fn damaged_key_finding(error: &KeystoreError) -> Finding {
     }
 }
 
-/// Returns a problem for each missing member.
+/// Returns a problem for each member that is missing, or runs twice.
 pub(crate) fn of_members(node: &NodeState) -> Vec<Problem> {
     let problem = |member: RosterEntry| Problem {
         cause: ProblemCause::MissingMember { has_seed: member.relation.has_seed },
         subject: member.profile.name,
     };
-    missing_members(node).into_iter().map(problem).collect()
+    let duplicated = node.roster.duplicated_members().into_iter();
+    let duplicated = duplicated.map(|subject| Problem { cause: ProblemCause::DuplicatedMember, subject });
+    missing_members(node).into_iter().map(problem).chain(duplicated).collect()
 }
 
 /// Returns the first step after an error of the disk.

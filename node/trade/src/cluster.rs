@@ -3,6 +3,7 @@
 //! `pop-exchange` decides which member keeps a root. That member retrieves missing content for all of them, and sends it
 //! while it arrives. A peer belongs to the cluster if its ID is derived from the common seed, or if the `roster` has it.
 
+mod duplicates;
 mod exclusion;
 mod fetch;
 pub(crate) mod join;

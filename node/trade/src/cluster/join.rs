@@ -291,8 +291,12 @@ impl Roster {
         if let Some(known) = self.profile(&peer).filter(|_| self.links().link(&peer).is_some()) {
             return Ok(known.name);
         }
-        let invalid =
-            || refusal("the ticket was used already, or has expired", "run `pop cluster invite` again");
+        let invalid = || {
+            refusal(
+                "the ticket was used already, or has expired",
+                "make a new ticket on a member of the cluster, with `cluster invite`",
+            )
+        };
         let read = move |state: &KeyValueStore| {
             let row = state.get(INVITATIONS, &hash)?.filter(|made| is_open(made));
             Ok(row.map(|row| if row.len() > size_of::<u64>() { MemberRole::Serve } else { MemberRole::All }))

@@ -20,6 +20,7 @@ use tokio_util::compat::FuturesAsyncReadCompatExt;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::duplicates::StreamOrder;
 use super::liveness::{Liveness, PingTimer};
 use super::message::MemberBody;
 use super::upload::cancellable_task;
@@ -101,6 +102,7 @@ pub(super) struct MemberLink {
     bulk: Mutex<Vec<OpenConnection>>,
     /// When the member has last become reachable. Its first connection may be over QUIC, and one over TCP follow.
     pub(super) reached: parking_lot::Mutex<Instant>,
+    pub(super) record_streams: parking_lot::Mutex<StreamOrder>,
 }
 
 /// The room for one request on a connection.
@@ -147,6 +149,7 @@ impl MemberLink {
             lasting: Mutex::default(),
             bulk: Mutex::default(),
             reached: Instant::now().into(),
+            record_streams: parking_lot::Mutex::default(),
         }
     }
 

@@ -108,7 +108,9 @@ impl RecordLink {
 pub(super) async fn receive_records(records: Records, link: Arc<MemberLink>, stream: Stream) {
     let (mut reader, mut writer) = split_stream(stream);
     let mut sender = RecordSender::new(link.peer.to_string());
+    let opened = Instant::now();
     while let Ok(update) = reader.read_message::<Update>(IDLE_TIMEOUT).await {
+        link.record_streams.lock().on_update(opened.into(), Instant::now().into());
         let stored = ClusterRecords(&records).receive(&link.name, &mut sender, update).await;
         if let Err(error) = &stored {
             tracing::warn!(member = link.name, error = %error_chain(error), "cannot store the records of a member");

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::{Request, Response};
@@ -181,6 +181,14 @@ impl Roster {
         let mut members: Vec<_> = others.chain([own]).collect();
         members.sort_by_key(|member| member.number);
         members
+    }
+
+    /// Returns the names of the members as which two nodes are connected.
+    pub fn duplicated_members(&self) -> Vec<String> {
+        let links = self.links().0.links.read();
+        let duplicated =
+            links.values().filter(|link| link.record_streams.lock().has_two_senders(Instant::now()));
+        duplicated.map(|link| link.member_name.clone()).collect()
     }
 
     /// Sets what this node says about itself, and writes its record if other members need one. The name counts only until the

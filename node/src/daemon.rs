@@ -133,6 +133,7 @@ pub(crate) async fn supervise(
 ) -> Result<Stopped, DaemonError> {
     let mut stopping = stop.subscribe();
     loop {
+        let had_file = pop_config::internal::config_file(&blueprint.repo).is_file();
         // A shutdown request during the start has the same effect as a crash, from which the next start recovers.
         let mut running = tokio::select! {
             started = Running::start(&blueprint, stop.clone()) => started?,
@@ -143,7 +144,7 @@ pub(crate) async fn supervise(
         }
         // Requests for these sites wait meanwhile. A cluster's records arrive only once the node runs.
         tokio::select! {
-            _ = sites::deploy_declared(&running.node) => {}
+            () = sites::deploy_at_start(&running.node, last_run::is_service()) => {}
             () = stopping.wait_for(Option::is_some).map(drop) => {}
         }
         let cause = loop {
@@ -155,7 +156,7 @@ pub(crate) async fn supervise(
                 () = wait_for_unknown_chain(&running.node.money) => {
                     Some(StopCause::Recovered("the chain answers; starting again with it"))
                 }
-                () = recovery::run_until_restart(&running.node) => {
+                () = recovery::run_until_restart(&running.node, had_file) => {
                     Some(StopCause::Recovered("a file or an address is back; starting again with it"))
                 }
             };

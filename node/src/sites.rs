@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::Path;
+use std::time::Duration;
 
 use pop_config::{Config, ConfigCheckError, SiteFolder};
 use pop_rpc::Finding;
@@ -18,6 +19,9 @@ use crate::node::{Component, DoctorReport, NodeParts, NodeState};
 use crate::problems::{self, Problem};
 use crate::resources::is_disk_full;
 use crate::tasks::Tasks;
+
+/// How long the start of a service waits for new versions of its sites. Commands wait for the start.
+const START_WAIT: Duration = Duration::from_secs(10);
 
 /// The component for sites.
 pub(crate) struct SitesComponent;
@@ -55,6 +59,14 @@ pub(crate) async fn deploy_declared(node: &NodeState) -> bool {
     let is_in_cluster =
         node.trade.cluster().is_some() || node.roster.members().iter().any(|member| !member.is_own);
     deploy_folders(&node.sites, is_in_cluster).await
+}
+
+/// Like [`deploy_declared`]. A service that has versions of its sites waits only briefly, because a disk can hang.
+pub(crate) async fn deploy_at_start(node: &NodeState, is_service: bool) {
+    let has_versions =
+        node.settings.borrow().sites.iter().all(|folder| node.sites.served(folder.name()).is_some());
+    let limit = if is_service && has_versions { START_WAIT } else { Duration::MAX };
+    let _ = tokio::time::timeout(limit, deploy_declared(node)).await;
 }
 
 /// Returns an error for each directory of the setting `sites` that is missing or empty. One that this user may not read

@@ -8,11 +8,12 @@ use super::reload::{Outcome, apply, reload};
 use crate::node::NodeState;
 use crate::web::settings::needs_restart;
 
-/// Applies what is back, until something is back that needs a restart. Cancel safe.
-pub(super) async fn run_until_restart(node: &NodeState) {
+/// Applies what is back, until something is back that needs a restart. `had_file` tells whether the start has found the
+/// file with the settings. Cancel safe.
+pub(super) async fn run_until_restart(node: &NodeState, had_file: bool) {
     tokio::select! {
         () = await_substitutes(node) => {}
-        () = await_config_file(node).then(|()| std::future::pending()) => {}
+        () = await_config_file(node).then(|()| std::future::pending()), if !had_file => {}
     }
 }
 
@@ -30,17 +31,15 @@ async fn await_substitutes(node: &NodeState) {
     }
 }
 
-/// Applies the file with the settings when it is back, if the node has started without it. Cancel safe.
+/// Applies the file with the settings when it is back. Cancel safe.
 async fn await_config_file(node: &NodeState) {
-    let mut was_missing = false;
     while node.fallback_cause.borrow().is_some() {
         let repo = node.repo.clone();
         let exists = tokio::task::spawn_blocking(move || config_file(&repo).is_file()).await.unwrap_or(false);
-        was_missing |= !exists;
         // A file that has just appeared may still be written.
         tokio::time::sleep(INTERVAL).await;
         if exists {
-            if was_missing && let Err(error) = reload(node).await {
+            if let Err(error) = reload(node).await {
                 tracing::warn!(%error, "cannot apply the file with the settings, which is back");
             }
             return;

@@ -229,6 +229,9 @@ fn a_backing_store_that_hangs_takes_no_stored_site_down() {
 fn the_file_with_the_settings_applies_when_it_is_back() {
     let settings = "gateway_listen = '127.0.0.1:0'\ngateway_serve = 'none'\ngateway_rate = 900\n";
     let mut node = stopped_service(settings, &[]);
+    // From its second start on, the node has the same ports in its options.
+    assert!(start_as_service(&mut node));
+    node.stop().unwrap();
     fs::remove_file(node.repo().join("config.toml")).unwrap();
     assert!(start_as_service(&mut node) && doctor(&node).contains("earlier settings"));
     write_settings(&node, settings);

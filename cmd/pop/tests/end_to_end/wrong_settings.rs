@@ -467,8 +467,9 @@ fn a_service_with_a_wrong_option_runs_with_its_earlier_ones() {
     assert!(start_as_service_with(&mut node, &["--gateway-serve", "none"]));
     let refused = status(&node);
     assert_ne!(refused, 200);
+    let repo = node.repo().to_str().unwrap().to_owned();
     let mistakes: [&[&str]; 6] = [
-        &["--temp-repo"],
+        &["--repo", &repo, "--temp-repo"],
         &["--gateway-serv", "none"],
         &["--gateway-serve", "non"],
         &["--gateway-serve"],

@@ -72,6 +72,14 @@ fn slow_down(network: &CdnNetwork<'_>, buffer: &str) -> Result<()> {
     network.home.machine.router().run(&line).map(drop)
 }
 
+/// Returns the number of packets that the router of the home has dropped.
+fn dropped_packets(network: &CdnNetwork<'_>) -> Result<u64> {
+    let queues = network.home.machine.router().run("tc -json -statistics qdisc show dev wan")?;
+    serde_json::from_str::<serde_json::Value>(&queues)?[0]["drops"]
+        .as_u64()
+        .context("tc has counted no drops")
+}
+
 fn start_download(network: &CdnNetwork<'_>) -> Result<TerminateOnDrop> {
     let line = format!(
         "curl -fsS -o /dev/null -H Host:{SITE} http://{}/download",
@@ -84,12 +92,15 @@ fn start_download(network: &CdnNetwork<'_>) -> Result<TerminateOnDrop> {
 fn visit(network: &CdnNetwork<'_>, load: &str, page_limit: RowLimit) -> Result<Vec<MeasurementRow>> {
     let begun = Instant::now();
     let before = network.home.machine.traffic("tx")?;
+    let dropped_before = dropped_packets(network)?;
     let line = format!("node ../uplink.mjs {} {SITE} {SECONDS}", network.eu.server.machine.address());
     let Visit { failed, mut pages } = serde_json::from_str(&network.eu.visitor.run(&line)?)?;
     let share = (network.home.machine.traffic("tx")? - before) / begun.elapsed().as_secs_f64() / SPEED;
     ensure!(!pages.is_empty(), "no page has arrived beside {load}");
     pages.sort_by(f64::total_cmp);
-    let note = format!("{} pages, median {:.2} s", pages.len(), pages[pages.len() / 2]);
+    let dropped = dropped_packets(network)?.saturating_sub(dropped_before);
+    let note =
+        format!("{} pages, median {:.2} s, {dropped} packets dropped", pages.len(), pages[pages.len() / 2]);
     let row = |name, limit, unit, value| {
         MeasurementRow::new(format!("1 Mbit/s with {load}: {name}"), limit, unit, vec![value])
     };

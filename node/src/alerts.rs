@@ -94,9 +94,9 @@ impl Alerts {
             let now = state.started_at.get_or_insert_with(Instant::now).elapsed();
             state.tracker.observe(&current, now, unix_seconds());
             let is_missed = |name: &str| protections::is_missed(&config, name);
-            if let Some(has_denials) = *node.has_denials.borrow() {
+            if let Some(filled) = &*node.filled_lists.borrow() {
                 state.tracker.observe_protections(
-                    protections::list(&config, has_denials),
+                    protections::list(&config, filled),
                     is_missed,
                     unix_seconds(),
                 );

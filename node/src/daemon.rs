@@ -54,6 +54,7 @@ use self::start::{
 
 pub use crate::daemon_error::DaemonError;
 pub use crate::gateway_urls::GatewayUrls;
+use crate::hanging_files::wait_unless_hanging;
 use crate::node::{DnsState, NodeParts, NodeState, StopRequest};
 pub use crate::resources::raise_file_limit;
 use crate::tasks::Tasks;
@@ -133,7 +134,7 @@ pub(crate) async fn supervise(
 ) -> Result<Stopped, DaemonError> {
     let mut stopping = stop.subscribe();
     loop {
-        let had_file = pop_config::internal::config_file(&blueprint.repo).is_file();
+        let had_file = recovery::has_config_file(&blueprint.repo);
         // A shutdown request during the start has the same effect as a crash, from which the next start recovers.
         let mut running = tokio::select! {
             started = Running::start(&blueprint, stop.clone()) => started?,
@@ -316,12 +317,12 @@ impl Running {
         }
         self.node.upstream.close().await;
         if let Some(backed) = &self.node.backed {
-            backed.close().await;
+            wait_unless_hanging(self.node.stated_settings(), backed.close()).await;
         }
         if let Some(interledger) = self.node.trade.interledger() {
             interledger.close().await;
         }
-        self.node.pool.close().await;
+        wait_unless_hanging(self.node.stated_settings(), self.node.pool.close()).await;
         let (store, private) = (self.node.store.clone(), self.node.private.clone());
         let closed = tokio::task::spawn_blocking(move || {
             let closed = private.store().map_or(Ok(()), Store::close);
@@ -404,7 +405,7 @@ async fn build_node(
         ),
         refused_options: last_command::refused_options(),
         broken_files: watch::Sender::default(),
-        has_denials: watch::Sender::new((!blueprint.has_control_api).then_some(false)),
+        filled_lists: watch::Sender::new((!blueprint.has_control_api).then(Vec::new)),
         substitutes: watch::Sender::default(),
         peer_listeners: std::sync::OnceLock::new(),
         store,

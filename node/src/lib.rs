@@ -18,6 +18,7 @@ mod detours;
 mod dns_discovery;
 mod embedded;
 mod gateway_urls;
+mod hanging_files;
 mod health;
 mod in_place;
 mod influx;
@@ -77,6 +78,7 @@ pub mod internal {
     pub use crate::alerts::send_test_alert;
     pub use crate::daemon::check_start::{check_first_start, check_resources};
     pub use crate::daemon::fallback::{StartAttempt, fallback_cause, last_start_error};
+    pub use crate::daemon::last_run::check_settings_not_lost;
     pub use crate::daemon::last_run::forget_last_run;
     pub use crate::daemon::next_program::{check_program, set_next_program};
     pub use crate::daemon::process::run_with_sockets;

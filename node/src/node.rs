@@ -67,8 +67,8 @@ pub(crate) struct NodeParts {
     pub(crate) refused_options: Option<String>,
     /// The files that have become unusable while the node runs.
     pub(crate) broken_files: watch::Sender<Vec<crate::substitutes::Substitute>>,
-    /// Whether the deny list in use has any content. `None` until that is known.
-    pub(crate) has_denials: watch::Sender<Option<bool>>,
+    /// The keys of the deny and allow lists in use that have content. `None` until that is known.
+    pub(crate) filled_lists: watch::Sender<Option<Vec<&'static str>>>,
     pub(crate) substitutes: watch::Sender<crate::substitutes::Substitutes>,
     /// The addresses on which the node has accepted peers since its start.
     pub(crate) peer_listeners: OnceLock<Vec<pop_net::Multiaddr>>,

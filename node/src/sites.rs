@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
+use pop_api_error::file_error;
 use pop_config::{Config, ConfigCheckError, SiteFolder};
 use pop_rpc::Finding;
 use pop_rpc::internal::SubjectFinding;
@@ -13,6 +14,7 @@ use pop_sites::internal::{
     FolderSource, check_folder, declare_folders, deploy_folders, deploy_late_folders, folder_finding,
     left_behind_findings,
 };
+use pop_task::internal::check_answers;
 
 use crate::daemon_error::DaemonError;
 use crate::node::{Component, DoctorReport, NodeParts, NodeState};
@@ -76,10 +78,13 @@ pub fn check_site_folders(config: &Config) -> Vec<Finding> {
         folder.directory().read_dir().is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
     };
     let check = |folder: &SiteFolder| {
-        let error = check_folder(folder.directory()).err()?;
+        let error = match check_answers(folder.directory()) {
+            Ok(()) => check_folder(folder.directory()).err().filter(|_| !is_forbidden(folder))?,
+            Err(hang) => file_error(folder.directory(), "read", &hang),
+        };
         Some(folder_finding(folder.name(), &error))
     };
-    config.sites.iter().filter(|folder| !is_forbidden(folder)).filter_map(check).collect()
+    config.sites.iter().filter_map(check).collect()
 }
 
 impl Component for SitesComponent {

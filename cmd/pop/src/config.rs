@@ -209,6 +209,10 @@ pub(crate) fn config_path(context: &Context) -> Result<PathBuf, Error> {
         let message = format!("there is no repo at {}", context.repo.display());
         return Err(Error::new(ErrorCode::NotFound, message).with_hint("create one with `pop init`"));
     }
+    pop_node::internal::check_settings_not_lost(&context.repo).map_err(|error| {
+        Error::of(ErrorCode::Usage, &error)
+            .with_hint("restore the file first; config.last-run in the repo has its last values")
+    })?;
     pop_node::internal::record_lost_settings(&context.repo);
     Ok(context.repo.join("config.toml"))
 }

@@ -347,11 +347,14 @@ fn print_ready(ready: &Ready, args: StartArgs, context: &Context) {
 }
 
 /// Creates the repo directory, accessible only to its owner, and `config.toml` with the defaults. An existing
-/// directory or file is not changed, and a repo whose node reads another file gets no `config.toml`.
+/// directory or file is not changed, and a repo whose node reads another file or has lost its own gets no `config.toml`.
 pub(crate) fn create_repo(repo: &Path) -> Result<(), Error> {
     create_repo_dir(repo)?;
     let path = repo.join("config.toml");
-    if path.exists() || external_config_file(repo).is_some() {
+    if path.exists()
+        || external_config_file(repo).is_some()
+        || pop_node::internal::check_settings_not_lost(repo).is_err()
+    {
         return Ok(());
     }
     pop_node::internal::record_lost_settings(repo);

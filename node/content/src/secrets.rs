@@ -21,7 +21,7 @@ const MIN_UNIQUE: usize = 16;
 /// The levels of directories below a secret one in which files are looked for. A repository has three.
 const MAX_DEPTH: u32 = 4;
 /// The entries of a repository that contain keys.
-const REPO_KEYS: &[&str] = &["identity.key", "chain.token", "rpc.token", "keystore", "acme"];
+const REPO_KEYS: &[&str] = &["identity.key", "chain.token", "rpc.token", "keystore", "acme", "acme.spare"];
 /// The other entries of a repository that contain secrets.
 const REPO_STATE: &[&str] = &[
     "config.toml",
@@ -87,7 +87,12 @@ impl SecretPaths {
         if self.omissions.private_files {
             secrets.open_folders.extend(inputs.iter().filter(|path| is_open_folder(path)).cloned());
         }
-        self.keys.iter().for_each(|path| secrets.insert(path, true, 0));
+        let mut keys: Vec<_> = self.keys.iter().map(PathBuf::as_path).collect();
+        let outside = keys.iter().copied().filter(|path| path.parent() != self.repo.as_deref());
+        let hanging = pop_task::internal::find_hanging(&outside.collect::<Vec<_>>());
+        // Like a file that is missing, the import cannot read it either.
+        keys.retain(|path| !hanging.contains(path));
+        keys.iter().for_each(|path| secrets.insert(path, true, 0));
         self.state.iter().for_each(|path| secrets.insert(path, false, 0));
         if let Some(repo) = &self.repo {
             secrets.insert(&pop_config::internal::config_file(repo), false, 0);

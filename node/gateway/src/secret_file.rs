@@ -1,8 +1,11 @@
 //! Small files with secrets, which can be replaced while the node runs.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use pop_task::internal::check_answers;
+use tokio::sync::Mutex;
 
 /// How long the result of a reading is used, also an error.
 const MAX_AGE: Duration = Duration::from_secs(1);
@@ -22,22 +25,28 @@ struct Reading<T> {
 impl<T: Send + 'static> SecretFile<T> {
     /// Creates the cache for a function that reads a file, and may block.
     pub const fn new(read: fn(&Path) -> Result<T, String>) -> Self {
-        Self { read, last: Mutex::new(None) }
+        Self { read, last: Mutex::const_new(None) }
     }
 
-    /// Returns what the file had at most a second ago. Cancel safe.
+    /// Returns what the file had at most a second ago, or before its file system began to hang. Cancel safe.
     ///
     /// # Errors
     /// The file cannot be read, or is invalid.
     pub async fn get(&self, path: &Path) -> Result<Arc<T>, String> {
-        let lock = || self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(last) = lock().as_ref().filter(|last| last.path == path && last.at.elapsed() < MAX_AGE) {
-            return last.result.clone();
+        let mut last = self.last.lock().await;
+        let known = last.as_ref().filter(|last| last.path == path);
+        if let Some(recent) = known.filter(|last| last.at.elapsed() < MAX_AGE) {
+            return recent.result.clone();
         }
         let (read, owned) = (self.read, path.to_owned());
-        let result = tokio::task::spawn_blocking(move || read(&owned)).await;
-        let result = result.map_err(|error| error.to_string())?.map(Arc::new);
-        *lock() = Some(Reading { path: path.to_owned(), at: Instant::now(), result: result.clone() });
+        let reading = tokio::task::spawn_blocking(move || check_answers(&owned).map(|()| read(&owned)));
+        let result = match reading.await.map_err(|error| error.to_string())? {
+            Ok(result) => result.map(Arc::new),
+            Err(hang) => {
+                known.map_or_else(|| Err(format!("{}: {hang}", path.display())), |last| last.result.clone())
+            }
+        };
+        *last = Some(Reading { path: path.to_owned(), at: Instant::now(), result: result.clone() });
         result
     }
 }

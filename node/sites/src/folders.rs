@@ -14,6 +14,7 @@ use pop_dag::Cid;
 use pop_rpc::{CheckStatus, Finding, Reporter, SiteDeployOptions};
 use pop_store::internal::is_protected;
 use pop_store::{Batch, Store};
+use pop_task::internal::check_answers;
 use serde::{Deserialize, Serialize};
 
 use crate::deploy::DeploySource;
@@ -210,7 +211,9 @@ impl Sites {
         let current = self.load(&site).current();
         let read = move |store: &Store| -> Result<(Scan, PathBuf, Option<Deployed>)> {
             // The scan and the deploy read the same directory, even if a link gets another target between them.
-            let target = directory.canonicalize().map_err(|error| file_error(&directory, "read", &error))?;
+            let target = check_answers(&directory)
+                .and_then(|()| directory.canonicalize())
+                .map_err(|error| file_error(&directory, "read", &error))?;
             let row = store.state().get(DEPLOYED, site.as_bytes())?;
             let mut row: Option<Deployed> = row.and_then(|row| serde_json::from_slice(&row).ok());
             // The directory has the files that the store has lost.

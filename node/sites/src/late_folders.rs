@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pop_task::internal::check_answers;
+
 use crate::folder_scan::scan;
 use crate::folder_state::{Folder, FolderSource};
 use crate::sites::Sites;
@@ -22,7 +24,8 @@ pub async fn deploy_late_folders(sites: Sites) {
         let earlier = std::mem::take(&mut seen);
         for source in failed_sources(&sites) {
             let directory = source.directory.clone();
-            let Ok(Ok(found)) = sites.0.parts.pool.run(move || scan(&directory)).await else { continue };
+            let read = move || check_answers(&directory).ok().and_then(|()| scan(&directory).ok());
+            let Ok(Some(found)) = sites.0.parts.pool.run(read).await else { continue };
             let state = (source.site.clone(), found.fingerprint);
             let rounds = earlier.get(&state).map_or(1, |rounds| rounds.saturating_add(1));
             seen.insert(state, rounds);

@@ -6,16 +6,15 @@ use std::collections::BTreeSet;
 use pop_config::internal::{matches_wildcard, serves_only_hosts};
 use pop_config::{Config, PeerAccess, Zone};
 
-/// The name for a deny list that is not empty.
-const DENIALS: &str = "the entries of gateway_deny_file";
+/// The start of the name for a list that is not empty.
+const ENTRIES: &str = "the entries of ";
 
 /// Returns the keys of the settings in use, and each host with its path that needs signed URLs.
-pub(super) fn list(config: &Config, has_denials: bool) -> BTreeSet<String> {
+pub(super) fn list(config: &Config, filled_lists: &[&str]) -> BTreeSet<String> {
     let settings = [
         ("allow_peer", !config.allow_peer.is_empty()),
         ("gateway_allow_file", config.gateway_allow_file.is_some()),
         ("gateway_deny_file", config.gateway_deny_file.is_some()),
-        (DENIALS, has_denials),
         ("gateway_serve", serves_only_hosts(config)),
         ("max_spend_per_day", config.max_spend_per_day.is_some()),
         ("peer_access", config.peer_access == PeerAccess::Members),
@@ -23,6 +22,7 @@ pub(super) fn list(config: &Config, has_denials: bool) -> BTreeSet<String> {
     ];
     let mut names: BTreeSet<_> =
         settings.iter().filter(|(_, is_used)| *is_used).map(|(key, _)| (*key).to_owned()).collect();
+    names.extend(filled_lists.iter().map(|key| format!("{ENTRIES}{key}")));
     for zone in config.zones.iter().filter(|zone| is_signed(config, zone)) {
         names.extend(config.zone_policy.hosts(zone).map(|host| format!("{host}{}", zone.path())));
         names.extend(zone.host().is_none().then(|| zone.path().to_owned()));
@@ -32,8 +32,8 @@ pub(super) fn list(config: &Config, has_denials: bool) -> BTreeSet<String> {
 
 /// Returns whether it matters that [`list`] lacks a name. For a zone, it does if one without signed URLs answers its requests.
 pub(super) fn is_missed(config: &Config, name: &str) -> bool {
-    if name == DENIALS {
-        return config.gateway_deny_file.is_some();
+    if let Some(key) = name.strip_prefix(ENTRIES) {
+        return config.is_set(key);
     }
     let Some((host, path)) = name.find('/').map(|at| name.split_at(at)) else { return true };
     let is_host = |own: &str| host.is_empty() || own == host || matches_wildcard(own, host);

@@ -17,6 +17,7 @@ use rustix::io::Errno;
 use rustix::net::SocketType;
 
 use super::{DaemonError, listen};
+use crate::hanging_files::HangingFiles;
 use crate::node::NodeState;
 
 /// The setting with the addresses for peers.
@@ -145,6 +146,11 @@ pub(super) fn check_next_start(node: &NodeState, next: &Config) -> Result<(), Er
 
 /// Checks the settings that a node with those in `running` is to get, and the files that it would read. Blocks the thread.
 pub(super) fn check_change(repo: &Path, running: &Config, next: &Config) -> Result<(), Error> {
+    // A site or a zone reports its own files.
+    let mut hanging = HangingFiles::find(next).0.into_iter();
+    if let Some((key, why)) = hanging.find(|(key, _)| !["sites", "zone_policy"].contains(key)) {
+        return Err(refusal(&ConfigCheckError::Wrong { key, why }.into()));
+    }
     pop_config::internal::check_new_files(running, next)
         .map_err(|error| refusal(&DaemonError::from(error)))?;
     super::check(repo, next).map_err(|error| refusal(&error))

@@ -18,10 +18,12 @@ use pop_config::{ChainChoice, Config, SettingsChange};
 use pop_task::error_chain;
 
 use self::copies::CopiedFiles;
+pub(super) use self::copies::has_content;
 pub(super) use self::file_watch::FileWatch;
 use super::check_start::{IsOwn, Listener, check_appendable, check_next_start, failing_listeners, own_ports};
 use super::last_run::{LastRun, all_values, is_service};
 use super::listen::socket_address;
+use crate::hanging_files::HangingFiles;
 use crate::node::NodeState;
 use crate::substitutes::{Substitute, Substitutes};
 use crate::web::settings::needs_generation;
@@ -97,14 +99,14 @@ const RESOURCES: &[Resource] = &[
             .filter(|path| config.chain != ChainChoice::Local && !is_pipe(path))?;
         Some(error_chain(&pop_money::check_chain_token(path).err()?))
     }),
+    // A node starts with any file that answers.
+    Resource::optional(&["geo_file"], "knows no locations of visitors", |_, _| None),
     Resource::optional(&["rpc_group"], "lets only its own user control it", |config, repo| {
         let granted = SystemGroup::find(config.rpc_group.as_ref()?).and_then(|group| group.check_grant(repo));
         Some(error_chain(&granted.err()?))
     }),
     Resource::optional(&["backing_store"], "has only the content on its own disk", |config, _| {
-        // Without the setting, a restored node would stop waiting for the content of its backup.
-        let is_backup = !pop_backup::backing_store::is_writable(config);
-        Some(error_chain(&pop_backup::backing_store::check(config).err().filter(|_| !is_backup)?))
+        Some(error_chain(&pop_backup::backing_store::check(config).err()?))
     }),
 ];
 
@@ -177,9 +179,11 @@ fn substitute_among(
 ) -> Substitutes {
     let stated = config.clone();
     let failing = failing_listeners(repo, config, is_own);
+    let hanging = HangingFiles::find(config);
     let mut list = Vec::new();
     for resource in RESOURCES.iter().filter(|resource| is_included(resource.keys)) {
         let mut add = |cause| list.push(Substitute { keys: resource.keys, cause, effect: resource.effect });
+        let hang = hanging.error_of(resource.keys);
         match resource.kind {
             Kind::Addresses => {
                 for (listener, error) in
@@ -191,8 +195,9 @@ fn substitute_among(
                 }
             }
             Kind::Copied(files) => {
-                if let Some(cause) =
-                    files.find_error(config, repo).or_else(|| files.find_emptied(config, repo))
+                if let Some(cause) = hang
+                    .or_else(|| files.find_error(config, repo))
+                    .or_else(|| files.find_emptied(config, repo))
                     && files.use_copies(config, repo)
                 {
                     add(cause);
@@ -200,7 +205,10 @@ fn substitute_among(
             }
             Kind::CertificateFolder => certificate_folder::replace(config, repo).into_iter().for_each(add),
             Kind::Optional(find_error) => {
-                if let Some(cause) = find_error(config, repo) {
+                // Without the setting, a restored node would stop waiting for the content of its backup.
+                let is_backup =
+                    resource.keys == ["backing_store"] && !pop_backup::backing_store::is_writable(config);
+                if !is_backup && let Some(cause) = hang.or_else(|| find_error(config, repo)) {
                     resource.switch_off(config);
                     add(cause);
                 }
@@ -293,9 +301,13 @@ fn are_same(keys: &[&str], one: &Config, other: &Config) -> bool {
 fn find_broken(
     config: &Config,
     repo: &Path,
+    hanging: &HangingFiles,
     copied: impl Fn(CopiedFiles) -> Option<String>,
 ) -> Vec<Substitute> {
     let broken = |resource: &Resource| {
+        if let Some(cause) = hanging.error_of(resource.keys) {
+            return Some(Substitute { keys: resource.keys, cause, effect: "keeps what it has read from it" });
+        }
         let cause = match (&resource.kind, resource.keys) {
             (Kind::Copied(files), _) => copied(*files)?,
             (Kind::Optional(find_error), ["access_log" | "upload_token_file" | "signing_key_file"]) => {
@@ -325,8 +337,8 @@ mod tests {
 
     #[test]
     fn each_path_and_address_has_a_substitute_or_a_reason() {
-        // The identity; a file without which a node starts; the address for which a server runs.
-        let others = ["identity_seed_file", "geo_file", "tls_listen"];
+        // The identity; the address for which a server runs.
+        let others = ["identity_seed_file", "tls_listen"];
         for setting in pop_config::SETTINGS.iter().filter(|row| row.is_path() || row.key.ends_with("listen"))
         {
             let has_substitute = RESOURCES.iter().any(|resource| resource.keys.contains(&setting.key));

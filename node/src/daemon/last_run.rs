@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use pop_config::internal::{Salvage, Values, check_no_variable_lost, origin_of};
+use pop_config::internal::{Salvage, Values, check_no_variable_lost, check_not_emptied, origin_of};
 use pop_config::{Config, ConfigError, Origin, SETTINGS, SettingInfo};
 use serde::{Deserialize, Serialize};
 
@@ -70,6 +70,18 @@ impl LastRun {
 /// Returns whether systemd has started this process.
 pub(super) fn is_service() -> bool {
     std::env::var("SYSTEMD_EXEC_PID").is_ok_and(|started| started == std::process::id().to_string())
+}
+
+/// Checks that a service or a running node has not lost its file. A new one would pass for the operator's, and end all settings.
+/// Blocks the thread.
+///
+/// # Errors
+/// The file is missing or empty.
+pub fn check_settings_not_lost(repo: &Path) -> Result<(), ConfigError> {
+    let is_in_use = |last: &LastRun| last.is_service || is_service() || pop_rpc::socket::is_locked(repo);
+    read::<LastRun>(repo, LAST_RUN)
+        .filter(is_in_use)
+        .map_or(Ok(()), |last| check_not_emptied(repo, last.saved_keys()))
 }
 
 /// Makes a node that has only run to set its repo up no example for a failed start.

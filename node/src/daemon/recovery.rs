@@ -1,9 +1,11 @@
 //! Takes up the files and addresses without which a node runs, when they are back.
 
+use std::path::Path;
+
 use futures::FutureExt;
 use pop_config::internal::{change_of, config_file, is_live};
 
-use super::degraded::{INTERVAL, recovered_keys};
+use super::degraded::{INTERVAL, has_content, recovered_keys};
 use super::reload::{Outcome, apply, reload};
 use crate::node::NodeState;
 use crate::web::settings::needs_restart;
@@ -31,11 +33,16 @@ async fn await_substitutes(node: &NodeState) {
     }
 }
 
+/// Returns whether the file with the settings exists and is not empty. Blocks the thread.
+pub(super) fn has_config_file(repo: &Path) -> bool {
+    has_content(&config_file(repo)) == Some(true)
+}
+
 /// Applies the file with the settings when it is back. Cancel safe.
 async fn await_config_file(node: &NodeState) {
     while node.fallback_cause.borrow().is_some() {
         let repo = node.repo.clone();
-        let exists = tokio::task::spawn_blocking(move || config_file(&repo).is_file()).await.unwrap_or(false);
+        let exists = tokio::task::spawn_blocking(move || has_config_file(&repo)).await.unwrap_or(false);
         // A file that has just appeared may still be written.
         tokio::time::sleep(INTERVAL).await;
         if exists {

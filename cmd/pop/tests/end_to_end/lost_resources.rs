@@ -180,8 +180,8 @@ fn a_loss_shows_while_the_service_runs_and_holds_up_no_other_change() {
 fn a_list_that_is_emptied_while_the_service_is_off_applies_until_it_has_a_comment() {
     let denied = "/ipfs/bafkqaalb";
     let mut node = stopped_service("gateway_deny_file = 'disk/deny'\n", &[("deny", denied)]);
-    fs::write(node.repo().join("disk/deny"), "").unwrap();
-    for _ in 0..2 {
+    for text in ["", "\r\n"] {
+        fs::write(node.repo().join("disk/deny"), text).unwrap();
         assert_runs_without(&mut node, &["gateway_deny_file"]);
         assert_eq!(status(&node, denied), 410);
         node.stop().unwrap();
@@ -229,10 +229,12 @@ fn a_backing_store_that_hangs_takes_no_stored_site_down() {
 fn the_file_with_the_settings_applies_when_it_is_back() {
     let settings = "gateway_listen = '127.0.0.1:0'\ngateway_serve = 'none'\ngateway_rate = 900\n";
     let mut node = stopped_service(settings, &[]);
-    // From its second start on, the node has the same ports in its options.
-    assert!(start_as_service(&mut node));
-    node.stop().unwrap();
     fs::remove_file(node.repo().join("config.toml")).unwrap();
+    assert!(start_as_service(&mut node));
+    assert!(
+        node.call(&["config", "set", "capacity", "1GiB"]).unwrap_err().assert_code(2).contains("missing")
+    );
+    node.stop().unwrap();
     assert!(start_as_service(&mut node) && doctor(&node).contains("earlier settings"));
     write_settings(&node, settings);
     wait_for("the reload", TIMEOUT, || Ok((!doctor(&node).contains("earlier settings")).then_some(())))

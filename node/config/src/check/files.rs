@@ -68,8 +68,10 @@ pub fn check_new_files(running: &Config, next: &Config) -> Result<(), ConfigChec
 pub fn check_replaced_header_files(running: &Config, next: &Config) -> Result<(), ConfigError> {
     for (zone, policy) in next.zone_policy.iter() {
         let earlier = running.zone_policy.get(zone).and_then(|policy| policy.request_headers_file.as_ref());
-        if let Some(path) =
-            policy.request_headers_file.as_ref().filter(|_| earlier.is_some_and(|path| path.is_file()))
+        if let Some(path) = policy
+            .request_headers_file
+            .as_ref()
+            .filter(|new| earlier.is_some_and(|path| path != *new && path.is_file()))
         {
             path.metadata().map_err(|source| ConfigError::Unreadable { path: path.clone(), source })?;
         }

@@ -7,6 +7,7 @@ use std::path::Path;
 use pop_config::Config;
 use pop_config::internal::orders_certificates;
 
+use crate::hanging_files::hang_error;
 use crate::web::settings::ACME_FOLDER;
 
 /// The folder in the repo for the time in which [`ACME_FOLDER`] cannot be used.
@@ -39,5 +40,6 @@ fn find_own_error(folder: &Path) -> Option<String> {
 /// Returns why a folder cannot be read.
 fn find_error(folder: &Path) -> Option<String> {
     // The dot needs the right to enter it.
-    Some(format!("{}: {}", folder.display(), folder.join(".").read_dir().err()?))
+    hang_error(folder)
+        .or_else(|| Some(format!("{}: {}", folder.display(), folder.join(".").read_dir().err()?)))
 }

@@ -10,6 +10,7 @@ use pop_config::internal::copy_value;
 use pop_config::repo::write_private_file;
 use pop_serving::internal::ContentLists;
 use pop_task::error_chain;
+use pop_task::internal::check_answers;
 use pop_text::internal::read_file;
 
 use super::{is_pipe, read_error};
@@ -19,6 +20,8 @@ use crate::daemon::check_start::check_appendable;
 pub(super) const FOLDER: &str = "config.last-files";
 /// The size in bytes above which a file gets no copy.
 const MAX_SIZE: u64 = 256 << 20;
+/// The size in bytes above which a file is not searched for content.
+const MAX_BLANK: u64 = 256;
 
 /// Files that are valid together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +63,7 @@ impl CopiedFiles {
         }
     }
 
-    /// Returns the error for a list that has no byte, unlike its copy. A power cut or a full disk leaves such a file. Blocks the thread.
+    /// Returns the error for a list that is empty, unlike its copy. A power cut or a full disk leaves such a file. Blocks the thread.
     pub(super) fn find_emptied(self, config: &Config, repo: &Path) -> Option<String> {
         let path = self.paths(config).pop()?;
         (!has_content(&path)? && has_content(&self.copy_of(&path, repo))?).then(|| {
@@ -133,9 +136,13 @@ impl CopiedFiles {
     }
 }
 
-/// Returns whether a regular file has any byte. Blocks the thread.
-pub(super) fn has_content(path: &Path) -> Option<bool> {
-    path.metadata().ok().filter(std::fs::Metadata::is_file).map(|found| found.len() > 0)
+/// Returns whether a regular file has more than white space. Blocks the thread.
+pub(in crate::daemon) fn has_content(path: &Path) -> Option<bool> {
+    check_answers(path).ok()?;
+    if path.metadata().ok().filter(std::fs::Metadata::is_file)?.len() > MAX_BLANK {
+        return Some(true);
+    }
+    Some(!pop_text::open(path, MAX_BLANK).and_then(pop_text::read_text).ok()?.trim().is_empty())
 }
 
 /// Returns why certificates cannot be ordered with these settings of `config` alone. Blocks the thread.

@@ -10,6 +10,7 @@ use pop_text::internal::{ReloadPolicy, ReloadResult, ReloadingFile};
 use super::copies::{CopiedFiles, FOLDER, has_content};
 use super::{INTERVAL, find_broken};
 use crate::daemon::last_run::is_service;
+use crate::hanging_files::HangingFiles;
 use crate::node::NodeState;
 use crate::substitutes::Substitute;
 use crate::tasks::Tasks;
@@ -57,14 +58,11 @@ impl FileWatch {
         let config = node.stated_settings();
         let repo = node.repo.clone();
         let running = node.settings.borrow().clone();
-        let look = move || {
-            let has_denials = running.gateway_deny_file.as_deref().map_or(Some(false), has_content);
-            (watch.look(&config, &running, &repo), has_denials)
-        };
-        if let Ok((broken, has_denials)) = tokio::task::spawn_blocking(look).await {
+        let earlier = node.filled_lists.borrow().clone().unwrap_or_default();
+        let look = move || (watch.look(&config, &running, &repo), filled_lists(&running, &earlier));
+        if let Ok((broken, filled)) = tokio::task::spawn_blocking(look).await {
             node.broken_files.send_replace(broken);
-            // A list that is gone still applies.
-            node.has_denials.send_modify(|known| *known = has_denials.or(*known).or(Some(false)));
+            node.filled_lists.send_replace(Some(filled));
         }
     }
 
@@ -81,13 +79,16 @@ impl FileWatch {
             remove(found.map(|entry| entry.path()).filter(|path| !needed.contains(path)));
             *known = Some(current);
         }
-        for watched in known.iter_mut().flatten() {
+        let hanging = HangingFiles::find(config);
+        for watched in
+            known.iter_mut().flatten().filter(|watched| hanging.error_of(watched.files.keys()).is_none())
+        {
             let is_copy_in_use = watched.files.paths(running) == watched.copies;
             if !is_copy_in_use || watched.files.find_emptied(config, repo).is_none() {
                 watched.look(config, repo);
             }
         }
-        find_broken(config, repo, |files| {
+        find_broken(config, repo, &hanging, |files| {
             known.iter().flatten().find(|watched| watched.files == files)?.error.clone()
         })
     }
@@ -126,6 +127,20 @@ impl WatchedFiles {
             remove(self.copies.iter().cloned());
         }
     }
+}
+
+/// Returns the keys of the lists that have content. One that is gone still applies as it did `earlier`. Blocks the thread.
+fn filled_lists(config: &Config, earlier: &[&str]) -> Vec<&'static str> {
+    let lists = [
+        ("gateway_deny_file", &config.gateway_deny_file),
+        ("gateway_allow_file", &config.gateway_allow_file),
+    ];
+    lists
+        .into_iter()
+        .filter_map(|(key, path)| {
+            has_content(path.as_ref()?).unwrap_or(earlier.contains(&key)).then_some(key)
+        })
+        .collect()
 }
 
 fn remove(paths: impl Iterator<Item = PathBuf>) {

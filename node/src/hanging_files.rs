@@ -1,0 +1,81 @@
+//! The files and folders of the settings whose file systems do not answer. They count as lost, and nothing else may touch them.
+
+use std::path::Path;
+use std::time::Duration;
+
+use pop_config::Config;
+use pop_task::internal::{check_answers, find_hanging};
+
+/// How long a step of a shutdown runs before the files are checked, and between two checks.
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The keys of the settings with such a path, each with the error.
+pub(crate) struct HangingFiles(pub(crate) Vec<(&'static str, String)>);
+
+impl HangingFiles {
+    /// Tries all paths at once. Blocks the thread.
+    pub(crate) fn find(config: &Config) -> Self {
+        let mut named = named_paths(config);
+        let hanging = find_hanging(&named.iter().map(|(_, path)| *path).collect::<Vec<_>>());
+        named.retain(|(_, path)| hanging.contains(path));
+        Self(named.into_iter().filter_map(|(key, path)| Some((key, hang_error(path)?))).collect())
+    }
+
+    /// Returns the error of one of these settings.
+    pub(crate) fn error_of(&self, keys: &[&str]) -> Option<String> {
+        self.0.iter().find(|(key, _)| keys.contains(key)).map(|(_, error)| error.clone())
+    }
+}
+
+/// Returns the error for a path that hangs. Blocks the thread.
+pub(crate) fn hang_error(path: &Path) -> Option<String> {
+    Some(format!("{}: {}", path.display(), check_answers(path).err()?))
+}
+
+/// Waits for threads to end, unless one of them may wait for such a file.
+pub(crate) async fn wait_unless_hanging(config: Config, end: impl Future<Output = ()>) {
+    let mut end = std::pin::pin!(end);
+    while tokio::time::timeout(CHECK_INTERVAL, &mut end).await.is_err() {
+        let config = config.clone();
+        let found = tokio::task::spawn_blocking(move || HangingFiles::find(&config).0.pop()).await;
+        if let Ok(Some((_, error))) = found {
+            tracing::warn!(error, "stopping without waiting for all threads");
+            return;
+        }
+    }
+}
+
+fn named_paths(config: &Config) -> Vec<(&'static str, &Path)> {
+    let files = [
+        ("access_log", &config.access_log),
+        ("acme_eab_key_file", &config.acme_eab_key_file),
+        ("acme_roots_file", &config.acme_roots_file),
+        ("acme_storage", &config.acme_storage),
+        ("chain_token_file", &config.chain_token_file),
+        ("gateway_allow_file", &config.gateway_allow_file),
+        ("gateway_deny_file", &config.gateway_deny_file),
+        ("geo_file", &config.geo_file),
+        ("identity_seed_file", &config.identity_seed_file),
+        ("signing_key_file", &config.signing_key_file),
+        ("tls_cert_file", &config.tls_cert_file),
+        ("tls_key_file", &config.tls_key_file),
+        ("upload_token_file", &config.upload_token_file),
+    ];
+    let headers = config.zone_policy.iter().map(|(_, policy)| ("zone_policy", &policy.request_headers_file));
+    let files = files.into_iter().chain(headers).filter_map(|(key, path)| Some((key, path.as_deref()?)));
+    let backing_store = config.backing_store.as_ref().and_then(|url| Some(("backing_store", url.folder()?)));
+    files.chain(backing_store).chain(config.sites.iter().map(|site| ("sites", site.directory()))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_setting_with_a_path_is_tried() {
+        for setting in pop_config::SETTINGS.iter().filter(|row| row.is_path()) {
+            let config = Config::load(Path::new("/nowhere"), &[(setting.key, "/a".to_owned())]).unwrap();
+            assert_eq!(named_paths(&config), [(setting.key, Path::new("/a"))]);
+        }
+    }
+}

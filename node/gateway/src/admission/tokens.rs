@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use pop_http_server::internal::is_same_token;
+use pop_task::internal::check_answers;
 use pop_text::Line;
 use pop_text::internal::{ReloadPolicy, ReloadResult, ReloadingFile, is_world_accessible};
 use pop_units::ByteCount;
@@ -130,6 +131,9 @@ impl UploadTokens {
     pub(crate) fn load_uploaders(&self) -> Arc<[Uploader]> {
         let mut loaded = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let path = loaded.file.path().to_owned();
+        if check_answers(&path).is_err() {
+            return Arc::clone(&loaded.uploaders);
+        }
         match loaded.file.check(|[path]| read_uploaders(path)) {
             ReloadResult::Unchanged | ReloadResult::Pending => {}
             ReloadResult::Loaded(uploaders) => {

@@ -84,7 +84,8 @@ impl ClusterRecords<'_> {
                 let name = rest.split('/').next()?;
                 let is_last =
                     replica.view.list(&format!("{kind}/{name}/")).all(|other| other.stamp < record.stamp);
-                is_last.then(|| format!("{kind} {name}"))
+                // A later removal of other files does not replace one.
+                (is_last || kind == "site-removal").then(|| format!("{kind} {name}"))
             };
             replica.undone().filter(|record| record.received > since).filter_map(name).collect()
         })

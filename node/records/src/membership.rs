@@ -146,7 +146,7 @@ impl Membership {
     /// Returns whether a record that is neither a purge nor a decision has an effect.
     pub(crate) fn counts(&self, record: &Record) -> bool {
         let Some(writers) = record.writers() else { return !record.is_decision() };
-        if record.kept_by().is_some_and(|end| record.is_about_member() || self.has_earlier(end)) {
+        if record.kept_by().is_some_and(|end| self.has_earlier(end)) {
             return false;
         }
         let mut accountable = writers.accountable(&self.own);
@@ -154,7 +154,8 @@ impl Membership {
             record.member_in(MEMBER_FOLDER).is_some_and(|member| {
                 self.standings.get(member).is_some_and(|standing| standing.granted.is_some())
                     && accountable.all(|(writer, term)| {
-                        (writer == member && term <= self.term(member)) || self.may_write(writer, term)
+                        (writer == member && writers.kept_by.is_none() && term <= self.term(member))
+                            || self.may_write(writer, term)
                     })
             })
         } else if record.key.starts_with(REMOVED_FOLDER) {
@@ -171,9 +172,11 @@ impl Membership {
     /// Returns whether an earlier revocation has ended the same rights. Only the first one says which records stay, because the
     /// writer of a later one can have taken what a thief has written since.
     pub(crate) fn has_earlier(&self, end: &EndOfRights) -> bool {
+        // The writer can have believed in a term that the thief has granted to itself.
+        let term = end.term.min(self.term(&end.member));
         self.ends
             .iter()
-            .any(|other| other.member == end.member && other.term >= end.term && other.time < end.time)
+            .any(|other| other.member == end.member && other.term >= term && other.time < end.time)
     }
 
     /// Returns what a revocation ends, with the last term that this node knows of.

@@ -47,7 +47,7 @@ pub(crate) fn effective(own: &str, founders: &BTreeSet<&str>, decisions: &[Decis
     let mut effective: HashSet<_> =
         revocations.iter().filter_map(|limit| limit.acceptance(decisions)).map(|one| one.id).collect();
     let mut resolution = Resolution { own, founders, decisions, disowned: HashSet::new() };
-    resolution.apply_acceptances(&revocations, &by_id);
+    resolution.apply_acceptances(&revocations);
     let valid = resolution.choose(revocations.iter().collect());
     let ranks = resolution.ranks(&valid);
     let grants = decisions.iter().filter(|decision| decision.as_grant().is_some());
@@ -106,36 +106,31 @@ impl<'a> Revocation<'a> {
 
     /// Returns the first decision by which the member has accepted this limit.
     fn acceptance<'b>(&self, decisions: &'b [Decision]) -> Option<&'b Decision> {
-        decisions.iter().find(|other| self.is_accepted_by(other))
-    }
-
-    fn is_accepted_by(&self, other: &Decision) -> bool {
-        matches!(other.content.action, MemberAction::Accept { limit } if limit == self.decision.id)
-            && other.writers.is_only(self.member)
+        decisions.iter().find(|other| {
+            matches!(other.content.action, MemberAction::Accept { limit } if limit == self.decision.id)
+                && other.writers.is_only(self.member)
+        })
     }
 }
 
 impl<'a> Resolution<'a> {
-    /// Takes the effect of the decisions that a member has made beside its acceptance of a limit, if the limit holds without them.
-    /// A member that is restored from a backup makes such decisions, and a node can store them before it gets the acceptance.
-    fn apply_acceptances(
-        &mut self,
-        revocations: &'a [Revocation<'a>],
-        by_id: &HashMap<DecisionId, &Decision>,
-    ) {
-        let mut limits: Vec<_> = revocations.iter().collect();
+    /// Lets an accepted limit win against the decisions that it strikes, if it holds without them. A member that is restored from a
+    /// backup makes such decisions, and a node can store them before it gets the acceptance.
+    fn apply_acceptances(&mut self, revocations: &'a [Revocation<'a>]) {
+        let mut limits: Vec<_> =
+            revocations.iter().filter(|limit| limit.acceptance(self.decisions).is_some()).collect();
         limits.retain(|limit| limit.decision.writers.all().all(|writer| writer != limit.member));
         limits.sort_by_key(|limit| (limit.decision.stamp, limit.decision.id));
         for limit in limits {
             let before = self.disowned.clone();
-            for acceptance in self.decisions.iter().filter(|one| limit.is_accepted_by(one)) {
-                let made = with_earlier(&[acceptance.id], by_id);
-                let is_later = |one: &&Decision| {
-                    let mut writers = one.writers.accountable(self.own);
-                    !made.contains(&one.id) && writers.any(|(writer, term)| limit.strikes(one, writer, term))
-                };
-                self.disowned.extend(self.decisions.iter().filter(is_later).map(|one| one.id));
-            }
+            let is_struck = |one: &&Decision| {
+                one.member().is_some()
+                    && one
+                        .writers
+                        .accountable(self.own)
+                        .any(|(writer, term)| limit.strikes(one, writer, term))
+            };
+            self.disowned.extend(self.decisions.iter().filter(is_struck).map(|one| one.id));
             if self.disowned != before
                 && self
                     .choose(revocations.iter().collect())

@@ -38,6 +38,7 @@ impl Replica {
         records: Vec<Record>,
         context: &mut ChangeContext<'_>,
     ) {
+        let changes = self.membership_changes;
         for record in records {
             if !self.is_new(&record) {
                 continue;
@@ -55,6 +56,9 @@ impl Replica {
             if !self.take(&sender.id, record, is_early, context) {
                 sender.refused_at.get_or_insert(self.membership_changes);
             }
+        }
+        if changes != self.membership_changes {
+            self.add(self.writes_for_new_term(), Provenance::Write, context);
         }
     }
 

@@ -78,6 +78,19 @@ impl Replica {
         self.decide(self.membership.unaccepted_limit().map(|limit| MemberAction::Accept { limit }), None, now)
     }
 
+    /// Signs again what this node has written since its rights have returned, but before it has learned of that and of its limit.
+    pub(super) fn writes_for_new_term(&self) -> Vec<Record> {
+        let Some(own) = self.identity.as_ref().map(|identity| identity.id.as_str()) else {
+            return Vec::new();
+        };
+        let since = self.membership.rights_returned(own).filter(|_| self.membership.has_all_rights(own));
+        let is_own = |writers: &Writers| writers.is_only(own) && writers.kept_by.is_none();
+        let later = self.undone().filter(|record| {
+            since.is_some_and(|since| record.stamp > since) && record.writers().is_some_and(is_own)
+        });
+        later.map(|record| self.sign(Record::clone(record), None)).collect()
+    }
+
     /// Returns a record as one of this node.
     pub(super) fn signed(&self, record: Record) -> Record {
         if self.is_signing() { self.sign(record, None) } else { Record { signature: None, ..record } }
@@ -102,8 +115,7 @@ impl Replica {
         let lost = visible.filter(|record| !self.has_signed_copy(record, &after));
         let end = decisions.first().and_then(|record| self.membership.known_end(&Decision::parse(record)?));
         let copies = lost.filter_map(|record| {
-            let is_of_member = record.signature.is_some() && !record.is_about_member();
-            let kept_by = end.clone().filter(|_| is_of_member).map(Box::new);
+            let kept_by = end.clone().filter(|_| record.signature.is_some()).map(Box::new);
             let writers = Writers { kept_by, ..self.own_writers(sender)? };
             Some(self.identity.as_ref()?.sign(Record::clone(record), writers))
         });

@@ -385,3 +385,14 @@ fn a_founder_that_is_restored_from_before_its_limit_splits_no_cluster() {
         }
     }
 }
+
+#[test]
+fn a_member_that_has_missed_a_limit_and_its_end_keeps_what_it_writes_afterwards() {
+    let mut cluster = cluster([false; 3]);
+    for (role, key) in [(Serve, "site/during"), (All, "site/after")] {
+        cluster.set_role(EU, US, role);
+        cluster.put(US, key, Some(""));
+    }
+    cluster.settle(&ALL);
+    assert_eq!(["site/during", "site/after"].map(|key| cluster.get(HOME, key).is_some()), [false, true]);
+}

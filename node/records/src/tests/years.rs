@@ -327,6 +327,13 @@ fn an_early_revocation_by_the_thief_keeps_none_of_its_records() {
 }
 
 #[test]
+fn a_second_revocation_keeps_no_profile_and_no_term_of_the_thief() {
+    for seed in [1077, 2751, 3017, 3638, 6174, 7267] {
+        assert_eq!(live(seed, false), None, "{seed}");
+    }
+}
+
+#[test]
 #[ignore = "takes minutes"]
 fn ten_thousand_lives_have_no_fault() {
     assert_no_fault(10_000);

@@ -36,7 +36,14 @@ pub(crate) fn log(records: &Records, site: &str) {
 /// Returns the finding of `pop doctor` for a site whose writers have missed restrictions.
 pub(crate) fn finding(site: &str, history: &History) -> Option<Finding> {
     if history.conflicts.is_empty() {
-        return None;
+        return history.corrected.contains(&history.stamp?.to_string()).then(|| Finding {
+            check: "sites".to_owned(),
+            status: CheckStatus::Warning,
+            message: format!(
+                "the last change of {site} has built on an undone one, so earlier files or terms apply"
+            ),
+            next_step: Some("deploy again".to_owned()),
+        });
     }
     let conflicts = summarize(history.conflicts.iter().rev().copied().map(describe));
     let current = history.current().map(|current| current.number);

@@ -27,7 +27,7 @@ use crate::sealing::seal;
 use crate::seen::Seen;
 use crate::sites::{Sites, parse_name, record_error};
 use crate::unprotected::explain_unprotected;
-use crate::{bundle, leftovers, symlinks};
+use crate::{bundle, conflicts, leftovers, symlinks};
 
 /// The length of the shortest password. Nothing slows a client that guesses.
 const MIN_PASSWORD: usize = 12;
@@ -349,7 +349,8 @@ impl Sites {
         }
         check_seen(&site, &history, &seen)?;
         // The same files give a preview a new lifetime, and end a conflict.
-        let has_conflict = !history.conflicts.is_empty() || self.check_no_undone_protection(&site).is_err();
+        let has_conflict =
+            conflicts::finding(&site, &history).is_some() || self.check_no_undone_protection(&site).is_err();
         let renewed = history.current().filter(|current| current.expires != expires || has_conflict);
         let renewed =
             renewed.map(|current| Version { number: history.next_number(), time: unix_seconds(), ..current });
@@ -364,6 +365,8 @@ impl Sites {
                 ));
             }
             drop(self.append(lock, next, &seen, inheritance).await?);
+        } else {
+            self.sign_current(&site, &history, inheritance).await?;
         }
         let version = next.or(history.current()).ok_or_else(|| unknown_site(&site))?;
         self.confirm(site, version, next.is_some(), fetched, warnings).await

@@ -152,7 +152,8 @@ impl FileRemoval<'_> {
         seen = sites.seen(&site);
         let checked = self.check_versions(&contents).await;
         if checked.is_ok() {
-            let searched = Removal::Searched { searched: self.result.file.clone() };
+            let roots = sites.all_versions(&site).into_iter().map(|(_, version)| version.bundle.root);
+            let searched = Removal::searched(self.result.file.clone(), roots);
             sites.record_removal(&site, &searched, &mut seen).await?;
         }
         drop(lock);

@@ -31,6 +31,8 @@ pub(crate) const ALIASES: &str = "site-alias/";
 pub(crate) const PREVIEW_INFIX: &str = ".preview.";
 /// The number of versions that a history lists.
 pub(crate) const MAX_VERSIONS: usize = 100;
+/// The number of short roots that fit into a record beside a long path.
+const MAX_SEARCHED: usize = 80;
 /// The number of different bundles that stay pinned.
 const KEPT: usize = 5;
 /// How long the files of the previous version are served, for pages that are still open.
@@ -89,7 +91,12 @@ pub(crate) enum Removal {
     /// Those that were deployed to this site are deleted if they have any file at this path.
     Path { path: String },
     /// No version or preview that the writer knows has the file at this path. The others may have it.
-    Searched { searched: String },
+    Searched {
+        searched: String,
+        /// The [`short_root`] of each of these, unless they are too many. An undone change can give a version other files.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        roots: Option<BTreeSet<String>>,
+    },
 }
 
 /// A public file that the owner has removed.
@@ -106,8 +113,8 @@ pub(crate) struct History {
     pub(crate) versions: Vec<Version>,
     /// The stamp of the last record.
     pub(crate) stamp: Option<Stamp>,
-    /// The stamp of each of the versions, as text.
-    version_stamps: Vec<String>,
+    /// The record of each of the versions.
+    written: Vec<Written<Version>>,
     /// The stamps of the versions that have inherited from one that no longer counts, as text.
     pub(crate) corrected: Vec<String>,
     /// The numbers of the earlier versions that the owner has removed.
@@ -129,6 +136,12 @@ pub(crate) struct History {
 }
 
 impl Removal {
+    /// Returns the record that these roots lack the file at a path.
+    pub(crate) fn searched(path: String, roots: impl Iterator<Item = CidText>) -> Self {
+        let roots: BTreeSet<_> = roots.map(short_root).collect();
+        Self::Searched { searched: path, roots: (roots.len() <= MAX_SEARCHED).then_some(roots) }
+    }
+
     /// Returns the root whose versions are removed or get other files.
     const fn root(&self) -> Option<CidText> {
         match self {
@@ -195,6 +208,11 @@ impl History {
     /// Returns the versions that the owner has not removed, the oldest first.
     pub(crate) fn listed(&self) -> impl DoubleEndedIterator<Item = &Version> {
         self.versions.iter().filter(|version| !self.removed.contains(&version.number))
+    }
+
+    /// Returns the record of the version with a number.
+    pub(crate) fn as_written(&self, number: u64) -> Option<&Written<Version>> {
+        self.written.get(self.versions.iter().position(|version| version.number == number)?)
     }
 
     /// Returns the removed and the replaced bundles whose files no other version has.
@@ -315,6 +333,11 @@ impl History {
     pub(crate) fn next_number(&self) -> u64 {
         self.versions.last().map_or(1, |last| last.number.saturating_add(1))
     }
+}
+
+/// Returns enough of a root to tell the versions of one site apart.
+fn short_root(root: CidText) -> String {
+    root.to_string().chars().rev().take(8).collect()
 }
 
 /// Reads the records of a host, and skips those of unknown forms.

@@ -42,6 +42,11 @@ impl Sites {
             None => None,
         };
         self.record_removal(&site, &Removal::Root(bundle.root), &mut seen).await?;
+        // The version gets its first files back if their replacement is undone.
+        let first = history.as_written(number).map(|written| written.value.bundle.root);
+        if let Some(root) = first.filter(|root| history.listed().all(|other| other.bundle.root != *root)) {
+            self.record_removal(&site, &Removal::Root(root), &mut seen).await?;
+        }
         // No removal applies to the last version if its writer has not recorded what it knew.
         if current.is_none() && self.load(&site).listed().any(|other| other.bundle.root == bundle.root) {
             let message = format!("version {number} of {site} cannot be removed alone");

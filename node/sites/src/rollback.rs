@@ -112,7 +112,7 @@ impl Sites {
             bundle,
             no_fallback,
             may_open: opens,
-            inheritance: Inheritance::FilesOf(number),
+            inheritance: Inheritance::Terms,
             rollback_to,
             expires: current.expires,
             warnings,

@@ -26,7 +26,7 @@ pub(crate) struct Provenance {
     /// The stamp of the last version, if a version has only inherited who may read it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) inherits: Option<String>,
-    /// The stamp of the version whose files a version carries on, if it brings none itself.
+    /// The stamp of the version for which a command has named the files, if a version only carries them on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) carries: Option<String>,
 }

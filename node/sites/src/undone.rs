@@ -7,7 +7,7 @@ use pop_records::Record;
 use pop_records::internal::ClusterRecords;
 use pop_rpc::ErrorCode;
 
-use crate::history::{Version, encode_correction, folder};
+use crate::history::{History, Inheritance, Version, encode_correction, folder};
 use crate::sites::{Sites, record_error};
 
 impl Sites {
@@ -28,6 +28,29 @@ impl Sites {
                 .with_hint("deploy once with --password-file, --signed or --no-password"));
         }
         Ok(())
+    }
+
+    /// Signs the current version for a command that has found nothing to change, so that it outlasts the rights of its writer. It
+    /// must not make it last that another member has lifted a protection. If the future is dropped, it may still be signed.
+    pub(crate) async fn sign_current(
+        &self,
+        site: &str,
+        history: &History,
+        inheritance: Inheritance,
+    ) -> Result<()> {
+        let cluster = ClusterRecords(&self.0.parts.records);
+        let written = history.current().and_then(|current| history.as_written(current.number));
+        let Some(written) = written.filter(|_| cluster.is_signing() && cluster.check_rights().is_ok()) else {
+            return Ok(());
+        };
+        let has_other_terms =
+            history.versions.iter().any(|earlier| earlier.bundle.protects(Some(written.value.bundle)));
+        if has_other_terms && inheritance != Inheritance::Nothing {
+            return Ok(());
+        }
+        let mut records = cluster.0.list(&folder(site));
+        records.retain(|record| record.stamp.to_string() == written.provenance.stamp);
+        cluster.adopt(records).await.map_err(record_error)
     }
 
     /// Writes the current files and terms into the versions of this node that have inherited undone ones. An earlier release would

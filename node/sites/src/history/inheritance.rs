@@ -45,14 +45,16 @@ pub(crate) fn encode_version(
         .stamp
         .or(site.stamp)
         .filter(|_| inheritance != Inheritance::Nothing && terms.is_some_and(is_same));
-    let source =
-        history.versions.iter().position(|earlier| inheritance == Inheritance::FilesOf(earlier.number));
+    let source = match inheritance {
+        Inheritance::FilesOf(number) => history.as_written(number).map(|source| &source.provenance),
+        Inheritance::Nothing | Inheritance::Terms => None,
+    };
     let provenance = Provenance {
         stamp: String::new(),
         seen: Some(seen.clone()),
         protects: version.bundle.protects(terms),
         inherits: base.map(|stamp| stamp.to_string()),
-        carries: source.and_then(|at| history.version_stamps.get(at)).cloned(),
+        carries: source.map(|source| source.carries.as_ref().unwrap_or(&source.stamp).clone()),
     };
     encode_with(version, &provenance)
 }

@@ -3,7 +3,9 @@
 //! A restriction holds against every change whose writer did not know of it, whatever the clocks show. Only a change that
 //! was made with that knowledge lifts it. The result depends on the set of records, not on the order of their arrival.
 
-use super::{Bundle, History, Removal, Version};
+use std::collections::BTreeSet;
+
+use super::{Bundle, History, Removal, Version, short_root};
 use crate::seen::{Provenance, Seen, Written};
 
 /// The readable records of one host name, the oldest first.
@@ -54,6 +56,7 @@ struct Restrictions<'a> {
 /// The record that no version which its writer knew has a file.
 struct Search<'a> {
     path: &'a str,
+    roots: Option<&'a BTreeSet<String>>,
     provenance: &'a Provenance,
 }
 
@@ -111,15 +114,25 @@ impl<'a> Protections<'a> {
 
 impl Search<'_> {
     /// Returns whether a version may still have the file after its replacements, without its writer knowing of the removal.
-    fn has_skipped(&self, version: &Provenance, replacements: &[&Written<Removal>]) -> bool {
+    /// `bundles` are all that the version has had, or none if it is removed.
+    fn has_skipped(
+        &self,
+        version: &Provenance,
+        replacements: &[&Written<Removal>],
+        bundles: &[Bundle],
+    ) -> bool {
         let removes_file = |removal: &&Written<Removal>| {
             let Removal::Replacement { without, .. } = &removal.value else { return false };
             without.as_deref() == Some(self.path)
         };
         let mut sources = replacements.iter().map(|removal| &removal.provenance).chain([version]);
+        let is_unsearched = !bundles.is_empty()
+            && self
+                .roots
+                .is_some_and(|roots| bundles.iter().all(|bundle| !roots.contains(&short_root(bundle.root))));
         !version.knows(self.provenance)
             && !replacements.iter().any(removes_file)
-            && sources.any(|source| source.is_concurrent(self.provenance))
+            && (is_unsearched || sources.any(|source| source.is_concurrent(self.provenance)))
     }
 }
 
@@ -149,8 +162,8 @@ impl<'a> Restrictions<'a> {
         let removals = host.removals.iter().chain(site.removals.iter().filter(|_| is_preview));
         let mut searches = Vec::new();
         for Written { value, provenance } in removals {
-            if let Removal::Searched { searched } = value {
-                searches.push(Search { path: searched, provenance });
+            if let Removal::Searched { searched, roots } = value {
+                searches.push(Search { path: searched, roots: roots.as_ref(), provenance });
             }
         }
         let protections = Protections::new(&site.versions).all;
@@ -216,8 +229,11 @@ impl<'a> Restrictions<'a> {
             bundle = Bundle { password: bundle.password, ..**by };
             replacements.push(removal);
         }
-        if let Some(search) =
-            self.searches.iter().find(|search| search.has_skipped(&version.provenance, &replacements))
+        let bundles = if is_removed { Vec::new() } else { [replaced.as_slice(), &[bundle]].concat() };
+        if let Some(search) = self
+            .searches
+            .iter()
+            .find(|search| search.has_skipped(&version.provenance, &replacements, &bundles))
         {
             is_removed = true;
             missed = Some((Missed::File, search.provenance));
@@ -259,7 +275,6 @@ impl History {
                 history.push_without_provenance(version.value)
             };
             written.insert(at, version.clone());
-            history.version_stamps.insert(at, version.provenance.stamp.clone());
         }
         let mut conflicts = Vec::new();
         let mut current: Option<usize> = None;
@@ -311,7 +326,7 @@ impl History {
             let is_lost = |other: &&Written<Version>| other.provenance.is_concurrent(&written[at].provenance);
             history.undone.extend(written[..at].iter().filter(is_lost).map(|other| other.value));
         }
-        history
+        Self { written, ..history }
     }
 
     /// Keeps the public versions from taking the place of the removed protected one at the index `at`, and returns the index

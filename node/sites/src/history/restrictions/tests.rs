@@ -168,7 +168,7 @@ impl Member {
                 self.remove_root(host, old.root);
             }
         }
-        self.write(SITE, &Removal::Searched { searched: file.to_string() }, Meaning::File(file));
+        self.write(SITE, &Removal::Searched { searched: file.to_string(), roots: None }, Meaning::File(file));
     }
 
     /// Runs a random command.

@@ -1,5 +1,7 @@
 //! `cluster`: shows the members of a cluster with their hits, traffic and earnings, and adds and removes members.
 
+mod revocation;
+
 use clap::{Subcommand, ValueEnum};
 use pop_rpc::{
     Client, ClusterChange, ClusterDetails, ClusterDnsParams, ClusterInviteParams, ClusterJoinParams,
@@ -7,6 +9,7 @@ use pop_rpc::{
     Extended, MemberStatistics, NamedMember, NoParams, PingParams, Pong,
 };
 
+use self::revocation::RevocationArgs;
 use crate::client::{self, finish};
 use crate::content::format_span;
 use crate::context::Context;
@@ -36,11 +39,15 @@ pub(crate) enum ClusterCommand {
         /// Its rights
         #[arg(value_enum)]
         role: RoleArg,
+        #[command(flatten)]
+        revocation: RevocationArgs,
     },
     /// Remove a member permanently, and replace the keys of the shared certificates
     Remove {
         /// Name or peer ID of the member
         member: String,
+        #[command(flatten)]
+        revocation: RevocationArgs,
     },
     /// Route visitors to the nearest live members by DNS, and print the required DNS records
     Dns {
@@ -88,25 +95,25 @@ pub(crate) async fn run(command: Option<ClusterCommand>, context: &Context) -> R
             let joined = finish(client.cluster_join(params).await?, output).await?;
             show_change(&joined, &format!("joined as {}", joined.member), output);
         }
-        Some(ClusterCommand::Role { member, role }) => {
+        Some(ClusterCommand::Role { member, role, revocation }) => {
             let (role, state) = match role {
                 RoleArg::All => (ClusterRole::All, "has all rights"),
                 RoleArg::Serve => (ClusterRole::Serve, "only serves"),
             };
+            if role == ClusterRole::Serve {
+                revocation.check(&member, &client, output).await?;
+            }
             let changed = client.cluster_role(ClusterRoleParams::new(member, role)).await?;
             show_change(&changed, &format!("{} {state}", changed.member), output);
         }
-        Some(ClusterCommand::Remove { member }) => {
+        Some(ClusterCommand::Remove { member, revocation }) => {
+            revocation.check(&member, &client, output).await?;
             let removed = client.cluster_remove(ClusterMemberParams::new(member)).await?;
             let text = format!(
                 "removed {}; delete the DNS records that lead to it, and make new backups",
                 removed.member
             );
             show_change(&removed, &text, output);
-            if !removed.missing.is_empty() {
-                let warning = "its deploys, passwords and invitations that only those members had are undone; check `pop site list` and `pop cluster` there";
-                print_warning(warning, output);
-            }
         }
         Some(ClusterCommand::Dns { name, off }) => {
             let mut params = ClusterDnsParams::default();

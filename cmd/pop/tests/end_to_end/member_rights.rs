@@ -36,6 +36,8 @@ fn a_removed_member_changes_nothing_through_one_that_was_off() {
     let eu_id = eu.call(&["ping"]).unwrap()["peer_id"].as_str().unwrap().to_owned();
     home.stop().unwrap();
     us.stop().unwrap();
+    wait_for_members(&eu, 1);
+    assert!(refusal(&eu, &["cluster", "remove", "us", "--if-connected"]).contains("not connected to home"));
     eu.call(&["cluster", "remove", "us"]).unwrap();
     eu.stop().unwrap();
 
@@ -273,4 +275,32 @@ fn the_bare_word_of_a_member_that_signs_removes_no_node() {
     });
     assert_eq!(member_names(&eu), ["us"]);
     assert!(!findings(&eu).contains("was removed"));
+}
+
+#[test]
+fn the_commands_of_an_honest_member_outlast_those_on_which_they_have_built() {
+    let mut eu = Node::start(&GATEWAY).unwrap();
+    let [mut us, mut home] = ["us", "home"].map(|name| join(&eu, name, &GATEWAY));
+    wait_for_members(&us, 3);
+    deploy(&eu, "same.example", "first");
+    for name in ["other", "leak"] {
+        fs::write(eu.file("site").join(name), name).unwrap();
+    }
+    deploy(&eu, "a.example", "with a leak");
+    [&mut home, &mut us].into_iter().for_each(|node| _ = node.stop().unwrap());
+    eu.call(&["cluster", "remove", "us"]).unwrap();
+    eu.stop().unwrap();
+
+    [&mut us, &mut home].into_iter().for_each(|node| node.start_daemon().unwrap());
+    for (node, file) in [(&us, "other"), (&home, "leak")] {
+        wait_for_members(node, 2);
+        node.call(&["site", "rm", "a.example", "--file", file]).unwrap();
+        deploy(node, "same.example", "second");
+    }
+    eu.start_daemon().unwrap();
+    wait_for_page(&eu, "same.example", "second");
+    wait_for_page(&eu, "a.example", "with a leak");
+    // No version has the file.
+    eu.call(&["site", "rm", "a.example", "--file", "leak"]).unwrap_err();
+    eu.call(&["site", "rollback", "a.example", "1"]).unwrap_err();
 }

@@ -149,6 +149,7 @@ const CRATES: &[Crate] = &[
             "pop-rpc",
             "pop-store",
             "pop-serving",
+            "pop-task",
         ],
     },
     Crate { name: "pop-zones", layer: 11, may_use: &[ANY_LOWER] },

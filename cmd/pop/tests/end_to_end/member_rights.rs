@@ -13,6 +13,12 @@ fn wait_for_page(node: &Node, site: &str, expected: &str) {
     wait_for(expected, TIMEOUT, || Ok((page(node, site) == expected).then_some(()))).unwrap();
 }
 
+fn deploy_with(node: &Node, site: &str, text: &str, options: &[&str]) {
+    fs::create_dir_all(node.file("site")).unwrap();
+    fs::write(node.file("site/index.html"), text).unwrap();
+    node.call(&[&["site", "deploy", site, "site"], options].concat()).unwrap();
+}
+
 fn member_names(node: &Node) -> Vec<String> {
     let status = node.call(&["cluster"]).unwrap();
     let roster = status["roster"].as_array().into_iter().flatten();
@@ -184,11 +190,6 @@ fn a_deploy_keeps_neither_the_terms_nor_the_files_of_a_removed_member() {
     let mut us = join(&eu, "us", &GATEWAY);
     let mut home = join(&eu, "home", &GATEWAY);
     wait_for_members(&us, 3);
-    let deploy_with = |node: &Node, site: &str, text: &str, options: &[&str]| {
-        fs::create_dir_all(node.file("site")).unwrap();
-        fs::write(node.file("site/index.html"), text).unwrap();
-        node.call(&[&["site", "deploy", site, "site"], options].concat()).unwrap();
-    };
     let visit = |node: &Node, site: &str, login: &str| {
         let url = format!("http://{}/", node.gateway().unwrap());
         let curl = std::process::Command::new("curl")

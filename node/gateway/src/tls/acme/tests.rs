@@ -152,7 +152,8 @@ async fn a_certificate_of_another_authority_or_folder_is_used_until_a_new_one_is
     for (url, storage) in [("wrong", Some(first.path())), ("right", Some(second.path())), ("right", None)] {
         let (acceptor, renewal) = start_with(url, storage);
         assert!(handshake(&acceptor, trusting_client(&kept.chain)).await.0.is_ok(), "{url} {storage:?}");
-        assert!(renewal.is_due(), "{url} {storage:?}");
+        // Its own folder has a copy of the shared certificate.
+        assert_eq!(renewal.is_due(), storage.is_some(), "{url} {storage:?}");
     }
     let (acceptor, mut renewal) = start_with("new", None);
     renewal.install(&format!("{}{}", new.key, new.chain)).unwrap();

@@ -468,10 +468,11 @@ async fn pebble_moves_the_renewal_with_ari() {
 async fn pebble_keeps_and_renews_the_old_names_although_a_new_one_fails() {
     let setup = Setup::start(&json!({ "domainBlocklist": ["blocked.example"] })).await;
     let shared_storage = Some(setup.pebble.folder.path().to_owned());
-    for options in [AcmeOptions::default(), AcmeOptions { shared_storage, ..AcmeOptions::default() }] {
-        let old = certificate(&setup.run_once("a", &NAMES, &options).await).key.cert[0].to_vec();
+    let shared = AcmeOptions { shared_storage, ..AcmeOptions::default() };
+    for (repo, options) in [("a", AcmeOptions::default()), ("b", shared)] {
+        let old = certificate(&setup.run_once(repo, &NAMES, &options).await).key.cert[0].to_vec();
         let names = [NAMES[0], NAMES[1], "blocked.example", "new.example"];
-        let (acceptor, mut node) = setup.pebble.node("a", &names, &options);
+        let (acceptor, mut node) = setup.pebble.node(repo, &names, &options);
         let mut server = setup.serve(vec![acceptor]);
         assert_eq!(setup.get(NAMES[0]).await.unwrap().certificate, old);
         renew_all(&mut node).await;
@@ -489,14 +490,10 @@ async fn pebble_keeps_and_renews_the_old_names_although_a_new_one_fails() {
         let expired = super::super::tests::test_certificate(|params| {
             params.not_after = rcgen::date_time_ymd(2020, 1, 1)
         });
-        setup
-            .pebble
-            .node("a", &NAMES, &options)
-            .1
-            .cache
-            .store_certificate(&(expired.key + &expired.chain))
-            .unwrap();
-        let (acceptor, mut node) = setup.pebble.node("a", &names, &options);
+        let cache = setup.pebble.node(repo, &NAMES, &options).1.cache;
+        let pem = expired.key + &expired.chain;
+        cache.store_certificate(&pem).and(cache.store_copy(&pem)).unwrap();
+        let (acceptor, mut node) = setup.pebble.node(repo, &names, &options);
         let mut server = setup.serve(vec![acceptor]);
         assert_eq!(node.certificates.status(NAMES[0]).unwrap().state, CertificateState::Expired);
         renew_all(&mut node).await;

@@ -10,7 +10,7 @@ use pop_task::Pool;
 use crate::membership::MemberRole;
 use crate::record::{REMOVED_FOLDER, Record, RecordError, Stamp, Update};
 use crate::records::{MAX_RECORDS, Records};
-use crate::replica::{ChangeContext, RecordSender, Replica};
+use crate::replica::{ChangeContext, MissedChange, RecordSender, Replica};
 use crate::signature::MemberIdentity;
 
 /// A view of the records for the parts of a node that manage its cluster. Members are named by their peer IDs.
@@ -98,6 +98,16 @@ impl ClusterRecords<'_> {
                 replica.undone().filter(|record| record.key.starts_with(folder) && !record.is_deleted);
             below.max_by_key(|record| record.stamp).cloned()
         })
+    }
+
+    /// Returns the records below a folder that have arrived before the revocation which has undone them, the oldest first.
+    pub fn missed_changes(self, folder: &str) -> Vec<MissedChange> {
+        self.read(|replica| replica.missed_changes(folder))
+    }
+
+    /// Returns when a member was last removed or limited.
+    pub fn last_revocation(self) -> Option<SystemTime> {
+        self.read(|replica| replica.membership.last_revocation())
     }
 
     /// Returns what a new member needs to know who the members are.

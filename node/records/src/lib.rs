@@ -47,7 +47,7 @@ pub mod internal {
     pub use crate::feed::omit_signatures;
     pub use crate::membership::MemberRole;
     pub use crate::record::{MEMBER_FOLDER, REMOVED_FOLDER};
-    pub use crate::replica::RecordSender;
+    pub use crate::replica::{MissedChange, RecordSender};
     pub use crate::signature::{MemberIdentity, MemberKeys};
 }
 

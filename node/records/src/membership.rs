@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 
 use crate::decision::{Decision, DecisionId, MemberAction};
-use crate::record::{MEMBER_FOLDER, REMOVED_FOLDER, Record, Stamp};
+use crate::record::{MEMBER_FOLDER, REMOVED_FOLDER, Record, Stamp, from_micros};
 use crate::resolution;
 use crate::writers::{EndOfRights, Writers};
 
@@ -177,6 +177,31 @@ impl Membership {
         self.ends
             .iter()
             .any(|other| other.member == end.member && other.term >= term && other.time < end.time)
+    }
+
+    /// Returns the time of the first revocation that has ended the rights with which a record was written.
+    pub(crate) fn end_of_rights(&self, writers: &Writers) -> Option<SystemTime> {
+        let applies = |end: &&EndOfRights| {
+            // A member whose invitation is undone has no revocation of its own.
+            writers.accountable(&self.own).any(|(id, term)| {
+                (id == end.member && term <= end.term) || self.was_invited_by(id, &end.member)
+            })
+        };
+        self.ends.iter().filter(applies).map(|end| from_micros(end.time)).min()
+    }
+
+    /// Returns the time of the last revocation.
+    pub(crate) fn last_revocation(&self) -> Option<SystemTime> {
+        self.ends.iter().map(|end| from_micros(end.time)).max()
+    }
+
+    /// Returns whether a member has invited a node without an effect.
+    fn was_invited_by(&self, id: &str, member: &str) -> bool {
+        self.decisions.iter().any(|one| {
+            !self.effective.contains(&one.id)
+                && one.as_grant().is_some_and(|(invited, _)| invited == id)
+                && one.writers.all().any(|writer| writer == member)
+        })
     }
 
     /// Returns what a revocation ends, with the last term that this node knows of.

@@ -6,6 +6,7 @@
 mod arrival;
 mod drafts;
 mod early;
+mod missed;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::Bound;
@@ -14,6 +15,7 @@ use std::time::SystemTime;
 
 pub use self::arrival::RecordSender;
 use self::early::EarlyRevocations;
+pub use self::missed::MissedChange;
 use crate::decision::{Decision, DecisionId};
 use crate::membership::Membership;
 use crate::record::{FOLD, MEMBER_FOLDER, REMOVED_FOLDER, Record, Stamp};

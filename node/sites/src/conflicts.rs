@@ -58,11 +58,12 @@ pub(crate) fn finding(site: &str, history: &History) -> Option<Finding> {
     let is_removal = causes.clone().any(|missed| missed == Missed::Version)
         && causes.all(|missed| matches!(missed, Missed::Version | Missed::Terms));
     let cause = if is_removal { "of a removal" } else { "members did not know of each other's changes" };
+    let how = if history.hold.is_some() { " with --password-file, --signed or --no-password" } else { "" };
     Some(Finding {
         check: "sites".to_owned(),
         status: if current.is_some() { CheckStatus::Warning } else { CheckStatus::Error },
         message: format!("{site} serves {serves}, because {cause}: {conflicts}"),
-        next_step: Some(format!("deploy again, without the files that were removed, or run {otherwise}")),
+        next_step: Some(format!("deploy again{how}, without the files that were removed, or run {otherwise}")),
     })
 }
 
@@ -73,6 +74,7 @@ fn describe(Conflict { number, missed }: Conflict) -> String {
         Missed::Protection => "lacks the new password or signed URLs and is not served",
         Missed::Terms => "has missed a change of the password or signed URLs and needs the latest",
         Missed::Deploy => "has lost to a change of the earlier files and is not served",
+        Missed::Revoked => "was protected or removed by a member whose removal or limit has undone that",
     };
     format!("version {number} {effect}")
 }

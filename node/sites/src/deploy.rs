@@ -184,7 +184,7 @@ impl Sites {
             }
             (None, Some(is_signed)) => Ok((is_signed, None)),
             (None, None) => {
-                self.check_no_undone_protection(site)?;
+                [site, host].into_iter().try_for_each(|name| self.check_no_undone_protection(name))?;
                 Ok(current
                     .find(|bundle| bundle.key.is_some())
                     .map_or((false, None), |bundle| (true, bundle.password)))
@@ -350,7 +350,8 @@ impl Sites {
         check_seen(&site, &history, &seen)?;
         // The same files give a preview a new lifetime, and end a conflict.
         let has_conflict =
-            conflicts::finding(&site, &history).is_some() || self.check_no_undone_protection(&site).is_err();
+            conflicts::finding(&site, &history).is_some() || self.check_no_undone_protection(&site).is_err()
+ || (inheritance == Inheritance::Nothing && self.may_have_hold(&site, &history));
         let renewed = history.current().filter(|current| current.expires != expires || has_conflict);
         let renewed =
             renewed.map(|current| Version { number: history.next_number(), time: unix_seconds(), ..current });

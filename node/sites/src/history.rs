@@ -1,11 +1,12 @@
 //! The versions of a site, and the rules that say which of them are kept, served and restored.
 
+mod holds;
 mod inheritance;
 mod restrictions;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use pop_api_error::{ApiError, Result};
 use pop_gateway::hosts::{FallbackRoot, SiteVersion};
@@ -15,6 +16,7 @@ use pop_serving::internal::{BodyKey, PasswordHash};
 use pop_units::ByteCount;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::holds::{HOLDS, hold_key, shared_hold};
 pub(crate) use self::inheritance::{Inheritance, encode_correction, encode_version};
 use self::inheritance::{ValidTerms, decode_version};
 use self::restrictions::HostRecords;
@@ -133,6 +135,8 @@ pub(crate) struct History {
     pub(crate) conflicts: Vec<Conflict>,
     /// The versions, as they were written, that are not served because of a restriction that their writers did not know of.
     pub(crate) undone: Vec<Version>,
+    /// The time of the undone restriction because of which no version is served.
+    pub(crate) hold: Option<SystemTime>,
 }
 
 impl Removal {
@@ -195,8 +199,10 @@ impl History {
             valid.correct(&mut parent);
         }
         let corrected = valid.correct(&mut own);
-        let history = Self::resolve(&own, &parent);
-        Self { stamp: versions.last().map(|record| record.stamp), corrected, ..history }
+        let stamp = versions.last().map(|record| record.stamp);
+        let mut history = Self { stamp, corrected, ..Self::resolve(&own, &parent) };
+        history.apply_hold(records, site);
+        history
     }
 
     /// Reads a history from the records of its versions and of their removals.

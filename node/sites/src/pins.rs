@@ -15,7 +15,7 @@ use pop_store::{Batch, Store};
 use pop_trade::MemberLinks;
 use tokio_util::sync::CancellationToken;
 
-use crate::history::{Bundle, FOLDER, History, REMOVALS, folder, site_of};
+use crate::history::{Bundle, FOLDER, HOLDS, History, REMOVALS, folder, site_of};
 use crate::sites::Sites;
 
 /// The table of the bundles that this node has pinned. A key is the name of the site, a slash and the CID.
@@ -101,7 +101,7 @@ impl Sites {
         };
         let mut sites = sites_in(FOLDER);
         sites.iter().for_each(|site| crate::conflicts::log(records, site));
-        sites.extend(sites_in(REMOVALS));
+        sites.extend([REMOVALS, HOLDS].into_iter().flat_map(sites_in));
         if !sites.is_empty() {
             let mut previews = self.names();
             previews.retain(|host| site_of(host).is_some_and(|site| sites.contains(site)));
@@ -260,7 +260,11 @@ impl Sites {
             let is_last = self.wanted(&site, &self.load(&site)).is_empty();
             let mut outcome = self.record_corrections(&site).await.and(self.release(&site).await);
             let (permit, history) = (self.0.updates.acquire().await, self.load(&site));
-            for (at, bundle) in history.kept().into_iter().enumerate() {
+            if let Some(since) = history.hold {
+                outcome = outcome.and(self.share_hold(&site, since).await);
+            }
+            // During a hold, files that this node has deleted must not become readable by their CIDs again.
+            for (at, bundle) in history.kept().into_iter().enumerate().filter(|_| history.hold.is_none()) {
                 outcome = outcome.and(if at == 0 {
                     let pinned = self.pin_with_room(&site, bundle).await.map(drop);
                     self.0.states.write().entry(site.clone()).or_default().failure = pinned.clone().err();

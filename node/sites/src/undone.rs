@@ -1,17 +1,18 @@
 //! What a member does about versions that are undone, because their writer has lost its rights.
 
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use pop_api_error::{ApiError, Result};
 use pop_records::Record;
 use pop_records::internal::ClusterRecords;
 use pop_rpc::ErrorCode;
 
-use crate::history::{History, Inheritance, Version, encode_correction, folder};
+use crate::history::{History, Inheritance, Version, encode_correction, folder, hold_key, shared_hold};
 use crate::sites::{Sites, record_error};
 
 impl Sites {
-    /// Fails if a public site has lost a protection that way. The owner may have set it, and still rely on it.
+    /// Fails if a site has a hold, or has lost a protection that way. The owner may have set it, and still rely on it.
     pub(crate) fn check_no_undone_protection(&self, site: &str) -> Result<()> {
         let history = self.load(site);
         let is_lost = |record: Arc<Record>| {
@@ -19,13 +20,30 @@ impl Sites {
             Some(record.stamp) > history.stamp && version.is_ok_and(|version| version.bundle.key.is_some())
         };
         let is_public = history.terms().is_none_or(|terms| terms.key.is_none());
-        if is_public && ClusterRecords(&self.0.parts.records).last_undone(&folder(site)).is_some_and(is_lost)
-        {
-            let message = format!(
-                "{site} is no longer protected, because the member that has protected it has lost its rights"
-            );
-            return Err(ApiError::new(ErrorCode::Refused, message)
-                .with_hint("deploy once with --password-file, --signed or --no-password"));
+        let last = ClusterRecords(&self.0.parts.records).last_undone(&folder(site));
+        let message = if history.hold.is_some() {
+            format!("{site} was protected or removed by a member whose removal or limit has undone that")
+        } else if is_public && last.is_some_and(is_lost) {
+            format!("{site} is no longer protected, because the member that has protected it has lost its rights")
+        } else {
+            return Ok(());
+        };
+        Err(ApiError::new(ErrorCode::Refused, message).with_hint("deploy once with --password-file, --signed or --no-password"))
+    }
+
+    /// Returns whether a member that only serves may have a hold on a site, which it cannot tell the others.
+    pub(crate) fn may_have_hold(&self, site: &str, history: &History) -> bool {
+        let records = &self.0.parts.records;
+        ClusterRecords(records).last_revocation().is_some_and(|since| !history.has_chosen_terms(records, site, since))
+    }
+
+    /// Tells the members of a hold, if this node has the right. If the future is dropped, that may still happen.
+    pub(crate) async fn share_hold(&self, site: &str, since: SystemTime) -> Result<()> {
+        let records = &self.0.parts.records;
+        let value = serde_json::to_vec(&since).unwrap_or_default();
+        let is_known = shared_hold(records, site) >= Some(since) || records.get(&hold_key(site)).is_some_and(|old| old.value == value);
+        if !is_known && self.check_rights().is_ok() {
+            records.put(&hold_key(site), value).await.map_err(record_error)?;
         }
         Ok(())
     }

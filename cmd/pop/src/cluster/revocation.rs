@@ -31,8 +31,8 @@ impl RevocationArgs {
             return Ok(());
         }
         let risk = format!(
-            "this node is not connected to {}: the command can undo the deploys, passwords, deletions and invitations of {member} \
-             that have arrived only there",
+            "this node is not connected to {}: the command can undo the changes of {member} that have arrived only there, \
+             and a site that {member} has protected or removed then serves nothing until its next deploy",
             absent.join(", ")
         );
         if self.if_connected {

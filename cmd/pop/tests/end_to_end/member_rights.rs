@@ -305,3 +305,44 @@ fn the_commands_of_an_honest_member_outlast_those_on_which_they_have_built() {
     eu.call(&["site", "rm", "a.example", "--file", "leak"]).unwrap_err();
     eu.call(&["site", "rollback", "a.example", "1"]).unwrap_err();
 }
+
+#[test]
+fn a_removal_on_a_member_that_was_off_shows_nothing_that_was_hidden() {
+    const HELD: &str = "no version that it may serve";
+    for role in ["all", "serve"] {
+        let mut home = Node::start(&GATEWAY).unwrap();
+        let [mut laptop, mut eu] = ["laptop", "eu"].map(|name| join(&home, name, &GATEWAY));
+        wait_for_members(&laptop, 3);
+        home.call(&["cluster", "role", "eu", role]).unwrap();
+        let hidden = ["password.example", "deleted.example", "file.example", "withdrawn.example"];
+        deploy_with(&home, "plain.example", "first", &[]);
+        fs::write(home.file("site/leak"), "leak").unwrap();
+        hidden.iter().for_each(|site| deploy_with(&home, site, site, &[]));
+        home.stop().unwrap();
+        fs::write(laptop.file("password"), "that of the owner").unwrap();
+        deploy_with(&laptop, "plain.example", "second", &[]);
+        deploy_with(&laptop, "password.example", "second", &["--password-file", "password"]);
+        deploy_with(&laptop, "withdrawn.example", "second", &["--no-fallback"]);
+        laptop.call(&["site", "rm", "deleted.example"]).unwrap();
+        laptop.call(&["site", "rm", "file.example", "--file", "leak"]).unwrap();
+        [&mut laptop, &mut eu].into_iter().for_each(|node| _ = node.stop().unwrap());
+
+        home.start_daemon().unwrap();
+        home.call(&["cluster", "remove", "laptop"]).unwrap();
+        deploy_with(&home, "password.example", "unaware", &[]);
+        eu.start_daemon().unwrap();
+        wait_for_page(&eu, "plain.example", "first");
+        eu.stop().unwrap();
+        eu.start_daemon().unwrap();
+        assert!(findings(&eu).contains("deleted.example serves nothing"));
+        for site in hidden {
+            assert!(page(&eu, site).contains(HELD), "{role} {site}");
+            if role == "all" {
+                wait_for(site, TIMEOUT, || Ok(page(&home, site).contains(HELD).then_some(()))).unwrap();
+                assert!(refusal(&home, &["site", "deploy", site, "site"]).contains("has undone that"));
+            }
+            deploy_with(&home, site, site, &["--no-password"]);
+            wait_for_page(&eu, site, site);
+        }
+    }
+}

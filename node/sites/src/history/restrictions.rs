@@ -35,6 +35,8 @@ pub(crate) enum Missed {
     Terms,
     /// A removal has made the files before the version current again. The version stays in the history.
     Deploy,
+    /// A restriction by a member that has then lost its rights.
+    Revoked,
 }
 
 /// The versions of a host that introduce a password or signed URLs.

@@ -44,6 +44,10 @@ can_inject_faults() {
     [ "$(id -u)" -eq 0 ] && need faketime=faketime mount=mount && unshare --mount true
 }
 
+can_mount_fuse() {
+    [ "$(id -u)" -eq 0 ] && need bindfs=bindfs && unshare --mount true && true 2>/dev/null </dev/fuse
+}
+
 can_intercept_calls() {
     grep -qsw user_notif /proc/sys/kernel/seccomp/actions_avail && unshare --map-root-user --net true
 }
@@ -71,6 +75,7 @@ install_for_ignored_tests() {
         node=nodejs npm=npm shellcheck=shellcheck /usr/sbin/dnsmasq=dnsmasq-base strace=strace
     can_emulate_networks || fail "network namespaces and /dev/net/tun, for the tests with NATs"
     can_inject_faults || fail "mounts and faketime, for the table of faults"
+    can_mount_fuse || fail "FUSE and bindfs, for a mount that hangs"
     need_go || fail "micromamba, or Go 1.25"
     (cd "${go_peer:?}" && go build -o /dev/null .) || fail "the modules of $go_peer"
     [ -n "${POP_ILP_MODULES:-}" ] || install_npm_peers

@@ -9,6 +9,7 @@ use pop_rpc::{CertificateEntry, CertificateState, CheckStatus, Error, ErrorCode,
 use pop_task::unix_seconds;
 use tokio::time::{sleep, timeout};
 
+use crate::hanging_files::hang_error;
 use crate::node::NodeState;
 use crate::tasks::Tasks;
 
@@ -116,7 +117,8 @@ pub(crate) fn lost_names_warning(node: &NodeState, next: &Config) -> Option<Find
 fn find_lost_names(node: &NodeState, next: &Config) -> std::result::Result<Vec<String>, TlsError> {
     let files = next.tls_cert_file.as_ref().zip(next.tls_key_file.as_ref());
     // A pipe would make the caller wait, and lose its content.
-    let files = files.filter(|(chain, key)| chain.is_file() && key.is_file());
+    let files = files
+        .filter(|(chain, key)| [chain, key].iter().all(|path| hang_error(path).is_none() && path.is_file()));
     let Some((current, (chain, key))) = node.certificates.get().zip(files) else { return Ok(Vec::new()) };
     check_replacement(&current, chain, key)
 }

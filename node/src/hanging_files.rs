@@ -4,10 +4,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use pop_config::Config;
-use pop_task::internal::{check_answers, find_hanging};
+use pop_rpc::{Error, ErrorCode};
+use pop_task::internal::{awaited_path, check_answers, find_hanging};
 
 /// How long a step of a shutdown runs before the files are checked, and between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The next step for a file system that does not answer.
+const END_THE_WAIT: &str = "bring its server back, or detach it with `umount -fl`";
 
 /// The keys of the settings with such a path, each with the error.
 pub(crate) struct HangingFiles(pub(crate) Vec<(&'static str, String)>);
@@ -30,6 +34,24 @@ impl HangingFiles {
 /// Returns the error for a path that hangs. Blocks the thread.
 pub(crate) fn hang_error(path: &Path) -> Option<String> {
     Some(format!("{}: {}", path.display(), check_answers(path).err()?))
+}
+
+/// Checks that all paths of the settings answer, before a command reads any of them. Blocks the thread.
+///
+/// # Errors
+/// One of them does not.
+pub fn check_paths_answer(config: &Config) -> Result<(), Error> {
+    let Some((key, error)) = HangingFiles::find(config).0.pop() else { return Ok(()) };
+    Err(Error::new(ErrorCode::Usage, format!("{key}: {error}")).with_hint(END_THE_WAIT))
+}
+
+/// Checks that this process can replace its program. For that, the kernel ends all threads and closes all files, and can wait
+/// for such a file system without limit, while no visitor is served. Blocks the thread.
+pub(crate) fn check_can_exec(config: &Config) -> Result<(), Error> {
+    HangingFiles::find(config);
+    let Some(path) = awaited_path() else { return Ok(()) };
+    let message = format!("cannot restart while the file system of {} does not answer", path.display());
+    Err(Error::new(ErrorCode::Refused, message).with_hint(format!("the node still runs; {END_THE_WAIT}")))
 }
 
 /// Waits for threads to end, unless one of them may wait for such a file.

@@ -68,6 +68,7 @@ pub use self::ticket_reach::is_local_ticket;
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::hanging_files::check_paths_answer;
     pub use pop_content::output::check_writable;
     pub use pop_limiter::is_public_address;
     pub use pop_sites::internal::DEPLOY_CHECK;

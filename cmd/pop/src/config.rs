@@ -188,6 +188,7 @@ fn check_locally(mut config: Config, context: &Context) -> Result<Config, Error>
         config.log_format = config::LogFormat::Json;
     }
     pop_node::log::start(&config);
+    pop_node::internal::check_paths_answer(&config)?;
     pop_node::daemon::check(&context.repo, &config).map_err(|error| daemon_error(&error))?;
     Ok(config)
 }

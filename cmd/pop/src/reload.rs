@@ -91,7 +91,9 @@ pub(crate) async fn after_change(keys: &[&str], context: &Context) -> Option<Rel
         Err(error) if error.code == ErrorCode::NoDaemon => {
             let config = context.load_config().ok()?;
             print_findings(config.settings_without_effect(repo), is_concerned, context);
-            let error = daemon_error(&pop_node::internal::check_first_start(repo, &config).err()?);
+            let start_error =
+                || Some(daemon_error(&pop_node::internal::check_first_start(repo, &config).err()?));
+            let error = pop_node::internal::check_paths_answer(&config).err().or_else(start_error)?;
             print_warning(&format!("saved, but the node cannot start yet: {error}"), context.output);
             return None;
         }

@@ -60,7 +60,11 @@ pub(crate) async fn run(context: &Context) -> Result<(), Error> {
 /// Fails if the node would not start with its settings. Both programs must reject them: only the daemon knows its flags, and
 /// only this program the settings of a newer version. The daemon checks its files and addresses when it is asked to restart.
 async fn check_settings(client: &Client, context: &Context) -> Result<(), Error> {
-    if context.load_config().is_ok_and(|config| pop_node::daemon::check(&context.repo, &config).is_ok()) {
+    // A daemon that can check its files does so itself, with a deadline.
+    if let Ok(config) = context.load_config()
+        && (crate::reload::ask_daemon(context).await.is_some()
+            || pop_node::daemon::check(&context.repo, &config).is_ok())
+    {
         return Ok(());
     }
     match client.reload(NoParams {}).await {

@@ -46,6 +46,7 @@ const VARIABLES: &[&str] = &[
 /// The paths of the secret files and directories of a node.
 #[derive(Clone, Debug, Default)]
 pub struct SecretPaths {
+    /// [`REPO_KEYS`] come first.
     keys: Vec<PathBuf>,
     state: Vec<PathBuf>,
     /// The repository, which can name a file with its settings.
@@ -88,7 +89,7 @@ impl SecretPaths {
             secrets.open_folders.extend(inputs.iter().filter(|path| is_open_folder(path)).cloned());
         }
         let mut keys: Vec<_> = self.keys.iter().map(PathBuf::as_path).collect();
-        let outside = keys.iter().copied().filter(|path| path.parent() != self.repo.as_deref());
+        let outside = keys.iter().copied().skip(REPO_KEYS.len());
         let hanging = pop_task::internal::find_hanging(&outside.collect::<Vec<_>>());
         // Like a file that is missing, the import cannot read it either.
         keys.retain(|path| !hanging.contains(path));

@@ -63,7 +63,9 @@ pub(crate) fn finding(site: &str, history: &History) -> Option<Finding> {
         check: "sites".to_owned(),
         status: if current.is_some() { CheckStatus::Warning } else { CheckStatus::Error },
         message: format!("{site} serves {serves}, because {cause}: {conflicts}"),
-        next_step: Some(format!("deploy again{how}, without the files that were removed, or run {otherwise}")),
+        next_step: Some(format!(
+            "deploy again{how}, without the files that were removed, or run {otherwise}"
+        )),
     })
 }
 

@@ -349,9 +349,9 @@ impl Sites {
         }
         check_seen(&site, &history, &seen)?;
         // The same files give a preview a new lifetime, and end a conflict.
-        let has_conflict =
-            conflicts::finding(&site, &history).is_some() || self.check_no_undone_protection(&site).is_err()
- || (inheritance == Inheritance::Nothing && self.may_have_hold(&site, &history));
+        let has_conflict = conflicts::finding(&site, &history).is_some()
+            || self.check_no_undone_protection(&site).is_err()
+            || (inheritance == Inheritance::Nothing && self.may_have_hold(&site, &history));
         let renewed = history.current().filter(|current| current.expires != expires || has_conflict);
         let renewed =
             renewed.map(|current| Version { number: history.next_number(), time: unix_seconds(), ..current });

@@ -24,24 +24,30 @@ impl Sites {
         let message = if history.hold.is_some() {
             format!("{site} was protected or removed by a member whose removal or limit has undone that")
         } else if is_public && last.is_some_and(is_lost) {
-            format!("{site} is no longer protected, because the member that has protected it has lost its rights")
+            format!(
+                "{site} is no longer protected, because the member that has protected it has lost its rights"
+            )
         } else {
             return Ok(());
         };
-        Err(ApiError::new(ErrorCode::Refused, message).with_hint("deploy once with --password-file, --signed or --no-password"))
+        Err(ApiError::new(ErrorCode::Refused, message)
+            .with_hint("deploy once with --password-file, --signed or --no-password"))
     }
 
     /// Returns whether a member that only serves may have a hold on a site, which it cannot tell the others.
     pub(crate) fn may_have_hold(&self, site: &str, history: &History) -> bool {
         let records = &self.0.parts.records;
-        ClusterRecords(records).last_revocation().is_some_and(|since| !history.has_chosen_terms(records, site, since))
+        ClusterRecords(records)
+            .last_revocation()
+            .is_some_and(|since| !history.has_chosen_terms(records, site, since))
     }
 
     /// Tells the members of a hold, if this node has the right. If the future is dropped, that may still happen.
     pub(crate) async fn share_hold(&self, site: &str, since: SystemTime) -> Result<()> {
         let records = &self.0.parts.records;
         let value = serde_json::to_vec(&since).unwrap_or_default();
-        let is_known = shared_hold(records, site) >= Some(since) || records.get(&hold_key(site)).is_some_and(|old| old.value == value);
+        let is_known = shared_hold(records, site) >= Some(since)
+            || records.get(&hold_key(site)).is_some_and(|old| old.value == value);
         if !is_known && self.check_rights().is_ok() {
             records.put(&hold_key(site), value).await.map_err(record_error)?;
         }

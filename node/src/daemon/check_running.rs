@@ -7,6 +7,7 @@ use pop_rpc::{Error, ErrorCode};
 use super::DaemonError;
 use super::check_start::{check_next_start, refusal};
 use super::degraded::for_next_start;
+use crate::hanging_files::check_can_exec;
 use crate::node::NodeState;
 
 /// Why the file is checked. A restart accepts more, because it only needs the next start to succeed.
@@ -55,9 +56,13 @@ async fn check_file_for(node: &NodeState, purpose: Purpose) -> Result<Option<Con
     // Not in the pool, whose threads may all wait for a disk that only a restart brings back.
     let result = tokio::task::spawn_blocking(move || {
         let running = checked.stated_settings();
+        if purpose == Purpose::Restart {
+            check_can_exec(&running)?;
+        }
         match running.reload(&checked.repo, |_, _| false) {
             Ok(change) => {
                 let next = if purpose == Purpose::Restart {
+                    check_can_exec(&change.next)?;
                     for_next_start(&checked, &change.next)
                 } else {
                     change.next

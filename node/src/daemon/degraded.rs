@@ -306,7 +306,12 @@ fn find_broken(
 ) -> Vec<Substitute> {
     let broken = |resource: &Resource| {
         if let Some(cause) = hanging.error_of(resource.keys) {
-            return Some(Substitute { keys: resource.keys, cause, effect: "keeps what it has read from it" });
+            let effect = if resource.keys == ["access_log"] {
+                resource.effect
+            } else {
+                "keeps what it has read from it"
+            };
+            return Some(Substitute { keys: resource.keys, cause, effect });
         }
         let cause = match (&resource.kind, resource.keys) {
             (Kind::Copied(files), _) => copied(*files)?,

@@ -63,7 +63,8 @@ async fn recover(node: NodeState) -> bool {
     let keys = tokio::task::spawn_blocking(move || recovered_keys(&checked)).await.unwrap_or_default();
     let stated = node.stated_settings();
     if keys.iter().any(|key| !is_live(key) || needs_restart(key, &node.settings.borrow(), &stated)) {
-        return true;
+        // The restart would be refused.
+        return pop_task::internal::awaited_path().is_none();
     }
     if let Ok(Outcome::GatewayRefused(cause)) = apply(&node, &change_of(stated, keys)).await {
         tracing::debug!(cause = cause.message, "the gateway cannot use what is back");

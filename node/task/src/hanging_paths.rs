@@ -34,6 +34,12 @@ pub fn find_hanging<'a>(paths: &[&'a Path]) -> Vec<&'a Path> {
     find_with(paths, TIMEOUT, |path| _ = rustix::fs::statvfs(path))
 }
 
+/// Returns a path for which a thread of this process still waits after its deadline.
+pub fn awaited_path() -> Option<PathBuf> {
+    let attempts = ATTEMPTS.lock().unwrap_or_else(PoisonError::into_inner);
+    attempts.iter().find(|(_, deadline)| **deadline <= Instant::now()).map(|(path, _)| path.clone())
+}
+
 fn find_with<'a>(paths: &[&'a Path], timeout: Duration, attempt: fn(&Path)) -> Vec<&'a Path> {
     let lock = || ATTEMPTS.lock().unwrap_or_else(PoisonError::into_inner);
     let mut attempts = lock();
@@ -72,8 +78,10 @@ mod tests {
         assert_eq!(find_with(&[mount], Duration::ZERO, attempt), [mount]);
         assert_eq!(find_with(&[mount], Duration::from_secs(3600), attempt), [mount]);
         assert_eq!(find_hanging(&[missing, mount]), [mount]);
+        assert_eq!(awaited_path().unwrap(), mount);
         drop(outage);
         drop(ENDED.wait_while(ATTEMPTS.lock().unwrap(), |attempts| attempts.contains_key(mount)));
+        assert_eq!(awaited_path(), None);
         check_answers(mount).unwrap();
         assert_eq!(*SERVER.lock().unwrap(), 1);
     }

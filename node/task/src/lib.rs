@@ -13,7 +13,7 @@ pub use self::pool::{Cancel, CancelGuard, Pool, PoolClosed};
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::hanging_paths::{check_answers, find_hanging};
+    pub use crate::hanging_paths::{awaited_path, check_answers, find_hanging};
     pub use crate::task_lock::TaskLock;
 }
 

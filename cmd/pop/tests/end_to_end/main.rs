@@ -25,6 +25,7 @@ mod filecoin;
 mod files;
 mod formats;
 mod gateway;
+mod hanging_mounts;
 mod interledger;
 mod interledger_guide;
 mod interledger_pay;

@@ -70,7 +70,8 @@ impl CertificateFiles {
                 files.check_and_log(SystemTime::now());
                 files
             });
-            files = match checked.await {
+            let Some(checked) = stop.run_until_cancelled(checked).await else { return };
+            files = match checked {
                 Ok(files) => files,
                 Err(error) => {
                     error!(%error, "certificate files are no longer checked for changes");

@@ -25,10 +25,12 @@ impl Replica {
     pub(crate) fn missed_changes(&self, folder: &str) -> Vec<MissedChange> {
         let mut missed = Vec::new();
         for (writers, table) in &self.by_writers {
-            let Some(end) = writers.as_ref().and_then(|writers| self.membership.end_of_rights(writers)) else {
+            let Some(end) = writers.as_ref().and_then(|writers| self.membership.end_of_rights(writers))
+            else {
                 continue;
             };
-            let undone = table.list(folder).filter(|record| record.received < end && self.view.is_new(record));
+            let undone =
+                table.list(folder).filter(|record| record.received < end && self.view.is_new(record));
             missed.extend(undone.map(|record| MissedChange {
                 record: Arc::clone(record),
                 is_deletion: record.is_deleted,

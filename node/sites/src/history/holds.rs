@@ -20,7 +20,8 @@ impl History {
         let Some(current) = self.current() else { return };
         let of_site = site_of(site).filter(|_| current.expires.is_some());
         let of_site = of_site.and_then(|site| Self::load(records, site).hold);
-        let since = self.missed_restriction(records, site, current).max(shared_hold(records, site)).max(of_site);
+        let since =
+            self.missed_restriction(records, site, current).max(shared_hold(records, site)).max(of_site);
         self.hold = since.filter(|since| !self.has_chosen_terms(records, site, *since));
         if self.hold.is_some() {
             self.terms = Some(current.bundle);
@@ -44,9 +45,10 @@ impl History {
         let changes = cluster.missed_changes(&folder(site));
         let version = |change: &MissedChange| serde_json::from_slice::<Version>(&change.record.value).ok();
         let is_shown = |root| current.bundle.root == root || current.fallback == Some(root);
-        let protection = changes.iter().rfind(|change| !change.is_deletion).filter(|change| {
-            version(change).is_some_and(|last| last.bundle.protects(Some(current.bundle)))
-        });
+        let protection = changes
+            .iter()
+            .rfind(|change| !change.is_deletion)
+            .filter(|change| version(change).is_some_and(|last| last.bundle.protects(Some(current.bundle))));
         let withdrawals = changes.iter().filter(|change| {
             let withdraws_files = |next: Version| {
                 next.fallback.is_none() && next.expires.is_none() && next.bundle.root != current.bundle.root

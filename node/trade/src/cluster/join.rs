@@ -360,7 +360,8 @@ fn is_open(row: &[u8]) -> bool {
 fn site_names(records: &Records) -> BTreeMap<String, bool> {
     let mut names = BTreeMap::<String, bool>::new();
     for key in records.lasting().records.iter().map(|record| &record.key) {
-        let exists = !key.ends_with('/') && !key.starts_with("site-removal/") && records.get(key).is_some();
+        let is_name = ["site/", "site-alias/"].iter().any(|folder| key.starts_with(folder));
+        let exists = is_name && !key.ends_with('/') && records.get(key).is_some();
         if let Some(name) = site_of(key) {
             *names.entry(name.to_owned()).or_default() |= exists;
         }

@@ -6,6 +6,7 @@ use std::time::SystemTime;
 
 use pop_http_server::internal::{Certificate, MAX_FILE, TlsError};
 use pop_platform::internal::{PRIVATE_MODE, replace_file};
+use pop_task::internal::find_hanging;
 use pop_text::internal::read_file;
 
 use super::cache::{create_private_folder, read_certificates_in};
@@ -49,7 +50,8 @@ pub(super) fn read_certificates(
     now: SystemTime,
 ) -> Vec<Certificate> {
     let mut found = Vec::new();
-    for folder in folders {
+    let hanging = find_hanging(&folders.iter().map(PathBuf::as_path).collect::<Vec<_>>());
+    for folder in folders.iter().filter(|folder| !hanging.contains(&folder.as_path())) {
         let parsed = read_certificates_in(folder).into_iter().filter_map(|pem| parse(&pem).ok());
         let mut valid =
             Vec::from_iter(parsed.filter(|parsed| (parsed.valid_from..parsed.valid_until).contains(&now)));

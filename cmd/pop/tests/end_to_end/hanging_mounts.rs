@@ -1,0 +1,86 @@
+//! No command and no visitor waits for a file system that does not answer.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::{Child, Command};
+
+use pop_testkit::{Node, http, wait_for};
+
+use crate::daemon::TIMEOUT;
+use crate::wrong_settings::{start_as_service, write_settings};
+
+/// A FUSE mount, which is detached when it is dropped.
+struct FuseMount {
+    server: Child,
+    path: PathBuf,
+}
+
+impl Drop for FuseMount {
+    fn drop(&mut self) {
+        let _ = Command::new("umount").arg("-flc").arg(&self.path).status();
+        let _ = self.server.kill();
+        let _ = self.server.wait();
+    }
+}
+
+/// Runs a command with a deadline, and returns its exit code and its messages.
+fn run(node: &Node, args: &[&str]) -> (i32, String) {
+    let mut command = node.command(args);
+    let running = std::thread::spawn(move || command.output().unwrap());
+    wait_for(&args.join(" "), TIMEOUT, || Ok(running.is_finished().then_some(()))).unwrap();
+    let output = running.join().unwrap();
+    (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+#[test]
+#[ignore = "needs root, FUSE and Debian's package bindfs"]
+fn commands_end_and_a_restart_waits_for_the_mount_to_be_detached() {
+    let pair = rcgen::generate_simple_self_signed(["a.example".to_owned()]).unwrap();
+    for settings in [
+        "access_log = 'disk/log'\ngateway_deny_file = 'disk/list'\nupload_token_file = 'disk/secret'\nsigning_key_file = 'disk/secret'",
+        "tls_listen = '127.0.0.1:0'\ntls_cert_file = 'disk/cert'\ntls_key_file = 'disk/key'",
+        "tls_listen = '127.0.0.1:0'\nacme = 'on'\nacme_directory = 'https://127.0.0.1:1/'\nacme_storage = 'disk'",
+    ] {
+        let mut node = Node::new(&["--gateway-listen", "127.0.0.1:0"]).unwrap();
+        let path = node.repo().join("disk");
+        for folder in [&path, &node.file("real"), &node.file("site")] {
+            fs::create_dir_all(folder).unwrap();
+        }
+        fs::write(node.file("site/index.html"), "page").unwrap();
+        fs::write(node.file("real/cert"), pair.cert.pem()).unwrap();
+        fs::write(node.file("real/key"), pair.signing_key.serialize_pem()).unwrap();
+        fs::write(node.file("real/secret"), "0123456789abcdef".repeat(4)).unwrap();
+        fs::write(node.file("real/list"), "").unwrap();
+        let mut bindfs = Command::new("bindfs");
+        bindfs.args(["-f", "-o", "attr_timeout=0,entry_timeout=0"]).arg(node.file("real")).arg(&path);
+        let mount = FuseMount { server: bindfs.spawn().unwrap(), path };
+        wait_for("the mount", TIMEOUT, || Ok(mount.path.join("list").exists().then_some(()))).unwrap();
+        write_settings(&node, settings);
+        assert!(start_as_service(&mut node));
+        let gateway = node.gateway().unwrap();
+        let pause = format!("kill -STOP {}", mount.server.id());
+        assert!(Command::new("sh").args(["-c", &pause]).status().unwrap().success());
+
+        for (args, code) in [(&["restart"][..], 6), (&["config", "check"], 2)] {
+            let (found, message) = run(&node, args);
+            assert!(found == code && message.contains("does not answer"), "{settings}: {found} {message}");
+        }
+        for args in [
+            &["reload"][..],
+            &["config", "set", "log_level", "info"],
+            &["site", "deploy", "a.example", "site"],
+        ] {
+            assert_eq!(run(&node, args).0, 0, "{settings}: {args:?}");
+            assert_eq!(http::get(gateway, "/ipfs/bafkqaaa").unwrap().head.status, 200);
+        }
+        // The kernel ends no process before it has closed the log.
+        if !settings.contains("access_log") {
+            assert_eq!(run(&node, &["off"]).0, 0, "{settings}");
+            assert!(node.wait().unwrap().success() && start_as_service(&mut node), "{settings}");
+        }
+        let gateway = node.gateway().unwrap();
+        drop(mount);
+        wait_for("the restart", TIMEOUT, || Ok((run(&node, &["restart"]).0 == 0).then_some(()))).unwrap();
+        assert_eq!(http::get(gateway, "/ipfs/bafkqaaa").unwrap().head.status, 200);
+    }
+}

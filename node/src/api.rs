@@ -74,6 +74,10 @@ impl Api for NodeState {
         cluster_invite() -> pop_rpc::ClusterInvitation = cluster::invite;
         cluster_invite_as(pop_rpc::ClusterInviteParams) -> pop_rpc::ClusterInvitation = cluster::invite_as;
         cluster_role(pop_rpc::ClusterRoleParams) -> pop_rpc::ClusterChange = cluster::set_role;
+        access_list(pop_rpc::AccessListParams) -> pop_rpc::AccessList = crate::access::list;
+        access_user_add(pop_rpc::AccessUserParams) -> pop_rpc::AccessLogin = crate::access::commands::add_user;
+        access_user_remove(pop_rpc::AccessUserRemovalParams) -> pop_rpc::AccessChange = crate::access::commands::remove_user;
+        site_access(pop_rpc::SiteAccessParams, Reporter) -> pop_rpc::AccessChange = crate::access::commands::change_site;
         certificate_add(pop_rpc::CertificateParams) -> pop_rpc::WildcardChange = crate::cluster::wildcards::add;
         certificate_remove(pop_rpc::CertificateParams) -> pop_rpc::WildcardChange = crate::cluster::wildcards::remove;
         cluster_join(pop_rpc::ClusterJoinParams, Reporter) -> pop_rpc::ClusterChange = cluster::join;
@@ -180,6 +184,7 @@ impl Api for NodeState {
             options.counts = Some(counters.get(&entry.site).map(|own| own.total()).unwrap_or_default());
             options.certificate = crate::certificates::find(self, &entry.site);
             options.access = pop_sites::internal::site_access(&self.sites, &entry.site);
+            options.restricted = pop_sites::internal::is_restricted(&self.sites, &entry.site).then_some(true);
             options.aliases = Some(self.sites.aliases_of(&entry.site)).filter(|aliases| !aliases.is_empty());
             let preview = self.sites.preview_details(&entry.site);
             (options.preview_of, options.expires_s) =
@@ -209,7 +214,9 @@ impl Api for NodeState {
 
     /// Removes a site with all its versions.
     async fn site_rm(&self, params: SiteParams) -> Result<SiteRemoval> {
-        Ok(self.sites.remove(&params.site).await?)
+        let removal = self.sites.remove(&params.site).await?;
+        crate::access::commands::forget_if_gone(self, &removal.site).await?;
+        Ok(removal)
     }
 
     /// Lists the zones with their counters.

@@ -155,6 +155,7 @@ pub(crate) async fn publish(node: &NodeState) -> Result<(), RecordError> {
         has_alerts: config.alert_url.is_some(),
         gateway_addresses: Some(gateway_addresses),
         signs_records: true,
+        checks_access: true,
     };
     node.roster.publish(profile).await
 }

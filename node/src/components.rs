@@ -15,6 +15,7 @@ pub(crate) fn all() -> Vec<Box<dyn AnyComponent>> {
         Box::new(crate::in_place::InPlaceComponent),
         Box::new(crate::shares::SharesComponent),
         Box::new(crate::zones::ZonesComponent::default()),
+        Box::new(crate::access::AccessComponent),
         Box::new(crate::outages::OutagesComponent),
         Box::new(crate::cluster::ClusterComponent),
         Box::new(crate::health::HealthComponent::default()),

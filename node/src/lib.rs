@@ -2,6 +2,7 @@
 //!
 //! The crate connects the parts of a node, and implements the control API and the content of the gateway with them.
 
+mod access;
 mod alerts;
 mod api;
 mod certificates;
@@ -52,6 +53,7 @@ mod substitutes;
 mod tasks;
 mod ticket_reach;
 mod traffic;
+mod users;
 mod vitals;
 mod watchdog;
 mod web;

@@ -50,6 +50,8 @@ pub(crate) struct NodeState {
     pub(crate) store_faults: StoreFaults,
     pub(crate) memory: crate::memory::NodeMemory,
     pub(crate) vitals: Vitals,
+    pub(crate) users: Arc<crate::users::Users>,
+    pub(crate) geo: Arc<pop_dns::internal::GeoSource>,
 }
 
 /// The parts of a [`NodeState`].
@@ -192,6 +194,8 @@ impl NodeState {
         });
         Self {
             memory: crate::memory::NodeMemory::new(&parts.config),
+            users: Arc::new(crate::users::Users::new(parts.records.clone())),
+            geo: Arc::default(),
             parts: Arc::new(parts),
             sites,
             recorder,

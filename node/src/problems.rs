@@ -46,6 +46,8 @@ pub(crate) enum ProblemCause {
     NoGateway { is_member: bool },
     /// A member of the cluster should be connected, but is not.
     MissingMember { has_seed: bool },
+    /// Crawlers slow the origin of a zone.
+    Crawl,
     /// Two nodes have the key of one member.
     DuplicatedMember,
     /// The origin of a zone cannot be reached, or its start page fails.
@@ -93,6 +95,7 @@ impl Problem {
             ProblemCause::Certificate { .. } => "certificate",
             ProblemCause::NoGateway { .. } => "gateway",
             ProblemCause::MissingMember { .. } => "member",
+            ProblemCause::Crawl => "crawl",
             ProblemCause::DuplicatedMember => "duplicate",
             ProblemCause::Origin(_) => "origin",
             ProblemCause::MissingSite(_) => "site",
@@ -128,9 +131,10 @@ impl Problem {
     pub(crate) fn concerns(&self, name: &str, host: &str) -> bool {
         match self.cause {
             ProblemCause::Certificate { .. } => self.subject == name || self.subject == host,
-            ProblemCause::Origin(_) | ProblemCause::MissingSite(_) | ProblemCause::Responses(_) => {
-                self.subject == name
-            }
+            ProblemCause::Crawl
+            | ProblemCause::Origin(_)
+            | ProblemCause::MissingSite(_)
+            | ProblemCause::Responses(_) => self.subject == name,
             ProblemCause::NoGateway { .. }
             | ProblemCause::MissingMember { .. }
             | ProblemCause::DuplicatedMember
@@ -160,6 +164,7 @@ impl Problem {
                 tracing::warn!(member = name, "a member of the cluster is not connected");
             }
             ProblemCause::DuplicatedMember => tracing::warn!(member = name, "two nodes run as one member"),
+            ProblemCause::Crawl => tracing::warn!(zone = name, "crawlers slow the origin"),
             ProblemCause::Origin(_) => tracing::warn!(zone = name, "the origin is failing"),
             ProblemCause::MissingSite(_) => tracing::warn!(site = name, "the node lacks the files of a site"),
             ProblemCause::Records(_) => tracing::warn!("the node cannot read or store its {name}"),
@@ -197,6 +202,7 @@ impl Problem {
                         .to_owned(),
                 ),
             }),
+            ProblemCause::Crawl => Some(origin::crawl_finding(name)),
             ProblemCause::Origin(zone) => origin::finding(zone),
             ProblemCause::Store { fault, repo } => Some(Finding {
                 check: "store".to_owned(),
@@ -232,6 +238,7 @@ pub(crate) fn find(node: &NodeState) -> Vec<Problem> {
     problems.extend(of_members(node));
     problems.extend(zones_with_confirmed_errors(node).iter().filter_map(Problem::of_origin));
     problems.extend(of_responses(node));
+    problems.extend(of_crawls(node));
     problems.extend(of_refusals(node));
     // `pop doctor` has checks of its own for these.
     problems.extend(node.traffic.shaper().is_cap_reached().then(|| Problem::of_node(Refusal::TrafficCap)));
@@ -270,6 +277,13 @@ pub(crate) fn zones_with_confirmed_errors(node: &NodeState) -> Vec<ZoneEntry> {
         }
     }
     zones
+}
+
+/// Returns a problem for each unprotected zone whose origin is slowed by crawlers.
+pub(crate) fn of_crawls(node: &NodeState) -> impl Iterator<Item = Problem> {
+    pop_zones::internal::crawled_zones(&node.zones)
+        .into_iter()
+        .map(|subject| Problem { cause: ProblemCause::Crawl, subject })
 }
 
 /// Returns a problem for each site and zone that fails too many of its visitors.

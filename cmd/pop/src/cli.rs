@@ -91,6 +91,9 @@ enum Command {
     /// Cache other HTTP servers under host names
     #[command(subcommand)]
     Zone(zone::ZoneCommand),
+    /// Restrict a site or a zone: logins, networks, countries and rates
+    #[command(subcommand)]
+    Access(crate::access::AccessCommand),
     /// Show the TLS certificate of each name, or retry an order
     #[command(subcommand)]
     Certificate(crate::certificate::CertificateCommand),
@@ -317,6 +320,7 @@ async fn run_command(command: Command, context: &Context) -> Result<ExitCode, Er
         Command::Cluster { command } => cluster::run(command, context).await?,
         Command::Zone(command) => zone::run(command, context).await?,
         Command::Site(command) => site::run(command, context).await?,
+        Command::Access(command) => Box::pin(crate::access::run(command, context)).await?,
         Command::Certificate(command) => crate::certificate::run(command, context).await?,
         Command::Name(command) => crate::name::run(command, context).await?,
         Command::Wallet(command) => wallet::run(command, context).await?,

@@ -1,5 +1,6 @@
 //! `pop`: the command line. `start` runs the daemon; most other commands call its control API and print the result.
 
+mod access;
 mod accounts;
 mod allocator;
 mod backup;

@@ -54,6 +54,9 @@ pub(crate) struct ServeArgs {
     /// First join a cluster with this ticket from `pop cluster invite`; its servers then receive the visitors
     #[arg(long, value_name = "TICKET")]
     join: Option<String>,
+    /// Admit only the users from `pop access user add`; needs a name and a target
+    #[arg(long)]
+    login: bool,
     /// Run as the process that `pop restart` has started
     #[arg(long, hide = true)]
     restarted: bool,
@@ -71,7 +74,7 @@ impl ServeArgs {
                 .with_hint("give one name and one target; for a further name, run the command again in another terminal"));
         }
         let request = request::parse(&self.first, self.second.as_deref(), path_kind)?;
-        request.with_options(self.port, self.join.clone())
+        request.with_options(self.port, self.join.clone())?.with_login(self.login)
     }
 }
 

@@ -157,10 +157,11 @@ pub(crate) async fn run(command: SiteCommand, context: &Context) -> Result<(), E
 pub(crate) async fn deploy_folder(
     site: &str,
     folder: &Path,
+    has_login: bool,
     client: &Client,
     context: &Context,
 ) -> Result<SiteChange, Error> {
-    DeployArgs::new(site.to_owned(), folder.to_owned()).deploy(client, context).await
+    DeployArgs::new(site.to_owned(), folder.to_owned(), has_login).deploy(client, context).await
 }
 
 /// Prints the result of a deploy, with the state of its certificate and the end of a preview.
@@ -176,6 +177,17 @@ async fn show_deploy(client: &Client, change: SiteChange, output: Output) -> Res
             .for_each(|note| output.note(&note));
     }
     Ok(())
+}
+
+/// Returns who can read a version, unless the daemon is too old to say that.
+fn access_label(details: &SiteDetails) -> Option<String> {
+    let words: Vec<_> = details
+        .access
+        .map(SiteAccess::label)
+        .into_iter()
+        .chain(details.restricted.map(|_| "restricted"))
+        .collect();
+    (!words.is_empty()).then(|| words.join(", "))
 }
 
 /// Returns a line for each alias of a site, or for the end of a preview.
@@ -199,7 +211,7 @@ async fn show_change(client: &Client, change: &SiteChange, output: Output) {
     let versions =
         client.site_history_with(SiteParams { site: current.site.clone() }).await.unwrap_or_default();
     let access = versions.iter().find(|entry| entry.params.version == current.version);
-    let access = access.and_then(|entry| entry.options.access);
+    let access = access.and_then(|entry| access_label(&entry.options));
     output.show(change, |change| {
         let state = if change.changed { "" } else { ", unchanged" };
         let mut rows = vec![
@@ -208,7 +220,7 @@ async fn show_change(client: &Client, change: &SiteChange, output: Output) {
             ("root", current.root.to_string()),
             ("size", current.size.to_string()),
         ];
-        rows.extend(access.map(|access| ("access", access.label().to_owned())));
+        rows.extend(access.map(|access| ("access", access)));
         rows.extend((!change.confirmed.is_empty()).then(|| ("also on", change.confirmed.join(", "))));
         fields(&rows)
     });
@@ -261,7 +273,7 @@ fn show_versions(entries: &[Extended<SiteEntry, SiteDetails>], output: Output) {
         [entry.site.clone(), format_version(entry), age, size, stored.to_owned(), root]
             .into_iter()
             .chain(counts)
-            .chain([options.access.map_or("unknown", SiteAccess::label).to_owned()])
+            .chain([access_label(options).unwrap_or_else(|| "unknown".to_owned())])
             .collect()
     };
     output.show(&entries, |entries| match entries {

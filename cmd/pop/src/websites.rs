@@ -106,6 +106,17 @@ fn details(total: &RequestCounts, top: &TopPaths) -> Vec<String> {
         ("2xx, 3xx", format!("{status_2xx}, {status_3xx}")),
     ];
     rows.extend((total.saved_pulls > 0).then(|| ("saved pulls", total.saved_pulls.to_string())));
+    let RequestCounts { access_refused, budget_refused, challenges_solved, .. } = *total;
+    rows.extend(
+        (access_refused > 0).then(|| {
+            ("access", format!("{access_refused} refused; `pop access list` shows by which entries"))
+        }),
+    );
+    rows.extend(
+        (budget_refused > 0 || challenges_solved > 0).then(|| {
+            ("protection", format!("{budget_refused} refused, {challenges_solved} challenges solved"))
+        }),
+    );
     rows.extend(total.origin_latency().map(|latency| {
         let latency = latency.as_secs_f64() * 1000.0;
         ("origin", format!("{origin_requests} asked, {origin_errors} failed, {fetched} fetched, {latency:.1} ms on average"))

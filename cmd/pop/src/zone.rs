@@ -2,6 +2,7 @@
 
 mod add_args;
 mod bucket;
+pub(crate) mod entries;
 mod mirror;
 pub(crate) mod quiet;
 mod releases;
@@ -133,7 +134,7 @@ pub(crate) async fn run(command: ZoneCommand, context: &Context) -> Result<(), E
     Ok(())
 }
 
-/// Adds a zone, or replaces the one with its name and path, whose rules stay.
+/// Adds a zone, or replaces the one with its name and path, whose rules and access entries stay.
 async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<(), Error> {
     let daemon = find_daemon(context).await?;
     let client = daemon.as_ref().map(|daemon| &daemon.client);
@@ -152,6 +153,9 @@ async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<()
     let change = |config: &mut Config| {
         let old = config.zone_policy.get(&zone.label()).cloned().unwrap_or_default();
         policy.rules.clone_from(&old.rules);
+        for entry in std::mem::replace(&mut policy.access, old.access.clone()) {
+            pop_serving::internal::AccessEdit::Add.apply(&mut policy.access, entry)?;
+        }
         config.zone_policy.set(&zone.label(), policy.clone()).map_err(|error| usage_error(&error))?;
         let replaced = insert(&mut config.zones, &zone)?;
         Ok((replaced, old, rule::host_warnings(&zone, config)))
@@ -183,18 +187,26 @@ async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<()
     option_warnings(&zone, &policy, &old_policy).for_each(|warning| print_warning(warning, context.output));
     rule_warnings.iter().for_each(|warning| print_warning(warning, context.output));
     bucket::warn_if_unreadable(client.filter(|_| policy.s3), &zone, context).await;
-    if replaces_options(&old_policy, &policy) {
-        print_warning(
-            &format!("`zone add` sets all options at once; the zone had: {}", old_policy.summary()),
-            context.output,
-        );
-    }
+    warn_of_replaced_options(&old_policy, &policy, context);
     if let Some(client) = client.filter(|_| policy.cluster) {
         member_warnings(&members, zone.name()).for_each(|warning| print_warning(&warning, context.output));
         warn_of_other_holders(client, &zone, context).await;
     }
+    if let Some(client) = client {
+        crate::access::note_after_change(client, zone.name(), policy.access != old_policy.access, context)
+            .await;
+    }
     warn_if_unserved(has_gateway, daemon.is_some(), context);
     Ok(())
+}
+
+fn warn_of_replaced_options(old: &ZonePolicy, policy: &ZonePolicy, context: &Context) {
+    if replaces_options(old, policy) {
+        print_warning(
+            &format!("`zone add` sets all options at once; the zone had: {}", old.summary()),
+            context.output,
+        );
+    }
 }
 
 /// Fails if a site has a name of the zone, or if this node may not publish it.
@@ -277,15 +289,18 @@ async fn remove(name: &str, context: &Context) -> Result<(), Error> {
     let take = |config: &mut Config| {
         let removed = find_zone(&config.zones, name)?.clone();
         config.zones.retain(|zone| *zone != removed);
+        entries::hand_over(&removed, config)?;
         config
             .zone_policy
             .set(&removed.label(), ZonePolicy::default())
             .map_err(|error| usage_error(&error))?;
         if daemon.is_none() {
             let folder = pop_node::repo::Repo::removed_zones(&context.repo);
+            let is_last = config.zones.iter().all(|zone| zone.name() != removed.name());
+            let text: &[u8] = if is_last { b"with its users" } else { b"" };
             let noted = std::fs::create_dir_all(&folder)
                 .and_then(|()| crate::repo_owner::give_to_owner(&context.repo, &folder))
-                .and_then(|()| pop_platform::internal::write_edited_file(&folder.join(removed.name()), &[]));
+                .and_then(|()| pop_platform::internal::write_edited_file(&folder.join(removed.name()), text));
             noted.map_err(|error| file_error(&folder, &error))?;
         }
         let others: Vec<_> =
@@ -293,6 +308,15 @@ async fn remove(name: &str, context: &Context) -> Result<(), Error> {
         Ok((removed, others))
     };
     let (removed, others) = change_zones(daemon.as_ref(), context, take).await?;
+    if let Some(daemon) = &daemon
+        && let Err(error) = daemon
+            .client
+            .access_user_remove(pop_rpc::AccessUserRemovalParams::new(removed.name().to_owned()))
+            .await
+        && !crate::released::is_unknown_call(&error)
+    {
+        print_warning(&format!("the users of {} stay: {error}", removed.name()), context.output);
+    }
     context.output.show(&json!({ "zone": removed.name() }), |_| format!("removed {}", removed.label()));
     if !others.is_empty() {
         print_warning(&format!("the other zones of this host stay: {}", others.join(", ")), context.output);

@@ -204,8 +204,8 @@ settings! {
     /// Maximum number of DNS answers per second over UDP to one client network. Above this rate, clients must use TCP; 0 for
     /// no limit.
     dns_rate: u32 = "200";
-    /// GeoIP database (MMDB file), so that DNS answers list the members nearest to the visitor; when empty, answers list the
-    /// members of all places.
+    /// GeoIP database (MMDB file), for countries in access entries, and so that DNS answers list the members nearest to the
+    /// visitor; when empty, answers list the members of all places.
     geo_file: Option<PathBuf> = "";
     /// Whether this node relays connections for nodes behind NATs: auto (while it is publicly reachable), on or off.
     relay: SwitchChoice = "auto";
@@ -524,6 +524,7 @@ pub mod internal {
     };
     pub use crate::spelling::{canonical_value, complete_origin, parse_listen_address};
     pub use crate::zone::{find_zone, matches_wildcard, socket_path};
+    pub use crate::zone_policy::access::{AUTH_AT_HOLDER, budget_percent, server_of, with_shared_access};
     pub use crate::zone_policy::fingerprint::parse_fingerprint;
     pub use crate::zone_policy::request_headers::read_request_headers;
     pub use crate::zone_policy::{is_outside, published_options, without_origins};

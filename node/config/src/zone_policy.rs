@@ -3,6 +3,7 @@
 //! A [`Zone`](super::Zone) is the identity of a cache, and its policy can change while the cache stays. In `config.toml`,
 //! policies are tables. Flags and variables have the same structure in JSON.
 
+pub(crate) mod access;
 mod check;
 pub(crate) mod fingerprint;
 mod mirror;
@@ -17,6 +18,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
+use pop_rpc::AccessEntry;
 use pop_units::HumanDuration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -88,6 +90,10 @@ pub struct ZonePolicy {
     pub s3_profile: Option<String>,
     /// The region of the buckets.
     pub s3_region: Option<String>,
+    /// The share of the time, like `25%`, for which the misses of each group of clients may occupy the origin.
+    pub protect: Option<String>,
+    /// The conditions for visitors. They also apply to the other zones of the same host.
+    pub access: Vec<AccessEntry>,
     /// The rules. The first one whose path matches applies.
     pub rules: Vec<ZoneRule>,
 }
@@ -164,6 +170,7 @@ impl ZonePolicies {
                 return Err(format!("the zone {name} needs signed URLs, so it cannot share its bodies"));
             }
         }
+        access::check_zones(zones, self)?;
         let mut places = HashSet::new();
         for zone in zones {
             if let Some(host) = self.hosts(zone).find(|host| !places.insert((*host, zone.path()))) {
@@ -214,6 +221,11 @@ impl ZonePolicy {
         self.host.as_deref().map_or(self.app, |host| host == KEEP)
     }
 
+    /// Returns whether an access entry keeps content from some visitors.
+    pub fn is_restricted(&self) -> bool {
+        self.access.iter().any(AccessEntry::restricts)
+    }
+
     /// Returns whether the zone mirrors a registry. Its name is then that of the registry, and no host of this node.
     pub fn is_registry(&self) -> bool {
         self.kind == Some(MirrorKind::Oci)
@@ -226,7 +238,8 @@ impl ZonePolicy {
 
     /// Returns the options without the origins and the rules, and without the values of headers.
     pub fn summary(&self) -> String {
-        let mut shown = Self { fallback_origins: Vec::new(), rules: Vec::new(), ..self.clone() };
+        let mut shown =
+            Self { fallback_origins: Vec::new(), rules: Vec::new(), access: Vec::new(), ..self.clone() };
         shown.request_headers = self.headers_for_origin().keys().map(ToString::to_string).collect();
         describe(changed_keys(&shown))
     }
@@ -321,6 +334,7 @@ pub fn without_origins(policy: &ZonePolicy) -> ZonePolicy {
         accept_purge: false,
         s3_profile: None,
         s3_region: None,
+        access: policy.access.iter().map(access::without_auth_url).collect(),
         cluster: true,
         ..policy.clone()
     }

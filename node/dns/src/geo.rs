@@ -22,6 +22,18 @@ pub(crate) trait Geo {
     fn find(&self, address: IpAddr) -> Option<(u8, Option<Point>)>;
 }
 
+/// The code of a country (ISO 3166-1).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Country([u8; 2]);
+
+impl Country {
+    /// Reads two letters in any case. Returns `None` if no country has them.
+    pub fn parse(text: &str) -> Option<Self> {
+        let code = text.to_ascii_uppercase();
+        Point::of_country(&code).and(code.as_bytes().try_into().ok().map(Self))
+    }
+}
+
 /// A loaded file.
 pub(crate) struct GeoFile(Reader<Vec<u8>>);
 
@@ -51,6 +63,11 @@ enum GeoField<'a> {
 }
 
 impl GeoFile {
+    /// Returns the country of an address, if the file has one.
+    pub(crate) fn country(&self, address: IpAddr) -> Option<Country> {
+        Country::parse(self.0.lookup(address).ok()?.decode::<GeoEntry<'_>>().ok()??.country()?)
+    }
+
     /// Reads a file. Blocks the thread.
     pub(crate) fn read(path: &Path) -> Result<Self, String> {
         let bytes = read_file(path, MAX_FILE).map_err(|error| error_chain(&error))?;
@@ -71,9 +88,12 @@ impl Geo for GeoFile {
 impl GeoEntry<'_> {
     fn into_point(self) -> Option<Point> {
         let nested = self.location.nested().and_then(GeoEntry::coordinates);
+        nested.or_else(|| self.coordinates()).or_else(|| Point::of_country(self.country()?))
+    }
+
+    fn country(&self) -> Option<&str> {
         let code = self.country.nested().map_or(&self.country, |country| &country.country_code);
-        let country = || Point::of_country(self.country_code.text().or(code.text())?);
-        nested.or_else(|| self.coordinates()).or_else(country)
+        self.country_code.text().or(code.text())
     }
 
     fn coordinates(&self) -> Option<Point> {

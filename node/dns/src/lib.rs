@@ -9,6 +9,7 @@ mod edns;
 #[doc(hidden)]
 pub mod fuzzing;
 mod geo;
+mod geo_source;
 mod health;
 mod location;
 mod server;
@@ -20,7 +21,8 @@ mod zone;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::challenges::{DnsChallenges, delegation_text};
-    pub use crate::geo::check_geo_file;
+    pub use crate::geo::{Country, check_geo_file};
+    pub use crate::geo_source::GeoSource;
     pub use crate::health::HealthChecks;
     pub use crate::server::{DnsSocket, NameServer};
     pub use crate::zone::{DnsZone, Endpoint, parse_name};

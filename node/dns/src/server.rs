@@ -3,24 +3,23 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU32;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::ArcSwap;
 use futures::FutureExt;
 use ipnet::IpNet;
 use pop_http_server::internal::Server;
 use pop_limiter::{KeyedLimiter, RateLimiter};
-use pop_text::internal::{ReloadPolicy, ReloadResult, ReloadingFile};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::challenges::DnsChallenges;
-use crate::geo::{Geo, GeoFile};
+use crate::geo::Geo;
+use crate::geo_source::GeoSource;
 use crate::zone::{Channel, DnsZone};
 
 /// The size of the largest query. Real ones have about a hundred bytes.
@@ -30,8 +29,6 @@ const MAX_CONNECTIONS: usize = 512;
 const CONNECTIONS_PER_NETWORK: usize = 32;
 /// The time for a query over TCP with its answer, including the idle time before it.
 const TCP_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often the file with the locations is checked for changes.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 /// The pause after a socket has failed.
 const ERROR_PAUSE: Duration = Duration::from_millis(10);
 /// How often a free port is searched that is free for TCP too.
@@ -40,7 +37,7 @@ const BIND_ATTEMPTS: usize = 8;
 /// What all sockets answer.
 pub struct NameServer {
     zone: ArcSwap<DnsZone>,
-    geo: ArcSwapOption<GeoFile>,
+    geo: Arc<GeoSource>,
     limiter: Option<RateLimiter<IpAddr>>,
     queries: AtomicU64,
     challenges: Arc<DnsChallenges>,
@@ -76,15 +73,10 @@ impl DnsSocket {
 
 impl NameServer {
     /// Creates a server that refuses all queries. `rate` limits the answers per second over UDP for one network.
-    pub fn new(rate: Option<NonZeroU32>, challenges: Arc<DnsChallenges>) -> Arc<Self> {
+    pub fn new(rate: Option<NonZeroU32>, challenges: Arc<DnsChallenges>, geo: Arc<GeoSource>) -> Arc<Self> {
+        geo.needed.cancel();
         let limiter = rate.map(|rate| RateLimiter::new(rate, Duration::from_secs(1)));
-        Arc::new(Self {
-            zone: ArcSwap::default(),
-            geo: ArcSwapOption::empty(),
-            limiter,
-            queries: AtomicU64::new(0),
-            challenges,
-        })
+        Arc::new(Self { zone: ArcSwap::default(), geo, limiter, queries: AtomicU64::new(0), challenges })
     }
 
     /// Replaces what the server answers.
@@ -96,26 +88,6 @@ impl NameServer {
     /// Returns the number of packets that have arrived.
     pub fn queries(&self) -> u64 {
         self.queries.load(Ordering::Relaxed)
-    }
-
-    /// Loads the file with the locations now and after each change. Never returns. Cancel safe.
-    pub async fn follow_geo_file(self: Arc<Self>, path: PathBuf) {
-        let mut file = ReloadingFile::new([path], ReloadPolicy::RetryErrors);
-        loop {
-            let check = move || (file.check(|[path]| GeoFile::read(path)), file);
-            let Ok((result, checked)) = tokio::task::spawn_blocking(check).await else {
-                return std::future::pending().await;
-            };
-            match result {
-                ReloadResult::Loaded(geo) => self.geo.store(Some(geo.into())),
-                ReloadResult::Failed(error) => {
-                    tracing::warn!(error, "cannot load geo_file; the last locations stay")
-                }
-                ReloadResult::Unchanged | ReloadResult::Pending => {}
-            }
-            file = checked;
-            sleep(RELOAD_INTERVAL).await;
-        }
     }
 
     /// Answers the queries of a socket until `stop` is cancelled. Cancel safe.
@@ -168,7 +140,7 @@ impl NameServer {
 
     fn answer(&self, packet: &[u8], from: IpAddr, channel: Channel) -> Option<Vec<u8>> {
         self.queries.fetch_add(1, Ordering::Relaxed);
-        let geo = self.geo.load();
+        let geo = self.geo.file.load();
         self.zone.load().answer(
             packet,
             from.to_canonical(),

@@ -41,6 +41,15 @@ pub enum CacheResult {
     None,
 }
 
+/// An extension of a refusal that the owner has asked for. It is no failure of the site or zone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Declined {
+    /// By an access entry, or after too many wrong passwords.
+    Access,
+    /// By the protection from crawlers.
+    Budget,
+}
+
 /// The most frequent texts of a site or a zone.
 #[derive(Clone, Debug, Default)]
 pub struct TopLists {
@@ -69,6 +78,8 @@ struct Tally {
     outcomes: Outcomes,
     /// The number of requests at that call.
     judged: u64,
+    /// The number of [`Declined`] ones since then.
+    declined: u64,
     last_failure: Option<Instant>,
     served: ServedClients,
     top: TopLists,
@@ -143,6 +154,19 @@ impl HostCounters {
         }
     }
 
+    /// Counts a refusal. It stays out of the lists and the share of failures, where a flood would hide all else.
+    pub(crate) fn count_declined(&self, status: StatusCode, cause: Declined) {
+        let Tally { total, declined, .. } = &mut *self.lock();
+        total.requests += 1;
+        *declined += 1;
+        total.status_3xx += u64::from(status.is_redirection());
+        total.status_4xx += u64::from(status.is_client_error());
+        *match cause {
+            Declined::Access => &mut total.access_refused,
+            Declined::Budget => &mut total.budget_refused,
+        } += 1;
+    }
+
     /// Counts that its head or its body is a failure.
     pub(crate) fn count_failure(&self, failure: FailedResponse) {
         self.lock().outcomes.add(failure);
@@ -162,9 +186,10 @@ impl HostCounters {
 
     /// Returns the responses and their failures since the previous call.
     pub fn take_outcomes(&self) -> Outcomes {
-        let Tally { total, outcomes, judged, served, .. } = &mut *self.lock();
+        let Tally { total, outcomes, judged, declined, served, .. } = &mut *self.lock();
         outcomes.served.extend(served.since(*judged));
-        outcomes.responses += total.requests.saturating_sub(std::mem::replace(judged, total.requests));
+        let requests = total.requests.saturating_sub(std::mem::replace(judged, total.requests));
+        outcomes.responses += requests.saturating_sub(std::mem::take(declined));
         std::mem::take(outcomes)
     }
 

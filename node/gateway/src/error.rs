@@ -33,6 +33,10 @@ pub(crate) struct ErrorDetails {
     pub(crate) headers: HeaderMap,
     /// A JSON body that replaces the message.
     pub(crate) json: Option<serde_json::Value>,
+    /// An HTML page that does so.
+    pub(crate) page: Option<String>,
+    /// Whether the owner has asked for this refusal, so that it is no failure.
+    pub(crate) is_declined: bool,
 }
 
 impl std::ops::Deref for HttpError {
@@ -59,6 +63,8 @@ impl HttpError {
             caching: ErrorCaching::ByStatus,
             headers: HeaderMap::new(),
             json: None,
+            page: None,
+            is_declined: false,
         }))
     }
 
@@ -76,6 +82,13 @@ impl HttpError {
     /// Creates the error for an unsupported method (405), with the value for `Allow`.
     pub(crate) fn method_not_allowed(allowed: HeaderValue) -> Self {
         Self::new(StatusCode::METHOD_NOT_ALLOWED, "method not allowed").with_header(header::ALLOW, allowed)
+    }
+
+    /// Creates the refusal of a client that has exceeded the rate of a site or a zone (429).
+    pub(crate) fn too_many(message: &str, wait: std::time::Duration) -> Self {
+        let mut error = Self::new(StatusCode::TOO_MANY_REQUESTS, message);
+        error.is_declined = true;
+        error.with_retry_after(wait.as_secs().saturating_add(1))
     }
 
     /// Adds a hint to the error, which tells the user what to do.

@@ -126,6 +126,8 @@ pub(crate) struct NoTimeLimit;
 pub(crate) struct SentFile {
     pub(crate) cid: Cid,
     pub(crate) size: ByteCount,
+    /// The key with which it is encrypted.
+    pub(crate) key: Option<pop_serving::internal::BodyKey>,
     /// The blocks at the segments of the path.
     pub(crate) path: Vec<Cid>,
     /// What is retrieved if a part of the file is missing; `None` for the body of a zone.
@@ -133,6 +135,11 @@ pub(crate) struct SentFile {
 }
 
 impl SentFile {
+    /// Returns the plain form of all its stored bytes.
+    pub(crate) fn decrypt(&self, stored: pop_dag::Buf) -> pop_dag::Buf {
+        self.key.map(|key| key.apply(0, &stored)).unwrap_or(stored)
+    }
+
     /// Returns the blocks of the path and the root of the file.
     pub(crate) fn blocks(&self) -> impl Iterator<Item = &Cid> {
         self.path.iter().chain([&self.cid])

@@ -5,6 +5,7 @@
 //!
 //! A new filter is one file in this folder, one field of [`FilterSettings`], and one line in [`Filters::new`].
 
+mod access;
 mod authority;
 pub(crate) mod https;
 mod networks;
@@ -16,6 +17,8 @@ mod purge;
 mod secret_url;
 pub(crate) mod signature;
 
+use std::sync::Arc;
+
 use axum::body::Body;
 use futures::future::BoxFuture;
 use http::Response;
@@ -24,6 +27,8 @@ use pop_serving::internal::PasswordHash;
 
 use self::https::{HttpsNames, HttpsOnly, HttpsRedirect};
 use self::signature::SigningKeySource;
+use crate::access::guard::AccessGuard;
+use crate::access::users::AccessSources;
 use crate::error::HttpError;
 use crate::request::visitor::Visitor;
 
@@ -32,6 +37,8 @@ use crate::request::visitor::Visitor;
 pub struct FilterSettings {
     /// Whether only visitors from trusted networks are answered.
     pub only_trusted_networks: bool,
+    /// The access entries.
+    pub access: Option<Arc<AccessGuard>>,
     /// The password of the visitors.
     pub password: Option<PasswordHash>,
     /// Whether only signed URLs are answered.
@@ -53,6 +60,8 @@ pub(crate) struct FilterState {
     pub(crate) https_names: Option<HttpsNames>,
     /// The keys for signed URLs; `None` if the listener has no access to them.
     pub(crate) signing_keys: Option<SigningKeySource>,
+    pub(crate) access: AccessSources,
+    pub(crate) passwords: password::PasswordChecks,
 }
 
 /// The filters of one route, in their order.
@@ -81,8 +90,9 @@ trait Filter: Send + Sync {
 
 impl FilterSettings {
     /// Returns whether every visitor gets the same answer.
-    pub(crate) const fn is_public(&self) -> bool {
+    pub(crate) fn is_public(&self) -> bool {
         let Self {
+            access,
             only_trusted_networks,
             password,
             needs_signature,
@@ -90,7 +100,10 @@ impl FilterSettings {
             is_unlisted: _,
             accepts_purge: _,
         } = self;
-        !*only_trusted_networks && password.is_none() && !*needs_signature
+        !*only_trusted_networks
+            && password.is_none()
+            && !*needs_signature
+            && access.as_ref().is_none_or(|guard| !guard.is_active())
     }
 
     /// Returns the settings of a link.
@@ -105,6 +118,7 @@ impl Filters {
     /// HTTPS comes before the credentials, so that no browser is asked for a password over plain HTTP.
     pub(crate) fn new(settings: &FilterSettings) -> Self {
         let FilterSettings {
+            access,
             only_trusted_networks,
             password,
             needs_signature,
@@ -112,13 +126,16 @@ impl Filters {
             is_unlisted,
             accepts_purge,
         } = settings;
-        let is_private = password.is_some() || *needs_signature;
+        let access = access.clone().filter(|guard| guard.is_active());
+        let is_private =
+            password.is_some() || *needs_signature || access.as_ref().is_some_and(|guard| guard.restricts());
         let except_purge =
             |filter: Box<dyn Filter>| if *accepts_purge { boxed(purge::ExceptPurge(filter)) } else { filter };
         let filters = [
             Some(boxed(authority::SingleAuthority)),
             Some(except_purge(boxed(HttpsOnly::AllMethods))),
             only_trusted_networks.then(|| boxed(networks::TrustedNetworks)),
+            access.map(|guard| except_purge(boxed(access::Access::new(guard)))),
             password.map(|hash| boxed(password::Password(hash))),
             needs_signature.then(|| except_purge(boxed(signature::Signature))),
             is_private.then(|| boxed(private_caching::PrivateCaching)),

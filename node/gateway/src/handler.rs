@@ -20,7 +20,8 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body::Body as _;
 
 use self::prepared::PlainRequest;
-use crate::counters::{HostCounters, Wait, watch_head};
+use crate::access::revocation::until_revoked;
+use crate::counters::{Declined, HostCounters, Wait, watch_head};
 use crate::extensions::HealthCheck;
 use crate::peer::Peer;
 use crate::request::host_command::HostCommand;
@@ -73,7 +74,9 @@ pub(crate) fn handle(
                     response
                 } else {
                     peer.add_to(&mut head.extensions);
-                    Box::pin(call_target(&state, route, &visitor, plain, head, body)).await
+                    let user = head.extensions.get().cloned();
+                    let response = Box::pin(call_target(&state, route, &visitor, plain, head, body));
+                    until_revoked(response, user, route.settings.access.as_deref()).await
                 }
             };
         route.filters.on_response(&mut response);
@@ -133,7 +136,7 @@ async fn call_target(
         Target::Gateway => Box::pin(own_paths::respond(state, visitor, head, body)).await,
     };
     if let Some(mut wait) = wait {
-        wait.end(!response.status().is_server_error());
+        wait.end(!response.status().is_server_error() || response.extensions().get::<Declined>().is_some());
     }
     if let Some((plain, preconditions)) = plain.zip(preconditions) {
         plain.insert(preconditions, &mut response);

@@ -74,6 +74,7 @@
 //! ```
 
 mod accept_gate;
+mod access;
 pub mod admin;
 mod admission;
 mod cache_sizes;
@@ -134,9 +135,14 @@ pub use crate::upload_sink::{
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::access::guard::{AccessGuard, Realm};
+    pub use crate::access::users::{
+        AccessSources, AccessUser, LOGIN_COOKIE, LOGIN_PATH, TOKEN_HEADER, UserDirectory,
+    };
     pub use crate::admin::bind::bind_admin;
     pub use crate::cache_status::{CacheStatus, Forward, ForwardReason, Sender};
     pub use crate::compression::Encoding;
+    pub use crate::counters::Declined;
     pub use crate::counters::{
         CacheResult, Comparison, FailedResponse, FailureKind, Frequent, FrequentText, HostCounters,
         MissCause, Outcomes, RefusedAtLimit, TopLists, Visit,

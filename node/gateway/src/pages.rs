@@ -150,7 +150,7 @@ fn format_links(names: &[(&str, &str)]) -> Markup {
 
 /// Converts an error message into a sentence: adds a full stop and capitalizes the first letter, unless the message
 /// starts with a CID or a path.
-fn to_sentence(message: &str) -> String {
+pub(crate) fn to_sentence(message: &str) -> String {
     let word = message.split(' ').next().unwrap_or_default();
     let is_word = word.len() < 20 && word.bytes().all(|byte| byte.is_ascii_alphabetic());
     let split = if is_word { word.len().min(1) } else { 0 };

@@ -137,7 +137,8 @@ impl HostHandler for Adapter<dyn ZoneHandler> {
         Box::pin(async move {
             let mut response = Arc::clone(&self.0).respond(request, context).await;
             if let Some(ReusableResponse { root, size, entry }) = response.extensions_mut().remove() {
-                let offer = ReuseOffer { root, size, body: entry.body(), entry: Arc::new(Adapter(entry)) };
+                let offer =
+                    ReuseOffer { root, size, key: None, body: entry.body(), entry: Arc::new(Adapter(entry)) };
                 response.extensions_mut().insert(offer);
             }
             let result = response.extensions().get().copied().unwrap_or_else(|| result_in_header(&response));
@@ -174,7 +175,9 @@ impl ZoneHandler for RouteAsZone {
                 Err(error) => self.route.refusal(error, &context.visitor, &head),
             };
             self.route.filters.on_response(&mut response);
-            if let Some(offer) = response.extensions_mut().remove::<ReuseOffer>() {
+            if let Some(offer) =
+                response.extensions_mut().remove::<ReuseOffer>().filter(|offer| offer.key.is_none())
+            {
                 let reusable = ReusableResponse {
                     root: offer.root,
                     size: offer.size,

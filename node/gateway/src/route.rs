@@ -11,11 +11,12 @@ use axum::body::Body;
 use futures::future::BoxFuture;
 use http::request::Parts;
 use http::{Response, StatusCode};
-use pop_serving::internal::ContentLists;
+use pop_serving::internal::{ContentLists, PasswordHash};
 use tokio::sync::watch;
 
 use self::handler::HostHandler;
 use self::slash_redirect::SlashRedirect;
+use crate::access::users::AccessSources;
 use crate::counters::HostCounters;
 use crate::error::HttpError;
 use crate::filters::{FilterSettings, Filters};
@@ -60,6 +61,11 @@ pub trait Router: Send + Sync + 'static {
         None
     }
 
+    /// Returns the users and the countries for access entries.
+    fn access_sources(&self) -> AccessSources {
+        AccessSources::default()
+    }
+
     /// Returns a search that one gateway runs after each check of its deny list, if the node has sites.
     fn variant_search(&self) -> Option<VariantSearch> {
         None
@@ -95,7 +101,11 @@ impl Route {
     /// Returns the route of a site, whose filters follow from its terms.
     pub fn to_site(site: ServedSite) -> Self {
         let settings = FilterSettings {
-            password: site.terms.password,
+            password: site
+                .terms
+                .password
+                .filter(|hash| *hash != PasswordHash::NO_PASSWORD || site.terms.access.is_none()),
+            access: site.terms.access.clone(),
             needs_signature: site.needs_signature(),
             is_unlisted: site.terms.is_preview,
             ..FilterSettings::default()

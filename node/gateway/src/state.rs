@@ -58,6 +58,7 @@ impl GatewayState {
     ) -> Self {
         let node = Arc::clone(&content);
         let signing_keys = SigningKeySource::new(move || node.hosts()?.signing_key_file());
+        let access = router.access_sources();
         Self {
             read_pool: ReadPool::start(),
             traversals: TraversalLimits::new(),
@@ -69,7 +70,7 @@ impl GatewayState {
             budget: SendBudget::new(settings.limits.send_memory),
             router,
             own_route: Arc::new(Route::to_gateway()),
-            filters: FilterState { signing_keys: Some(signing_keys), ..FilterState::default() },
+            filters: FilterState { signing_keys: Some(signing_keys), access, ..FilterState::default() },
             challenges: None,
             connections: OnceLock::new(),
             metrics: GatewayMetrics::new(),

@@ -29,6 +29,19 @@ impl<K: Eq + Hash> RateLimiter<K> {
         Self { interval, burst: burst.max(interval), buckets: ShardedMap::new() }
     }
 
+    /// Creates a limiter that allows `count` events in a period, also all at once.
+    pub fn per_period(count: NonZeroU32, period: Duration) -> Self {
+        Self { interval: period / count.get(), burst: period, buckets: ShardedMap::new() }
+    }
+
+    /// Like [`Self::check`], but records nothing.
+    ///
+    /// # Errors
+    /// As [`Self::check`].
+    pub fn peek(&self, key: &K, now: Instant) -> Result<(), Duration> {
+        self.buckets.shard(key).get(key).map_or(Ok(()), |bucket| bucket.check(self.interval, self.burst, now))
+    }
+
     /// Records an event for a key, if the rate limit allows it.
     ///
     /// # Errors

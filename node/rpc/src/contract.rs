@@ -357,8 +357,16 @@ contract! {
         zone_explain = "pop_zoneExplain", ZoneExplainParams => ZoneExplanation;
         /// Sends a test request to the bucket of a zone, and waits for at most 3 seconds.
         zone_test_bucket = "pop_zoneTestBucket", BucketTestParams => BucketTest;
+        /// Lists the access entries with what they have refused, and the users.
+        access_list = "pop_accessList", AccessListParams => AccessList;
+        /// Adds a user to a site or a zone, and returns the token.
+        access_user_add = "pop_accessUserAdd", AccessUserParams => AccessLogin;
+        /// Removes a user, whom the connected members then refuse.
+        access_user_remove = "pop_accessUserRemove", AccessUserRemovalParams => AccessChange;
     }
     long {
+        /// Changes the access entries of a site. The first restriction encrypts all its versions.
+        site_access = "pop_siteAccess", SiteAccessParams => AccessChange;
         /// Adds files and directories to the open transaction.
         put = "pop_put", PutParams => PutResult;
         /// Adds files and directories as a separate root and replicates it. The open transaction does not change.

@@ -102,6 +102,9 @@ pub struct SiteDeployOptions {
     /// The password that visitors need, also after later deploys. `signed` ends it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<String>,
+    /// Whether the site gets the access entry that demands a login for all paths.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub login: Option<bool>,
     /// The name of a preview, like `pr-12`, which gets the files instead of the site.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preview: Option<String>,

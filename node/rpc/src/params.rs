@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::text::{default_unit, default_unit_opt, with_unit, with_unit_opt};
 use crate::{CidPath, CidText, Ticket};
 
+mod access;
 mod accounts;
 mod certificates;
 mod cluster;
@@ -21,6 +22,7 @@ mod wallet;
 mod websites;
 mod zones;
 
+pub use access::*;
 pub use accounts::*;
 pub use certificates::*;
 pub use cluster::*;

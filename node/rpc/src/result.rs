@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::CidText;
 use crate::text::with_unit_opt;
 
+mod access;
 mod certificates;
 mod cluster;
 mod content;
@@ -25,6 +26,7 @@ mod sites;
 mod websites;
 mod zones;
 
+pub use access::*;
 pub use certificates::*;
 pub use cluster::*;
 pub use content::*;

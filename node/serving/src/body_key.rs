@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 const SEGMENT: u32 = 1 << 30;
 
 /// The key of one body, which must never be used for other bytes.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BodyKey([u8; 32]);
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct BodyKey(pub(crate) [u8; 32]);
 
 impl BodyKey {
     /// Creates a new key.
@@ -46,26 +46,6 @@ impl BodyKey {
         let inner = sha256(&[&self.0, path.as_bytes()].concat());
         let derive = |purpose: u8| sha256(&[&inner[..], &[purpose]].concat());
         (hex::encode(derive(0)), Self(derive(1)))
-    }
-}
-
-/// A salted hash of the password of a site. Each request is checked against it, so it is a fast one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PasswordHash {
-    salt: BodyKey,
-    hash: BodyKey,
-}
-
-impl PasswordHash {
-    /// Hashes a password with a new salt.
-    pub fn new(password: &str) -> Self {
-        let salt = BodyKey::random();
-        Self { salt, hash: salt.for_file(password).1 }
-    }
-
-    /// Returns whether this is the hash of a password. The salt is secret, so the time of the comparison reveals nothing.
-    pub fn matches(&self, password: &str) -> bool {
-        self.salt.for_file(password).1 == self.hash
     }
 }
 

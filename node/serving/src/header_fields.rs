@@ -1,6 +1,6 @@
 //! The request headers that sites, zones and links read in the same way: `If-Range`, `Accept-Encoding` and `Cookie`.
 
-use http::{HeaderMap, HeaderName, header};
+use http::{HeaderMap, HeaderName, HeaderValue, header};
 
 /// A cookie of a request, without the space around its name and its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +38,21 @@ pub fn cookies(request: &HeaderMap) -> impl Iterator<Item = RequestCookie<'_>> {
         let value = parts.next().unwrap_or_default();
         RequestCookie { name, value }
     })
+}
+
+/// Removes all cookies with a name from a request. The others keep their bytes.
+pub fn remove_cookie(request: &mut HeaderMap, name: &str) {
+    if cookies(request).all(|cookie| cookie.name != name.as_bytes()) {
+        return;
+    }
+    let pairs = split(request, header::COOKIE, b';').zip(cookies(request));
+    let others =
+        pairs.filter(|(_, cookie)| cookie.name != name.as_bytes()).map(|(pair, _)| pair.trim_ascii());
+    let line = others.filter(|pair| !pair.is_empty()).collect::<Vec<_>>().join(&b"; "[..]);
+    request.remove(header::COOKIE);
+    request.extend(
+        HeaderValue::try_from(line).ok().filter(|line| !line.is_empty()).map(|line| (header::COOKIE, line)),
+    );
 }
 
 fn split(request: &HeaderMap, name: HeaderName, separator: u8) -> impl Iterator<Item = &[u8]> {

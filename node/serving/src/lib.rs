@@ -3,11 +3,13 @@
 //!
 //! The HTTP gateway shares them with the parts of the node that retrieve content, or send it to peers.
 
+mod access;
 mod body_key;
 mod cid;
 mod header_fields;
 mod host_name;
 mod lists;
+mod password_hash;
 mod path_pattern;
 mod redirects;
 mod retrieval;
@@ -24,11 +26,15 @@ pub use crate::retrieval::{
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::body_key::{BodyKey, PasswordHash};
+    pub use crate::access::{
+        AccessEdit, AccessRule, AccessRules, ClientOrigin, MAX_ENTRIES, RequestRate, SpelledPath,
+    };
+    pub use crate::body_key::BodyKey;
     pub use crate::cid::{MAX_LABEL, is_ipns_label, is_ipns_name, parse_any_base};
-    pub use crate::header_fields::{RequestCookie, coding_weight, cookies, if_range_holds};
+    pub use crate::header_fields::{RequestCookie, coding_weight, cookies, if_range_holds, remove_cookie};
     pub use crate::host_name::is_host_name;
     pub use crate::lists::{ContentLists, Denied};
+    pub use crate::password_hash::PasswordHash;
     pub use crate::path_pattern::{PathPattern, Placeholders, RulePath};
     pub use crate::redirects::RedirectRule;
     pub use crate::retrieval::as_text;
@@ -38,4 +44,5 @@ pub mod internal {
         SiteHeaders, SiteRedirects, decode_rules,
     };
     pub use crate::url_path::{DecodedPath, PathError, decode_path, encode_path, encode_segment};
+    pub use pop_dns::internal::GeoSource;
 }

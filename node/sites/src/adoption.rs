@@ -65,7 +65,7 @@ impl Sites {
         let (names, mut found) = (self.names(), Vec::new());
         for (site, (record, peer, copy)) in last {
             if !record.key.ends_with('/') && !names.contains(site) && parse_name(site).is_ok() {
-                let folders = [folder(site), removals(site)];
+                let folders = [folder(site), removals(site), crate::access_records::access_folder(site)];
                 let is_of_site = |record: &&Arc<Record>| {
                     folders.iter().any(|own| record.key.starts_with(own))
                         || (record.key.starts_with(ALIASES) && record.value == site.as_bytes())

@@ -9,12 +9,13 @@ use pop_content::secrets::SecretPaths;
 use pop_content::site::{SiteFiles, commit_new, stage_directory};
 use pop_dag::Buf;
 use pop_dag::unixfs::ImportedRoot;
-use pop_rpc::{ErrorCode, Reporter, SiteChange, SiteDeployOptions};
-use pop_serving::internal::{BodyKey, PasswordHash};
+use pop_rpc::{AccessEntry, ErrorCode, Reporter, SiteChange, SiteDeployOptions};
+use pop_serving::internal::{AccessEdit, BodyKey};
 use pop_store::{EvictionGuard, Ref, Staging, Store};
 use pop_task::{Cancel, NameLock, PoolClosed, unix_seconds};
 use tokio::runtime::Handle;
 
+use crate::access_records::{has_restriction, is_opened};
 use crate::archive::{self, Archive, BodyReader};
 use crate::file_tree::FileTree;
 use crate::history::{
@@ -28,9 +29,6 @@ use crate::seen::Seen;
 use crate::sites::{Sites, parse_name, record_error};
 use crate::unprotected::explain_unprotected;
 use crate::{bundle, conflicts, leftovers, symlinks};
-
-/// The length of the shortest password. Nothing slows a client that guesses.
-const MIN_PASSWORD: usize = 12;
 
 /// The files of a deploy.
 pub enum DeploySource {
@@ -94,8 +92,11 @@ impl Sites {
     ) -> Result<SiteChange> {
         let site = parse_name(site)?;
         let (host, _) = Self::deploy_target(&site, &options)?;
-        let outcome = self.deploy_to(site, source, no_fallback, options.clone(), progress).await;
-        outcome.map_err(|error| explain_unprotected(error, &host, &self.load(&host), &options))
+        let outcome = self.deploy_to(site, source, no_fallback, options.clone(), progress.clone()).await;
+        let mut change =
+            outcome.map_err(|error| explain_unprotected(error, &host, &self.load(&host), &options))?;
+        change.warnings.extend(Box::pin(self.encrypt_if_restricted(&host, &progress)).await?);
+        Ok(change)
     }
 
     async fn deploy_to(
@@ -110,7 +111,7 @@ impl Sites {
         let (host, _) = Self::deploy_target(&site, &options)?;
         self.0.parts.records.caught_up().await;
         self.check_rights()?;
-        let (is_private, _) = self.terms(&host, &site, &options)?;
+        let (is_private, _) = self.terms(&host, &site, &options).await?;
         let (key, _cancel) = (is_private.then(BodyKey::random), cancel.cancel_on_drop());
         let is_archive = matches!(source, DeploySource::Archive(_));
         let preparation = Preparation {
@@ -124,31 +125,25 @@ impl Sites {
             self.import(&host, source, preparation, key, cancel.clone(), progress.clone()).await?;
         let lock = self.lock(&host).await;
         let seen = self.seen(&host);
-        let (is_still_private, password) = self.terms(&host, &site, &options)?;
+        let (is_still_private, password) = self.terms(&host, &site, &options).await?;
         if is_still_private != is_private {
             let message = format!("{site} has become public or private during this deploy; deploy again");
             return Err(ApiError::new(ErrorCode::Refused, message).with_hint("the site is unchanged"));
         }
         let (kept, (_, expires)) = (self.load(&host).kept(), Self::deploy_target(&site, &options)?);
-        if is_private && expires.is_none() && kept.iter().any(|earlier| earlier.key.is_none()) {
-            files.warnings.push(format!(
-                "earlier versions stay public by their CIDs until `pop site rm {site} VERSION`"
-            ));
-        }
-        if let Some(parent) = site_of(&site).filter(|_| !is_private)
-            && self.load(parent).current().is_some_and(|current| current.bundle.key.is_some())
-        {
-            files.warnings.push(format!(
-                "{site} is public, because it is a site of its own; a deploy to {parent} with --preview is protected"
-            ));
-        }
+        files.warnings.extend(self.audience_warning(&site, is_private, &options));
         let earlier = [kept, self.load(&site).kept()].concat();
         let packed = self.pack(lock, files.root, earlier, cancel, &progress).await?;
         let (bundle, warnings) =
             (Bundle { key, password, ..packed.bundle }, [files.warnings, packed.evicted].concat());
         self.pin(&host, bundle).await?;
         let no_fallback = no_fallback || expires.is_some() || self.serves_any(&host, left_out).await?;
-        let is_chosen = options.password.is_some() || options.signed.is_some();
+        let has_login = options.login == Some(true);
+        if has_login {
+            self.write_entry(&site, AccessEdit::Add, AccessEntry::login_below("/"), bundle).await?;
+            self.remove_public_preview_files(&site).await?;
+        }
+        let is_chosen = has_login || options.password.is_some() || options.signed.is_some();
         let inheritance = if is_chosen { Inheritance::Nothing } else { Inheritance::Terms };
         let may_open = options.signed == Some(false);
         self.switch(
@@ -159,37 +154,27 @@ impl Sites {
         .await
     }
 
-    /// Returns whether a deploy to `host` is private, and its password. Without options, it is like the current version, and a
-    /// preview that is not private itself is like its site.
-    fn terms(
-        &self,
-        host: &str,
-        site: &str,
-        options: &SiteDeployOptions,
-    ) -> Result<(bool, Option<PasswordHash>)> {
-        self.check_deploy(host, Self::deploy_target(site, options)?.1)?;
-        let mut current = [host, site].into_iter().filter_map(|name| self.load(name).terms());
-        let usage = |message: String| Err(ApiError::new(ErrorCode::Usage, message));
-        match (options.password.as_deref(), options.signed) {
-            (Some(_), Some(_)) => usage("a site has either a password or signed URLs".to_owned()),
-            (Some(password), None) if password.chars().count() < MIN_PASSWORD => {
-                usage(format!("the password of a site needs at least {MIN_PASSWORD} characters"))
-            }
-            (Some(password), None) => {
-                // A site that gets its password back keeps the previews that still have it.
-                let previews = if host == site { self.previews_of(site) } else { Vec::new() };
-                let known = current.chain(previews.iter().filter_map(|name| self.load(name).terms()));
-                let same = known.filter_map(|bundle| bundle.password).find(|hash| hash.matches(password));
-                Ok((true, Some(same.unwrap_or_else(|| PasswordHash::new(password)))))
-            }
-            (None, Some(is_signed)) => Ok((is_signed, None)),
-            (None, None) => {
-                [site, host].into_iter().try_for_each(|name| self.check_no_undone_protection(name))?;
-                Ok(current
-                    .find(|bundle| bundle.key.is_some())
-                    .map_or((false, None), |bundle| (true, bundle.password)))
-            }
+    /// Returns a warning if other visitors can read a site after a deploy than its options suggest.
+    fn audience_warning(&self, site: &str, is_private: bool, options: &SiteDeployOptions) -> Option<String> {
+        if options.login == Some(true) {
+            return None;
         }
+        if has_restriction(&self.0.parts.records, site) {
+            return (options.signed == Some(false))
+                .then(|| format!("the access entries of {site} still apply; `pop access rm` removes one"));
+        }
+        if is_private {
+            let has_public = options.preview.is_none()
+                && self.load(site).kept().iter().any(|earlier| earlier.key.is_none());
+            return has_public.then(|| {
+                format!("earlier versions stay public by their CIDs until `pop site rm {site} VERSION`")
+            });
+        }
+        let parent = site_of(site)?;
+        self.load(parent).current()?.bundle.key?;
+        Some(format!(
+            "{site} is public, because it is a site of its own; a deploy to {parent} with --preview is protected"
+        ))
     }
 
     /// Commits and pins a bundle of the locked site with the files that `write` makes of those of the stored bundle `old`.
@@ -342,7 +327,11 @@ impl Sites {
         let fetched =
             self.distribute(&site, bundle, &seen, rollback_to.is_some(), &mut warnings, progress).await?;
         let history = self.load(&site);
-        let opens = bundle.key.is_none() && history.terms().is_some_and(|old| old.key.is_some());
+        let parent = site_of(&site).filter(|_| expires.is_some()).unwrap_or(&site);
+        let is_open = |old: Bundle| {
+            old.key.is_none() || (old.has_only_entries() && is_opened(&self.0.parts.records, parent))
+        };
+        let opens = bundle.key.is_none() && !history.terms().is_none_or(is_open);
         if opens && !may_open {
             let message = format!("another member has just protected {site}; run the command again");
             return Err(ApiError::new(ErrorCode::Refused, message).with_hint("the site is unchanged"));

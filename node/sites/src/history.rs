@@ -161,11 +161,18 @@ impl Bundle {
         self.key.is_some() && old.is_none_or(|old| old.key.is_none() || old.password != self.password)
     }
 
-    pub(crate) const fn access(&self) -> SiteAccess {
+    /// Returns whether it is encrypted only because of access entries.
+    pub(crate) fn has_only_entries(&self) -> bool {
+        self.password == Some(PasswordHash::NO_PASSWORD)
+    }
+
+    /// Returns who can read it, unless access entries decide that.
+    pub(crate) fn access(&self) -> Option<SiteAccess> {
         match (self.key, self.password) {
-            (None, _) => SiteAccess::Public,
-            (Some(_), Some(_)) => SiteAccess::Password,
-            (Some(_), None) => SiteAccess::Signed,
+            _ if self.has_only_entries() => None,
+            (None, _) => Some(SiteAccess::Public),
+            (Some(_), Some(_)) => Some(SiteAccess::Password),
+            (Some(_), None) => Some(SiteAccess::Signed),
         }
     }
 }

@@ -8,6 +8,8 @@
 //! pins never collide with those of the owner or of another site. One task for each site derives the pins from the records.
 
 mod absent_code;
+mod access;
+mod access_records;
 mod adoption;
 mod aliases;
 mod announced;
@@ -41,6 +43,7 @@ mod protections;
 mod publish_list;
 mod removal;
 mod repair;
+mod restriction;
 mod rollback;
 mod room;
 mod routes;
@@ -54,6 +57,7 @@ mod site_removal;
 mod sites;
 mod summary;
 mod symlinks;
+mod terms;
 mod undone;
 mod unprotected;
 mod variants;
@@ -63,6 +67,7 @@ mod working_folder;
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::access::{change_access, is_restricted, is_site, set_outdated_members, site_guards};
     pub use crate::denied_variants::variant_search;
     pub use crate::file_removal::remove_file;
     pub use crate::findings::{failing_sites, halted_findings, site_findings};
@@ -73,6 +78,7 @@ pub mod internal {
         left_behind_findings, stalled_folders,
     };
     pub use crate::late_folders::deploy_late_folders;
+    pub use crate::restriction::has_public_versions;
     pub use crate::rollback::rollback_keeping_access;
     pub use crate::routes::{SiteRoute, is_from_member, served_names, site_route, subscribe_served};
     pub use crate::sites::{site_access, site_counters, site_history};

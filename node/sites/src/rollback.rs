@@ -2,13 +2,9 @@
 
 use pop_api_error::{ApiError, Result};
 use pop_rpc::{ErrorCode, Reporter, SiteChange};
-use pop_serving::internal::BodyKey;
-use pop_store::{Staging, Store};
-use pop_task::Cancel;
 
 use crate::deploy::Switch;
-use crate::history::{Bundle, Inheritance, Version, unknown_site};
-use crate::sealing::seal;
+use crate::history::{Inheritance, Version, unknown_site};
 use crate::sites::{Sites, parse_name};
 
 /// What a rollback of a protected site does if the earlier version is public.
@@ -92,12 +88,7 @@ impl Sites {
         let leak = self.leak(&site, bundle.root.0).await;
         warnings.extend(leak.map(|leak| format!("version {number} is public, but {leak}")));
         if opens && matches!(on_public, OnPublicVersion::Seal) {
-            let (key, Bundle { root, size, .. }) = (BodyKey::random(), bundle);
-            let write = move |store: &Store, staging: &mut Staging, cancel: &Cancel| {
-                seal(store, root.0, size, key, staging, cancel)
-            };
-            let terms = Bundle { key: Some(key), ..current.bundle };
-            let sealed = self.derive(lock, bundle, terms, write, &progress).await?;
+            let sealed = self.encrypt(lock, bundle, current.bundle.password, &progress).await?;
             lock = sealed.lock;
             bundle = sealed.bundle;
             warnings.extend(sealed.evicted);
@@ -118,7 +109,9 @@ impl Sites {
             warnings,
             seen,
         };
-        self.switch(lock, switch, &progress).await
+        let mut change = self.switch(lock, switch, &progress).await?;
+        change.warnings.extend(Box::pin(self.encrypt_if_restricted(&site, &progress)).await?);
+        Ok(change)
     }
 }
 

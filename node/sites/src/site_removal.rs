@@ -4,6 +4,7 @@ use pop_api_error::{ApiError, Result};
 use pop_records::Confirmations;
 use pop_rpc::{ErrorCode, SiteRemoval};
 
+use crate::access_records::access_folder;
 use crate::history::{folder, removals, unknown_site};
 use crate::sites::{Sites, parse_name, record_error};
 
@@ -36,6 +37,9 @@ impl Sites {
             if records.last(&removals(host)).is_some() {
                 records.delete(&removals(host)).await.map_err(record_error)?;
             }
+        }
+        if records.last(&access_folder(&site)).is_some() {
+            records.delete(&access_folder(&site)).await.map_err(record_error)?;
         }
         drop(lock);
         self.publish_roots();

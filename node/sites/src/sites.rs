@@ -12,11 +12,11 @@ use pop_content::private::PrivateContent;
 use pop_dag::Cid;
 use pop_gateway::RetrievalRequest;
 use pop_gateway::hosts::{self, HostNames, ServedSite, SiteVersion};
-use pop_gateway::internal::{HostCounters, SiteTerms, served_site};
+use pop_gateway::internal::{AccessGuard, HostCounters, Realm, SiteTerms, served_site};
 use pop_records::internal::ClusterRecords;
 use pop_records::{RecordError, Records, Stamp};
 use pop_retrieval::Retriever;
-use pop_rpc::{ErrorCode, Extended, SiteAccess, SiteDetails, SiteEntry};
+use pop_rpc::{AccessEntry, ErrorCode, Extended, SiteAccess, SiteDetails, SiteEntry};
 use pop_store::Store;
 use pop_task::{NameLocks, Pool, unix_seconds};
 use pop_trade::MemberLinks;
@@ -24,10 +24,11 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
+use crate::access_records::{has_restriction, is_opened, read_entries};
 use crate::announced::AnnouncedBundle;
 use crate::bundle;
 use crate::folder_state::Folders;
-use crate::history::{Bundle, FOLDER, History, Version, folder, seen};
+use crate::history::{Bundle, FOLDER, History, Version, folder, seen, site_of};
 use crate::seen::Seen;
 
 /// Maximum number of archives that are received at the same time. Each occupies a thread while its client sends.
@@ -69,6 +70,7 @@ pub(crate) struct SharedSites {
     pub(crate) served_changed: watch::Sender<()>,
     pub(crate) archives: Pool,
     pub(crate) temp_dir: OnceLock<PathBuf>,
+    pub(crate) outdated_members: OnceLock<Box<dyn Fn() -> Vec<String> + Send + Sync>>,
     pub(crate) updates: Semaphore,
     pub(crate) tasks: TaskTracker,
     /// Cancelled when the node stops.
@@ -87,6 +89,8 @@ pub(crate) struct SiteState {
     /// Why the last attempt to store the current version has failed.
     pub(crate) failure: Option<ApiError>,
     counters: Arc<HostCounters>,
+    /// The last access entries, whose state outlasts a deploy.
+    guard: Arc<AccessGuard>,
     /// Stops the task that keeps the pins up to date.
     pub(crate) task: Option<DropGuard>,
 }
@@ -98,6 +102,8 @@ pub(crate) struct CurrentVersion {
     stamp: Stamp,
     pub(crate) expires: Option<u64>,
     pub(crate) site: ServedSite,
+    pub(crate) guard: Arc<AccessGuard>,
+    has_only_entries: bool,
 }
 
 impl SiteState {
@@ -122,6 +128,7 @@ impl Sites {
             served_changed: watch::Sender::default(),
             archives: Pool::with_limit(MAX_ARCHIVES),
             temp_dir: OnceLock::new(),
+            outdated_members: OnceLock::new(),
             updates: Semaphore::new(MAX_UPDATES),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
@@ -187,8 +194,33 @@ impl Sites {
         // The record decides, so a member serves a version from the moment at which it confirms it.
         let stamp = self.0.parts.records.last(&folder(site))?.stamp;
         let cached = self.0.states.read().get(site).and_then(|state| state.served.clone());
-        let current = cached.filter(|current| current.stamp == stamp).or_else(|| self.load_current(site))?;
+        let has_entries = |current: &CurrentVersion| match self
+            .entries_of(&current.guard.realm.host, current.has_only_entries)
+        {
+            Some(entries) => !current.guard.is_closed && current.guard.entries().eq(&entries),
+            None => current.guard.is_closed,
+        };
+        let current = cached
+            .filter(|current| current.stamp == stamp && has_entries(current))
+            .or_else(|| self.load_current(site))?;
         current.expires.is_none_or(|expires| unix_seconds() < expires).then_some(current)
+    }
+
+    /// Returns the access entries of a site, or `None` if this node lacks one, or cannot read it.
+    fn entries_of(&self, site: &str, has_only_entries: bool) -> Option<Vec<AccessEntry>> {
+        let records = &self.0.parts.records;
+        read_entries(records, site).filter(|entries| {
+            !has_only_entries || entries.iter().any(AccessEntry::restricts) || is_opened(records, site)
+        })
+    }
+
+    /// Returns who can read a version of a site or a preview, unless only access entries decide that.
+    fn access_of(&self, host: &str, version: &Version) -> Option<SiteAccess> {
+        let site = site_of(host).filter(|_| version.expires.is_some()).unwrap_or(host);
+        version
+            .bundle
+            .access()
+            .or_else(|| is_opened(&self.0.parts.records, site).then_some(SiteAccess::Public))
     }
 
     fn load_current(&self, site: &str) -> Option<CurrentVersion> {
@@ -202,17 +234,29 @@ impl Sites {
         let state = states.entry(site.to_owned()).or_default();
         // The pages of a member that has switched a moment earlier ask for the new scripts.
         version.fallbacks.extend(state.announced(&history).and_then(|next| next.to_fallback(&history)));
+        let host = site_of(site).filter(|_| expires.is_some()).unwrap_or(site).to_owned();
+        let has_only_entries = current.bundle.has_only_entries();
+        let entries = self.entries_of(&host, has_only_entries);
+        let guard =
+            Arc::new(AccessGuard::new(Realm { host, is_own: false }, entries.as_deref(), &state.guard));
+        state.guard = Arc::clone(&guard);
         let site = served_site(
             Arc::new(version),
             SiteTerms {
                 key,
                 password,
                 is_preview: expires.is_some(),
+                access: Some(Arc::clone(&guard)),
                 alias_of: None,
                 counters: Some(Arc::clone(&state.counters)),
             },
         );
-        Some(state.served.insert(CurrentVersion { stamp: history.stamp?, expires, site }).clone())
+        Some(
+            state
+                .served
+                .insert(CurrentVersion { stamp: history.stamp?, expires, site, guard, has_only_entries })
+                .clone(),
+        )
     }
 
     /// Returns the same request with the bundle as its root, by which the backing store knows the content. Returns `None`
@@ -404,7 +448,9 @@ pub async fn site_history(sites: &Sites, site: &str) -> Result<Vec<Extended<Site
     let entries = sites.describe(versions.iter().map(|version| (*version, site.clone())).collect()).await?;
     let with_access = |(params, version): (SiteEntry, Version)| {
         let mut options = SiteDetails::default();
-        options.access = Some(version.bundle.access());
+        options.access = sites.access_of(&site, &version);
+        options.restricted =
+            (options.access.is_none() || has_restriction(&sites.0.parts.records, &site)).then_some(true);
         Extended { params, options }
     };
     Ok(entries.into_iter().zip(versions).map(with_access).collect())
@@ -412,7 +458,7 @@ pub async fn site_history(sites: &Sites, site: &str) -> Result<Vec<Extended<Site
 
 /// Returns who can read a site or a preview, if there is one with this name.
 pub fn site_access(sites: &Sites, site: &str) -> Option<SiteAccess> {
-    Some(sites.load(site).current()?.bundle.access())
+    sites.access_of(site, &sites.load(site).current()?)
 }
 
 /// Returns the counters of each site and preview.

@@ -32,6 +32,7 @@ pub(crate) fn explain_unprotected(
 fn lacks_terms(bundle: Bundle, options: &SiteDeployOptions) -> bool {
     match options.password.as_deref() {
         Some(password) => bundle.password.is_none_or(|hash| !hash.matches(password)),
-        None => options.signed == Some(true) && bundle.access() != SiteAccess::Signed,
+        None if options.login == Some(true) => bundle.key.is_none(),
+        None => options.signed == Some(true) && bundle.access() != Some(SiteAccess::Signed),
     }
 }

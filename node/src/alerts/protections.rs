@@ -9,7 +9,7 @@ use pop_config::{Config, PeerAccess, Zone};
 /// The start of the name for a list that is not empty.
 const ENTRIES: &str = "the entries of ";
 
-/// Returns the keys of the settings in use, and each host with its path that needs signed URLs.
+/// Returns the keys of the settings in use, and each host with its path that needs signed URLs or is restricted.
 pub(super) fn list(config: &Config, filled_lists: &[&str]) -> BTreeSet<String> {
     let settings = [
         ("allow_peer", !config.allow_peer.is_empty()),
@@ -23,14 +23,14 @@ pub(super) fn list(config: &Config, filled_lists: &[&str]) -> BTreeSet<String> {
     let mut names: BTreeSet<_> =
         settings.iter().filter(|(_, is_used)| *is_used).map(|(key, _)| (*key).to_owned()).collect();
     names.extend(filled_lists.iter().map(|key| format!("{ENTRIES}{key}")));
-    for zone in config.zones.iter().filter(|zone| is_signed(config, zone)) {
+    for zone in config.zones.iter().filter(|zone| is_protected(config, zone)) {
         names.extend(config.zone_policy.hosts(zone).map(|host| format!("{host}{}", zone.path())));
         names.extend(zone.host().is_none().then(|| zone.path().to_owned()));
     }
     names
 }
 
-/// Returns whether it matters that [`list`] lacks a name. For a zone, it does if one without signed URLs answers its requests.
+/// Returns whether it matters that [`list`] lacks a name. For a zone, it does if an open one answers its requests.
 pub(super) fn is_missed(config: &Config, name: &str) -> bool {
     if let Some(key) = name.strip_prefix(ENTRIES) {
         return config.is_set(key);
@@ -43,9 +43,9 @@ pub(super) fn is_missed(config: &Config, name: &str) -> bool {
     };
     let owner =
         config.zones.iter().filter(answers).max_by_key(|zone| (zone.name() == host, zone.path().len()));
-    owner.is_some_and(|zone| !is_signed(config, zone))
+    owner.is_some_and(|zone| !is_protected(config, zone))
 }
 
-fn is_signed(config: &Config, zone: &Zone) -> bool {
-    config.zone_policy.get(&zone.label()).is_some_and(|policy| policy.signed)
+fn is_protected(config: &Config, zone: &Zone) -> bool {
+    config.zone_policy.get(&zone.label()).is_some_and(|policy| policy.signed || policy.is_restricted())
 }

@@ -39,12 +39,13 @@ pub(super) async fn start(node: &NodeState, tasks: &mut Tasks) -> Result<(), Dae
     if node.config.dns_listen.is_empty() {
         return Ok(());
     }
-    let server = NameServer::new(NonZeroU32::new(node.config.dns_rate), Arc::clone(&node.dns.challenges));
+    let server = NameServer::new(
+        NonZeroU32::new(node.config.dns_rate),
+        Arc::clone(&node.dns.challenges),
+        Arc::clone(&node.geo),
+    );
     let sockets = sockets::DnsSockets::bind(node, Arc::clone(&server)).await?;
     tasks.spawn("name server", sockets.serve(tasks.workers.clone()));
-    if let Some(path) = node.config.geo_file.clone() {
-        tasks.spawn_endless("geo_file", Arc::clone(&server).follow_geo_file(path));
-    }
     tasks.spawn_endless("health checks", follow_members(node.clone(), Arc::clone(&server)));
     node.dns.server.get_or_init(|| server);
     Ok(())

@@ -2,6 +2,18 @@
 
 use pop_rpc::{CheckStatus, Finding, OriginCause, ZoneEntry};
 
+/// Returns the finding for a zone that is crawled.
+pub(super) fn crawl_finding(zone: &str) -> Finding {
+    Finding {
+        check: "origin".to_owned(),
+        status: CheckStatus::Warning,
+        message: format!(
+            "the origin of {zone} is slow, and most pages are requested only once, as in a crawl"
+        ),
+        next_step: Some("repeat `pop zone add` with its options and --protect".to_owned()),
+    }
+}
+
 /// Returns the finding for a zone whose origin is failing.
 pub(super) fn finding(zone: &ZoneEntry) -> Option<Finding> {
     let name = &zone.label;

@@ -1,12 +1,13 @@
 //! The node's table of routes. It is replaced as a whole when a site or a zone has changed.
 
+use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use http::StatusCode;
 use pop_config::Config;
 use pop_gateway::internal::{
-    Claim, ClaimSource, GatewayMemory, HostTable, LINK_PATH, Owner, Route, Router, VariantSearch,
-    is_local_host,
+    AccessSources, Claim, ClaimSource, GatewayMemory, HostTable, LINK_PATH, LOGIN_PATH, Owner, Route, Router,
+    VariantSearch, is_local_host,
 };
 use pop_sites::internal::{
     SiteRoute, is_from_member, served_names, site_route, subscribe_served, variant_search,
@@ -37,6 +38,8 @@ pub(super) struct Routes {
 /// The sites and zones at one moment.
 struct Table {
     hosts: HostTable<HostClaim>,
+    /// For each host, the path of a zone with a login. The login page can lie outside of it.
+    logins: HashMap<String, String>,
     /// The route for all mirrors of registries, if there is any.
     registries: Option<Arc<Route>>,
     /// A receiver for each source, from before that was read. A change is marked before it is confirmed, so the request after
@@ -84,6 +87,8 @@ impl Routes {
     }
 
     fn find_by_name(&self, table: &Table, host: &str, path: &str) -> Option<Arc<Route>> {
+        let login = (path == LOGIN_PATH).then(|| table.logins.get(host)).flatten();
+        let path = login.map_or(path, String::as_str);
         let wildcard = match table.hosts.owner(host, path) {
             Some(Owner::Exact(claim)) => return claim.route(),
             Some(Owner::Wildcard(claim)) => Some(claim),
@@ -128,6 +133,10 @@ impl Router for Routes {
         Some(self.node.memory.gateway.subscribe())
     }
 
+    fn access_sources(&self) -> AccessSources {
+        AccessSources { users: Some(self.node.users.clone()), geo: Some(Arc::clone(&self.node.geo)) }
+    }
+
     fn variant_search(&self) -> Option<VariantSearch> {
         Some(variant_search(&self.node.sites))
     }
@@ -154,9 +163,13 @@ impl Table {
         let changes =
             [node.cluster_zones.subscribe(), node.records.subscribe_lasting(), subscribe_served(&node.sites)];
         let mut hosts = own_names::host_table(gateway_hosts, domains);
+        let mut logins = HashMap::new();
         for claim in zone_claims(&node.zones) {
             let is_from_seed = own_names::is_from_seed(node, &claim);
             for name in claim.names() {
+                logins.extend(
+                    name.filter(|_| claim.has_login()).map(|name| (name.to_owned(), claim.path().to_owned())),
+                );
                 hosts.insert(name, HostClaim::Zone { claim: claim.clone(), is_from_seed });
             }
         }
@@ -167,7 +180,7 @@ impl Table {
             let claim = SiteClaim { sites: node.sites.clone(), name: name.clone(), route: OnceLock::new() };
             hosts.insert(Some(&name), HostClaim::Site(claim));
         }
-        Self { hosts, registries: registries_route(&node.zones), changes }
+        Self { hosts, logins, registries: registries_route(&node.zones), changes }
     }
 
     fn is_current(&self) -> bool {

@@ -21,8 +21,19 @@ pub(super) fn start(node: &NodeState, tasks: &mut Tasks) -> Result<(), RepoError
         zones.set_zones(&kept.cloned().collect::<Vec<_>>());
     }
     zones.set_zones(&node.config.zones);
+    let node = node.clone();
     let purge = async move {
         for name in names {
+            // The file has content if the zone was the last one of its host.
+            let was_last = fs::metadata(folder.join(&name)).is_ok_and(|file| file.len() > 0);
+            let is_shared = node.cluster_zones.is_held_by_others(&name)
+                || pop_sites::internal::is_site(&node.sites, &name);
+            if was_last
+                && !is_shared
+                && let Err(error) = node.users.remove(&name, None).await
+            {
+                tracing::warn!(zone = name, %error, "cannot remove the users of a removed zone");
+            }
             match zones.purge_removed(&name).await {
                 // A file that stays only causes another purge.
                 Ok(()) => drop(fs::remove_file(folder.join(name))),

@@ -1,4 +1,4 @@
-//! The warning for zones that have lost their need for signed URLs while the node was stopped.
+//! The warning for zones that have lost their need for signed URLs, or all their restrictions, while the node was stopped.
 //!
 //! A `config.toml` that is cut off after a whole line looks like an edit by hand, so the node only warns.
 
@@ -50,7 +50,9 @@ impl SignedZones {
 
 /// Returns the labels of the configured zones that need signed URLs, or of the others.
 fn labels(config: &Config, is_signed: bool) -> BTreeSet<String> {
-    let needs_signature = |label: &str| config.zone_policy.get(label).is_some_and(|policy| policy.signed);
+    let needs_signature = |label: &str| {
+        config.zone_policy.get(label).is_some_and(|policy| policy.signed || policy.is_restricted())
+    };
     config.zones.iter().map(Zone::label).filter(|label| needs_signature(label) == is_signed).collect()
 }
 
@@ -90,10 +92,10 @@ fn warning(label: &str) -> Finding {
     Finding {
         check: "zones".to_owned(),
         status: CheckStatus::Warning,
-        message: format!("the zone {label} is public, but it needed signed URLs when the node last ran"),
+        message: format!("the zone {label} is public, but it needed signed URLs or had a restricted access when the node last ran"),
         next_step: Some(
             "if that is not intended, restore config.toml from a backup and run `pop reload`, or add the zone again with \
-             --signed; otherwise `pop restart` ends this warning"
+             --signed or --login; otherwise `pop restart` ends this warning"
                 .to_owned(),
         ),
     }

@@ -51,9 +51,9 @@ impl Behaviour {
             passes_s3_clients: is_proxy && policy.app,
             passes_upgrades: is_proxy && policy.app,
             compresses: policy.compress,
-            hides_small_bodies: policy.app || policy.signed,
-            encrypts_all_bodies: policy.signed,
-            encrypts_large_bodies: policy.app && !zone.is_shared(),
+            hides_small_bodies: policy.app || policy.signed || policy.is_restricted(),
+            encrypts_all_bodies: policy.signed || (policy.is_restricted() && zone.is_shared()),
+            encrypts_large_bodies: (policy.app || policy.is_restricted()) && !zone.is_shared(),
             awaits_invalidation: !(policy.cluster && policy.app),
         }
     }

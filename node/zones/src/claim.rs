@@ -38,6 +38,11 @@ impl ZoneClaim {
         self.0.handler.zone.policy.app
     }
 
+    /// Returns whether a path of the zone needs a login.
+    pub fn has_login(&self) -> bool {
+        self.0.handler.zone.access.has_login()
+    }
+
     /// Returns the peer IDs of the other members that hold the zone.
     pub fn holders(&self) -> &[String] {
         &self.0.handler.zone.holders
@@ -83,6 +88,7 @@ impl Claim for ZoneClaim {
 pub(crate) fn filter_settings(zone: &ActiveZone) -> FilterSettings {
     FilterSettings {
         only_trusted_networks: zone.source.as_mirror().is_some(),
+        access: Some(Arc::clone(&zone.access)),
         needs_signature: zone.policy.signed,
         accepts_purge: zone.policy.accept_purge,
         ..FilterSettings::default()

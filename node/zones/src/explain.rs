@@ -6,11 +6,13 @@ use std::time::SystemTime;
 use http::Method;
 use http_body_util::{BodyExt, Limited};
 use pop_rpc::{StoredResponse, ZoneExplanation};
+use pop_serving::internal::SpelledPath;
 use pop_task::PoolClosed;
 use pop_units::ByteCount;
 
 use crate::cache::Cache;
 use crate::entry::Entry;
+use crate::key::without_query;
 use crate::rules::fields;
 use crate::zone::ActiveZone;
 
@@ -81,8 +83,14 @@ async fn explain_here(
     explanation.stored = cache.variants(zone, &key).iter().map(|entry| describe(zone, entry)).collect();
     let rule = &zone.rules.find(target).config;
     explanation.rule = (!rule.path.is_empty()).then(|| format!("{} {rule}", rule.path));
+    let path = without_query(target);
+    explanation.access = describe_access(zone, path);
+    explanation.budget = zone.protection.as_ref().map(|protection| {
+        if rule.unprotected { "none, because of the rule".to_owned() } else { protection.describe() }
+    });
     explanation.reason = explanation.stored.is_empty().then(|| {
         match (cache.flights.explain(&key), &*zone.state.last_error.lock()) {
+            _ if zone.needs_forward_auth(path) => "forward auth sends all requests past the cache".to_owned(),
             _ if rule.bypass && rule.path.is_empty() => "the path has `..` or an invalid escape".to_owned(),
             _ if rule.bypass => "the rule sends all requests past the cache".to_owned(),
             (Some(refusal), _) => refusal,
@@ -91,6 +99,23 @@ async fn explain_here(
         }
     });
     Ok(explanation)
+}
+
+/// Returns a line for each access entry that applies to a path.
+fn describe_access(zone: &ActiveZone, path: &str) -> Vec<String> {
+    let path = SpelledPath::new(path);
+    let mut lines = Vec::new();
+    for (index, (rule, refused)) in zone.access.refusals().enumerate() {
+        let entry = &rule.entry;
+        let is_only_public = entry.public && !rule.needs_address();
+        if rule.matches(&path) && (!is_only_public || rule.matches_plainly(&path)) {
+            let is_lifted =
+                (entry.login || entry.forward_auth.is_some()) && zone.access.rules.is_lifted(index, &path);
+            let note = if is_lifted { "; this path needs no login" } else { "" };
+            lines.push(format!("{} {entry} ({refused} refused{note})", entry.path));
+        }
+    }
+    lines
 }
 
 fn describe(zone: &ActiveZone, entry: &Entry) -> StoredResponse {

@@ -2,7 +2,7 @@
 
 use http::{HeaderValue, Response, StatusCode, header};
 use pop_gateway::hosts::Body;
-use pop_gateway::internal::{RefusedAtLimit, text_error};
+use pop_gateway::internal::{Declined, RefusedAtLimit, text_error};
 
 /// The `Retry-After` value for a request that a zone has rejected, in seconds.
 const RETRY_AFTER: u64 = 5;
@@ -36,6 +36,8 @@ pub(crate) enum Failure {
     Silent,
     #[error("the monthly traffic cap of this node is reached")]
     TrafficCap,
+    #[error("this site is busy; try again later")]
+    OverBudget { is_for_page: bool },
     #[error("{why}")]
     Denied { status: StatusCode, why: String },
 }
@@ -60,13 +62,21 @@ impl Failure {
             Self::TimedOut => StatusCode::GATEWAY_TIMEOUT,
             Self::Loop => StatusCode::LOOP_DETECTED,
             Self::Path => StatusCode::BAD_REQUEST,
-            Self::Busy | Self::Silent | Self::TrafficCap => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Busy | Self::Silent | Self::TrafficCap | Self::OverBudget { .. } => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
             Self::Status(status) | Self::Denied { status, .. } => *status,
         };
-        let is_rejected = matches!(self, Self::Busy | Self::Silent);
+        let is_rejected = matches!(self, Self::Busy | Self::Silent | Self::OverBudget { .. });
         let mut response = text_error(status, self.to_string(), is_rejected.then_some(RETRY_AFTER));
         if matches!(self, Self::Busy) {
             response.extensions_mut().insert(RefusedAtLimit);
+        }
+        if let Self::OverBudget { is_for_page } = self {
+            response.extensions_mut().insert(Declined::Budget);
+            if *is_for_page {
+                crate::challenge::add_page(&mut response, pop_task::unix_seconds());
+            }
         }
         let headers = response.headers_mut();
         if matches!(self, Self::Denied { status: StatusCode::METHOD_NOT_ALLOWED, .. }) {

@@ -38,6 +38,8 @@ pub(crate) struct Fetch {
     /// A time before `stale` was looked up.
     pub(crate) requested: SystemTime,
     pub(crate) purpose: FetchPurpose,
+    /// Paid at the end of the fetch, also if its client has left.
+    pub(crate) _budget: Option<crate::protection::BudgetPermit>,
 }
 
 /// The clients for which a response is fetched.

@@ -91,6 +91,10 @@ impl Flights {
         Ok(Flight { key, running: Arc::clone(&self.running), failure })
     }
 
+    pub(crate) fn is_running(&self, key: &FlightKey) -> bool {
+        self.running.lock().contains_key(key)
+    }
+
     /// Returns why the responses for a key are not stored, whoever requests them.
     pub(crate) fn refusal(&self, key: &Key) -> Option<Refusal> {
         self.noted(key, RefusalScope::All).map(|noted| noted.refusal)

@@ -1,5 +1,6 @@
 //! The handler of a zone: sends requests through the cache or past it, invalidates URLs, and reports what it has done.
 
+mod admission;
 pub(crate) mod mirror;
 mod purge_request;
 mod relay;
@@ -75,7 +76,7 @@ impl Handler {
                         || (*protocol == WEB_SOCKET && self.zone.source.has_web_sockets()) =>
                 {
                     ask_for_upgrade(&mut request.headers, protocol.clone());
-                    let response = Arc::clone(&self).pass(&mut request, Body::empty()).await?;
+                    let response = self.pass_if_admitted(&mut request, Body::empty()).await?;
                     return upgrade::join_with_member(&self.cache, response, body, kind.clone()).await;
                 }
                 PassKind::ReadWithBody if behaviour.is_proxy => {
@@ -85,7 +86,7 @@ impl Handler {
                 PassKind::Plain | PassKind::ReadWithBody | PassKind::Upgrade(_) => {}
             }
             let method = request.method.clone();
-            let mut response = Arc::clone(&self).pass(&mut request, body).await?;
+            let mut response = self.pass_if_admitted(&mut request, body).await?;
             relay::declare_empty(&method, &mut response);
             Ok(relay::buffer_download(&self.cache, &self.zone, response))
         };
@@ -139,7 +140,7 @@ impl Handler {
             _ => ForwardReason::Method,
         };
         let trace = Trace::forwarded(reason);
-        (Box::pin(Arc::clone(self).pass(&mut request, body)).await, trace)
+        (Box::pin(self.pass_if_admitted(&mut request, body)).await, trace)
     }
 
     /// Returns the response for a client, which says how it was made, and counts the cause of a miss.
@@ -156,6 +157,8 @@ impl Handler {
                 rule.for_client(response.status(), response.headers_mut(), trace.is_stored());
                 (response, trace)
             }
+            // A security policy of the zone would stop the script of the challenge.
+            Err(failure @ Failure::OverBudget { .. }) => return failure.to_response(),
             Err(failure) => {
                 let is_rejected = matches!(failure, Failure::Busy | Failure::Silent | Failure::TrafficCap);
                 self.zone.tally.rejected.fetch_add(is_rejected.into(), Ordering::Relaxed);
@@ -194,6 +197,7 @@ impl Handler {
             return None;
         }
         tokio::time::timeout(self.cache.limits.hang / 4, self.cache.records.caught_up()).await.err()?;
+        let _budget = request.spend_budget().await.ok()?;
         let reply = self.cache.upstream.read_own(request).await.ok()?;
         (!reply.status.is_server_error()).then(|| reply.into_response())
     }

@@ -7,16 +7,20 @@
 //! asks the `upstream`: the member that owns the key, or the origin, which for a zone of the cluster is behind its `holders`. A `fill` adds the body to the `parts` of the entry,
 //! each client's `reader` follows it, and the `writer` commits the parts in groups. A request that cannot be stored goes to the `origin` `as_sent`.
 
+mod access;
 mod as_sent;
 mod behaviour;
 mod body_guards;
+mod budget;
 mod buffer;
 mod burst_queue;
 mod cache;
+mod challenge;
 mod claim;
 mod comparison;
 mod compress;
 mod compression_memory;
+mod crawl;
 mod download;
 mod endless;
 mod entries;
@@ -44,6 +48,7 @@ mod origin;
 mod origin_addresses;
 mod parts;
 mod policy;
+mod protection;
 mod published;
 mod purge;
 mod reader;
@@ -81,6 +86,7 @@ pub mod internal {
     pub use crate::unused_rules::{UnusedRule, ZonesByPath, lost_bypasses, unused_rules};
     pub use crate::zones::buckets::{test_bucket, test_doubtful_buckets};
     pub use crate::zones::cluster::ClusterZones;
+    pub use crate::zones::guards::{GuardedZone, crawled_zones, guarded_zones};
     pub use crate::zones::probes::{origin_downtimes, probe_doubtful_origins, unconfirmed_errors};
     pub use crate::zones::registries::{is_for_registry, registries_route};
     pub use crate::zones::{

@@ -18,6 +18,7 @@ use crate::fair_limiter::PermitGuard;
 use crate::fetch::{Fetch, FetchOutcome, FetchPurpose, Fetched};
 use crate::fill::fill_gaps;
 use crate::flights::{Flight, FlightKey};
+use crate::protection::{BudgetPermit, BudgetShare};
 use crate::request::ZoneRequest;
 use crate::response::{self, Planned};
 use crate::reuse;
@@ -44,6 +45,8 @@ pub(crate) struct Lookup<'a> {
     waited_with: Option<Arc<Entry>>,
     /// The request's place in the share of its zone, until the response begins.
     permit: Option<PermitGuard>,
+    /// Its turn in its budget, until a fetch takes that over.
+    budget: Option<BudgetPermit>,
 }
 
 /// What the cache has for a request.
@@ -71,6 +74,7 @@ impl<'a> Lookup<'a> {
             has_seen_failure: false,
             waited_with: None,
             permit: None,
+            budget: None,
         }
     }
 
@@ -126,6 +130,15 @@ impl<'a> Lookup<'a> {
             self.permit = Some(self.cache.upstream.admit(self.request)?);
         }
         Ok(())
+    }
+
+    /// Waits for the turn of the request in its budget, if it has one. Returns whether the cache may have changed meanwhile.
+    async fn spend_budget(&mut self) -> Result<bool, Failure> {
+        let Some(share) = self.request.budget.as_ref().filter(|_| self.budget.is_none()) else {
+            return Ok(false);
+        };
+        self.budget = Some(share.acquire().await?);
+        Ok(true)
     }
 
     fn find(&self) -> Found {
@@ -235,6 +248,13 @@ impl<'a> Lookup<'a> {
         let cache = self.cache;
         let zone = &self.request.zone;
         let is_silent = zone.state.is_origin_silent();
+        // Before the other queues, which waiting crawlers would fill.
+        if self.request.budget.is_some()
+            && !cache.flights.is_running(&found.flight)
+            && self.spend_budget().await?
+        {
+            return Ok(None);
+        }
         if !is_silent && cache.upstream.queue(self.request).await? {
             return Ok(None);
         }
@@ -274,6 +294,7 @@ impl<'a> Lookup<'a> {
             return self.pass(is_own).await.map(Some);
         }
         if is_own {
+            self.spend_budget().await?;
             let fetched = self.new_fetch(found, FetchPurpose::Own).run().await?;
             return self.respond_with(fetched, found).await.map(Some);
         }
@@ -296,6 +317,8 @@ impl<'a> Lookup<'a> {
             Ok(flight) => return self.fetch(found, Some(flight)).await.map(Some),
             Err(waiter) => waiter,
         };
+        // A request that joins a fetch pays nothing.
+        self.budget = None;
         // A slow validation is no reason to serve a suspect entry, so the request waits for its end.
         let deadline = stale.filter(|stale| !self.is_suspect(stale)).map(|stale| {
             let is_asked_for = !self.request.zone.behaviour.has_fixed_stale_wait
@@ -343,6 +366,7 @@ impl<'a> Lookup<'a> {
     }
 
     async fn fetch(&mut self, found: &Found, flight: Option<Flight>) -> Result<Response<Body>, Failure> {
+        self.spend_budget().await?;
         let fetched = self.new_fetch(found, FetchPurpose::Shared).spawn(flight).await?;
         self.respond_with(fetched, found).await
     }
@@ -389,20 +413,26 @@ impl<'a> Lookup<'a> {
         }
     }
 
-    /// Starts a fetch of the whole response, unless one is running.
-    fn fetch_in_background(&self, found: &Found) {
+    /// Starts a fetch of the whole response, unless one is running or the budget is empty.
+    fn fetch_in_background(&mut self, found: &Found) {
+        let share = self.request.budget.as_ref();
+        self.budget = self.budget.take().or_else(|| share.and_then(BudgetShare::try_acquire));
+        if share.is_some() && self.budget.is_none() {
+            return;
+        }
         if let Ok(flight) = self.cache.flights.begin(found.flight) {
             drop(self.new_fetch(found, FetchPurpose::Background).spawn(Some(flight)));
         }
     }
 
-    fn new_fetch(&self, found: &Found, purpose: FetchPurpose) -> Fetch {
+    fn new_fetch(&mut self, found: &Found, purpose: FetchPurpose) -> Fetch {
         Fetch {
             cache: Arc::clone(self.cache),
             request: Arc::clone(self.request),
             stale: found.entry.clone(),
             requested: found.requested,
             purpose,
+            _budget: self.budget.take(),
         }
     }
 
@@ -410,6 +440,7 @@ impl<'a> Lookup<'a> {
     /// cache can answer it.
     async fn pass(&mut self, is_own: bool) -> Result<Response<Body>, Failure> {
         let request = self.request;
+        self.spend_budget().await?;
         let reply = if is_own {
             self.cache.upstream.read_own(request).await?
         } else {

@@ -6,6 +6,7 @@ mod connection;
 mod dialer;
 mod exchange;
 mod follow;
+mod forward_auth;
 mod head_repair;
 mod http1;
 mod http2;
@@ -40,6 +41,7 @@ use self::connection::is_local;
 use self::dialer::UnixSocket;
 pub(crate) use self::exchange::RequestBody;
 use self::exchange::exchange;
+pub(crate) use self::forward_auth::AuthVerdict;
 pub(crate) use self::http2::is_refusal;
 use self::pool::{ConnectionPool, LoginConnections, PoolKey};
 use self::probe::note_page;
@@ -144,6 +146,17 @@ impl OriginClient {
             // The client may have stalled in its own body.
             Err(_) if !is_read => {}
             Ok(_) | Err(_) => zone.state.health.lock().on_answer(now),
+        }
+        if is_read
+            && result.is_ok()
+            && !request.traits.has_credential
+            && crate::budget::is_for_page(request.target.path(), &request.headers)
+        {
+            zone.state.crawl.lock().on_page(
+                short_hash(&request.key),
+                now.saturating_duration_since(started),
+                now,
+            );
         }
         note_page(request, result.as_ref().map(Response::status), now);
         result

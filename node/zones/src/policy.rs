@@ -95,7 +95,12 @@ impl PathRule {
             outlasts_outages: policy.kind.is_some(),
             covers_credentials: false,
         };
-        let flags = [("s3", policy.s3), ("compress", policy.compress), ("signed", policy.signed)];
+        let flags = [
+            ("s3", policy.s3),
+            ("compress", policy.compress),
+            ("signed", policy.signed),
+            ("restricted", policy.is_restricted()),
+        ];
         let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name);
         let kind = policy.kind.map(|kind| kind.to_string());
         let texts = policy.request_headers.iter().chain(&kind).chain(&policy.files).map(String::as_str);

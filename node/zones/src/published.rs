@@ -21,8 +21,8 @@ const PRIVATE_ENDINGS: [&str; 7] =
     [".localhost", ".local", ".internal", ".home.arpa", ".lan", ".home", ".svc"];
 
 /// The options that do not decide whether a response is only for its own visitor.
-const HARMLESS_OPTIONS: [&str; 7] =
-    ["aliases", "buffer", "compress", "compress_unstored", "share", "signed", "timeout"];
+const HARMLESS_OPTIONS: [&str; 8] =
+    ["aliases", "buffer", "compress", "compress_unstored", "protect", "share", "signed", "timeout"];
 
 /// The value of a record.
 #[derive(Serialize, Deserialize)]
@@ -59,6 +59,7 @@ impl Publication {
         let needs_holder = policy.s3
             || !policy.request_headers.is_empty()
             || policy.request_headers_file.is_some()
+            || policy.access.iter().any(|entry| entry.forward_auth.is_some())
             || policy.http2
             || !policy.pinned_certificates.is_empty()
             || policy.client_address_header.is_some();
@@ -110,14 +111,14 @@ impl Holder {
         !self.differences(zone, policy).iter().all(is_harmless)
     }
 
-    pub(crate) fn laxness(&self) -> [bool; 3] {
+    pub(crate) fn laxness(&self) -> [bool; 4] {
         laxness(&self.zone, &self.policy)
     }
 }
 
 /// Returns a key that is least for the options that give visitors the fewest responses of others.
-pub(crate) fn laxness(zone: &Zone, policy: &ZonePolicy) -> [bool; 3] {
-    [!policy.signed, !policy.app, zone.is_shared()]
+pub(crate) fn laxness(zone: &Zone, policy: &ZonePolicy) -> [bool; 4] {
+    [!policy.signed, !policy.is_restricted(), !policy.app, zone.is_shared()]
 }
 
 /// Returns the key of a record.

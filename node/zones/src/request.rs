@@ -9,13 +9,16 @@ use http::uri::{Authority, PathAndQuery};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, header};
 use pop_gateway::internal::{FileSource, HandlerContext, UpgradeOffer, Visitor, WebSocketRequest};
 
+use crate::access::{REMOTE_USER, identify_client};
 use crate::as_sent::AsSent;
 use crate::burst_queue::BurstPermit;
+use crate::challenge::CHALLENGE_COOKIE;
 use crate::failure::Failure;
 use crate::fair_limiter::FairPermit;
 use crate::key::Key;
 use crate::login::{self, Login};
 use crate::policy::PathRule;
+use crate::protection::{BudgetPermit, BudgetShare};
 use crate::rules::fields::FORWARDED_HOST;
 use crate::rules::freshness::RequestTraits;
 use crate::rules::{fields, signature, validation, vary};
@@ -107,6 +110,8 @@ pub(crate) struct ZoneRequest {
     pub(crate) permit: OnceLock<Arc<FairPermit>>,
     /// Its place in a burst of misses, which the body of its response keeps.
     pub(crate) burst_permit: OnceLock<Arc<BurstPermit>>,
+    /// The budget that it spends at the origin, if the zone is protected.
+    pub(crate) budget: Option<BudgetShare>,
     /// Whether an origin of this node may have got any of it.
     pub(crate) was_sent: AtomicBool,
 }
@@ -127,6 +132,9 @@ impl ZoneRequest {
         let upgrade = upgrade_of(&zone, &head, has_body);
         let is_read_with_body = is_read && has_body && zone.behaviour.is_proxy && upgrade.is_none();
         let as_sent = as_sent(&zone, &head.headers);
+        let rule = Arc::clone(zone.rules.find(head.uri.path()));
+        let budget =
+            take_budget(&zone, &mut head, &visitor).filter(|_| !rule.config.unprotected && upgrade.is_none());
         let headers = &mut head.headers;
         fields::remove_hop_by_hop(headers, |name| match name {
             _ if zone.source.drops_header(name) => true,
@@ -147,10 +155,13 @@ impl ZoneRequest {
             headers.insert(header::COOKIE, cookies);
         }
         describe_visitor(&zone, &visitor, headers);
-        let rule = Arc::clone(zone.rules.find(head.uri.path()));
+        if zone.behaviour.is_proxy {
+            identify_client(&zone.access, &mut head);
+        }
         let login = Login::of_client(zone.id, &head, &visitor);
         let headers = &mut head.headers;
         let is_bypass = upgrade.is_some()
+            || zone.needs_forward_auth(head.uri.path())
             || zone.is_contested
             || is_read_with_body
             || login.is_some()
@@ -162,6 +173,9 @@ impl ZoneRequest {
         } else if is_read && !is_bypass {
             if rule.config.ignore_cookies {
                 headers.remove(header::COOKIE);
+                if zone.access.has_login() {
+                    headers.remove(REMOTE_USER);
+                }
             }
             if let Some(target) =
                 head.uri.path_and_query().and_then(|target| rule.reduce_query(target.as_str()))
@@ -171,7 +185,16 @@ impl ZoneRequest {
         }
         let request = Self::new(zone, rule, head, node)?;
         let client = Some(visitor.client);
-        Ok(Self { files: Some(files), client, is_bypass, is_read_with_body, login, as_sent, ..request })
+        Ok(Self {
+            files: Some(files),
+            budget,
+            client,
+            is_bypass,
+            is_read_with_body,
+            login,
+            as_sent,
+            ..request
+        })
     }
 
     /// Prepares the request of a member, which has prepared the headers of its client.
@@ -209,7 +232,8 @@ impl ZoneRequest {
         }
         let rule = Arc::clone(zone.rules.find(head.uri.path()));
         let login = head.extensions.remove::<Login>();
-        let is_bypass = login.is_some() || rule.bypasses(&head.headers);
+        let is_bypass =
+            login.is_some() || rule.bypasses(&head.headers) || zone.needs_forward_auth(head.uri.path());
         let client = head.headers.get(FORWARDED_FOR).and_then(|value| value.to_str().ok()?.parse().ok());
         Ok(Self { client, is_bypass, login, as_sent, ..Self::new(zone, rule, head, node)? })
     }
@@ -243,6 +267,7 @@ impl ZoneRequest {
             alias,
             is_https: headers.get(FORWARDED_PROTO).is_some_and(|scheme| scheme == "https"),
             traits: RequestTraits::of(&headers),
+            budget: None,
             files: None,
             client: None,
             as_sent: AsSent::default(),
@@ -350,6 +375,11 @@ impl ZoneRequest {
         self.zone.role == Role::Holder && !self.is_from_member() && !self.was_sent.load(Ordering::Relaxed)
     }
 
+    /// Waits for the turn of the request in its budget, if it has one. Cancel safe.
+    pub(crate) async fn spend_budget(&self) -> Result<Option<BudgetPermit>, Failure> {
+        futures::future::OptionFuture::from(self.budget.as_ref().map(BudgetShare::acquire)).await.transpose()
+    }
+
     pub(crate) fn is_from_member(&self) -> bool {
         self.files.is_none()
     }
@@ -378,6 +408,14 @@ fn upgrade_of(zone: &ActiveZone, head: &Parts, has_body: bool) -> Option<HeaderV
     let is_possible = !has_body || (!zone.is_remote() && !matches!(head.method, Method::GET | Method::HEAD));
     let offer = head.extensions.get::<UpgradeOffer>()?;
     (zone.behaviour.passes_upgrades && is_possible).then(|| offer.0.clone())
+}
+
+/// Returns the budget of a request, and removes the cookie of the challenge, which would count as a credential.
+fn take_budget(zone: &ActiveZone, head: &mut Parts, visitor: &Visitor) -> Option<BudgetShare> {
+    let share = zone.protection.as_ref()?.share_of(head, visitor, &zone.counters);
+    zone.access.note_address(visitor.client);
+    pop_serving::internal::remove_cookie(&mut head.headers, CHALLENGE_COOKIE);
+    share
 }
 
 fn as_sent(zone: &ActiveZone, headers: &HeaderMap) -> AsSent {

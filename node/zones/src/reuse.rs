@@ -48,7 +48,7 @@ pub(crate) fn offer(
     let small = entry.parts.small.as_ref().map(|body| (body.cid(), ByteCount::of(&body.data)));
     let (root, size) = small
         .or_else(|| entry.parts.state.lock().only_ref())
-        .filter(|_| is_keyed && entry.status == StatusCode::OK && entry.parts.key.is_none())?;
+        .filter(|_| is_keyed && entry.status == StatusCode::OK)?;
     let hit = StoredHit {
         cache: Arc::clone(cache),
         zone: Arc::clone(&request.zone),
@@ -59,7 +59,7 @@ pub(crate) fn offer(
         used_at: AtomicU64::new(u64::MAX),
     };
     let body = entry.parts.small.as_ref().map(|body| body.data.clone());
-    Some(ReuseOffer { root, size, body, entry: Arc::new(hit) })
+    Some(ReuseOffer { root, size, body, key: entry.parts.key, entry: Arc::new(hit) })
 }
 
 impl OfferedEntry for StoredHit {

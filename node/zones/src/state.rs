@@ -11,6 +11,7 @@ use pop_rpc::OriginCause;
 use tokio_util::sync::CancellationToken;
 
 use crate::burst_queue::BurstQueue;
+use crate::crawl::CrawlWatch;
 use crate::failed_pages::FailedPages;
 use crate::failover::Failover;
 use crate::health::OriginHealth;
@@ -26,6 +27,7 @@ pub(crate) struct ZoneState {
     /// Cancelled when requests need not wait for the first checks of a pool any longer.
     pub(crate) first_checks: CancellationToken,
     pub(crate) health: Mutex<OriginHealth>,
+    pub(crate) crawl: Mutex<CrawlWatch>,
     pub(crate) burst: Arc<BurstQueue>,
     /// The number of the last requests to the origin that have all failed.
     pub(crate) errors_in_a_row: AtomicU64,
@@ -35,6 +37,8 @@ pub(crate) struct ZoneState {
     pub(crate) cuts_in_a_row: AtomicU64,
     pub(crate) failed_pages: Mutex<FailedPages>,
     pub(crate) bodies: Mutex<BodyFlow>,
+    /// Why the last request for forward auth got no answer.
+    pub(crate) auth_error: Mutex<Option<String>>,
     /// Why the last request to the origin got no response.
     pub(crate) last_error: Mutex<Option<OriginError>>,
     /// The failure with which the origin has answered a probe for its start page. A good response ends it.
@@ -106,6 +110,8 @@ impl ZoneState {
             first_checks: CancellationToken::new(),
             holders_missing: Mutex::default(),
             health: Mutex::default(),
+            crawl: Mutex::default(),
+            auth_error: Mutex::default(),
             burst: Arc::default(),
             errors_in_a_row: AtomicU64::new(0),
             broken_path: Mutex::default(),

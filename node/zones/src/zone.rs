@@ -6,16 +6,19 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime};
 
 use http::{HeaderMap, HeaderName, Method, Uri};
-use pop_config::internal::{matches_wildcard, parse_fingerprint, read_request_headers, without_origins};
+use pop_config::internal::{
+    budget_percent, matches_wildcard, parse_fingerprint, read_request_headers, without_origins,
+};
 use pop_config::{Zone, ZonePolicy};
 use pop_dag::hash::sha256;
-use pop_gateway::internal::{HostCounters, SecretFile};
-use pop_rpc::ZoneEntry;
+use pop_gateway::internal::{AccessGuard, HostCounters, Realm, SecretFile};
+use pop_rpc::{AccessEntry, ZoneEntry};
 
 use crate::behaviour::Behaviour;
 use crate::failure::Failure;
 use crate::key::{Key, short_hash};
 use crate::policy::{PathRule, PathRules};
+use crate::protection::Protection;
 use crate::rules::segments;
 use crate::source::Source;
 use crate::state::{BodyFlow, ZoneState, ZoneTally};
@@ -55,6 +58,8 @@ pub(crate) struct ActiveZone {
     /// How long an origin may be silent, if the zone has a policy.
     pub(crate) timeout: Option<Duration>,
     pub(crate) rules: PathRules,
+    pub(crate) access: Arc<AccessGuard>,
+    pub(crate) protection: Option<Arc<Protection>>,
     request_headers: HeaderMap,
     secret_headers: SecretFile<HeaderMap>,
     pub(crate) counters: Arc<HostCounters>,
@@ -115,6 +120,8 @@ impl ActiveZone {
             client_address_header: policy.client_address_header.as_ref().and_then(|name| name.parse().ok()),
             timeout,
             rules: PathRules::new(&common),
+            access: Arc::default(),
+            protection: budget_percent(&policy).map(|percent| Arc::new(Protection::new(percent))),
             behaviour: Behaviour::new(&config, &policy, &source),
             source,
             id: short_hash(identity.as_bytes()),
@@ -134,9 +141,27 @@ impl ActiveZone {
     pub(crate) fn take_over(&mut self, old: &Self) {
         self.counters = Arc::clone(&old.counters);
         self.tally = Arc::clone(&old.tally);
+        self.access = Arc::clone(&old.access);
+        if self.policy.protect == old.policy.protect {
+            self.protection.clone_from(&old.protection);
+        }
         if self.has_origins_of(old) {
             self.state = Arc::clone(&old.state);
         }
+    }
+
+    /// Applies its access entries, together with those of its other holders.
+    pub(crate) fn activate_access(&mut self, of_holders: &[&[AccessEntry]]) {
+        let entries = crate::access::strictest(&self.policy.access, of_holders);
+        let realm = Realm { host: self.config.name().to_owned(), is_own: !self.is_for_cluster() };
+        self.access = Arc::new(AccessGuard::new(realm, Some(&entries), &self.access));
+        if self.is_remote() && entries.iter().any(|entry| entry.forward_auth.is_some()) {
+            self.origins.clear();
+        }
+    }
+
+    pub(crate) fn needs_forward_auth(&self, path: &str) -> bool {
+        !self.access.rules.auth_servers(path).is_empty()
     }
 
     /// Returns whether another zone asks the same servers in the same way.

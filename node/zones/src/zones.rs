@@ -4,6 +4,7 @@ mod activation;
 pub(crate) mod buckets;
 mod checks;
 pub(crate) mod cluster;
+pub(crate) mod guards;
 pub(crate) mod probes;
 pub(crate) mod registries;
 mod table;

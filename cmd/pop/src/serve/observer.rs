@@ -186,7 +186,13 @@ impl<'a> Observer<'a> {
         match visited {
             Ok(Visit { status, has_request_id, has_cache_status }) => {
                 if (is_member && has_request_id) || self.has_received(&path, cursor).await {
-                    Answer::Own { status, is_from_content: has_cache_status }
+                    // The refusal of an access entry says nothing about the application.
+                    let is_down =
+                        matches!(status, 401 | 403) && !has_cache_status && self.is_application_down().await;
+                    Answer::Own {
+                        status: if is_down { 502 } else { status },
+                        is_from_content: has_cache_status,
+                    }
                 } else {
                     Answer::Foreign
                 }
@@ -200,6 +206,24 @@ impl<'a> Observer<'a> {
                 Answer::NoConnection
             }
         }
+    }
+
+    /// Returns whether the target is an application that accepts no connection.
+    async fn is_application_down(&self) -> bool {
+        let Some(Target::Application(origin)) = &self.endpoint.target else { return false };
+        if let Some(path) = origin.strip_prefix("unix:") {
+            // The node can have other rights.
+            return tokio::net::UnixStream::connect(path)
+                .await
+                .is_err_and(|error| error.kind() != std::io::ErrorKind::PermissionDenied);
+        }
+        let Ok(url) = url::Url::parse(origin) else { return false };
+        let server = format!(
+            "{}:{}",
+            url.host_str().unwrap_or_default(),
+            url.port_or_known_default().unwrap_or_default()
+        );
+        !matches!(timeout(CONNECT_TIMEOUT, TcpStream::connect(server)).await, Ok(Ok(_)))
     }
 
     /// Keeps the node recording its requests while a slow application answers.

@@ -156,12 +156,13 @@ pub(super) async fn add_name(
         print_warning(&commands_with_repo(&warning, &context.repo), context.output);
     }
     match &named.target {
-        Some(Target::Folder(folder)) => deploy(client, name, folder, replaced, redeploy, context).await?,
+        Some(Target::Folder(folder)) => deploy(client, named, folder, replaced, redeploy, context).await?,
         Some(Target::Application(origin)) => {
-            quiet::put_application(name, origin, is_through_cluster, context).await?;
+            quiet::put_application(name, origin, is_through_cluster, named.has_login, context).await?;
         }
         None => {}
     }
+    crate::access::note_after_change(client, name, named.has_login, context).await;
     let listeners = Listeners::of(client).await?;
     let roots = variables
         .iter()
@@ -326,12 +327,13 @@ async fn find_replaced(client: &Client, named: &Named, context: &Context) -> Res
 /// Deploys a folder. An application that it replaces comes back if the deploy fails.
 async fn deploy(
     client: &Client,
-    name: &str,
+    named: &Named,
     folder: &Path,
     replaced: Replaced,
     redeploy: Redeploy,
     context: &Context,
 ) -> Result<(), Error> {
+    let name = &named.name;
     let fingerprint = Fingerprint::of(folder).await;
     let is_unchanged = fingerprint.as_ref().is_some_and(|found| found.is_saved(&context.repo, name));
     if matches!(replaced, Replaced::Application { .. }) {
@@ -340,14 +342,19 @@ async fn deploy(
         context.output.note(
             "the folder is unchanged, so the site keeps its current version; to publish anyway, repeat the command while this node runs",
         );
+        if named.has_login {
+            let params = pop_rpc::SiteAccessParams::new(name.clone(), pop_rpc::AccessEntry::login_below("/"));
+            let change = finish(client.site_access(params).await?, context.output).await?;
+            change.warnings.iter().for_each(|warning| print_warning(warning, context.output));
+        }
         return Ok(());
     }
-    let deployed = crate::site::deploy_folder(name, folder, client, context).await;
+    let deployed = crate::site::deploy_folder(name, folder, named.has_login, client, context).await;
     if let Replaced::Application { origin, is_for_cluster } = replaced {
         if deployed.is_ok() {
             context.output.note(&format!("removed the zone {name} for {origin}"));
         } else {
-            quiet::put_application(name, &origin, is_for_cluster, context).await?;
+            quiet::put_application(name, &origin, is_for_cluster, false, context).await?;
         }
     }
     let change = deployed?;

@@ -44,6 +44,7 @@ pub(super) struct Named {
     pub(super) port: Option<u16>,
     /// The ticket of a cluster.
     pub(super) join: Option<String>,
+    pub(super) has_login: bool,
 }
 
 impl Named {
@@ -61,6 +62,18 @@ pub(super) enum Request {
 }
 
 impl Request {
+    /// Adds `--login`, and fails if the request has no users.
+    pub(super) fn with_login(self, has_login: bool) -> Result<Self, Error> {
+        match self {
+            Self::Named(named) if named.target.is_some() => Ok(Self::Named(Named { has_login, ..named })),
+            Self::Named(_) | Self::Unnamed { .. } if has_login => Err(usage(
+                "--login needs a name and a target",
+                "write it like: pop serve app.example.org 3000 --login",
+            )),
+            Self::Named(_) | Self::Unnamed { .. } => Ok(self),
+        }
+    }
+
     /// Adds the options, and fails if they do not suit the request.
     pub(super) fn with_options(self, port: Option<u16>, join: Option<String>) -> Result<Self, Error> {
         let is_public = matches!(&self, Self::Named(named) if !named.is_local());
@@ -87,7 +100,8 @@ pub(super) fn parse(
     second: Option<&str>,
     kind_of: fn(&Path) -> PathKind,
 ) -> Result<Request, Error> {
-    let named = |name, target| Request::Named(Named { name, target, port: None, join: None });
+    let named =
+        |name, target| Request::Named(Named { name, target, port: None, join: None, has_login: false });
     let Some(second) = second else {
         let error = match parse_target(first, kind_of) {
             Ok(target) => return Ok(Request::Unnamed { target, port: None }),

@@ -288,7 +288,7 @@ mod tests {
         };
         let current = EffectiveConfig(file.split_whitespace().map(setting).collect());
         let target = has_target.then(|| Target::Folder("site".into()));
-        let named = Named { name: name.to_owned(), target, port: Some(81), join: None };
+        let named = Named { name: name.to_owned(), target, port: Some(81), join: None, has_login: false };
         let words: Vec<_> = missing_for(&named, &current, hosts)
             .ok()?
             .iter()

@@ -50,6 +50,9 @@ pub(crate) struct DeployArgs {
     /// Serve only URLs signed with `pop zone sign`, also after later deploys
     #[arg(long)]
     signed: bool,
+    /// Admit only the users from `pop access user add`, also after later deploys
+    #[arg(long, conflicts_with = "preview")]
+    login: bool,
     /// Make the site public: stop requiring signed URLs or a password
     #[arg(long, visible_alias = "no-password", conflicts_with = "signed")]
     no_signed: bool,
@@ -60,8 +63,8 @@ pub(crate) struct DeployArgs {
 
 impl DeployArgs {
     /// Returns the arguments of a deploy for `serve`, after which only the files of the directory are served.
-    pub(super) fn new(site: String, directory: PathBuf) -> Self {
-        Self { site, directory, no_fallback: true, is_for_serve: true, ..Self::default() }
+    pub(super) fn new(site: String, directory: PathBuf, login: bool) -> Self {
+        Self { site, directory, login, no_fallback: true, is_for_serve: true, ..Self::default() }
     }
 
     /// Sends the deploy to the daemon, and waits for it.
@@ -73,6 +76,7 @@ impl DeployArgs {
             (self.strict.then_some(true), self.skip_invalid.then_some(true));
         options.skip_certificate = self.is_for_serve.then_some(true);
         options.skip_private_files = self.is_for_serve.then_some(true);
+        options.login = self.login.then_some(true);
         options.signed = (signed || no_signed).then_some(signed);
         if signed {
             // This also fails for a daemon that would ignore the option.
@@ -112,6 +116,9 @@ impl DeployArgs {
         if let Some(fingerprint) = fingerprint {
             // This fails for a name that `serve` has not published.
             let _ = fingerprint.add(&context.repo, &change.current.site);
+        }
+        if self.login && !self.is_for_serve {
+            crate::access::note_after_change(client, &change.current.site, true, context).await;
         }
         Ok(change)
     }

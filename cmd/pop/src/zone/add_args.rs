@@ -96,6 +96,12 @@ pub(crate) struct AddArgs {
     /// Serve only URLs signed with `pop zone sign`
     #[arg(long)]
     signed: bool,
+    /// Admit only the users from `pop access user add`; `pop access rm` ends that
+    #[arg(long)]
+    login: bool,
+    /// Protect the origin from crawlers, whose misses get this share of its time [default: 25%]
+    #[arg(long, value_name = "PERCENT", num_args = 0..=1, default_missing_value = "25%")]
+    protect: Option<String>,
     /// Let all members of the cluster serve the zone; they reach the origin through this node
     #[arg(long)]
     cluster: bool,
@@ -138,6 +144,8 @@ impl AddArgs {
         policy.client_address_header = self.client_address_header;
         policy.accept_purge = self.accept_purge;
         policy.signed = self.signed;
+        policy.protect = self.protect;
+        policy.access.extend(self.login.then(|| pop_rpc::AccessEntry::login_below(zone.path())));
         policy.cluster = self.cluster;
         if let Some(path) = &policy.request_headers_file {
             read_request_headers(path).map_err(|why| Error::new(ErrorCode::BadInput, why))?;

@@ -19,6 +19,7 @@ pub(crate) async fn put_application(
     name: &str,
     origin: &str,
     is_for_cluster: bool,
+    has_login: bool,
     context: &Context,
 ) -> Result<(), Error> {
     let daemon = find_daemon(context).await?;
@@ -32,6 +33,10 @@ pub(crate) async fn put_application(
         if policy.s3 || policy.kind.is_some() {
             let error = Error::new(ErrorCode::Refused, format!("{name} is a zone for a bucket or a mirror"));
             return Err(error.with_hint(format!("to replace it anyway, first run `pop zone rm {name}`")));
+        }
+        if has_login {
+            pop_serving::internal::AccessEdit::Add
+                .apply(&mut policy.access, pop_rpc::AccessEntry::login_below("/"))?;
         }
         policy.app = true;
         policy.cluster |= is_for_cluster;

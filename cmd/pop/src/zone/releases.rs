@@ -4,7 +4,7 @@ use pop_node::config::{Config, ZonePolicy, ZoneRule};
 
 /// The warning for a zone that [`excludes_earlier_members`].
 pub(super) const EARLIER_MEMBERS_WARNING: &str = "members of earlier releases do not serve a zone with --buffer, \
-    --compress-unstored, --set-header, --remove-header or a rule by extension; update all members";
+    --compress-unstored, --set-header, --remove-header, --protect or a rule by extension; update all members";
 
 /// Returns whether a zone for the cluster publishes an option that members of earlier releases do not know.
 pub(super) fn excludes_earlier_members(policy: &ZonePolicy) -> bool {
@@ -14,19 +14,19 @@ pub(super) fn excludes_earlier_members(policy: &ZonePolicy) -> bool {
 /// Returns whether a daemon of an earlier release refuses these zones.
 pub(super) fn excludes_earlier_daemon(config: &Config) -> bool {
     config.zones.iter().any(|zone| is_socket(zone.origin()))
-        || config
-            .zone_policy
-            .iter()
-            .any(|(_, policy)| has_new_published_option(policy) || has_new_origin_option(policy))
+        || config.zone_policy.iter().any(|(_, policy)| {
+            has_new_published_option(policy) || has_new_origin_option(policy) || !policy.access.is_empty()
+        })
 }
 
 fn has_new_published_option(policy: &ZonePolicy) -> bool {
     let has_extension = |rule: &ZoneRule| rule.path.contains('*') && !rule.path.ends_with('*');
     policy.buffer
+        || policy.protect.is_some()
         || policy.compress_unstored
         || !policy.set_headers.is_empty()
         || !policy.remove_headers.is_empty()
-        || policy.rules.iter().any(has_extension)
+        || policy.rules.iter().any(|rule| rule.unprotected || has_extension(rule))
 }
 
 fn has_new_origin_option(policy: &ZonePolicy) -> bool {

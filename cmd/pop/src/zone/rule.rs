@@ -79,6 +79,9 @@ pub(crate) struct RuleArgs {
     /// With --force-ttl, cache even private and no-store responses for all visitors, and drop Set-Cookie
     #[arg(long)]
     share_private_responses: bool,
+    /// In a zone with --protect, spend no budget, as long polls need
+    #[arg(long)]
+    unprotected: bool,
 }
 
 impl From<RuleArgs> for ZoneRule {
@@ -97,6 +100,7 @@ impl From<RuleArgs> for ZoneRule {
         rule.set_headers = args.set_header;
         rule.remove_headers = args.remove_header;
         rule.share_private_responses = args.share_private_responses;
+        rule.unprotected = args.unprotected;
         rule
     }
 }
@@ -217,7 +221,7 @@ async fn change_policy(
 }
 
 /// Returns settings with the zones and policies of the daemon, or those of the file if none runs.
-async fn settings_in_use(context: &Context) -> Result<Config, Error> {
+pub(super) async fn settings_in_use(context: &Context) -> Result<Config, Error> {
     let client = match connect(&context.repo).await {
         Err(error) if error.code == ErrorCode::NoDaemon => return context.load_config(),
         connected => connected?,

@@ -22,6 +22,7 @@ fn option_values(policy: &ZonePolicy) -> Value {
     let mut shown = policy.clone();
     shown.fallback_origins.clear();
     shown.rules.clear();
+    shown.access.clear();
     shown.request_headers = policy.headers_for_origin().keys().map(ToString::to_string).collect();
     json!(shown)
 }
@@ -36,8 +37,8 @@ pub(super) fn option_warnings(
         zone.name().starts_with('*') || policy.aliases.iter().any(|name| name.starts_with('*'));
     let warnings = [
         (
-            policy.app && !policy.signed,
-            "everyone who reaches the gateway can reach the application; pop adds no login",
+            policy.app && !policy.signed && !policy.is_restricted(),
+            "everyone who reaches the gateway can reach the application; pop adds no login without --login",
         ),
         (
             policy.cluster && !old.cluster,
@@ -50,7 +51,7 @@ pub(super) fn option_warnings(
         (old.app && !policy.app, "the zone is no longer an application; to keep that, repeat --app"),
         (old.signed && !policy.signed, "the zone no longer needs signed URLs; to keep that, repeat --signed"),
         (
-            policy.s3 && !policy.signed,
+            policy.s3 && !policy.signed && !policy.is_restricted(),
             "everyone who reaches the gateway can read all objects below the origin's URL",
         ),
         (
@@ -107,6 +108,8 @@ pub(super) fn explanation_text(explained: &ZoneExplanation) -> String {
     let mut rows = vec![("zone", explained.zone.clone()), ("origin", explained.origin_url.clone())];
     rows.push(("fetched by", explained.owner.clone().unwrap_or_else(|| "this node".to_owned())));
     rows.extend(explained.rule.clone().map(|rule| ("rule", rule)));
+    rows.extend(explained.access.iter().map(|entry| ("access", entry.clone())));
+    rows.extend(explained.budget.clone().map(|budget| ("budget", budget)));
     rows.extend(explained.reason.clone().map(|reason| ("not stored", reason)));
     for response in &explained.stored {
         rows.push(("stored", response_text(response)));

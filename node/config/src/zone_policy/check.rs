@@ -54,6 +54,7 @@ impl ZonePolicy {
                 "a bucket gets signed requests, so it takes no host, app or request headers",
             ));
         }
+        super::access::check(self)?;
         self.check_origin_options()?;
         self.check_bucket_options()?;
         self.check_response_headers()?;
@@ -66,8 +67,9 @@ impl ZonePolicy {
             return Err(mistake("rules", format!("a zone can have at most {MAX_RULES}")));
         }
         if self.cluster && published_options(self).to_string().len() > MAX_PUBLISHED {
-            let why =
-                format!("the aliases, headers and rules have more than {MAX_PUBLISHED} bytes; remove some");
+            let why = format!(
+                "the aliases, headers, access entries and rules have more than {MAX_PUBLISHED} bytes; remove some"
+            );
             return Err(mistake("cluster", why));
         }
         for (index, rule) in self.rules.iter().enumerate() {

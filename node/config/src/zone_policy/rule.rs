@@ -59,6 +59,8 @@ pub struct ZoneRule {
     pub remove_headers: Vec<String>,
     /// Whether `force_ttl` also overrides `private` and `no-store`, and drops `Set-Cookie`.
     pub share_private_responses: bool,
+    /// Whether misses spend no budget in a zone that is protected from crawlers.
+    pub unprotected: bool,
 }
 
 impl ZoneRule {

@@ -3,10 +3,11 @@
 use serde_json::{Map, Value};
 use toml_edit::{Array, ArrayOfTables, DocumentMut, Item, Table, TableLike};
 
-use super::{ZonePolicies, ZonePolicyError, ZoneRule, changed_keys};
+use super::{ZonePolicies, ZonePolicyError, changed_keys};
 
 /// The key of the setting.
 pub(crate) const KEY: &str = "zone_policy";
+const ACCESS: &str = "access";
 const RULES: &str = "rules";
 
 /// Returns the policies in the tables of the setting. An error comes with the offset of the mistake in the file.
@@ -42,11 +43,13 @@ pub(crate) fn write(document: &mut DocumentMut, policies: &ZonePolicies) {
     for (name, policy) in &policies.0 {
         let Some(zone) = table_at(zones, name) else { continue };
         let mut keys = changed_keys(policy);
-        keys.remove(RULES);
-        let old = zone.remove(RULES).and_then(|rules| rules.into_array_of_tables().ok()).unwrap_or_default();
+        let lists = [ACCESS, RULES].map(|key| {
+            let old = zone.remove(key).and_then(|list| list.into_array_of_tables().ok()).unwrap_or_default();
+            Some((key, write_list(&old, keys.remove(key)?.as_array()?)))
+        });
         write_keys(zone, keys);
-        if !policy.rules.is_empty() {
-            zone.insert(RULES, Item::ArrayOfTables(write_rules(&old, &policy.rules)));
+        for (key, list) in lists.into_iter().flatten() {
+            zone.insert(key, Item::ArrayOfTables(list));
         }
     }
 }
@@ -59,14 +62,16 @@ fn table_at<'a>(parent: &'a mut Table, key: &str) -> Option<&'a mut Table> {
     parent.entry(key).or_insert_with(toml_edit::table).as_table_mut()
 }
 
-fn write_rules(old: &ArrayOfTables, rules: &[ZoneRule]) -> ArrayOfTables {
-    let write = |rule: &ZoneRule| {
-        let known = old.iter().find(|table| table.get("path").and_then(Item::as_str) == Some(&rule.path));
-        let mut table = known.cloned().unwrap_or_else(|| Table::from_iter([("path", rule.path.as_str())]));
-        write_keys(&mut table, changed_keys(rule));
+/// Returns the tables of rules or of access entries.
+fn write_list(old: &ArrayOfTables, items: &[Value]) -> ArrayOfTables {
+    let write = |keys: &Map<String, Value>| {
+        let path = keys.get("path").and_then(Value::as_str).unwrap_or_default();
+        let known = old.iter().find(|table| table.get("path").and_then(Item::as_str) == Some(path));
+        let mut table = known.cloned().unwrap_or_else(|| Table::from_iter([("path", path)]));
+        write_keys(&mut table, keys.clone());
         table
     };
-    rules.iter().map(write).collect()
+    items.iter().filter_map(Value::as_object).map(write).collect()
 }
 
 /// Sets the keys of a table. Each value is `true`, a text or a list of texts.

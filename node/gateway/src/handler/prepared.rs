@@ -73,8 +73,12 @@ impl<'a> PlainRequest<'a> {
             None => None,
         };
         let range = prepared.select_range(&head.headers)?;
-        let span =
-            self.peer.spans.as_ref().filter(|_| prepared.file.size.get() >= MIN_SPAN).and_then(|spans| {
+        let span = self
+            .peer
+            .spans
+            .as_ref()
+            .filter(|_| prepared.file.size.get() >= MIN_SPAN && prepared.file.key.is_none())
+            .and_then(|spans| {
                 let cid = prepared.file.cid;
                 body::span_of_leaf(
                     &ContentReader::for_stored(Arc::clone(self.state), cid),
@@ -119,7 +123,13 @@ impl<'a> PlainRequest<'a> {
         let extensions = response.extensions_mut();
         let (file, offer) = match extensions.remove::<ReuseOffer>() {
             Some(offer) => (
-                Some(SentFile { cid: offer.root, size: offer.size, path: Vec::new(), retrieval: None }),
+                Some(SentFile {
+                    cid: offer.root,
+                    size: offer.size,
+                    key: offer.key,
+                    path: Vec::new(),
+                    retrieval: None,
+                }),
                 Some(offer),
             ),
             None => (extensions.remove::<SentFile>(), None),
@@ -139,7 +149,7 @@ impl<'a> PlainRequest<'a> {
         let data = OnceLock::new();
         if let Some(body) = offer.as_ref().and_then(|offer| offer.body.clone()) {
             let Some(memory) = self.state.prepared.bodies.try_reserve(file.size) else { return };
-            data.get_or_init(|| memory.attach(body));
+            data.get_or_init(|| memory.attach(file.decrypt(body)));
         }
         let prepared = PreparedResponse {
             preconditions,
@@ -151,7 +161,10 @@ impl<'a> PlainRequest<'a> {
             result,
             zone_entry: offer.map(|offer| offer.entry),
         };
-        self.state.prepared.table.insert(self.key, Arc::new(prepared));
+        // Only a body in memory is decrypted.
+        if prepared.file.key.is_none() || prepared.fits_in_memory() {
+            self.state.prepared.table.insert(self.key, Arc::new(prepared));
+        }
     }
 
     /// Opens a body that is not in memory.
@@ -163,7 +176,12 @@ impl<'a> PlainRequest<'a> {
         {
             let data = reader.read_cached(move |blocks| load_block(blocks, &cid)).await.ok();
             let data = data.filter(|data| ByteCount::of(data) == size)?;
-            return Some(slice(prepared.data.get_or_init(|| memory.attach(data)), range).into());
+            return Some(
+                slice(prepared.data.get_or_init(|| memory.attach(prepared.file.decrypt(data))), range).into(),
+            );
+        }
+        if prepared.file.key.is_some() {
+            return None;
         }
         let body =
             file::file_body(cid, reader.clone(), range, size.get(), self.peer.spans.as_ref()).await.ok()?;

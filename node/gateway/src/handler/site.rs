@@ -18,7 +18,7 @@ use self::files::{SiteFile, SiteFiles};
 use self::select::{Selection, Variation};
 use crate::cache_status::CacheStatus;
 use crate::content::media_type::{self, Charset};
-use crate::counters::CacheResult;
+use crate::counters::{CacheResult, Declined};
 use crate::error::{ErrorCaching, HttpError};
 use crate::extensions::SentFile;
 use crate::filters::private_caching::CDN_CACHE_HEADERS;
@@ -34,6 +34,25 @@ use crate::state::GatewayState;
 
 /// The `Retry-After` value if a file of the site cannot be retrieved, in seconds.
 const RETRY_AFTER: u64 = 5;
+
+/// The check of the file that answers a request. The filters have seen only its URL.
+struct FileAccess<'a> {
+    state: &'a GatewayState,
+    site: &'a ServedSite,
+    visitor: &'a Visitor,
+    requested: &'a str,
+}
+
+impl FileAccess<'_> {
+    /// Returns whether further access entries apply, and fails if one of them refuses the visitor.
+    fn check(&self, file: &SiteFile, headers: &http::HeaderMap) -> Result<bool, HttpError> {
+        let Some(guard) = self.site.terms.access.as_ref().filter(|guard| guard.is_active()) else {
+            return Ok(false);
+        };
+        let path = encode_path(file.path.iter().map(String::as_str), false);
+        guard.check_file(self.requested, &path, &self.state.filters.access, self.visitor, headers)
+    }
+}
 
 /// Responds to a request for a site.
 pub(super) async fn respond(
@@ -85,15 +104,29 @@ pub(super) async fn respond(
         variation.by_conditions = outcome.varies;
         Err(redirect_from_alias(&outcome, &request, &RequestHost { name: name.clone(), ..host }, &head.uri))
     } else {
-        respond_to_method(&files, &mut request, &outcome, &mut changes, &mut variation).await
+        let access = FileAccess { state, site, visitor, requested: head.uri.path() };
+        respond_to_method(&files, &access, &mut request, &outcome, &mut changes, &mut variation).await
     };
     let mut response = answer.unwrap_or_else(|error| {
         let mut response = error_response(error, &request);
-        changes.retain(applies_to_substitute);
+        // The site's own policy would stop the script of the login page.
+        let is_declined = response.extensions().get::<Declined>().is_some();
+        changes.retain(|name, values| !is_declined && applies_to_substitute(name, values));
         apply_changes(&changes, &mut response);
         response
     });
-    // Redirects and missing files are the site's own answers too.
+    mark_own_answer(&mut response);
+    if variation.by_conditions {
+        ["Accept-Language", "Cookie"].iter().for_each(|name| headers::add_vary(response.headers_mut(), name));
+    }
+    if variation.by_conditions || variation.by_fallback || variation.by_access {
+        response.extensions_mut().remove::<SentFile>();
+    }
+    if request.is_head() { super::remove_body(response) } else { response }
+}
+
+/// Counts redirects and missing files as hits, because they are the site's own answers too.
+fn mark_own_answer(response: &mut Response<Body>) {
     let is_own_answer =
         response.status().is_redirection() || matches!(response.status().as_u16(), 204 | 404 | 410);
     if is_own_answer && response.extensions().get::<CacheResult>().is_none() {
@@ -101,17 +134,9 @@ pub(super) async fn respond(
         if response.headers().contains_key("cache-status") {
             response.extensions_mut().insert(CacheStatus::Hit.result());
         } else {
-            CacheStatus::Hit.apply(&mut response);
+            CacheStatus::Hit.apply(response);
         }
     }
-    if variation.by_conditions {
-        ["Accept-Language", "Cookie"].iter().for_each(|name| headers::add_vary(response.headers_mut(), name));
-    }
-    // A prepared response has the stored bytes of its file, which are encrypted if the site has a key.
-    if variation.by_conditions || variation.by_fallback || site.terms.key.is_some() {
-        response.extensions_mut().remove::<SentFile>();
-    }
-    if request.is_head() { super::remove_body(response) } else { response }
 }
 
 /// Returns the redirect of a rule that names the alias, or else the one to the same path of the site.
@@ -133,6 +158,7 @@ fn redirect_from_alias(
 /// Responds to a request according to its method. `OPTIONS` succeeds, so that `_headers` can allow preflight requests.
 async fn respond_to_method(
     files: &SiteFiles<'_>,
+    access: &FileAccess<'_>,
     request: &mut ContentRequest,
     rules: &RuleOutcome,
     changes: &mut HeaderChanges,
@@ -157,6 +183,7 @@ async fn respond_to_method(
         }
     }
     let Selection { file, status, is_substitute } = select::select(files, request, rules, variation).await?;
+    variation.by_access = access.check(&file, &request.headers)?;
     if is_substitute || status != StatusCode::OK {
         changes.retain(applies_to_substitute);
     }

@@ -8,6 +8,7 @@ use pop_serving::internal::{BodyKey, PasswordHash};
 use pop_units::HumanDuration;
 
 use super::{DeployBody, HostError, SiteVersion};
+use crate::access::guard::AccessGuard;
 use crate::counters::HostCounters;
 
 /// The node's side of private sites, previews and aliases, and of the commands for sites over HTTP.
@@ -85,6 +86,8 @@ pub struct SiteTerms {
     pub key: Option<BodyKey>,
     /// The password of the visitors.
     pub password: Option<PasswordHash>,
+    /// The access entries.
+    pub access: Option<Arc<AccessGuard>>,
     /// Whether search engines must ignore the responses.
     pub is_preview: bool,
     /// The name to which requests are redirected.

@@ -23,7 +23,7 @@ pub struct Visitor {
     /// Whether the connection uses TLS.
     pub(crate) is_tls: bool,
     /// Whether `client` is the real sender, and not a proxy that does not report it.
-    is_address_known: bool,
+    pub(crate) is_address_known: bool,
     /// The client's address: that of the peer, or the one reported by trusted proxies.
     pub client: IpAddr,
     /// Whether the client's address is known, and in the networks that zones trust.

@@ -4,6 +4,7 @@ use axum::body::Body;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use maud::Markup;
 
+use crate::counters::Declined;
 use crate::error::{ErrorCaching, HttpError};
 use crate::request::accept;
 use crate::{headers, pages};
@@ -23,7 +24,7 @@ impl HttpError {
         let is_page = kind == pages::HTML;
         let mut response = self.render(kind, body);
         if is_page {
-            response.headers_mut().insert(header::CONTENT_SECURITY_POLICY, pages::POLICY);
+            response.headers_mut().entry(header::CONTENT_SECURITY_POLICY).or_insert(pages::POLICY);
         }
         if !response.status().is_redirection() {
             headers::add_vary(response.headers_mut(), "Accept");
@@ -43,6 +44,9 @@ impl HttpError {
         let directive = cache_control(details.status, details.caching);
         let mut response = Response::new(Body::from(body));
         *response.status_mut() = details.status;
+        if details.is_declined {
+            response.extensions_mut().insert(Declined::Access);
+        }
         let headers = response.headers_mut();
         *headers = details.headers;
         headers.insert(header::CONTENT_TYPE, kind);
@@ -52,6 +56,9 @@ impl HttpError {
 
     /// Returns the media type and the body of the error response, in the format that the request's headers prefer.
     fn format_body(&self, request: &HeaderMap) -> (HeaderValue, String) {
+        if let Some(page) = &self.page {
+            return (pages::HTML, page.clone());
+        }
         if let Some(json) = &self.json {
             return (JSON, format!("{json}\n"));
         }

@@ -75,6 +75,7 @@ pub(crate) async fn respond(
     .await?;
     // The type of a file whose beginning is missing is only a guess.
     let sent = known_content_type(request, resolved, &reader, &overrides).is_ok().then(|| SentFile {
+        key: None,
         cid: resolved.cid,
         size: ByteCount::new(size),
         path: resolved.roots.clone(),

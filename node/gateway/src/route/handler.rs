@@ -84,6 +84,8 @@ pub struct ReuseOffer {
     pub size: ByteCount,
     /// The body, unless it is a stored UnixFS file.
     pub body: Option<Buf>,
+    /// The key with which the body is encrypted.
+    pub key: Option<pop_serving::internal::BodyKey>,
     /// The entry of the handler's cache.
     pub entry: Arc<dyn OfferedEntry>,
 }

@@ -104,7 +104,7 @@ pub(super) async fn serve_connection(
 ) {
     let pending = PendingUpgrade::default();
     serve_http(Arc::clone(&state), stream, Arc::clone(&stats), info, Some(&pending)).await;
-    let Some(AcceptedUpgrade { kind, client, stream, origin }) = pending.take() else { return };
+    let Some(AcceptedUpgrade { kind, client, stream, origin, revocation }) = pending.take() else { return };
     let Ok(Ok(stream)) = tokio::time::timeout(state.limits.head_timeout, stream).await else { return };
     let stream = TokioIo::new(stream);
     match kind {
@@ -117,7 +117,15 @@ pub(super) async fn serve_connection(
         Upgrade::WebSocket | Upgrade::Other => match origin {
             Some(origin) => {
                 // Boxed, so that other connections do not reserve its memory.
-                Box::pin(relay::relay(&state, &stats, stream, origin, meter_for(&state, client.ip()))).await;
+                Box::pin(relay::relay(
+                    &state,
+                    &stats,
+                    stream,
+                    origin,
+                    revocation,
+                    meter_for(&state, client.ip()),
+                ))
+                .await;
             }
             None => state.handler.accept_web_socket(stream, client),
         },

@@ -9,6 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
 use tokio::time::{sleep, timeout};
 use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
 
+use crate::access::revocation::Revocation;
 use crate::extensions::OriginSocket;
 use crate::server::ServerState;
 use crate::server::metered_stream::ConnectionStats;
@@ -18,13 +19,14 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// The number of checks without traffic after which it is closed: an hour.
 const MAX_QUIET_CHECKS: u32 = 60;
 
-/// Copies bytes until both sides have closed, the connection is quiet for an hour, or the server stops. `meter` is `None` for
-/// a client on this machine.
+/// Copies bytes until both sides have closed, the connection is quiet for an hour, the access is revoked, or the server stops.
+/// `meter` is `None` for a client on this machine.
 pub(super) async fn relay(
     state: &ServerState,
     stats: &ConnectionStats,
     client: TokioIo<Upgraded>,
     origin: OriginSocket,
+    revocation: Revocation,
     meter: Option<Meter>,
 ) {
     let Ok(Some(origin)) = timeout(state.limits.head_timeout, origin.open()).await else { return };
@@ -39,6 +41,7 @@ pub(super) async fn relay(
     tokio::select! {
         biased;
         () = state.stop.cancelled() => {}
+        () = revocation.occurs() => {}
         () = copied => {}
         () = until_quiet(|| stats.snapshot().read.wrapping_add(stats.snapshot().written)) => {}
     }

@@ -161,7 +161,14 @@ impl RequestContext {
         {
             record.keep_upgrade_permit();
             let client = SocketAddr::new(client, self.info.peer.port());
-            pending.set(AcceptedUpgrade { kind, client, stream, origin: response.extensions_mut().remove() });
+            let revocation = response.extensions_mut().remove().unwrap_or_default();
+            pending.set(AcceptedUpgrade {
+                revocation,
+                kind,
+                client,
+                stream,
+                origin: response.extensions_mut().remove(),
+            });
         }
         response.headers_mut().insert(X_REQUEST_ID, id);
         if self.is_last || self.state.is_stopping() {

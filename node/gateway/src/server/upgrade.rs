@@ -8,6 +8,7 @@ use http::{HeaderValue, Method, Request, Version};
 use hyper::upgrade::OnUpgrade;
 use soketto::handshake::http::is_upgrade_request;
 
+use crate::access::revocation::Revocation;
 use crate::extensions::{OriginSocket, Upgrade};
 use crate::headers::has_directive;
 
@@ -18,6 +19,7 @@ pub(super) struct AcceptedUpgrade {
     pub(super) client: SocketAddr,
     pub(super) stream: OnUpgrade,
     pub(super) origin: Option<OriginSocket>,
+    pub(super) revocation: Revocation,
 }
 
 /// The protocol upgrade that follows the current request, if the handler has accepted one.

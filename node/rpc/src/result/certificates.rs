@@ -55,8 +55,10 @@ results! {
         pub expires_s: Option<u64>,
         /// Its requests at this node since the start.
         pub counts: Option<crate::RequestCounts>,
-        /// Who can read this version.
+        /// Who can read this version. Absent if only access entries decide that.
         pub access: Option<crate::SiteAccess>,
+        /// True if access entries restrict the site.
+        pub restricted: Option<bool>,
     }
 }
 

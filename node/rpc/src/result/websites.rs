@@ -111,6 +111,15 @@ results! {
         /// The number of images, or of files of models and packages, that a mirror has sent without fetching them.
         #[serde(default)]
         pub saved_pulls: u64,
+        /// The number of requests that an access entry has refused.
+        #[serde(default)]
+        pub access_refused: u64,
+        /// The number of misses that got 503 because their budget was empty. They are not in `status_5xx`.
+        #[serde(default)]
+        pub budget_refused: u64,
+        /// The number of new cookies of solved challenges.
+        #[serde(default)]
+        pub challenges_solved: u64,
         ..default()
     }
 
@@ -209,13 +218,13 @@ macro_rules! counts {
         impl RequestCounts {
             /// Returns the counts as numbers, in the order in which they are stored.
             #[doc(hidden)]
-            pub const fn to_numbers(&self) -> [u64; 17] {
+            pub const fn to_numbers(&self) -> [u64; 20] {
                 [$(self.$field$(.$get())?),*]
             }
 
             /// The reverse of [`Self::to_numbers`].
             #[doc(hidden)]
-            pub const fn from_numbers([$($field),*]: [u64; 17]) -> Self {
+            pub const fn from_numbers([$($field),*]: [u64; 20]) -> Self {
                 Self { $($field: $($new)?($field)),* }
             }
 
@@ -236,7 +245,7 @@ macro_rules! counts {
 counts!(
     requests, hits, misses, served.get ByteCount::new, saved.get ByteCount::new, status_2xx, status_3xx, status_4xx, status_5xx,
     from_members, member_hits, member_saved.get ByteCount::new, origin_requests, origin_errors, origin_time_us, fetched.get ByteCount::new,
-    saved_pulls
+    saved_pulls, access_refused, budget_refused, challenges_solved
 );
 
 impl RequestCounts {

@@ -128,6 +128,12 @@ results! {
         pub reason: Option<String>,
         /// The path and the options of the rule that applies, if one does.
         pub rule: Option<String>,
+        /// The access entries that apply, each with what it has refused at this node.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub access: Vec<String>,
+        /// The state of the budgets that a miss spends, if the zone is protected from crawlers.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub budget: Option<String>,
     }
 
     /// A response in the cache of a zone.

@@ -9,6 +9,7 @@ use pop_records::internal::{ClusterRecords, MissedChange};
 use pop_records::{Record, Records};
 
 use super::{Conflict, History, Missed, Removal, Version, folder, removals, site_of};
+use crate::access_records::access_folder;
 use crate::seen::Written;
 
 /// The folder of the records by which a member with all rights tells the others of a hold. A value is its time in JSON.
@@ -61,6 +62,7 @@ impl History {
             let removal = Written::<Removal>::decode(String::new(), &change.record.value);
             removal.is_ok_and(|removal| removal.value.root().is_some_and(is_shown))
         });
+        removed.extend(cluster.missed_changes(&access_folder(site)));
         withdrawals.chain(protection).chain(deletions).chain(&removed).map(|change| change.time).max()
     }
 }

@@ -228,7 +228,8 @@ impl<'a> Restrictions<'a> {
                 break;
             };
             replaced.push(bundle);
-            bundle = Bundle { password: bundle.password, ..**by };
+            bundle =
+                Bundle { password: if bundle.key.is_some() { bundle.password } else { by.password }, ..**by };
             replacements.push(removal);
         }
         let bundles = if is_removed { Vec::new() } else { [replaced.as_slice(), &[bundle]].concat() };

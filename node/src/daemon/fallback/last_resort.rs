@@ -156,16 +156,36 @@ fn restrict(
         Restriction::Signed => {
             let known: BTreeSet<_> = ran.zones.iter().map(Zone::label).collect();
             let policy = |label: &str| {
-                let new = wanted.zone_policy.get(label).filter(|policy| policy.signed);
+                let new =
+                    wanted.zone_policy.get(label).filter(|policy| policy.signed || policy.is_restricted());
                 let source = if known.contains(label) { ran.zone_policy.get(label) } else { new };
                 let mut policy = source.cloned().unwrap_or_default();
-                policy.signed |= new.is_some();
+                if let Some(new) = new {
+                    add_restrictions(&mut policy, new);
+                }
                 policy
             };
             return Some(policies_of(ran.zones.iter().chain(&wanted.zones), policy)?.to_string());
         }
     };
     is_stricter.then(|| new.to_owned())
+}
+
+/// Gives a policy the signed URLs and the restrictions of `new`, and keeps only the public paths that both have.
+fn add_restrictions(policy: &mut ZonePolicy, new: &ZonePolicy) {
+    policy.signed |= new.signed;
+    let added = new
+        .access
+        .iter()
+        .filter(|entry| entry.restricts() && !policy.access.contains(entry))
+        .cloned()
+        .collect::<Vec<_>>();
+    policy.access.iter_mut().for_each(|entry| entry.public &= new.access.contains(entry));
+    policy.access.retain(|entry| entry.restricts() || entry.public || entry.rate.is_some());
+    for mut entry in added {
+        entry.public = false;
+        policy.access.push(entry);
+    }
 }
 
 /// Returns whether `wanted` has a lower limit than `ran`.
@@ -207,7 +227,8 @@ fn remaining_zones(ran: &Config, wanted: &Config, stated: &Values, wrong_text: &
             );
         }
         let is_mentioned = other_lines.contains(zone.name()) || wrong_text.contains(zone.origin());
-        (has_new || is_mentioned || is_signed(ran, zone)).then_some(text)
+        let is_restricted = ran.zone_policy.get(&zone.label()).is_some_and(ZonePolicy::is_restricted);
+        (has_new || is_mentioned || is_restricted || is_signed(ran, zone)).then_some(text)
     };
     let is_added =
         |zone: &&Zone| !origins.contains_key(&zone.label()) && !zone.is_shared() && is_signed(wanted, zone);

@@ -44,6 +44,9 @@ pub struct MemberProfile {
     /// Whether its release signs and checks records, knows roles, and answers challenges in the DNS.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub signs_records: bool,
+    /// Whether its release knows access entries, and slow hashes of passwords.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub checks_access: bool,
 }
 
 impl MemberProfile {

@@ -49,10 +49,19 @@ impl Roster {
 
     /// Returns the names of the members whose release neither signs nor checks records.
     pub fn outdated_members(&self) -> Vec<String> {
+        self.members_without(|profile| profile.signs_records)
+    }
+
+    /// Returns the names of the members whose release knows no access entries.
+    pub fn members_without_access(&self) -> Vec<String> {
+        self.members_without(|profile| profile.checks_access)
+    }
+
+    fn members_without(&self, has_feature: fn(&MemberProfile) -> bool) -> Vec<String> {
         let mut members = self.members();
         // A member of a seed has no profile at first.
         members.retain(|member| {
-            !member.is_own && self.profile(&member.peer).is_some_and(|own| !own.signs_records)
+            !member.is_own && self.profile(&member.peer).is_some_and(|own| !has_feature(&own))
         });
         members.into_iter().map(|member| member.profile.name).collect()
     }

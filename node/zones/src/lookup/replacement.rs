@@ -21,7 +21,11 @@ impl Lookup<'_> {
             .open(self.cache, self.request, &entry, true)
             .await
             .ok()?;
-        let staleness = if *failure == Failure::Busy { Staleness::Stale } else { Staleness::OriginFailed };
+        let staleness = if matches!(failure, Failure::Busy | Failure::OverBudget { .. }) {
+            Staleness::Stale
+        } else {
+            Staleness::OriginFailed
+        };
         self.trace = Trace { storage: Storage::Stored, staleness, ..Trace::default() };
         Some(response)
     }
@@ -36,6 +40,7 @@ impl Lookup<'_> {
             | Failure::WrongDigest
             | Failure::WrongRange
             | Failure::Busy
+            | Failure::OverBudget { .. }
             | Failure::Silent
             | Failure::TrafficCap => None,
             Failure::Gone | Failure::Loop | Failure::Path | Failure::Denied { .. } => return None,

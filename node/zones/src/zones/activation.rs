@@ -34,7 +34,7 @@ impl Zones {
         let mut table = self.table.write();
         let current = table.handlers.iter().map(|known| &known.zone).filter(|zone| !zone.is_remote());
         let own = own.map_or_else(|| current.map(|zone| zone.config.clone()).collect(), <[Zone]>::to_vec);
-        let mut policies = self.policies.read().clone();
+        let mut policies = pop_config::internal::with_shared_access(&own, &self.policies.read());
         let held = self.held.read().clone();
         let mut all = own.clone();
         for HeldZone { zone, policy, .. } in without_reserved(&held, &own, &policies) {
@@ -57,8 +57,10 @@ impl Zones {
             }
             active.inherited =
                 if active.policy.cluster { &all_aliases } else { &own_aliases }.inherited_by(zone);
+            let mut access_of_holders = Vec::new();
             if let Some(held) = held.get(&label).filter(|_| active.policy.cluster) {
                 for holder in &held.holders {
+                    access_of_holders.push(holder.policy.access.as_slice());
                     active.holders.push(holder.id.clone());
                     active.is_contested |= holder.forbids_storing(&active.config, &active.policy);
                     if !holder.differences(&active.config, &active.policy).is_empty() {
@@ -75,6 +77,7 @@ impl Zones {
             if let Some(known) = known {
                 active.take_over(known);
             }
+            active.activate_access(&access_of_holders);
             handlers.push(Arc::new(Handler { cache: Arc::clone(&self.cache), zone: Arc::new(active) }));
         }
         for removed in old.into_values() {

@@ -118,6 +118,16 @@ impl ClusterZones {
         self.holders_by_label().into_values().flatten().map(|holder| holder.id).collect()
     }
 
+    /// Returns whether another member holds a zone with this name, even if this node does not serve it.
+    pub fn is_held_by_others(&self, name: &str) -> bool {
+        self.zones
+            .cache
+            .records
+            .list(&format!("{FOLDER}{name}/"))
+            .iter()
+            .any(|record| !record.key.ends_with(&self.own))
+    }
+
     /// Adds the names of the other holders to the entries of the zones that this node holds.
     pub fn add_other_holders(&self, entries: &mut [ZoneEntry]) {
         let mut zones = self.holders_by_label();

@@ -7,7 +7,10 @@ use http_body::Body as _;
 use pop_serving::internal::BodyKey;
 
 /// Decrypts the body of a response with a file, or with one range of it.
-pub(super) fn decrypt(response: Response<Body>, key: BodyKey) -> Response<Body> {
+pub(super) fn decrypt(mut response: Response<Body>, key: BodyKey) -> Response<Body> {
+    if let Some(file) = response.extensions_mut().get_mut::<crate::extensions::SentFile>() {
+        file.key = Some(key);
+    }
     if response.body().is_end_stream() {
         return response;
     }

@@ -33,6 +33,8 @@ pub(super) struct Variation {
     pub(super) by_conditions: bool,
     /// Whether an open page has asked, and the time.
     pub(super) by_fallback: bool,
+    /// Access entries for the file that do not match the URL.
+    pub(super) by_access: bool,
 }
 
 /// Returns the file for the path of a request.

@@ -170,7 +170,11 @@ impl RequestRecord {
             self.reporter.metrics.count_response(response.status(), response.headers(), self.result, elapsed);
         }
         let target = self.target.take();
-        if let Some(counters) = &self.counters {
+        if let Some(counters) = self.counters.as_ref().filter(|_| !response.status().is_success())
+            && let Some(cause) = response.extensions().get::<crate::counters::Declined>()
+        {
+            counters.count_declined(response.status(), *cause);
+        } else if let Some(counters) = &self.counters {
             let path = target.as_ref().map_or("", PathAndQuery::path);
             counters.count_response_to(Some(self.client), response.status(), self.result, path);
             let url = target.as_ref().map_or("", PathAndQuery::as_str);

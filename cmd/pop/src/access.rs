@@ -1,0 +1,208 @@
+//! `access`: who may read which paths of a host. The entries of a zone are settings, and those of a site are shared records.
+
+mod user;
+
+use clap::{Args, Subcommand};
+use pop_rpc::internal::unconfirmed_warning;
+use pop_rpc::{
+    AccessEntry, AccessList, AccessListParams, Client, Error, ErrorCode, ListedEntry, NoParams,
+    SiteAccessParams,
+};
+use pop_serving::internal::AccessEdit;
+
+use crate::client::{connect, finish};
+use crate::context::Context;
+use crate::output::{print_warning, printable, table};
+use crate::zone::entries;
+
+/// The subcommands of `pop access`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum AccessCommand {
+    /// Add conditions for some paths; a request must pass all entries that match it
+    Add {
+        /// Name of the site or zone
+        host: String,
+        /// Path like /wp-login.php, '/admin*' or '/*'
+        path: String,
+        #[command(flatten)]
+        conditions: ConditionArgs,
+        /// Replace the conditions that this path has, instead of adding to them
+        #[arg(long)]
+        replace: bool,
+    },
+    /// List the entries, with what they have refused
+    List {
+        /// Name of a site or zone [default: all]
+        host: Option<String>,
+    },
+    /// Remove an entry
+    Rm {
+        /// Name of the site or zone
+        host: String,
+        /// Path of the entry, as `pop access list` shows it
+        path: String,
+    },
+    /// Manage the users who can log in
+    #[command(subcommand)]
+    User(user::UserCommand),
+}
+
+/// The conditions of an entry.
+#[derive(Debug, Default, Args)]
+#[group(required = true)]
+pub(crate) struct ConditionArgs {
+    /// Admit only the users from `pop access user add`
+    #[arg(long)]
+    login: bool,
+    /// Exempt the paths from the login and the forward auth of a wider entry
+    #[arg(long, conflicts_with_all = ["login", "forward_auth"])]
+    public: bool,
+    /// Admit only this address, network or country, like 192.0.2.0/24 or DE; can be repeated
+    #[arg(long, value_name = "NETWORK", value_delimiter = ',')]
+    allow: Vec<String>,
+    /// Refuse this address, network or country; can be repeated
+    #[arg(long, value_name = "NETWORK", value_delimiter = ',')]
+    deny: Vec<String>,
+    /// Limit the requests of each client, like 10/min
+    #[arg(long)]
+    rate: Option<String>,
+    /// Ask this server about each request, such as Authelia or oauth2-proxy; only for zones
+    #[arg(long, value_name = "URL")]
+    forward_auth: Option<String>,
+}
+
+impl ConditionArgs {
+    fn into_entry(self, path: String) -> AccessEntry {
+        let mut entry = AccessEntry::default();
+        entry.path = path;
+        entry.login = self.login;
+        entry.public = self.public;
+        entry.allow = self.allow.iter().map(|text| text.trim().to_owned()).collect();
+        entry.deny = self.deny.iter().map(|text| text.trim().to_owned()).collect();
+        entry.rate = self.rate;
+        entry.forward_auth = self.forward_auth;
+        entry
+    }
+}
+
+/// Runs a subcommand of `pop access`.
+pub(crate) async fn run(command: AccessCommand, context: &Context) -> Result<(), Error> {
+    let client = match connect(&context.repo).await {
+        Err(error) if error.code == ErrorCode::NoDaemon => None,
+        connected => Some(connected?),
+    };
+    let client = client.as_ref();
+    let list = match command {
+        AccessCommand::User(command) => return user::run(command, context).await,
+        AccessCommand::List { host } => list(client, host, context).await?,
+        AccessCommand::Add { host, path, conditions, replace } => {
+            let edit = if replace { AccessEdit::Replace } else { AccessEdit::Add };
+            change(client, &host, edit, conditions.into_entry(path), context).await?
+        }
+        AccessCommand::Rm { host, path } => {
+            change(client, &host, AccessEdit::Remove, ConditionArgs::default().into_entry(path), context)
+                .await?
+        }
+    };
+    context.output.show(&list, |list| {
+        let row = |entry: &ListedEntry| {
+            [&entry.host, &entry.path, &entry.options, &entry.refused.to_string()]
+                .map(|text| printable(text).to_string())
+                .to_vec()
+        };
+        match &list.entries[..] {
+            [] => "no entries; `pop access add HOST PATH` creates one".to_owned(),
+            entries => table(&["host", "path", "conditions", "refused"], entries.iter().map(row)),
+        }
+    });
+    list.warnings.iter().for_each(|warning| print_warning(warning, context.output));
+    Ok(())
+}
+
+/// Prints the ways around the entries after a change of a host, and the next step if its login has no user.
+pub(crate) async fn note_after_change(client: &Client, host: &str, has_new_login: bool, context: &Context) {
+    // The change is done, and an older daemon lacks the method.
+    let Ok(list) = client.access_list(AccessListParams::default()).await else { return };
+    list.warnings.iter().for_each(|warning| print_warning(warning, context.output));
+    if has_new_login && list.users.iter().all(|user| user.host != host) {
+        context.output.note(&crate::errors::commands_with_repo(&first_user_step(host), &context.repo));
+    }
+}
+
+fn first_user_step(host: &str) -> String {
+    format!("nobody can log in yet; `pop access user add {host} NAME` prints a link")
+}
+
+/// Changes an entry for the site and the zones of a host.
+async fn change(
+    client: Option<&Client>,
+    name: &str,
+    edit: AccessEdit,
+    entry: AccessEntry,
+    context: &Context,
+) -> Result<AccessList, Error> {
+    let zone = entries::find_own_zone(name, context).await?;
+    let host = zone.clone().unwrap_or_else(|| name.trim_end_matches(['/', '.']).to_ascii_lowercase());
+    let mut warnings = Vec::from_iter(pattern_warning(&entry));
+    let mut outcomes = Vec::new();
+    if let Some(client) = client
+        && (zone.is_none() || client.site_list(NoParams {}).await?.iter().any(|site| site.site == host))
+    {
+        if zone.is_some() && entry.forward_auth.is_some() {
+            warnings.push(format!("forward auth applies only to the zones of {host}, not to its site"));
+        } else {
+            let mut params = SiteAccessParams::new(host.clone(), entry.clone());
+            params.replace = Some(edit == AccessEdit::Replace);
+            params.remove = Some(edit == AccessEdit::Remove);
+            match async { finish(client.site_access(params).await?, context.output).await }.await {
+                Err(error) if error.code != ErrorCode::NotFound => return Err(error),
+                outcome => outcomes.push(outcome.map(|change| warnings.extend(change.warnings))),
+            }
+        }
+    }
+    if zone.is_some() {
+        match entries::change(&host, edit, &entry, context).await {
+            Err(error) if error.code != ErrorCode::NotFound => return Err(error),
+            outcome => outcomes.push(outcome),
+        }
+    }
+    let mut list = list(client, Some(host.clone()), context).await?;
+    if let Some(Err(error)) = outcomes.into_iter().reduce(Result::or) {
+        return Err(explain_missing(client, &host, error).await);
+    }
+    warnings
+        .extend((entry.login && list.users.is_empty() && client.is_some()).then(|| first_user_step(&host)));
+    list.warnings.extend(warnings.into_iter().chain(unconfirmed_warning(&list.missing)));
+    Ok(list)
+}
+
+/// Names the holder if the host is the zone of another member.
+async fn explain_missing(client: Option<&Client>, host: &str, error: Error) -> Error {
+    let Some(client) = client else { return error };
+    let zones = client.zone_list(NoParams {}).await.unwrap_or_default();
+    zones.iter().find(|zone| zone.zone == host && !zone.holders.is_empty()).map_or(error, |held| {
+        let message = format!("the zone {host} is in the settings of {}", held.holders.join(" and "));
+        Error::new(ErrorCode::Refused, message).with_hint("run the command there")
+    })
+}
+
+/// Returns a warning for a pattern that may match other paths than its writer expects.
+fn pattern_warning(entry: &AccessEntry) -> Option<String> {
+    let path = &entry.path;
+    if entry.public && path.contains('*') && !path.ends_with('*') {
+        return Some(
+            "if the origin answers /account/x.css like /account, a public extension opens such pages too"
+                .to_owned(),
+        );
+    }
+    (entry.restricts() && !path.contains(['*', '.']))
+        .then(|| format!("{path} matches only this path; '{path}*' also matches those below it"))
+}
+
+/// Returns the list of the node, or the entries of the zones in its file if it does not run.
+async fn list(client: Option<&Client>, host: Option<String>, context: &Context) -> Result<AccessList, Error> {
+    let Some(client) = client else { return entries::list_saved(host.as_deref(), context) };
+    let mut params = AccessListParams::default();
+    params.host = host;
+    client.access_list(params).await
+}

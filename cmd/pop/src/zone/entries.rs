@@ -1,0 +1,100 @@
+//! The access entries of zones in `config.toml`.
+
+use pop_node::config::{Config, Zone, ZonePolicy};
+use pop_rpc::{AccessEntry, AccessList, Error, ErrorCode, ListedEntry};
+use pop_serving::internal::{AccessEdit, AccessRules};
+
+use super::{change_zones, find_daemon, usage_error};
+use crate::context::Context;
+
+/// Returns the name of this node's zone with a name, an alias or a label.
+pub(crate) async fn find_own_zone(name: &str, context: &Context) -> Result<Option<String>, Error> {
+    let config = super::rule::settings_in_use(context).await?;
+    let name = name.trim_end_matches(['/', '.']);
+    let is_named = |zone: &&Zone| {
+        [zone.name(), zone.label().trim_end_matches('/')].iter().any(|own| own.eq_ignore_ascii_case(name))
+    };
+    let has_alias = |zone: &&Zone| config.zone_policy.hosts(zone).any(|host| host.eq_ignore_ascii_case(name));
+    Ok(config
+        .zones
+        .iter()
+        .find(is_named)
+        .or_else(|| config.zones.iter().find(has_alias))
+        .map(|zone| zone.name().to_owned()))
+}
+
+/// Changes the entry for a path in the zones of a host that have it. A new one goes to the zone with the shortest path.
+pub(crate) async fn change(
+    host: &str,
+    edit: AccessEdit,
+    entry: &AccessEntry,
+    context: &Context,
+) -> Result<(), Error> {
+    let daemon = find_daemon(context).await?;
+    let change = |config: &mut Config| {
+        let mut zones = zones_of(config, host);
+        let has_entry =
+            |(_, policy): &(Zone, ZonePolicy)| policy.access.iter().any(|known| known.path == entry.path);
+        let is_reached = |rules: AccessRules| {
+            zones.iter().any(|(zone, _)| rules.all().iter().any(|rule| rule.reaches_below(zone.path())))
+        };
+        if !AccessRules::new(std::slice::from_ref(entry)).ok().is_none_or(is_reached) {
+            let error =
+                Error::new(ErrorCode::NotFound, format!("no zone of {host} has the path {}", entry.path));
+            return Err(error.with_hint("write the whole path, with the prefix of the zone"));
+        }
+        if zones.iter().any(has_entry) {
+            zones.retain(has_entry)
+        } else {
+            zones.truncate(1)
+        }
+        for (zone, mut policy) in zones {
+            edit.apply(&mut policy.access, entry.clone())?;
+            config.zone_policy.set(&zone.label(), policy).map_err(|error| usage_error(&error))?;
+        }
+        Ok(())
+    };
+    change_zones(daemon.as_ref(), context, change).await
+}
+
+/// Gives the entries of a zone that is removed to another one of its host, to which they have applied too.
+pub(super) fn hand_over(removed: &Zone, config: &mut Config) -> Result<(), Error> {
+    let entries =
+        config.zone_policy.get(&removed.label()).map(|policy| policy.access.clone()).unwrap_or_default();
+    let Some((zone, mut policy)) = zones_of(config, removed.name()).into_iter().next() else { return Ok(()) };
+    for entry in entries {
+        policy.access.extend((!policy.access.contains(&entry)).then_some(entry));
+    }
+    config.zone_policy.set(&zone.label(), policy).map_err(|error| usage_error(&error))
+}
+
+/// Returns the entries in the file, for a node that does not run.
+pub(crate) fn list_saved(host: Option<&str>, context: &Context) -> Result<AccessList, Error> {
+    let mut config = context.load_config()?;
+    config.zones.retain(|zone| host.is_none_or(|host| zone.name().eq_ignore_ascii_case(host)));
+    if let Some(host) = host.filter(|_| config.zones.is_empty()) {
+        let error =
+            Error::new(ErrorCode::NoDaemon, format!("{host} is no zone of this node, which does not run"));
+        return Err(error.with_hint("the entries of a site need `pop start`"));
+    }
+    let mut list = AccessList::default();
+    for zone in &config.zones {
+        let entries = config.zone_policy.get(&zone.label()).into_iter().flat_map(|policy| &policy.access);
+        list.entries.extend(
+            entries.map(|entry| {
+                ListedEntry::new(zone.name().to_owned(), entry.path.clone(), entry.to_string(), 0)
+            }),
+        );
+    }
+    list.warnings.push("the node does not run, so this concerns only its zones, and other members learn of a change at its start".to_owned());
+    Ok(list)
+}
+
+/// Returns the zones with a name, the shortest path first.
+fn zones_of(config: &Config, host: &str) -> Vec<(Zone, ZonePolicy)> {
+    let with_policy =
+        |zone: &Zone| (zone.clone(), config.zone_policy.get(&zone.label()).cloned().unwrap_or_default());
+    let mut zones: Vec<_> = config.zones.iter().filter(|zone| zone.name() == host).map(with_policy).collect();
+    zones.sort_by_key(|(zone, _)| zone.path().len());
+    zones
+}

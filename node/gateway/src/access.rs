@@ -1,0 +1,6 @@
+//! The access entries of a site or a zone while the gateway runs: their limiters and counters, and the users.
+
+pub(crate) mod guard;
+pub(crate) mod login_page;
+pub(crate) mod revocation;
+pub(crate) mod users;

@@ -1,0 +1,230 @@
+//! The entries of one site or zone with their state, and their decision about a request.
+
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
+
+use http::{HeaderMap, StatusCode};
+use pop_limiter::{RateLimiter, client_network, is_public_address};
+use pop_rpc::AccessEntry;
+use pop_serving::internal::{AccessRule, AccessRules, ClientOrigin, SpelledPath};
+use tokio_util::sync::CancellationToken;
+
+use super::login_page;
+use super::users::{AccessSources, AccessUser, sent_tokens};
+use crate::error::HttpError;
+use crate::request::visitor::Visitor;
+
+/// The number of requests in a row from one private address that suggest a forwarder.
+const FORWARDER_REQUESTS: u64 = 100;
+
+/// The users that can log in.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Realm {
+    /// The name of the site or zone.
+    pub host: String,
+    /// Whether only this node's settings have it, so that the users of other members do not count.
+    pub is_own: bool,
+}
+
+/// The access entries of a site or a zone.
+#[derive(Debug, Default)]
+pub struct AccessGuard {
+    /// Its users.
+    pub realm: Realm,
+    /// Its entries.
+    pub rules: AccessRules,
+    /// Whether an entry is missing or unknown, so that nothing is served.
+    pub is_closed: bool,
+    /// Cancelled when the restrictions change, which ends the open streams.
+    pub(crate) outdated: CancellationToken,
+    /// In the order of the rules.
+    states: Vec<Arc<EntryState>>,
+    addresses: Arc<Mutex<AddressRun>>,
+}
+
+#[derive(Debug)]
+struct EntryState {
+    refused: AtomicU64,
+    limiter: Option<RateLimiter<IpAddr>>,
+}
+
+/// The last address, with its number of requests in a row and the number of all.
+#[derive(Debug, Default)]
+struct AddressRun {
+    last: Option<IpAddr>,
+    length: u64,
+    total: u64,
+}
+
+impl AccessGuard {
+    /// Creates the guard for entries, or a closed one without them. Unchanged entries keep their state from `previous`.
+    pub fn new(realm: Realm, entries: Option<&[AccessEntry]>, previous: &Self) -> Self {
+        let rules = entries.and_then(|entries| AccessRules::new(entries).ok());
+        let is_closed = rules.is_none();
+        let rules = rules.unwrap_or_default();
+        let state_of = |rule: &AccessRule| {
+            let known = previous.entries().zip(&previous.states).find(|(old, _)| **old == rule.entry);
+            let limiter = || rule.rate.map(|rate| RateLimiter::per_period(rate.count, rate.period));
+            known.map_or_else(
+                || Arc::new(EntryState { refused: AtomicU64::new(0), limiter: limiter() }),
+                |(_, state)| Arc::clone(state),
+            )
+        };
+        let states = rules.all().iter().map(state_of).collect();
+        let addresses = Arc::clone(&previous.addresses);
+        let mut guard =
+            Self { realm, rules, is_closed, outdated: previous.outdated.clone(), states, addresses };
+        let lacks = |guard: &Self, entry: &AccessEntry| guard.entries().all(|other| other != entry);
+        if guard.entries().any(|entry| entry.restricts() && lacks(previous, entry))
+            || previous.entries().any(|entry| entry.public && lacks(&guard, entry))
+        {
+            std::mem::take(&mut guard.outdated).cancel();
+        }
+        guard
+    }
+
+    /// Returns the entries.
+    pub fn entries(&self) -> impl Iterator<Item = &AccessEntry> {
+        self.rules.all().iter().map(|rule| &rule.entry)
+    }
+
+    /// Returns each rule with the number of requests that it has refused.
+    pub fn refusals(&self) -> impl Iterator<Item = (&AccessRule, u64)> {
+        self.rules.all().iter().zip(self.states.iter().map(|state| state.refused.load(Ordering::Relaxed)))
+    }
+
+    /// Counts a refusal for the rule with an index.
+    pub fn count_refusal(&self, index: usize) {
+        if let Some(state) = self.states.get(index) {
+            state.refused.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns whether it checks anything.
+    pub fn is_active(&self) -> bool {
+        self.is_closed || !self.states.is_empty()
+    }
+
+    /// Returns whether any path needs a login.
+    pub fn has_login(&self) -> bool {
+        self.entries().any(|entry| entry.login)
+    }
+
+    /// Returns whether it keeps content from some visitors.
+    pub fn restricts(&self) -> bool {
+        self.is_closed || self.entries().any(AccessEntry::restricts)
+    }
+
+    /// Notes the address of a request for which that matters.
+    pub fn note_address(&self, address: IpAddr) {
+        let mut run = self.addresses.lock().unwrap_or_else(PoisonError::into_inner);
+        run.length = if run.last.replace(address) == Some(address) { run.length + 1 } else { 1 };
+        run.total += 1;
+    }
+
+    /// Returns the private address from which nine in ten of these requests have come, if there is one.
+    pub fn single_address(&self) -> Option<IpAddr> {
+        let run = self.addresses.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_single = run.length >= FORWARDER_REQUESTS && run.length >= run.total / 10 * 9;
+        run.last.filter(|address| is_single && !is_public_address(*address))
+    }
+
+    /// Checks the networks, countries and rates of these rules.
+    pub(crate) fn check_address<'a>(
+        &self,
+        rules: impl Iterator<Item = (usize, &'a AccessRule)>,
+        sources: &AccessSources,
+        visitor: &Visitor,
+    ) -> Result<(), HttpError> {
+        let rules: Vec<_> = rules.filter(|(_, rule)| rule.needs_address()).collect();
+        if rules.is_empty() {
+            return Ok(());
+        }
+        let address = visitor.client.to_canonical();
+        self.note_address(address);
+        let is_proxy = !visitor.is_address_known && !is_public_address(address);
+        let mut client = ClientOrigin { address, country: None, is_proxy };
+        if rules.iter().any(|(_, rule)| rule.has_countries()) {
+            let geo = sources.geo.as_ref().filter(|geo| geo.is_loaded());
+            client.country =
+                geo.ok_or_else(|| unavailable("this server cannot check countries"))?.country(address);
+        }
+        if let Some((index, _)) = rules.iter().find(|(_, rule)| !rule.admits(client)) {
+            let error = HttpError::new(StatusCode::FORBIDDEN, format!("this page is not open to {address}"));
+            let hint = if is_proxy {
+                "the request came through a proxy that is not in gateway_proxies, or names no client"
+            } else {
+                ""
+            };
+            return Err(self.refuse(*index, error.with_hint(hint)));
+        }
+        for (index, _) in rules {
+            let limiter = self.states.get(index).and_then(|state| state.limiter.as_ref());
+            if let Some(Err(wait)) =
+                limiter.map(|limiter| limiter.check(client_network(address), Instant::now()))
+            {
+                return Err(
+                    self.refuse(index, HttpError::too_many("too many requests from your address", wait))
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the user of a request, which the rule with an index needs.
+    pub(crate) fn require_user(
+        &self,
+        index: usize,
+        sources: &AccessSources,
+        headers: &HeaderMap,
+    ) -> Result<Arc<AccessUser>, HttpError> {
+        let user = sent_tokens(headers).find_map(|token| self.find_user(sources, token));
+        user.ok_or_else(|| self.refuse(index, login_page::login_needed(headers)))
+    }
+
+    pub(crate) fn find_user(&self, sources: &AccessSources, token: &[u8]) -> Option<Arc<AccessUser>> {
+        let user = sources.users.as_ref()?.find(token)?;
+        (user.host == self.realm.host && (user.is_own || !self.realm.is_own)).then_some(user)
+    }
+
+    /// Checks the entries for a site's file that the `requested` path has not matched, as with a rewrite or without `.html`.
+    /// Returns whether there are any.
+    pub(crate) fn check_file(
+        &self,
+        requested: &str,
+        file: &str,
+        sources: &AccessSources,
+        visitor: &Visitor,
+        headers: &HeaderMap,
+    ) -> Result<bool, HttpError> {
+        let requested = SpelledPath::new(requested);
+        let folder = file.strip_suffix("index.html").filter(|folder| folder.ends_with('/'));
+        let names: Vec<_> = [Some(file), file.strip_suffix(".html"), folder]
+            .into_iter()
+            .flatten()
+            .map(SpelledPath::new)
+            .collect();
+        let mut further: Vec<_> = self.rules.all().iter().enumerate().collect();
+        further.retain(|(_, rule)| !rule.matches(&requested) && names.iter().any(|name| rule.matches(name)));
+        self.check_address(further.iter().copied(), sources, visitor)?;
+        for (index, rule) in &further {
+            if rule.entry.login && !names.iter().any(|name| self.rules.is_lifted(*index, name)) {
+                self.require_user(*index, sources, headers)?;
+            }
+        }
+        Ok(!further.is_empty())
+    }
+
+    fn refuse(&self, index: usize, mut error: HttpError) -> HttpError {
+        self.count_refusal(index);
+        error.is_declined = true;
+        error
+    }
+}
+
+/// Returns the error for a check that this node cannot make.
+pub(crate) fn unavailable(message: &str) -> HttpError {
+    HttpError::new(StatusCode::SERVICE_UNAVAILABLE, message).with_hint("`pop doctor` tells its owner why")
+}

@@ -1,0 +1,54 @@
+//! The users of hosts, and the other knowledge of the node that access entries need.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use pop_serving::internal::{GeoSource, cookies};
+use tokio_util::sync::CancellationToken;
+
+/// The page that turns a token into a cookie, on each host with a login.
+pub const LOGIN_PATH: &str = "/.pop/login";
+/// The cookie with the token. Its prefix keeps other hosts and plain HTTP from setting it.
+pub const LOGIN_COOKIE: &str = "__Host-pop-login";
+/// The header with the token.
+pub const TOKEN_HEADER: HeaderName = HeaderName::from_static("pop-token");
+
+/// A user. As an extension of a request, in an `Arc`, it means that the path has needed the login.
+#[derive(Debug)]
+pub struct AccessUser {
+    /// The name of the site or zone.
+    pub host: String,
+    /// The name of the user.
+    pub name: HeaderValue,
+    /// The end of the token, in seconds since 1970.
+    pub expires_s: u64,
+    /// Whether this node or its seed has added the user.
+    pub is_own: bool,
+    /// Cancelled when the user is removed or expires.
+    pub revoked: CancellationToken,
+}
+
+/// The node's table of users.
+pub trait UserDirectory: Send + Sync + 'static {
+    /// Returns the user with a token, unless that has expired. Must not wait for I/O.
+    fn find(&self, token: &[u8]) -> Option<Arc<AccessUser>>;
+
+    /// Returns a future if the node may still learn of removals that it has missed while it was off.
+    fn catching_up(&self) -> Option<BoxFuture<'_, ()>>;
+}
+
+/// The users and the countries. With the default, there are none.
+#[derive(Clone, Default)]
+pub struct AccessSources {
+    /// The users.
+    pub users: Option<Arc<dyn UserDirectory>>,
+    /// The countries of addresses.
+    pub geo: Option<Arc<GeoSource>>,
+}
+
+/// Returns the token in the header, and then that in the cookie.
+pub(crate) fn sent_tokens(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
+    let cookie = cookies(headers).filter(|cookie| cookie.name == LOGIN_COOKIE.as_bytes()).take(1);
+    headers.get(TOKEN_HEADER).map(HeaderValue::as_bytes).into_iter().chain(cookie.map(|cookie| cookie.value))
+}

@@ -1,0 +1,105 @@
+//! The parameters of the methods for the access to sites and zones.
+
+use std::fmt;
+
+use pop_units::HumanDuration;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A condition for the requests to some paths of a host. A request must pass all entries that match it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct AccessEntry {
+    /// The pattern, like `/admin*`.
+    pub path: String,
+    /// Whether only the users of the host pass.
+    pub login: bool,
+    /// Whether the paths need neither the login nor the forward auth of a wider entry.
+    pub public: bool,
+    /// The only addresses, networks and countries that pass, like `192.0.2.0/24` or `DE`.
+    pub allow: Vec<String>,
+    /// The addresses, networks and countries that are refused.
+    pub deny: Vec<String>,
+    /// The limit for each client at each member, like `10/min`.
+    pub rate: Option<String>,
+    /// The URL of a server that decides about each request. Only for zones.
+    pub forward_auth: Option<String>,
+}
+
+impl AccessEntry {
+    /// Returns the entry that demands a login below a prefix, which ends with a slash.
+    pub fn login_below(prefix: &str) -> Self {
+        Self { path: format!("{prefix}*"), login: true, ..Self::default() }
+    }
+
+    /// Returns whether it keeps content from some visitors, which a rate does not.
+    pub const fn restricts(&self) -> bool {
+        self.login || self.forward_auth.is_some() || !self.allow.is_empty() || !self.deny.is_empty()
+    }
+}
+
+/// Writes the options without the path.
+impl fmt::Display for AccessEntry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let list =
+            |name: &str, items: &[String]| (!items.is_empty()).then(|| format!("{name} {}", items.join(" ")));
+        let options = [
+            self.login.then(|| "login".to_owned()),
+            self.public.then(|| "public".to_owned()),
+            list("allow", &self.allow),
+            list("deny", &self.deny),
+            list("rate", self.rate.as_slice()),
+            list("forward_auth", self.forward_auth.as_slice()),
+        ];
+        f.write_str(&options.into_iter().flatten().collect::<Vec<_>>().join(", "))
+    }
+}
+
+params! {
+    growing:
+
+    /// The hosts whose entries and users are listed.
+    #[derive(Default)]
+    pub struct AccessListParams {
+        ..default()
+        /// The name of a site or a zone. By default, all that have entries or users.
+        pub host: Option<String>,
+    }
+
+    /// A change of the access entries of a site.
+    pub struct SiteAccessParams {
+        /// The host name of the site.
+        pub site: String,
+        /// The entry, whose options are added to those that its path has.
+        pub entry: AccessEntry,
+        ..new()
+        /// Whether it replaces these options instead.
+        pub replace: Option<bool>,
+        /// Whether the entry with its path is removed instead.
+        pub remove: Option<bool>,
+    }
+
+    /// A new user of a host.
+    pub struct AccessUserParams {
+        /// The name of a site or a zone.
+        pub host: String,
+        /// The name of the user, which an origin gets in `Remote-User`.
+        pub name: String,
+        ..new()
+        /// The lifetime of the token, like `30d`. By default, a year.
+        #[schemars(with = "Option<String>")]
+        pub expires: Option<HumanDuration>,
+        /// Whether the token replaces that of an existing user.
+        pub replace: Option<bool>,
+    }
+
+    /// The users that are removed.
+    pub struct AccessUserRemovalParams {
+        /// The name of a site or a zone.
+        pub host: String,
+        ..new()
+        /// The name of the user. Without one, all are removed if no site or zone has the host any more.
+        pub name: Option<String>,
+    }
+}

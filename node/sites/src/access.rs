@@ -1,0 +1,123 @@
+//! The commands that change the access entries of a site.
+
+use std::sync::Arc;
+
+use pop_api_error::{ApiError, Result};
+use pop_gateway::internal::AccessGuard;
+use pop_records::Confirmations;
+use pop_rpc::{AccessChange, AccessEntry, ErrorCode, Reporter};
+use pop_serving::internal::AccessEdit;
+
+use crate::access_records::{entry_key, has_restriction, opened_key, read_entries};
+use crate::history::Bundle;
+use crate::sites::{Sites, parse_name, record_error};
+
+impl Sites {
+    /// Changes the entry for a path of the locked site, whose files have the terms of `bundle`.
+    pub(crate) async fn write_entry(
+        &self,
+        site: &str,
+        edit: AccessEdit,
+        entry: AccessEntry,
+        bundle: Bundle,
+    ) -> Result<()> {
+        let records = &self.0.parts.records;
+        let path = entry.path.clone();
+        let mut entries = read_entries(records, site).ok_or_else(|| {
+            ApiError::new(ErrorCode::Refused, format!("{site} has an entry of a newer release"))
+                .with_hint("update this node")
+        })?;
+        let was_restricted = entries.iter().any(AccessEntry::restricts);
+        edit.apply(&mut entries, entry).map_err(ApiError)?;
+        let restricts = entries.iter().any(AccessEntry::restricts);
+        if edit != AccessEdit::Remove && !(restricts && (bundle.key.is_none() || bundle.has_only_entries())) {
+            self.check_no_member_ignores_entries(site)?;
+        }
+        if was_restricted && !restricts {
+            records.put(&opened_key(site), Vec::new()).await.map_err(record_error)?;
+        }
+        let written = match entries.iter().find(|entry| entry.path == path) {
+            Some(entry) => records
+                .put(&entry_key(site, &path), serde_json::to_vec(entry).unwrap_or_default())
+                .await
+                .map(drop),
+            None => records.delete(&entry_key(site, &path)).await,
+        };
+        written.map_err(record_error)?;
+        if restricts && records.get(&opened_key(site)).is_some() {
+            records.delete(&opened_key(site)).await.map_err(record_error)?;
+        }
+        Ok(())
+    }
+
+    /// Fails if a member runs an earlier release. That serves a public site, or one with a password or signed URLs, without its entries.
+    pub(crate) fn check_no_member_ignores_entries(&self, site: &str) -> Result<()> {
+        let outdated = self.outdated_members().join(", ");
+        if outdated.is_empty() {
+            return Ok(());
+        }
+        let message = format!("{outdated} would serve {site} without its access entries");
+        Err(ApiError::new(ErrorCode::Refused, message).with_hint("upgrade these members first"))
+    }
+
+    /// Returns the names of the members that know neither entries nor slow hashes.
+    pub(crate) fn outdated_members(&self) -> Vec<String> {
+        self.0.outdated_members.get().map(|list| list()).unwrap_or_default()
+    }
+}
+
+/// Changes the entry for a path of a site, and encrypts what a restriction would leave public by CID. If the future is dropped,
+/// the entry may apply without that.
+///
+/// # Errors
+/// There is no such site, the entry is invalid, or the store fails.
+pub async fn change_access(
+    sites: &Sites,
+    site: &str,
+    edit: AccessEdit,
+    entry: AccessEntry,
+    progress: Reporter,
+) -> Result<AccessChange> {
+    let site = parse_name(site)?;
+    let records = &sites.0.parts.records;
+    let lock = sites.lock(&site).await;
+    sites.check_rights()?;
+    if let Some((parent, _)) = sites.preview_details(&site) {
+        return Err(ApiError::new(
+            ErrorCode::Usage,
+            format!("{site} is a preview, and has the entries of {parent}"),
+        ));
+    }
+    if entry.forward_auth.is_some() {
+        let error =
+            ApiError::new(ErrorCode::Usage, format!("{site} is a site, but forward auth needs a zone"));
+        return Err(error.with_hint("use --login"));
+    }
+    let history = sites.load(&site);
+    let current = history.current_or_last().map_or_else(|| history.require_current(&site), Ok)?;
+    sites.write_entry(&site, edit, entry, current.bundle).await?;
+    drop(lock);
+    let warnings = sites.encrypt_if_restricted(&site, &progress).await?;
+    let Confirmations { confirmed, missing } = records.replicated().await;
+    Ok(AccessChange::new(confirmed, missing, warnings))
+}
+
+/// Returns whether access entries keep files of a site or a preview from some visitors.
+pub fn is_restricted(sites: &Sites, host: &str) -> bool {
+    has_restriction(&sites.0.parts.records, sites.preview_details(host).map_or(host, |(site, _)| site))
+}
+
+/// Returns the entries of each site and preview that is served.
+pub fn site_guards(sites: &Sites) -> Vec<Arc<AccessGuard>> {
+    sites.names().iter().filter_map(|site| Some(sites.current_under(site)?.guard)).collect()
+}
+
+/// Sets the function that names the members of earlier releases. Only the first call has an effect.
+pub fn set_outdated_members(sites: &Sites, list: impl Fn() -> Vec<String> + Send + Sync + 'static) {
+    sites.0.outdated_members.get_or_init(|| Box::new(list));
+}
+
+/// Returns whether a name has a history, even if nothing of it is served.
+pub fn is_site(sites: &Sites, name: &str) -> bool {
+    sites.load(name).stamp.is_some()
+}

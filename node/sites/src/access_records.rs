@@ -1,0 +1,45 @@
+//! The records with the access entries of a site, which also apply to its previews.
+//!
+//! Each path has a record, so members that add entries without knowing of each other lose none.
+
+use pop_dag::hash::sha256;
+use pop_records::Records;
+use pop_rpc::AccessEntry;
+
+/// The folder of the records of all sites. A value is an entry in JSON.
+pub(crate) const ACCESS: &str = "site-access/";
+
+/// Returns the folder with the records of a site.
+pub(crate) fn access_folder(site: &str) -> String {
+    format!("{ACCESS}{site}/")
+}
+
+/// Returns the key of the entry for a path.
+pub(crate) fn entry_key(site: &str, path: &str) -> String {
+    format!("{}{}", access_folder(site), hex::encode(&sha256(path.as_bytes())[..16]))
+}
+
+/// Returns the key of the record which says that the owner has removed the last restriction. Without it, one may only be missing.
+pub(crate) fn opened_key(site: &str) -> String {
+    format!("{}opened", access_folder(site))
+}
+
+/// Returns the entries of a site in the order of their paths, or `None` if one of them cannot be read.
+pub(crate) fn read_entries(records: &Records, site: &str) -> Option<Vec<AccessEntry>> {
+    let mut all = records.list(&access_folder(site));
+    all.retain(|record| record.key != opened_key(site));
+    let mut entries: Vec<AccessEntry> =
+        all.iter().map(|record| serde_json::from_slice(&record.value).ok()).collect::<Option<_>>()?;
+    entries.sort_by(|one, other| one.path.cmp(&other.path));
+    Some(entries)
+}
+
+/// Returns whether an entry keeps files of a site from some visitors.
+pub(crate) fn has_restriction(records: &Records, site: &str) -> bool {
+    read_entries(records, site).is_none_or(|entries| entries.iter().any(AccessEntry::restricts))
+}
+
+/// Returns whether the owner has removed all restrictions.
+pub(crate) fn is_opened(records: &Records, site: &str) -> bool {
+    records.get(&opened_key(site)).is_some() && !has_restriction(records, site)
+}

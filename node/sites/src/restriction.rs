@@ -1,0 +1,145 @@
+//! Encrypts the public versions of a site that has got a restriction, so that no CID leads to their files.
+
+use pop_api_error::Result;
+use pop_rpc::Reporter;
+use pop_serving::internal::{BodyKey, PasswordHash};
+use pop_store::{Staging, Store};
+use pop_task::{Cancel, NameLock};
+
+use crate::access_records::has_restriction;
+use crate::deploy::{PackedBundle, Switch};
+use crate::history::{Bundle, Inheritance, Removal};
+use crate::sealing::seal;
+use crate::sites::Sites;
+
+impl Sites {
+    /// Does that if the site has a restriction, and returns warnings. If the future is dropped, the next call continues.
+    pub(crate) async fn encrypt_if_restricted(&self, site: &str, progress: &Reporter) -> Result<Vec<String>> {
+        if !has_restriction(&self.0.parts.records, site) || !has_public_versions(self, site) {
+            return Ok(Vec::new());
+        }
+        let public = self.public_bundles(site);
+        let encrypt = async {
+            let mut warnings = self.encrypt_current(site, progress).await?;
+            self.encrypt_earlier(site, &mut warnings, progress).await?;
+            self.0.parts.records.replicated().await;
+            self.release(site).await.map(|()| warnings)
+        };
+        let mut warnings = encrypt.await.map_err(|mut error| {
+            error.0.message = format!(
+                "the entries of {site} apply, but its files are still public by their CIDs: {}",
+                error.0.message
+            );
+            error
+        })?;
+        self.with_store(move |store| {
+            for bundle in public {
+                let warning =
+                    |_| format!("{} stays public, because you or another site have pinned it", bundle.root);
+                warnings.extend(store.ref_meta(&bundle.root.0)?.map(warning));
+            }
+            Ok(warnings)
+        })
+        .await
+    }
+
+    /// Commits and pins an encrypted copy of a public bundle of the locked site.
+    pub(crate) async fn encrypt(
+        &self,
+        lock: NameLock,
+        public: Bundle,
+        password: Option<PasswordHash>,
+        progress: &Reporter,
+    ) -> Result<PackedBundle> {
+        let key = BodyKey::random();
+        let write = move |store: &Store, staging: &mut Staging, cancel: &Cancel| {
+            seal(store, public.root.0, public.size, key, staging, cancel)
+        };
+        self.derive(lock, public, Bundle { key: Some(key), password, ..public }, write, progress).await
+    }
+
+    /// Records that the files of the public previews of a site are removed, which the members then delete.
+    pub(crate) async fn remove_public_preview_files(&self, site: &str) -> Result<()> {
+        for host in self.previews_of(site) {
+            let mut seen = self.seen(&host);
+            for bundle in self.public_bundles(&host) {
+                self.record_removal(&host, &Removal::Root(bundle.root), &mut seen).await?;
+            }
+            self.release(&host).await?;
+        }
+        self.0.parts.records.replicated().await;
+        Ok(())
+    }
+
+    async fn encrypt_current(&self, site: &str, progress: &Reporter) -> Result<Vec<String>> {
+        self.remove_public_preview_files(site).await?;
+        let lock = self.lock(site).await;
+        let seen = self.seen(site);
+        let Some(current) = self.load(site).current().filter(|current| current.bundle.key.is_none()) else {
+            return Ok(Vec::new());
+        };
+        self.pin(site, current.bundle).await?;
+        let packed = self.encrypt(lock, current.bundle, Some(PasswordHash::NO_PASSWORD), progress).await?;
+        let switch = Switch {
+            bundle: packed.bundle,
+            no_fallback: true,
+            may_open: false,
+            inheritance: Inheritance::Nothing,
+            // The next rollback then goes to other files.
+            rollback_to: current.rollback_to.or(Some(current.number)),
+            expires: None,
+            warnings: packed.evicted,
+            seen,
+        };
+        Ok(self.switch(packed.lock, switch, progress).await?.warnings)
+    }
+
+    /// Replaces the earlier versions that are stored, and removes the others.
+    async fn encrypt_earlier(
+        &self,
+        site: &str,
+        warnings: &mut Vec<String>,
+        progress: &Reporter,
+    ) -> Result<()> {
+        let mut lock = self.lock(site).await;
+        let mut seen = self.seen(site);
+        let history = self.load(site);
+        for old in self.public_bundles(site) {
+            let is_stored = self
+                .with_store(move |store| Ok(store.ref_meta(&old.cid.0)?.is_some_and(|found| found.complete)))
+                .await?;
+            if history.kept().contains(&old) && (is_stored || self.pin(site, old).await.is_ok()) {
+                let packed = self.encrypt(lock, old, Some(PasswordHash::NO_PASSWORD), progress).await?;
+                lock = packed.lock;
+                warnings.extend(packed.evicted);
+                self.distribute(site, packed.bundle, &seen, true, warnings, progress).await?;
+                let replacement =
+                    Removal::Replacement { replaced: old.root, by: packed.bundle.into(), without: None };
+                self.record_removal(site, &replacement, &mut seen).await?;
+            }
+            self.record_removal(site, &Removal::Root(old.root), &mut seen).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns one bundle for each public root in a history, the newest first.
+    fn public_bundles(&self, host: &str) -> Vec<Bundle> {
+        let mut bundles = Vec::<Bundle>::new();
+        for bundle in self.load(host).listed().rev().map(|version| version.bundle) {
+            if bundle.key.is_none() && bundles.iter().all(|known| known.root != bundle.root) {
+                bundles.push(bundle);
+            }
+        }
+        bundles
+    }
+}
+
+/// Returns whether a site or one of its previews has a version that is not encrypted.
+pub fn has_public_versions(sites: &Sites, site: &str) -> bool {
+    sites
+        .previews_of(site)
+        .iter()
+        .map(String::as_str)
+        .chain([site])
+        .any(|host| !sites.public_bundles(host).is_empty())
+}

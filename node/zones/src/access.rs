@@ -1,0 +1,73 @@
+//! What the access entries of a zone mean for its origin: which headers name a user, and who may set them.
+
+use std::sync::Arc;
+
+use http::request::Parts;
+use http::{HeaderMap, HeaderName};
+use pop_gateway::internal::{AccessGuard, AccessUser, LOGIN_COOKIE, TOKEN_HEADER};
+use pop_rpc::AccessEntry;
+use pop_serving::internal::remove_cookie;
+
+/// The header with the name of the user.
+pub(crate) const REMOTE_USER: HeaderName = HeaderName::from_static("remote-user");
+/// The beginnings of the headers in which applications expect the user from a proxy.
+const IDENTITY_PREFIXES: [&str; 9] = [
+    "remote-",
+    "x-auth-request-",
+    "x-authentik-",
+    "x-forwarded-email",
+    "x-forwarded-groups",
+    "x-forwarded-preferred-username",
+    "x-forwarded-user",
+    "x-remote-",
+    "x-webauth-",
+];
+
+/// Returns whether a header names a user. Some servers read `_` and `.` as `-`.
+pub(crate) fn is_identity(name: &HeaderName) -> bool {
+    let plain = || name.as_str().bytes().map(|byte| if byte.is_ascii_alphanumeric() { byte } else { b'-' });
+    IDENTITY_PREFIXES.iter().any(|prefix| plain().take(prefix.len()).eq(prefix.bytes()))
+}
+
+pub(crate) fn remove_identity(headers: &mut HeaderMap) {
+    for name in Vec::from_iter(headers.keys().filter(|name| is_identity(name)).cloned()) {
+        headers.remove(name);
+    }
+}
+
+/// Replaces a client's token and its own claims by the name of the user whom the filter has found.
+pub(crate) fn identify_client(guard: &AccessGuard, head: &mut Parts) {
+    if guard.entries().any(has_users) {
+        remove_identity(&mut head.headers);
+        remove_cookie(&mut head.headers, LOGIN_COOKIE);
+        head.headers.remove(TOKEN_HEADER);
+        head.headers
+            .extend(head.extensions.get::<Arc<AccessUser>>().map(|user| (REMOTE_USER, user.name.clone())));
+    }
+}
+
+/// Returns the entries for a zone with several holders: the conditions of each, and only the public paths that none closes.
+pub(crate) fn strictest(own: &[AccessEntry], others: &[&[AccessEntry]]) -> Vec<AccessEntry> {
+    let lists = || [own].into_iter().chain(others.iter().copied());
+    let mut entries = Vec::<AccessEntry>::new();
+    for (index, mut entry) in lists().flatten().cloned().enumerate() {
+        let agrees = |list: &[AccessEntry]| {
+            !list.iter().any(has_users) || list.iter().any(|other| other.public && other.path == entry.path)
+        };
+        entry.public = entry.public && lists().all(agrees);
+        // Each holder has its own server for that.
+        if index >= own.len()
+            && own.iter().any(|other| other.path == entry.path && other.forward_auth.is_some())
+        {
+            entry.forward_auth = None;
+        }
+        if (entry.restricts() || entry.public || entry.rate.is_some()) && !entries.contains(&entry) {
+            entries.push(entry);
+        }
+    }
+    entries
+}
+
+const fn has_users(entry: &AccessEntry) -> bool {
+    entry.login || entry.forward_auth.is_some()
+}

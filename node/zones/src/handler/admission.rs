@@ -1,0 +1,51 @@
+//! The checks before a request goes past the cache: its budget, and at the holder the login and the forward auth.
+
+use std::sync::Arc;
+
+use http::{Response, StatusCode, header};
+use pop_gateway::hosts::Body;
+use pop_serving::internal::SpelledPath;
+
+use super::Handler;
+use crate::access::REMOTE_USER;
+use crate::failure::Failure;
+use crate::origin::AuthVerdict;
+use crate::request::ZoneRequest;
+
+impl Handler {
+    /// Streams a request to the origin or its holder, if the checks admit it.
+    pub(super) async fn pass_if_admitted(
+        self: &Arc<Self>,
+        request: &mut ZoneRequest,
+        body: Body,
+    ) -> Result<Response<Body>, Failure> {
+        check_member_knows_login(request)?;
+        let _budget = request.spend_budget().await?;
+        let mut cookies = Vec::new();
+        if !self.zone.is_remote() && self.zone.needs_forward_auth(request.target.path()) {
+            let _permit = self.cache.upstream.admit(request)?;
+            match Box::pin(self.cache.upstream.origin.authorize(request)).await? {
+                AuthVerdict::Admitted(lines) => cookies = lines,
+                AuthVerdict::Refused(answer) => return Ok(answer),
+            }
+        }
+        let mut response = Arc::clone(self).pass(request, body).await?;
+        cookies.into_iter().for_each(|line| _ = response.headers_mut().append(header::SET_COOKIE, line));
+        Ok(response)
+    }
+}
+
+/// Refuses a change from a member that has not learned of the login yet. Its reads have another ID, and find no zone.
+fn check_member_knows_login(request: &ZoneRequest) -> Result<(), Failure> {
+    let is_anonymous =
+        request.is_from_member() && !request.method.is_safe() && !request.headers.contains_key(REMOTE_USER);
+    if is_anonymous
+        && request.zone.access.rules.login_rule(&SpelledPath::new(request.target.path())).is_some()
+    {
+        return Err(Failure::Denied {
+            status: StatusCode::FORBIDDEN,
+            why: "this site needs a login".to_owned(),
+        });
+    }
+    Ok(())
+}

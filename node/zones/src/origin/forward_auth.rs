@@ -1,0 +1,98 @@
+//! Forward auth: the holder of a zone asks another server about each request, and keeps no verdict.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
+use http_body_util::{BodyExt, Limited};
+use pop_config::internal::AUTH_AT_HOLDER;
+use pop_gateway::hosts::Body;
+use pop_gateway::internal::Declined;
+use pop_serving::internal::SpelledPath;
+
+use super::connection::Reach;
+use super::exchange::{RequestBody, exchange};
+use super::pool::PoolKey;
+use super::{OriginClient, clean};
+use crate::access::{is_identity, remove_identity};
+use crate::failure::Failure;
+use crate::request::ZoneRequest;
+use crate::rules::fields;
+
+/// The time for the whole answer.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// The maximum size of its body, such as a login page.
+const MAX_BODY: usize = 1 << 20;
+
+/// The decision of the auth servers.
+pub(crate) enum AuthVerdict {
+    /// The request goes on, and the visitor gets these lines of `Set-Cookie`.
+    Admitted(Vec<HeaderValue>),
+    /// The visitor gets this answer.
+    Refused(Response<Body>),
+}
+
+impl OriginClient {
+    /// Asks the servers for the path of a request, and gives it the identity that they name. Cancel safe.
+    ///
+    /// # Errors
+    /// A server does not answer.
+    pub(crate) async fn authorize(&self, request: &mut ZoneRequest) -> Result<AuthVerdict, Failure> {
+        let zone = std::sync::Arc::clone(&request.zone);
+        let rules = &zone.access.rules;
+        if rules.login_rule(&SpelledPath::new(request.target.path())).is_none() {
+            remove_identity(&mut request.headers);
+        }
+        let mut cookies = Vec::new();
+        for (index, url) in rules.auth_servers(request.target.path()) {
+            let answer = tokio::time::timeout(TIMEOUT, self.ask(request, url)).await;
+            let answer = answer.unwrap_or_else(|_| Err(format!("no answer within {} s", TIMEOUT.as_secs())));
+            *zone.state.auth_error.lock() = answer.as_ref().err().cloned();
+            let why = || "the server that checks logins does not answer".to_owned();
+            let mut answer = answer
+                .map_err(|_| Failure::Denied { status: StatusCode::SERVICE_UNAVAILABLE, why: why() })?;
+            if !answer.status().is_success() {
+                if !answer.status().is_server_error() {
+                    zone.access.count_refusal(index);
+                    answer.extensions_mut().insert(Declined::Access);
+                }
+                return Ok(AuthVerdict::Refused(answer.map(Body::from)));
+            }
+            let identity = answer.headers().iter().filter(|(name, _)| is_identity(name));
+            request
+                .headers
+                .extend(identity.map(|(name, value)| (name.clone(), value.clone())).collect::<HeaderMap>());
+            cookies.extend(answer.headers().get_all(header::SET_COOKIE).iter().cloned());
+        }
+        Ok(AuthVerdict::Admitted(cookies))
+    }
+
+    async fn ask(&self, request: &ZoneRequest, url: &str) -> Result<Response<Bytes>, String> {
+        if url == AUTH_AT_HOLDER {
+            return Err("only another holder of the zone has this entry".to_owned());
+        }
+        let mut head =
+            Request::builder().method(Method::GET).uri(url).body(()).map_err(|error| error.to_string())?;
+        let headers = head.headers_mut();
+        headers.clone_from(&request.headers);
+        fields::remove_hop_by_hop(headers, |name| name == "content-length" || name.starts_with("if-"));
+        for (name, value) in
+            [("x-forwarded-method", request.method.as_str()), ("x-forwarded-uri", request.target.as_str())]
+        {
+            headers
+                .insert(name, HeaderValue::from_bytes(value.as_bytes()).map_err(|error| error.to_string())?);
+        }
+        let client = self
+            .client(PoolKey::plain(Reach::of(&request.zone)))
+            .await
+            .map_err(|failure| failure.to_string())?;
+        let answer =
+            exchange(&client, || head.clone(), &RequestBody::new(Body::empty()), true, TIMEOUT).await;
+        let (parts, body) = answer.map_err(|error| error.message)?.into_parts();
+        let body = Limited::new(body, MAX_BODY).collect().await.map_err(|error| error.to_string())?;
+        let mut response = Response::new(body.to_bytes());
+        *response.status_mut() = parts.status;
+        *response.headers_mut() = clean(parts.status, parts.headers);
+        Ok(response)
+    }
+}

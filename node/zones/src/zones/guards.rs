@@ -1,0 +1,44 @@
+//! What the node reads of the access entries of zones, and of their crawls.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use pop_config::Zone;
+use pop_gateway::internal::AccessGuard;
+
+use super::Zones;
+
+/// An active zone with its access entries, of which there may be none.
+pub struct GuardedZone {
+    /// Its setting.
+    pub zone: Zone,
+    /// Whether only other members hold it.
+    pub is_remote: bool,
+    /// Why the last request for forward auth got no answer.
+    pub auth_error: Option<String>,
+    /// Its entries.
+    pub guard: Arc<AccessGuard>,
+}
+
+/// Returns all active zones.
+pub fn guarded_zones(zones: &Zones) -> Vec<GuardedZone> {
+    let table = zones.table.read();
+    let active = table.handlers.iter().map(|handler| &handler.zone);
+    active
+        .map(|zone| GuardedZone {
+            zone: zone.config.clone(),
+            is_remote: zone.is_remote(),
+            auth_error: zone.state.auth_error.lock().clone(),
+            guard: Arc::clone(&zone.access),
+        })
+        .collect()
+}
+
+/// Returns the labels of the unprotected zones whose origins are slowed by a crawl.
+pub fn crawled_zones(zones: &Zones) -> Vec<String> {
+    let table = zones.table.read();
+    let open = table.handlers.iter().map(|handler| &handler.zone).filter(|zone| zone.protection.is_none());
+    open.filter(|zone| zone.state.crawl.lock().is_crawled(Instant::now()))
+        .map(|zone| zone.config.label())
+        .collect()
+}

@@ -1,6 +1,7 @@
 //! `cargo drivers bench`: speed and memory, compared with other programs or with plain disk and CPU
 //! operations.
 
+mod access;
 mod attempts;
 mod cache;
 mod cluster;
@@ -60,6 +61,7 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
         ["proxy", flags @ ..] => proxy::run(flags),
         ["roots", flags @ ..] => roots::run(flags),
         ["routes", flags @ ..] => routes::run(flags),
+        ["access", flags @ ..] => access::run(flags),
         ["routing", flags @ ..] => routing::run(flags),
         ["share", flags @ ..] => share::run(flags),
         ["store", flags @ ..] => store::run(flags),

@@ -2,6 +2,7 @@
 //!
 //! Each scenario builds its own network of namespaces, which has no way out.
 
+mod access;
 mod addresses;
 mod faults;
 mod members;
@@ -25,9 +26,10 @@ use crate::{binary, program, websites};
 /// The name of a scenario, and the function that runs it in a new network.
 type Scenario = (&'static str, fn(&mut CdnNetwork<'_>) -> Result<Vec<MeasurementRow>>);
 
-const SCENARIOS: [Scenario; 18] = [
+const SCENARIOS: [Scenario; 19] = [
     ("https", visitors::time_to_https),
     ("browser", visitors::use_application),
+    ("access", access::log_in),
     ("download", speed::download),
     ("urls", members::count_crossings),
     ("address", faults::change_address),

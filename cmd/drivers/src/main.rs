@@ -93,8 +93,11 @@ usage: cargo drivers COMMAND
       [--only event-streams,parallel-uploads,slow-upload,balance,idle-timeout] [--pop PATH] [--dir DIR] [--json]
   bench roots       measure the memory, the start and the hits of a node with very many small roots; needs wrk
       [--roots 1000000] [--repeat 5] [--seconds 3] [--keep DIR] [--pop PATH] [--dir DIR] [--json]
+  bench access      a visitor at cgit during a crawl beside nginx, and forward auth beside Caddy; needs root and
+                    `apt-get install caddy cgit fcgiwrap git nginx-light nodejs wrk`
+      [--only crawl,auth] [--repeat 5] [--seconds 60] [--pop PATH] [--dir DIR] [--json]
   bench routes      compare hits, hits among many zones, and `zone add` with an earlier program; needs wrk
-      --previous PATH [--repeat 5] [--seconds 3] [--only hits,zones,zone-add] [--pop PATH] [--dir DIR] [--json]
+      --previous PATH [--repeat 5] [--seconds 3] [--only hits,login,zones,zone-add] [--pop PATH] [--dir DIR] [--json]
   bench routing     measure the time from a query to the first offer among 8 and 32 nodes
       [--repeat 5] [--json]
   bench share       send a file between two network namespaces, beside sendme; measure the disk, and the memory for a zip;
@@ -121,8 +124,9 @@ usage: cargo drivers COMMAND
       --kubo PATH [--only kubo,helia] [--node PATH] [--modules DIR] [--pop PATH] [--dir DIR]
   cdn               run servers in two places and a home behind a NAT as one CDN, in network namespaces; needs root,
                     `pip install mmdb_writer` and `apt-get install bind9-dnsutils chromium curl dnsperf gdnsd
-                    iproute2 nftables nginx-light npm openssh-server pebble unbound`
-      [--only https,browser,download,urls,address,move,uplink,slowdown,detour,tcp,listeners,wildcard,kill,stop,partition,
+                    iproute2 nftables nginx-light npm openssh-server pebble unbound`; for access also oauth2-proxy and
+                    `pip install oidc-provider-mock 'authlib<1.7'`
+      [--only https,browser,access,download,urls,address,move,uplink,slowdown,detour,tcp,listeners,wildcard,kill,stop,partition,
       refusals,dns,members] [--repeat 3] [--ipv6]
       [--upload 1GiB] [--download 256MiB] [--out target/cdn] [--modules DIR] [--pop PATH] [--dir DIR] [--json]
   clients           read a site with curl, wget, Chromium, @helia/verified-fetch and ipfs-car;

@@ -95,9 +95,14 @@ pub async fn change_access(
     }
     let history = sites.load(&site);
     let current = history.current_or_last().map_or_else(|| history.require_current(&site), Ok)?;
+    let is_first = entry.restricts()
+        && (!has_restriction(records, &site) || crate::restriction::has_public_versions(sites, &site));
     sites.write_entry(&site, edit, entry, current.bundle).await?;
     drop(lock);
     let warnings = sites.encrypt_if_restricted(&site, &progress).await?;
+    if is_first {
+        sites.remove_unlisted(&site).await?;
+    }
     let Confirmations { confirmed, missing } = records.replicated().await;
     Ok(AccessChange::new(confirmed, missing, warnings))
 }

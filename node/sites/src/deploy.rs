@@ -92,10 +92,15 @@ impl Sites {
     ) -> Result<SiteChange> {
         let site = parse_name(site)?;
         let (host, _) = Self::deploy_target(&site, &options)?;
+        let is_first_restriction =
+            options.login == Some(true) && !has_restriction(&self.0.parts.records, &site);
         let outcome = self.deploy_to(site, source, no_fallback, options.clone(), progress.clone()).await;
         let mut change =
             outcome.map_err(|error| explain_unprotected(error, &host, &self.load(&host), &options))?;
         change.warnings.extend(Box::pin(self.encrypt_if_restricted(&host, &progress)).await?);
+        if is_first_restriction {
+            self.remove_unlisted(&host).await?;
+        }
         Ok(change)
     }
 
@@ -337,14 +342,16 @@ impl Sites {
             return Err(ApiError::new(ErrorCode::Refused, message).with_hint("the site is unchanged"));
         }
         check_seen(&site, &history, &seen)?;
+        // The previous version may be the one that a hold hides.
+        let ends_hold = inheritance == Inheritance::Nothing && self.may_have_hold(&site, &history);
         // The same files give a preview a new lifetime, and end a conflict.
         let has_conflict = conflicts::finding(&site, &history).is_some()
             || self.check_no_undone_protection(&site).is_err()
-            || (inheritance == Inheritance::Nothing && self.may_have_hold(&site, &history));
+            || ends_hold;
         let renewed = history.current().filter(|current| current.expires != expires || has_conflict);
         let renewed =
             renewed.map(|current| Version { number: history.next_number(), time: unix_seconds(), ..current });
-        let next = history.next(bundle, no_fallback, unix_seconds()).or(renewed);
+        let next = history.next(bundle, no_fallback || ends_hold, unix_seconds()).or(renewed);
         let next = next.map(|next| Version { rollback_to, expires, ..next });
         if let Some(next) = next {
             warnings.extend(self.remove_open_previews(&site, &history, bundle).await?);

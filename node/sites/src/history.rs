@@ -92,6 +92,8 @@ pub(crate) enum Removal {
     File(LeakedFile),
     /// Those that were deployed to this site are deleted if they have any file at this path.
     Path { path: String },
+    /// All of those are deleted, because the site has got a restriction.
+    Unlisted { unlisted: bool },
     /// No version or preview that the writer knows has the file at this path. The others may have it.
     Searched {
         searched: String,
@@ -137,6 +139,8 @@ pub(crate) struct History {
     pub(crate) undone: Vec<Version>,
     /// The time of the undone restriction because of which no version is served.
     pub(crate) hold: Option<SystemTime>,
+    /// The roots of earlier versions whose removal only this node knows to be older than the revocation that has undone it.
+    pub(crate) removed_again: Vec<CidText>,
 }
 
 impl Removal {
@@ -150,7 +154,7 @@ impl Removal {
     const fn root(&self) -> Option<CidText> {
         match self {
             Self::Root(root) | Self::Replacement { replaced: root, .. } => Some(*root),
-            Self::File(_) | Self::Path { .. } | Self::Searched { .. } => None,
+            Self::File(_) | Self::Path { .. } | Self::Unlisted { .. } | Self::Searched { .. } => None,
         }
     }
 }

@@ -34,6 +34,7 @@ impl Sites {
             let files = match removal {
                 Removal::File(file) => vec![file],
                 Removal::Path { path } => sites.find_leftovers(store, &site, &path)?.files,
+                Removal::Unlisted { .. } => sites.sweep_unlisted(store, &site).map(|()| Vec::new())?,
                 Removal::Root(_) | Removal::Replacement { .. } | Removal::Searched { .. } => return Ok(()),
             };
             for file in &files {
@@ -43,6 +44,19 @@ impl Sites {
             Ok(())
         })
         .await
+    }
+
+    /// Deletes the cached roots that were deployed to a site, and that no history lists. Blocks the thread.
+    pub(crate) fn sweep_unlisted(&self, store: &Store, site: &str) -> Result<()> {
+        let listed = self.listed_roots();
+        for found in
+            store.ref_metas()?.into_iter().filter(|found| !found.pinned && !listed.contains(&found.root))
+        {
+            if store.get_annotation(&found.root, &mark_name(site))?.is_some() {
+                store.remove(&found.root)?;
+            }
+        }
+        Ok(())
     }
 
     /// Searches the roots that no history lists for a file and its compressed copies. Blocks the thread.

@@ -260,9 +260,7 @@ impl Sites {
             let is_last = self.wanted(&site, &self.load(&site)).is_empty();
             let mut outcome = self.record_corrections(&site).await.and(self.release(&site).await);
             let (permit, history) = (self.0.updates.acquire().await, self.load(&site));
-            if let Some(since) = history.hold {
-                outcome = outcome.and(self.share_hold(&site, since).await);
-            }
+            outcome = outcome.and(self.share_hold(&site, &history).await);
             // During a hold, files that this node has deleted must not become readable by their CIDs again.
             for (at, bundle) in history.kept().into_iter().enumerate().filter(|_| history.hold.is_none()) {
                 outcome = outcome.and(if at == 0 {

@@ -150,7 +150,7 @@ impl Sites {
                 if let Some((site, _)) = record.key.strip_prefix(REMOVALS).and_then(|key| key.split_once('/'))
                 {
                     self.update_pins(site);
-                    if let Ok(removal @ (Removal::File(_) | Removal::Path { .. })) =
+                    if let Ok(removal @ (Removal::File(_) | Removal::Path { .. } | Removal::Unlisted { .. })) =
                         serde_json::from_slice::<Removal>(&record.value)
                         && let Err(error) = self.sweep_once(site, record.key.clone(), removal).await
                     {

@@ -71,6 +71,14 @@ impl Sites {
         Ok(())
     }
 
+    /// Makes all members delete what they still cache of expired previews, and of versions that the history no longer has.
+    pub(crate) async fn remove_unlisted(&self, site: &str) -> Result<()> {
+        let lock = self.lock(site).await;
+        self.record_removal(site, &Removal::Unlisted { unlisted: true }, &mut self.seen(site)).await?;
+        let sites = self.clone();
+        self.with_store(move |store| sites.sweep_unlisted(store, lock.name())).await
+    }
+
     async fn encrypt_current(&self, site: &str, progress: &Reporter) -> Result<Vec<String>> {
         self.remove_public_preview_files(site).await?;
         let lock = self.lock(site).await;

@@ -1,14 +1,15 @@
 //! What a member does about versions that are undone, because their writer has lost its rights.
 
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use pop_api_error::{ApiError, Result};
 use pop_records::Record;
 use pop_records::internal::ClusterRecords;
 use pop_rpc::ErrorCode;
 
-use crate::history::{History, Inheritance, Version, encode_correction, folder, hold_key, shared_hold};
+use crate::history::{
+    History, Inheritance, Removal, Version, encode_correction, folder, hold_key, shared_hold,
+};
 use crate::sites::{Sites, record_error};
 
 impl Sites {
@@ -42,8 +43,12 @@ impl Sites {
             .is_some_and(|since| !history.has_chosen_terms(records, site, since))
     }
 
-    /// Tells the members of a hold, if this node has the right. If the future is dropped, that may still happen.
-    pub(crate) async fn share_hold(&self, site: &str, since: SystemTime) -> Result<()> {
+    /// Tells the members of a hold and of repeated removals, if this node has the right. If the future is dropped, that may still happen.
+    pub(crate) async fn share_hold(&self, site: &str, history: &History) -> Result<()> {
+        for root in history.removed_again.iter().filter(|_| self.check_rights().is_ok()) {
+            self.record_removal(site, &Removal::Root(*root), &mut self.seen(site)).await?;
+        }
+        let Some(since) = history.hold else { return Ok(()) };
         let records = &self.0.parts.records;
         let value = serde_json::to_vec(&since).unwrap_or_default();
         let is_known = shared_hold(records, site) >= Some(since)

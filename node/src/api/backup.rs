@@ -6,6 +6,7 @@ use pop_config::Config;
 use pop_rpc::{BackupParams, BackupResult, ErrorCode, Finding};
 use pop_task::error_chain;
 
+use crate::hanging_files::HangingFiles;
 use crate::node::NodeState;
 use crate::{daemon, key_files, lost_settings, lost_stores, settings_check};
 
@@ -21,6 +22,14 @@ pub(super) async fn create(node: &NodeState, params: BackupParams) -> Result<Bac
 /// Blocks the thread.
 fn check_and_create(node: &NodeState, passphrase: &str) -> Result<BackupResult> {
     let config = node.stated_settings();
+    if let Some((key, error)) = HangingFiles::find(&config)
+        .0
+        .into_iter()
+        .find(|(key, _)| !["access_log", "geo_file", "sites"].contains(key))
+    {
+        let error = ApiError::new(ErrorCode::Storage, format!("cannot back up the node: {key}: {error}"));
+        return Err(error.with_hint("keep the earlier backups, and try again when it answers"));
+    }
     if let Some(Finding { message, next_step, .. }) = find_loss(node, &config) {
         let error = ApiError::new(ErrorCode::Storage, format!("cannot back up the node: {message}"));
         return Err(error.with_hint(format!("keep the earlier backups; {}", next_step.unwrap_or_default())));

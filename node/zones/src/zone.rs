@@ -61,7 +61,7 @@ pub(crate) struct ActiveZone {
     pub(crate) access: Arc<AccessGuard>,
     pub(crate) protection: Option<Arc<Protection>>,
     request_headers: HeaderMap,
-    secret_headers: SecretFile<HeaderMap>,
+    secret_headers: Arc<SecretFile<HeaderMap>>,
     pub(crate) counters: Arc<HostCounters>,
     pub(crate) tally: Arc<ZoneTally>,
     pub(crate) state: Arc<ZoneState>,
@@ -126,7 +126,7 @@ impl ActiveZone {
             source,
             id: short_hash(identity.as_bytes()),
             request_headers: policy.headers_for_origin(),
-            secret_headers: SecretFile::new(read_request_headers),
+            secret_headers: Arc::new(SecretFile::new(read_request_headers)),
             inherited: Vec::new(),
             added: SystemTime::UNIX_EPOCH,
             policy,
@@ -142,6 +142,8 @@ impl ActiveZone {
         self.counters = Arc::clone(&old.counters);
         self.tally = Arc::clone(&old.tally);
         self.access = Arc::clone(&old.access);
+        // Its file system may hang by now.
+        self.secret_headers = Arc::clone(&old.secret_headers);
         if self.policy.protect == old.policy.protect {
             self.protection.clone_from(&old.protection);
         }

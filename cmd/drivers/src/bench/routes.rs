@@ -28,8 +28,12 @@ const EXISTING_ZONES: usize = 2000;
 /// The time after a command in which the work of the daemon still counts, because its tasks follow the change.
 const SETTLE: Duration = Duration::from_secs(1);
 
-const MEASUREMENTS: [Measurement<RoutesBench>; 3] =
-    [("hits", measure_hits), ("zones", measure_zones), ("zone-add", measure_zone_add)];
+const MEASUREMENTS: [Measurement<RoutesBench>; 4] = [
+    ("hits", measure_hits),
+    ("login", measure_login),
+    ("zones", measure_zones),
+    ("zone-add", measure_zone_add),
+];
 
 /// The programs that are compared, and the settings of all measurements.
 struct RoutesBench {
@@ -172,6 +176,35 @@ fn measure_hits(bench: &RoutesBench) -> Result<Vec<MeasurementRow>> {
     ] {
         let name = format!("hits of {target} ÷ previous");
         rows.extend(bench.compare_loads(&name, RowLimit::AtLeast(0.97), loads)?);
+    }
+    Ok(rows)
+}
+
+/// Compares the same requests, with the cookie of a user, at a node with a login and at one without.
+fn measure_login(bench: &RoutesBench) -> Result<Vec<MeasurementRow>> {
+    let closed = bench.start_node(&bench.pop, "login", 1)?;
+    let open = bench.start_node(&bench.pop, "no-login", 1)?;
+    let mut rows = Vec::new();
+    for (target, host, mut loads) in [
+        ("a site", SITE, [closed.warm_site()?, open.warm_site()?]),
+        ("a zone", &zone_name(0), [bench.warm_zone(&closed, 0)?, bench.warm_zone(&open, 0)?]),
+    ] {
+        closed.server.node.call(&["access", "add", host, "/*", "--login"])?;
+        ensure!(loads[0].load.warm_up(&loads[0].target).is_err(), "{host} needs no login");
+        let token = pop_testkit::json::string_field(
+            &closed.server.node.call(&["access", "user", "add", host, "guest"])?,
+            "token",
+        )?;
+        for WarmLoad { load, target } in &mut loads {
+            load.setup =
+                load.setup.replace("Host =", &format!("Cookie = '__Host-pop-login={token}', Host ="));
+            load.warm_up(target)?;
+        }
+        rows.extend(bench.compare_loads(
+            &format!("hits of {target} with a login ÷ without"),
+            RowLimit::AtLeast(0.9),
+            loads,
+        )?);
     }
     Ok(rows)
 }

@@ -71,7 +71,7 @@ pub(super) fn use_application(network: &mut CdnNetwork<'_>) -> Result<Vec<Measur
 }
 
 /// Waits until the name leads only to the near server. A resolver keeps an answer from before that server was ready.
-fn wait_for_near_servers(network: &CdnNetwork<'_>) -> Result<()> {
+pub(super) fn wait_for_near_servers(network: &CdnNetwork<'_>) -> Result<()> {
     network.wait_for_https()?;
     for place in network.places() {
         let (name, near) = (&place.server.machine.name, place.server.machine.address());

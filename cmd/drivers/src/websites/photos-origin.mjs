@@ -19,6 +19,8 @@ let count = 0;
 async function respond(request, response) {
   const { pathname, search } = new URL(request.url ?? "/", "http://origin");
   const user = sessions.get(request.headers.cookie);
+  if (pathname === "/user") return response.end(request.headers["remote-user"] ?? request.headers["x-auth-request-email"] ?? "nobody");
+  if (pathname === "/slow") return setTimeout(() => response.end(), 9500);
   if (pathname === "/count") return response.end(String(count));
   if (pathname.startsWith("/public/")) {
     const headers = { "cache-control": PUBLIC, "content-length": 65536, "x-version": ++count };

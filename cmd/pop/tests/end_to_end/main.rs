@@ -5,6 +5,7 @@
     reason = "in tests, `unwrap` is an assertion, and the converted constants are small"
 )]
 
+mod access;
 mod account_books;
 mod alerts;
 mod backing_store;

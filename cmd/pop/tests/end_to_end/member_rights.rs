@@ -314,11 +314,18 @@ fn a_removal_on_a_member_that_was_off_shows_nothing_that_was_hidden() {
         let [mut laptop, mut eu] = ["laptop", "eu"].map(|name| join(&home, name, &GATEWAY));
         wait_for_members(&laptop, 3);
         home.call(&["cluster", "role", "eu", role]).unwrap();
-        let hidden = ["password.example", "deleted.example", "file.example", "withdrawn.example"];
+        let hidden =
+            ["password.example", "deleted.example", "file.example", "withdrawn.example", "fallback.example"];
         deploy_with(&home, "plain.example", "first", &[]);
         fs::write(home.file("site/leak"), "leak").unwrap();
         hidden.iter().for_each(|site| deploy_with(&home, site, site, &[]));
+        deploy_with(&home, "old.example", "old", &[]);
+        fs::remove_file(home.file("site/leak")).unwrap();
+        deploy_with(&home, "old.example", "new", &["--no-fallback"]);
+        deploy_with(&home, "fallback.example", "second", &[]);
         home.stop().unwrap();
+        laptop.call(&["site", "rm", "old.example", "1"]).unwrap();
+        deploy_with(&laptop, "fallback.example", "second", &["--no-fallback"]);
         fs::write(laptop.file("password"), "that of the owner").unwrap();
         deploy_with(&laptop, "plain.example", "second", &[]);
         deploy_with(&laptop, "password.example", "second", &["--password-file", "password"]);
@@ -343,6 +350,10 @@ fn a_removal_on_a_member_that_was_off_shows_nothing_that_was_hidden() {
             }
             deploy_with(&home, site, site, &["--no-password"]);
             wait_for_page(&eu, site, site);
+            assert_eq!(crate::access::status(&eu, &format!("{site}/leak"), &[]), 404, "{role} {site}");
         }
+        let versions =
+            if role == "all" { &home } else { &eu }.call(&["site", "history", "old.example"]).unwrap();
+        assert_eq!(versions.as_array().unwrap().len(), 1, "{role}");
     }
 }

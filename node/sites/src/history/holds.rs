@@ -1,6 +1,6 @@
 //! Holds: a site serves nothing if the removal of a member has undone a restriction that this member had made in time.
 //!
-//! A hold deletes nothing, so a wrong clock cannot give a removed member more than an outage that one deploy ends.
+//! That rests on the clock of this node. So it never deletes the current version, and one deploy ends it.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -28,6 +28,41 @@ impl History {
             self.terms = Some(current.bundle);
             self.blocked.extend(self.versions.iter().map(|version| version.number));
             self.conflicts.push(Conflict { number: current.number, missed: Missed::Revoked });
+        } else {
+            self.repeat_removals(records, site, current);
+        }
+    }
+
+    /// Removes the earlier versions again whose files such a change has removed.
+    fn repeat_removals(&mut self, records: &Records, site: &str, current: Version) {
+        let cluster = ClusterRecords(records);
+        let changes = [folder(site), removals(site)].map(|folder| cluster.missed_changes(&folder)).concat();
+        for change in changes {
+            let stamp = change.record.stamp.to_string();
+            let removal = Written::<Removal>::decode(String::new(), &change.record.value)
+                .ok()
+                .and_then(|removal| removal.value.root());
+            let versions = || self.versions.iter().zip(&self.written);
+            for root in self.listed().map(|version| version.bundle.root).collect::<Vec<_>>() {
+                let is_deployed_again = versions().any(|(version, written)| {
+                    version.bundle.root == root && written.provenance.stamp > stamp
+                });
+                if (change.record.key == folder(site) || removal == Some(root))
+                    && !is_deployed_again
+                    && root != current.bundle.root
+                {
+                    self.removed.extend(
+                        self.versions
+                            .iter()
+                            .filter(|version| version.bundle.root == root)
+                            .map(|version| version.number),
+                    );
+                    self.removed_again.push(root);
+                }
+            }
+        }
+        for version in &mut self.versions {
+            version.fallback.take_if(|root| self.removed_again.contains(root));
         }
     }
 
@@ -52,7 +87,9 @@ impl History {
             .filter(|change| version(change).is_some_and(|last| last.bundle.protects(Some(current.bundle))));
         let withdrawals = changes.iter().filter(|change| {
             let withdraws_files = |next: Version| {
-                next.fallback.is_none() && next.expires.is_none() && next.bundle.root != current.bundle.root
+                next.fallback.is_none()
+                    && next.expires.is_none()
+                    && (next.bundle.root != current.bundle.root || current.fallback.is_some())
             };
             Some(change.record.stamp) > self.stamp && version(change).is_some_and(withdraws_files)
         });

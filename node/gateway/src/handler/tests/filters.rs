@@ -199,14 +199,18 @@ fn filter_state(folder: &std::path::Path) -> FilterState {
         https_redirect: Some(HttpsRedirect::new(acceptor, NonZeroU16::new(443).unwrap())),
         https_names: None,
         signing_keys: Some(SigningKeySource::new(move || Some(signing.clone()))),
+        ..FilterState::default()
     }
 }
 
 /// Returns a case for each filter.
-fn cases() -> [Case; 6] {
+fn cases() -> [Case; 7] {
+    let entry = serde_json::from_str(r#"{"path": "/*", "allow": ["10.0.0.0/8"]}"#).unwrap();
+    let guard = crate::internal::AccessGuard::new(Default::default(), Some(&[entry]), &Default::default());
     // A new setting does not compile here until it has a case.
     let open = || FilterSettings {
         only_trusted_networks: false,
+        access: None,
         password: None,
         needs_signature: false,
         has_secret_url: false,
@@ -219,6 +223,11 @@ fn cases() -> [Case; 6] {
             settings: FilterSettings { only_trusted_networks: true, ..open() },
             refuses: &[(Flaw::OtherNetwork, 403)],
             header: None,
+        },
+        Case {
+            settings: FilterSettings { access: Some(Arc::new(guard)), ..open() },
+            refuses: &[(Flaw::OtherNetwork, 403)],
+            header: Some(("cache-control", "private")),
         },
         Case {
             settings: FilterSettings { password: Some(PasswordHash::new("right")), ..open() },
@@ -260,7 +269,9 @@ async fn every_filter_applies_to_every_target_before_and_after_its_response_is_p
                 }
             }
             // The gateway cannot run the filters inside of a released zone, so it must not prepare what they guard.
-            let is_guarded_inside = case.settings.only_trusted_networks || case.settings.password.is_some();
+            let is_guarded_inside = case.settings.only_trusted_networks
+                || case.settings.password.is_some()
+                || case.settings.access.is_some();
             let (prepared, zone_requests) = match kind {
                 Kind::ReleasedZone if is_guarded_inside => (0, 6),
                 Kind::Zone | Kind::ReleasedZone => (1, 1),

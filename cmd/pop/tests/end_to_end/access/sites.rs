@@ -1,0 +1,116 @@
+//! The entries and passwords of sites.
+
+use std::fs;
+
+use pop_testkit::{Node, wait_for};
+
+use super::{add_user, has_block, pop, status, visit};
+use crate::daemon::TIMEOUT;
+use crate::members::{GATEWAY, deploy, join, wait_for_members};
+
+#[test]
+fn a_restriction_leaves_no_version_or_preview_readable_and_outlasts_rollbacks() {
+    let home = Node::start(&GATEWAY).unwrap();
+    let eu = join(&home, "eu", &GATEWAY);
+    let texts: Vec<_> = (1..=9).map(|number| format!("page {number}")).collect();
+    texts[..7].iter().for_each(|text| _ = deploy(&home, "a.example", text));
+    for text in &texts[7..] {
+        fs::write(home.file("site/index.html"), text).unwrap();
+        pop(&home, "site deploy a.example site --preview p");
+    }
+    assert!(has_block(&eu, b"page 7"));
+    pop(&eu, "access add a.example /* --login");
+    let guest = add_user(&home, "a.example", "guest");
+    for node in [&home, &eu] {
+        (0..3).for_each(|_| assert_eq!(visit(node, "a.example/", &[&guest]).text(), "page 7"));
+        (0..3).for_each(|_| assert_eq!(visit(node, "a.example/", &[&guest, "range: bytes=5-"]).text(), "7"));
+        assert_eq!(status(node, "a.example/", &[]), 401);
+        for text in &texts {
+            wait_for(text, TIMEOUT, || Ok((!has_block(node, text.as_bytes())).then_some(()))).unwrap();
+        }
+    }
+    for (command, url, expected) in [
+        ("site rollback a.example --public", "a.example/", "page 6"),
+        ("site deploy a.example site --no-password", "a.example/", "page 9"),
+        ("site deploy a.example site --preview p", "p.preview.a.example/", "page 9"),
+    ] {
+        pop(&home, command);
+        assert_eq!(visit(&eu, url, &[&guest]).text(), expected, "{command}");
+        assert!(status(&eu, url, &[]) == 401 && !has_block(&home, expected.as_bytes()), "{command}");
+    }
+    pop(&home, "access rm a.example /*");
+    assert_eq!(visit(&eu, "a.example/", &[]).text(), "page 9");
+    deploy(&home, "a.example", "public");
+    assert!(has_block(&eu, b"public"));
+    pop(&home, "site rm a.example");
+    pop(&home, "site deploy a.example site --login");
+    assert_eq!(status(&eu, "a.example/", &[&guest]), 401);
+    assert!(!has_block(&home, b"public"));
+}
+
+#[test]
+fn an_entry_applies_to_all_urls_of_its_file_and_a_backup_has_the_users() {
+    let node = Node::start(&GATEWAY).unwrap();
+    fs::create_dir_all(node.file("site/own")).unwrap();
+    for (name, text) in
+        [("a.html", "secret"), ("own/index.html", "secret"), ("_redirects", "/en/* /:splat 200")]
+    {
+        fs::write(node.file("site").join(name), text).unwrap();
+    }
+    deploy(&node, "a.example", "open");
+    pop(&node, "access add a.example /own/ --login");
+    (0..3).for_each(|_| assert_eq!(status(&node, "a.example/a", &[]), 200));
+    pop(&node, "access add a.example /a.html --login");
+    let guest = add_user(&node, "a.example", "guest");
+    fs::write(node.file("key"), "secret").unwrap();
+    fs::create_dir(node.file("content")).unwrap();
+    let files = format!("{0}backup --passphrase-file {0}key --content {0}content", node.file("").display());
+    pop(&node, &format!("backup {files}"));
+    let mut restored = Node::new(&GATEWAY).unwrap();
+    pop(&restored, &format!("restore {files}"));
+    restored.start_daemon().unwrap();
+    for node in [&node, &restored] {
+        wait_for("the site", TIMEOUT, || Ok((status(node, "a.example/", &[]) == 200).then_some(()))).unwrap();
+        for url in
+            ["a", "en/a", "own/index.html", "own/index", "en/own/"].map(|path| format!("a.example/{path}"))
+        {
+            (0..3).for_each(|_| assert_eq!(visit(node, &url, &[&guest]).text(), "secret", "{url}"));
+            assert_eq!(status(node, &url, &[]), 401, "{url}");
+        }
+    }
+}
+
+#[test]
+fn guesses_of_a_password_stop_only_their_own_address() {
+    // For the passwords "a long password" and "b".
+    const RIGHT: &str = "authorization: Basic YTphIGxvbmcgcGFzc3dvcmQ=";
+    const WRONG: &str = "authorization: Basic YTpi";
+    let node = Node::start(&GATEWAY).unwrap();
+    deploy(&node, "a.example", "page");
+    fs::write(node.file("password"), "a long password").unwrap();
+    pop(&node, "site deploy a.example site --password-file password");
+    let is_limited =
+        || status(&node, "a.example/", &[WRONG]) == 429 && status(&node, "a.example/", &[RIGHT]) == 429;
+    assert!((0..100).position(|_| is_limited()).unwrap() >= 20);
+    (0..30)
+        .for_each(|_| assert_eq!(status(&node, "a.example/", &[RIGHT, "x-forwarded-for: 192.0.2.1"]), 200));
+}
+
+#[test]
+fn a_removed_user_stays_so_when_the_member_that_has_removed_it_is_removed() {
+    let mut home = Node::start(&GATEWAY).unwrap();
+    let [mut laptop, mut eu] = ["laptop", "eu"].map(|name| join(&home, name, &GATEWAY));
+    wait_for_members(&laptop, 3);
+    deploy(&home, "a.example", "page");
+    pop(&home, "access add a.example /* --login");
+    let guest = add_user(&home, "a.example", "guest");
+    home.stop().unwrap();
+    pop(&laptop, "access user rm a.example guest");
+    [&mut laptop, &mut eu].into_iter().for_each(|node| _ = node.stop().unwrap());
+    home.start_daemon().unwrap();
+    pop(&home, "cluster remove laptop");
+    eu.start_daemon().unwrap();
+    wait_for("the removal", TIMEOUT, || Ok((status(&home, "a.example/", &[&guest]) == 401).then_some(())))
+        .unwrap();
+    assert_eq!(status(&eu, "a.example/", &[&guest]), 401);
+}

@@ -1,0 +1,250 @@
+//! The entries and budgets of zones.
+
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::{Arc, Mutex};
+
+use pop_testkit::{HttpServer, Node, Reply, random_bytes, wait_for};
+
+use super::{add_user, has_block, open, pop, status, visit};
+use crate::daemon::TIMEOUT;
+use crate::members::{GATEWAY, join, wait_for_members};
+
+const WEB_SOCKET: &str = "connection: Upgrade\r\nupgrade: websocket\r\nsec-websocket-version: 13\r\nsec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==";
+
+/// Starts an origin whose responses are public and have the size in their query. Also returns the heads of the visitors' requests.
+fn start_origin() -> (HttpServer, Arc<Mutex<Vec<String>>>) {
+    let heads = Arc::<Mutex<Vec<String>>>::default();
+    let seen = Arc::clone(&heads);
+    let server = HttpServer::start(move |request| {
+        seen.lock().unwrap().extend((request.path() != "/").then(|| request.head.text.to_lowercase()));
+        let size = request.path().split_once('?').map_or(9, |(_, size)| size.parse().unwrap());
+        Reply {
+            headers: "cache-control: public, max-age=3600\r\n".to_owned(),
+            ..Reply::ok(random_bytes(size, 1))
+        }
+    });
+    (server.unwrap(), heads)
+}
+
+fn read_head(stream: &TcpStream) -> String {
+    BufReader::new(stream).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect()
+}
+
+#[test]
+fn a_stranger_gets_nothing_after_the_hits_of_a_user_at_any_member() {
+    let (origin, heads) = start_origin();
+    let mut home = Node::start(&GATEWAY).unwrap();
+    let [eu, us] = ["eu", "us"].map(|name| join(&home, name, &GATEWAY));
+    wait_for_members(&eu, 3);
+    let add = format!("zone add a.example --origin {} --cluster", origin.url());
+    pop(&home, &add);
+    assert_eq!(status(&eu, "a.example/a?100", &[]), 200);
+    wait_for("the block", TIMEOUT, || Ok(has_block(&eu, &random_bytes(100, 1)).then_some(()))).unwrap();
+    for options in ["--login", "--alias b.example", "--path /api/"] {
+        pop(&home, &format!("{add} {options}"));
+    }
+    let guest = add_user(&eu, "a.example", "guest");
+    let sizes = [100, 200_000, 3_000_000];
+    for (node, size) in [&home, &eu, &us]
+        .into_iter()
+        .flat_map(|node| sizes.repeat(4).into_iter().map(move |size| (node, size)))
+    {
+        let response = visit(node, &format!("a.example/a?{size}"), &[&guest, "remote_user: root"]);
+        assert!(
+            response.head.header("cache-control") == Some("private, max-age=3600")
+                && response.body == random_bytes(size, 1)
+        );
+    }
+    let last = std::mem::take(&mut *heads.lock().unwrap()).pop().unwrap();
+    assert!(
+        last.contains("remote-user: guest") && !last.contains("root") && !last.contains("pop-token"),
+        "{last}"
+    );
+    for is_home_on in [true, false] {
+        for node in [&eu, &us].into_iter().chain(is_home_on.then_some(&home)) {
+            for url in [
+                "a.example/a?100",
+                "A.example./a?200000",
+                "b.example/a?100",
+                "b.example/api/a",
+                "POST a.example/a",
+            ] {
+                for header in ["range: bytes=0-9", "remote-user: guest", "pop-token: 0", "if-none-match: *"] {
+                    assert_eq!(status(node, url, &[header]), 401, "{url} {header}");
+                }
+            }
+            assert!(read_head(&open(node, "a.example/a", &[WEB_SOCKET])).starts_with("HTTP/1.1 401"));
+            let is_hidden = || [100, 200_000].iter().all(|size| !has_block(node, &random_bytes(*size, 1)));
+            wait_for("no block", TIMEOUT, || Ok(is_hidden().then_some(()))).unwrap();
+            assert_eq!(status(node, "a.example/a?100", &[&guest]), 200);
+        }
+        home.kill();
+    }
+    assert_eq!(*heads.lock().unwrap(), [""; 0]);
+    assert_eq!(pop(&eu, "access list")["entries"][0]["refused"], 84);
+    pop(&us, "access user rm a.example guest");
+    assert_eq!(status(&eu, "a.example/a?100", &[&guest]), 401);
+}
+
+#[test]
+fn streams_end_with_a_new_restriction_and_with_their_user() {
+    let origin = TcpListener::bind("127.0.0.1:0").unwrap();
+    let home = Node::start(&[]).unwrap();
+    let eu = join(&home, "eu", &GATEWAY);
+    pop(&home, &format!("zone add a.example --origin {} --cluster --app", origin.local_addr().unwrap()));
+    let connect = |login: &str| {
+        [
+            (WEB_SOCKET, "101 x\r\nconnection: upgrade\r\nupgrade: websocket"),
+            ("a: b", "200 x\r\ncontent-type: text/event-stream"),
+        ]
+        .map(|(header, head)| {
+            let client = open(&eu, "a.example/stream", &[login, header]);
+            let mut server =
+                origin.incoming().flatten().find(|stream| read_head(stream).contains("/stream")).unwrap();
+            write!(server, "HTTP/1.1 {head}\r\n\r\n").unwrap();
+            assert!(read_head(&client).starts_with(&format!("HTTP/1.1 {}", &head[..3])));
+            (client, server)
+        })
+    };
+    let guest = add_user(&home, "a.example", "guest");
+    for (login, command) in
+        [("a: b", "access add a.example /* --login"), (&guest, "access user rm a.example guest")]
+    {
+        let streams = connect(login);
+        pop(&home, command);
+        for (mut client, _server) in streams {
+            let end = client.read_to_end(&mut Vec::new()).map_err(|error| error.kind());
+            assert!(matches!(end, Ok(_) | Err(ErrorKind::ConnectionReset)), "{command}: {end:?}");
+        }
+    }
+}
+
+#[test]
+fn all_matching_entries_must_pass_and_the_cookie_is_only_for_this_node() {
+    let (origin, heads) = start_origin();
+    let node = Node::start(&GATEWAY).unwrap();
+    let add = format!("zone add a.example --origin {} --path /p/ --login", origin.url());
+    pop(&node, &add);
+    for entry in [
+        "/p/* --deny 192.0.2.9",
+        "/p/admin* --allow 192.0.2.0/24",
+        "/p/open --public --rate 2/d",
+        "/p/geo --deny FR",
+    ] {
+        pop(&node, &format!("access add a.example {entry}"));
+    }
+    let guest = add_user(&node, "a.example", "guest");
+    assert_eq!(status(&node, "POST a.example/.pop/login", &[&guest, "origin: https://b.example"]), 403);
+    let login = visit(&node, "POST a.example/.pop/login", &[&guest]);
+    let cookie =
+        format!("cookie: a=1; {}; b=2", login.head.header("set-cookie").unwrap().split(';').next().unwrap());
+    for (path, address, login, expected) in [
+        ("admin", "192.0.2.1", &*cookie, 200),
+        ("admin", "192.0.2.1", "a: b", 401),
+        ("ADMIN", "198.51.100.1", &cookie, 403),
+        ("open", "192.0.2.9", &cookie, 403),
+        ("open", "2001:db8::1", "a: b", 200),
+        ("open", "2001:db8::2", "a: b", 200),
+        ("open", "2001:db8::3", "a: b", 429),
+        ("open", "192.0.2.1", "a: b", 200),
+        ("geo", "192.0.2.1", &cookie, 503),
+    ] {
+        assert_eq!(
+            status(&node, &format!("a.example/p/{path}"), &[login, &format!("x-forwarded-for: {address}")]),
+            expected,
+            "{path} {address}"
+        );
+    }
+    assert!(heads.lock().unwrap()[0].contains("cookie: a=1; b=2"));
+    assert!(crate::alerts::doctor(&node).contains("no geo_file is loaded"));
+    assert_eq!(
+        pop(&node, "zone explain a.example/p/open")["access"][1],
+        "/p/open public, rate 2/d (1 refused)"
+    );
+    pop(&node, "zone rm a.example");
+    pop(&node, &add);
+    assert_eq!(status(&node, "a.example/p/a", &[&guest]), 401);
+}
+
+#[test]
+fn the_holder_asks_for_forward_auth_each_time() {
+    let (origin, heads) = start_origin();
+    let auth = HttpServer::start(|request| {
+        match (request.head.header("cookie"), request.head.header("x-forwarded-uri")) {
+            (Some("session=1"), Some("/a?5")) => Reply {
+                headers: "remote-user: guest\r\nset-cookie: session=2\r\n".to_owned(),
+                ..Reply::status(202)
+            },
+            _ => Reply { headers: "location: https://auth.example/\r\n".to_owned(), ..Reply::status(302) },
+        }
+    })
+    .unwrap();
+    let home = Node::start(&GATEWAY).unwrap();
+    let eu = join(&home, "eu", &GATEWAY);
+    pop(&home, &format!("zone add a.example --origin {} --cluster --app", origin.url()));
+    pop(&home, &format!("access add a.example /* --forward-auth {}", auth.url()));
+    for node in [&home, &eu].repeat(3) {
+        assert_eq!(
+            visit(node, "a.example/a?5", &["cookie: session=1", "remote-groups: root"])
+                .head
+                .header("set-cookie"),
+            Some("session=2")
+        );
+        assert_eq!(visit(node, "a.example/a?5", &[]).head.header("location"), Some("https://auth.example/"));
+        assert_eq!(status(node, "a.example/b", &["cookie: session=1", "x-forwarded-uri: /a?5"]), 302);
+        assert!(read_head(&open(node, "a.example/a?5", &[WEB_SOCKET])).starts_with("HTTP/1.1 302"));
+    }
+    assert!(!pop(&eu, "access list").to_string().contains(&auth.url()));
+    drop(auth);
+    assert_eq!(status(&eu, "a.example/a?5", &["cookie: session=1"]), 503);
+    let heads = heads.lock().unwrap();
+    assert!(
+        heads.len() == 6
+            && heads.iter().all(|head| head.contains("remote-user: guest") && !head.contains("root")),
+        "{heads:?}"
+    );
+}
+
+#[test]
+fn an_empty_budget_refuses_only_the_misses_of_pages_without_the_cookie() {
+    const BROWSER: &str = "user-agent: Mozilla/5.0\r\nx-forwarded-for: 192.0.2.1";
+    let (origin, heads) = start_origin();
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let node = Node::start(&GATEWAY).unwrap();
+    pop(
+        &node,
+        &format!("zone add a.example --origin {} --protect 1% --timeout 9s", silent.local_addr().unwrap()),
+    );
+    let crawlers = [1, 2, 3, 4].map(|number| open(&node, &format!("a.example/{number}"), &[BROWSER]));
+    crawlers.iter().for_each(|stream| assert!(read_head(stream).starts_with("HTTP/1.1 504")));
+    pop(&node, &format!("zone add a.example --origin {} --protect 1%", origin.url()));
+    pop(&node, "zone rule add a.example /api/* --unprotected");
+    let challenge = visit(&node, "a.example/a", &[BROWSER]);
+    assert!(
+        challenge.head.status == 503
+            && challenge.text().contains("pop-challenge")
+            && heads.lock().unwrap().is_empty()
+    );
+    let expiry = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() + 3600;
+    let mut values = (0..).map(|number| format!("{expiry}.a.{number}"));
+    let value = values
+        .find(|value| pop_dag::hash::sha256(format!("a.example.{value}").as_bytes())[..2] == [0, 0])
+        .unwrap();
+    for (url, header) in [
+        ("a.example/a", &*format!("cookie: pop-challenge={value}")),
+        ("a.example/a", "accept: text/html"),
+        ("a.example/image", "sec-fetch-mode: no-cors"),
+        ("a.example/news", "accept: application/rss+xml"),
+        ("a.example/api/a", "accept: text/html"),
+        ("POST a.example/form", "content-length: 0"),
+    ] {
+        assert_eq!(status(&node, url, &[BROWSER, header]), 200, "{url}");
+    }
+    assert!(!heads.lock().unwrap().concat().contains("cookie"));
+    let total = &pop(&node, "websites a.example")["total"];
+    assert_eq!(
+        ["budget_refused", "challenges_solved", "status_5xx"].map(|key| total[key].as_u64().unwrap()),
+        [1, 1, 4]
+    );
+}

@@ -33,6 +33,7 @@ type idleConnection struct {
 
 type client struct {
 	timeout time.Duration
+	dialer  *net.Dialer
 	http2   *http.Transport
 
 	mutex sync.Mutex
@@ -49,7 +50,9 @@ type delivery struct {
 }
 
 func newClient(timeout time.Duration) *client {
-	return &client{timeout: timeout, http2: newTransport(true), idle: map[string][]idleConnection{}}
+	c := &client{timeout: timeout, dialer: &net.Dialer{Timeout: timeout}, http2: newTransport(true), idle: map[string][]idleConnection{}}
+	c.http2.DialContext = c.dialer.DialContext
+	return c
 }
 
 func protocols(usesHTTP2 bool) *http.Protocols {
@@ -91,7 +94,7 @@ func (c *client) connect(address string) (idleConnection, error) {
 		}
 		oldest.Close()
 	}
-	connection, err := net.DialTimeout("tcp", address, c.timeout)
+	connection, err := c.dialer.Dial("tcp", address)
 	return idleConnection{Conn: connection, reader: bufio.NewReader(connection)}, err
 }
 
@@ -108,7 +111,7 @@ func (c *client) sendHTTP1(address string, request *message, pause position, dea
 	response := readResponse(connection.reader, request.method)
 	// A server may close the connection if it has not read a body. The next request would then get the blame.
 	mayBeUnread := len(request.body) > 0 && (response.status >= 400 || request.method == "GET")
-	if err != nil || mayBeUnread || response.ending != complete || response.list("Connection") == "close" {
+	if err != nil || mayBeUnread || response.status == 101 || response.ending != complete || response.list("Connection") == "close" {
 		connection.Close()
 		return response
 	}
@@ -130,7 +133,7 @@ func readResponse(reader *bufio.Reader, method string) *message {
 		if response.status, err = strconv.Atoi(code); err != nil {
 			return failed(err)
 		}
-		if response.status >= 200 {
+		if response.status >= 200 || response.status == 101 {
 			response.header = header
 			break
 		}

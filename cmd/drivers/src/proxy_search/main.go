@@ -1,5 +1,6 @@
 // Command proxy-search sends the same exchanges to an origin directly and through zones of pop, and reports each
-// difference that docs/reference/proxy.md does not allow. All its connections stay on loopback.
+// difference that docs/reference/proxy.md does not allow. It also searches for requests that pass access entries
+// without the right. All its connections stay on loopback.
 package main
 
 import (
@@ -21,6 +22,9 @@ type options struct {
 	jobs      int
 	duration  time.Duration
 	timeout   time.Duration
+
+	skipsAccess bool
+	omitsEntry  bool
 }
 
 func main() {
@@ -34,6 +38,8 @@ func main() {
 	flag.IntVar(&o.jobs, "jobs", 16, "the number of cases that run at once")
 	flag.DurationVar(&o.duration, "duration", 0, "begin no case after this time")
 	flag.DurationVar(&o.timeout, "timeout", 30*time.Second, "the time after which an exchange or a scenario counts as stuck")
+	flag.BoolVar(&o.skipsAccess, "no-access", false, "skip the access cases, for a pop without access entries")
+	flag.BoolVar(&o.omitsEntry, "omit-entry", false, "leave out one access entry of each host, so that the search must fail")
 	flag.Parse()
 	if o.program == "" || o.jobs < 1 || flag.NArg() > 0 {
 		flag.Usage()
@@ -69,6 +75,12 @@ func run(o *options) (bool, error) {
 	if err := s.network.start(s.zones); err != nil {
 		return false, err
 	}
+	if !o.skipsAccess {
+		s.access = &accessSearch{options: o, report: &s.report}
+		if err := s.access.start(s.network); err != nil {
+			return false, err
+		}
+	}
 	begun := time.Now()
 	if o.replayed >= 0 {
 		s.replay(uint64(o.replayed))
@@ -77,8 +89,11 @@ func run(o *options) (bool, error) {
 	}
 	s.report.print(o.seed)
 	fmt.Printf("\nseed %d, %s\n", o.seed, s.progress(time.Since(begun)))
-	if s.exchangeCount.Load()+s.scenarioCount.Load() == 0 {
+	if s.exchangeCount.Load()+s.scenarioCount.Load() == 0 && o.replayed < firstAccessCase {
 		return false, errors.New("no case has run")
 	}
-	return s.report.kinds() == 0, forAll(s.network.nodes(), (*node).check)
+	if s.access != nil {
+		err = s.access.summarize()
+	}
+	return s.report.kinds() == 0, errors.Join(err, forAll(s.network.nodes(), (*node).check))
 }

@@ -38,7 +38,7 @@ func (w *network) start(zones []*zone) error {
 			if z.way != way {
 				continue
 			}
-			if err := w.add(z); errors.Is(err, errUsage) && z.needsRecentFlag() {
+			if err := w.add(z, z.commands()); errors.Is(err, errUsage) && z.needsRecentFlag() {
 				fmt.Printf("skipped: %s, because this pop refuses its flag\n", z.host())
 			} else if err != nil {
 				return err
@@ -71,19 +71,19 @@ func (w *network) formCluster() error {
 	})
 }
 
-// add creates a zone on the nodes of its way, and sets its gateways.
-func (w *network) add(z *zone) error {
-	configured := w.members
+// owners returns the nodes that have the zones of a way in their settings.
+func (w *network) owners(of way) []*node {
+	return map[way][]*node{alone: {w.single}, throughMember: w.members, throughHolder: {w.holder}}[of]
+}
+
+// add runs the commands that create a zone on the nodes of its way, and sets its gateways.
+func (w *network) add(z *zone, commands [][]string) error {
 	serving := w.members
-	switch z.way {
-	case alone:
-		configured = []*node{w.single}
-		serving = configured
-	case throughHolder:
-		configured = []*node{w.holder}
+	if z.way == alone {
+		serving = w.owners(alone)
 	}
-	for _, command := range z.commands() {
-		if err := forAll(configured, func(n *node) error { return n.call(nil, command...) }); err != nil {
+	for _, command := range commands {
+		if err := forAll(w.owners(z.way), func(n *node) error { return n.call(nil, command...) }); err != nil {
 			return err
 		}
 	}

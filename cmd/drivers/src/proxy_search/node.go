@@ -21,6 +21,8 @@ const (
 	pollInterval = 20 * time.Millisecond
 	// usageExitCode is the status with which pop refuses an unknown flag.
 	usageExitCode = 2
+	// trustedProxy is the only address that may name a client.
+	trustedProxy = "127.0.9.1"
 )
 
 var errUsage = errors.New("wrong usage")
@@ -28,8 +30,8 @@ var errUsage = errors.New("wrong usage")
 var daemonFlags = []string{
 	"--listen", "/ip4/127.0.0.1/tcp/0", "--mdns", "off", "--upnp", "off", "--capacity", "512MiB",
 	"--gateway-listen", "127.0.0.1:0", "--gateway-requests-per-address", "2048",
-	// The clients are visitors, whose forwarded headers must not count.
-	"--gateway-proxies", "::1/128",
+	// All other clients are visitors, whose forwarded headers must not count.
+	"--gateway-proxies", trustedProxy + "/32",
 }
 
 // A node is a running daemon with its folder.

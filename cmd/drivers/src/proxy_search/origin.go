@@ -43,11 +43,15 @@ func (p *page) takeRequests() []*message {
 	return received
 }
 
+func (p *page) record(request *message) {
+	p.mutex.Lock()
+	defer p.mutex.Unlock()
+	p.received = append(p.received, request)
+}
+
 // answer records a request, and returns its response.
 func (p *page) answer(request *message, origin string) *message {
-	p.mutex.Lock()
-	p.received = append(p.received, request)
-	p.mutex.Unlock()
+	p.record(request)
 	return p.resource.answer(request, userOf(request), origin, p.created)
 }
 

@@ -25,6 +25,8 @@ type search struct {
 	zones     []*zone
 	scenarios []scenarioCase
 	report    report
+	// access is nil with --no-access.
+	access *accessSearch
 	// machine is held for reading by every case, and for writing by a scenario that runs alone.
 	machine sync.RWMutex
 
@@ -64,6 +66,10 @@ func (s *search) run() {
 
 // replay runs one case until it shows a difference.
 func (s *search) replay(number uint64) {
+	if s.access != nil && number >= firstAccessCase {
+		s.access.runCase(number)
+		return
+	}
 	if s.isScenario(number) {
 		s.runScenario(number)
 		return
@@ -110,6 +116,9 @@ func (s *search) runCase(number uint64, client *client) {
 	}
 	s.machine.RLock()
 	defer s.machine.RUnlock()
+	if s.access != nil && s.replayed < 0 && number%accessInterval == 0 {
+		s.access.runCase(firstAccessCase + number)
+	}
 	exchanges := c.run(s.origin, client)
 	s.exchangeCount.Add(uint64(len(exchanges)))
 	for _, x := range exchanges {

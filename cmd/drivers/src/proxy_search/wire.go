@@ -96,5 +96,5 @@ func declareFraming(m *message, how framing) {
 
 // hasBody reports whether a response to this method can have a body.
 func hasBody(method string, status int) bool {
-	return method != "HEAD" && status != 204 && status != 304
+	return method != "HEAD" && status != 101 && status != 204 && status != 304
 }

@@ -1,0 +1,78 @@
+// Hosts with random access entries, each with two zones, an alias and users.
+
+package main
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+)
+
+var restrictions = []string{"login", "forward-auth", "allow", "deny"}
+
+type accessHost struct {
+	zone
+	entries []accessEntry
+	// The tokens that pass, by the index of their gateway.
+	tokens       []string
+	removedToken string
+}
+
+// entries returns six entries with different patterns, the first of which has the given restriction.
+func (g generator) entries(restriction, authURL string) []accessEntry {
+	patterns := slices.Sorted(maps.Keys(coverage))
+	order := g.Perm(len(patterns))
+	// Half of the hosts are restricted as a whole, by "/*".
+	if g.chance(50) {
+		order = slices.Insert(slices.DeleteFunc(order, func(index int) bool { return index == 0 }), 0, 0)
+	}
+	var entries []accessEntry
+	for index, condition := range []string{restriction, "allow", "deny", "login", "public", pick(g, []string{"public", restriction})} {
+		network := pick(g, sources[1:]).network
+		values := map[string][]string{"allow": {sources[0].network, network}, "deny": {network}, "forward-auth": {authURL}}
+		entries = append(entries, accessEntry{patterns[order[index]], condition, values[condition]})
+	}
+	return entries
+}
+
+// create adds the zones, entries and users of the host.
+func (h *accessHost) create(w *network, omitsEntry bool) error {
+	lower := h.zone
+	lower.path = "/app"
+	lower.originPath = "/app"
+	commands := [][]string{append(h.commands()[0], "--alias", "alias."+h.host()), lower.commands()[0]}
+	for index, e := range h.entries {
+		command := []string{"access", "add", h.host(), e.pattern}
+		if e.values == nil {
+			command = append(command, "--"+e.condition)
+		}
+		for _, value := range e.values {
+			command = append(command, "--"+e.condition, value)
+		}
+		if index > 0 || !omitsEntry {
+			commands = append(commands, command)
+		}
+	}
+	if err := w.add(&h.zone, commands); err != nil {
+		return err
+	}
+	return h.addUsers(w.owners(h.way))
+}
+
+// addUsers adds a user at each owner, because a zone without --cluster accepts only those of its own node.
+func (h *accessHost) addUsers(owners []*node) error {
+	var user struct{ Token string }
+	for index := range h.gateways {
+		if index < len(owners) {
+			if err := owners[index].call(&user, "access", "user", "add", h.host(), fmt.Sprint("user", index)); err != nil {
+				return err
+			}
+		}
+		h.tokens = append(h.tokens, user.Token)
+	}
+	if err := owners[0].call(&user, "access", "user", "add", h.host(), "removed"); err != nil {
+		return err
+	}
+	h.removedToken = user.Token
+	return owners[0].call(nil, "access", "user", "rm", h.host(), "removed")
+}

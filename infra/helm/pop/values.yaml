@@ -84,7 +84,7 @@ httpRoute:
 # HTTP servers whose responses the nodes cache, like {name: assets.example, origin: "https://origin.example"}. The name is
 # the host that clients ask for. Optional: `path: /debian/` limits a zone to a prefix, and `share: true` offers its bodies to
 # nodes outside of the cluster. `policy` has the keys of docs/reference/zone-policy.md, like
-# {host: keep, rules: [{path: "/static/*", ttl: 7d}]}.
+# {host: keep, rules: [{path: "/static/*", ttl: 7d}], protect: 25%, access: [{path: "/admin*", login: true}]}.
 zones: []
 
 # Mirrors of registries, model hubs and package indexes, like {name: registry.example, kind: oci, origin:

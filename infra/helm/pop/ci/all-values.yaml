@@ -21,6 +21,9 @@ httpRoute:
   annotations: {example.org/g: h}
 zones:
   - {name: assets.example, origin: "https://origin.example"}
+  - name: shop.example
+    origin: http://shop:3000
+    policy: {app: true, protect: 25%, access: [{path: "/admin*", login: true, allow: [192.0.2.0/24]}]}
   - {name: debian, origin: "http://mirror.example/debian/", path: /debian/, share: true}
 mirrors:
   - {name: registry.example, kind: oci, origin: "https://registry.example"}

@@ -137,8 +137,14 @@ impl HostHandler for Adapter<dyn ZoneHandler> {
         Box::pin(async move {
             let mut response = Arc::clone(&self.0).respond(request, context).await;
             if let Some(ReusableResponse { root, size, entry }) = response.extensions_mut().remove() {
-                let offer =
-                    ReuseOffer { root, size, key: None, body: entry.body(), entry: Arc::new(Adapter(entry)) };
+                let offer = ReuseOffer {
+                    root,
+                    size,
+                    key: None,
+                    user: None,
+                    body: entry.body(),
+                    entry: Arc::new(Adapter(entry)),
+                };
                 response.extensions_mut().insert(offer);
             }
             let result = response.extensions().get().copied().unwrap_or_else(|| result_in_header(&response));

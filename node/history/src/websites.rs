@@ -215,13 +215,13 @@ fn sum_rows(one: &[u8], other: &[u8]) -> Vec<u8> {
 /// Writes counts without the zeros at their end.
 fn put_counts(row: &mut Vec<u8>, key: u64, counts: &RequestCounts) {
     let mut value = Vec::new();
-    counts.to_numbers().into_iter().for_each(|number| put_number(&mut value, number));
+    counts.to_all_numbers().into_iter().for_each(|number| put_number(&mut value, number));
     while value.pop_if(|last| *last == 0).is_some() {}
     put_entry(row, key, &value);
 }
 
 fn parse_counts(mut value: &[u8]) -> RequestCounts {
-    RequestCounts::from_numbers(std::array::from_fn(|_| take_number(&mut value).unwrap_or(0)))
+    RequestCounts::from_all_numbers(std::array::from_fn(|_| take_number(&mut value).unwrap_or(0)))
 }
 
 fn put_top(row: &mut Vec<u8>, key: u64, mut top: TopLists) {

@@ -16,6 +16,7 @@ use std::time::SystemTime;
 pub use self::arrival::RecordSender;
 use self::early::EarlyRevocations;
 pub use self::missed::MissedChange;
+use self::missed::ReplacedRecords;
 use crate::decision::{Decision, DecisionId};
 use crate::membership::Membership;
 use crate::record::{FOLD, MEMBER_FOLDER, REMOVED_FOLDER, Record, Stamp};
@@ -46,6 +47,7 @@ pub(crate) struct Replica {
     log: BTreeMap<u64, Logged>,
     logged_decisions: HashSet<DecisionId>,
     early: EarlyRevocations,
+    replaced: ReplacedRecords,
     /// The number of the last change. It starts again with each process.
     last_change: u64,
     /// The number of times that stored records have begun or ceased to count.
@@ -98,6 +100,7 @@ impl Replica {
             by_writers: BTreeMap::new(),
             log: BTreeMap::new(),
             logged_decisions: HashSet::new(),
+            replaced: ReplacedRecords::load(&mut rows),
             early: EarlyRevocations::load(&rows),
             last_change: 0,
             recounts: 0,
@@ -314,6 +317,7 @@ impl Replica {
         let added = Arc::new(record);
         let stored = self.store(Arc::clone(&added), provenance)?;
         context.rows.remove(&stored.replaced);
+        self.replaced.keep(&stored.replaced, context.rows);
         context.rows.put(stored.row_key, Arc::clone(&added));
         context.is_lasting |= !added.is_purge();
         // The writer of a fold may not have known the purges that it replaces here. One of the whole folder stands for them.

@@ -31,6 +31,12 @@ impl UnsavedRows {
         self.rows.insert(key, Some(record));
     }
 
+    /// Notes a new row that no earlier release may read. Its key must contain a NUL.
+    pub(crate) fn put_void(&mut self, key: String, record: Arc<Record>) {
+        self.rows.insert(key.clone(), Some(record));
+        self.void.insert(key);
+    }
+
     /// Notes that a signed record has begun or ceased to count.
     pub(crate) fn recount(&mut self, record: &Arc<Record>, counts: bool) {
         let key = record.row_key(false);

@@ -42,6 +42,7 @@ mod key;
 mod limits;
 mod login;
 mod lookup;
+mod lost_entries;
 mod members;
 mod mirror;
 mod origin;

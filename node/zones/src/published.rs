@@ -34,7 +34,7 @@ pub(crate) struct Publication {
     origin: Option<String>,
     /// A hash of the origin and the headers for it. Stored responses are purged when it changes.
     pub(crate) source: u64,
-    options: serde_json::Value,
+    pub(crate) options: serde_json::Value,
 }
 
 /// A zone that other members hold.

@@ -10,6 +10,7 @@ use pop_gateway::hosts::KEYED_HEADERS;
 use pop_gateway::internal::{OfferedEntry, ReuseOffer};
 use pop_units::ByteCount;
 
+use crate::access::REMOTE_USER;
 use crate::cache::Cache;
 use crate::entry::Entry;
 use crate::policy::PathRule;
@@ -40,11 +41,13 @@ pub(crate) fn offer(
     entry: &Arc<Entry>,
     clock: u64,
 ) -> Option<ReuseOffer> {
-    let is_keyed = entry
-        .selector
-        .names
-        .iter()
-        .all(|name| name == FORWARDED_HOST || KEYED_HEADERS.contains(&name.as_str()));
+    let is_for_user = request.zone.access.has_login() && entry.selector.names.contains(&REMOTE_USER);
+    let user = request.headers.get(REMOTE_USER).filter(|_| is_for_user).cloned();
+    let is_keyed = entry.selector.names.iter().all(|name| {
+        name == FORWARDED_HOST
+            || (name == REMOTE_USER && user.is_some())
+            || KEYED_HEADERS.contains(&name.as_str())
+    });
     let small = entry.parts.small.as_ref().map(|body| (body.cid(), ByteCount::of(&body.data)));
     let (root, size) = small
         .or_else(|| entry.parts.state.lock().only_ref())
@@ -59,7 +62,7 @@ pub(crate) fn offer(
         used_at: AtomicU64::new(u64::MAX),
     };
     let body = entry.parts.small.as_ref().map(|body| body.data.clone());
-    Some(ReuseOffer { root, size, body, key: entry.parts.key, entry: Arc::new(hit) })
+    Some(ReuseOffer { root, size, body, user, key: entry.parts.key, entry: Arc::new(hit) })
 }
 
 impl OfferedEntry for StoredHit {

@@ -337,7 +337,13 @@ fn a_removal_on_a_member_that_was_off_shows_nothing_that_was_hidden() {
         home.start_daemon().unwrap();
         home.call(&["cluster", "remove", "laptop"]).unwrap();
         deploy_with(&home, "password.example", "unaware", &[]);
-        eu.start_daemon().unwrap();
+        home.stop().unwrap();
+        [&mut laptop, &mut eu].into_iter().for_each(|node| node.start_daemon().unwrap());
+        wait_for_members(&laptop, 2);
+        for site in ["password.example", "plain.example"] {
+            laptop.call(&["site", "rm", site]).unwrap();
+        }
+        home.start_daemon().unwrap();
         wait_for_page(&eu, "plain.example", "first");
         eu.stop().unwrap();
         eu.start_daemon().unwrap();

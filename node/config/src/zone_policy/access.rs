@@ -10,6 +10,8 @@ use crate::zone::Zone;
 
 /// What other members see instead of the URL for forward auth. It is never dialled.
 pub const AUTH_AT_HOLDER: &str = "http://holder.invalid";
+/// The paths at which oauth2-proxy and Authentik have their pages on the host of an application.
+const LOGIN_PAGES: [&str; 2] = ["/oauth2/", "/outpost.goauthentik.io/"];
 /// The largest budget in percent. A budget has at most four requests at the origin.
 const MAX_BUDGET: u32 = 400;
 
@@ -33,7 +35,9 @@ pub fn with_shared_access(zones: &[Zone], policies: &ZonePolicies) -> ZonePolici
             let is_own = policies.get(&zone.label()).is_some_and(|own| own.access.contains(entry));
             let mut entry = AccessEntry::clone(entry);
             // Visitors need the pages of the auth server in order to log in.
-            entry.forward_auth.take_if(|url| !is_own && server_of(url) == server_of(zone.origin()));
+            entry.forward_auth.take_if(|url| {
+                !is_own && LOGIN_PAGES.contains(&zone.path()) && server_of(url) == server_of(zone.origin())
+            });
             if entry.restricts() || entry.public || entry.rate.is_some() {
                 let own = &mut shared.0.entry(zone.label()).or_default().access;
                 own.extend((!own.contains(&entry)).then_some(entry));

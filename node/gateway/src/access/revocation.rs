@@ -3,21 +3,24 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
 use futures::future::{BoxFuture, OptionFuture};
-use http::{HeaderMap, Response};
+use http::{HeaderMap, Response, header};
 use http_body::{Frame, SizeHint};
 use tokio_util::sync::CancellationToken;
 
 use super::guard::AccessGuard;
 use super::login_page::login_needed;
 use super::users::AccessUser;
-use crate::extensions::OriginSocket;
-use crate::headers::is_endless;
+use crate::extensions::{OriginSocket, Relayed};
 
-/// The events that end a response. It is an extension of one that upgrades its connection.
+/// The time after a new restriction in which a page that is on its way can finish.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// The events that end a response. The server finds them as its extension.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Revocation {
     user: Option<CancellationToken>,
@@ -32,6 +35,10 @@ struct RevocableBody {
 }
 
 impl Revocation {
+    pub(crate) fn has_occurred(&self) -> bool {
+        self.user.iter().chain(&self.entries).any(CancellationToken::is_cancelled)
+    }
+
     /// Waits for one of the events. Cancel safe.
     pub(crate) async fn occurs(self) {
         let [user, entries] = [self.user, self.entries]
@@ -39,7 +46,7 @@ impl Revocation {
         tokio::select! {
             biased;
             Some(()) = user => {}
-            Some(()) = entries => {}
+            Some(()) = entries => tokio::time::sleep(GRACE).await,
             else => std::future::pending().await,
         }
     }
@@ -58,15 +65,15 @@ pub(crate) async fn until_revoked(
     };
     let Some(mut response) = answered else { return login_needed(&HeaderMap::new()).into_response() };
     let is_upgrade = response.extensions().get::<OriginSocket>().is_some();
-    let guard = guard.filter(|_| is_upgrade || is_endless(response.headers(), response.body()));
+    let is_open_ended = response.extensions().get::<Relayed>().is_some()
+        && !response.headers().contains_key(header::CONTENT_LENGTH);
+    let guard = guard.filter(|_| is_upgrade || is_open_ended);
     let revocation = Revocation { user, entries: guard.map(|guard| guard.outdated.clone()) };
-    if is_upgrade {
-        response.extensions_mut().insert(revocation);
-    } else if revocation.user.is_some() || revocation.entries.is_some() {
-        return response
-            .map(|inner| Body::new(RevocableBody { inner, revoked: Some(Box::pin(revocation.occurs())) }));
+    if revocation.user.is_none() && revocation.entries.is_none() {
+        return response;
     }
-    response
+    response.extensions_mut().insert(revocation.clone());
+    response.map(|inner| Body::new(RevocableBody { inner, revoked: Some(Box::pin(revocation.occurs())) }))
 }
 
 impl http_body::Body for RevocableBody {

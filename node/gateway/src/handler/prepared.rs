@@ -17,6 +17,7 @@ use pop_serving::RetrievalRequest;
 use pop_serving::internal::if_range_holds;
 use pop_units::ByteCount;
 
+use crate::access::users::AccessUser;
 use crate::extensions::{ClientConnection, NoTimeLimit, SentFile};
 use crate::file_spans::MIN_SPAN;
 use crate::headers::X_REQUEST_ID;
@@ -64,7 +65,12 @@ impl<'a> PlainRequest<'a> {
     /// Returns the prepared response, if there is one that is still right and whose first bytes are stored. Cancel safe.
     pub(super) async fn respond(&self, head: &Parts) -> Option<Response<Body>> {
         let prepared = self.state.prepared.table.get(&self.key)?;
-        if !prepared.is_current(self.state, self.route, self.visitor) {
+        let is_other_user = |name: &HeaderValue| {
+            head.extensions.get::<Arc<AccessUser>>().is_none_or(|user| user.name != name)
+        };
+        if prepared.user.as_ref().is_some_and(is_other_user)
+            || !prepared.is_current(self.state, self.route, self.visitor)
+        {
             return None;
         }
         let age = match &prepared.zone_entry {
@@ -159,6 +165,7 @@ impl<'a> PlainRequest<'a> {
             data,
             served_root,
             result,
+            user: offer.as_ref().and_then(|offer| offer.user.clone()),
             zone_entry: offer.map(|offer| offer.entry),
         };
         // Only a body in memory is decrypted.

@@ -86,6 +86,8 @@ pub struct ReuseOffer {
     pub body: Option<Buf>,
     /// The key with which the body is encrypted.
     pub key: Option<pop_serving::internal::BodyKey>,
+    /// The name of the only user who may get it.
+    pub user: Option<http::HeaderValue>,
     /// The entry of the handler's cache.
     pub entry: Arc<dyn OfferedEntry>,
 }

@@ -218,13 +218,13 @@ macro_rules! counts {
         impl RequestCounts {
             /// Returns the counts as numbers, in the order in which they are stored.
             #[doc(hidden)]
-            pub const fn to_numbers(&self) -> [u64; 20] {
+            pub const fn to_all_numbers(&self) -> [u64; 20] {
                 [$(self.$field$(.$get())?),*]
             }
 
-            /// The reverse of [`Self::to_numbers`].
+            /// The reverse of [`Self::to_all_numbers`].
             #[doc(hidden)]
-            pub const fn from_numbers([$($field),*]: [u64; 20]) -> Self {
+            pub const fn from_all_numbers([$($field),*]: [u64; 20]) -> Self {
                 Self { $($field: $($new)?($field)),* }
             }
 
@@ -249,6 +249,22 @@ counts!(
 );
 
 impl RequestCounts {
+    /// Like [`Self::to_all_numbers`], without the counts of refusals and challenges.
+    #[doc(hidden)]
+    pub const fn to_numbers(&self) -> [u64; 17] {
+        let [first @ .., _, _, _] = self.to_all_numbers();
+        first
+    }
+
+    /// The reverse of [`Self::to_numbers`].
+    #[doc(hidden)]
+    pub const fn from_numbers(first: [u64; 17]) -> Self {
+        let mut all = [0; 20];
+        let [start @ .., _, _, _] = &mut all;
+        *start = first;
+        Self::from_all_numbers(all)
+    }
+
     /// Returns the requests, the hits and the saved bytes.
     pub const fn cache(&self) -> CacheCounts {
         CacheCounts::new(self.requests, self.hits, self.saved)

@@ -93,7 +93,11 @@ impl History {
             };
             Some(change.record.stamp) > self.stamp && version(change).is_some_and(withdraws_files)
         });
-        let deletions = changes.iter().filter(|change| change.record.key == folder(site));
+        // The deletion that shortens a history has an earlier stamp.
+        let written = self.as_written(current.number).map(|written| written.provenance.stamp.clone());
+        let deletions = changes.iter().filter(|change| {
+            change.record.key == folder(site) && Some(change.record.stamp.to_string()) >= written
+        });
         let mut removed = cluster.missed_changes(&removals(site));
         removed.retain(|change| {
             let removal = Written::<Removal>::decode(String::new(), &change.record.value);

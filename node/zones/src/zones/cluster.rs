@@ -18,7 +18,7 @@ use crate::members::ClusterLinks;
 use crate::published::{self, FOLDER, Holder, Publication};
 use crate::request::MEMBER_HEADER;
 use crate::zone::Role;
-use crate::{holder_conflicts, purge};
+use crate::{holder_conflicts, lost_entries, purge};
 
 /// A handle to the zones of a node as a member of a cluster. Clones share them.
 #[derive(Clone)]
@@ -28,7 +28,8 @@ pub struct ClusterZones {
     own: String,
     /// Whether this node serves the zones of others. Without a gateway, it makes no request for them.
     is_serving: Arc<AtomicBool>,
-    publishing: Arc<Mutex<()>>,
+    /// The stamps of the records that this repo had at its start or has written, by their keys.
+    publishing: Arc<Mutex<BTreeMap<String, pop_records::Stamp>>>,
     following: Arc<parking_lot::Mutex<()>>,
 }
 
@@ -36,11 +37,18 @@ impl ClusterZones {
     /// Connects the zones to the members. Call it before [`Zones::set_zones`].
     pub fn new(zones: &Zones, own: String, is_serving: bool, links: Arc<dyn ClusterLinks>) -> Self {
         *zones.cache.upstream.holders.0.write() = Some(links);
+        let stamps = zones
+            .cache
+            .records
+            .list(FOLDER)
+            .iter()
+            .map(|record| (record.key.clone(), record.stamp))
+            .collect();
         let cluster = Self {
             zones: zones.clone(),
             own,
             is_serving: Arc::new(AtomicBool::new(is_serving)),
-            publishing: Arc::default(),
+            publishing: Arc::new(Mutex::new(stamps)),
             following: Arc::default(),
         };
         cluster.read_records();
@@ -74,7 +82,8 @@ impl ClusterZones {
     /// # Errors
     /// A record cannot be stored.
     pub async fn publish(&self) -> Result<bool, ApiError> {
-        let (_publishing, records) = (self.publishing.lock().await, &self.zones.cache.records);
+        let mut stamps = self.publishing.lock().await;
+        let records = &self.zones.cache.records;
         let mut known: BTreeMap<_, _> =
             records.list(FOLDER).into_iter().map(|record| (record.key.clone(), record)).collect();
         known.retain(|key, _| key.ends_with(&self.own));
@@ -85,18 +94,30 @@ impl ClusterZones {
             let (key, publication) =
                 (published::key(&zone.config, &self.own), Publication::new(&zone.config, &zone.policy));
             let (old, value) = (known.remove(&key), serde_json::to_vec(&publication).unwrap_or_default());
-            if old.as_ref().is_some_and(|old| old.value == value) {
-                continue;
+            if let Some(old) = &old {
+                let is_unknown = stamps.get(&key) != Some(&old.stamp);
+                if lost_entries::must_keep(records, old, is_unknown, Some(&zone.policy))
+                    .await
+                    .map_err(failed)?
+                {
+                    continue;
+                }
+                stamps.insert(key.clone(), old.stamp);
+                if old.value == value {
+                    continue;
+                }
             }
             let source =
                 old.and_then(|old| Some(serde_json::from_slice::<Publication>(&old.value).ok()?.source));
             if source.is_some_and(|source| source != publication.source) {
                 purge::record_all(records, zone.config.name()).await?;
             }
-            records.put(&key, value).await.map_err(failed)?;
+            let written = records.put(&key, value).await.map_err(failed)?;
+            stamps.insert(key, written.stamp);
             has_changed = true;
         }
-        for key in known.keys() {
+        for (key, old) in &known {
+            lost_entries::must_keep(records, old, false, None).await.map_err(failed)?;
             records.delete(key).await.map_err(failed)?;
         }
         Ok(has_changed || !known.is_empty())
@@ -141,7 +162,9 @@ impl ClusterZones {
 
     /// Returns a warning for each holder that wants something else for a name than the members do.
     pub fn holder_conflicts(&self) -> Vec<SubjectFinding> {
-        holder_conflicts::find(&self.holders_by_label(), |id| self.name_of(id))
+        let mut findings = holder_conflicts::find(&self.holders_by_label(), |id| self.name_of(id));
+        findings.extend(lost_entries::findings(&self.zones.cache.records, |id| self.name_of(id)));
+        findings
     }
 
     /// Returns a receiver that is marked as changed after each change of the active zones.

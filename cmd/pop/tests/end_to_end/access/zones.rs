@@ -96,7 +96,7 @@ fn streams_end_with_a_new_restriction_and_with_their_user() {
     let connect = |login: &str| {
         [
             (WEB_SOCKET, "101 x\r\nconnection: upgrade\r\nupgrade: websocket"),
-            ("a: b", "200 x\r\ncontent-type: text/event-stream"),
+            ("a: b", "200 x\r\ncontent-type: multipart/x-mixed-replace"),
         ]
         .map(|(header, head)| {
             let client = open(&eu, "a.example/stream", &[login, header]);
@@ -196,6 +196,10 @@ fn the_holder_asks_for_forward_auth_each_time() {
         assert!(read_head(&open(node, "a.example/a?5", &[WEB_SOCKET])).starts_with("HTTP/1.1 302"));
     }
     assert!(!pop(&eu, "access list").to_string().contains(&auth.url()));
+    pop(&home, &format!("zone add a.example --path /b/ --origin {} --cluster", auth.url()));
+    let refused = || pop(&home, "access list")["entries"][0]["refused"].as_u64().unwrap();
+    let before = refused();
+    assert!(status(&eu, "a.example/b/", &[]) == 302 && refused() == before + 1);
     drop(auth);
     assert_eq!(status(&eu, "a.example/a?5", &["cookie: session=1"]), 503);
     let heads = heads.lock().unwrap();
@@ -247,4 +251,51 @@ fn an_empty_budget_refuses_only_the_misses_of_pages_without_the_cookie() {
         ["budget_refused", "challenges_solved", "status_5xx"].map(|key| total[key].as_u64().unwrap()),
         [1, 1, 4]
     );
+}
+
+#[test]
+fn a_response_without_public_is_stored_for_each_user_apart() {
+    let origin = HttpServer::start(|request| Reply {
+        headers: "cache-control: max-age=3600\r\n".to_owned(),
+        ..Reply::ok(request.head.header("remote-user").unwrap_or_default().into())
+    })
+    .unwrap();
+    let home = Node::start(&GATEWAY).unwrap();
+    let eu = join(&home, "eu", &GATEWAY);
+    pop(&home, &format!("zone add a.example --origin {} --cluster --login", origin.url()));
+    let users = ["one", "two"].map(|name| (name, add_user(&home, "a.example", name)));
+    for (node, (name, login)) in
+        [&eu, &home, &eu].into_iter().flat_map(|node| users.iter().map(move |user| (node, user)))
+    {
+        (0..4).for_each(|_| assert_eq!(visit(node, "a.example/a", &[login]).text(), *name));
+        assert!(visit(node, "a.example/a", &[login]).head.text.contains("pop; hit"));
+    }
+}
+
+#[test]
+fn a_holder_that_is_restored_without_its_login_opens_nothing_at_the_members() {
+    let (origin, _) = start_origin();
+    let eu = Node::start(&GATEWAY).unwrap();
+    let mut home = join(&eu, "home", &[]);
+    pop(&home, &format!("zone add a.example --origin {} --cluster", origin.url()));
+    std::fs::write(home.file("key"), "secret").unwrap();
+    let files = format!("{0}backup --passphrase-file {0}key", home.file("").display());
+    pop(&home, &format!("backup {files}"));
+    pop(&home, "access add a.example /* --login");
+    home.stop().unwrap();
+    let mut restored = Node::new(&[]).unwrap();
+    pop(&restored, &format!("restore {files}"));
+    for _ in 0..2 {
+        restored.kill();
+        restored.start_daemon().unwrap();
+        wait_for_members(&restored, 2);
+        wait_for("the error", TIMEOUT, || {
+            Ok(crate::alerts::doctor(&eu).contains("has lost access entries").then_some(()))
+        })
+        .unwrap();
+        assert_eq!(status(&eu, "a.example/a", &[]), 401);
+    }
+    pop(&restored, "access add a.example /* --login");
+    pop(&restored, "access rm a.example /*");
+    assert_eq!(status(&eu, "a.example/a", &[]), 200);
 }

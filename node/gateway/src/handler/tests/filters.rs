@@ -88,7 +88,14 @@ impl HostHandler for OfferingZone {
         assert_eq!(request.uri().query(), None, "the zone sees no signature");
         assert!(!request.headers().contains_key("authorization"), "the zone sees no password");
         self.requests.fetch_add(1, Ordering::SeqCst);
-        let offer = ReuseOffer { root: self.root, size: ByteCount::new(5), body: None, entry: self };
+        let offer = ReuseOffer {
+            root: self.root,
+            size: ByteCount::new(5),
+            body: None,
+            key: None,
+            user: None,
+            entry: self,
+        };
         let response = Response::builder().header("cache-control", "public, max-age=60").extension(offer);
         std::future::ready(response.body(Body::from("hello")).unwrap()).boxed()
     }

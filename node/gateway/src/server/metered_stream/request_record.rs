@@ -12,6 +12,7 @@ use http::{HeaderValue, Response, StatusCode, header};
 use pop_dag::Cid;
 use pop_units::ByteCount;
 
+use crate::access::revocation::Revocation;
 use crate::cache_status::own_cache_status;
 use crate::counters::{CacheResult, FailedResponse, HostCounters, RefusedAtLimit, Wait};
 use crate::extensions::LINK_PATH;
@@ -62,6 +63,8 @@ pub(in crate::server) struct RequestRecord {
     counters: Option<Arc<HostCounters>>,
     /// How a failure of the body of a miss counts. The path of a hit is not hashed, which would slow it down.
     body_failure: Option<Box<FailedResponse>>,
+    /// The events after which the end of the body is no failure.
+    revocation: Option<Revocation>,
     is_health_check: bool,
     served_root: Option<Cid>,
     /// `None` without an access log and a reader that follows the requests.
@@ -102,6 +105,7 @@ impl RequestRecord {
             result: CacheResult::None,
             counters: None,
             body_failure: None,
+            revocation: None,
             is_health_check: false,
             served_root: None,
             log_entry,
@@ -164,6 +168,7 @@ impl RequestRecord {
         self.served_root = response.extensions().get::<ServedRoot>().map(|root| root.0);
         self.result = response.extensions().get().copied().unwrap_or_default();
         self.counters = response.extensions_mut().remove();
+        self.revocation = response.extensions_mut().remove();
         self.is_health_check =
             self.counters.is_none() && response.extensions().get::<HealthCheck>().is_some();
         if !self.is_health_check {
@@ -231,6 +236,7 @@ impl RequestRecord {
         if let Some(counters) = &self.counters {
             counters.count_body(self.result, ByteCount::new(self.sent));
             if matches!(aborted, Some(AbortReason::Content))
+                && !self.revocation.as_ref().is_some_and(Revocation::has_occurred)
                 && self.status.is_some_and(|status| status.is_success())
             {
                 let known = self.body_failure.as_deref().copied();

@@ -2,6 +2,7 @@
 
 pub(crate) mod commands;
 mod findings;
+mod own_zones;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,6 +34,8 @@ impl Component for AccessComponent {
         pop_sites::internal::set_outdated_members(&node.sites, move || roster.members_without_access());
         tasks.spawn_endless("users", Arc::clone(&node.users).follow());
         tasks.spawn_endless("geo_file", Arc::clone(&node.geo).follow(node.config.geo_file.clone()));
+        tasks.spawn_endless("private sites", crate::protected_sites::follow(node.clone()));
+        own_zones::serve(node);
         let answering = node.clone();
         node.roster.serve_calls(SERVICE, move |caller, _| {
             let shown = guards(&answering).filter(|guard| caller.has_seed || !guard.realm.is_own);
@@ -103,6 +106,8 @@ pub(crate) async fn list(node: &NodeState, params: AccessListParams) -> Result<A
             }
         }
     }
+    list.published = node.cluster_zones.entries_of_others();
+    list.published.retain(|label, _| label.split('/').next().is_some_and(|host| is_wanted(&host.to_owned())));
     list.users = node.users.list();
     list.users.retain(|user| is_wanted(&user.host));
     let mut members = node.roster.members();

@@ -11,7 +11,7 @@ use pop_task::internal::{awaited_path, check_answers, find_hanging};
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The next step for a file system that does not answer.
-const END_THE_WAIT: &str = "bring its server back, or detach it with `umount -fl`";
+pub(crate) const END_THE_WAIT: &str = "bring its server back, or detach it with `umount -fl`";
 
 /// The keys of the settings with such a path, each with the error.
 pub(crate) struct HangingFiles(pub(crate) Vec<(&'static str, String)>);

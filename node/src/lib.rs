@@ -36,6 +36,7 @@ mod names;
 mod node;
 mod outages;
 mod problems;
+mod protected_sites;
 mod publish;
 mod released;
 mod repair;

@@ -194,7 +194,7 @@ impl NodeState {
         });
         Self {
             memory: crate::memory::NodeMemory::new(&parts.config),
-            users: Arc::new(crate::users::Users::new(parts.records.clone())),
+            users: Arc::new(crate::users::Users::new(parts.records.clone(), parts.store.clone())),
             geo: Arc::default(),
             parts: Arc::new(parts),
             sites,

@@ -6,7 +6,7 @@ use pop_rpc::internal::SubjectFinding;
 use pop_rpc::{CheckStatus, Finding};
 use pop_serving::internal::SigningKeys;
 
-use crate::hanging_files::hang_error;
+use crate::hanging_files::{END_THE_WAIT, hang_error};
 use crate::node::NodeState;
 use crate::problems;
 
@@ -62,7 +62,7 @@ pub(crate) fn find_signed(node: &NodeState, config: &Config) -> Option<String> {
 /// Returns an error if the site or zone `name` lacks the keys for signed URLs. Blocks the thread.
 pub(crate) fn check_signing_keys(config: &Config, name: &str) -> Option<SubjectFinding> {
     let why = match &config.signing_key_file {
-        Some(path) => hang_error(path).or_else(|| SigningKeys::read(path).err())?,
+        Some(path) => SigningKeys::read(path).err()?,
         None => "signing_key_file is not set".to_owned(),
     };
     let next = "write a key from `openssl rand -hex 32` to a file, and run `pop config set signing_key_file FILE` and `pop reload`";
@@ -81,10 +81,19 @@ fn secret_error(subject: &str, message: String, next: &str) -> SubjectFinding {
 
 /// `signed` is a site or a zone that needs the keys. Blocks the thread.
 fn check_secret_files(config: &Config, signed: Option<&str>) -> Vec<SubjectFinding> {
-    let keys = signed.and_then(|name| check_signing_keys(config, name));
+    // The check of the settings reports a file that hangs, and the node keeps the keys that it has read.
+    let answers = config.signing_key_file.as_deref().and_then(hang_error).is_none();
+    let keys = signed.filter(|_| answers).and_then(|name| check_signing_keys(config, name));
     let headers = config.zone_policy.iter().filter_map(|(zone, policy)| {
         let path = policy.request_headers_file.as_ref()?;
-        let why = hang_error(path).or_else(|| read_request_headers(path).err())?;
+        if let Some(why) = hang_error(path) {
+            return Some(secret_error(
+                zone,
+                format!("the zone {zone} cannot read its headers again: {why}"),
+                END_THE_WAIT,
+            ));
+        }
+        let why = read_request_headers(path).err()?;
         Some(secret_error(
             zone,
             format!("the zone {zone} asks no origin: {why}"),

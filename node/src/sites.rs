@@ -49,6 +49,7 @@ pub(crate) fn declare(node: &NodeState) {
         site: folder.name().to_owned(),
         directory: folder.directory().to_owned(),
         is_watched: folder.is_watched(),
+        was_protected: crate::protected_sites::has_marker(&node.repo, folder.name()),
         secrets: node.secret_paths(),
         refusal: node.free_site_name(folder.name()).err(),
     };

@@ -1,5 +1,7 @@
 //! The users of sites and zones. Each is a shared record with the hash of a token, so that every member checks a login alone.
 
+mod local;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,14 +9,19 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use pop_api_error::{ApiError, Result};
 use pop_dag::hash::sha256;
 use pop_gateway::internal::{AccessUser, UserDirectory};
 use pop_records::internal::ClusterRecords;
-use pop_records::{Record, RecordError, Records};
+use pop_records::{Record, Records};
 use pop_rpc::ListedUser;
+use pop_store::Store;
 use pop_task::unix_seconds;
+use pop_trade::internal::record_error;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+
+use self::local::{Expiries, LocalUsers};
 
 /// The folder of the records. A key goes on with `HOST/NAME/HASH`.
 const FOLDER: &str = "user/";
@@ -26,11 +33,14 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 #[serde(deny_unknown_fields)]
 struct UserRecord {
     expires_s: u64,
+    /// Whether it is for a zone of its writer alone, of which the others do not know.
+    is_for_own_zone: bool,
 }
 
 /// The users of all hosts.
 pub(crate) struct Users {
     records: Records,
+    local: LocalUsers,
     table: RwLock<UserTable>,
 }
 
@@ -41,28 +51,71 @@ struct UserTable {
 }
 
 impl Users {
-    pub(crate) fn new(records: Records) -> Self {
+    pub(crate) fn new(records: Records, store: Store) -> Self {
         let mut changes = records.subscribe_lasting();
         changes.mark_changed();
-        Self { records, table: RwLock::new(UserTable { by_hash: HashMap::new(), changes }) }
+        Self {
+            records,
+            local: LocalUsers::load(store),
+            table: RwLock::new(UserTable { by_hash: HashMap::new(), changes }),
+        }
     }
 
     /// Adds a user, and returns the token. If the future is dropped, the user may still be added.
-    pub(crate) async fn add(&self, host: &str, name: &str, expires_s: u64) -> Result<String, RecordError> {
+    pub(crate) async fn add(
+        self: &Arc<Self>,
+        host: &str,
+        name: &str,
+        expires_s: u64,
+        is_for_own_zone: bool,
+    ) -> Result<String> {
         let token: [u8; 32] = rand::random();
-        let value = serde_json::to_vec(&UserRecord { expires_s }).unwrap_or_default();
-        self.records.put(&format!("{FOLDER}{host}/{name}/{}", hex::encode(sha256(&token))), value).await?;
+        let key = format!("{FOLDER}{host}/{name}/{}", hex::encode(sha256(&token)));
+        if is_for_own_zone && ClusterRecords(&self.records).check_rights().is_err() {
+            self.change_local(move |all| _ = all.insert(key, expires_s)).await?;
+        } else {
+            let value = serde_json::to_vec(&UserRecord { expires_s, is_for_own_zone }).unwrap_or_default();
+            self.records.put(&key, value).await.map_err(record_error)?;
+        }
         Ok(hex::encode(token))
     }
 
-    /// Removes a user, or all of a host. Returns whether there was any. If the future is dropped, that may still happen.
-    pub(crate) async fn remove(&self, host: &str, name: Option<&str>) -> Result<bool, RecordError> {
+    /// Removes a user, or all of a host except those of another member's own zone. Returns whether there was any. If the future is
+    /// dropped, that may still happen.
+    pub(crate) async fn remove(self: &Arc<Self>, host: &str, name: Option<&str>) -> Result<bool> {
         let folder = format!("{FOLDER}{host}/{}", name.map(|name| format!("{name}/")).unwrap_or_default());
-        let exists = !self.records.list(&folder).is_empty();
-        if exists {
-            self.records.delete(&folder).await?;
+        let (kept, removed): (Vec<_>, Vec<_>) = self.records.list(&folder).into_iter().partition(|record| {
+            name.is_none()
+                && !ClusterRecords(&self.records).has_written(&record.key)
+                && serde_json::from_slice::<UserRecord>(&record.value).is_ok_and(|user| user.is_for_own_zone)
+        });
+        let prefix = folder.clone();
+        let had_local = self.change_local(move |all| all.retain(|key, _| !key.starts_with(&prefix))).await?;
+        if kept.is_empty() && !removed.is_empty() {
+            self.records.delete(&folder).await.map_err(record_error)?;
+        } else {
+            for record in &removed {
+                self.records.delete(&record.key).await.map_err(record_error)?;
+            }
         }
-        Ok(exists)
+        Ok(had_local || !removed.is_empty())
+    }
+
+    async fn change_local(
+        self: &Arc<Self>,
+        change: impl FnOnce(&mut Expiries) + Send + 'static,
+    ) -> Result<bool> {
+        let users = Arc::clone(self);
+        let apply = move || {
+            let has_changed = users.local.change(change)?;
+            users.table.write().changes.mark_changed();
+            // This ends the streams of a removed user.
+            drop(users.current());
+            Ok(has_changed)
+        };
+        tokio::task::spawn_blocking(apply)
+            .await
+            .map_err(|error| ApiError::of(pop_rpc::ErrorCode::Internal, &error))?
     }
 
     /// Returns all users, also expired ones, by host and name.
@@ -107,7 +160,11 @@ impl Users {
         if is_outdated(&table) {
             table.changes.mark_unchanged();
             let mut old = std::mem::take(&mut table.by_hash);
-            for (hash, mut user) in self.split_records().0.iter().filter_map(|record| self.parse(record)) {
+            let local =
+                self.local.all().into_iter().filter_map(|(key, expires_s)| parse_key(&key, expires_s, true));
+            for (hash, mut user) in
+                self.split_records().0.iter().filter_map(|record| self.parse(record)).chain(local)
+            {
                 if unix_seconds() < user.expires_s {
                     user.revoked = old.remove(&hash).map(|known| known.revoked.clone()).unwrap_or_default();
                 }
@@ -130,17 +187,22 @@ impl Users {
     }
 
     fn parse(&self, record: &Record) -> Option<([u8; 32], AccessUser)> {
-        let (host, rest) = record.key.strip_prefix(FOLDER)?.split_once('/')?;
-        let (name, hash) = rest.split_once('/')?;
-        let user = AccessUser {
-            host: host.to_owned(),
-            name: name.parse().ok()?,
-            expires_s: serde_json::from_slice::<UserRecord>(&record.value).ok()?.expires_s,
-            is_own: ClusterRecords(&self.records).has_written(&record.key),
-            revoked: Default::default(),
-        };
-        Some((hex::FromHex::from_hex(hash).ok()?, user))
+        let UserRecord { expires_s, .. } = serde_json::from_slice(&record.value).ok()?;
+        parse_key(&record.key, expires_s, ClusterRecords(&self.records).has_written(&record.key))
     }
+}
+
+fn parse_key(key: &str, expires_s: u64, is_own: bool) -> Option<([u8; 32], AccessUser)> {
+    let (host, rest) = key.strip_prefix(FOLDER)?.split_once('/')?;
+    let (name, hash) = rest.split_once('/')?;
+    let user = AccessUser {
+        host: host.to_owned(),
+        name: name.parse().ok()?,
+        expires_s,
+        is_own,
+        revoked: Default::default(),
+    };
+    Some((hex::FromHex::from_hex(hash).ok()?, user))
 }
 
 impl UserDirectory for Users {

@@ -150,12 +150,14 @@ async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<()
         Some(daemon) => !is_empty(&find_setting(&daemon.settings, "gateway_listen")?.value),
         None => context.load_config()?.gateway_listen.is_some(),
     };
+    let published = entries::of_other_holders(client.filter(|_| policy.cluster), &zone).await;
     let change = |config: &mut Config| {
         let old = config.zone_policy.get(&zone.label()).cloned().unwrap_or_default();
         policy.rules.clone_from(&old.rules);
-        for entry in std::mem::replace(&mut policy.access, old.access.clone()) {
-            pop_serving::internal::AccessEdit::Add.apply(&mut policy.access, entry)?;
-        }
+        entries::keep(
+            &mut policy,
+            if old.cluster || !old.access.is_empty() { &old.access } else { &published },
+        )?;
         config.zone_policy.set(&zone.label(), policy.clone()).map_err(|error| usage_error(&error))?;
         let replaced = insert(&mut config.zones, &zone)?;
         Ok((replaced, old, rule::host_warnings(&zone, config)))

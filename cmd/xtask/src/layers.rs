@@ -112,13 +112,17 @@ const CRATES: &[Crate] = &[
         ],
     },
     Crate { name: "pop-update", layer: 5, may_use: &["pop-http-client"] },
-    Crate { name: "pop-task", layer: 5, may_use: &[] },
+    Crate { name: "pop-task", layer: 5, may_use: &["pop-text"] },
     // The parts of the daemon.
     // An exception, as both crates are in the same layer: the rules of zones have the patterns of `_redirects`.
     Crate { name: "pop-config", layer: 6, may_use: &[ANY_LOWER, "pop-serving"] },
     Crate { name: "pop-api-error", layer: 6, may_use: &[ANY_LOWER] },
     Crate { name: "pop-records", layer: 6, may_use: &[ANY_LOWER] },
-    Crate { name: "pop-serving", layer: 6, may_use: &["pop-text", "pop-units", "pop-dag", "pop-task"] },
+    Crate {
+        name: "pop-serving",
+        layer: 6,
+        may_use: &["pop-text", "pop-units", "pop-dag", "pop-dns", "pop-rpc", "pop-task"],
+    },
     Crate { name: "pop-content", layer: 7, may_use: &[ANY_LOWER] },
     Crate { name: "pop-money", layer: 7, may_use: &[ANY_LOWER] },
     Crate { name: "pop-interledger", layer: 7, may_use: &[ANY_LOWER] },

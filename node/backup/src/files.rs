@@ -19,7 +19,8 @@ use super::{BackupContent, RestoreError};
 const INCLUDED: [&str; 8] =
     ["identity.key", "config.toml", "chain.token", "rpc.token", "peers", "keystore", "acme", RESTORED];
 /// Those that are backed up in another form, or that only a running node needs.
-const EXCLUDED: [&str; 30] = [
+const EXCLUDED: [&str; 31] = [
+    "protected-sites",
     "alerts.json",
     "ipfs-announced",
     "ipfs-servers",
@@ -81,6 +82,7 @@ impl BackupContent {
         while let Some(name) = names.pop() {
             // The file of `pop start --config` becomes the `config.toml` of a restored repo.
             let path = if name == "config.toml" { config_file(repo) } else { repo.join(&name) };
+            pop_task::internal::check_answers(&path)?;
             let found = match fs::metadata(&path) {
                 // Also a link that leads nowhere, or in a circle.
                 Err(error) if error.kind() == io::ErrorKind::NotFound || path.is_symlink() => continue,

@@ -95,8 +95,10 @@ impl SecretPaths {
         keys.retain(|path| !hanging.contains(path));
         keys.iter().for_each(|path| secrets.insert(path, true, 0));
         self.state.iter().for_each(|path| secrets.insert(path, false, 0));
-        if let Some(repo) = &self.repo {
-            secrets.insert(&pop_config::internal::config_file(repo), false, 0);
+        if let Some(file) = self.repo.as_deref().map(pop_config::internal::config_file)
+            && pop_task::internal::check_answers(&file).is_ok()
+        {
+            secrets.insert(&file, false, 0);
         }
         secrets
     }

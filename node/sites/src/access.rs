@@ -8,7 +8,7 @@ use pop_records::Confirmations;
 use pop_rpc::{AccessChange, AccessEntry, ErrorCode, Reporter};
 use pop_serving::internal::AccessEdit;
 
-use crate::access_records::{entry_key, has_restriction, opened_key, read_entries};
+use crate::access_records::{access_folder, entry_record, has_restriction, opened_key, read_entries};
 use crate::history::Bundle;
 use crate::sites::{Sites, parse_name, record_error};
 
@@ -23,6 +23,10 @@ impl Sites {
     ) -> Result<()> {
         let records = &self.0.parts.records;
         let path = entry.path.clone();
+        let mut replaced = records.list(&access_folder(site));
+        replaced.retain(|old| {
+            serde_json::from_slice::<AccessEntry>(&old.value).is_ok_and(|old| old.path == path)
+        });
         let mut entries = read_entries(records, site).ok_or_else(|| {
             ApiError::new(ErrorCode::Refused, format!("{site} has an entry of a newer release"))
                 .with_hint("update this node")
@@ -36,14 +40,15 @@ impl Sites {
         if was_restricted && !restricts {
             records.put(&opened_key(site), Vec::new()).await.map_err(record_error)?;
         }
-        let written = match entries.iter().find(|entry| entry.path == path) {
-            Some(entry) => records
-                .put(&entry_key(site, &path), serde_json::to_vec(entry).unwrap_or_default())
-                .await
-                .map(drop),
-            None => records.delete(&entry_key(site, &path)).await,
-        };
-        written.map_err(record_error)?;
+        for (key, value) in
+            entries.iter().filter(|entry| entry.path == path).map(|entry| entry_record(site, entry))
+        {
+            records.put(&key, value).await.map_err(record_error)?;
+            replaced.retain(|old| old.key != key);
+        }
+        for old in replaced {
+            records.delete(&old.key).await.map_err(record_error)?;
+        }
         if restricts && records.get(&opened_key(site)).is_some() {
             records.delete(&opened_key(site)).await.map_err(record_error)?;
         }
@@ -125,4 +130,9 @@ pub fn set_outdated_members(sites: &Sites, list: impl Fn() -> Vec<String> + Send
 /// Returns whether a name has a history, even if nothing of it is served.
 pub fn is_site(sites: &Sites, name: &str) -> bool {
     sites.load(name).stamp.is_some()
+}
+
+/// Returns whether the files of a site are encrypted, or `None` if it has no history.
+pub fn is_private(sites: &Sites, name: &str) -> Option<bool> {
+    Some(sites.load(name).terms()?.key.is_some())
 }

@@ -1,6 +1,6 @@
 //! The records with the access entries of a site, which also apply to its previews.
 //!
-//! Each path has a record, so members that add entries without knowing of each other lose none.
+//! Each entry has a record whose key is its hash. So if two members change one path without knowing of each other, both entries apply.
 
 use pop_dag::hash::sha256;
 use pop_records::Records;
@@ -14,9 +14,10 @@ pub(crate) fn access_folder(site: &str) -> String {
     format!("{ACCESS}{site}/")
 }
 
-/// Returns the key of the entry for a path.
-pub(crate) fn entry_key(site: &str, path: &str) -> String {
-    format!("{}{}", access_folder(site), hex::encode(&sha256(path.as_bytes())[..16]))
+/// Returns the key and the value of an entry's record.
+pub(crate) fn entry_record(site: &str, entry: &AccessEntry) -> (String, Vec<u8>) {
+    let value = serde_json::to_vec(entry).unwrap_or_default();
+    (format!("{}{}", access_folder(site), hex::encode(&sha256(&value)[..16])), value)
 }
 
 /// Returns the key of the record which says that the owner has removed the last restriction. Without it, one may only be missing.

@@ -30,6 +30,9 @@ use crate::sites::{Sites, parse_name, record_error};
 use crate::unprotected::explain_unprotected;
 use crate::{bundle, conflicts, leftovers, symlinks};
 
+/// How long a rollback or a removal waits for the backing store.
+const URGENT_UPLOAD: std::time::Duration = std::time::Duration::from_secs(5);
+
 /// The files of a deploy.
 pub enum DeploySource {
     /// A directory on this machine, and the secrets to leave out.
@@ -383,14 +386,18 @@ impl Sites {
         let upload = async {
             let Some(backed) = self.writable_backing_store() else { return Ok(()) };
             progress.note("upload", "copying to the backing store");
-            match backed.upload(bundle.cid.0, &self.0.parts.retriever).await {
+            let outcome = tokio::select! {
+                outcome = backed.upload(bundle.cid.0, &self.0.parts.retriever) => outcome.map_err(|error| error.to_string()),
+                () = tokio::time::sleep(URGENT_UPLOAD), if is_urgent => Err("the copy goes on".to_owned()),
+            };
+            match outcome {
                 Ok(_) => {}
                 Err(error) if is_urgent => {
                     warnings.push(format!("the backing store has not confirmed the files: {error}"));
                 }
                 Err(error) => {
                     let message = "the backing store has not stored the files, so the site is unchanged";
-                    return Err(ApiError::new(ErrorCode::TimedOut, message).with_hint(error.to_string()));
+                    return Err(ApiError::new(ErrorCode::TimedOut, message).with_hint(error));
                 }
             }
             Ok(())

@@ -270,6 +270,11 @@ impl Sites {
         let site = source.site.as_str();
         self.0.parts.records.caught_up().await;
         let before = self.load(site).current_or_last();
+        if before.is_none() && source.was_protected {
+            let message =
+                format!("{site} has lost its access entries, password or signed URLs, and would be public");
+            return Err(ApiError::new(pop_rpc::ErrorCode::Refused, message).with_hint("run `pop site deploy` once with --login, --password-file, --signed or --no-password, and then `pop reload`"));
+        }
         let content = if before.is_some_and(|version| version.bundle.key.is_some()) {
             let directory = target.to_owned();
             Some(self.0.parts.pool.run(move || hash_content(&directory)).await??)

@@ -67,7 +67,9 @@ mod working_folder;
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::access::{change_access, is_restricted, is_site, set_outdated_members, site_guards};
+    pub use crate::access::{
+        change_access, is_private, is_restricted, is_site, set_outdated_members, site_guards,
+    };
     pub use crate::denied_variants::variant_search;
     pub use crate::file_removal::remove_file;
     pub use crate::findings::{failing_sites, halted_findings, site_findings};

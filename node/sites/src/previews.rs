@@ -163,8 +163,8 @@ impl Sites {
             let own = self.load(&host).current_or_last();
             if own.is_some_and(|own| history.ends_preview(new, own.bundle)) {
                 self.0.parts.records.delete(&folder(&host)).await.map_err(record_error)?;
-                warnings
-                    .push(format!("removed {host}, which the new password or signed URLs would not protect"));
+                let terms = if new.has_only_entries() { "access entry" } else { "password or signed URLs" };
+                warnings.push(format!("removed {host}, which the new {terms} would not protect"));
             }
         }
         Ok(warnings)

@@ -111,18 +111,32 @@ impl Sites {
     ) -> Result<()> {
         let mut lock = self.lock(site).await;
         let mut seen = self.seen(site);
-        let history = self.load(site);
         for old in self.public_bundles(site) {
+            let history = self.load(site);
+            // A second copy of the current files would take the place of the oldest version.
+            let is_source =
+                |number| history.listed().any(|version| version.number == number && version.bundle == old);
+            let mut copy = history
+                .current()
+                .filter(|current| {
+                    current.bundle.has_only_entries() && current.rollback_to.is_some_and(is_source)
+                })
+                .map(|current| current.bundle);
             let is_stored = self
                 .with_store(move |store| Ok(store.ref_meta(&old.cid.0)?.is_some_and(|found| found.complete)))
                 .await?;
-            if history.kept().contains(&old) && (is_stored || self.pin(site, old).await.is_ok()) {
+            if copy.is_none()
+                && history.kept().contains(&old)
+                && (is_stored || self.pin(site, old).await.is_ok())
+            {
                 let packed = self.encrypt(lock, old, Some(PasswordHash::NO_PASSWORD), progress).await?;
                 lock = packed.lock;
                 warnings.extend(packed.evicted);
                 self.distribute(site, packed.bundle, &seen, true, warnings, progress).await?;
-                let replacement =
-                    Removal::Replacement { replaced: old.root, by: packed.bundle.into(), without: None };
+                copy = Some(packed.bundle);
+            }
+            if let Some(copy) = copy {
+                let replacement = Removal::Replacement { replaced: old.root, by: copy.into(), without: None };
                 self.record_removal(site, &replacement, &mut seen).await?;
             }
             self.record_removal(site, &Removal::Root(old.root), &mut seen).await?;

@@ -9,9 +9,8 @@ use pop_rpc::{
 };
 use pop_serving::internal::AccessEdit;
 use pop_task::unix_seconds;
-use pop_trade::internal::record_error;
 
-use super::guards;
+use super::{guards, own_zones};
 use crate::node::NodeState;
 
 /// The lifetime of a token in seconds, unless the command names one.
@@ -40,6 +39,10 @@ pub(crate) async fn change_site(
 pub(crate) async fn add_user(node: &NodeState, params: AccessUserParams) -> Result<AccessLogin> {
     node.records.caught_up().await;
     let host = find_host(node, &params.host)?;
+    if !exists(node, &host) {
+        let error = ApiError::new(ErrorCode::NotFound, format!("this node has no site or zone {host}"));
+        return Err(error.with_hint("a zone without --cluster gets its users on its own node"));
+    }
     let name = params.name;
     check_name(&name)?;
     let lifetime = params.expires.map_or(YEAR, |time| time.as_duration().as_secs());
@@ -58,12 +61,13 @@ pub(crate) async fn add_user(node: &NodeState, params: AccessUserParams) -> Resu
     }
     let mut login = AccessLogin::default();
     login.expires_s = unix_seconds().saturating_add(lifetime);
-    node.users.remove(&host, Some(&name)).await.map_err(record_error)?;
-    login.token = node.users.add(&host, &name, login.expires_s).await.map_err(record_error)?;
+    let own: Vec<_> = guards(node).filter(|guard| guard.realm.host == host).collect();
+    let is_for_own_zone = !own.is_empty() && own.iter().all(|guard| guard.realm.is_own);
+    node.users.remove(&host, Some(&name)).await?;
+    login.token = node.users.add(&host, &name, login.expires_s, is_for_own_zone).await?;
     login.link = format!("{}{LOGIN_PATH}#{}", visitor_origin(node, &host), login.token);
     login.header = format!("Pop-Token: {}", login.token);
     login.missing = node.records.replicated().await.missing;
-    let own: Vec<_> = guards(node).filter(|guard| guard.realm.host == host).collect();
     if !own.is_empty() && !own.iter().any(|guard| guard.has_login()) {
         login.warnings.push(format!("{host} needs no login yet; run `pop access add {host} '/*' --login`"));
     }
@@ -81,7 +85,7 @@ pub(crate) async fn remove_user(node: &NodeState, params: AccessUserRemovalParam
     if let Some(name) = &params.name {
         let host = find_host(node, &params.host)?;
         check_name(name)?;
-        if !node.users.remove(&host, Some(name)).await.map_err(record_error)? {
+        if !node.users.remove(&host, Some(name)).await? {
             let error = ApiError::new(ErrorCode::NotFound, format!("{host} has no user {name}"));
             return Err(error.with_hint("`pop access user list` shows the users"));
         }
@@ -95,7 +99,10 @@ pub(crate) async fn remove_user(node: &NodeState, params: AccessUserRemovalParam
 /// Removes the users of a host that no site and no zone has, and returns whether there were any. If the future is dropped, that
 /// may still happen.
 pub(crate) async fn forget_if_gone(node: &NodeState, host: &str) -> Result<bool> {
-    Ok(!exists(node, host) && node.users.remove(host, None).await.map_err(record_error)?)
+    let is_gone = !exists(node, host)
+        && node.users.list().iter().any(|user| user.host == host)
+        && own_zones::of_members(node).await.iter().all(|(_, zone)| zone.host != host);
+    Ok(is_gone && node.users.remove(host, None).await?)
 }
 
 /// Returns the name under which a site or a zone has its users. `name` can also be an alias.

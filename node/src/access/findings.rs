@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pop_config::internal::server_of;
+use pop_config::internal::{AUTH_AT_HOLDER, server_of};
 use pop_gateway::internal::AccessGuard;
 use pop_rpc::internal::SubjectFinding;
 use pop_rpc::{CheckStatus, Finding};
@@ -12,6 +12,7 @@ use pop_serving::internal::AccessRule;
 use pop_sites::internal::{has_public_versions, site_guards};
 use pop_zones::internal::{GuardedZone, guarded_zones};
 
+use super::own_zones;
 use crate::node::NodeState;
 
 /// How long the check waits for the first reading of `geo_file`.
@@ -34,6 +35,7 @@ pub(super) async fn find(node: &NodeState) -> Vec<SubjectFinding> {
     for guard in all.iter().filter(|guard| guard.restricts()) {
         found.check_rest_of_host(guard, &zones, &sites);
     }
+    found.check_members(node, &all).await;
     for zone in zones.iter().filter(|zone| zone.guard.restricts() && !zone.is_remote) {
         found.check_own_zone(zone, &zones);
     }
@@ -87,6 +89,29 @@ impl AccessFindings {
         }
     }
 
+    /// Finds the members that serve a restricted host from a zone of their own without any restriction.
+    async fn check_members(&mut self, node: &NodeState, guards: &[&Arc<AccessGuard>]) {
+        let hosts: Vec<_> =
+            guards.iter().filter(|guard| guard.restricts()).map(|guard| &guard.realm.host).collect();
+        let mut zones = if hosts.is_empty() { Vec::new() } else { own_zones::of_members(node).await };
+        zones.retain(|(_, zone)| hosts.contains(&&zone.host));
+        let published = node.cluster_zones.entries_of_others();
+        let hiding = own_zones::of_this_node(node).into_iter().filter(|zone| {
+            published.get(&zone.host).into_iter().flatten().any(pop_rpc::AccessEntry::restricts)
+        });
+        zones.extend(hiding.map(|zone| ("this node".to_owned(), zone)));
+        for (member, zone) in zones.iter().filter(|(_, zone)| !zone.is_restricted) {
+            let message =
+                format!("{member} serves {} without its access entries, from a zone of its own", zone.host);
+            self.add(
+                CheckStatus::Warning,
+                &zone.host,
+                message,
+                "repeat `pop access add` there, or remove that zone",
+            );
+        }
+    }
+
     /// Finds the site or the zones that answer paths of a restriction without having it.
     fn check_rest_of_host(&mut self, guard: &AccessGuard, zones: &[GuardedZone], sites: &[Arc<AccessGuard>]) {
         let host = &guard.realm.host;
@@ -112,11 +137,14 @@ impl AccessFindings {
                 .map(str::len)
                 .max();
             for (name, prefix, other) in &parts {
-                if Some(prefix.len()) >= longest
+                let is_direct = Some(prefix.len()) >= longest;
+                // A site has its own files, whereas two zones can have one origin.
+                if (is_direct || !sites.iter().any(|site| Arc::ptr_eq(site, other)))
                     && rule.reaches_below(prefix)
                     && other.entries().all(|entry| *entry != rule.entry)
                 {
-                    let message = format!("{name} lacks the entry {path} of {host}, so its paths are open");
+                    let open = if is_direct { "its paths" } else { "other spellings of its paths" };
+                    let message = format!("{name} lacks the entry {path} of {host}, so {open} are open");
                     self.add(
                         CheckStatus::Warning,
                         host,
@@ -153,6 +181,33 @@ impl AccessFindings {
                 message,
                 "if it serves the same content, give it entries too, or remove it",
             );
+        }
+        self.check_forward_auth(own, zones);
+    }
+
+    fn check_forward_auth(&mut self, own: &GuardedZone, zones: &[GuardedZone]) {
+        let host = own.zone.name();
+        for url in own.guard.entries().filter_map(|entry| entry.forward_auth.as_deref()) {
+            let has_pages = |other: &&GuardedZone| {
+                other.zone.name() == host && server_of(other.zone.origin()) == server_of(url)
+            };
+            if url == AUTH_AT_HOLDER {
+                let message =
+                    format!("{host} needs forward auth, but only its other holder has a server for that");
+                self.add(
+                    CheckStatus::Error,
+                    host,
+                    message,
+                    "run `pop access add` with --forward-auth here too",
+                );
+            } else if let Some(pages) = zones
+                .iter()
+                .filter(has_pages)
+                .find(|pages| pages.guard.realm.is_own && !own.guard.realm.is_own)
+            {
+                let message = format!("the members do not serve the login pages {}", pages.zone.label());
+                self.add(CheckStatus::Warning, host, message, "add that zone again with --cluster");
+            }
         }
         let has_auth = own.guard.entries().any(|entry| entry.forward_auth.is_some());
         if let Some(error) = own.auth_error.as_ref().filter(|_| has_auth) {

@@ -223,7 +223,8 @@ impl<'a> StartAttempt<'a> {
     /// Writes the failure, and returns whether that has succeeded.
     fn record(&self, error: &Error, stage: Stage, scope: Scope) -> bool {
         let failure = Failure { pid: std::process::id(), error: error.clone(), stage, scope };
-        let is_ours = pop_rpc::is_repo(self.repo) || config_file(self.repo).exists();
+        let is_ours =
+            pop_rpc::is_repo(self.repo) || pop_text::internal::metadata(&config_file(self.repo)).is_ok();
         is_ours
             && !is_locked(self.repo)
             && check_format(self.repo).is_ok()

@@ -162,11 +162,13 @@ fn may_protect_zones(key: &str) -> bool {
     needs_generation(key) && !unrelated.iter().any(|prefix| key.starts_with(prefix))
 }
 
-/// Returns whether `next` differs from `before` only by removed zones, and by zones that need signed URLs.
+/// Returns whether `next` differs from `before` only by removed zones, by zones that need signed URLs, and by further restrictions.
 fn only_restricts_zones(before: &Config, next: &Config) -> bool {
     next.zones.iter().all(|zone| {
         let policy = |config: &Config| config.zone_policy.get(&zone.label()).cloned().unwrap_or_default();
-        let next_policy: ZonePolicy = policy(next);
+        let mut next_policy: ZonePolicy = policy(next);
+        let old_entries = policy(before).access;
+        next_policy.access.retain(|entry| entry.public || old_entries.contains(entry));
         next_policy.signed || (before.zones.contains(zone) && next_policy == policy(before))
     })
 }

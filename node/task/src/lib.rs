@@ -1,6 +1,5 @@
 //! What the tasks of a node share: the pool for blocking work, locks by key, the time, and errors as text.
 
-mod hanging_paths;
 mod keyed_semaphore;
 mod name_locks;
 mod pool;
@@ -13,7 +12,8 @@ pub use self::pool::{Cancel, CancelGuard, Pool, PoolClosed};
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::hanging_paths::{awaited_path, check_answers, find_hanging};
+    pub use pop_text::internal::{awaited_path, check_answers, find_hanging};
+
     pub use crate::task_lock::TaskLock;
 }
 

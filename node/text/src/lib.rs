@@ -8,6 +8,7 @@
 //! `InvalidData` and name the line, or the kind `FileTooLarge`. They never quote the content, which may be a secret.
 
 mod error_chain;
+mod hanging_paths;
 mod lines;
 mod pipe;
 mod reloading_file;
@@ -32,6 +33,7 @@ pub mod internal {
 
     use crate::Limited;
     pub use crate::error_chain::error_chain;
+    pub use crate::hanging_paths::{awaited_path, check_answers, find_hanging, metadata};
     pub use crate::reloading_file::{
         FileError, ReloadPolicy, ReloadResult, ReloadingFile, is_world_accessible, read_file,
     };
@@ -98,13 +100,14 @@ impl<R: Read> Read for Limited<R> {
 /// also fails if it has not ended after a minute, or if a pipe has no writer.
 ///
 /// # Errors
-/// The file cannot be opened or is too large.
+/// The file cannot be opened or is too large, or its file system does not answer.
 pub fn open(path: &Path, limit: u64) -> io::Result<Limited<File>> {
     open_within(path, limit, pipe::WRITER_TIMEOUT)
 }
 
 /// Opens a file, and lets reads wait this long for the writer of a pipe.
 fn open_within(path: &Path, limit: u64, writer_timeout: Duration) -> io::Result<Limited<File>> {
+    hanging_paths::check_answers(path)?;
     let (file, wait) = Wait::open(path, writer_timeout)?;
     Ok(Limited { wait, ..limit_file(file, limit)? })
 }

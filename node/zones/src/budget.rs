@@ -2,10 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use http::{HeaderMap, header};
+use http::{HeaderMap, Uri, header};
 
-/// The time that a full budget holds.
-const CAPACITY: Duration = Duration::from_secs(30);
+/// The last words of paths that are no pages.
+const OTHER_ENDINGS: [&str; 14] =
+    ["atom", "feed", "rss", "xml", "json", "txt", "js", "mjs", "woff", "woff2", "ttf", "mp3", "mp4", "webm"];
 /// The most that one request pays.
 const MAX_COST: Duration = Duration::from_secs(10);
 
@@ -14,18 +15,20 @@ const MAX_COST: Duration = Duration::from_secs(10);
 pub(crate) struct TimeBudget {
     /// The share of the elapsed time that it gains.
     percent: u32,
+    /// The time that it holds when it is full.
+    capacity: Duration,
     /// What it lacked to be full at `updated`.
     spent: Duration,
     updated: Instant,
 }
 
 impl TimeBudget {
-    pub(crate) const fn full(percent: u32, now: Instant) -> Self {
-        Self { percent, spent: Duration::ZERO, updated: now }
+    pub(crate) const fn full(percent: u32, capacity: Duration, now: Instant) -> Self {
+        Self { percent, capacity, spent: Duration::ZERO, updated: now }
     }
 
     pub(crate) fn left(&self, now: Instant) -> Duration {
-        CAPACITY.saturating_sub(self.spent_at(now))
+        self.capacity.saturating_sub(self.spent_at(now))
     }
 
     pub(crate) fn pay(&mut self, cost: Duration, now: Instant) {
@@ -39,16 +42,22 @@ impl TimeBudget {
     }
 }
 
-/// Returns whether a read claims to be a browser's request for a page. Many feed readers have a browser's name too.
-pub(crate) fn is_for_page(path: &str, headers: &HeaderMap) -> bool {
+/// Returns whether a read claims to be a browser's request for a page. Many feed readers have a browser's name too, and without
+/// HTTPS a browser does not say what it fetches.
+pub(crate) fn is_for_page(target: &Uri, headers: &HeaderMap) -> bool {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let is_feed = || {
-        let name = path.trim_end_matches('/').rsplit(['/', '.']).next().unwrap_or_default();
-        ["atom", "feed", "rss"].contains(&name)
-            || ["atom+xml", "rss+xml", "feed+json"].iter().any(|kind| text(header::ACCEPT).contains(kind))
+    let is_other = || {
+        let accept = text(header::ACCEPT);
+        let ending = target.path().trim_end_matches('/').rsplit(['/', '.']).next().unwrap_or_default();
+        // A forge has a page for each file, whatever its ending is.
+        let wants_html = accept.starts_with("text/html") && !["atom", "feed", "rss"].contains(&ending);
+        (OTHER_ENDINGS.contains(&ending) && !wants_html)
+            || target.query().is_some_and(|query| query.split('&').any(|pair| pair.starts_with("feed=")))
+            || ["image/", "text/css", "application/json"].iter().any(|kind| accept.starts_with(kind))
+            || ["atom+xml", "rss+xml", "feed+json"].iter().any(|kind| accept.contains(kind))
     };
     text(header::USER_AGENT).starts_with("Mozilla/")
-        && headers.get("sec-fetch-mode").map_or_else(|| !is_feed(), |mode| mode == "navigate")
+        && headers.get("sec-fetch-mode").map_or_else(|| !is_other(), |mode| mode == "navigate")
 }
 
 #[cfg(test)]
@@ -58,7 +67,7 @@ mod tests {
     #[test]
     fn a_budget_gains_its_share_of_the_time_and_can_be_overdrawn() {
         let start = Instant::now();
-        let mut budget = TimeBudget::full(25, start);
+        let mut budget = TimeBudget::full(25, Duration::from_secs(30), start);
         for (at, cost, left) in
             [(100, 0, 30), (100, 99, 20), (104, 10, 11), (104, 10, 1), (104, 5, 0), (120, 0, 0), (128, 0, 2)]
         {
@@ -76,11 +85,20 @@ mod tests {
             ("Mozilla/5.0", "/a.png", ("sec-fetch-mode", "no-cors"), false),
             ("Mozilla/5.0", "/", ("accept", "application/atom+xml"), false),
             ("Mozilla/5.0", "/repo/atom/", ("accept", "*/*"), false),
+            ("Mozilla/5.0", "/index.xml", ("accept", "*/*"), false),
+            ("Mozilla/5.0", "/tree/pom.xml", ("accept", "text/html,*/*"), true),
+            ("Mozilla/5.0", "/?feed=rss2", ("accept", "*/*"), false),
+            ("Mozilla/5.0", "/robots.txt", ("accept", "*/*"), false),
+            ("Mozilla/5.0", "/thumbnail", ("accept", "image/avif,*/*"), false),
             ("git/2.39", "/", ("accept", "*/*"), false),
         ] {
             let lines = [("user-agent", agent), other]
                 .map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()));
-            assert_eq!(is_for_page(path, &HeaderMap::from_iter(lines)), expected, "{agent} {path} {other:?}");
+            assert_eq!(
+                is_for_page(&path.parse().unwrap(), &HeaderMap::from_iter(lines)),
+                expected,
+                "{agent} {path} {other:?}"
+            );
         }
     }
 }

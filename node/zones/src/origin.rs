@@ -150,7 +150,7 @@ impl OriginClient {
         if is_read
             && result.is_ok()
             && !request.traits.has_credential
-            && crate::budget::is_for_page(request.target.path(), &request.headers)
+            && crate::budget::is_for_page(&request.target.clone().into(), &request.headers)
         {
             zone.state.crawl.lock().on_page(
                 short_hash(&request.key),

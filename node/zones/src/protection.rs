@@ -15,12 +15,16 @@ use crate::budget::{TimeBudget, is_for_page};
 use crate::challenge::{Solution, find_solution};
 use crate::failure::Failure;
 
+/// What the budget for pages without the cookie holds.
+const PAGES_CAPACITY: Duration = Duration::from_secs(30);
+/// What the others hold. They pay for all images of a page, for which no challenge can help.
+const CAPACITY: Duration = Duration::from_secs(60);
 /// The number of requests of one budget that are at the origin at once.
 const MAX_RUNNING: usize = 4;
 /// The number that wait for them. Further ones are refused.
 const MAX_WAITING: usize = 256;
 /// How long they wait, so that a page with many new images loads.
-const MAX_WAIT: Duration = Duration::from_secs(10);
+const MAX_WAIT: Duration = Duration::from_secs(15);
 /// With less left, requests go one at a time, so that a flood leaves the origin's other workers to the visitors.
 const LOW: Duration = Duration::from_secs(2);
 /// The number of cookies with a budget. A further one replaces the least used, which then starts again.
@@ -60,8 +64,8 @@ impl Protection {
     pub(crate) fn new(percent: u32) -> Self {
         Self {
             percent,
-            pages: SharedBudget::new(percent),
-            others: SharedBudget::new(percent),
+            pages: SharedBudget::new(percent, PAGES_CAPACITY),
+            others: SharedBudget::new(percent, CAPACITY),
             cookies: Cache::new(MAX_COOKIES),
         }
     }
@@ -77,7 +81,7 @@ impl Protection {
         if is_known || !matches!(head.method, Method::GET | Method::HEAD) {
             return None;
         }
-        let is_for_page = is_for_page(head.uri.path(), &head.headers);
+        let is_for_page = is_for_page(&head.uri, &head.headers);
         let budget = match find_solution(&head.headers, visitor.host_name(), unix_seconds()) {
             Some(solution) => self.budget_of(solution, counters),
             None => Arc::clone(if is_for_page { &self.pages } else { &self.others }),
@@ -96,16 +100,16 @@ impl Protection {
     fn budget_of(&self, solution: Solution, counters: &HostCounters) -> Arc<SharedBudget> {
         let Ok(budget) = self.cookies.get_or_insert_with(&solution, || {
             counters.count_origin(|counts| counts.challenges_solved += 1);
-            Ok::<_, std::convert::Infallible>(SharedBudget::new(self.percent))
+            Ok::<_, std::convert::Infallible>(SharedBudget::new(self.percent, CAPACITY))
         });
         budget
     }
 }
 
 impl SharedBudget {
-    fn new(percent: u32) -> Arc<Self> {
+    fn new(percent: u32, capacity: Duration) -> Arc<Self> {
         Arc::new(Self {
-            time: Mutex::new(TimeBudget::full(percent, Instant::now())),
+            time: Mutex::new(TimeBudget::full(percent, capacity, Instant::now())),
             running: Arc::new(Semaphore::new(MAX_RUNNING)),
             waiting: Semaphore::new(MAX_WAITING),
         })

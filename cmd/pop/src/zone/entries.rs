@@ -57,6 +57,20 @@ pub(crate) async fn change(
     change_zones(daemon.as_ref(), context, change).await
 }
 
+/// Returns the entries with which a new holder begins, so that a zone stays closed when the earlier one leaves.
+pub(super) async fn of_other_holders(client: Option<&pop_rpc::Client>, zone: &Zone) -> Vec<AccessEntry> {
+    let Some(client) = client else { return Vec::new() };
+    // A daemon of an earlier release lacks the method.
+    let mut list = client.access_list(Default::default()).await.unwrap_or_default();
+    list.published.remove(&zone.label()).unwrap_or_default()
+}
+
+/// Gives a new policy the earlier entries, and adds its own to them.
+pub(super) fn keep(policy: &mut ZonePolicy, earlier: &[AccessEntry]) -> Result<(), Error> {
+    let own = std::mem::replace(&mut policy.access, earlier.to_vec());
+    own.into_iter().try_for_each(|entry| AccessEdit::Add.apply(&mut policy.access, entry))
+}
+
 /// Gives the entries of a zone that is removed to another one of its host, to which they have applied too.
 pub(super) fn hand_over(removed: &Zone, config: &mut Config) -> Result<(), Error> {
     let entries =

@@ -1,5 +1,6 @@
 //! Access entries, users and budgets, on real nodes.
 
+mod members;
 mod sites;
 mod zones;
 

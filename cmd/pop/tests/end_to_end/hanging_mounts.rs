@@ -15,6 +15,23 @@ struct FuseMount {
     path: PathBuf,
 }
 
+impl FuseMount {
+    /// Mounts the node's folder `real`.
+    fn new(node: &Node, path: PathBuf) -> Self {
+        fs::write(node.file("real/list"), "").unwrap();
+        let mut bindfs = Command::new("bindfs");
+        bindfs.args(["-f", "-o", "attr_timeout=0,entry_timeout=0"]).arg(node.file("real")).arg(&path);
+        let mount = Self { server: bindfs.spawn().unwrap(), path };
+        wait_for("the mount", TIMEOUT, || Ok(mount.path.join("list").exists().then_some(()))).unwrap();
+        mount
+    }
+
+    fn hang(&self) {
+        let pause = format!("kill -STOP {}", self.server.id());
+        assert!(Command::new("sh").args(["-c", &pause]).status().unwrap().success());
+    }
+}
+
 impl Drop for FuseMount {
     fn drop(&mut self) {
         let _ = Command::new("umount").arg("-flc").arg(&self.path).status();
@@ -50,16 +67,11 @@ fn commands_end_and_a_restart_waits_for_the_mount_to_be_detached() {
         fs::write(node.file("real/cert"), pair.cert.pem()).unwrap();
         fs::write(node.file("real/key"), pair.signing_key.serialize_pem()).unwrap();
         fs::write(node.file("real/secret"), "0123456789abcdef".repeat(4)).unwrap();
-        fs::write(node.file("real/list"), "").unwrap();
-        let mut bindfs = Command::new("bindfs");
-        bindfs.args(["-f", "-o", "attr_timeout=0,entry_timeout=0"]).arg(node.file("real")).arg(&path);
-        let mount = FuseMount { server: bindfs.spawn().unwrap(), path };
-        wait_for("the mount", TIMEOUT, || Ok(mount.path.join("list").exists().then_some(()))).unwrap();
+        let mount = FuseMount::new(&node, path);
         write_settings(&node, settings);
         assert!(start_as_service(&mut node));
         let gateway = node.gateway().unwrap();
-        let pause = format!("kill -STOP {}", mount.server.id());
-        assert!(Command::new("sh").args(["-c", &pause]).status().unwrap().success());
+        mount.hang();
 
         for (args, code) in [(&["restart"][..], 6), (&["config", "check"], 2)] {
             let (found, message) = run(&node, args);
@@ -83,4 +95,24 @@ fn commands_end_and_a_restart_waits_for_the_mount_to_be_detached() {
         wait_for("the restart", TIMEOUT, || Ok((run(&node, &["restart"]).0 == 0).then_some(()))).unwrap();
         assert_eq!(http::get(gateway, "/ipfs/bafkqaaa").unwrap().head.status, 200);
     }
+}
+
+#[test]
+#[ignore = "needs root, FUSE and Debian's package bindfs"]
+fn a_service_stops_and_starts_while_the_file_of_its_settings_hangs() {
+    let mut node = Node::new(&["--gateway-listen", "127.0.0.1:0", "--config", "disk/pop.toml"]).unwrap();
+    ["disk", "real", "site"].iter().for_each(|name| fs::create_dir(node.file(name)).unwrap());
+    fs::write(node.file("site/index.html"), "page").unwrap();
+    fs::write(node.file("real/pop.toml"), "log_level = 'info'").unwrap();
+    let mount = FuseMount::new(&node, node.file("disk"));
+    assert!(start_as_service(&mut node));
+    mount.hang();
+    for command in ["doctor", "reload", "restart"] {
+        let (code, message) = run(&node, &[command]);
+        assert!(code != 0 && message.contains("does not answer"), "{command}: {message}");
+    }
+    assert_eq!(run(&node, &["site", "deploy", "a.example", "site"]).0, 0);
+    assert_eq!(run(&node, &["off"]).0, 0);
+    assert!(node.wait().unwrap().success() && start_as_service(&mut node));
+    assert_eq!(crate::access::status(&node, "a.example/", &[]), 200);
 }

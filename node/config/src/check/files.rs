@@ -3,6 +3,8 @@
 use std::os::unix::fs::FileTypeExt;
 use std::path::PathBuf;
 
+use pop_text::internal::metadata;
+
 use super::ConfigCheckError;
 use crate::{Config, ConfigError};
 
@@ -11,7 +13,7 @@ impl Config {
     pub(super) fn check_files(&self) -> Result<(), ConfigCheckError> {
         for (key, path) in self.required_files() {
             // Closing a pipe would end its writer, whose secret the start still needs.
-            let is_pipe = |path: &&PathBuf| path.metadata().is_ok_and(|found| found.file_type().is_fifo());
+            let is_pipe = |path: &&PathBuf| metadata(path).is_ok_and(|found| found.file_type().is_fifo());
             let Some(path) = path.as_ref().filter(|path| !is_pipe(path)) else { continue };
             let unreadable = |source| ConfigCheckError::Unreadable { key, path: path.clone(), source };
             pop_text::open(path, u64::MAX).map_err(unreadable)?;
@@ -49,7 +51,7 @@ pub fn check_new_files(running: &Config, next: &Config) -> Result<(), ConfigChec
     for (key, path) in next.required_files().into_iter().chain(optional) {
         if let Some(path) = path
             && !running.has_same_value(next, key)
-            && path.metadata().is_ok_and(|found| !found.is_file())
+            && metadata(path).is_ok_and(|found| !found.is_file())
             && !path.canonicalize().is_ok_and(|target| target.as_os_str() == "/dev/null")
         {
             return Err(ConfigCheckError::Wrong {
@@ -68,12 +70,10 @@ pub fn check_new_files(running: &Config, next: &Config) -> Result<(), ConfigChec
 pub fn check_replaced_header_files(running: &Config, next: &Config) -> Result<(), ConfigError> {
     for (zone, policy) in next.zone_policy.iter() {
         let earlier = running.zone_policy.get(zone).and_then(|policy| policy.request_headers_file.as_ref());
-        if let Some(path) = policy
-            .request_headers_file
-            .as_ref()
-            .filter(|new| earlier.is_some_and(|path| path != *new && path.is_file()))
-        {
-            path.metadata().map_err(|source| ConfigError::Unreadable { path: path.clone(), source })?;
+        if let Some(path) = policy.request_headers_file.as_ref().filter(|new| {
+            earlier.is_some_and(|path| path != *new && metadata(path).is_ok_and(|old| old.is_file()))
+        }) {
+            metadata(path).map_err(|source| ConfigError::Unreadable { path: path.clone(), source })?;
         }
     }
     Ok(())

@@ -31,7 +31,19 @@ pub fn with_shared_access(zones: &[Zone], policies: &ZonePolicies) -> ZonePolici
     }
     let mut shared = policies.clone();
     for zone in zones.iter().filter(|_| !by_host.is_empty()) {
-        for entry in policies.hosts(zone).filter_map(|host| by_host.get(host)).flatten() {
+        // The rest of such a host belongs to the zone with the wildcard.
+        let of_wildcard = |host: &str| {
+            let mut domains = host.match_indices('.').filter_map(|(at, _)| host.get(at..));
+            let entries = domains.find_map(|domain| by_host.get(&*format!("*{domain}")))?;
+            let is_whole =
+                |other: &Zone| other.path() == "/" && policies.hosts(other).any(|name| name == host);
+            (!zones.iter().any(is_whole)).then_some(entries)
+        };
+        for entry in policies
+            .hosts(zone)
+            .flat_map(|host| by_host.get(host).into_iter().chain(of_wildcard(host)))
+            .flatten()
+        {
             let is_own = policies.get(&zone.label()).is_some_and(|own| own.access.contains(entry));
             let mut entry = AccessEntry::clone(entry);
             // Visitors need the pages of the auth server in order to log in.

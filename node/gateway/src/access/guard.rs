@@ -207,14 +207,17 @@ impl AccessGuard {
             .map(SpelledPath::new)
             .collect();
         let mut further: Vec<_> = self.rules.all().iter().enumerate().collect();
-        further.retain(|(_, rule)| !rule.matches(&requested) && names.iter().any(|name| rule.matches(name)));
+        further.retain(|(_, rule)| names.iter().any(|name| rule.matches(name)));
+        let login = further.iter().find(|(index, rule)| {
+            rule.entry.login && !names.iter().any(|name| self.rules.is_lifted(*index, name))
+        });
+        let login = login.map(|(index, _)| *index).filter(|_| self.rules.login_rule(&requested).is_none());
+        further.retain(|(_, rule)| !rule.matches(&requested));
         self.check_address(further.iter().copied(), sources, visitor)?;
-        for (index, rule) in &further {
-            if rule.entry.login && !names.iter().any(|name| self.rules.is_lifted(*index, name)) {
-                self.require_user(*index, sources, headers)?;
-            }
+        if let Some(index) = login {
+            self.require_user(index, sources, headers)?;
         }
-        Ok(!further.is_empty())
+        Ok(login.is_some() || !further.is_empty())
     }
 
     fn refuse(&self, index: usize, mut error: HttpError) -> HttpError {

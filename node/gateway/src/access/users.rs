@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use pop_serving::internal::{GeoSource, cookies};
+use pop_serving::internal::{GeoSource, cookies, remove_cookie};
 use tokio_util::sync::CancellationToken;
 
 /// The page that turns a token into a cookie, on each host with a login.
@@ -45,6 +45,20 @@ pub struct AccessSources {
     pub users: Option<Arc<dyn UserDirectory>>,
     /// The countries of addresses.
     pub geo: Option<Arc<GeoSource>>,
+}
+
+impl AccessSources {
+    /// Keeps a user's token from an origin, also on a route without a login. Any other token can be for a node behind this one.
+    pub(crate) fn hide_tokens(&self, headers: &mut HeaderMap) {
+        if self
+            .users
+            .as_ref()
+            .is_some_and(|users| sent_tokens(headers).any(|token| users.find(token).is_some()))
+        {
+            remove_cookie(headers, LOGIN_COOKIE);
+            headers.remove(TOKEN_HEADER);
+        }
+    }
 }
 
 /// Returns the token in the header, and then that in the cookie.

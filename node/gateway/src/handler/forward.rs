@@ -48,6 +48,7 @@ pub(super) async fn respond(
         head.headers.insert(header::HOST, authority);
         head.uri = head.uri.path_and_query().cloned().map_or_else(Uri::default, Uri::from);
     }
+    state.filters.access.hide_tokens(&mut head.headers);
     let files = Arc::new(ZoneFiles { state, spans: head.extensions.get().cloned() });
     let mut response =
         handler.respond(Request::from_parts(head, body), HandlerContext { visitor, files }).await;

@@ -87,9 +87,12 @@ impl AccessRule {
                 .is_none_or(|all| all.iter().any(|one| self.folded.matches(&RulePath::new(one))))
     }
 
-    /// Returns whether the pattern matches a path that all origins read alike.
+    /// Returns whether the pattern matches a path that all origins read alike. `/*.css` does not match `/a.php/b.css`.
     pub fn matches_plainly(&self, path: &SpelledPath<'_>) -> bool {
-        self.pattern.matches(path.as_sent()) && path.is_plain()
+        let matches_by_ending = self.entry.path.split_once('*').filter(|(_, ending)| !ending.is_empty());
+        self.pattern.matches(path.as_sent())
+            && path.is_plain()
+            && matches_by_ending.is_none_or(|(start, _)| !path.passes_script(start.matches('/').count()))
     }
 
     /// Returns whether the pattern can match a path with a prefix, which ends with a slash.

@@ -42,6 +42,14 @@ impl<'a> SpelledPath<'a> {
             && decoded.split('/').all(|name| name.is_empty() || !trim_name(name).is_empty())
     }
 
+    /// Returns whether it goes on after a name with an extension, which begins after at least this number of slashes.
+    pub(super) fn passes_script(&self, slashes: usize) -> bool {
+        let decoded = decode_fully(self.raw);
+        let folders = decoded.rsplit_once('/').map_or("", |(folders, _)| folders);
+        let mut extensions = folders.split('/').skip(slashes).flat_map(|name| name.split('.').skip(1));
+        extensions.any(|extension| extension.starts_with(char::is_alphabetic))
+    }
+
     /// Returns the readings in lower case. Returns `None` if it can be any path, as with `..`, which origins resolve in too many ways.
     pub(super) fn readings(&self) -> Option<&[String]> {
         self.readings.get_or_init(|| find_readings(self.raw)).as_deref()

@@ -49,6 +49,11 @@ fn a_restriction_matches_all_spellings_and_a_public_path_only_the_plain_one() {
             "/s/ /s/a%20b.jpg /s/100%25",
         ),
         (&["/* login", "/s/* public", "/s/own/* login"], "/s/own/a /s/OWN", "/s/a"),
+        (
+            &["/* login", "/*.css public", "/i.php/*.js public"],
+            "/a.php/b.css /a%2ephp/b.css",
+            "/v1.2/a.min.css /i.php/a.js",
+        ),
     ] {
         closed.split(' ').for_each(|path| assert!(needs_login(entries, path), "{entries:?} {path}"));
         open.split(' ').for_each(|path| assert!(!needs_login(entries, path), "{entries:?} {path}"));

@@ -149,6 +149,14 @@ impl ClusterZones {
             .any(|record| !record.key.ends_with(&self.own))
     }
 
+    /// Returns the entries of the zones that other members hold, by their labels, even if this node does not serve them.
+    pub fn entries_of_others(&self) -> BTreeMap<String, Vec<pop_rpc::AccessEntry>> {
+        let held = published::held_zones(&self.zones.cache.records, &self.own).into_iter();
+        held.filter(|held| !held.policy.access.is_empty())
+            .map(|held| (held.zone.label(), held.policy.access))
+            .collect()
+    }
+
     /// Adds the names of the other holders to the entries of the zones that this node holds.
     pub fn add_other_holders(&self, entries: &mut [ZoneEntry]) {
         let mut zones = self.holders_by_label();

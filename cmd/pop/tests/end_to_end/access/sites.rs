@@ -31,6 +31,7 @@ fn a_restriction_leaves_no_version_or_preview_readable_and_outlasts_rollbacks() 
     }
     for (command, url, expected) in [
         ("site rollback a.example --public", "a.example/", "page 6"),
+        ("site rollback a.example 3", "a.example/", "page 3"),
         ("site deploy a.example site --no-password", "a.example/", "page 9"),
         ("site deploy a.example site --preview p", "p.preview.a.example/", "page 9"),
     ] {
@@ -78,6 +79,12 @@ fn an_entry_applies_to_all_urls_of_its_file_and_a_backup_has_the_users() {
             assert_eq!(status(node, &url, &[]), 401, "{url}");
         }
     }
+    pop(&node, "access add a.example /* --login");
+    pop(&node, "access add a.example /en/* --public");
+    (0..3).for_each(|_| assert_eq!(visit(&node, "a.example/en/", &[&guest]).text(), "open"));
+    assert_eq!(status(&node, "a.example/en/", &[]), 401);
+    pop(&node, "access add a.example /index.html --public");
+    assert_eq!(status(&node, "a.example/en/", &[]), 200);
 }
 
 #[test]
@@ -113,4 +120,41 @@ fn a_removed_user_stays_so_when_the_member_that_has_removed_it_is_removed() {
     wait_for("the removal", TIMEOUT, || Ok((status(&home, "a.example/", &[&guest]) == 401).then_some(())))
         .unwrap();
     assert_eq!(status(&eu, "a.example/", &[&guest]), 401);
+}
+
+#[test]
+fn two_members_that_change_one_path_without_knowing_of_each_other_lose_no_condition() {
+    let mut home = Node::start(&GATEWAY).unwrap();
+    let mut eu = join(&home, "eu", &GATEWAY);
+    deploy(&home, "a.example", "page");
+    eu.stop().unwrap();
+    pop(&home, "access add a.example /* --login");
+    home.stop().unwrap();
+    eu.start_daemon().unwrap();
+    pop(&eu, "access add a.example /* --deny 192.0.2.1");
+    home.start_daemon().unwrap();
+    for node in [&home, &eu] {
+        let both = || {
+            ["x-forwarded-for: 192.0.2.2", "x-forwarded-for: 192.0.2.1"]
+                .map(|from| status(node, "a.example/", &[from]))
+        };
+        wait_for("both entries", TIMEOUT, || Ok((both() == [401, 403]).then_some(()))).unwrap();
+    }
+    pop(&home, "access rm a.example /*");
+    assert_eq!(visit(&eu, "a.example/", &["x-forwarded-for: 192.0.2.1"]).text(), "page");
+}
+
+#[test]
+fn a_declared_site_does_not_become_public_with_the_loss_of_the_store() {
+    let mut node = Node::start(&GATEWAY).unwrap();
+    deploy(&node, "a.example", "page");
+    pop(&node, &format!("config set sites a.example={}", node.file("site").display()));
+    pop(&node, "access add a.example /* --login");
+    node.stop().unwrap();
+    fs::remove_dir_all(node.repo().join("state")).unwrap();
+    node.command(&["repair", "--accept-loss"]).output().unwrap();
+    node.start_daemon().unwrap();
+    assert_eq!(status(&node, "a.example/", &[]), 503);
+    pop(&node, "site deploy a.example site --login");
+    assert_eq!(status(&node, "a.example/", &[]), 401);
 }

@@ -13,7 +13,7 @@ use crate::members::{GATEWAY, join, wait_for_members};
 const WEB_SOCKET: &str = "connection: Upgrade\r\nupgrade: websocket\r\nsec-websocket-version: 13\r\nsec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==";
 
 /// Starts an origin whose responses are public and have the size in their query. Also returns the heads of the visitors' requests.
-fn start_origin() -> (HttpServer, Arc<Mutex<Vec<String>>>) {
+pub(super) fn start_origin() -> (HttpServer, Arc<Mutex<Vec<String>>>) {
     let heads = Arc::<Mutex<Vec<String>>>::default();
     let seen = Arc::clone(&heads);
     let server = HttpServer::start(move |request| {

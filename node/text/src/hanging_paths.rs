@@ -28,6 +28,14 @@ pub fn check_answers(path: &Path) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::TimedOut, "its file system does not answer"))
 }
 
+/// Like [`std::fs::metadata`], after [`check_answers`].
+///
+/// # Errors
+/// One of the two fails.
+pub fn metadata(path: &Path) -> io::Result<std::fs::Metadata> {
+    check_answers(path).and_then(|()| path.metadata())
+}
+
 /// Like [`check_answers`] for several paths at once. Returns those that fail.
 pub fn find_hanging<'a>(paths: &[&'a Path]) -> Vec<&'a Path> {
     // Unlike `stat`, this is not answered from the kernel's cache.

@@ -1,0 +1,70 @@
+//! Entries and users where several zones or members have one host.
+
+use pop_testkit::Node;
+
+use super::zones::start_origin;
+use super::{add_user, pop, status};
+use crate::members::{GATEWAY, join};
+
+#[test]
+fn a_zone_keeps_its_login_when_it_moves_and_an_own_zone_in_its_way_is_named() {
+    let (origin, _) = start_origin();
+    let add = format!("zone add a.example --origin {}", origin.url());
+    let old = Node::start(&GATEWAY).unwrap();
+    let new = join(&old, "new", &GATEWAY);
+    pop(&new, &add);
+    pop(&old, &format!("{add} --cluster --login"));
+    let guest = add_user(&old, "a.example", "guest");
+    for node in [&old, &new] {
+        assert!(
+            pop(node, "access list")["warnings"]
+                .to_string()
+                .contains("serves a.example without its access entries")
+        );
+    }
+    pop(&new, &format!("{add} --cluster"));
+    pop(&old, "zone rm a.example");
+    for node in [&old, &new] {
+        assert_eq!([status(node, "a.example/", &[&guest]), status(node, "a.example/", &[])], [200, 401]);
+    }
+}
+
+#[test]
+fn the_own_zone_of_a_member_has_users_whatever_its_role_and_the_others_do() {
+    let (origin, _) = start_origin();
+    let home = Node::start(&GATEWAY).unwrap();
+    let mut eu = join(&home, "eu", &GATEWAY);
+    for node in [&home, &eu] {
+        pop(node, &format!("zone add a.example --origin {} --login", origin.url()));
+    }
+    let first = add_user(&eu, "a.example", "first");
+    pop(&home, "zone rm a.example");
+    assert_eq!(status(&eu, "a.example/", &[&first]), 200);
+    pop(&home, "cluster role eu serve");
+    let second = add_user(&eu, "a.example", "second");
+    eu.stop().unwrap();
+    eu.start_daemon().unwrap();
+    assert_eq!(status(&eu, "a.example/", &[&second]), 200);
+    pop(&eu, "access user rm a.example second");
+    assert_eq!(status(&eu, "a.example/", &[&second]), 401);
+}
+
+#[test]
+fn a_further_zone_for_a_path_neither_opens_a_wildcard_nor_gets_a_token() {
+    let (origin, heads) = start_origin();
+    let node = Node::start(&GATEWAY).unwrap();
+    pop(&node, &format!("zone add *.a.example --origin {} --login", origin.url()));
+    crate::members::deploy(&node, "b.example", "page");
+    pop(&node, "access add b.example /own/* --login");
+    for host in ["x.a.example", "b.example"] {
+        pop(&node, &format!("zone add {host} --path /api/ --origin {}", origin.url()));
+    }
+    assert_eq!(status(&node, "x.a.example/api/", &[]), 401);
+    let guest = add_user(&node, "b.example", "guest");
+    let token = guest.rsplit(' ').next().unwrap();
+    assert_eq!(status(&node, "b.example/api/", &[&guest, &format!("cookie: __Host-pop-login={token}")]), 200);
+    assert!(!heads.lock().unwrap().concat().contains(token));
+    // The origin can be another node with its own users.
+    assert_eq!(status(&node, "b.example/api/a", &["pop-token: unknown"]), 200);
+    assert!(heads.lock().unwrap().concat().contains("unknown"));
+}

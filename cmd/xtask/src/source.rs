@@ -117,7 +117,10 @@ pub(crate) fn check_header(path: &str, text: &str) -> Option<Finding> {
 }
 
 /// Exceptions from the rule against clocks and tasks below the task layer: a file and the allowed call.
-const ALLOWED_CALLS: [(&str, &str); 4] = [
+const ALLOWED_CALLS: [(&str, &str); 6] = [
+    // Nothing cancels a call to a file system that hangs.
+    ("node/text/src/hanging_paths.rs", "thread::Builder"),
+    ("node/text/src/hanging_paths.rs", "Instant::now"),
     // The standard library has no read with a timeout for a pipe.
     ("node/text/src/pipe.rs", "thread::sleep"),
     // Opening a database must wait until sled has released the lock of the previous instance.

@@ -275,16 +275,10 @@ pub(super) fn for_reload(node: &NodeState, change: &mut SettingsChange) -> Subst
                 .iter()
                 .any(|list| list.keys() == keys && list.find_emptied(&stated, &node.repo).is_some())
         };
-        // The running gateway keeps its secrets from a file that hangs, which a new one cannot read. So that reload is refused.
-        let hanging = HangingFiles::find(&stated);
-        let has_kept_secrets = |keys: &[&str]| {
-            matches!(keys, ["upload_token_file" | "signing_key_file"]) && hanging.error_of(keys).is_some()
-        };
         let is_new = |keys: &[&str]| {
             keys.iter().all(|key| needs_generation(key) && *key != "gateway_listen")
                 && are_same(keys, &before, &stated)
                 && !is_emptied(keys)
-                && !has_kept_secrets(keys)
                 && list.iter().all(|known| known.keys != keys)
         };
         let further = substitute_among(&node.repo, &mut change.running, &held_ports(node), is_new);

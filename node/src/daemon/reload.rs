@@ -108,9 +108,18 @@ fn read_change(node: &NodeState, before: &Config, group: GatewayGroup) -> Result
     };
     let change = before.reload(&node.repo, is_live).map_err(|error| invalid(node, &error))?;
     let has_gateway_key = |keys: &[&str]| keys.iter().any(|key| needs_generation(key));
+    // The running gateway keeps the secrets from a file that hangs, which a new one cannot read.
+    let would_lose_secrets = || {
+        let running = node.settings.borrow().clone();
+        let hanging = crate::hanging_files::HangingFiles::find(&running);
+        ["upload_token_file", "signing_key_file"]
+            .iter()
+            .any(|key| !change.applied.contains(key) && hanging.error_of(&[key]).is_some())
+    };
     // A setting that is meant for a new, private address must not apply on the old, public one.
     if has_gateway_key(&change.applied)
         && (has_gateway_key(&change.needs_restart)
+            || would_lose_secrets()
             || check_next_start(node, &for_next_start(node, &change.running)).is_err())
     {
         return read_change(node, before, GatewayGroup::Waits);

@@ -7,7 +7,7 @@ use std::process::{Child, Command};
 use pop_testkit::{Node, http, wait_for};
 
 use crate::daemon::TIMEOUT;
-use crate::wrong_settings::{start_as_service, write_settings};
+use crate::wrong_settings::{start_as_service, start_as_service_with, write_settings};
 
 /// A FUSE mount, which is detached when it is dropped.
 struct FuseMount {
@@ -85,6 +85,11 @@ fn commands_end_and_a_restart_waits_for_the_mount_to_be_detached() {
             assert_eq!(run(&node, args).0, 0, "{settings}: {args:?}");
             assert_eq!(http::get(gateway, "/ipfs/bafkqaaa").unwrap().head.status, 200);
         }
+        if settings.contains("upload_token_file") {
+            run(&node, &["config", "set", "gateway_requests", "500"]);
+            let token = format!("authorization: Bearer {}", "0123456789abcdef".repeat(4));
+            assert_ne!(crate::access::status(&node, "POST 127.0.0.1/", &[&token, "content-length: 0"]), 401);
+        }
         // The kernel ends no process before it has closed the log.
         if !settings.contains("access_log") {
             assert_eq!(run(&node, &["off"]).0, 0, "{settings}");
@@ -100,12 +105,14 @@ fn commands_end_and_a_restart_waits_for_the_mount_to_be_detached() {
 #[test]
 #[ignore = "needs root, FUSE and Debian's package bindfs"]
 fn a_service_stops_and_starts_while_the_file_of_its_settings_hangs() {
-    let mut node = Node::new(&["--gateway-listen", "127.0.0.1:0", "--config", "disk/pop.toml"]).unwrap();
+    let mut node = Node::new(&["--gateway-listen", "127.0.0.1:0"]).unwrap();
+    let file = node.file("disk/pop.toml");
+    let start = |node: &mut Node| start_as_service_with(node, &["--config", file.to_str().unwrap()]);
     ["disk", "real", "site"].iter().for_each(|name| fs::create_dir(node.file(name)).unwrap());
     fs::write(node.file("site/index.html"), "page").unwrap();
     fs::write(node.file("real/pop.toml"), "log_level = 'info'").unwrap();
     let mount = FuseMount::new(&node, node.file("disk"));
-    assert!(start_as_service(&mut node));
+    assert!(start(&mut node));
     mount.hang();
     for command in ["doctor", "reload", "restart"] {
         let (code, message) = run(&node, &[command]);
@@ -113,6 +120,6 @@ fn a_service_stops_and_starts_while_the_file_of_its_settings_hangs() {
     }
     assert_eq!(run(&node, &["site", "deploy", "a.example", "site"]).0, 0);
     assert_eq!(run(&node, &["off"]).0, 0);
-    assert!(node.wait().unwrap().success() && start_as_service(&mut node));
+    assert!(node.wait().unwrap().success() && start(&mut node));
     assert_eq!(crate::access::status(&node, "a.example/", &[]), 200);
 }

@@ -65,7 +65,7 @@ pub(crate) fn start_as_service(node: &mut Node) -> bool {
 }
 
 /// Like [`start_as_service`], with further options, and variables like `NAME=VALUE`.
-fn start_as_service_with(node: &mut Node, options: &[&str]) -> bool {
+pub(crate) fn start_as_service_with(node: &mut Node, options: &[&str]) -> bool {
     node.start_daemon_with(|command| {
         let variables = command.get_envs().filter_map(|(name, value)| Some((name, value?)));
         let mut service = std::process::Command::new("/bin/sh");

@@ -158,7 +158,7 @@ async fn only_the_node_with_the_lock_orders_and_the_others_share_its_backoff() {
     let lock = first.cache.try_lock().unwrap().unwrap();
     let (mut second, _) = authority.start_node(NAME, &options).await;
     assert_eq!(authority.orders(), 1);
-    lock.unlock().unwrap();
+    drop(lock);
     authority.start_node(NAME, &options).await;
     second.renew_if_due().await;
     assert_eq!((authority.orders(), second.backoff.failures), (2, 1));

@@ -2,14 +2,15 @@
 //! atomically. Several nodes can share the files: only the one with the lock for orders writes them.
 
 use std::fs::{File, TryLockError};
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use pop_http_server::internal::{MAX_FILE, TlsError};
 use pop_platform::internal::{PRIVATE_MODE, replace_file, sync_parent};
-use pop_text::internal::{FileError, read_file};
+use pop_text::internal::{check_answers, read_file};
 use sha2::{Digest as _, Sha256};
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 use super::config::AcmeConfig;
 
@@ -24,6 +25,22 @@ pub(super) struct AcmeCache {
     copies: Option<PathBuf>,
     /// The start of the names of the files that belong to one certificate.
     prefix: String,
+}
+
+/// The lock for orders, which ends when this is dropped.
+pub(super) struct OrderLock {
+    file: Option<File>,
+    path: PathBuf,
+}
+
+impl Drop for OrderLock {
+    fn drop(&mut self) {
+        let mut file = self.file.take();
+        // Closing a file waits for its file system too.
+        if with_file(&self.path, || file.take().map(|file| file.unlock()).transpose()).is_err() {
+            let _ = std::thread::Builder::new().spawn(move || drop(file));
+        }
+    }
 }
 
 impl AcmeCache {
@@ -55,18 +72,18 @@ impl AcmeCache {
         Self { prefix: "account-".to_owned(), ..self.clone() }
     }
 
-    /// Takes the lock for orders, which ends with the returned file. Returns `None` if another node has it.
-    pub(super) fn try_lock(&self) -> Result<Option<File>, TlsError> {
+    /// Takes the lock for orders. Returns `None` if another node has it.
+    pub(super) fn try_lock(&self) -> Result<Option<OrderLock>, TlsError> {
         let path = self.folder.join("order.lock");
         let lock = || {
             let file = File::options().write(true).create(true).truncate(false).mode(0o600).open(&path)?;
             match file.try_lock() {
-                Ok(()) => Ok(Some(file)),
+                Ok(()) => Ok(Some(OrderLock { file: Some(file), path: path.clone() })),
                 Err(TryLockError::WouldBlock) => Ok(None),
                 Err(TryLockError::Error(error)) => Err(error),
             }
         };
-        lock().map_err(|source| TlsError::File { path: path.clone(), source })
+        with_file(&path, lock)
     }
 
     /// Returns the path of the file that says until when no certificate is ordered.
@@ -87,10 +104,7 @@ impl AcmeCache {
     /// Removes the stored backoff, if there is one.
     pub(super) fn remove_backoff(&self) -> Result<(), TlsError> {
         let path = self.backoff_path();
-        match std::fs::remove_file(&path) {
-            Err(source) if source.kind() != ErrorKind::NotFound => Err(TlsError::File { path, source }),
-            _ => Ok(()),
-        }
+        with_file(&path, || if_exists(std::fs::remove_file(&path))).map(drop)
     }
 
     /// Reads the open challenges in the file with this name; `None` if there never were any.
@@ -153,7 +167,7 @@ impl AcmeCache {
     /// Removes the stored ACME account, because the authority no longer knows it.
     pub(super) fn remove_account(&self) -> Result<(), TlsError> {
         let path = self.account_path();
-        std::fs::remove_file(&path).map_err(|source| TlsError::File { path, source })
+        with_file(&path, || std::fs::remove_file(&path))
     }
 }
 
@@ -182,17 +196,28 @@ fn folder_name(directory: &str) -> String {
 
 /// Reads a file; `None` if it does not exist.
 fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, TlsError> {
-    match read_file(path, MAX_FILE) {
-        Ok(content) => Ok(Some(content)),
-        Err(FileError { source, .. }) if source.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error.into()),
+    with_file(path, || if_exists(read_file(path, MAX_FILE).map_err(|error| error.source)))
+}
+
+fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
     }
+}
+
+/// Runs an operation on a file, unless its folder hangs. That can be a network mount, for which no other task may wait.
+fn with_file<T>(path: &Path, operation: impl FnOnce() -> io::Result<T>) -> Result<T, TlsError> {
+    let run = || check_answers(path.parent().unwrap_or(path)).and_then(|()| operation());
+    let has_workers =
+        Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
+    let result = if has_workers { tokio::task::block_in_place(run) } else { run() };
+    result.map_err(|source| TlsError::File { path: path.to_owned(), source })
 }
 
 /// Writes a new file and renames it, so that readers see either the old or the new content, also after a power cut.
 fn write_atomically(path: &Path, content: &[u8]) -> Result<(), TlsError> {
-    replace_file(path, content, PRIVATE_MODE)
-        .map_err(|source| TlsError::File { path: path.to_owned(), source })
+    with_file(path, || replace_file(path, content, PRIVATE_MODE))
 }
 
 #[cfg(test)]

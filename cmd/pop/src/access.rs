@@ -10,6 +10,7 @@ use pop_rpc::{
 };
 use pop_serving::internal::AccessEdit;
 
+use crate::access_notes::first_user_step;
 use crate::client::{connect, finish};
 use crate::context::Context;
 use crate::output::{print_warning, printable, table};
@@ -117,20 +118,6 @@ pub(crate) async fn run(command: AccessCommand, context: &Context) -> Result<(),
     });
     list.warnings.iter().for_each(|warning| print_warning(warning, context.output));
     Ok(())
-}
-
-/// Prints the ways around the entries after a change of a host, and the next step if its login has no user.
-pub(crate) async fn note_after_change(client: &Client, host: &str, has_new_login: bool, context: &Context) {
-    // The change is done, and an older daemon lacks the method.
-    let Ok(list) = client.access_list(AccessListParams::default()).await else { return };
-    list.warnings.iter().for_each(|warning| print_warning(warning, context.output));
-    if has_new_login && list.users.iter().all(|user| user.host != host) {
-        context.output.note(&crate::errors::commands_with_repo(&first_user_step(host), &context.repo));
-    }
-}
-
-fn first_user_step(host: &str) -> String {
-    format!("nobody can log in yet; `pop access user add {host} NAME` prints a link")
 }
 
 /// Changes an entry for the site and the zones of a host.

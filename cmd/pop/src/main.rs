@@ -1,6 +1,7 @@
 //! `pop`: the command line. `start` runs the daemon; most other commands call its control API and print the result.
 
 mod access;
+mod access_notes;
 mod accounts;
 mod allocator;
 mod backup;

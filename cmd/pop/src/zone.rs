@@ -195,8 +195,13 @@ async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<()
         warn_of_other_holders(client, &zone, context).await;
     }
     if let Some(client) = client {
-        crate::access::note_after_change(client, zone.name(), policy.access != old_policy.access, context)
-            .await;
+        crate::access_notes::note_after_change(
+            client,
+            zone.name(),
+            policy.access != old_policy.access,
+            context,
+        )
+        .await;
     }
     warn_if_unserved(has_gateway, daemon.is_some(), context);
     Ok(())

@@ -23,7 +23,8 @@ use rustls::pki_types::DnsName;
 use tokio::sync::watch;
 
 pub use self::header_rules::{HeaderRules, HeaderRulesError};
-pub use self::service::{HostService, ServedSite, SiteAction, SiteCommand};
+pub use self::service::{HostService, ServedSite, SiteCommand};
+pub use crate::request::host_command::SiteAction;
 use crate::upload_sink::UploadError;
 
 /// The names of all sites and zones, in lower case. The gateway orders a certificate for each.

@@ -6,7 +6,7 @@ use pop_api_error::{ApiError, Result};
 use pop_gateway::internal::AccessGuard;
 use pop_records::Confirmations;
 use pop_rpc::{AccessChange, AccessEntry, ErrorCode, Reporter};
-use pop_serving::internal::AccessEdit;
+use pop_serving::internal::{AccessEdit, PasswordHash};
 
 use crate::access_records::{access_folder, entry_record, has_restriction, opened_key, read_entries};
 use crate::history::Bundle;
@@ -34,7 +34,11 @@ impl Sites {
         let was_restricted = entries.iter().any(AccessEntry::restricts);
         edit.apply(&mut entries, entry).map_err(ApiError)?;
         let restricts = entries.iter().any(AccessEntry::restricts);
-        if edit != AccessEdit::Remove && !(restricts && (bundle.key.is_none() || bundle.has_only_entries())) {
+        if edit != AccessEdit::Remove && restricts {
+            let previews = self.previews_of(site).into_iter().filter_map(|host| self.load(&host).terms());
+            let mut private = previews.chain([bundle]).filter(|terms| terms.key.is_some());
+            private.try_for_each(|terms| check_fails_closed(site, terms.password))?;
+        } else if edit != AccessEdit::Remove {
             self.check_no_member_ignores_entries(site)?;
         }
         if was_restricted && !restricts {
@@ -55,8 +59,8 @@ impl Sites {
         Ok(())
     }
 
-    /// Fails if a member runs an earlier release. That serves a public site, or one with a password or signed URLs, without its entries.
-    pub(crate) fn check_no_member_ignores_entries(&self, site: &str) -> Result<()> {
+    /// Fails if a member runs an earlier release. That serves a site without its rates.
+    fn check_no_member_ignores_entries(&self, site: &str) -> Result<()> {
         let outdated = self.outdated_members().join(", ");
         if outdated.is_empty() {
             return Ok(());
@@ -69,6 +73,21 @@ impl Sites {
     pub(crate) fn outdated_members(&self) -> Vec<String> {
         self.0.outdated_members.get().map(|list| list()).unwrap_or_default()
     }
+}
+
+/// Fails if an earlier release would serve a private version with this password, or without one. Any member can go back to such a
+/// release, and would then ignore the restrictions.
+pub(crate) fn check_fails_closed(site: &str, password: Option<PasswordHash>) -> Result<()> {
+    let (terms, hint) = match password {
+        Some(hash) if hash == PasswordHash::NO_PASSWORD || hash.is_slow() => return Ok(()),
+        Some(_) => (
+            "a password with the fast hash",
+            "upgrade all members, remove the previews, and deploy with --password-file first",
+        ),
+        None => ("signed URLs", "deploy with --login --no-password instead, or sign the URLs of a zone"),
+    };
+    let message = format!("{site} and its previews cannot have both a restriction and {terms}");
+    Err(ApiError::new(ErrorCode::Refused, message).with_hint(hint))
 }
 
 /// Changes the entry for a path of a site, and encrypts what a restriction would leave public by CID. If the future is dropped,

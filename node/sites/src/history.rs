@@ -274,7 +274,8 @@ impl History {
     pub(crate) fn kept_versions(&self) -> Vec<Version> {
         let mut kept: Vec<Version> = Vec::new();
         let current = self.current();
-        let limit = if current.is_some_and(|current| current.expires.is_some()) { 1 } else { KEPT };
+        let is_preview = current.is_some_and(|current| current.expires.is_some());
+        let limit = if is_preview { 1 } else { KEPT + usize::from(self.public_source().is_some()) };
         let others = self.versions.iter().rev().filter(|version| !self.overruled.contains(&version.number));
         for version in current.iter().chain(others) {
             if kept.len() < limit && kept.iter().all(|newer| newer.bundle != version.bundle) {
@@ -284,6 +285,13 @@ impl History {
         // A removed version keeps its place, because the next older one is no longer stored.
         kept.retain(|version| !self.removed.contains(&version.number));
         kept
+    }
+
+    /// Returns the public bundle of which the current one is an encrypted copy, until that has replaced it.
+    pub(crate) fn public_source(&self) -> Option<Bundle> {
+        let number = self.current().filter(|current| current.bundle.has_only_entries())?.rollback_to?;
+        Some(self.listed().find(|version| version.number == number)?.bundle)
+            .filter(|source| source.key.is_none())
     }
 
     /// Returns the version that makes `bundle` current, or `None` if it would change nothing.

@@ -114,14 +114,7 @@ impl Sites {
         for old in self.public_bundles(site) {
             let history = self.load(site);
             // A second copy of the current files would take the place of the oldest version.
-            let is_source =
-                |number| history.listed().any(|version| version.number == number && version.bundle == old);
-            let mut copy = history
-                .current()
-                .filter(|current| {
-                    current.bundle.has_only_entries() && current.rollback_to.is_some_and(is_source)
-                })
-                .map(|current| current.bundle);
+            let mut copy = history.terms().filter(|_| history.public_source() == Some(old));
             let is_stored = self
                 .with_store(move |store| Ok(store.ref_meta(&old.cid.0)?.is_some_and(|found| found.complete)))
                 .await?;

@@ -50,7 +50,7 @@ impl Sites {
             }
         };
         if is_restricted && (options.password.is_some() || options.signed == Some(true)) {
-            self.check_no_member_ignores_entries(site)?;
+            crate::access::check_fails_closed(site, terms.1)?;
         }
         Ok(if is_restricted && !terms.0 { (true, Some(PasswordHash::NO_PASSWORD)) } else { terms })
     }

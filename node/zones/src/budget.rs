@@ -8,7 +8,7 @@ use http::{HeaderMap, Uri, header};
 const OTHER_ENDINGS: [&str; 14] =
     ["atom", "feed", "rss", "xml", "json", "txt", "js", "mjs", "woff", "woff2", "ttf", "mp3", "mp4", "webm"];
 /// The most that one request pays.
-const MAX_COST: Duration = Duration::from_secs(10);
+pub(crate) const MAX_COST: Duration = Duration::from_secs(10);
 
 /// A token bucket of time. A request pays at its end, so the budget can be overdrawn.
 #[derive(Clone, Copy, Debug)]

@@ -37,8 +37,8 @@ pub(crate) fn add_page(refusal: &mut Response<Body>, now_s: u64) {
         "<!doctype html><html lang=en><meta charset=utf-8><meta name=viewport content='width=device-width'>\
          <meta name=color-scheme content='light dark'><meta http-equiv=refresh content=30><link rel=icon href=data:,>\
          <title>One moment</title><body style='font:1.1rem/1.5 system-ui;max-width:26rem;margin:20vh auto;padding:1rem' \
-         data-expiry={} data-lifetime={LIFETIME}><p>This site is busy. The page tries again in 30 seconds, or at once with JavaScript and \
-         cookies.</p><script>{}</script>",
+         data-expiry={} data-lifetime={LIFETIME}><p>This site is busy. Reload the page in 30 seconds, or allow JavaScript and \
+         cookies to go on at once.</p><script>{}</script>",
         now_s.saturating_add(LIFETIME),
         include_str!("challenge.js")
     );

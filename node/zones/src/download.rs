@@ -43,6 +43,8 @@ pub(crate) struct Download {
     is_stream: bool,
     pub(crate) end: BodyEnd,
     sender: BodySender,
+    /// Ends the turn of the request in its budget when it is dropped.
+    pub(crate) budget_turn: Option<tokio::sync::oneshot::Sender<()>>,
 }
 
 /// What is known about the end of a body.
@@ -91,6 +93,7 @@ impl Download {
             is_stream,
             end: BodyEnd::Strict,
             sender,
+            budget_turn: None,
         }
     }
 

@@ -1,5 +1,6 @@
 //! A fetch: the task that requests a response or validates an entry, and stores what the rules permit.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::SystemTime;
@@ -38,8 +39,8 @@ pub(crate) struct Fetch {
     /// A time before `stale` was looked up.
     pub(crate) requested: SystemTime,
     pub(crate) purpose: FetchPurpose,
-    /// Paid at the end of the fetch, also if its client has left.
-    pub(crate) _budget: Option<crate::protection::BudgetPermit>,
+    /// Its turn in a budget, until it sends the request.
+    pub(crate) budget: parking_lot::Mutex<Option<crate::protection::BudgetPermit>>,
 }
 
 /// The clients for which a response is fetched.
@@ -130,7 +131,8 @@ impl Fetch {
         }
         let is_suspect =
             self.stale.as_ref().is_some_and(|stale| stale.is_suspect(self.request.zone.behaviour));
-        let mut reply = self.send(self.stale.as_deref()).await?;
+        let budget = self.budget.lock().take();
+        let mut reply = Reply::paid_with(budget, pin!(self.send(self.stale.as_deref()))).await?;
         self.cache.flights.forget(&self.request.key, RefusalScope::Single);
         if let Some(member) = reply.stale_from.filter(|_| self.request.zone.state.may_check_member()) {
             let (cache, request) = (Arc::clone(&self.cache), Arc::clone(&self.request));

@@ -6,6 +6,7 @@ mod purge_request;
 mod relay;
 mod upgrade;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -24,6 +25,8 @@ use crate::failure::{Failure, OpenEnd};
 use crate::holders::{PASS_HEADER, PassKind, UNSENT};
 use crate::lookup::Lookup;
 use crate::policy::PathRule;
+use crate::protection::BudgetPermit;
+use crate::reply::Reply;
 use crate::request::{MEMBER_HEADER, WEB_SOCKET, ZoneRequest, ask_for_upgrade};
 use crate::rules::signature;
 use crate::trace::{Staleness, Trace, rule_path};
@@ -203,7 +206,12 @@ impl Handler {
     }
 
     /// Streams a request to the origin. A change that succeeds invalidates its URLs before the client learns of it (§4.4).
-    async fn pass(self: Arc<Self>, request: &mut ZoneRequest, body: Body) -> Result<Response<Body>, Failure> {
+    async fn pass(
+        self: Arc<Self>,
+        request: &mut ZoneRequest,
+        body: Body,
+        budget: Option<BudgetPermit>,
+    ) -> Result<Response<Body>, Failure> {
         relay::restore_stored_tag(&self.cache, request).await;
         let body = relay::buffer_upload(&self.cache, request, body).await?;
         let reply = if request.headers.contains_key(header::UPGRADE) {
@@ -212,7 +220,7 @@ impl Handler {
                 Upgraded::No(reply) => self.cache.upstream.learn_from(request, *reply).await,
             }
         } else {
-            self.cache.upstream.pass(request, body).await?
+            Reply::paid_with(budget, pin!(self.cache.upstream.pass(request, body))).await?
         };
         if !request.method.is_safe() && reply.status.as_u16() < 400 {
             let named = [header::LOCATION, header::CONTENT_LOCATION]

@@ -2,6 +2,7 @@
 
 mod replacement;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::SystemTime;
@@ -19,6 +20,7 @@ use crate::fetch::{Fetch, FetchOutcome, FetchPurpose, Fetched};
 use crate::fill::fill_gaps;
 use crate::flights::{Flight, FlightKey};
 use crate::protection::{BudgetPermit, BudgetShare};
+use crate::reply::Reply;
 use crate::request::ZoneRequest;
 use crate::response::{self, Planned};
 use crate::reuse;
@@ -432,7 +434,7 @@ impl<'a> Lookup<'a> {
             stale: found.entry.clone(),
             requested: found.requested,
             purpose,
-            _budget: self.budget.take(),
+            budget: self.budget.take().into(),
         }
     }
 
@@ -441,11 +443,18 @@ impl<'a> Lookup<'a> {
     async fn pass(&mut self, is_own: bool) -> Result<Response<Body>, Failure> {
         let request = self.request;
         self.spend_budget().await?;
-        let reply = if is_own {
-            self.cache.upstream.read_own(request).await?
-        } else {
-            self.cache.upstream.read(request, request.method.clone(), request.conditions.clone()).await?
-        };
+        let upstream = &self.cache.upstream;
+        let reply = Reply::paid_with(
+            self.budget.take(),
+            pin!(async {
+                if is_own {
+                    upstream.read_own(request).await
+                } else {
+                    upstream.read(request, request.method.clone(), request.conditions.clone()).await
+                }
+            }),
+        )
+        .await?;
         self.trace.forward_status = Some(reply.status);
         self.trace.supplier = Supplier::OwnFetch(reply.sender);
         // A refusal of the fetch before this request stays the cause of the miss.

@@ -9,9 +9,9 @@ use parking_lot::Mutex;
 use pop_gateway::internal::{AccessUser, HostCounters, Visitor};
 use pop_task::unix_seconds;
 use quick_cache::sync::Cache;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use crate::budget::{TimeBudget, is_for_page};
+use crate::budget::{MAX_COST, TimeBudget, is_for_page};
 use crate::challenge::{Solution, find_solution};
 use crate::failure::Failure;
 
@@ -27,6 +27,8 @@ const MAX_WAITING: usize = 256;
 const MAX_WAIT: Duration = Duration::from_secs(15);
 /// With less left, requests go one at a time, so that a flood leaves the origin's other workers to the visitors.
 const LOW: Duration = Duration::from_secs(2);
+/// What a page pays at least if its client leaves first. The origin goes on with it for an unknown time.
+const ABANDONED_COST: Duration = Duration::from_secs(3);
 /// The number of cookies with a budget. A further one replaces the least used, which then starts again.
 const MAX_COOKIES: usize = 8192;
 
@@ -57,6 +59,8 @@ pub(crate) struct BudgetShare {
 pub(crate) struct BudgetPermit {
     budget: Arc<SharedBudget>,
     began: Instant,
+    is_for_page: bool,
+    least_cost: Duration,
     _running: OwnedSemaphorePermit,
 }
 
@@ -150,20 +154,54 @@ impl BudgetShare {
         (self.budget.left() > needed).then(|| BudgetPermit {
             budget: Arc::clone(&self.budget),
             began: Instant::now(),
+            is_for_page: self.is_for_page,
+            least_cost: Duration::ZERO,
             _running: running,
         })
     }
 }
 
+impl BudgetPermit {
+    /// Waits for the head of a response. If the future is dropped, a page pays for the work that it leaves behind.
+    pub(crate) async fn wait_for<T>(&mut self, response: impl Future<Output = T>) -> T {
+        self.least_cost = if self.is_for_page { ABANDONED_COST } else { Duration::ZERO };
+        let response = response.await;
+        self.least_cost = Duration::ZERO;
+        response
+    }
+
+    /// Keeps the turn until the result is dropped, or the request has paid the most.
+    pub(crate) fn prolong(self) -> oneshot::Sender<()> {
+        let (guard, dropped) = oneshot::channel();
+        tokio::spawn(async move {
+            let _ = tokio::time::timeout(MAX_COST.saturating_sub(self.began.elapsed()), dropped).await;
+            drop(self);
+        });
+        guard
+    }
+}
+
 impl Drop for BudgetPermit {
     fn drop(&mut self) {
-        self.budget.time.lock().pay(self.began.elapsed(), Instant::now());
+        self.budget.time.lock().pay(self.began.elapsed().max(self.least_cost), Instant::now());
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_page_keeps_its_turn_while_it_is_rendered_and_pays_if_it_is_abandoned() {
+        let share = BudgetShare { budget: SharedBudget::new(0, PAGES_CAPACITY), is_for_page: true };
+        let rendered = [(); MAX_RUNNING].map(|()| share.try_acquire().unwrap().prolong());
+        assert!(share.try_acquire().is_none());
+        drop(rendered);
+        let mut permit = share.acquire().await.unwrap();
+        assert_eq!(futures::FutureExt::now_or_never(permit.wait_for(std::future::pending::<()>())), None);
+        drop(permit);
+        assert!(share.budget.left() + ABANDONED_COST <= PAGES_CAPACITY);
+    }
 
     #[test]
     fn a_million_cookies_leave_a_bounded_table() {

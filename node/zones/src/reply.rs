@@ -1,5 +1,6 @@
 //! A response from the origin or a member, before the cache has decided about it.
 
+use std::pin::Pin;
 use std::time::SystemTime;
 
 use http::{HeaderMap, Response, StatusCode};
@@ -8,7 +9,9 @@ use pop_gateway::internal::{Relayed, Sender};
 
 use crate::download::{BodyEnd, Download};
 use crate::entry::Suspect;
+use crate::failure::Failure;
 use crate::failure::OpenEnd;
+use crate::protection::BudgetPermit;
 use crate::rules::freshness::{Refusal, RequestTraits};
 
 /// A response whose body has not been read.
@@ -31,6 +34,21 @@ pub(crate) struct Reply {
 }
 
 impl Reply {
+    /// Waits for a reply, and pays for it with a permit. A page without a length is still being rendered, so its body counts too.
+    pub(crate) async fn paid_with(
+        permit: Option<BudgetPermit>,
+        reply: Pin<&mut impl Future<Output = Result<Self, Failure>>>,
+    ) -> Result<Self, Failure> {
+        let Some(mut permit) = permit else { return reply.await };
+        let mut reply = permit.wait_for(reply).await?;
+        let is_page = reply
+            .headers
+            .get(http::header::CONTENT_TYPE)
+            .is_some_and(|kind| kind.as_bytes().starts_with(b"text/html"));
+        reply.body.budget_turn = (is_page && reply.body.expected.is_none()).then(|| permit.prolong());
+        Ok(reply)
+    }
+
     pub(crate) fn is_from_member(&self) -> bool {
         self.sender != Sender::Origin
     }

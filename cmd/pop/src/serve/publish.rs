@@ -162,7 +162,7 @@ pub(super) async fn add_name(
         }
         None => {}
     }
-    crate::access::note_after_change(client, name, named.has_login, context).await;
+    crate::access_notes::note_after_change(client, name, named.has_login, context).await;
     let listeners = Listeners::of(client).await?;
     let roots = variables
         .iter()

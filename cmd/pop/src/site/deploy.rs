@@ -118,7 +118,7 @@ impl DeployArgs {
             let _ = fingerprint.add(&context.repo, &change.current.site);
         }
         if self.login && !self.is_for_serve {
-            crate::access::note_after_change(client, &change.current.site, true, context).await;
+            crate::access_notes::note_after_change(client, &change.current.site, true, context).await;
         }
         Ok(change)
     }

@@ -10,6 +10,7 @@ use pop_units::HumanDuration;
 use super::{DeployBody, HostError, SiteVersion};
 use crate::access::guard::AccessGuard;
 use crate::counters::HostCounters;
+use crate::request::host_command::SiteAction;
 
 /// The node's side of private sites, previews and aliases, and of the commands for sites over HTTP.
 #[async_trait]
@@ -53,23 +54,6 @@ pub struct SiteCommand {
     pub strict: bool,
     /// Whether incomplete rules are skipped.
     pub skip_invalid: bool,
-}
-
-/// What a [`SiteCommand`] does.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum SiteAction {
-    /// Deploys the archive in the body.
-    #[default]
-    Deploy,
-    /// Lists the versions.
-    History,
-    /// Serves an earlier version again.
-    Rollback,
-    /// Makes a preview the current version.
-    Promote,
-    /// Removes a preview or an earlier version.
-    Remove,
 }
 
 /// The current version of a site, with the terms on which it is served under one name.

@@ -3,7 +3,22 @@
 use http::Method;
 use http::request::Parts;
 
-use crate::hosts::SiteAction;
+/// What a command for a site does.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SiteAction {
+    /// Deploys the archive in the body.
+    #[default]
+    Deploy,
+    /// Lists the versions.
+    History,
+    /// Serves an earlier version again.
+    Rollback,
+    /// Makes a preview the current version.
+    Promote,
+    /// Removes a preview or an earlier version.
+    Remove,
+}
 
 /// A request for a command, with the name of the site or zone as the client wrote it.
 #[derive(Clone, Copy, Debug)]

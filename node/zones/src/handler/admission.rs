@@ -20,7 +20,7 @@ impl Handler {
         body: Body,
     ) -> Result<Response<Body>, Failure> {
         check_member_knows_login(request)?;
-        let _budget = request.spend_budget().await?;
+        let budget = request.spend_budget().await?;
         let mut cookies = Vec::new();
         if !self.zone.is_remote() && self.zone.needs_forward_auth(request.target.path()) {
             let _permit = self.cache.upstream.admit(request)?;
@@ -29,7 +29,7 @@ impl Handler {
                 AuthVerdict::Refused(answer) => return Ok(answer),
             }
         }
-        let mut response = Arc::clone(self).pass(request, body).await?;
+        let mut response = Arc::clone(self).pass(request, body, budget).await?;
         cookies.into_iter().for_each(|line| _ = response.headers_mut().append(header::SET_COOKIE, line));
         Ok(response)
     }

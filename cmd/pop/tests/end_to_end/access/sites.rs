@@ -158,3 +158,25 @@ fn a_declared_site_does_not_become_public_with_the_loss_of_the_store() {
     pop(&node, "site deploy a.example site --login");
     assert_eq!(status(&node, "a.example/", &[]), 401);
 }
+
+#[test]
+fn a_site_has_either_restrictions_or_signed_urls_which_an_earlier_release_would_accept_alone() {
+    let node = Node::start(&GATEWAY).unwrap();
+    deploy(&node, "a.example", "page");
+    fs::write(node.file("key"), "0123456789abcdef".repeat(4)).unwrap();
+    pop(&node, &format!("config set signing_key_file {}", node.file("key").display()));
+    let code = |line: &str| {
+        node.command(&line.split(' ').collect::<Vec<_>>()).output().unwrap().status.code().unwrap()
+    };
+    for (line, expected) in [
+        ("site deploy a.example site --signed", 0),
+        ("access add a.example /* --login", 6),
+        ("site deploy a.example site --login", 6),
+        ("site deploy a.example site --login --no-password", 0),
+        ("site deploy a.example site --signed", 6),
+        ("site deploy a.example site --password-file key", 0),
+    ] {
+        assert_eq!(code(line), expected, "{line}");
+    }
+    assert_eq!(status(&node, "a.example/", &[]), 401);
+}

@@ -154,10 +154,8 @@ async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<()
     let change = |config: &mut Config| {
         let old = config.zone_policy.get(&zone.label()).cloned().unwrap_or_default();
         policy.rules.clone_from(&old.rules);
-        entries::keep(
-            &mut policy,
-            if old.cluster || !old.access.is_empty() { &old.access } else { &published },
-        )?;
+        let is_new_holder = !old.cluster && old.access.is_empty();
+        entries::keep(&mut policy, if is_new_holder { &published } else { &old.access })?;
         config.zone_policy.set(&zone.label(), policy.clone()).map_err(|error| usage_error(&error))?;
         let replaced = insert(&mut config.zones, &zone)?;
         Ok((replaced, old, rule::host_warnings(&zone, config)))

@@ -1,8 +1,8 @@
 //! The way of a `GET` or `HEAD` through the cache: use an entry, wait for another request's fetch, or fetch.
 
+mod passing;
 mod replacement;
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::SystemTime;
@@ -20,7 +20,6 @@ use crate::fetch::{Fetch, FetchOutcome, FetchPurpose, Fetched};
 use crate::fill::fill_gaps;
 use crate::flights::{Flight, FlightKey};
 use crate::protection::{BudgetPermit, BudgetShare};
-use crate::reply::Reply;
 use crate::request::ZoneRequest;
 use crate::response::{self, Planned};
 use crate::reuse;
@@ -436,37 +435,5 @@ impl<'a> Lookup<'a> {
             purpose,
             budget: self.budget.take().into(),
         }
-    }
-
-    /// Forwards the request with its own range and conditions, and stores nothing. Unless it is the client's own, a member's
-    /// cache can answer it.
-    async fn pass(&mut self, is_own: bool) -> Result<Response<Body>, Failure> {
-        let request = self.request;
-        self.spend_budget().await?;
-        let upstream = &self.cache.upstream;
-        let reply = Reply::paid_with(
-            self.budget.take(),
-            pin!(async {
-                if is_own {
-                    upstream.read_own(request).await
-                } else {
-                    upstream.read(request, request.method.clone(), request.conditions.clone()).await
-                }
-            }),
-        )
-        .await?;
-        self.trace.forward_status = Some(reply.status);
-        self.trace.supplier = Supplier::OwnFetch(reply.sender);
-        // A refusal of the fetch before this request stays the cause of the miss.
-        if self.trace.is_stored() {
-            self.trace.storage = Storage::Passed;
-        }
-        Ok(reply.into_response())
-    }
-
-    /// Forwards the request past the caches of all members.
-    async fn pass_members(&mut self) -> Result<Response<Body>, Failure> {
-        self.trace = Trace::forwarded(ForwardReason::Request);
-        Ok(self.cache.upstream.pass(self.request, Body::empty()).await?.into_response())
     }
 }

@@ -150,12 +150,11 @@ async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<()
         Some(daemon) => !is_empty(&find_setting(&daemon.settings, "gateway_listen")?.value),
         None => context.load_config()?.gateway_listen.is_some(),
     };
-    let published = entries::of_other_holders(client.filter(|_| policy.cluster), &zone).await;
+    let published = entries::of_other_holders(client.filter(|_| policy.cluster)).await;
     let change = |config: &mut Config| {
         let old = config.zone_policy.get(&zone.label()).cloned().unwrap_or_default();
         policy.rules.clone_from(&old.rules);
-        let is_new_holder = !old.cluster && old.access.is_empty();
-        entries::keep(&mut policy, if is_new_holder { &published } else { &old.access })?;
+        entries::keep(&mut policy, &old, published.get(&zone.label()))?;
         config.zone_policy.set(&zone.label(), policy.clone()).map_err(|error| usage_error(&error))?;
         let replaced = insert(&mut config.zones, &zone)?;
         Ok((replaced, old, rule::host_warnings(&zone, config)))
@@ -291,8 +290,10 @@ async fn remove(name: &str, context: &Context) -> Result<(), Error> {
             "run the command there; if {holders} is permanently offline, use `pop cluster remove`"
         )));
     }
+    let others = entries::of_other_holders(daemon.as_ref().map(|daemon| &daemon.client)).await;
     let take = |config: &mut Config| {
         let removed = find_zone(&config.zones, name)?.clone();
+        entries::check_stays_closed(&removed, config, &others)?;
         config.zones.retain(|zone| *zone != removed);
         entries::hand_over(&removed, config)?;
         config

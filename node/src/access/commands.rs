@@ -62,7 +62,7 @@ pub(crate) async fn add_user(node: &NodeState, params: AccessUserParams) -> Resu
     let mut login = AccessLogin::default();
     login.expires_s = unix_seconds().saturating_add(lifetime);
     let own: Vec<_> = guards(node).filter(|guard| guard.realm.host == host).collect();
-    let is_for_own_zone = !own.is_empty() && own.iter().all(|guard| guard.realm.is_own);
+    let is_for_own_zone = own.iter().any(|guard| guard.realm.is_own);
     node.users.remove(&host, Some(&name)).await?;
     login.token = node.users.add(&host, &name, login.expires_s, is_for_own_zone).await?;
     login.link = format!("{}{LOGIN_PATH}#{}", visitor_origin(node, &host), login.token);

@@ -5,8 +5,10 @@ use std::time::{Duration, Instant};
 use http::{HeaderMap, Uri, header};
 
 /// The last words of paths that are no pages.
-const OTHER_ENDINGS: [&str; 14] =
-    ["atom", "feed", "rss", "xml", "json", "txt", "js", "mjs", "woff", "woff2", "ttf", "mp3", "mp4", "webm"];
+const OTHER_ENDINGS: [&str; 15] = [
+    "atom", "feed", "rss", "xml", "ics", "json", "txt", "js", "mjs", "woff", "woff2", "ttf", "mp3", "mp4",
+    "webm",
+];
 /// The most that one request pays.
 pub(crate) const MAX_COST: Duration = Duration::from_secs(10);
 
@@ -52,6 +54,7 @@ pub(crate) fn is_for_page(target: &Uri, headers: &HeaderMap) -> bool {
         // A forge has a page for each file, whatever its ending is.
         let wants_html = accept.starts_with("text/html") && !["atom", "feed", "rss"].contains(&ending);
         (OTHER_ENDINGS.contains(&ending) && !wants_html)
+            || target.path().starts_with("/.well-known/")
             || target.query().is_some_and(|query| query.split('&').any(|pair| pair.starts_with("feed=")))
             || ["image/", "text/css", "application/json"].iter().any(|kind| accept.starts_with(kind))
             || ["atom+xml", "rss+xml", "feed+json"].iter().any(|kind| accept.contains(kind))

@@ -3,6 +3,7 @@
 //! The members send it its own later record. It then publishes nothing for that zone until its settings have these restrictions again.
 
 use pop_config::ZonePolicy;
+use pop_config::internal::published_options;
 use pop_records::{Record, RecordError, Records};
 use pop_rpc::internal::SubjectFinding;
 use pop_rpc::{AccessEntry, CheckStatus, Finding};
@@ -23,12 +24,11 @@ pub(crate) async fn must_keep(
     let mark = format!("{MARKS}{}", published.key);
     let is_marked = records.get(&mark).is_some();
     let lacks_any = |policy: &ZonePolicy| {
-        restrictions(published).iter().any(|old| {
-            !policy
-                .access
-                .iter()
-                .any(|new| new.path == old.path && new.restricts() && (new.login || !old.login))
-        })
+        let old = entries(published);
+        let new = entries_in(&published_options(policy));
+        let mut restrictions = old.iter().filter(|entry| entry.restricts());
+        let has_new_exception = new.iter().any(|entry| entry.public && !old.contains(entry));
+        restrictions.any(|entry| has_new_exception || !new.contains(entry))
     };
     let is_lost = (is_unknown || is_marked) && policy.is_some_and(lacks_any);
     if is_lost && !is_marked {
@@ -45,17 +45,17 @@ pub(crate) fn findings(records: &Records, name_of: impl Fn(&str) -> String) -> V
         let published = records.get(mark.key.strip_prefix(MARKS)?)?;
         let (label, holder) = published.key.strip_prefix(FOLDER)?.rsplit_once('/')?;
         let entries: Vec<_> =
-            restrictions(&published).iter().map(|entry| format!("{} {entry}", entry.path)).collect();
+            entries(&published).iter().map(|entry| format!("{} {entry}", entry.path)).collect();
         let holder = name_of(holder);
         let finding = Finding {
             check: "holders".to_owned(),
             status: CheckStatus::Error,
             message: format!(
-                "{holder} has lost access entries of {label}, which the other members still apply: {}",
+                "{holder} has lost access entries of {label}, and all members still apply these: {}",
                 entries.join("; ")
             ),
             next_step: Some(format!(
-                "run `pop access add` for each on {holder}; until then, misses can fail"
+                "make the entries on {holder} the same with `pop access add --replace` and `pop access rm`; until then, misses can fail"
             )),
         };
         Some(SubjectFinding::about(label, finding))
@@ -63,10 +63,27 @@ pub(crate) fn findings(records: &Records, name_of: impl Fn(&str) -> String) -> V
     records.list(MARKS).iter().filter_map(describe).collect()
 }
 
-fn restrictions(published: &Record) -> Vec<AccessEntry> {
-    let access = |publication: Publication| {
-        serde_json::from_value::<Vec<AccessEntry>>(publication.options.get("access")?.clone()).ok()
-    };
-    let entries = serde_json::from_slice(&published.value).ok().and_then(access).unwrap_or_default();
-    entries.into_iter().filter(AccessEntry::restricts).collect()
+/// Returns the number of marked zones.
+pub(crate) fn count(records: &Records) -> usize {
+    records.list(MARKS).len()
+}
+
+/// Returns the published entries of the marked zones with a label, which their holder must apply too.
+pub(crate) fn of_zone(records: &Records, label: &str) -> Vec<Vec<AccessEntry>> {
+    let marks = records.list(&format!("{MARKS}{FOLDER}{label}/"));
+    marks
+        .iter()
+        .filter_map(|mark| records.get(mark.key.strip_prefix(MARKS)?))
+        .map(|published| entries(&published))
+        .collect()
+}
+
+fn entries(published: &Record) -> Vec<AccessEntry> {
+    serde_json::from_slice::<Publication>(&published.value)
+        .map(|zone| entries_in(&zone.options))
+        .unwrap_or_default()
+}
+
+fn entries_in(options: &serde_json::Value) -> Vec<AccessEntry> {
+    options.get("access").and_then(|access| serde_json::from_value(access.clone()).ok()).unwrap_or_default()
 }

@@ -96,7 +96,7 @@ pub(crate) struct AddArgs {
     /// Serve only URLs signed with `pop zone sign`
     #[arg(long)]
     signed: bool,
-    /// Admit only the users from `pop access user add`; `pop access rm` ends that
+    /// Admit only the users from `pop access user add`
     #[arg(long)]
     login: bool,
     /// Protect the origin from crawlers, whose misses get this share of its time [default: 25%]

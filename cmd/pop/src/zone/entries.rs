@@ -1,5 +1,7 @@
 //! The access entries of zones in `config.toml`.
 
+use std::collections::BTreeMap;
+
 use pop_node::config::{Config, Zone, ZonePolicy};
 use pop_rpc::{AccessEntry, AccessList, Error, ErrorCode, ListedEntry};
 use pop_serving::internal::{AccessEdit, AccessRules};
@@ -57,17 +59,44 @@ pub(crate) async fn change(
     change_zones(daemon.as_ref(), context, change).await
 }
 
-/// Returns the entries with which a new holder begins, so that a zone stays closed when the earlier one leaves.
-pub(super) async fn of_other_holders(client: Option<&pop_rpc::Client>, zone: &Zone) -> Vec<AccessEntry> {
-    let Some(client) = client else { return Vec::new() };
+/// The entries of cluster zones, by their labels.
+type PublishedEntries = BTreeMap<String, Vec<AccessEntry>>;
+
+pub(super) async fn of_other_holders(client: Option<&pop_rpc::Client>) -> PublishedEntries {
+    let Some(client) = client else { return BTreeMap::new() };
     // A daemon of an earlier release lacks the method.
-    let mut list = client.access_list(Default::default()).await.unwrap_or_default();
-    list.published.remove(&zone.label()).unwrap_or_default()
+    client.access_list(Default::default()).await.unwrap_or_default().published
 }
 
-/// Gives a new policy the earlier entries, and adds its own to them.
-pub(super) fn keep(policy: &mut ZonePolicy, earlier: &[AccessEntry]) -> Result<(), Error> {
-    let own = std::mem::replace(&mut policy.access, earlier.to_vec());
+/// Fails if another holder would go on with a zone that is removed, and without one of its restrictions.
+pub(super) fn check_stays_closed(
+    removed: &Zone,
+    config: &Config,
+    others: &PublishedEntries,
+) -> Result<(), Error> {
+    let label = removed.label();
+    let own = config.zone_policy.get(&label).filter(|policy| policy.cluster);
+    let Some((own, theirs)) = own.zip(others.get(&label)) else { return Ok(()) };
+    let is_lost = |entry: &&AccessEntry| {
+        let mut published = AccessEntry::clone(entry);
+        published.forward_auth =
+            published.forward_auth.map(|_| pop_config::internal::AUTH_AT_HOLDER.to_owned());
+        entry.restricts() && !theirs.contains(&published)
+    };
+    let Some(lost) = own.access.iter().find(is_lost) else { return Ok(()) };
+    let message = format!("another holder would serve {label} without the entry {} {lost}", lost.path);
+    Err(Error::new(ErrorCode::Refused, message)
+        .with_hint("first run `pop access add` there, or `pop access rm` here"))
+}
+
+/// Gives a new policy the earlier entries, and adds its own to them. A new holder begins with those that the others have published.
+pub(super) fn keep(
+    policy: &mut ZonePolicy,
+    old: &ZonePolicy,
+    published: Option<&Vec<AccessEntry>>,
+) -> Result<(), Error> {
+    let earlier = published.filter(|_| !old.cluster && old.access.is_empty()).unwrap_or(&old.access);
+    let own = std::mem::replace(&mut policy.access, earlier.clone());
     own.into_iter().try_for_each(|entry| AccessEdit::Add.apply(&mut policy.access, entry))
 }
 

@@ -6,7 +6,7 @@ use pop_rpc::AccessEntry;
 use pop_serving::internal::{AccessRules, MAX_ENTRIES};
 
 use super::{ZonePolicies, ZonePolicy, ZonePolicyError, mistake};
-use crate::zone::Zone;
+use crate::zone::{Zone, matches_wildcard};
 
 /// What other members see instead of the URL for forward auth. It is never dialled.
 pub const AUTH_AT_HOLDER: &str = "http://holder.invalid";
@@ -31,19 +31,7 @@ pub fn with_shared_access(zones: &[Zone], policies: &ZonePolicies) -> ZonePolici
     }
     let mut shared = policies.clone();
     for zone in zones.iter().filter(|_| !by_host.is_empty()) {
-        // The rest of such a host belongs to the zone with the wildcard.
-        let of_wildcard = |host: &str| {
-            let mut domains = host.match_indices('.').filter_map(|(at, _)| host.get(at..));
-            let entries = domains.find_map(|domain| by_host.get(&*format!("*{domain}")))?;
-            let is_whole =
-                |other: &Zone| other.path() == "/" && policies.hosts(other).any(|name| name == host);
-            (!zones.iter().any(is_whole)).then_some(entries)
-        };
-        for entry in policies
-            .hosts(zone)
-            .flat_map(|host| by_host.get(host).into_iter().chain(of_wildcard(host)))
-            .flatten()
-        {
+        for entry in policies.hosts(zone).filter_map(|host| by_host.get(host)).flatten() {
             let is_own = policies.get(&zone.label()).is_some_and(|own| own.access.contains(entry));
             let mut entry = AccessEntry::clone(entry);
             // Visitors need the pages of the auth server in order to log in.
@@ -102,6 +90,27 @@ pub(super) fn check_zones(zones: &[Zone], policies: &ZonePolicies) -> Result<(),
         }
         if zone.host().is_none() && policy.access.iter().any(|entry| entry.login) {
             return Err(format!("the zone {label} applies to every host, but a login needs a host name"));
+        }
+    }
+    check_wildcards(zones, &shared)
+}
+
+/// Refuses a name with a restriction of which a wildcard answers only some paths. Its two zones would have different entries and users.
+fn check_wildcards(zones: &[Zone], policies: &ZonePolicies) -> Result<(), String> {
+    let names = || zones.iter().flat_map(|zone| policies.hosts(zone).map(move |host| (host, zone)));
+    let is_restricted = |zone: &Zone| policies.get(&zone.label()).is_some_and(ZonePolicy::is_restricted);
+    let wildcards: Vec<_> = names().filter(|(name, _)| name.starts_with('*')).collect();
+    for (host, part) in names().filter(|(_, zone)| zone.path() != "/") {
+        let rest = wildcards.iter().find(|(name, rest)| {
+            matches_wildcard(name, host) && (is_restricted(rest) || is_restricted(part))
+        });
+        if let Some((wildcard, _)) = rest
+            && !names().any(|(name, zone)| name == host && zone.path() == "/")
+        {
+            return Err(format!(
+                "{host}{} and {wildcard} cannot share a restriction; {host} needs a zone without a path too",
+                part.path()
+            ));
         }
     }
     Ok(())

@@ -57,7 +57,9 @@ impl Zones {
             }
             active.inherited =
                 if active.policy.cluster { &all_aliases } else { &own_aliases }.inherited_by(zone);
-            let mut access_of_holders = Vec::new();
+            let lost = (active.role == Role::Holder)
+                .then(|| crate::lost_entries::of_zone(&self.cache.records, &label));
+            let mut access_of_holders: Vec<_> = lost.iter().flatten().map(Vec::as_slice).collect();
             if let Some(held) = held.get(&label).filter(|_| active.policy.cluster) {
                 for holder in &held.holders {
                     access_of_holders.push(holder.policy.access.as_slice());

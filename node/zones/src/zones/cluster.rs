@@ -89,6 +89,7 @@ impl ClusterZones {
         known.retain(|key, _| key.ends_with(&self.own));
         let handlers = self.zones.table.read().handlers.clone();
         let mut has_changed = false;
+        let marks = lost_entries::count(records);
         let failed = |error| ApiError::of(ErrorCode::Storage, &error);
         for zone in handlers.iter().map(|handler| &handler.zone).filter(|zone| zone.role == Role::Holder) {
             let (key, publication) =
@@ -119,6 +120,9 @@ impl ClusterZones {
         for (key, old) in &known {
             lost_entries::must_keep(records, old, false, None).await.map_err(failed)?;
             records.delete(key).await.map_err(failed)?;
+        }
+        if lost_entries::count(records) != marks {
+            self.zones.activate(None);
         }
         Ok(has_changed || !known.is_empty())
     }
@@ -152,9 +156,7 @@ impl ClusterZones {
     /// Returns the entries of the zones that other members hold, by their labels, even if this node does not serve them.
     pub fn entries_of_others(&self) -> BTreeMap<String, Vec<pop_rpc::AccessEntry>> {
         let held = published::held_zones(&self.zones.cache.records, &self.own).into_iter();
-        held.filter(|held| !held.policy.access.is_empty())
-            .map(|held| (held.zone.label(), held.policy.access))
-            .collect()
+        held.map(|held| (held.zone.label(), held.policy.access)).collect()
     }
 
     /// Adds the names of the other holders to the entries of the zones that this node holds.

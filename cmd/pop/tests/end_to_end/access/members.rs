@@ -23,6 +23,9 @@ fn a_zone_keeps_its_login_when_it_moves_and_an_own_zone_in_its_way_is_named() {
         );
     }
     pop(&new, &format!("{add} --cluster"));
+    pop(&old, "access add a.example /own --deny 192.0.2.1");
+    assert_eq!(old.call(&["zone", "rm", "a.example"]).unwrap_err().code, Some(6));
+    pop(&new, "access add a.example /own --deny 192.0.2.1");
     pop(&old, "zone rm a.example");
     for node in [&old, &new] {
         assert_eq!([status(node, "a.example/", &[&guest]), status(node, "a.example/", &[])], [200, 401]);
@@ -56,9 +59,9 @@ fn a_further_zone_for_a_path_neither_opens_a_wildcard_nor_gets_a_token() {
     pop(&node, &format!("zone add *.a.example --origin {} --login", origin.url()));
     crate::members::deploy(&node, "b.example", "page");
     pop(&node, "access add b.example /own/* --login");
-    for host in ["x.a.example", "b.example"] {
-        pop(&node, &format!("zone add {host} --path /api/ --origin {}", origin.url()));
-    }
+    let add = |host| node.call(&["zone", "add", host, "--path", "/api/", "--origin", &origin.url()]);
+    assert!(add("x.a.example").unwrap_err().json.to_string().contains("cannot share a restriction"));
+    add("b.example").unwrap();
     assert_eq!(status(&node, "x.a.example/api/", &[]), 401);
     let guest = add_user(&node, "b.example", "guest");
     let token = guest.rsplit(' ').next().unwrap();

@@ -283,7 +283,7 @@ fn a_holder_that_is_restored_without_its_login_opens_nothing_at_the_members() {
     pop(&home, &format!("backup {files}"));
     pop(&home, "access add a.example /* --login");
     home.stop().unwrap();
-    let mut restored = Node::new(&[]).unwrap();
+    let mut restored = Node::new(&GATEWAY).unwrap();
     pop(&restored, &format!("restore {files}"));
     for _ in 0..2 {
         restored.kill();
@@ -294,6 +294,10 @@ fn a_holder_that_is_restored_without_its_login_opens_nothing_at_the_members() {
         })
         .unwrap();
         assert_eq!(status(&eu, "a.example/a", &[]), 401);
+        wait_for("its own login", TIMEOUT, || {
+            Ok((status(&restored, "a.example/a", &[]) == 401).then_some(()))
+        })
+        .unwrap();
     }
     pop(&restored, "access add a.example /* --login");
     pop(&restored, "access rm a.example /*");

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use pop_task::internal::check_answers;
@@ -14,6 +15,7 @@ const MAX_AGE: Duration = Duration::from_secs(1);
 pub struct SecretFile<T> {
     read: fn(&Path) -> Result<T, String>,
     last: Mutex<Option<Reading<T>>>,
+    is_expired: AtomicBool,
 }
 
 struct Reading<T> {
@@ -25,7 +27,12 @@ struct Reading<T> {
 impl<T: Send + 'static> SecretFile<T> {
     /// Creates the cache for a function that reads a file, and may block.
     pub const fn new(read: fn(&Path) -> Result<T, String>) -> Self {
-        Self { read, last: Mutex::const_new(None) }
+        Self { read, last: Mutex::const_new(None), is_expired: AtomicBool::new(false) }
+    }
+
+    /// Makes the next [`Self::get`] read the file.
+    pub fn expire(&self) {
+        self.is_expired.store(true, Ordering::Relaxed);
     }
 
     /// Returns what the file had at most a second ago, or before its file system began to hang. Cancel safe.
@@ -35,7 +42,8 @@ impl<T: Send + 'static> SecretFile<T> {
     pub async fn get(&self, path: &Path) -> Result<Arc<T>, String> {
         let mut last = self.last.lock().await;
         let known = last.as_ref().filter(|last| last.path == path);
-        if let Some(recent) = known.filter(|last| last.at.elapsed() < MAX_AGE) {
+        let is_expired = self.is_expired.swap(false, Ordering::Relaxed);
+        if let Some(recent) = known.filter(|last| !is_expired && last.at.elapsed() < MAX_AGE) {
             return recent.result.clone();
         }
         let (read, owned) = (self.read, path.to_owned());

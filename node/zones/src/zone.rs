@@ -144,6 +144,7 @@ impl ActiveZone {
         self.access = Arc::clone(&old.access);
         // Its file system may hang by now.
         self.secret_headers = Arc::clone(&old.secret_headers);
+        self.secret_headers.expire();
         if self.policy.protect == old.policy.protect {
             self.protection.clone_from(&old.protection);
         }

@@ -98,6 +98,26 @@ check_rendered() {
     done
 }
 
+# Like check_rendered, for the notes. `helm template` omits them, so a copy of the chart renders only them, as an object.
+check_notes() {
+    local copy=$work/notes
+    if [ ! -d "$copy" ]; then
+        cp -r "$chart" "$copy"
+        rm "$copy"/templates/*.yaml
+        mv "$copy/templates/NOTES.txt" "$copy/files/"
+        echo 'notes: {{ tpl (.Files.Get "files/NOTES.txt") . | quote }}' >"$copy/templates/notes.yaml"
+    fi
+    chart=$copy check_rendered "$@"
+}
+
+# Checks that $1 hosts are spread over the HTTPRoutes that follow, each as NAME=HOSTS.
+check_routes() {
+    helm template pop "$chart" -s templates/http-route.yaml --set "httpRoute.hosts={$(seq -s, -f 'h%g.example' "$1")}" \
+        --set "httpRoute.enabled=true,httpRoute.parentRefs[0].name=public,gateway.proxies={10.1.0.0/16}" |
+        awk '/^  name:/ { name = $2; hosts = 0 } /\.example$/ && !seen[$2]++ { hosts++ } /^  rules:/ { print name "=" hosts }' |
+        diff <(printf '%s\n' "${@:2}") -
+}
+
 check_values() {
     local type=gateway.service.type loopback=127.0.0.1/32,::1/128
     check_rendered $type=ClusterIP "+fetch-for=$loopback,10.0.0.0/8" -externalTrafficPolicy
@@ -110,6 +130,7 @@ check_values() {
     check_rendered serviceAccount.create=true,serviceAccount.annotations.a=b '+serviceAccountName: "pop"' "+a: b"
     check_rendered "extraEnv[0].name=A,extraVolumes[0].name=volume,extraVolumeMounts[0].name=mount" "+- name: "{A,volume,mount}
     check_rendered replicas=3 "+except: [169.254.169.254/32]" '+except: ["fd00:ec2::254/128"]'
+    check_rendered replicas=3 "+{cidr: 169.254.169.254/32}" "+  ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}]"
     check_rendered networkPolicy.allowMetadata=true "+kind: NetworkPolicy" -except:
     check_rendered peers.hostPort=true "+announce=/ip4/\$(HOST_IP)/tcp/41504"
     check_rendered "peers.hostPort=true,peers.announce={/dns/\$(NODE_NAME)}" "+announce=/dns/\$(NODE_NAME)/udp/41504" \
@@ -135,6 +156,9 @@ check_https() {
     check_rendered "$ingress,$proxies" "+kind: Ingress" '+host: "*.a.example"' +gateway-proxies=10.1.0.0/16 -10.0.0.0/8 -tls-listen
     check_rendered "$route,$proxies,gateway.service.port=81" "+kind: HTTPRoute" "+{name: pop, port: 81}" \
         "+remove: [X-Forwarded-Host]" -10.0.0.0/8
+    check_routes 16 pop=16
+    check_routes 17 pop=16 pop-hosts-2=1
+    check_routes 33 pop=16 pop-hosts-2=16 pop-hosts-3=1
     # The values of a release that had none for HTTPS.
     check_rendered tls=null,ingress=null,httpRoute=null,settings.domains=a.example +domains=a.example -https
     check_rendered $secret,tls.port=null,tls.redirect=true "${ports[@]}" +https-redirect=443
@@ -179,6 +203,8 @@ check_mirrors() {
     check_rejected "$pypi,$port" "of the kind oci"
     check_rejected "$oci,$write" "requires containerd.nodePort"
     check_rejected "$oci,$port,$from.podSelector.matchLabels.a=b" "requires an ipBlock"
+    check_rejected "$oci,$port,containerd.configPath=/etc/containerd/certs.d:/etc/docker/certs.d" "exactly one folder"
+    check_notes "$oci,$port" "+exactly one folder, /etc/containerd/certs.d."
 }
 
 # Checks that the script of the DaemonSet writes and removes only its own files.

@@ -75,7 +75,7 @@ httpRoute:
   enabled: false
   # The Gateways, which have the certificates: a list of ParentReference, like {name: public, namespace: gateways}.
   parentRefs: []
-  # Names of the gateway, sites and zones.
+  # Names of the gateway, sites and zones. The chart creates one route for each 16 names.
   hosts: []
   # HTTPRouteTimeouts, like {request: 0s} for downloads of any duration. Those of the controller when empty.
   timeouts: {}
@@ -98,7 +98,7 @@ containerd:
   nodePort: 0
   # Whether a DaemonSet writes a hosts.toml for each registry on all hosts. It runs as root, and mounts configPath.
   writeHostsToml: false
-  # The folder that containerd has as config_path.
+  # The folder that containerd has as config_path. That setting must be exactly one folder, not a list.
   configPath: /etc/containerd/certs.d
   # The image of the DaemonSet, which needs a POSIX shell and its utilities.
   image: busybox:1.37

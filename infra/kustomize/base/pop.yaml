@@ -40,6 +40,9 @@ spec:
         - ipBlock:
             cidr: "::/0"
             except: ["fd00:ec2::254/128"]
+    # On GKE with Cloud DNS, the metadata address is also the name server of the pods.
+    - to: [{ipBlock: {cidr: 169.254.169.254/32}}]
+      ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}]
 ---
 # Source: pop/templates/disruption-budget.yaml
 apiVersion: policy/v1

@@ -36,6 +36,9 @@
 {{- fail (printf "the mirror %s cannot have files: only the kind pypi has a host for files" .name) }}
 {{- end }}
 {{- end }}
+{{- if contains ":" ((.Values.containerd).configPath | default "") }}
+{{- fail "containerd.configPath must be exactly one folder, and so must config_path on the hosts: with a list, containerd 2.1 and later can ignore all mirrors" }}
+{{- end }}
 {{- if (.Values.containerd).nodePort }}
 {{- if not (include "pop.registries" .) }}
 {{- fail "containerd.nodePort requires a mirror of the kind oci" }}

@@ -50,4 +50,9 @@ spec:
             {{- if not .Values.networkPolicy.allowMetadata }}
             except: ["fd00:ec2::254/128"]
             {{- end }}
+    {{- if not .Values.networkPolicy.allowMetadata }}
+    # On GKE with Cloud DNS, the metadata address is also the name server of the pods.
+    - to: [{ipBlock: {cidr: 169.254.169.254/32}}]
+      ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}]
+    {{- end }}
 {{- end }}

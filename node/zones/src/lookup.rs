@@ -225,6 +225,8 @@ impl<'a> Lookup<'a> {
         if self.waits > 0 {
             self.trace.supplier = if is_partial { Supplier::default() } else { Supplier::OtherFetch };
         }
+        // A fill without a reader ends with its slice, and those for the gaps begin before the body is opened.
+        let _reader = is_partial.then(|| entry.parts.add_reader());
         if is_partial {
             self.trace.forward = Some(ForwardReason::Partial);
             // Without a validator, the range cannot be combined with the arriving body.

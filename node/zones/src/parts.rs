@@ -114,6 +114,9 @@ pub(crate) struct Claim {
     id: u64,
 }
 
+/// A registration of a reader. Dropping the last one releases the guards of the body.
+pub(crate) struct ReaderGuard(Arc<Parts>);
+
 /// The next step of a reader.
 pub(crate) enum Step {
     Send(Bytes),
@@ -165,6 +168,11 @@ impl Parts {
         let refs = state.refs().into_iter();
         let wanted = refs.filter(|(part, _)| part.start < range.end && range.start < part.end);
         wanted.map(|(_, root)| root).filter(|root| !state.guards.contains_key(root)).collect()
+    }
+
+    pub(crate) fn add_reader(self: &Arc<Self>) -> ReaderGuard {
+        self.state.lock().readers += 1;
+        ReaderGuard(Arc::clone(self))
     }
 
     /// Registers the first fill.
@@ -375,6 +383,16 @@ impl Claim {
                 .find(|fill| fill.id == self.id)
                 .expect("a fill exists as long as its claim"),
         )
+    }
+}
+
+impl Drop for ReaderGuard {
+    fn drop(&mut self) {
+        let mut state = self.0.state.lock();
+        state.readers -= 1;
+        if state.readers == 0 {
+            state.guards.clear();
+        }
     }
 }
 

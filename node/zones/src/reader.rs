@@ -22,7 +22,7 @@ use crate::cache::Cache;
 use crate::entry::Entry;
 use crate::failure::Failure;
 use crate::fill::{Filler, request_range};
-use crate::parts::{SMALL, StagedLeaves, Step};
+use crate::parts::{ReaderGuard, SMALL, StagedLeaves, Step};
 use crate::request::ZoneRequest;
 use crate::rules::range::{ContentRange, LEAF, WantedRange, round_up};
 
@@ -43,6 +43,7 @@ pub(crate) struct Reader {
     cache: Arc<Cache>,
     request: Arc<ZoneRequest>,
     entry: Arc<Entry>,
+    _guard: ReaderGuard,
     /// The offsets that are left.
     wanted: Range<u64>,
     /// The source of the next bytes, if they are in a ref or are not stored.
@@ -70,12 +71,12 @@ impl Reader {
     ) -> Result<Body, Failure> {
         let (cache, request, entry) = (Arc::clone(cache), Arc::clone(request), Arc::clone(entry));
         let (failures, is_arriving) = {
-            let mut state = entry.parts.state.lock();
-            state.readers += 1;
+            let state = entry.parts.state.lock();
             (state.failures, state.is_arriving())
         };
         let fast_from = if is_arriving { wanted.start.saturating_add(FAST_AFTER) } else { 0 };
         let mut reader = Self {
+            _guard: entry.parts.add_reader(),
             cache,
             request,
             entry,
@@ -313,16 +314,6 @@ impl Reader {
             return Err(state.failure.clone().unwrap_or(Failure::WrongRange));
         }
         Ok(())
-    }
-}
-
-impl Drop for Reader {
-    fn drop(&mut self) {
-        let mut state = self.entry.parts.state.lock();
-        state.readers -= 1;
-        if state.readers == 0 {
-            state.guards.clear();
-        }
     }
 }
 

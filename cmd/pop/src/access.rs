@@ -16,6 +16,9 @@ use crate::context::Context;
 use crate::output::{print_warning, printable, table};
 use crate::zone::entries;
 
+const KEPT_BY_OTHERS: &str =
+    "the entry applies while another member has it; remove it there, or see `pop doctor` if none has";
+
 /// The subcommands of `pop access`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum AccessCommand {
@@ -154,9 +157,13 @@ async fn change(
         }
     }
     let mut list = list(client, Some(host.clone()), context).await?;
+    let is_kept =
+        matches!(edit, AccessEdit::Remove) && list.entries.iter().any(|listed| listed.path == entry.path);
     if let Some(Err(error)) = outcomes.into_iter().reduce(Result::or) {
+        let error = if is_kept { error.with_hint(KEPT_BY_OTHERS) } else { error };
         return Err(explain_missing(client, &host, error).await);
     }
+    warnings.extend(is_kept.then(|| KEPT_BY_OTHERS.to_owned()));
     warnings
         .extend((entry.login && list.users.is_empty() && client.is_some()).then(|| first_user_step(&host)));
     list.warnings.extend(warnings.into_iter().chain(unconfirmed_warning(&list.missing)));

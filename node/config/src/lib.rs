@@ -524,7 +524,9 @@ pub mod internal {
     };
     pub use crate::spelling::{canonical_value, complete_origin, parse_listen_address};
     pub use crate::zone::{find_zone, matches_wildcard, socket_path};
-    pub use crate::zone_policy::access::{AUTH_AT_HOLDER, budget_percent, server_of, with_shared_access};
+    pub use crate::zone_policy::access::{
+        AUTH_AT_HOLDER, LOGIN_PAGES, budget_percent, server_of, with_shared_access,
+    };
     pub use crate::zone_policy::fingerprint::parse_fingerprint;
     pub use crate::zone_policy::request_headers::read_request_headers;
     pub use crate::zone_policy::{is_outside, published_options, without_origins};

@@ -238,7 +238,7 @@ impl Sites {
         let has_only_entries = current.bundle.has_only_entries();
         let entries = self.entries_of(&host, has_only_entries);
         let guard =
-            Arc::new(AccessGuard::new(Realm { host, is_own: false }, entries.as_deref(), &state.guard));
+            Arc::new(AccessGuard::new(Realm { host, ..Realm::default() }, entries.as_deref(), &state.guard));
         state.guard = Arc::clone(&guard);
         let site = served_site(
             Arc::new(version),

@@ -104,7 +104,7 @@ impl AccessFindings {
             let message =
                 format!("{member} serves {} without its access entries, from a zone of its own", zone.host);
             self.add(
-                CheckStatus::Warning,
+                CheckStatus::Error,
                 &zone.host,
                 message,
                 "repeat `pop access add` there, or remove that zone",

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use pop_gateway::internal::{AccessGuard, AccessUser, LOGIN_COOKIE, TOKEN_HEADER};
-use pop_rpc::AccessEntry;
 use pop_serving::internal::remove_cookie;
 
+use crate::host_entries::has_users;
 use crate::rules::directives::Directives;
 
 /// The header with the name of the user.
@@ -61,30 +61,4 @@ pub(crate) fn vary_by_user(guard: &AccessGuard, request: &HeaderMap, response: &
             response.append(header::VARY, HeaderValue::from_static("Remote-User"));
         }
     }
-}
-
-/// Returns the entries for a zone with several holders: the conditions of each, and only the public paths that none closes.
-pub(crate) fn strictest(own: &[AccessEntry], others: &[&[AccessEntry]]) -> Vec<AccessEntry> {
-    let lists = || [own].into_iter().chain(others.iter().copied());
-    let mut entries = Vec::<AccessEntry>::new();
-    for (index, mut entry) in lists().flatten().cloned().enumerate() {
-        let agrees = |list: &[AccessEntry]| {
-            !list.iter().any(has_users) || list.iter().any(|other| other.public && other.path == entry.path)
-        };
-        entry.public = entry.public && lists().all(agrees);
-        // Each holder has its own server for that.
-        if index >= own.len()
-            && own.iter().any(|other| other.path == entry.path && other.forward_auth.is_some())
-        {
-            entry.forward_auth = None;
-        }
-        if (entry.restricts() || entry.public || entry.rate.is_some()) && !entries.contains(&entry) {
-            entries.push(entry);
-        }
-    }
-    entries
-}
-
-const fn has_users(entry: &AccessEntry) -> bool {
-    entry.login || entry.forward_auth.is_some()
 }

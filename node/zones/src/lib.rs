@@ -37,6 +37,7 @@ mod handler;
 mod health;
 mod holder_conflicts;
 mod holders;
+mod host_entries;
 mod index_memory;
 mod key;
 mod limits;

@@ -1,89 +1,114 @@
-//! The restrictions that a holder has published, and has then lost with a restore of an older backup.
+//! The restrictions that have left the records without `pop access rm`: with their zone, with their holder, or by the restore of an
+//! older backup.
 //!
-//! The members send it its own later record. It then publishes nothing for that zone until its settings have these restrictions again.
+//! A copy of the zone's record is written before such a change. It applies to the other zones of the host until a holder has these
+//! restrictions again, or no zone is left.
 
-use pop_config::ZonePolicy;
-use pop_config::internal::published_options;
+use std::sync::Arc;
+
 use pop_records::{Record, RecordError, Records};
 use pop_rpc::internal::SubjectFinding;
-use pop_rpc::{AccessEntry, CheckStatus, Finding};
+use pop_rpc::{CheckStatus, Finding};
 
-use crate::published::{FOLDER, Publication};
+use crate::key::short_hash;
+use crate::published::Holder;
 
-/// The folder of the records that mark such a zone across restarts. A key goes on with that of the zone's record.
-const MARKS: &str = "lost-entries/";
+/// The folder of the copies. A key goes on with a hash of the value, a slash and the peer ID of the holder.
+const FOLDER: &str = "lost-entries/";
 
-/// Returns whether the record of a zone must stay as it is. `is_unknown` tells whether this repo has neither had nor written it,
-/// and `policy` is `None` for a zone that is removed.
-pub(crate) async fn must_keep(
-    records: &Records,
-    published: &Record,
-    is_unknown: bool,
-    policy: Option<&ZonePolicy>,
-) -> Result<bool, RecordError> {
-    let mark = format!("{MARKS}{}", published.key);
-    let is_marked = records.get(&mark).is_some();
-    let lacks_any = |policy: &ZonePolicy| {
-        let old = entries(published);
-        let new = entries_in(&published_options(policy));
-        let mut restrictions = old.iter().filter(|entry| entry.restricts());
-        let has_new_exception = new.iter().any(|entry| entry.public && !old.contains(entry));
-        restrictions.any(|entry| has_new_exception || !new.contains(entry))
-    };
-    let is_lost = (is_unknown || is_marked) && policy.is_some_and(lacks_any);
-    if is_lost && !is_marked {
-        records.put(&mark, Vec::new()).await?;
-    } else if is_marked && !is_lost {
-        records.delete(&mark).await?;
-    }
-    Ok(is_lost)
+/// Returns the zones as they were published.
+pub(crate) fn all(records: &Records) -> Vec<Holder> {
+    records.list(FOLDER).iter().filter_map(|record| Holder::parse(record)).collect()
 }
 
-/// Returns an error for each marked zone.
+/// Copies the records of zones that are about to end, as far as the `remaining` zones need their restrictions.
+pub(crate) async fn keep(
+    records: &Records,
+    ending: &[Arc<Record>],
+    remaining: &[Holder],
+) -> Result<(), RecordError> {
+    let is_in_use = |lost: &Holder| remaining.iter().any(|zone| zone.shares_host(lost));
+    for record in ending {
+        if let Some(lost) = Holder::parse(record)
+            && lost.policy.is_restricted()
+            && is_in_use(&lost)
+            && !remaining.iter().filter(|zone| zone.shares_host(&lost)).all(|zone| replaces(zone, &lost))
+        {
+            let key = format!("{FOLDER}{:016x}/{}", short_hash(&record.value), lost.id);
+            records.put(&key, record.value.clone()).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Deletes the copies for the hosts of which `ended` were the last zones.
+pub(crate) async fn drop_unused(
+    records: &Records,
+    ended: &[Arc<Record>],
+    remaining: &[Holder],
+) -> Result<(), RecordError> {
+    let ended: Vec<_> = ended.iter().filter_map(|record| Holder::parse(record)).collect();
+    let has_host = |zones: &[Holder], lost: &Holder| zones.iter().any(|zone| zone.shares_host(lost));
+    delete(records, |lost, _| has_host(&ended, lost) && !has_host(remaining, lost)).await
+}
+
+/// Deletes the copies whose restrictions are among this node's records.
+pub(crate) async fn drop_replaced(records: &Records, own: &[Arc<Record>]) -> Result<(), RecordError> {
+    delete(records, |lost, copy| {
+        own.iter().any(|record| {
+            // The copy is written while its original still counts.
+            Holder::parse(record).is_some_and(|zone| {
+                zone.shares_host(lost)
+                    && replaces(&zone, lost)
+                    && (zone.id != lost.id || record.stamp > copy.stamp)
+            })
+        })
+    })
+    .await
+}
+
+/// Returns an error for each copy.
 pub(crate) fn findings(records: &Records, name_of: impl Fn(&str) -> String) -> Vec<SubjectFinding> {
-    let describe = |mark: &std::sync::Arc<Record>| {
-        let published = records.get(mark.key.strip_prefix(MARKS)?)?;
-        let (label, holder) = published.key.strip_prefix(FOLDER)?.rsplit_once('/')?;
+    let describe = |lost: &Holder| {
         let entries: Vec<_> =
-            entries(&published).iter().map(|entry| format!("{} {entry}", entry.path)).collect();
-        let holder = name_of(holder);
+            lost.policy.access.iter().map(|entry| format!("{} {entry}", entry.path)).collect();
+        let label = lost.zone.label();
         let finding = Finding {
             check: "holders".to_owned(),
             status: CheckStatus::Error,
             message: format!(
-                "{holder} has lost access entries of {label}, and all members still apply these: {}",
+                "{label} has lost access entries that {} had, and all members still apply these: {}",
+                name_of(&lost.id),
                 entries.join("; ")
             ),
-            next_step: Some(format!(
-                "make the entries on {holder} the same with `pop access add --replace` and `pop access rm`; until then, misses can fail"
-            )),
+            next_step: Some(
+                "give a holder the same entries with `pop access add --replace`, and no other public paths; `pop access rm` can then remove them".to_owned(),
+            ),
         };
-        Some(SubjectFinding::about(label, finding))
+        SubjectFinding::about(&label, finding)
     };
-    records.list(MARKS).iter().filter_map(describe).collect()
+    all(records).iter().map(describe).collect()
 }
 
-/// Returns the number of marked zones.
-pub(crate) fn count(records: &Records) -> usize {
-    records.list(MARKS).len()
+async fn delete(
+    records: &Records,
+    is_obsolete: impl Fn(&Holder, &Record) -> bool,
+) -> Result<(), RecordError> {
+    for copy in records.list(FOLDER) {
+        if Holder::parse(&copy).is_some_and(|lost| is_obsolete(&lost, &copy)) {
+            records.delete(&copy.key).await?;
+        }
+    }
+    Ok(())
 }
 
-/// Returns the published entries of the marked zones with a label, which their holder must apply too.
-pub(crate) fn of_zone(records: &Records, label: &str) -> Vec<Vec<AccessEntry>> {
-    let marks = records.list(&format!("{MARKS}{FOLDER}{label}/"));
-    marks
-        .iter()
-        .filter_map(|mark| records.get(mark.key.strip_prefix(MARKS)?))
-        .map(|published| entries(&published))
-        .collect()
-}
-
-fn entries(published: &Record) -> Vec<AccessEntry> {
-    serde_json::from_slice::<Publication>(&published.value)
-        .map(|zone| entries_in(&zone.options))
-        .unwrap_or_default()
-}
-
-fn entries_in(options: &serde_json::Value) -> Vec<AccessEntry> {
-    options.get("access").and_then(|access| serde_json::from_value(access.clone()).ok()).unwrap_or_default()
+/// Returns whether a zone has all restrictions of another, and no further exception from them.
+fn replaces(zone: &Holder, lost: &Holder) -> bool {
+    let old = &lost.policy.access;
+    let new = &zone.policy.access;
+    old.iter().filter(|entry| entry.restricts()).all(|entry| new.contains(entry))
+        && new
+            .iter()
+            .filter(|entry| entry.public)
+            .all(|entry| crate::host_entries::allows_public(old, &entry.path))
 }

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use http::Uri;
-use pop_config::internal::{published_options, without_origins};
+use pop_config::internal::{matches_wildcard, published_options, without_origins};
 use pop_config::{Zone, ZonePolicies, ZonePolicy};
 use pop_limiter::is_public_address;
-use pop_records::Records;
 use pop_records::internal::{ClusterRecords, MemberRole};
+use pop_records::{Record, Records};
 use serde::{Deserialize, Serialize};
 
 use crate::key::short_hash;
@@ -27,7 +27,7 @@ const HARMLESS_OPTIONS: [&str; 8] =
 /// The value of a record.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Publication {
-    name: String,
+    pub(crate) name: String,
     path: String,
     share: bool,
     /// The origin, if it looks public and needs nothing that only the holder has.
@@ -74,7 +74,7 @@ impl Publication {
     }
 
     /// Returns the zone as another member serves it. Whatever the record says, it gets no file and no credential of that member.
-    fn into_holder(self, id: &str) -> Option<Holder> {
+    pub(crate) fn into_holder(self, id: &str) -> Option<Holder> {
         let policy = without_origins(&serde_json::from_value(self.options).ok()?);
         ZonePolicies::default().set(&self.name, policy.clone()).ok()?;
         let origin = self.origin.filter(|origin| !policy.s3 && looks_public(origin));
@@ -94,6 +94,23 @@ impl HeldZone {
 }
 
 impl Holder {
+    /// Reads a record whose key ends with the peer ID.
+    pub(crate) fn parse(record: &Record) -> Option<Self> {
+        serde_json::from_slice::<Publication>(&record.value).ok()?.into_holder(record.key.rsplit('/').next()?)
+    }
+
+    /// Returns the name and the aliases of the zone.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        [self.zone.name()].into_iter().chain(self.policy.aliases.iter().map(String::as_str))
+    }
+
+    /// Returns whether this zone answers under a name of another, or a path of a name below its wildcard.
+    pub(crate) fn shares_host(&self, other: &Self) -> bool {
+        let is_part = self.zone.path() != "/";
+        self.names()
+            .any(|own| other.names().any(|name| name == own || (is_part && matches_wildcard(name, own))))
+    }
+
     /// Returns the names of the options in which this holder differs from a zone with a policy.
     pub(crate) fn differences(&self, zone: &Zone, policy: &ZonePolicy) -> Vec<String> {
         let [own, other] = [&self.policy, policy].map(published_options);
@@ -139,19 +156,20 @@ pub(crate) fn held_zones(records: &Records, own: &str) -> Vec<HeldZone> {
 
 /// Returns all holders by the labels of their zones, in the order of their peer IDs. An excluded node `own` knows none.
 pub(crate) fn by_label(records: &Records, own: &str) -> BTreeMap<String, Vec<Holder>> {
-    let cluster = ClusterRecords(records);
     let mut zones = BTreeMap::<_, Vec<_>>::new();
-    for record in records.list(FOLDER).into_iter().filter(|_| !cluster.is_excluded(own)) {
-        let id = record.key.rsplit('/').next().unwrap_or_default();
-        if !cluster.is_excluded(id)
-            && cluster.role(id) != Some(MemberRole::Serve)
-            && let Ok(publication) = serde_json::from_slice::<Publication>(&record.value)
-            && let Some(holder) = publication.into_holder(id)
-        {
-            zones.entry(holder.zone.label()).or_default().push(holder);
-        }
+    for holder in all(records).into_iter().filter(|_| !ClusterRecords(records).is_excluded(own)) {
+        zones.entry(holder.zone.label()).or_default().push(holder);
     }
     zones
+}
+
+/// Returns the zones of all members that may publish one.
+pub(crate) fn all(records: &Records) -> Vec<Holder> {
+    let cluster = ClusterRecords(records);
+    let may_publish = |holder: &Holder| {
+        !cluster.is_excluded(&holder.id) && cluster.role(&holder.id) != Some(MemberRole::Serve)
+    };
+    records.list(FOLDER).iter().filter_map(|record| Holder::parse(record)).filter(may_publish).collect()
 }
 
 /// Returns whether the host of a URL can be one on the internet. A name is checked again when it is resolved.

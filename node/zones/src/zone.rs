@@ -136,6 +136,17 @@ impl ActiveZone {
         }
     }
 
+    /// Creates a zone that stores its responses as these entries demand, of which its policy may have only some.
+    pub(crate) fn with_entries(config: Zone, policy: Option<&ZonePolicy>, entries: &[AccessEntry]) -> Self {
+        if entries.is_empty() {
+            return Self::new(config, policy);
+        }
+        let policy = policy.cloned().unwrap_or_default();
+        let mut merged = policy.clone();
+        merged.access = entries.to_vec();
+        Self { policy, ..Self::new(config, Some(&merged)) }
+    }
+
     /// Continues the counters of the zone that this one replaces, and its state if the origins are the same. Otherwise, each
     /// reload would forget a dead origin.
     pub(crate) fn take_over(&mut self, old: &Self) {
@@ -153,11 +164,12 @@ impl ActiveZone {
         }
     }
 
-    /// Applies its access entries, together with those of its other holders.
-    pub(crate) fn activate_access(&mut self, of_holders: &[&[AccessEntry]]) {
-        let entries = crate::access::strictest(&self.policy.access, of_holders);
-        let realm = Realm { host: self.config.name().to_owned(), is_own: !self.is_for_cluster() };
-        self.access = Arc::new(AccessGuard::new(realm, Some(&entries), &self.access));
+    /// Applies the access entries of its host.
+    pub(crate) fn activate_access(&mut self, entries: &[AccessEntry]) {
+        let is_own = !self.is_for_cluster();
+        let has_own_users = is_own && self.policy.access.iter().any(|entry| entry.login);
+        let realm = Realm { host: self.config.name().to_owned(), is_own, has_own_users };
+        self.access = Arc::new(AccessGuard::new(realm, Some(entries), &self.access));
         if self.is_remote() && entries.iter().any(|entry| entry.forward_auth.is_some()) {
             self.origins.clear();
         }

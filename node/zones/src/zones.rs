@@ -41,6 +41,7 @@ use crate::claim::ZoneClaim;
 use crate::entry::Entry;
 use crate::explain;
 use crate::handler::Handler;
+use crate::host_entries::HostEntries;
 use crate::key::without_query;
 use crate::limits::Limits;
 use crate::login::Login;
@@ -67,6 +68,9 @@ pub struct Zones {
     policies: Arc<RwLock<ZonePolicies>>,
     /// The zones of other members, as of the last look at the records.
     held: Arc<RwLock<Vec<HeldZone>>>,
+    host_entries: Arc<RwLock<HostEntries>>,
+    /// The names at which the entries of other members do not apply to a zone of this node alone.
+    own_names: Arc<RwLock<Vec<String>>>,
     /// The sums of the zones that were removed since the start.
     removed_counts: Arc<Mutex<RequestCounts>>,
     /// Marked after each change of `table`.
@@ -98,6 +102,8 @@ impl Zones {
             table: Arc::new(RwLock::new(ZoneTable::new(Vec::new()))),
             policies: Arc::default(),
             held: Arc::default(),
+            host_entries: Arc::default(),
+            own_names: Arc::default(),
             removed_counts: Arc::default(),
             changed: watch::Sender::new(()),
             commits: Arc::new(commits.into()),
@@ -155,6 +161,7 @@ impl Zones {
         let by_files = max_files.and_then(|files| usize::try_from(files / 4).ok()).unwrap_or(usize::MAX);
         self.cache.upstream.requests.set_limit((gateway - gateway / 4).min(by_files));
         *self.cache.upstream.origin.shaper.write() = shaper;
+        *self.own_names.write() = [config.domains.as_slice(), &config.gateway_hosts].concat();
         let is_on = config.stale_with_s_maxage == Toggle::On;
         self.cache.is_stale_with_s_maxage.store(is_on, Ordering::Relaxed);
     }

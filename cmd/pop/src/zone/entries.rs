@@ -33,6 +33,12 @@ pub(crate) async fn change(
     context: &Context,
 ) -> Result<(), Error> {
     let daemon = find_daemon(context).await?;
+    // An entry of another member applies wherever its path is, and this node may have to take it over.
+    let is_in_use = list_all(daemon.as_ref().map(|daemon| &daemon.client))
+        .await
+        .entries
+        .iter()
+        .any(|listed| listed.host == host && listed.path == entry.path);
     let change = |config: &mut Config| {
         let mut zones = zones_of(config, host);
         let has_entry =
@@ -40,7 +46,7 @@ pub(crate) async fn change(
         let is_reached = |rules: AccessRules| {
             zones.iter().any(|(zone, _)| rules.all().iter().any(|rule| rule.reaches_below(zone.path())))
         };
-        if !AccessRules::new(std::slice::from_ref(entry)).ok().is_none_or(is_reached) {
+        if !is_in_use && !AccessRules::new(std::slice::from_ref(entry)).ok().is_none_or(is_reached) {
             let error =
                 Error::new(ErrorCode::NotFound, format!("no zone of {host} has the path {}", entry.path));
             return Err(error.with_hint("write the whole path, with the prefix of the zone"));
@@ -63,9 +69,13 @@ pub(crate) async fn change(
 type PublishedEntries = BTreeMap<String, Vec<AccessEntry>>;
 
 pub(super) async fn of_other_holders(client: Option<&pop_rpc::Client>) -> PublishedEntries {
-    let Some(client) = client else { return BTreeMap::new() };
+    list_all(client).await.published
+}
+
+async fn list_all(client: Option<&pop_rpc::Client>) -> AccessList {
+    let Some(client) = client else { return AccessList::default() };
     // A daemon of an earlier release lacks the method.
-    client.access_list(Default::default()).await.unwrap_or_default().published
+    client.access_list(Default::default()).await.unwrap_or_default()
 }
 
 /// Fails if another holder would go on with a zone that is removed, and without one of its restrictions.

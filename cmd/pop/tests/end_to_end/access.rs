@@ -1,6 +1,7 @@
 //! Access entries, users and budgets, on real nodes.
 
 mod members;
+mod sequences;
 mod sites;
 mod zones;
 

@@ -11,7 +11,7 @@ use crate::zone::{Zone, matches_wildcard};
 /// What other members see instead of the URL for forward auth. It is never dialled.
 pub const AUTH_AT_HOLDER: &str = "http://holder.invalid";
 /// The paths at which oauth2-proxy and Authentik have their pages on the host of an application.
-const LOGIN_PAGES: [&str; 2] = ["/oauth2/", "/outpost.goauthentik.io/"];
+pub const LOGIN_PAGES: [&str; 2] = ["/oauth2/", "/outpost.goauthentik.io/"];
 /// The largest budget in percent. A budget has at most four requests at the origin.
 const MAX_BUDGET: u32 = 400;
 

@@ -24,8 +24,10 @@ const FORWARDER_REQUESTS: u64 = 100;
 pub struct Realm {
     /// The name of the site or zone.
     pub host: String,
-    /// Whether only this node's settings have it, so that the users of other members do not count.
+    /// Whether only this node's settings have it.
     pub is_own: bool,
+    /// Whether they ask for the login too, so that the users of other members do not count.
+    pub has_own_users: bool,
 }
 
 /// The access entries of a site or a zone.
@@ -186,7 +188,7 @@ impl AccessGuard {
 
     pub(crate) fn find_user(&self, sources: &AccessSources, token: &[u8]) -> Option<Arc<AccessUser>> {
         let user = sources.users.as_ref()?.find(token)?;
-        (user.host == self.realm.host && (user.is_own || !self.realm.is_own)).then_some(user)
+        (user.host == self.realm.host && (user.is_own || !self.realm.has_own_users)).then_some(user)
     }
 
     /// Checks the entries for a site's file that the `requested` path has not matched, as with a rewrite or without `.html`.

@@ -20,7 +20,7 @@ const POLICY: HeaderValue = HeaderValue::from_static(
     "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; img-src data:; connect-src 'self'; \
      form-action 'none'; frame-ancestors 'none'",
 );
-const INVALID: &str = "this login is wrong, has expired or was removed";
+const INVALID: &str = "this login is wrong, has expired, was removed or is for another server";
 
 /// Returns the refusal of a request without a valid token. It is no redirect, which a service worker could not follow.
 pub(super) fn login_needed(request: &HeaderMap) -> HttpError {

@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
-use pop_config::{Zone, ZonePolicies};
+use pop_config::{Zone, ZonePolicies, ZonePolicy};
 use pop_gateway::internal::{Claim, ClaimSource, HostTable};
+use pop_rpc::AccessEntry;
 
 use super::Zones;
 use super::table::ZoneTable;
 use crate::handler::Handler;
+use crate::host_entries::HostEntries;
 use crate::key::short_hash;
 use crate::published::HeldZone;
 use crate::zone::{ActiveZone, Role};
@@ -40,7 +42,7 @@ impl Zones {
         for HeldZone { zone, policy, .. } in without_reserved(&held, &own, &policies) {
             all.extend(policies.set(&zone.label(), policy.clone()).is_ok().then(|| zone.clone()));
         }
-        let is_first = self.cache.settings.swap(settings_hash(&all, &policies), Ordering::Relaxed) == 0;
+        let is_first = self.cache.settings.load(Ordering::Relaxed) == 0;
         let now = if is_first { SystemTime::UNIX_EPOCH } else { self.cache.records.now() };
 
         let mut old: HashMap<_, _> =
@@ -48,25 +50,31 @@ impl Zones {
         let held: HashMap<_, _> = held.iter().map(|held| (held.zone.label(), held)).collect();
         let own_aliases = Aliases::new(&own, &policies);
         let all_aliases = Aliases::new(&all, &policies);
+        let of_others = self.host_entries.read().clone();
+        let of_all = with_own_entries(of_others.clone(), &own, &policies);
         let mut handlers = Vec::with_capacity(all.len());
         for (index, zone) in all.iter().enumerate() {
             let label = zone.label();
-            let mut active = ActiveZone::new(zone.clone(), policies.get(&label));
+            let policy = policies.get(&label);
+            let entries = self.entries_for(
+                zone,
+                policy,
+                if index < own.len() { &of_others } else { &of_all },
+                &all_aliases,
+            );
+            let mut active = ActiveZone::with_entries(zone.clone(), policy, &entries);
             if index >= own.len() {
                 active.role = Role::Remote;
             }
             active.inherited =
                 if active.policy.cluster { &all_aliases } else { &own_aliases }.inherited_by(zone);
-            let lost = (active.role == Role::Holder)
-                .then(|| crate::lost_entries::of_zone(&self.cache.records, &label));
-            let mut access_of_holders: Vec<_> = lost.iter().flatten().map(Vec::as_slice).collect();
             if let Some(held) = held.get(&label).filter(|_| active.policy.cluster) {
                 for holder in &held.holders {
-                    access_of_holders.push(holder.policy.access.as_slice());
                     active.holders.push(holder.id.clone());
                     active.is_contested |= holder.forbids_storing(&active.config, &active.policy);
                     if !holder.differences(&active.config, &active.policy).is_empty() {
-                        let theirs = ActiveZone::new(holder.zone.clone(), Some(&holder.policy));
+                        let theirs =
+                            ActiveZone::with_entries(holder.zone.clone(), Some(&holder.policy), &entries);
                         active.differing.insert(holder.id.clone(), theirs);
                     }
                 }
@@ -79,12 +87,13 @@ impl Zones {
             if let Some(known) = known {
                 active.take_over(known);
             }
-            active.activate_access(&access_of_holders);
+            active.activate_access(&entries);
             handlers.push(Arc::new(Handler { cache: Arc::clone(&self.cache), zone: Arc::new(active) }));
         }
         for removed in old.into_values() {
             self.removed_counts.lock().add_counts(&removed.counters.total());
         }
+        self.cache.settings.store(settings_hash(&handlers), Ordering::Relaxed);
         *table = ZoneTable::new(handlers);
         drop(table);
 
@@ -92,6 +101,28 @@ impl Zones {
             self.cache.entries.remove(entry);
         }
         self.changed.send_replace(());
+    }
+
+    /// Returns the access entries of a zone, with those of all members for its host.
+    fn entries_for(
+        &self,
+        zone: &Zone,
+        policy: Option<&ZonePolicy>,
+        sources: &HostEntries,
+        aliases: &Aliases<'_>,
+    ) -> Vec<AccessEntry> {
+        let default = ZonePolicy::default();
+        let policy = policy.unwrap_or(&default);
+        let own_names = self.own_names.read();
+        let mut names =
+            Vec::from_iter([zone.name()].into_iter().chain(policy.aliases.iter().map(String::as_str)));
+        if !policy.cluster
+            && names.iter().any(|name| own_names.iter().any(|own| own.eq_ignore_ascii_case(name)))
+        {
+            names.clear();
+        }
+        let has_root = |name: &str| zone.path() == "/" || aliases.taken.contains(&(name, "/"));
+        sources.for_zone(zone, policy, &names, has_root)
     }
 }
 
@@ -133,6 +164,16 @@ impl<'a> Aliases<'a> {
     }
 }
 
+/// Adds the entries that this node publishes, as the other members see them.
+fn with_own_entries(mut entries: HostEntries, own: &[Zone], policies: &ZonePolicies) -> HostEntries {
+    for zone in own {
+        if let Some(policy) = policies.get(&zone.label()).filter(|policy| policy.cluster) {
+            entries.add(zone, &pop_config::internal::without_origins(policy), true);
+        }
+    }
+    entries
+}
+
 /// Returns the zones of other members that this node neither holds itself, nor keeps from a name by its own settings.
 fn without_reserved<'a>(held: &'a [HeldZone], own: &[Zone], policies: &ZonePolicies) -> Vec<&'a HeldZone> {
     if held.is_empty() {
@@ -159,9 +200,10 @@ fn without_reserved<'a>(held: &'a [HeldZone], own: &[Zone], policies: &ZonePolic
 }
 
 /// Returns the hash by which the sweep notices that the zones or their policies have changed.
-fn settings_hash(zones: &[Zone], policies: &ZonePolicies) -> u64 {
-    let describe = |zone: &Zone| format!("{zone:?} {:?}", policies.get(&zone.label()));
-    let mut texts: Vec<_> = zones.iter().map(describe).collect();
+fn settings_hash(handlers: &[Arc<Handler>]) -> u64 {
+    let describe =
+        |zone: &ActiveZone| format!("{:?} {:?} {}", zone.config, zone.policy, zone.access.restricts());
+    let mut texts: Vec<_> = handlers.iter().map(|handler| describe(&handler.zone)).collect();
     texts.sort();
     short_hash(texts.concat().as_bytes())
 }

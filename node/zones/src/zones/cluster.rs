@@ -8,12 +8,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use http::{Request, Response, StatusCode};
 use pop_api_error::ApiError;
 use pop_gateway::hosts::Body;
+use pop_records::Record;
+use pop_records::internal::ClusterRecords;
 use pop_rpc::internal::SubjectFinding;
 use pop_rpc::{ErrorCode, ZoneEntry};
 use tokio::sync::{Mutex, watch};
 
 use super::{Zones, empty, unmatched_rules};
 use crate::holders::PASS_HEADER;
+use crate::host_entries::HostEntries;
 use crate::members::ClusterLinks;
 use crate::published::{self, FOLDER, Holder, Publication};
 use crate::request::MEMBER_HEADER;
@@ -84,47 +87,101 @@ impl ClusterZones {
     pub async fn publish(&self) -> Result<bool, ApiError> {
         let mut stamps = self.publishing.lock().await;
         let records = &self.zones.cache.records;
-        let mut known: BTreeMap<_, _> =
-            records.list(FOLDER).into_iter().map(|record| (record.key.clone(), record)).collect();
-        known.retain(|key, _| key.ends_with(&self.own));
-        let handlers = self.zones.table.read().handlers.clone();
-        let mut has_changed = false;
-        let marks = lost_entries::count(records);
         let failed = |error| ApiError::of(ErrorCode::Storage, &error);
-        for zone in handlers.iter().map(|handler| &handler.zone).filter(|zone| zone.role == Role::Holder) {
-            let (key, publication) =
-                (published::key(&zone.config, &self.own), Publication::new(&zone.config, &zone.policy));
-            let (old, value) = (known.remove(&key), serde_json::to_vec(&publication).unwrap_or_default());
-            if let Some(old) = &old {
-                let is_unknown = stamps.get(&key) != Some(&old.stamp);
-                if lost_entries::must_keep(records, old, is_unknown, Some(&zone.policy))
-                    .await
-                    .map_err(failed)?
-                {
-                    continue;
-                }
-                stamps.insert(key.clone(), old.stamp);
-                if old.value == value {
-                    continue;
-                }
+        let mut known: BTreeMap<_, _> =
+            self.records_of(&self.own).into_iter().map(|record| (record.key.clone(), record)).collect();
+        let lost = lost_entries::all(records);
+        let wanted = self.publications();
+        // A record that this repo has neither had nor written is newer than its backup.
+        let is_ending =
+            |old: &&Arc<Record>| !wanted.contains_key(&old.key) || stamps.get(&old.key) != Some(&old.stamp);
+        let ending: Vec<_> = known.values().filter(is_ending).cloned().collect();
+        let mut remaining = Vec::new();
+        if !ending.is_empty() {
+            remaining = self.zones_without(&self.own);
+            remaining.extend(wanted.into_values().filter_map(|zone| zone.into_holder(&self.own)));
+            lost_entries::keep(records, &ending, &remaining).await.map_err(failed)?;
+            self.follow();
+        }
+        let mut has_changed = false;
+        for (key, publication) in self.publications() {
+            let old = known.remove(&key);
+            let value = serde_json::to_vec(&publication).unwrap_or_default();
+            if let Some(same) = old.as_ref().filter(|old| old.value == value) {
+                stamps.insert(key, same.stamp);
+                continue;
             }
             let source =
                 old.and_then(|old| Some(serde_json::from_slice::<Publication>(&old.value).ok()?.source));
             if source.is_some_and(|source| source != publication.source) {
-                purge::record_all(records, zone.config.name()).await?;
+                purge::record_all(records, &publication.name).await?;
             }
             let written = records.put(&key, value).await.map_err(failed)?;
             stamps.insert(key, written.stamp);
             has_changed = true;
         }
-        for (key, old) in &known {
-            lost_entries::must_keep(records, old, false, None).await.map_err(failed)?;
-            records.delete(key).await.map_err(failed)?;
+        // A zone that was removed meanwhile is left to the next call.
+        for old in ending.iter().filter(|old| known.contains_key(&old.key)) {
+            records.delete(&old.key).await.map_err(failed)?;
+            has_changed = true;
         }
-        if lost_entries::count(records) != marks {
-            self.zones.activate(None);
+        lost_entries::drop_unused(records, &ending, &remaining).await.map_err(failed)?;
+        lost_entries::drop_replaced(records, &self.records_of(&self.own)).await.map_err(failed)?;
+        if lost_entries::all(records) != lost {
+            self.follow();
+            has_changed = true;
         }
-        Ok(has_changed || !known.is_empty())
+        Ok(has_changed)
+    }
+
+    /// Runs the removal of a member, and keeps its restrictions for the zones that remain. If the future is dropped, they may be
+    /// kept although the member stays.
+    ///
+    /// # Errors
+    /// The removal fails. A record that cannot be stored does not stop it, because the member may be stolen.
+    pub async fn remove_holder<T>(
+        &self,
+        id: &str,
+        removal: impl Future<Output = Result<T, ApiError>>,
+    ) -> Result<T, ApiError> {
+        let records = &self.zones.cache.records;
+        let ending = if id == self.own { Vec::new() } else { self.records_of(id) };
+        let remaining = self.zones_without(id);
+        let kept = lost_entries::keep(records, &ending, &remaining).await;
+        if !lost_entries::all(records).is_empty() {
+            // A removal overtakes other records.
+            records.replicated().await;
+        }
+        let removed = removal.await?;
+        if let Err(error) = kept.and(lost_entries::drop_unused(records, &ending, &remaining).await) {
+            tracing::error!(%error, "cannot keep the access entries of a removed member");
+        }
+        self.follow();
+        Ok(removed)
+    }
+
+    /// Returns the values that this node's records must have, by their keys.
+    fn publications(&self) -> BTreeMap<String, Publication> {
+        let table = self.zones.table.read();
+        let held =
+            table.handlers.iter().map(|handler| &handler.zone).filter(|zone| zone.role == Role::Holder);
+        held.map(|zone| {
+            let mut publication = Publication::new(&zone.config, &zone.policy);
+            // A release without access entries refuses this option, and would not see those of the other zones.
+            if let Some(options) = publication.options.as_object_mut().filter(|_| zone.access.restricts()) {
+                options.entry("access").or_insert(serde_json::Value::Array(Vec::new()));
+            }
+            (published::key(&zone.config, &self.own), publication)
+        })
+        .collect()
+    }
+
+    fn records_of(&self, id: &str) -> Vec<Arc<Record>> {
+        self.zones.cache.records.list(FOLDER).into_iter().filter(|record| record.key.ends_with(id)).collect()
+    }
+
+    fn zones_without(&self, id: &str) -> Vec<Holder> {
+        published::all(&self.zones.cache.records).into_iter().filter(|zone| zone.id != id).collect()
     }
 
     /// Returns the names and aliases of the active zones that are for the cluster, or of the others.
@@ -226,6 +283,19 @@ impl ClusterZones {
         } else {
             Vec::new()
         };
-        std::mem::replace(&mut *self.zones.held.write(), held.clone()) != held
+        let records = &self.zones.cache.records;
+        let is_member = !ClusterRecords(records).is_excluded(&self.own);
+        let mut entries = HostEntries::default();
+        // Entries move between the two kinds of records, so the copies are read before and after the zones.
+        let lost = lost_entries::all(records);
+        self.zones_without(&self.own)
+            .iter()
+            .for_each(|held| entries.add(&held.zone, &held.policy, is_member));
+        lost.iter()
+            .chain(&lost_entries::all(records))
+            .for_each(|held| entries.add(&held.zone, &held.policy, false));
+        let has_other_entries =
+            std::mem::replace(&mut *self.zones.host_entries.write(), entries.clone()) != entries;
+        std::mem::replace(&mut *self.zones.held.write(), held.clone()) != held || has_other_entries
     }
 }

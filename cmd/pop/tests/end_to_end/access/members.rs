@@ -7,7 +7,7 @@ use super::{add_user, pop, status};
 use crate::members::{GATEWAY, join};
 
 #[test]
-fn a_zone_keeps_its_login_when_it_moves_and_an_own_zone_in_its_way_is_named() {
+fn a_zone_keeps_its_login_when_it_moves_and_an_own_zone_in_its_way_gets_it_too() {
     let (origin, _) = start_origin();
     let add = format!("zone add a.example --origin {}", origin.url());
     let old = Node::start(&GATEWAY).unwrap();
@@ -16,11 +16,7 @@ fn a_zone_keeps_its_login_when_it_moves_and_an_own_zone_in_its_way_is_named() {
     pop(&old, &format!("{add} --cluster --login"));
     let guest = add_user(&old, "a.example", "guest");
     for node in [&old, &new] {
-        assert!(
-            pop(node, "access list")["warnings"]
-                .to_string()
-                .contains("serves a.example without its access entries")
-        );
+        assert_eq!([status(node, "a.example/", &[&guest]), status(node, "a.example/", &[])], [200, 401]);
     }
     pop(&new, &format!("{add} --cluster"));
     pop(&old, "access add a.example /own --deny 192.0.2.1");
@@ -70,4 +66,20 @@ fn a_further_zone_for_a_path_neither_opens_a_wildcard_nor_gets_a_token() {
     // The origin can be another node with its own users.
     assert_eq!(status(&node, "b.example/api/a", &["pop-token: unknown"]), 200);
     assert!(heads.lock().unwrap().concat().contains("unknown"));
+}
+
+#[test]
+fn a_member_cannot_close_the_own_name_of_another() {
+    let (origin, _) = start_origin();
+    let add = format!("zone add a.example --origin {}", origin.url());
+    let home = Node::start(&GATEWAY).unwrap();
+    let eu = join(&home, "eu", &[&GATEWAY[..], &["--gateway-hosts", "a.example"]].concat());
+    pop(&eu, &add);
+    pop(&home, &format!("{add} --cluster --login"));
+    assert_eq!(status(&eu, "a.example/", &[]), 200);
+    assert!(
+        pop(&home, "access list")["warnings"]
+            .to_string()
+            .contains("eu serves a.example without its access entries")
+    );
 }

@@ -6,7 +6,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from origins import HUB_TOKEN, AptArchive, Hub, Index, NpmRegistry, Registry
+from hub import HUB_TOKEN, Hub
+from indexes import Index
+from origins import AptArchive, NpmRegistry
+from registries import Registry
 from server import sha256
 from testbed import CommandError, Node, Testbed
 
@@ -72,7 +75,7 @@ def containerd(bed: Testbed, node: Node) -> Client:
 def huggingface(bed: Testbed, node: Node) -> Client:
     origin = Hub(bed)
     endpoint = add_zone(node, "models", origin.url, "--kind", "huggingface")["HF_ENDPOINT"]
-    env = {"HF_ENDPOINT": endpoint, "HF_TOKEN": HUB_TOKEN, "HF_HUB_DISABLE_TELEMETRY": "1"}
+    env = {"HF_ENDPOINT": endpoint, "HF_TOKEN": HUB_TOKEN}
     script = "import sys, hf_xet, huggingface_hub as hub; hub.snapshot_download(sys.argv[1], cache_dir=sys.argv[2])"
     return Client(node, origin, lambda name, folder: bed.run("python3", "-c", script, f"team/{name}", folder, **env))
 
@@ -82,8 +85,7 @@ def installer(bed: Testbed, node: Node, *command: str) -> Client:
     printed = add_zone(node, "pypi", origin.url, "--kind", "pypi", "--files", origin.storage_url)
     if not printed.keys() >= {"PIP_INDEX_URL", "UV_DEFAULT_INDEX"}:
         raise CommandError("pop zone add has printed no index")
-    env = printed | {"PIP_CONFIG_FILE": os.devnull, "PIP_DISABLE_PIP_VERSION_CHECK": "1", "UV_NO_CONFIG": "1"}
-    return Client(node, origin, lambda name, folder: bed.run(*command, "install", "--target", folder, name, **env))
+    return Client(node, origin, lambda name, folder: bed.run(*command, "install", "--target", folder, name, **printed))
 
 
 def npm(bed: Testbed, node: Node) -> Client:

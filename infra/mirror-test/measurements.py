@@ -13,7 +13,8 @@ from tempfile import TemporaryDirectory
 from urllib.request import ProxyHandler, build_opener
 
 from clients import add_zone, mirror_registry, pull
-from origins import Hub, Registry
+from hub import Hub
+from registries import Registry
 from server import MIB
 from testbed import Node, Testbed, start_registry
 
@@ -84,7 +85,7 @@ def speed(bed: Testbed, options: Namespace) -> None:
     warm, direct = "warm ÷ docker-registry", origin.url.removeprefix("http://")
     for label, rate in [("unlimited", float("inf")), ("1 Gbit/s", GIGABIT)] * options.rounds:
         origin.bytes_per_second = rate
-        with Testbed(bed.pop, bed.venv) as trial:
+        with Testbed(bed.setup) as trial:
             node = node_for(trial, mib)
             mirror_registry(node, origin)
             for row, reference in ((f"cold ÷ direct, {label}", direct), (warm, registry)):

@@ -207,6 +207,60 @@ check_mirrors() {
     check_notes "$oci,$port" "+exactly one folder, /etc/containerd/certs.d."
 }
 
+check_mirror_services() {
+    local m="mirrors[0]" url=http://pop.default.svc:80
+    local all="mirrors={docker,github,quay,kubernetes,huggingface,pypi,pytorch},containerd.nodePort=30500"
+    check_rendered "$all,containerd.writeHostsToml=true" '+REGISTRIES, value: "docker.io ghcr.io quay.io registry.k8s.io"' \
+        '+zones=docker.io=https://registry-1.docker.io"' "+zones=pytorch=https://download.pytorch.org;path=/pytorch/" \
+        '+\"docker.io\":{\"kind\":\"oci\",\"stale_if_refused\":true}' \
+        '+\"ghcr.io\":{\"kind\":\"oci\",\"stale_if_refused\":true,\"unnamed\":\"refuse\"}' -pop-logins
+    check_notes "$all" +certs.d/{docker.io,ghcr.io,quay.io,registry.k8s.io}/hosts.toml -registry-1 -Warning \
+        +HF_ENDPOINT=$url/huggingface +PIP_INDEX_URL=$url/pypi/simple/ "+--index-url $url/pytorch/whl/cpu/" -pytorch/simple
+    check_rendered "$m.service=quay,$m.origin=http://b,$m.staleIfRefused=false,$m.unnamed=serve" +zones=quay.io=http://b \
+        '+{\"kind\":\"oci\",\"unnamed\":\"serve\"}'
+    check_rendered "$m.service=pypi,$m.name=a.example,$m.path=,$m.files=,mirrors[1]=pypi" '+zones=a.example=https://pypi.org"' \
+        '+\"a.example\":{\"kind\"' '+\"pypi\":{\"files\"'
+    check_rejected "mirrors={npm}" "use one of docker, github,"
+    check_rejected "mirrors={docker,docker}" "another mirror or zone"
+    check_rejected "$m=pypi,mirrors[1].service=pypi,mirrors[1].name=b" "has the path /pypi/"
+    check_rejected "$m.name=docker" origin
+    check_rejected "$m.service=pypi,$m.unnamed=serve" "cannot have unnamed"
+}
+
+check_mirror_logins() {
+    local m="mirrors[0]"
+    local login="$m.service=docker,$m.login.existingSecret=mine" private="$m.privateRepositories={team/*}"
+    check_rendered "$login" '+{"items":[{"key":".dockerconfigjson","path":"docker.io"}],"name":"mine"}' -subPath \
+        "+mountPath: /etc/pop/logins," '+\"origin_login_file\":\"/etc/pop/logins/docker.io\"' -private_repositories
+    check_rendered "$login,$m.login.key=token" '+"key":"token"'
+    check_rendered "$login,$m.service=pypi,$m.name=a.example" '+{"key":"login","path":"a.example%2Fpypi%2F"}'
+    check_rendered "$login,$private,$m.access[0].path=/*,$m.access[0].login=true" '+\"private_repositories\":[\"team/*\"]' \
+        '+\"access\":[{\"login\":true,\"path\":\"/*\"}]'
+    check_notes "$login,$private" "+every client that the mirror docker.io admits" "+team/*"
+    check_rejected "$m.service=docker,$private" "requires login.existingSecret"
+    check_rejected "$login,$m.login.password=a" password
+}
+
+check_origin_proxy() {
+    local url=originProxy.url=http://proxy.example:3128 secret=originProxy.existingSecret=mine
+    check_rendered $url +origin-proxy=http://proxy.example:3128 -envFrom
+    check_rendered originProxy.url=env +origin-proxy=env -envFrom
+    check_rendered $secret,backingStore.existingSecret=bucket +origin-proxy=env "+name: "{mine,bucket}
+    check_rendered originProxy=null -origin-proxy -envFrom
+    check_rejected originProxy.url=http://me:secret@b "cannot have a login"
+    check_rejected settings.origin_proxy=http://me:secret@b "cannot have a login"
+    check_rejected originProxy.url=https://proxy.example:3128 "plain HTTP URL"
+    check_rejected $url,$secret "excludes originProxy.url"
+    check_rejected $url,settings.origin-proxy=env conflicts
+    # A proxy can be a pod or another machine, with any port.
+    helm template pop "$chart" -s templates/network-policy.yaml --set $url | python3 -c '
+import sys, yaml
+rule = yaml.safe_load(sys.stdin)["spec"]["egress"][0]
+targets = [peer.get("ipBlock", {}).get("cidr", peer) for peer in rule["to"]]
+if "ports" in rule or targets != [{"namespaceSelector": {}}, "0.0.0.0/0", "::/0"]:
+    sys.exit(f"the network policy can block the origin proxy: {rule}")'
+}
+
 # Checks that the script of the DaemonSet writes and removes only its own files.
 check_hosts_toml() (
     script=$PWD/$chart/files/write-hosts-toml.sh
@@ -251,6 +305,9 @@ done
 check_values
 check_https
 check_mirrors
+check_mirror_services
+check_mirror_logins
+check_origin_proxy
 check_hosts_toml
 for version in "${versions[@]}"; do
     # An object without a schema, like one of an API that was removed, is only a warning.

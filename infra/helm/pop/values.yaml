@@ -87,10 +87,18 @@ httpRoute:
 # {host: keep, rules: [{path: "/static/*", ttl: 7d}], protect: 25%, access: [{path: "/admin*", login: true}]}.
 zones: []
 
-# Mirrors of registries, model hubs and package indexes, like {name: registry.example, kind: oci, origin:
-# "https://registry.example"}. The kinds huggingface and pypi can have a `path`, which is /NAME/ by default if the name has no
-# dot. For pypi, `files` is the URL of the host that the index links to.
+# Mirrors of registries, model hubs and package indexes. README.md has all keys. An entry is one of:
+# - a well-known service: docker, github, quay, kubernetes, huggingface, pypi or pytorch
+# - a service with further or other values, like {service: docker, login: {existingSecret: docker-hub}}
+# - any origin, like {name: registry.example, kind: oci, origin: "https://registry.example"}
 mirrors: []
+
+# An HTTP proxy through which all zones and mirrors reach their origins. Set url or existingSecret to turn it on.
+originProxy:
+  # A URL without a password, like http://proxy.example:3128, or `env` for HTTPS_PROXY, HTTP_PROXY and NO_PROXY of extraEnv.
+  url: ""
+  # A Secret whose keys are these variables. Their URLs can have a password.
+  existingSecret: ""
 
 # Access to the mirrors of the kind oci for containerd on the hosts.
 containerd:

@@ -29,6 +29,14 @@ mirrors:
   - {name: registry.example, kind: oci, origin: "https://registry.example"}
   - {name: models, kind: huggingface, origin: "https://hub.example", path: /hub/}
   - {name: pypi, kind: pypi, origin: "https://index.example", files: "https://files.example"}
+  - pytorch
+  - {service: huggingface, login: {existingSecret: hub, key: token}}
+  - service: github
+    login: {existingSecret: registry}
+    privateRepositories: [team/app, "tools/*"]
+    staleIfRefused: false
+    access: [{path: "/*", allow: [192.168.1.0/24]}]
+originProxy: {existingSecret: pop-proxy}
 containerd: {nodePort: 30500, writeHostsToml: true}
 backingStore: {url: "s3://bucket/pop", existingSecret: pop-bucket}
 peers:

@@ -62,6 +62,26 @@ true
 {{- end -}}
 {{- end -}}
 
+{{/* The setting origin_proxy; empty without a proxy. */}}
+{{- define "pop.originProxy" -}}
+{{- with .Values.originProxy }}{{ if .existingSecret }}env{{ else }}{{ .url | default "" }}{{ end }}{{ end -}}
+{{- end -}}
+
+{{/* The schema does not check the URL, because its message would repeat a password. */}}
+{{- define "pop.checkOriginProxy" -}}
+{{- $url := (.Values.originProxy).url | default "" }}
+{{- $settings := pick (.Values.settings | default dict) "origin_proxy" "origin-proxy" }}
+{{- if contains "@" (print $url $settings) }}
+{{- fail "the URL of the origin proxy cannot have a login: put the URL into a Secret as HTTPS_PROXY, and set originProxy.existingSecret" }}
+{{- else if not (regexMatch "^(env|http://[^\\s/?#]+/?)?$" $url) }}
+{{- fail "originProxy.url must be a plain HTTP URL like http://proxy.example:3128, or env" }}
+{{- else if and (.Values.originProxy).existingSecret (not (has $url (list "" "env"))) }}
+{{- fail "originProxy.existingSecret excludes originProxy.url: the Secret has the URL" }}
+{{- else if and $settings (include "pop.originProxy" .) }}
+{{- fail "settings.origin_proxy conflicts with the values in originProxy, which replace it" }}
+{{- end }}
+{{- end -}}
+
 {{/* The flags of `pop start`. Flags, because the node rejects unknown ones but ignores unknown variables. */}}
 {{- define "pop.flags" -}}
 - --capacity={{ int64 .Values.cache.sizeGiB }}GiB
@@ -111,19 +131,23 @@ true
 {{- end }}
 {{- $policies := dict }}
 {{- $labels := dict }}
-{{- $zones := .Values.zones | default list }}
-{{- range .Values.mirrors }}
-{{- $zones = append $zones (dict "name" .name "origin" .origin "path" (include "pop.mirrorPath" .) "policy" (pick . "kind" "files")) }}
-{{- end }}
-{{- range $zones }}
-{{- $label := ternary (print .name (.path | default "")) .name (contains "." .name) }}
+{{- $paths := dict }}
+{{- range concat (.Values.zones | default list) (include "pop.mirrors" . | fromJsonArray) }}
+{{- $label := include "pop.zoneLabel" . }}
 {{- if and (.policy).kind (hasKey $labels $label) }}{{ fail (printf "the mirror %s has the name of another mirror or zone" $label) }}{{ end }}
 {{- $_ := set $labels $label true }}
+{{- if and .path (not (contains "." .name)) }}
+{{- if and (.policy).kind (hasKey $paths .path) }}{{ fail (printf "the mirror %s has the path %s of another mirror or zone" $label .path) }}{{ end }}
+{{- $_ := set $paths .path true }}
+{{- end }}
 {{- if .policy }}{{ $_ := set $policies $label .policy }}{{ end }}
 - "--zones={{ .name }}={{ .origin }}{{ with .path }};path={{ . }}{{ end }}{{ if .share }};share{{ end }}"
 {{- end }}
 {{- with $policies }}
 - {{ printf "--zone-policy=%s" (toJson .) | quote }}
+{{- end }}
+{{- with include "pop.originProxy" . }}
+- {{ printf "--origin-proxy=%s" . | quote }}
 {{- end }}
 {{- with .Values.backingStore.url }}
 - --backing-store={{ . }}

@@ -1,13 +1,63 @@
-{{/* The path of a mirror. Without one, its name is the host that selects it, or the name of a registry. */}}
-{{- define "pop.mirrorPath" -}}
-{{- if .path }}{{ trimSuffix "/" .path }}/{{ else if not (or (eq .kind "oci") (contains "." .name)) }}/{{ .name }}/{{ end -}}
+{{/* The key of a zone in the setting zone_policy. */}}
+{{- define "pop.zoneLabel" -}}
+{{- .name }}{{ if contains "." .name }}{{ .path | default "" }}{{ end -}}
+{{- end -}}
+
+{{/*
+The mirrors as a JSON list of zones: name, origin, path and policy, and `service` and `login` where the values have them.
+Without a path, the name is the host that selects the mirror, or the name of a registry.
+*/}}
+{{- define "pop.mirrors" -}}
+{{- $services := .Files.Get "files/mirror-services.json" | fromJson }}
+{{- $mirrors := list }}
+{{- range $entry := .Values.mirrors }}
+  {{- if kindIs "string" $entry }}{{ $entry = dict "service" $entry }}{{ end }}
+  {{- $mirror := dict "policy" (dict) }}
+  {{- if hasKey $entry "service" }}
+    {{- if not (hasKey $services $entry.service) }}
+      {{- fail (printf "unknown service %q in mirrors: use one of %s, or give name, kind and origin" $entry.service (keys $services | sortAlpha | join ", ")) }}
+    {{- end }}
+    {{- $mirror = get $services $entry.service | deepCopy }}
+  {{- end }}
+  {{- range $key, $value := pick $entry "service" "name" "origin" "path" }}
+    {{- $_ := set $mirror $key $value }}
+  {{- end }}
+  {{- /* An empty or false value removes that of the service. */}}
+  {{- range $key, $value := pick $entry "kind" "files" "staleIfRefused" "unnamed" "privateRepositories" "access" }}
+    {{- $_ := unset $mirror.policy (snakecase $key) }}
+    {{- if $value }}{{ $_ := set $mirror.policy (snakecase $key) $value }}{{ end }}
+  {{- end }}
+  {{- $isRegistry := eq $mirror.policy.kind "oci" }}
+  {{- if $mirror.path }}
+    {{- $_ := set $mirror "path" (print (trimSuffix "/" $mirror.path) "/") }}
+  {{- else }}
+    {{- $_ := set $mirror "path" (ternary "" (printf "/%s/" $mirror.name) (or $isRegistry (contains "." $mirror.name))) }}
+  {{- end }}
+  {{- with $entry.login }}
+    {{- $file := include "pop.zoneLabel" $mirror | urlquery }}
+    {{- $key := .key | default (ternary ".dockerconfigjson" "login" $isRegistry) }}
+    {{- $_ := set $mirror "login" (dict "name" .existingSecret "items" (list (dict "key" $key "path" $file))) }}
+    {{- $_ := set $mirror.policy "origin_login_file" (print "/etc/pop/logins/" $file) }}
+  {{- end }}
+  {{- $mirrors = append $mirrors $mirror }}
+{{- end }}
+{{- toJson $mirrors }}
+{{- end -}}
+
+{{/* The sources of the volume with the logins of mirrors; empty without logins. */}}
+{{- define "pop.loginSources" -}}
+{{- range include "pop.mirrors" . | fromJsonArray }}
+{{- with .login }}
+- secret: {{ toJson . }}
+{{- end }}
+{{- end }}
 {{- end -}}
 
 {{/* The mirrored registries, each after a space. Images have the port of their registry in their names. */}}
 {{- define "pop.registries" -}}
-{{- range .Values.mirrors -}}
+{{- range include "pop.mirrors" . | fromJsonArray -}}
 {{- $host := (urlParse .origin).host -}}
-{{- if eq .kind "oci" }} {{ ternary $host .name (hasPrefix (print .name ":") $host) }}{{ end -}}
+{{- if eq .policy.kind "oci" }} {{ ternary $host .name (hasPrefix (print .name ":") $host) }}{{ end -}}
 {{- end -}}
 {{- end -}}
 
@@ -29,11 +79,15 @@
 {{- if and .Values.mirrors (include "pop.mayHideClients" .) (not .Values.gateway.fetchFor) }}
 {{- fail "mirrors require gateway.fetchFor with a load balancer, ingress, httpRoute or externalTrafficPolicy=Cluster: its default then includes no host and no pod. Name their networks, without addresses that internet clients can get; see \"Mirrors\" in the README of the chart" }}
 {{- end }}
-{{- range .Values.mirrors }}
-{{- if and (eq .kind "oci") .path }}
+{{- range include "pop.mirrors" . | fromJsonArray }}
+{{- if and (eq .policy.kind "oci") .path }}
 {{- fail (printf "the mirror %s cannot have a path: the kind oci serves /v2/" .name) }}
-{{- else if and (ne .kind "pypi") .files }}
+{{- else if and (ne .policy.kind "pypi") .policy.files }}
 {{- fail (printf "the mirror %s cannot have files: only the kind pypi has a host for files" .name) }}
+{{- else if and (ne .policy.kind "oci") .policy.unnamed }}
+{{- fail (printf "the mirror %s cannot have unnamed: only requests for the kind oci name a registry" .name) }}
+{{- else if and .policy.private_repositories (not .login) }}
+{{- fail (printf "privateRepositories of the mirror %s requires login.existingSecret: the origin serves them only with a login" .name) }}
 {{- end }}
 {{- end }}
 {{- if contains ":" ((.Values.containerd).configPath | default "") }}

@@ -1,4 +1,5 @@
 {{- include "pop.checkMirrors" . }}
+{{- include "pop.checkOriginProxy" . }}
 {{- if and .Values.wallet.chain (not .Values.wallet.existingSecret) }}
 {{- fail "wallet.chain requires wallet.existingSecret: wallet keys for Filecoin must be encrypted" }}
 {{- end }}
@@ -135,10 +136,12 @@ spec:
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
-          {{- with .Values.backingStore.existingSecret }}
+          {{- with compact (list .Values.backingStore.existingSecret (.Values.originProxy).existingSecret) }}
           envFrom:
+            {{- range . }}
             - secretRef:
                 name: {{ . }}
+            {{- end }}
           {{- end }}
           ports:
             - {name: peers-tcp, containerPort: 41504, protocol: TCP{{ if .Values.peers.hostPort }}, hostPort: 41504{{ end }}}
@@ -188,6 +191,10 @@ spec:
             {{- if (.Values.tls).existingSecret }}
             - {name: pop-https, mountPath: /etc/pop/https, readOnly: true}
             {{- end }}
+            {{- if include "pop.loginSources" . }}
+            {{- /* The kubelet does not update a mount with subPath. */}}
+            - {name: pop-logins, mountPath: /etc/pop/logins, readOnly: true}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -217,6 +224,13 @@ spec:
           secret:
             secretName: {{ quote . }}
             defaultMode: 0400
+        {{- end }}
+        {{- with include "pop.loginSources" . }}
+        - name: pop-logins
+          projected:
+            defaultMode: 0400
+            sources:
+              {{- trim . | nindent 14 }}
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}

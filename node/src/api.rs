@@ -78,6 +78,9 @@ impl Api for NodeState {
         access_user_add(pop_rpc::AccessUserParams) -> pop_rpc::AccessLogin = crate::access::commands::add_user;
         access_user_remove(pop_rpc::AccessUserRemovalParams) -> pop_rpc::AccessChange = crate::access::commands::remove_user;
         site_access(pop_rpc::SiteAccessParams, Reporter) -> pop_rpc::AccessChange = crate::access::commands::change_site;
+        mirror_pins() -> Vec<pop_rpc::MirroredItem> = crate::zones::mirrors::pins;
+        mirror_unpin(pop_rpc::MirrorUnpinParams) -> pop_rpc::MirroredItem = crate::zones::mirrors::unpin;
+        mirror_warm(pop_rpc::MirrorWarmParams, Reporter) -> pop_rpc::MirroredItem = crate::zones::mirrors::warm;
         certificate_add(pop_rpc::CertificateParams) -> pop_rpc::WildcardChange = crate::cluster::wildcards::add;
         certificate_remove(pop_rpc::CertificateParams) -> pop_rpc::WildcardChange = crate::cluster::wildcards::remove;
         cluster_join(pop_rpc::ClusterJoinParams, Reporter) -> pop_rpc::ClusterChange = cluster::join;

@@ -83,7 +83,11 @@ fn named_paths(config: &Config) -> Vec<(&'static str, &Path)> {
         ("tls_key_file", &config.tls_key_file),
         ("upload_token_file", &config.upload_token_file),
     ];
-    let headers = config.zone_policy.iter().map(|(_, policy)| ("zone_policy", &policy.request_headers_file));
+    let headers = config
+        .zone_policy
+        .iter()
+        .flat_map(|(_, policy)| [&policy.request_headers_file, &policy.origin_login_file])
+        .map(|path| ("zone_policy", path));
     let files = files.into_iter().chain(headers).filter_map(|(key, path)| Some((key, path.as_deref()?)));
     let backing_store = config.backing_store.as_ref().and_then(|url| Some(("backing_store", url.folder()?)));
     files.chain(backing_store).chain(config.sites.iter().map(|site| ("sites", site.directory()))).collect()

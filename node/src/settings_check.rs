@@ -1,7 +1,7 @@
 //! The findings about settings, sites and zones that have no effect.
 
 use pop_config::Config;
-use pop_config::internal::read_request_headers;
+use pop_config::internal::check_secret_file;
 use pop_rpc::internal::SubjectFinding;
 use pop_rpc::{CheckStatus, Finding};
 use pop_serving::internal::SigningKeys;
@@ -85,18 +85,20 @@ fn check_secret_files(config: &Config, signed: Option<&str>) -> Vec<SubjectFindi
     let answers = config.signing_key_file.as_deref().and_then(hang_error).is_none();
     let keys = signed.filter(|_| answers).and_then(|name| check_signing_keys(config, name));
     let headers = config.zone_policy.iter().filter_map(|(zone, policy)| {
-        let path = policy.request_headers_file.as_ref()?;
+        let path = policy.secret_file()?;
+        let (content, effect) =
+            if policy.kind.is_some() { ("login", "has no login") } else { ("headers", "asks no origin") };
         if let Some(why) = hang_error(path) {
             return Some(secret_error(
                 zone,
-                format!("the zone {zone} cannot read its headers again: {why}"),
+                format!("the zone {zone} cannot read its {content} again: {why}"),
                 END_THE_WAIT,
             ));
         }
-        let why = read_request_headers(path).err()?;
+        let why = check_secret_file(config.zones.iter().find(|own| own.label() == zone)?, policy).err()?;
         Some(secret_error(
             zone,
-            format!("the zone {zone} asks no origin: {why}"),
+            format!("the zone {zone} {effect}: {why}"),
             "correct the file; the node reads it again by itself",
         ))
     });

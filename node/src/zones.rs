@@ -1,6 +1,7 @@
 //! The zones of a node as a component, and their purges through the control API and the gateway.
 
 mod members;
+pub(crate) mod mirrors;
 mod old_members;
 mod outage;
 mod removed;
@@ -65,6 +66,8 @@ impl Component for ZonesComponent {
     async fn diagnose(&self, node: &NodeState, diagnosis: &mut DoctorReport) {
         diagnosis.extend(self.signed.findings());
         pop_zones::internal::test_doubtful_buckets(&node.zones).await;
+        diagnosis.extend(pop_zones::internal::Mirrors(&node.zones).findings().await);
+        diagnosis.extend(pop_zones::internal::unused_proxy(&node.zones));
         let outages = outage::find(node).await;
         diagnosis.extend(check_origins(crate::problems::zones_with_confirmed_errors(node), &outages));
     }
@@ -180,7 +183,7 @@ fn check_limits(zone: &ZoneEntry) -> Option<Finding> {
     (zone.too_large > Some(0)).then(|| {
         warning(
             format!("the mirror {name} has relayed files that are too large for its store"),
-            "set capacity to twice the size of the largest file, plus what is pinned; a restart ends this warning",
+            "set capacity to twice the size of the largest model or image, plus what is pinned; a restart ends this warning",
         )
     })
 }

@@ -91,6 +91,9 @@ enum Command {
     /// Cache other HTTP servers under host names
     #[command(subcommand)]
     Zone(zone::ZoneCommand),
+    /// Mirror container images, models and Python packages
+    #[command(subcommand)]
+    Mirror(crate::mirror::MirrorCommand),
     /// Restrict a site or a zone: logins, networks, countries and rates
     #[command(subcommand)]
     Access(crate::access::AccessCommand),
@@ -320,6 +323,7 @@ async fn run_command(command: Command, context: &Context) -> Result<ExitCode, Er
         Command::Cluster { command } => cluster::run(command, context).await?,
         Command::Zone(command) => zone::run(command, context).await?,
         Command::Site(command) => site::run(command, context).await?,
+        Command::Mirror(command) => Box::pin(crate::mirror::run(command, context)).await?,
         Command::Access(command) => Box::pin(crate::access::run(command, context)).await?,
         Command::Certificate(command) => crate::certificate::run(command, context).await?,
         Command::Name(command) => crate::name::run(command, context).await?,

@@ -7,7 +7,7 @@ use pop_node::config::SETTINGS;
 
 /// The purposes and the names of the commands, everyday ones first. The last group also gets all that are not named.
 const GROUPS: &[(&str, &str)] = &[
-    ("to host websites", "serve site zone access"),
+    ("to host websites", "serve site zone access mirror"),
     ("to send files", "share get"),
     ("to run a node", "start off dashboard overview doctor config"),
     ("to publish content", "add list ls cat rm"),

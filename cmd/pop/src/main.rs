@@ -29,6 +29,7 @@ mod input;
 mod interrupt;
 mod last_folder;
 mod logs;
+mod mirror;
 mod name;
 mod output;
 mod overview;

@@ -3,7 +3,7 @@
 mod add_args;
 mod bucket;
 pub(crate) mod entries;
-mod mirror;
+pub(crate) mod mirror;
 pub(crate) mod quiet;
 mod releases;
 mod rule;
@@ -135,7 +135,8 @@ pub(crate) async fn run(command: ZoneCommand, context: &Context) -> Result<(), E
 }
 
 /// Adds a zone, or replaces the one with its name and path, whose rules and access entries stay.
-async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<(), Error> {
+pub(crate) async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<(), Error> {
+    internal::check_secret_file(&zone, &policy).map_err(|why| Error::new(ErrorCode::BadInput, why))?;
     let daemon = find_daemon(context).await?;
     let client = daemon.as_ref().map(|daemon| &daemon.client);
     if let Some(client) = client {
@@ -157,7 +158,11 @@ async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<()
         entries::keep(&mut policy, &old, published.get(&zone.label()))?;
         config.zone_policy.set(&zone.label(), policy.clone()).map_err(|error| usage_error(&error))?;
         let replaced = insert(&mut config.zones, &zone)?;
-        Ok((replaced, old, rule::host_warnings(&zone, config)))
+        Ok((
+            replaced,
+            old,
+            [rule::host_warnings(&zone, config), mirror::warnings(&zone, &policy, config)].concat(),
+        ))
     };
     let (replaced, old_policy, rule_warnings) = change_zones(daemon.as_ref(), context, change).await?;
     let members = match client.filter(|_| policy.cluster) {
@@ -167,7 +172,7 @@ async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<()
     let has_gateway =
         has_gateway || (policy.cluster && (daemon.is_none() || members.iter().any(|member| member.gateway)));
     let is_served = has_gateway && daemon.is_some();
-    let clients = mirror::describe(&zone, policy.kind, client, context).await?;
+    let clients = mirror::describe(&zone, &policy, client, context).await?;
     let shown = json!({
         "zone": zone.name(), "origin": zone.origin(), "path": zone.path(), "share": zone.is_shared(), "served": is_served,
         "replaced": replaced.as_ref().map(ToString::to_string), "policy": policy, "client_setting": clients,
@@ -276,7 +281,7 @@ fn member_warnings(members: &[NamedMember], name: &str) -> impl Iterator<Item = 
 }
 
 /// Removes the zone with this name.
-async fn remove(name: &str, context: &Context) -> Result<(), Error> {
+pub(crate) async fn remove(name: &str, context: &Context) -> Result<(), Error> {
     let daemon = find_daemon(context).await?;
     if let Some(daemon) = &daemon
         && let zones = daemon.client.zone_list(NoParams {}).await?

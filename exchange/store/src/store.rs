@@ -274,13 +274,17 @@ impl Store {
             .filter_map(move |meta| meta.map(readable).map_err(Error::from).transpose())
     }
 
-    /// Returns the metadata of the pinned refs, in the order of [`Self::ref_metas`], without reading other refs.
+    /// Returns the metadata of the pinned refs, in the order of [`Self::ref_metas`], without reading other refs. It leaves out
+    /// [unlisted](Self::is_unlisted) ones, which the node keeps only for itself.
     ///
     /// # Errors
     /// The state database returns an error.
     pub fn pinned_ref_metas(&self) -> Result<Vec<RefMeta>, Error> {
         let mut metas = self.listed_metas(|summary| summary.pinned_ids.iter().cloned().collect())?;
-        metas.retain(|meta| meta.pinned);
+        let is_unlisted = |meta: &RefMeta| {
+            !meta.complete && refs::unlisted::is_marked(&self.inner.state, &meta.root).unwrap_or(true)
+        };
+        metas.retain(|meta| meta.pinned && !is_unlisted(meta));
         metas.sort_by_key(|meta| (meta.frequency, meta.last_used));
         Ok(metas)
     }

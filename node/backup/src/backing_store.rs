@@ -131,7 +131,8 @@ impl BackedContent {
     pub async fn current_status(&self) -> BackingStoreStatus {
         let checked = tokio::time::timeout(CHECK_TIMEOUT, self.0.backing_store.check_folder()).await;
         let (limit, store, status) = (CHECK_TIMEOUT, self.0.store.clone(), self.status());
-        let pinned = self.0.pool.run(move || store.stats().pinned_refs).await.unwrap_or(status.pinned);
+        let count = move || store.pinned_ref_metas().ok()?.len().try_into().ok();
+        let pinned = self.0.pool.run(count).await.ok().flatten().unwrap_or(status.pinned);
         match checked
             .unwrap_or_else(|_| Err(Error::TimedOut { url: self.0.backing_store.url().clone(), limit }))
         {

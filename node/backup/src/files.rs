@@ -113,7 +113,8 @@ impl BackupContent {
     /// Adds the settings that are not in `config.toml`, and the files that settings name.
     fn add_settings(&mut self, repo: &Path, config: &Config) {
         let headers = config.zone_policy.iter().filter_map(|(zone, policy)| {
-            Some(format!("{:?} with the request headers of {zone}", policy.request_headers_file.as_ref()?))
+            let content = if policy.kind.is_some() { "login" } else { "request headers" };
+            Some(format!("{:?} with the {content} of {zone}", policy.secret_file()?))
         });
         self.left_out.extend(headers);
         let mut space = MAX_NAMED;

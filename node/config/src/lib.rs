@@ -21,6 +21,7 @@ mod layer;
 mod load;
 mod network;
 mod origin;
+mod origin_proxy;
 mod reload;
 pub mod repo;
 mod salvage;
@@ -54,6 +55,7 @@ pub use file::{LockedConfigFile, WriteError, add_in_file, remove_in_file, set_in
 pub use layer::ConfigEntry;
 pub use network::Network;
 pub use origin::Origin;
+pub use origin_proxy::{OriginProxy, ParseOriginProxyError};
 pub use pop_dns::{Location, ParseLocationError};
 pub use setting::{
     AccessLogFormat, ChainChoice, EncryptionChoice, FetchChoice, IpfsMode, LogFormat, LogLevel, PeerAccess,
@@ -63,7 +65,7 @@ pub use setting::{
 pub use reload::SettingsChange;
 pub use site_folder::SiteFolder;
 pub use zone::{ParseZoneError, Zone};
-pub use zone_policy::{MirrorKind, ZonePolicies, ZonePolicy, ZonePolicyError, ZoneRule};
+pub use zone_policy::{MirrorKind, UnnamedRequests, ZonePolicies, ZonePolicy, ZonePolicyError, ZoneRule};
 
 use layer::Layers;
 use setting::Setting;
@@ -340,6 +342,8 @@ settings! {
     zones: Vec<Zone> = "" => LIVE;
     /// Further origins, options and rules of zones; `pop zone add` and `pop zone rule` write this setting as TOML tables.
     zone_policy: ZonePolicies = "" => LIVE;
+    /// HTTP proxy through which zones reach other machines; env reads HTTPS_PROXY, HTTP_PROXY and NO_PROXY.
+    origin_proxy: Option<OriginProxy> = "" => LIVE;
     /// File with the keys for signed URLs, one per line; new URLs are signed with the first key.
     signing_key_file: Option<PathBuf> = "" => LIVE;
     /// Whether zones obey stale-while-revalidate and stale-if-error in responses with s-maxage, although RFC 9111 forbids
@@ -528,6 +532,8 @@ pub mod internal {
         AUTH_AT_HOLDER, LOGIN_PAGES, budget_percent, server_of, with_shared_access,
     };
     pub use crate::zone_policy::fingerprint::parse_fingerprint;
+    pub use crate::zone_policy::mirror::{DOCKER_HUB, is_docker_hub, matches_glob};
+    pub use crate::zone_policy::origin_login::{LoginFile, OriginLogin, check_secret_file};
     pub use crate::zone_policy::request_headers::read_request_headers;
     pub use crate::zone_policy::{is_outside, published_options, without_origins};
 

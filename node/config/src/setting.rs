@@ -86,6 +86,7 @@ elements! {
     "PORT": NonZeroU16;
     "RATE": ExchangeRate;
     "URL": super::AlertUrl, BackingStoreUrl, BaseUrl;
+    "URL|env|off": super::OriginProxy;
     "ZONE": super::Zone;
 }
 

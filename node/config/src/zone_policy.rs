@@ -6,7 +6,8 @@
 pub(crate) mod access;
 mod check;
 pub(crate) mod fingerprint;
-mod mirror;
+pub(crate) mod mirror;
+pub(crate) mod origin_login;
 pub(crate) mod request_headers;
 mod rule;
 pub(crate) mod tables;
@@ -24,7 +25,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-pub use self::mirror::MirrorKind;
+pub use self::mirror::{MirrorKind, UnnamedRequests};
 pub use self::rule::{ZoneRule, is_outside};
 use super::zone::{Zone, normalize_label};
 
@@ -66,6 +67,14 @@ pub struct ZonePolicy {
     pub kind: Option<MirrorKind>,
     /// The URL below which the files of a package index lie, if that is on another host.
     pub files: Option<String>,
+    /// A file with the login of a mirror at its first origin.
+    pub origin_login_file: Option<PathBuf>,
+    /// The repositories or projects, like `team/*`, that a mirror stores even if only its login can read them.
+    pub private_repositories: Vec<String>,
+    /// Whether a mirror takes a refusal for an outage, unless the origin serves another repository.
+    pub stale_if_refused: bool,
+    /// What the mirror of a registry does with requests that name no registry.
+    pub unnamed: Option<UnnamedRequests>,
     /// Whether requests are spread over all origins. This includes the checks of [`Self::health_path`].
     pub balance: bool,
     /// The path at which the origins are checked. With it, a read that gets 502, 503 or 504 goes to the next origin.
@@ -154,7 +163,7 @@ impl ZonePolicies {
                 };
                 return Err(format!("there is no zone {name:?}: {next}, or remove its policy"));
             };
-            policy.kind.map_or(Ok(()), |kind| mirror::check_zone(zone, kind))?;
+            mirror::check_zone(zone, policy)?;
             policy.check_origins(zone)?;
             if zone.host().is_none() && (policy.keeps_host() || !policy.aliases.is_empty()) {
                 return Err(format!(
@@ -229,6 +238,11 @@ impl ZonePolicy {
     /// Returns whether the zone mirrors a registry. Its name is then that of the registry, and no host of this node.
     pub fn is_registry(&self) -> bool {
         self.kind == Some(MirrorKind::Oci)
+    }
+
+    /// Returns the file with secrets for the origins. Only a mirror has a login, and only another zone has headers.
+    pub fn secret_file(&self) -> Option<&PathBuf> {
+        self.request_headers_file.as_ref().or(self.origin_login_file.as_ref())
     }
 
     /// Returns the headers of `request_headers`, or none if one is invalid.
@@ -326,6 +340,7 @@ pub fn without_origins(policy: &ZonePolicy) -> ZonePolicy {
         fallback_origins: Vec::new(),
         request_headers: Vec::new(),
         request_headers_file: None,
+        origin_login_file: None,
         balance: false,
         health_path: None,
         http2: false,

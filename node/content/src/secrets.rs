@@ -72,7 +72,7 @@ impl SecretPaths {
         let profile = std::env::home_dir().filter(|_| has_bucket).map(|home| home.join(".aws/credentials"));
         let mut keys = in_repo(REPO_KEYS);
         keys.extend(named.into_iter().flatten().cloned().chain(profile));
-        keys.extend(policies().filter_map(|policy| policy.request_headers_file.clone()));
+        keys.extend(policies().filter_map(|policy| policy.secret_file().cloned()));
         keys.extend(VARIABLES.iter().filter_map(std::env::var_os).map(PathBuf::from));
         Self {
             keys,

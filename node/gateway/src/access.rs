@@ -2,5 +2,6 @@
 
 pub(crate) mod guard;
 pub(crate) mod login_page;
+pub(crate) mod mirror_login;
 pub(crate) mod revocation;
 pub(crate) mod users;

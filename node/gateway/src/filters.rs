@@ -14,6 +14,7 @@ mod noindex;
 mod password;
 pub(crate) mod private_caching;
 mod purge;
+mod registry_login;
 mod secret_url;
 pub(crate) mod signature;
 
@@ -49,6 +50,8 @@ pub struct FilterSettings {
     pub is_unlisted: bool,
     /// Whether the target answers `PURGE` itself and checks its sender, so that it needs neither HTTPS nor a signature.
     pub accepts_purge: bool,
+    /// Whether the clients of registries are asked for a login.
+    pub offers_registry_login: bool,
 }
 
 /// What the filters of all routes of a listener share.
@@ -99,8 +102,10 @@ impl FilterSettings {
             has_secret_url: _,
             is_unlisted: _,
             accepts_purge: _,
+            offers_registry_login,
         } = self;
         !*only_trusted_networks
+            && !*offers_registry_login
             && password.is_none()
             && !*needs_signature
             && access.as_ref().is_none_or(|guard| !guard.is_active())
@@ -125,6 +130,7 @@ impl Filters {
             has_secret_url,
             is_unlisted,
             accepts_purge,
+            offers_registry_login,
         } = settings;
         let access = access.clone().filter(|guard| guard.is_active());
         let is_private =
@@ -135,6 +141,7 @@ impl Filters {
             Some(boxed(authority::SingleAuthority)),
             Some(except_purge(boxed(HttpsOnly::AllMethods))),
             only_trusted_networks.then(|| boxed(networks::TrustedNetworks)),
+            offers_registry_login.then(|| boxed(registry_login::RegistryLogin)),
             access.map(|guard| except_purge(boxed(access::Access::new(guard)))),
             password.map(|hash| boxed(password::Password(hash))),
             needs_signature.then(|| except_purge(boxed(signature::Signature))),

@@ -61,6 +61,7 @@ pub(crate) fn handle(
             hosted =
                 Box::pin(outdated.wait_for_update()).await.or_else(|| find_route(&state, &visitor, &head));
         }
+        hosted = hosted.map(|route| route.narrowed(&visitor, &mut head).unwrap_or(route));
         let route = hosted.as_ref().unwrap_or(&state.own_route);
         let mut response =
             if let Err(error) = route.filters.on_request(&state.filters, &visitor, &mut head).await {

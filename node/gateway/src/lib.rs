@@ -135,7 +135,8 @@ pub use crate::upload_sink::{
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::access::guard::{AccessGuard, Realm};
+    pub use crate::access::guard::{AccessGuard, LoginScheme, Realm};
+    pub use crate::access::mirror_login::{REGISTRY_TOKEN_PATH, sent_secret};
     pub use crate::access::users::{
         AccessSources, AccessUser, LOGIN_COOKIE, LOGIN_PATH, TOKEN_HEADER, UserDirectory,
     };

@@ -157,6 +157,13 @@ impl Route {
         })
     }
 
+    /// Returns the route with other filters, if its handler selects them for a request.
+    pub(crate) fn narrowed(&self, visitor: &Visitor, head: &mut Parts) -> Option<Arc<Self>> {
+        let Target::Handler(handler) = &self.target else { return None };
+        let settings = handler.select_filters(visitor.host_name(), head)?;
+        Some(Arc::new(Self::to_handler(Arc::clone(handler), settings, None)))
+    }
+
     /// Returns the route to the gateway's own paths.
     pub(crate) fn to_gateway() -> Self {
         Self {
@@ -189,9 +196,12 @@ impl Route {
         if let Target::Handler(handler) = &self.target
             && error.status.is_client_error()
             && let Some(mut response) =
-                handler.refusal(visitor.host_name(), &head.uri, error.status, &error.message)
+                handler.refusal(visitor.host_name(), head, error.status, &error.message)
         {
             response.headers_mut().extend(error.headers.clone());
+            if error.is_declined {
+                response.extensions_mut().insert(crate::counters::Declined::Access);
+            }
             return response;
         }
         error.into_response_for(&head.headers)

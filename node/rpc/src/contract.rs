@@ -357,6 +357,10 @@ contract! {
         zone_explain = "pop_zoneExplain", ZoneExplainParams => ZoneExplanation;
         /// Sends a test request to the bucket of a zone, and waits for at most 3 seconds.
         zone_test_bucket = "pop_zoneTestBucket", BucketTestParams => BucketTest;
+        /// Lists the images and models that this node has pinned.
+        mirror_pins = "pop_mirrorPins", NoParams => Vec<MirroredItem>;
+        /// Lets this node evict an image or a model again.
+        mirror_unpin = "pop_mirrorUnpin", MirrorUnpinParams => MirroredItem;
         /// Lists the access entries with what they have refused, and the users.
         access_list = "pop_accessList", AccessListParams => AccessList;
         /// Adds a user to a site or a zone, and returns the token.
@@ -365,6 +369,8 @@ contract! {
         access_user_remove = "pop_accessUserRemove", AccessUserRemovalParams => AccessChange;
     }
     long {
+        /// Stores an image or a model in its mirror.
+        mirror_warm = "pop_mirrorWarm", MirrorWarmParams => MirroredItem;
         /// Changes the access entries of a site. The first restriction encrypts all its versions.
         site_access = "pop_siteAccess", SiteAccessParams => AccessChange;
         /// Adds files and directories to the open transaction.

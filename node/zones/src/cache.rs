@@ -25,12 +25,15 @@ use crate::compression_memory::CompressionMemory;
 use crate::entries::Entries;
 use crate::entry::Entry;
 use crate::fair_limiter::FairLimiter;
+use crate::fill_space::{FillSpace, RecentFiles};
 use crate::flights::Flights;
 use crate::index_memory::IndexMemory;
 use crate::key::Key;
 use crate::limits::Limits;
 use crate::parts::StagedLeaves;
+use crate::pins::Pins;
 use crate::purge;
+use crate::request::ZoneRequest;
 use crate::rules::fields;
 use crate::saved;
 use crate::upstream::Upstream;
@@ -63,6 +66,8 @@ pub(crate) struct Cache {
     pub(crate) limits: Limits,
     pub(crate) entries: Entries,
     pub(crate) guards: BodyGuards,
+    pub(crate) pins: Pins,
+    pub(crate) recent_files: Mutex<RecentFiles>,
     pub(crate) flights: Flights,
     pub(crate) upstream: Upstream,
     /// The name of this node in `CDN-Loop`.
@@ -128,6 +133,8 @@ impl Cache {
         Ok(Self {
             entries: Entries::new(objects, limits.entry_memory),
             guards: BodyGuards::default(),
+            pins: Pins::open(store.clone())?,
+            recent_files: Mutex::default(),
             flights: Flights::new(),
             upstream: Upstream::new(limits, records.clone()),
             name: fields::value(format!("pop-{:016x}", RandomState::new().hash_one(()))),
@@ -208,6 +215,19 @@ impl Cache {
     pub(crate) fn max_body(&self, is_declared: bool) -> u64 {
         let space = self.space.load(Ordering::Relaxed);
         if is_declared { space / 2 } else { self.limits.undeclared.min(space / 8) }
+    }
+
+    /// Returns the size up to which files are stored together. An eviction frees more than it needs.
+    pub(crate) fn max_together(&self) -> u64 {
+        self.space.load(Ordering::Relaxed) / 5 * 4
+    }
+
+    /// Reserves the declared size of a mirror's file. Other bodies are of use in parts, and always get a reservation.
+    pub(crate) fn reserve(&self, request: &ZoneRequest, size: Option<u64>) -> Option<FillSpace> {
+        let Some(file) = request.zone.mirror_file(request.target.as_str(), size) else {
+            return Some(FillSpace::default());
+        };
+        self.recent_files.lock().reserve(file, self.max_together(), Instant::now())
     }
 
     /// Sets the memory for the bodies that are stored while they arrive, in bytes. Those that have begun go on.

@@ -86,8 +86,11 @@ impl Claim for ZoneClaim {
 
 /// Returns the filters that the policy of a zone asks for.
 pub(crate) fn filter_settings(zone: &ActiveZone) -> FilterSettings {
+    let whole = ["/", zone.config.path()].map(|path| pop_rpc::AccessEntry::login_below(path).path);
+    let is_only_for_users = zone.policy.access.iter().any(|entry| entry.login && whole.contains(&entry.path))
+        && !zone.access.entries().any(|entry| entry.public);
     FilterSettings {
-        only_trusted_networks: zone.source.as_mirror().is_some(),
+        only_trusted_networks: zone.source.as_mirror().is_some() && !is_only_for_users,
         access: Some(Arc::clone(&zone.access)),
         needs_signature: zone.policy.signed,
         accepts_purge: zone.policy.accept_purge,

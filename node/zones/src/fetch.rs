@@ -15,6 +15,7 @@ use pop_units::ByteCount;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::behaviour::Behaviour;
 use crate::cache::{Cache, Commit, CommitContent};
 use crate::compress::compress;
 use crate::download::BodyEnd;
@@ -142,6 +143,9 @@ impl Fetch {
         if let Some(stale) = &self.stale {
             if !is_suspect && self.is_replaced_by(stale, &reply) {
                 return Err(Failure::Status(reply.status));
+            }
+            if self.request.zone.policy.is_registry() && reply.status == StatusCode::OK {
+                crate::mirror::oci::add_earlier(&mut reply.headers, &stale.headers());
             }
             // The 304 for a client's own conditions says nothing about the entry.
             if reply.status == StatusCode::NOT_MODIFIED && !is_own {
@@ -286,7 +290,7 @@ impl Fetch {
             Err(refusal) => return Ok(self.pass(reply, refusal)),
         };
         let is_whole = sent == (0..size.unwrap_or(u64::MAX));
-        let behaviour = self.request.zone.behaviour;
+        let behaviour = self.behaviour();
         let validator =
             validation::strong_validator(&headers).filter(|_| status == 200 && behaviour.combines_parts);
         let key = behaviour.encrypts_all_bodies.then(BodyKey::random);
@@ -320,6 +324,9 @@ impl Fetch {
         let Some(permit) = self.cache.fills.try_acquire(self.request.zone.id) else {
             return Ok(FetchOutcome::Passed(Box::new(reply)));
         };
+        let Some(space) = self.cache.reserve(&self.request, size) else {
+            return Ok(self.pass(reply, Refusal::TooLarge));
+        };
         let key = key.or_else(|| behaviour.encrypts_large_bodies.then(BodyKey::random));
         let (parts, conditions) = (Parts::new(size, validator, key, None), &self.request.conditions);
         let asked_for_range = self.purpose != FetchPurpose::Background
@@ -333,8 +340,17 @@ impl Fetch {
             Entry::new(&self.request, status, &headers, freshness, Arc::clone(&parts), reply.is_login_safe);
         let filler = Filler::new(&self.cache, &self.request, &entry, parts.claim(claimed), permit);
         self.insert(&entry, false);
-        filler.spawn(Some(reply));
+        filler.holding(space).spawn(Some(reply));
         Ok(FetchOutcome::Stored(entry))
+    }
+
+    /// Returns the way in which this response is stored.
+    fn behaviour(&self) -> Behaviour {
+        let zone = &self.request.zone;
+        if zone.source.is_private(self.request.target.as_str()) {
+            return Behaviour { hides_small_bodies: true, encrypts_all_bodies: true, ..zone.behaviour };
+        }
+        zone.behaviour
     }
 
     /// Returns the whole body if it is small and arrives at once. Otherwise the body stays unread.
@@ -347,7 +363,7 @@ impl Fetch {
     /// Returns a small body as a part of an object. One that other nodes may get must be a ref.
     fn saved_with_entry(&self, data: &Bytes) -> Option<ObjectBody> {
         let zone = &self.request.zone;
-        let kind = if zone.behaviour.hides_small_bodies { BodyKind::Hidden } else { BodyKind::Public };
+        let kind = if self.behaviour().hides_small_bodies { BodyKind::Hidden } else { BodyKind::Public };
         (!data.is_empty() && !zone.config.is_shared()).then(|| ObjectBody {
             digest: sha256(data),
             kind,

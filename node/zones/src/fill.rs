@@ -15,6 +15,7 @@ use crate::download::{BodyEnd, Download};
 use crate::entry::Entry;
 use crate::failure::Failure;
 use crate::fair_limiter::FairPermit;
+use crate::fill_space::FillSpace;
 use crate::parts::{Claim, PartSource, SentLeaf, StagedLeaves, Step};
 use crate::reply::Reply;
 use crate::request::ZoneRequest;
@@ -32,6 +33,7 @@ pub(crate) struct Filler {
     entry: Arc<Entry>,
     claim: Claim,
     _permit: FairPermit,
+    _space: FillSpace,
     is_copy: bool,
     /// The offset of the first of `leaves`.
     start: u64,
@@ -55,11 +57,17 @@ impl Filler {
             entry,
             claim,
             _permit: permit,
+            _space: FillSpace::default(),
             is_copy: false,
             start,
             leaves: Vec::new(),
             staged: None,
         }
+    }
+
+    /// Keeps a reservation until the fill ends.
+    pub(crate) fn holding(self, space: FillSpace) -> Self {
+        Self { _space: space, ..self }
     }
 
     /// Starts the task. Without a reply whose body begins at the claimed range, it requests that range.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::future::{BoxFuture, OptionFuture};
-use http::{HeaderValue, Request, Response, StatusCode, Uri, header};
+use http::{HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::Body as _;
 use pop_api_error::ApiError;
 use pop_gateway::hosts::{Body, PurgeScope};
@@ -222,7 +222,8 @@ impl Handler {
         } else {
             Reply::paid_with(budget, pin!(self.cache.upstream.pass(request, body))).await?
         };
-        if !request.method.is_safe() && reply.status.as_u16() < 400 {
+        if !request.method.is_safe() && self.zone.source.as_mirror().is_none() && reply.status.as_u16() < 400
+        {
             let named = [header::LOCATION, header::CONTENT_LOCATION]
                 .map(|name| reply.headers.get(name)?.to_str().ok());
             let named =
@@ -287,7 +288,13 @@ impl HostHandler for Handler {
         self.zone.source.as_mirror().is_none()
     }
 
-    fn refusal(&self, _: &str, _: &Uri, status: StatusCode, message: &str) -> Option<Response<Body>> {
+    fn refusal(
+        &self,
+        _: &str,
+        _: &http::request::Parts,
+        status: StatusCode,
+        message: &str,
+    ) -> Option<Response<Body>> {
         self.zone.source.as_mirror().map(|_| mirror::refusal(status, message))
     }
 
@@ -299,7 +306,7 @@ impl HostHandler for Handler {
         let (mut head, body) = request.into_parts();
         Box::pin(async move {
             if let Some(mirror) = self.zone.source.as_mirror() {
-                return Box::pin(mirror::respond(&self, mirror, &head, &context)).await;
+                return Box::pin(mirror::respond(&self, mirror, &head, body, &context)).await;
             }
             if self.zone.policy.accept_purge && head.method == "PURGE" {
                 return Box::pin(purge_request::respond(&self, &head, &context.visitor)).await;

@@ -60,6 +60,13 @@ impl OriginHealth {
         }
     }
 
+    /// Notes that a client has stopped waiting for a request, whose own timeout is longer.
+    pub(crate) fn on_long_wait(&mut self, started: Instant, now: Instant) {
+        if !self.has_timed_out(now) && self.asked.is_some() {
+            self.on_timeout(0, started, now);
+        }
+    }
+
     /// Returns whether the last thing known about the origin is a timeout.
     pub(crate) fn has_timed_out(&self, now: Instant) -> bool {
         self.current(now).is_some()

@@ -32,6 +32,7 @@ mod failure;
 mod fair_limiter;
 mod fetch;
 mod fill;
+mod fill_space;
 mod flights;
 mod handler;
 mod health;
@@ -49,6 +50,7 @@ mod mirror;
 mod origin;
 mod origin_addresses;
 mod parts;
+mod pins;
 mod policy;
 mod protection;
 mod published;
@@ -74,6 +76,7 @@ mod unused_rules;
 mod upload;
 mod upstream;
 mod waiting_misses;
+mod warm;
 mod writer;
 mod zone;
 mod zones;
@@ -89,7 +92,10 @@ pub mod internal {
     pub use crate::zones::buckets::{test_bucket, test_doubtful_buckets};
     pub use crate::zones::cluster::ClusterZones;
     pub use crate::zones::guards::{GuardedZone, crawled_zones, guarded_zones};
-    pub use crate::zones::probes::{origin_downtimes, probe_doubtful_origins, unconfirmed_errors};
+    pub use crate::zones::mirrors::Mirrors;
+    pub use crate::zones::probes::{
+        origin_downtimes, probe_doubtful_origins, unconfirmed_errors, unused_proxy,
+    };
     pub use crate::zones::registries::{is_for_registry, registries_route};
     pub use crate::zones::{
         alias_target, allow_waiting_misses, find_rule, has_waiting_misses, remote_holders, set_burst,

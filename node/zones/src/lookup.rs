@@ -281,7 +281,7 @@ impl<'a> Lookup<'a> {
             biased;
             result = self.collapse(found, may_wait, stale) => result,
             true = stays_silent, if gives_up => Err(Failure::Silent),
-            () = async { sleep(cache.limits.hang * SLOW_FACTOR).await }, if is_urgent => Err(Failure::Silent),
+            () = wait_for_slow_origin(cache, zone), if is_urgent => Err(Failure::Silent),
         }
     }
 
@@ -438,4 +438,11 @@ impl<'a> Lookup<'a> {
             budget: self.budget.take().into(),
         }
     }
+}
+
+/// Waits as long as the client of a mirror does before it gets a stored answer. Later clients then do not wait. Cancel safe.
+pub(crate) async fn wait_for_slow_origin(cache: &Cache, zone: &crate::zone::ActiveZone) {
+    let started = std::time::Instant::now();
+    sleep(cache.limits.hang * SLOW_FACTOR).await;
+    zone.state.health.lock().on_long_wait(started, std::time::Instant::now());
 }

@@ -3,15 +3,19 @@
 //! `origin/mirror.rs` makes the origin look like a plain HTTP server, whose responses the cache stores like all others.
 //! `handler/mirror.rs` answers a client from one of them, or from a pointer and the content that it names.
 
-mod huggingface;
+pub(crate) mod huggingface;
+pub(crate) mod listing;
+pub(crate) mod manifest;
 pub(crate) mod oci;
-mod pypi;
+pub(crate) mod pypi;
 pub(crate) mod range;
+pub(crate) mod reference;
 #[cfg(test)]
 mod tests;
 
 use aws_lc_rs::digest::{Algorithm, SHA256, SHA512};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use pop_config::internal::matches_glob;
 use pop_config::{MirrorKind, Zone, ZonePolicy};
 use pop_units::ByteCount;
 use url::Url;
@@ -24,6 +28,10 @@ use crate::rules::segments::{self, Ambiguity};
 pub(crate) const TARGET: HeaderName = HeaderName::from_static("pop-target");
 /// The same for the content that it has named before.
 pub(crate) const PREVIOUS: HeaderName = HeaderName::from_static("pop-previous");
+/// The header of a tag's pointer with the digests that it has named before, the newest first.
+pub(crate) const EARLIER: HeaderName = HeaderName::from_static("pop-earlier");
+/// The header of a tag's pointer with the size and the type of its manifest.
+pub(crate) const MANIFEST: HeaderName = HeaderName::from_static("pop-manifest");
 /// The header of a pointer with the size of its content, if that is all that `HEAD` needs.
 pub(crate) const SIZE: HeaderName = HeaderName::from_static("pop-size");
 /// The header of content that has once arrived with wrong bytes, which clients may still have.
@@ -32,8 +40,11 @@ pub(crate) const MISMATCH: HeaderName = HeaderName::from_static("pop-mismatch");
 pub(crate) const MAX_INDEX: ByteCount = ByteCount::new(64 << 20);
 /// The folder of a zone for the files on another host.
 const FILES_FOLDER: &str = "_files/";
+/// The same for those above an origin that is the URL of an index.
+const PARENT_FOLDER: &str = "_parent/";
 /// The headers of the origin that clients get. Others can have cookies, signed URLs or lifetimes.
-const KEPT: [&str; 14] = [
+const KEPT: [&str; 18] = [
+    "content-disposition",
     "content-encoding",
     "content-length",
     "content-range",
@@ -41,6 +52,9 @@ const KEPT: [&str; 14] = [
     "etag",
     "oci-filters-applied",
     "ratelimit",
+    "ratelimit-limit",
+    "ratelimit-policy",
+    "ratelimit-remaining",
     "retry-after",
     "warning",
     "x-error-code",
@@ -61,12 +75,30 @@ pub(crate) struct Mirror {
     base: String,
     /// The URL of the host for files, without a slash at its end.
     files: Option<String>,
+    is_index: bool,
+    /// The patterns for the repositories that are read with the login.
+    private: Vec<String>,
+    /// Whether access entries can keep a client from some repositories.
+    is_restricted: bool,
 }
 
 /// A protocol. Paths are relative to the zone.
 pub(crate) trait Kind: std::fmt::Debug + Sync {
     /// Returns what a path names, or `None` if the mirror does not serve it.
     fn classify(&self, path: &str, query: &str) -> Option<Resource>;
+
+    /// Returns the name of the repository or the project of a path.
+    fn repository(&self, path: &str) -> Option<String>;
+
+    /// Returns the one spelling of all that an origin takes for the same repository.
+    fn normalize(&self, name: &str) -> String {
+        name.to_ascii_lowercase()
+    }
+
+    /// Returns whether a path is read with `POST`.
+    fn is_posted(&self, _path: &str) -> bool {
+        false
+    }
 
     /// Returns one of a few values for the `Accept` of a client, if a resource varies by it.
     fn accept(&self, _class: &Class, _request: &HeaderMap) -> Option<HeaderValue> {
@@ -80,16 +112,6 @@ pub(crate) trait Kind: std::fmt::Debug + Sync {
         _origin: &HeaderMap,
         _known: Option<&str>,
     ) -> Option<Vec<(HeaderName, String)>> {
-        None
-    }
-
-    /// Returns the path of the index that names the revision of a pointer, if there is one.
-    fn revision_of(&self, _path: &str) -> Option<String> {
-        None
-    }
-
-    /// Returns the path of a pointer at the revision that this index names.
-    fn at_revision(&self, _path: &str, _index: &[u8]) -> Option<String> {
         None
     }
 
@@ -170,7 +192,46 @@ impl Mirror {
             _ => return None,
         };
         let files = policy.files.as_ref().and_then(|url| Zone::new(zone.name(), url, None, false).ok());
-        Some(Self { kind, base: zone.path().to_owned(), files: files.map(|files| files.origin().to_owned()) })
+        Some(Self {
+            kind,
+            base: zone.path().to_owned(),
+            files: files.map(|files| files.origin().to_owned()),
+            is_index: policy.kind == Some(MirrorKind::Pypi),
+            private: policy.private_repositories.iter().map(|pattern| kind.normalize(pattern)).collect(),
+            is_restricted: policy.is_restricted(),
+        })
+    }
+
+    /// Returns the repository of a target.
+    pub(crate) fn repository(&self, target: &str) -> Option<String> {
+        Some(self.kind.normalize(&self.kind.repository(self.path(target))?))
+    }
+
+    /// Returns whether a target is stored even if only the login can read it.
+    pub(crate) fn is_private(&self, target: &str) -> bool {
+        !self.private.is_empty()
+            && self
+                .repository(target)
+                .is_some_and(|name| self.private.iter().any(|pattern| matches_glob(pattern, &name)))
+    }
+
+    /// Returns what replaces a target in its key. Repositories share a file only if all clients may read all of them.
+    pub(crate) fn key(&self, target: &str) -> Option<String> {
+        let key = self.classify(target)?.key()?;
+        if self.is_restricted || self.is_private(target) {
+            return Some(format!("{key} in {}", self.repository(target)?));
+        }
+        Some(key)
+    }
+
+    /// Returns the folders of the zone that stand for other places than the origin, each with its URL.
+    fn folders<'a>(&'a self, origin: &'a str) -> impl Iterator<Item = (&'static str, &'a str)> {
+        let parent = pypi::above_index(origin).filter(|_| self.is_index);
+        self.files
+            .as_deref()
+            .map(|url| (FILES_FOLDER, url))
+            .into_iter()
+            .chain(parent.map(|url| (PARENT_FOLDER, url)))
     }
 
     /// Returns the path of a target, relative to the zone.
@@ -193,8 +254,10 @@ impl Mirror {
         } else {
             self.path(target)
         };
-        let (host, rest) =
-            self.files.as_deref().zip(rest.strip_prefix(FILES_FOLDER)).unwrap_or((origin, rest));
+        let (host, rest) = self
+            .folders(origin)
+            .find_map(|(folder, url)| Some((url, rest.strip_prefix(folder)?)))
+            .unwrap_or((origin, rest));
         Some(format!("{host}/{rest}"))
     }
 
@@ -208,19 +271,24 @@ impl Mirror {
     fn to_local(&self, origin: &str, page: &Url, link: &str) -> Option<String> {
         let url = page.join(link).ok()?;
         let below = |host: &str| url.as_str().strip_prefix(host)?.strip_prefix('/');
-        let on_other_host = || Some(format!("{FILES_FOLDER}{}", below(self.files.as_ref()?)?));
+        let on_other_host =
+            || self.folders(origin).find_map(|(folder, url)| Some(format!("{folder}{}", below(url)?)));
         let path = below(origin).map(str::to_owned).or_else(on_other_host)?;
         let resource = self.classify(&format!("{}{}", self.base, path.split('#').next()?))?;
         // The query of a file is usually a signature.
         (resource.has_query() || url.query().is_none()).then_some(path)
     }
 
-    /// Returns the headers of a response for `page` that clients get. Links become paths of the zone.
-    pub(crate) fn filter_headers(&self, origin: &str, page: &Url, sent: &HeaderMap) -> HeaderMap {
+    /// Returns the headers of a response for `path` that clients get, which has come from `page`. Links become paths of the zone.
+    pub(crate) fn filter_headers(&self, origin: &str, path: &str, page: &Url, sent: &HeaderMap) -> HeaderMap {
         let kept = sent.iter().filter(|(name, _)| KEPT.contains(&name.as_str()));
         let links = fields::items(sent, header::LINK).filter_map(|link| {
             let (url, parameters) = str::from_utf8(link).ok()?.strip_prefix('<')?.split_once('>')?;
-            let link = format!("<{}{}>{parameters}", self.base, self.to_local(origin, page, url)?);
+            // After a redirect, the next page is on another host or below another name.
+            let next = page.join(url).ok().filter(|next| next.path() == page.path());
+            let next = next.and_then(|next| Some(format!("{path}?{}", next.query()?)));
+            let link =
+                format!("<{}{}>{parameters}", self.base, next.or_else(|| self.to_local(origin, page, url))?);
             Some((header::LINK, link.try_into().ok()?))
         });
         kept.map(|(name, value)| (name.clone(), value.clone())).chain(links).collect()
@@ -275,10 +343,19 @@ pub(crate) fn text(headers: &HeaderMap, name: impl header::AsHeaderName) -> Opti
     headers.get(name)?.to_str().ok()
 }
 
+pub(crate) fn is_json(response: &HeaderMap) -> bool {
+    text(response, header::CONTENT_TYPE).is_some_and(|kind| kind.contains("json"))
+}
+
 /// Returns whether the body of a response has a content coding.
 pub(crate) fn is_encoded(response: &HeaderMap) -> bool {
     fields::items(response, header::CONTENT_ENCODING)
         .any(|coding| !coding.is_empty() && !coding.eq_ignore_ascii_case(b"identity"))
+}
+
+/// Returns whether a text can be a tag, or a part of the name of a repository.
+fn is_name(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
 
 fn is_hex(text: &str, length: usize) -> bool {

@@ -3,6 +3,8 @@
 mod bucket;
 mod checks;
 mod connection;
+mod connector;
+mod continued;
 mod dialer;
 mod exchange;
 mod follow;
@@ -11,8 +13,11 @@ mod head_repair;
 mod http1;
 mod http2;
 mod mirror;
+mod mirror_login;
 mod pool;
 mod probe;
+mod proxy;
+mod refusal;
 mod replay;
 mod short_reads;
 mod tls;
@@ -38,6 +43,7 @@ use tokio::time::Instant;
 use self::bucket::Buckets;
 pub(crate) use self::checks::check_origins;
 use self::connection::is_local;
+use self::connector::Connector;
 use self::dialer::UnixSocket;
 pub(crate) use self::exchange::RequestBody;
 use self::exchange::exchange;
@@ -46,6 +52,7 @@ pub(crate) use self::http2::is_refusal;
 use self::pool::{ConnectionPool, LoginConnections, PoolKey};
 use self::probe::note_page;
 pub(crate) use self::probe::{needs_probe, probe_origins};
+pub(crate) use self::proxy::Proxies;
 pub(crate) use self::replay::ReplayBudget;
 use self::turns::{LoginOrigins, Turns};
 use crate::failure::Failure;
@@ -83,6 +90,7 @@ pub(crate) struct OriginClient {
     mismatches: verify::Mismatches,
     edits: Semaphore,
     pub(crate) shaper: RwLock<Shaper>,
+    pub(crate) proxies: RwLock<Arc<Proxies>>,
 }
 
 /// The current pools.
@@ -106,6 +114,7 @@ impl OriginClient {
             mismatches: verify::Mismatches::new(verify::MAX_MISMATCHES),
             edits: Semaphore::new(MAX_EDITS),
             shaper: RwLock::default(),
+            proxies: RwLock::default(),
         }
     }
 
@@ -171,6 +180,15 @@ impl OriginClient {
         }
     }
 
+    /// Applies `origin_proxy`. If that changes it, later requests get new connections.
+    pub(crate) fn set_proxy(&self, setting: Option<pop_config::OriginProxy>) {
+        let mut pools = self.pools.lock();
+        if self.proxies.read().setting != setting {
+            *self.proxies.write() = Arc::new(Proxies::new(setting));
+            *pools = Pools::new(pools.buffer_size);
+        }
+    }
+
     /// Returns the current pool for a key. The connections of an earlier one are closed after their responses.
     async fn client(&self, key: PoolKey) -> Result<Arc<ConnectionPool>, Failure> {
         let load = async || {
@@ -185,15 +203,13 @@ impl OriginClient {
         let buffer_size = pools.buffer_size;
         let create = |key: &PoolKey| {
             let tls = trusting.cloned().unwrap_or_else(|| tls::with_pins(key.pins.clone()));
+            let connector = Connector {
+                shaper: self.shaper.read().clone(),
+                reach: key.reach,
+                proxies: Arc::clone(&self.proxies.read()),
+            };
             let logins = Arc::clone(&self.logins);
-            Arc::new(ConnectionPool::new(
-                key.clone(),
-                &self.shaper.read(),
-                &tls,
-                max_idle,
-                buffer_size,
-                logins,
-            ))
+            Arc::new(ConnectionPool::new(key.clone(), &connector, &tls, max_idle, buffer_size, logins))
         };
         Ok(Arc::clone(pools.by_key.entry(key).or_insert_with_key(create)))
     }
@@ -233,7 +249,7 @@ async fn try_origins(
                 Box::pin(origins.buckets.read(request, origin, &head, send)).await
             }
             Source::Mirror(mirror) => {
-                Box::pin(mirror::read(origins, request, mirror, origin, &head, silence)).await
+                Box::pin(mirror::read(origins, request, mirror, origin, &head, &body, silence)).await
             }
         };
         request.was_sent.fetch_or(!result.as_ref().is_err_and(|error| error.is_unsent), Ordering::Relaxed);

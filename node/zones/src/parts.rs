@@ -170,6 +170,15 @@ impl Parts {
         wanted.map(|(_, root)| root).filter(|root| !state.guards.contains_key(root)).collect()
     }
 
+    /// Returns the roots of its refs, once no part arrives or waits for its commit.
+    pub(crate) fn committed_roots(&self) -> Option<Vec<Cid>> {
+        let state = self.state.lock();
+        let refs = state.refs();
+        let is_committed = self.small.is_some()
+            || state.size == Some(refs.iter().map(|(range, _)| range.end - range.start).sum());
+        is_committed.then(|| refs.into_iter().map(|(_, root)| root).collect())
+    }
+
     pub(crate) fn add_reader(self: &Arc<Self>) -> ReaderGuard {
         self.state.lock().readers += 1;
         ReaderGuard(Arc::clone(self))

@@ -58,7 +58,7 @@ impl Publication {
     pub(crate) fn new(zone: &Zone, policy: &ZonePolicy) -> Self {
         let needs_holder = policy.s3
             || !policy.request_headers.is_empty()
-            || policy.request_headers_file.is_some()
+            || policy.secret_file().is_some()
             || policy.access.iter().any(|entry| entry.forward_auth.is_some())
             || policy.http2
             || !policy.pinned_certificates.is_empty()
@@ -173,7 +173,7 @@ pub(crate) fn all(records: &Records) -> Vec<Holder> {
 }
 
 /// Returns whether the host of a URL can be one on the internet. A name is checked again when it is resolved.
-fn looks_public(url: &str) -> bool {
+pub(crate) fn looks_public(url: &str) -> bool {
     let Some(host) = url.parse::<Uri>().ok().and_then(|url| Some(url.host()?.to_ascii_lowercase())) else {
         return false;
     };

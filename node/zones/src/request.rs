@@ -104,6 +104,8 @@ pub(crate) struct ZoneRequest {
     pub(crate) traits: RequestTraits,
     /// The gateway's access to stored files; `None` for the request of a member.
     pub(crate) files: Option<Arc<dyn FileSource>>,
+    /// Whether a mirror makes it for itself. It then has no `files` either.
+    pub(crate) is_internal: bool,
     /// The address of the client, which a member reports for its own.
     pub(crate) client: Option<IpAddr>,
     /// Its place in the zone's share, which counts while it waits for the origin or one of its fetches runs.
@@ -269,6 +271,7 @@ impl ZoneRequest {
             traits: RequestTraits::of(&headers),
             budget: None,
             files: None,
+            is_internal: false,
             client: None,
             as_sent: AsSent::default(),
             is_read_with_body: false,
@@ -381,7 +384,7 @@ impl ZoneRequest {
     }
 
     pub(crate) fn is_from_member(&self) -> bool {
-        self.files.is_none()
+        self.files.is_none() && !self.is_internal
     }
 }
 

@@ -41,7 +41,7 @@ impl Source {
         match self {
             Self::Http => true,
             Self::Bucket => matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS),
-            Self::Mirror(_) => matches!(*method, Method::GET | Method::HEAD),
+            Self::Mirror(_) => matches!(*method, Method::GET | Method::HEAD | Method::POST),
         }
     }
 
@@ -64,7 +64,12 @@ impl Source {
 
     /// Returns what replaces a target in its key, if other targets name the same content.
     pub(crate) fn shared_key(&self, target: &str) -> Option<String> {
-        self.as_mirror()?.classify(target)?.key()
+        self.as_mirror()?.key(target)
+    }
+
+    /// Returns whether the response for a target is stored although the origin gives it only to the node's login.
+    pub(crate) fn is_private(&self, target: &str) -> bool {
+        self.as_mirror().is_some_and(|mirror| mirror.is_private(target))
     }
 
     /// Returns the URL at an origin for a path with its query, unless the origin could resolve it to one outside of `base`,

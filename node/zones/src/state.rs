@@ -28,6 +28,7 @@ pub(crate) struct ZoneState {
     pub(crate) first_checks: CancellationToken,
     pub(crate) health: Mutex<OriginHealth>,
     pub(crate) crawl: Mutex<CrawlWatch>,
+    pub(crate) mirror: Mutex<MirrorState>,
     pub(crate) burst: Arc<BurstQueue>,
     /// The number of the last requests to the origin that have all failed.
     pub(crate) errors_in_a_row: AtomicU64,
@@ -59,6 +60,25 @@ pub(crate) struct ZoneState {
     paused: Mutex<HashMap<u32, Instant>>,
     /// When this node last checked whether it reaches an origin that a member does not.
     checked: Mutex<Option<Instant>>,
+}
+
+/// What a mirror has learned about its origin and its clients.
+#[derive(Debug, Default)]
+pub(crate) struct MirrorState {
+    /// Why the last request with the login has failed.
+    pub(crate) login_error: Option<(String, Instant)>,
+    /// The last two public repositories that the origin has served, each with a URL.
+    pub(crate) served: Vec<(String, url::Url)>,
+    /// The last stored repository that it has refused.
+    pub(crate) refused: Option<(String, Instant)>,
+    /// The last repository that a hub has called public while it limited anonymous requests.
+    pub(crate) public: Option<(String, Instant)>,
+    /// When the origin last sent 429 or a server error for a manifest or a file.
+    pub(crate) failed: Option<Instant>,
+    /// When a request that named no registry last came here, only because there is no other mirror.
+    pub(crate) unnamed: Option<Instant>,
+    /// Whether an index has had a page at the more probable of its two URLs.
+    pub(crate) knows_layout: bool,
 }
 
 /// What is known about the bodies of an origin since the last whole one.
@@ -111,6 +131,7 @@ impl ZoneState {
             holders_missing: Mutex::default(),
             health: Mutex::default(),
             crawl: Mutex::default(),
+            mirror: Mutex::default(),
             auth_error: Mutex::default(),
             burst: Arc::default(),
             errors_in_a_row: AtomicU64::new(0),

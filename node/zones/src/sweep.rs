@@ -55,6 +55,7 @@ impl Zones {
     #[doc(hidden)]
     pub fn sweep_until(&self, is_cancelled: impl Fn() -> bool) -> bool {
         let cache = &self.cache;
+        self.end_purged_pins();
         self.sweep_entries(cache.entries.in_memory());
         let finished = cache.entries.objects.for_each(|found| {
             self.sweep_entries(
@@ -71,6 +72,20 @@ impl Zones {
                 |error| tracing::warn!(error = %error_chain(error), "cannot free responses of zones"),
             )
             .unwrap_or(false)
+    }
+
+    /// A pin outlasts a zone that is missing, because that can be a mistake in the settings.
+    fn end_purged_pins(&self) {
+        let is_purged = |entry: &Arc<Entry>| {
+            self.find_entry(entry)
+                .is_some_and(|handler| purge::is_purged(&self.cache.records, &handler.zone.config, entry))
+        };
+        match self.cache.pins.remove(|_, entries| entries.iter().all(is_purged)) {
+            Ok(ended) => {
+                ended.iter().for_each(|pin| tracing::warn!(name = pin.name, "a purge has ended a pin"))
+            }
+            Err(error) => tracing::warn!(%error, "cannot end a purged pin"),
+        }
     }
 
     fn sweep_entries(&self, entries: Vec<Arc<Entry>>) {

@@ -7,15 +7,16 @@ use std::time::{Duration, Instant, SystemTime};
 
 use http::{HeaderMap, HeaderName, Method, Uri};
 use pop_config::internal::{
-    budget_percent, matches_wildcard, parse_fingerprint, read_request_headers, without_origins,
+    LoginFile, budget_percent, matches_wildcard, parse_fingerprint, read_request_headers, without_origins,
 };
 use pop_config::{Zone, ZonePolicy};
 use pop_dag::hash::sha256;
-use pop_gateway::internal::{AccessGuard, HostCounters, Realm, SecretFile};
+use pop_gateway::internal::{AccessGuard, HostCounters, LoginScheme, Realm, SecretFile};
 use pop_rpc::{AccessEntry, ZoneEntry};
 
 use crate::behaviour::Behaviour;
 use crate::failure::Failure;
+use crate::fill_space::MirrorFile;
 use crate::key::{Key, short_hash};
 use crate::policy::{PathRule, PathRules};
 use crate::protection::Protection;
@@ -62,6 +63,7 @@ pub(crate) struct ActiveZone {
     pub(crate) protection: Option<Arc<Protection>>,
     request_headers: HeaderMap,
     secret_headers: Arc<SecretFile<HeaderMap>>,
+    pub(crate) login_file: Arc<SecretFile<LoginFile>>,
     pub(crate) counters: Arc<HostCounters>,
     pub(crate) tally: Arc<ZoneTally>,
     pub(crate) state: Arc<ZoneState>,
@@ -127,6 +129,7 @@ impl ActiveZone {
             id: short_hash(identity.as_bytes()),
             request_headers: policy.headers_for_origin(),
             secret_headers: Arc::new(SecretFile::new(read_request_headers)),
+            login_file: Arc::new(SecretFile::new(LoginFile::read)),
             inherited: Vec::new(),
             added: SystemTime::UNIX_EPOCH,
             policy,
@@ -156,6 +159,8 @@ impl ActiveZone {
         // Its file system may hang by now.
         self.secret_headers = Arc::clone(&old.secret_headers);
         self.secret_headers.expire();
+        self.login_file = Arc::clone(&old.login_file);
+        self.login_file.expire();
         if self.policy.protect == old.policy.protect {
             self.protection.clone_from(&old.protection);
         }
@@ -168,7 +173,12 @@ impl ActiveZone {
     pub(crate) fn activate_access(&mut self, entries: &[AccessEntry]) {
         let is_own = !self.is_for_cluster();
         let has_own_users = is_own && self.policy.access.iter().any(|entry| entry.login);
-        let realm = Realm { host: self.config.name().to_owned(), is_own, has_own_users };
+        let scheme = match self.policy.kind {
+            None => LoginScheme::Page,
+            Some(pop_config::MirrorKind::Oci) => LoginScheme::Registry,
+            Some(_) => LoginScheme::Basic,
+        };
+        let realm = Realm { host: self.config.name().to_owned(), is_own, has_own_users, scheme };
         self.access = Arc::new(AccessGuard::new(realm, Some(entries), &self.access));
         if self.is_remote() && entries.iter().any(|entry| entry.forward_auth.is_some()) {
             self.origins.clear();
@@ -344,9 +354,23 @@ impl ActiveZone {
 
     /// The same if the rule for the target is known.
     pub(crate) fn key_with(&self, rule: &PathRule, alias: &str, target: &str) -> Key {
+        let id = self.id ^ self.fingerprint(rule, target);
         let by_digest = self.source.shared_key(target);
         let target = by_digest.as_deref().unwrap_or(target);
-        sha256(&[&(self.id ^ rule.fingerprint).to_be_bytes(), alias.as_bytes(), target.as_bytes()].concat())
+        sha256(&[&id.to_be_bytes(), alias.as_bytes(), target.as_bytes()].concat())
+    }
+
+    /// Returns a hash of the terms on which a target is stored. A repository that is no longer listed as private finds none of its responses.
+    fn fingerprint(&self, rule: &PathRule, target: &str) -> u64 {
+        if self.source.is_private(target) { !rule.fingerprint } else { rule.fingerprint }
+    }
+
+    /// Describes a response of a mirror, if it is large enough to need a reservation.
+    pub(crate) fn mirror_file(&self, target: &str, size: Option<u64>) -> Option<MirrorFile> {
+        let size = size.filter(|size| *size >= crate::rules::range::LEAF)?;
+        let repository =
+            self.id ^ short_hash(self.source.as_mirror()?.repository(target).unwrap_or_default().as_bytes());
+        Some(MirrorFile { key: self.key("", target), repository, size })
     }
 
     /// Returns the target under which the response for a client's target is stored.
@@ -357,7 +381,7 @@ impl ActiveZone {
     /// Returns the ID of the zone in a request between members. A read finds only a member that stores on the same terms.
     pub(crate) fn id_for(&self, method: &Method, path: &str) -> u64 {
         let is_read = matches!(*method, Method::GET | Method::HEAD);
-        self.id ^ if is_read { self.rules.find(path).fingerprint } else { 0 }
+        self.id ^ if is_read { self.fingerprint(self.rules.find(path), path) } else { 0 }
     }
 
     /// Returns the URL at one of the origins for a path with its query.

@@ -5,6 +5,7 @@ pub(crate) mod buckets;
 mod checks;
 pub(crate) mod cluster;
 pub(crate) mod guards;
+pub(crate) mod mirrors;
 pub(crate) mod probes;
 pub(crate) mod registries;
 mod table;
@@ -162,6 +163,7 @@ impl Zones {
         self.cache.upstream.requests.set_limit((gateway - gateway / 4).min(by_files));
         *self.cache.upstream.origin.shaper.write() = shaper;
         *self.own_names.write() = [config.domains.as_slice(), &config.gateway_hosts].concat();
+        self.cache.upstream.origin.set_proxy(config.origin_proxy.clone());
         let is_on = config.stale_with_s_maxage == Toggle::On;
         self.cache.is_stale_with_s_maxage.store(is_on, Ordering::Relaxed);
     }

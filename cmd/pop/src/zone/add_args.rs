@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use pop_config::internal::{complete_origin, read_request_headers};
+use pop_config::internal::complete_origin;
 use pop_node::config::{MirrorKind, Zone, ZonePolicy};
 use pop_rpc::{Error, ErrorCode};
 use pop_units::HumanDuration;
@@ -14,6 +14,10 @@ use crate::paths::to_absolute;
 
 /// The arguments of `pop zone add`.
 #[derive(Debug, Args)]
+#[command(
+    mut_arg("origin_login_file", |arg| arg.hide_short_help(true)),
+    mut_arg("private_repository", |arg| arg.hide_short_help(true))
+)]
 pub(crate) struct AddArgs {
     /// Host name that clients ask for, like assets.example.org or '*.example.org'; with --path, a name without a dot applies to all hosts
     zone: String,
@@ -41,6 +45,11 @@ pub(crate) struct AddArgs {
     /// With --kind pypi: URL of the other host that the index links to, like https://files.example.org
     #[arg(long, value_name = "URL", requires = "kind", hide_short_help = true)]
     files: Option<String>,
+    #[command(flatten)]
+    mirror: super::mirror::MirrorArgs,
+    /// With --kind: take 401 and 403 for an outage, unless the origin serves another repository
+    #[arg(long, requires = "kind", hide_short_help = true)]
+    stale_if_refused: bool,
     /// Serve this name too, like example.org or '*.example.org'; can be repeated
     #[arg(long, value_name = "NAME")]
     alias: Vec<String>,
@@ -147,9 +156,8 @@ impl AddArgs {
         policy.protect = self.protect;
         policy.access.extend(self.login.then(|| pop_rpc::AccessEntry::login_below(zone.path())));
         policy.cluster = self.cluster;
-        if let Some(path) = &policy.request_headers_file {
-            read_request_headers(path).map_err(|why| Error::new(ErrorCode::BadInput, why))?;
-        }
+        policy.stale_if_refused = self.stale_if_refused;
+        self.mirror.apply(&mut policy)?;
         Ok((zone, policy))
     }
 }

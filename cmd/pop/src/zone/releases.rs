@@ -4,7 +4,8 @@ use pop_node::config::{Config, ZonePolicy, ZoneRule};
 
 /// The warning for a zone that [`excludes_earlier_members`].
 pub(super) const EARLIER_MEMBERS_WARNING: &str = "members of earlier releases do not serve a zone with --buffer, \
-    --compress-unstored, --set-header, --remove-header, --protect or a rule by extension; update all members";
+    --compress-unstored, --set-header, --remove-header, --protect, --private-repository, --stale-if-refused, \
+    --unnamed or a rule by extension; update all members";
 
 /// Returns whether a zone for the cluster publishes an option that members of earlier releases do not know.
 pub(super) fn excludes_earlier_members(policy: &ZonePolicy) -> bool {
@@ -22,6 +23,9 @@ pub(super) fn excludes_earlier_daemon(config: &Config) -> bool {
 fn has_new_published_option(policy: &ZonePolicy) -> bool {
     let has_extension = |rule: &ZoneRule| rule.path.contains('*') && !rule.path.ends_with('*');
     policy.buffer
+        || policy.stale_if_refused
+        || policy.unnamed.is_some()
+        || !policy.private_repositories.is_empty()
         || policy.protect.is_some()
         || policy.compress_unstored
         || !policy.set_headers.is_empty()
@@ -32,6 +36,7 @@ fn has_new_published_option(policy: &ZonePolicy) -> bool {
 fn has_new_origin_option(policy: &ZonePolicy) -> bool {
     let texts = [&policy.health_path, &policy.client_address_header, &policy.s3_profile, &policy.s3_region];
     policy.balance
+        || policy.origin_login_file.is_some()
         || policy.http2
         || policy.accept_purge
         || !policy.pinned_certificates.is_empty()

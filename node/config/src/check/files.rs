@@ -63,14 +63,14 @@ pub fn check_new_files(running: &Config, next: &Config) -> Result<(), ConfigChec
     Ok(())
 }
 
-/// Checks that no zone gets a missing `request_headers_file` in place of one that exists. It would stop asking its origin.
+/// Checks that no zone gets a missing file with secrets in place of one that exists. It would stop asking its origin.
 ///
 /// # Errors
 /// The new file cannot be found.
 pub fn check_replaced_header_files(running: &Config, next: &Config) -> Result<(), ConfigError> {
     for (zone, policy) in next.zone_policy.iter() {
-        let earlier = running.zone_policy.get(zone).and_then(|policy| policy.request_headers_file.as_ref());
-        if let Some(path) = policy.request_headers_file.as_ref().filter(|new| {
+        let earlier = running.zone_policy.get(zone).and_then(|policy| policy.secret_file());
+        if let Some(path) = policy.secret_file().filter(|new| {
             earlier.is_some_and(|path| path != *new && metadata(path).is_ok_and(|old| old.is_file()))
         }) {
             metadata(path).map_err(|source| ConfigError::Unreadable { path: path.clone(), source })?;

@@ -88,7 +88,7 @@ pub(super) fn check_zones(zones: &[Zone], policies: &ZonePolicies) -> Result<(),
         if zone.is_shared() && policy.is_restricted() {
             return Err(format!("the zone {label} has a restricted access, so it cannot share its bodies"));
         }
-        if zone.host().is_none() && policy.access.iter().any(|entry| entry.login) {
+        if zone.host().is_none() && policy.kind.is_none() && policy.access.iter().any(|entry| entry.login) {
             return Err(format!("the zone {label} applies to every host, but a login needs a host name"));
         }
     }

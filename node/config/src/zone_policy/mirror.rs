@@ -10,7 +10,22 @@ use super::{Zone, ZonePolicy, ZonePolicyError, changed_keys, mistake};
 
 /// The options of a mirror. Each of the others could make it store what the origin does not give to everyone, or change what
 /// its clients verify.
-const OPTIONS: [&str; 6] = ["kind", "files", "fallback_origins", "timeout", "cluster", "aliases"];
+const OPTIONS: [&str; 7] = ["kind", "files", "fallback_origins", "timeout", "cluster", "aliases", "access"];
+/// The further options that only a mirror has.
+const OWN_OPTIONS: [&str; 4] = ["origin_login_file", "private_repositories", "stale_if_refused", "unnamed"];
+/// The name of Docker Hub in images. It is the only registry for which Docker's daemon uses a mirror, and it does not name it.
+pub const DOCKER_HUB: &str = "docker.io";
+
+/// What the mirror of a registry does with requests that name no registry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum UnnamedRequests {
+    /// It answers them, even beside a mirror of Docker Hub.
+    Serve,
+    /// It does not answer them, even as the only mirror.
+    Refuse,
+}
 
 /// The protocol of a zone that is a mirror.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +54,21 @@ impl fmt::Display for MirrorKind {
     }
 }
 
+/// Returns whether a host is one of the names of Docker Hub.
+pub fn is_docker_hub(host: &str) -> bool {
+    matches!(host.strip_suffix(DOCKER_HUB), Some("" | "index." | "registry-1."))
+}
+
+/// Returns whether a name matches a pattern in which `*` stands for any text.
+pub fn matches_glob(pattern: &str, name: &str) -> bool {
+    let Some((start, rest)) = pattern.split_once('*') else { return pattern == name };
+    let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
+    let inner = name.strip_prefix(start).and_then(|name| name.strip_suffix(end));
+    inner
+        .and_then(|inner| middle.split('*').try_fold(inner, |rest, part| Some(rest.split_once(part)?.1)))
+        .is_some()
+}
+
 /// Checks the options that depend on the kind.
 pub(super) fn check(policy: &ZonePolicy) -> Result<(), ZonePolicyError> {
     if let Some(files) = &policy.files {
@@ -50,18 +80,53 @@ pub(super) fn check(policy: &ZonePolicy) -> Result<(), ZonePolicyError> {
             return Err(mistake("files", "only a mirror of the kind pypi has a host for files"));
         }
     }
-    if policy.kind.is_none() {
-        return Ok(());
+    if policy.unnamed.is_some() && !policy.is_registry() {
+        return Err(mistake("unnamed", "it applies only to a mirror of the kind oci"));
     }
-    let is_foreign = |key: &&String| !OPTIONS.contains(&key.as_str());
+    if policy.kind.is_none() {
+        let has_any = policy.origin_login_file.is_some()
+            || policy.stale_if_refused
+            || !policy.private_repositories.is_empty();
+        return if has_any {
+            Err(mistake("kind", format!("only a mirror has {}", OWN_OPTIONS.join(", "))))
+        } else {
+            Ok(())
+        };
+    }
+    if policy.origin_login_file.as_ref().is_some_and(|path| !path.is_absolute()) {
+        return Err(mistake("origin_login_file", "write an absolute path"));
+    }
+    let is_part = |part: &str| {
+        !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-*".contains(&byte))
+    };
+    if let Some(pattern) = policy.private_repositories.iter().find(|pattern| !pattern.split('/').all(is_part))
+    {
+        let why =
+            format!("invalid pattern {pattern:?}: write it like team/app or team/*, without a host or a tag");
+        return Err(mistake("private_repositories", why));
+    }
+    if policy.access.iter().any(|entry| entry.forward_auth.is_some()) {
+        return Err(mistake("access", "the clients of a mirror cannot pass forward auth; use a login"));
+    }
+    let is_foreign = |key: &&String| !OPTIONS.contains(&key.as_str()) && !OWN_OPTIONS.contains(&key.as_str());
     changed_keys(policy).keys().find(is_foreign).map_or(Ok(()), |key| {
         Err(mistake(key, "a mirror stores only public content, by the rules of its kind; remove this option"))
     })
 }
 
 /// Checks the path and the origin of a mirror.
-pub(super) fn check_zone(zone: &Zone, kind: MirrorKind) -> Result<(), String> {
+pub(super) fn check_zone(zone: &Zone, policy: &ZonePolicy) -> Result<(), String> {
+    let Some(kind) = policy.kind else { return Ok(()) };
     let name = zone.name();
+    if !policy.private_repositories.is_empty() && (policy.origin_login_file.is_none() || zone.is_shared()) {
+        return Err(format!(
+            "the mirror {name} has private repositories, so it needs origin_login_file, and cannot share its bodies"
+        ));
+    }
+    let mut patterns = policy.private_repositories.iter().filter(|_| name.contains('.'));
+    if let Some(rest) = patterns.find_map(|pattern| pattern.strip_prefix(name)?.strip_prefix('/')) {
+        return Err(format!("the private repositories of {name} have no host: write {rest}"));
+    }
     if kind == MirrorKind::Oci && (zone.path() != "/" || name.starts_with('*')) {
         return Err(format!(
             "the mirror {name} serves /v2/: name it after its registry, and give it no path"
@@ -70,7 +135,7 @@ pub(super) fn check_zone(zone: &Zone, kind: MirrorKind) -> Result<(), String> {
     let added = match kind {
         MirrorKind::Oci => "/v2",
         MirrorKind::HuggingFace => "/api",
-        MirrorKind::Pypi => "/simple",
+        MirrorKind::Pypi => return Ok(()),
     };
     let origin = zone.origin().strip_suffix(added).filter(|origin| !origin.ends_with('/'));
     origin.map_or(Ok(()), |origin| {

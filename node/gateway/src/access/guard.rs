@@ -28,6 +28,20 @@ pub struct Realm {
     pub is_own: bool,
     /// Whether they ask for the login too, so that the users of other members do not count.
     pub has_own_users: bool,
+    /// The way in which its clients log in.
+    pub scheme: LoginScheme,
+}
+
+/// The way in which clients send their tokens, besides the header and the cookie.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LoginScheme {
+    /// None, because `Authorization` belongs to the application.
+    #[default]
+    Page,
+    /// As a password or a bearer token.
+    Basic,
+    /// The same, after the challenge of a registry.
+    Registry,
 }
 
 /// The access entries of a site or a zone.

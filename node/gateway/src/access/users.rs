@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use base64::Engine;
 use futures::future::BoxFuture;
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue, header};
 use pop_serving::internal::{GeoSource, cookies, remove_cookie};
 use tokio_util::sync::CancellationToken;
 
@@ -65,4 +66,12 @@ impl AccessSources {
 pub(crate) fn sent_tokens(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
     let cookie = cookies(headers).filter(|cookie| cookie.name == LOGIN_COOKIE.as_bytes()).take(1);
     headers.get(TOKEN_HEADER).map(HeaderValue::as_bytes).into_iter().chain(cookie.map(|cookie| cookie.value))
+}
+
+/// Returns the password of a basic login.
+pub(crate) fn sent_password(headers: &HeaderMap) -> Option<String> {
+    let (scheme, login) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    let login = base64::prelude::BASE64_STANDARD.decode(login.trim()).ok()?;
+    let (_user, password) = str::from_utf8(&login).ok()?.split_once(':')?;
+    scheme.eq_ignore_ascii_case("basic").then(|| password.to_owned())
 }

@@ -8,9 +8,9 @@ use http::request::Parts;
 use pop_serving::internal::{AccessRule, SpelledPath};
 
 use super::{Filter, FilterState, Verdict};
-use crate::access::guard::{AccessGuard, unavailable};
-use crate::access::login_page;
+use crate::access::guard::{AccessGuard, LoginScheme, unavailable};
 use crate::access::users::{AccessSources, LOGIN_PATH};
+use crate::access::{login_page, mirror_login};
 use crate::error::HttpError;
 use crate::request::visitor::Visitor;
 
@@ -40,6 +40,10 @@ impl Access {
         if guard.is_closed {
             return Err(unavailable("this server does not know who may read this site"));
         }
+        let scheme = guard.realm.scheme;
+        if scheme != LoginScheme::Page {
+            mirror_login::move_token(sources, &mut head.headers);
+        }
         let path = SpelledPath::new(head.uri.path());
         let by_address = guard
             .rules
@@ -52,7 +56,10 @@ impl Access {
             return Err(login_page::respond(head, visitor, start, |token| guard.find_user(sources, token)));
         }
         if let Some(index) = guard.rules.login_rule(&path) {
-            head.extensions.insert(guard.require_user(index, sources, &head.headers)?);
+            let refusal = |page| {
+                if scheme == LoginScheme::Page { page } else { mirror_login::challenge(scheme, visitor) }
+            };
+            head.extensions.insert(guard.require_user(index, sources, &head.headers).map_err(refusal)?);
         }
         Ok(())
     }

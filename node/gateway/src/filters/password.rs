@@ -5,15 +5,15 @@ use std::num::NonZeroU32;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
-use base64::Engine;
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, StatusCode, header};
+use http::{HeaderValue, StatusCode, header};
 use pop_limiter::{RateLimiter, client_network};
 use pop_serving::internal::PasswordHash;
 use quick_cache::sync::Cache;
 use tokio::sync::Mutex;
 
 use super::{Filter, FilterState, Verdict};
+use crate::access::users::sent_password;
 use crate::error::{ErrorCaching, HttpError};
 use crate::request::visitor::Visitor;
 
@@ -115,11 +115,4 @@ impl Filter for Password {
 fn challenge() -> HttpError {
     let error = HttpError::new(StatusCode::UNAUTHORIZED, "this site needs a password");
     error.with_header(header::WWW_AUTHENTICATE, CHALLENGE).with_caching(ErrorCaching::Never)
-}
-
-fn sent_password(headers: &HeaderMap) -> Option<String> {
-    let (scheme, login) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    let login = base64::prelude::BASE64_STANDARD.decode(login.trim()).ok()?;
-    let (_user, password) = str::from_utf8(&login).ok()?.split_once(':')?;
-    scheme.eq_ignore_ascii_case("basic").then(|| password.to_owned())
 }

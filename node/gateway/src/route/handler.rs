@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use axum::body::Body;
 use futures::future::BoxFuture;
-use http::{HeaderMap, Request, Response, StatusCode, Uri};
+use http::request::Parts;
+use http::{HeaderMap, Request, Response, StatusCode};
 use pop_dag::{Buf, Cid};
 use pop_units::ByteCount;
 
@@ -24,6 +25,11 @@ pub trait HostHandler: Send + Sync + 'static {
         context: HandlerContext,
     ) -> BoxFuture<'static, Response<Body>>;
 
+    /// Returns the filters that replace those of the route, if the handler stands for several zones. It may change the head.
+    fn select_filters(&self, _host: &str, _head: &mut Parts) -> Option<crate::filters::FilterSettings> {
+        None
+    }
+
     /// Returns whether the handler also gets requests for WebSockets.
     fn forwards_web_sockets(&self) -> bool {
         false
@@ -33,7 +39,7 @@ pub trait HostHandler: Send + Sync + 'static {
     fn refusal(
         &self,
         _host: &str,
-        _uri: &Uri,
+        _head: &Parts,
         _status: StatusCode,
         _message: &str,
     ) -> Option<Response<Body>> {

@@ -49,7 +49,9 @@ fn restriction(key: &str) -> Option<Restriction> {
         "acme_exclude" | "block_peer" | "https_only" => Restriction::More,
         "allow_peer" => Restriction::Allowlist,
         "alert_url" | "chain_token_file" | "gateway_allow_file" | "gateway_deny_file" | "https_redirect"
-        | "signing_key_file" | "tls_cert_file" | "tls_key_file" | "upload_token_file" => Restriction::Set,
+        | "origin_proxy" | "signing_key_file" | "tls_cert_file" | "tls_key_file" | "upload_token_file" => {
+            Restriction::Set
+        }
         "access_log" | "backing_store" | "default_host" | "replicate_interval" | "rpc_group" => {
             Restriction::Unset
         }

@@ -1,21 +1,26 @@
 //! Answers the client of a mirror from the cache: with one response, or with a pointer and the content that it names.
 
+mod hub_outage;
+mod last_image;
+pub(crate) mod reads;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use pop_gateway::hosts::Body;
 use pop_gateway::internal::{HandlerContext, MissCause};
 
+use self::reads::{MirrorReads, has_failed};
 use super::Handler;
 use crate::failure::Failure;
 use crate::index_memory::SMALL_INDEX;
 use crate::mirror::{
-    Class, MAX_INDEX, MISMATCH, Mirror, PREVIOUS, SIZE, TARGET, is_encoded, oci, range, text,
+    Class, EARLIER, MANIFEST, MAX_INDEX, MISMATCH, Mirror, PREVIOUS, SIZE, TARGET, is_encoded, is_json, oci,
+    range, text,
 };
-use crate::request::{CDN_LOOP, ZoneRequest};
 use crate::response::not_modified;
 use crate::rules::range::{ContentRange, WantedRange, content_length};
 use crate::rules::validation;
@@ -24,8 +29,8 @@ use crate::trace::{Staleness, Trace};
 /// The headers of all responses. Anyone can publish a page at an origin, and the host may also be that of a site.
 const PROTECTIONS: [(HeaderName, &str); 2] =
     [(header::CONTENT_SECURITY_POLICY, "sandbox"), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")];
-/// The size of the index of a revision that is read for one client. It lists up to about 50,000 files.
-const MAX_REVISION: usize = 4 << 20;
+/// How long after the failure of a file a moved tag is served only with a complete image.
+const FAILURE_TIME: std::time::Duration = std::time::Duration::from_secs(600);
 /// The headers of a client that the cache evaluates for a file. `If-Range` would make it send the whole file.
 const FILE_CONDITIONS: [HeaderName; 3] = [header::RANGE, header::IF_NONE_MATCH, header::IF_MODIFIED_SINCE];
 
@@ -34,9 +39,7 @@ struct MirrorVisit<'a> {
     handler: &'a Arc<Handler>,
     mirror: &'a Mirror,
     head: &'a Parts,
-    context: &'a HandlerContext,
-    /// The client's credentials, once the origin has refused to answer without. Requests with them go past the cache.
-    login: Option<HeaderValue>,
+    reads: MirrorReads<'a>,
     /// Whether the origin has left something out of the last index, because the request had no login.
     is_redacted: bool,
     /// How the last request was answered.
@@ -48,18 +51,18 @@ pub(super) async fn respond(
     handler: &Arc<Handler>,
     mirror: &Mirror,
     head: &Parts,
+    body: Body,
     context: &HandlerContext,
 ) -> Response<Body> {
     let mut visit = MirrorVisit {
         handler,
         mirror,
         head,
-        context,
-        login: None,
+        reads: MirrorReads { handler, mirror, headers: &head.headers, context: Some(context), login: None },
         is_redacted: false,
         trace: Trace::default(),
     };
-    let result = visit.answer().await;
+    let result = visit.answer(body).await;
     let zone = &handler.zone;
     let path = head.uri.path();
     let failure = result.as_ref().err().map(ToString::to_string);
@@ -70,10 +73,14 @@ pub(super) async fn respond(
         }
     });
     let headers = response.headers_mut();
-    for name in [TARGET, PREVIOUS, SIZE, MISMATCH] {
+    for name in [TARGET, PREVIOUS, EARLIER, MANIFEST, SIZE, MISMATCH] {
         headers.remove(name);
     }
     protect(headers);
+    if mirror.is_private(path) {
+        let usual = text(headers, header::CACHE_CONTROL).unwrap_or("no-store");
+        headers.insert(header::CACHE_CONTROL, crate::rules::fields::value(format!("private, {usual}")));
+    }
     if zone.policy.is_registry() {
         return to_registry_response(response, path, failure.as_deref());
     }
@@ -115,11 +122,14 @@ pub(crate) fn to_registry_response(
     headers.insert("docker-distribution-api-version", HeaderValue::from_static("registry/2.0"));
     let usual = match status.as_u16() {
         ..400 | 416 => return response,
-        404 => "the registry does not have this, or only for a login, which a mirror never sends".to_owned(),
+        _ if message.is_none() && is_json(headers) && content_length(headers) != Some(0) => return response,
+        404 => "the registry does not have this, or only for a login that the mirror does not use for it"
+            .to_owned(),
         _ => Failure::Status(status).to_string(),
     };
     let body = oci::error_body(status, path.trim_start_matches('/'), message.unwrap_or(&usual));
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    headers.remove(header::CONTENT_ENCODING);
     headers.insert(header::CONTENT_LENGTH, body.len().into());
     response.map(|_| body.into())
 }
@@ -134,25 +144,32 @@ pub(crate) fn edit_links(headers: &mut HeaderMap, edit: impl Fn(&str) -> String)
     }
 }
 
-/// Returns whether the origin has failed or limits requests.
-fn has_failed(result: &Result<Response<Body>, Failure>) -> bool {
-    result.as_ref().map_or_else(
-        |failure| !matches!(failure, Failure::Denied { .. }),
-        |response| matches!(response.status().as_u16(), 429 | 500..),
-    )
-}
-
 impl MirrorVisit<'_> {
     /// Asks without the client's login and, after a refusal, with it.
-    async fn answer(&mut self) -> Result<Response<Body>, Failure> {
-        let Parts { method, headers, .. } = self.head;
+    async fn answer(&mut self, body: Body) -> Result<Response<Body>, Failure> {
+        let Parts { method, headers, uri, .. } = self.head;
+        let is_posted = method == Method::POST && self.mirror.kind.is_posted(self.mirror.path(uri.path()));
+        // Such answers depend on the client's login without being a refusal.
+        if self.mirror.classify(uri.path()).is_some_and(|resource| resource.class == Class::Relayed)
+            && !self.mirror.is_private(uri.path())
+            && (is_posted || self.mirror.repository(uri.path()).is_none())
+        {
+            self.reads.login = headers.get(header::AUTHORIZATION).cloned();
+        }
+        if is_posted {
+            let request = self.reads.prepare(uri.path(), Method::POST, &[header::CONTENT_TYPE])?;
+            let (result, trace) = Box::pin(self.handler.send(request, body)).await;
+            self.trace = trace;
+            return result;
+        }
         check_method(method)?;
         let wanted = if method == Method::GET { range::parse(headers)? } else { None };
         let mut response = self.resolve().await?;
         if (self.is_redacted || self.mirror.kind.needs_login(response.status(), response.headers()))
+            && self.reads.login.is_none()
             && let Some(login) = headers.get(header::AUTHORIZATION)
         {
-            self.login = Some(login.clone());
+            self.reads.login = Some(login.clone());
             response = self.resolve().await?;
         }
         match wanted.filter(|_| response.status().is_success()) {
@@ -207,11 +224,14 @@ impl MirrorVisit<'_> {
             Class::Index | Class::Relayed => {
                 let target = uri.query().map_or_else(|| path.clone(), |query| format!("{path}?{query}"));
                 let is_index = resource.class == Class::Index;
-                let response = if is_index && self.mirror.kind.can_redact() && self.login.is_none() {
+                let response = if is_index && self.mirror.kind.can_redact() && self.reads.login.is_none() {
                     Box::pin(self.read_redactable(&target)).await?
                 } else {
                     self.read(&target, Method::GET, &[header::IF_NONE_MATCH]).await?
                 };
+                if is_index && response.status() == StatusCode::OK && !self.trace.has_spared_origin() {
+                    hub_outage::fetch_tree_for_old_client(&self.reads, &target);
+                }
                 if is_index && !self.is_in_cache() && method == Method::GET {
                     return self.handler.cache.index_memory.reserve(response);
                 }
@@ -274,38 +294,45 @@ impl MirrorVisit<'_> {
     }
 
     async fn follow_pointer(&mut self, path: &str) -> Result<Response<Body>, Failure> {
-        let mut pointer = self.read(path, Method::GET, &[]).await;
-        if has_failed(&pointer) {
-            let trace = self.trace;
-            match self.read_at_known_revision(path).await {
-                Some(known) => {
-                    pointer = Ok(known);
-                    self.trace.staleness = Staleness::OriginFailed;
-                }
-                None => self.trace = trace,
+        let mut pointer = self.read(path, Method::GET, &[]).await?;
+        let Some(target) = text(pointer.headers(), TARGET).map(|path| self.reads.target(path)) else {
+            return Ok(pointer);
+        };
+        let mut headers = pointer.headers().clone();
+        let is_tag = self.handler.zone.policy.is_registry();
+        if self.head.method == Method::HEAD {
+            let described = if is_tag {
+                last_image::describe(&self.reads, path, &headers).await
+            } else {
+                headers.get(SIZE).map(|size| HeaderMap::from_iter([(header::CONTENT_LENGTH, size.clone())]))
+            };
+            if let Some(described) = described {
+                pointer.headers_mut().extend(described);
+                return Ok(pointer);
             }
         }
-        let mut pointer = pointer?;
-        let base = self.handler.zone.config.path();
-        let [target, previous] =
-            [TARGET, PREVIOUS].map(|name| Some(format!("{base}{}", text(pointer.headers(), name)?)));
-        let Some(target) = target else { return Ok(pointer) };
-        if let Some(size) = pointer.headers().get(SIZE).filter(|_| self.head.method == Method::HEAD).cloned()
-        {
-            pointer.headers_mut().insert(header::CONTENT_LENGTH, size);
-            return Ok(pointer);
-        }
-        let mut headers = pointer.into_parts().0.headers;
-        let pointer_staleness = self.trace.staleness;
-        let mut result = self.read_file(&target, Method::GET).await;
+        let mut staleness = self.trace.staleness;
+        let failed = self.handler.zone.state.mirror.lock().failed;
         // A registry that limits pulls still tells that a tag has moved.
-        if let Some(previous) = previous.filter(|_| has_failed(&result)) {
-            headers.remove(header::ETAG);
-            result = self.read_file(&previous, Method::GET).await;
-            self.trace.staleness = Staleness::OriginFailed;
+        let is_failing =
+            staleness == Staleness::OriginFailed || failed.is_some_and(|at| at.elapsed() < FAILURE_TIME);
+        let mut earlier = None;
+        if is_tag && is_failing {
+            earlier = Box::pin(last_image::find_earlier(&self.reads, path, &headers, 0)).await;
         }
-        if pointer_staleness != Staleness::Fresh {
-            self.trace.staleness = pointer_staleness;
+        let mut result = self.read_file(earlier.as_ref().unwrap_or(&target), Method::GET).await;
+        if is_tag && !is_failing && has_failed(&result) {
+            earlier = Box::pin(last_image::find_earlier(&self.reads, path, &headers, 1)).await;
+            if let Some(earlier) = &earlier {
+                result = self.read_file(earlier, Method::GET).await;
+            }
+        }
+        if earlier.is_some() {
+            headers.remove(header::ETAG);
+            staleness = Staleness::OriginFailed;
+        }
+        if staleness != Staleness::Fresh {
+            self.trace.staleness = staleness;
         }
         let mut response = result?;
         if response.status().as_u16() < 400 {
@@ -315,20 +342,13 @@ impl MirrorVisit<'_> {
         Ok(response)
     }
 
-    /// Returns the pointer at the revision that a branch last had. A download of a whole model stores only such pointers.
-    async fn read_at_known_revision(&mut self, target: &str) -> Option<Response<Body>> {
-        let (kind, path, base) =
-            (self.mirror.kind, self.mirror.path(target), self.handler.zone.config.path());
-        let index = self.read(&format!("{base}{}", kind.revision_of(path)?), Method::GET, &[]).await.ok()?;
-        let index = Limited::new(index.into_body(), MAX_REVISION).collect().await.ok()?.to_bytes();
-        let pointer =
-            self.read(&format!("{base}{}", kind.at_revision(path, &index)?), Method::GET, &[]).await;
-        pointer.ok().filter(|pointer| pointer.status().is_success())
-    }
-
     async fn read_file(&mut self, target: &str, method: Method) -> Result<Response<Body>, Failure> {
         let is_fetched_for_head = method != self.head.method;
-        let response = self.read(target, method, &FILE_CONDITIONS).await?;
+        let result = self.read(target, method, &FILE_CONDITIONS).await;
+        if has_failed(&result) {
+            self.handler.zone.state.mirror.lock().failed = Some(std::time::Instant::now());
+        }
+        let response = result?;
         let is_resumed = self.head.method == Method::GET
             && matches!(WantedRange::parse(&self.head.headers), Some(WantedRange::Between(1.., u64::MAX)));
         if is_resumed && response.headers().contains_key(MISMATCH) {
@@ -370,29 +390,14 @@ impl MirrorVisit<'_> {
         }
     }
 
-    /// Sends the cache a request that has only these conditions of the client, so that all clients share its response.
     async fn read(
         &mut self,
         target: &str,
         method: Method,
         conditions: &[HeaderName],
     ) -> Result<Response<Body>, Failure> {
-        let Handler { cache, zone } = &**self.handler;
-        let class = self.mirror.classify(target).ok_or(Failure::Path)?.class;
-        let request = Request::builder().method(method).uri(target).body(());
-        let (mut head, ()) = request.map_err(|_| Failure::Path)?.into_parts();
-        let kept =
-            self.head.headers.iter().filter(|(name, _)| conditions.contains(name) || *name == CDN_LOOP);
-        head.headers.extend(kept.map(|(name, value)| (name.clone(), value.clone())));
-        head.headers
-            .extend(self.mirror.kind.accept(&class, &self.head.headers).map(|types| (header::ACCEPT, types)));
-        head.headers.extend(self.login.clone().map(|login| (header::AUTHORIZATION, login)));
-        let mut request =
-            ZoneRequest::new(Arc::clone(zone), Arc::clone(zone.rules.find(target)), head, &cache.name)?;
-        request.files = Some(Arc::clone(&self.context.files));
-        request.client = Some(self.context.visitor.client);
-        request.is_bypass = self.login.is_some() || class == Class::Relayed;
-        let (result, trace) = Box::pin(self.handler.send(request, Body::empty())).await;
+        let request = self.reads.prepare(target, method, conditions)?;
+        let (result, trace) = Box::pin(hub_outage::send(&self.reads, request)).await;
         self.trace = trace;
         result
     }

@@ -5,40 +5,96 @@
 use http::{HeaderMap, HeaderName, StatusCode, header};
 use serde_json::{Map, Value};
 
-use super::{Class, ContentDigest, Kind, Resource, SIZE, TARGET, is_hex, text};
+use super::{Class, ContentDigest, Kind, Resource, SIZE, TARGET, is_hex, is_name, text};
 
 /// The size above which the client refuses plain HTTP. Any sign of Xet makes it leave the mirror, so only these files keep it.
-const MAX_PLAIN: u64 = 50_000_000_000;
+pub(crate) const MAX_PLAIN: u64 = 50_000_000_000;
 const XET_HASH: HeaderName = HeaderName::from_static("x-xet-hash");
 /// The start of the query of content. The SHA-256 follows if the hub knows it.
 const CONTENT: &str = "content=";
+/// The types of repositories besides models.
+const TYPES: [&str; 3] = ["datasets", "spaces", "kernels"];
 /// The fields of an index with the checksum of a file.
 const CHECKSUMS: [&str; 4] = ["oid", "xetHash", "sha256", "blobId"];
 
 #[derive(Debug)]
 pub(super) struct HuggingFace;
 
+/// A path in a repository.
+#[derive(Clone, Debug)]
+pub(crate) struct HubPath {
+    /// Like `team/model` or `datasets/team/name`.
+    pub(crate) repository: String,
+    /// Like `resolve` or `tree`; empty for the repository itself.
+    pub(crate) action: String,
+    /// Escaped, like the file.
+    pub(crate) revision: String,
+    pub(crate) file: String,
+}
+
+impl HubPath {
+    pub(crate) fn parse(path: &str) -> Option<Self> {
+        let all: Vec<_> = path.split('/').collect();
+        let (name, rest) = match all.as_slice() {
+            ["api", kind, rest @ ..] if *kind == "models" || TYPES.contains(kind) => {
+                let is_action = |length: &usize| {
+                    matches!(
+                        rest.get(*length..),
+                        Some(
+                            [] | ["refs" | "auth-check"]
+                                | ["revision" | "commits" | "xet-read-token" | "paths-info", _]
+                                | ["tree", _, ..]
+                                | ["discussions", ..]
+                        )
+                    )
+                };
+                // The names of old repositories have no owner.
+                let end = 2 + [2, 1].into_iter().find(is_action)?;
+                (&all[if *kind == "models" { 2 } else { 1 }..end], &all[end..])
+            }
+            ["api", ..] => return None,
+            _ => all.split_at(revision_index(&all)? - 1),
+        };
+        Some(Self {
+            repository: name.join("/"),
+            action: rest.first().copied().unwrap_or_default().to_owned(),
+            revision: rest.get(1).copied().unwrap_or("main").to_owned(),
+            file: rest.get(2..).unwrap_or_default().join("/"),
+        })
+    }
+}
+
 impl Kind for HuggingFace {
     fn classify(&self, path: &str, query: &str) -> Option<Resource> {
-        let segments: Vec<_> = path.split('/').collect();
-        let rest = match segments.as_slice() {
-            ["api", "models" | "datasets" | "spaces", _, rest @ ..] => rest,
-            ["api", ..] => return None,
-            _ => {
-                let is_fixed = is_commit(segments[revision_index(&segments)?]);
-                return Some(match query.strip_prefix(CONTENT).filter(|_| is_fixed) {
-                    Some(digits) => Resource::file(ContentDigest::parse("file", digits)),
-                    None => Resource { class: Class::Pointer, is_fixed },
-                });
-            }
+        let Some(parsed) = HubPath::parse(path) else {
+            let rest = path.strip_prefix("api/")?;
+            let is_read = TYPES.contains(&rest)
+                || matches!(
+                    rest.split('/').collect::<Vec<_>>()[..],
+                    ["models" | "whoami-v2"]
+                        | ["organizations" | "users", _, "overview" | "members"]
+                        | ["collections", ..]
+                );
+            return is_read.then_some(Resource::moving(Class::Relayed));
         };
-        // The names of old repositories have no owner.
-        [rest.get(1..).unwrap_or_default(), rest].into_iter().find_map(|action| match action {
-            ["tree", revision, ..] => Some(Resource { class: Class::Index, is_fixed: is_commit(revision) }),
-            [] | ["refs"] | ["revision" | "commits", _] => Some(Resource::moving(Class::Index)),
-            ["xet-read-token", _] | ["auth-check"] => Some(Resource::moving(Class::Relayed)),
-            _ => None,
+        let is_fixed = is_commit(&parsed.revision);
+        Some(match parsed.action.as_str() {
+            "resolve" => match query.strip_prefix(CONTENT).filter(|_| is_fixed) {
+                Some(digits) => Resource::file(ContentDigest::parse("file", digits)),
+                None => Resource { class: Class::Pointer, is_fixed },
+            },
+            "tree" => Resource { class: Class::Index, is_fixed },
+            "" | "refs" | "revision" | "commits" => Resource::moving(Class::Index),
+            _ => Resource::moving(Class::Relayed),
         })
+    }
+
+    fn repository(&self, path: &str) -> Option<String> {
+        Some(HubPath::parse(path)?.repository).filter(|name| name.split('/').all(is_name))
+    }
+
+    fn is_posted(&self, path: &str) -> bool {
+        HubPath::parse(path).is_some_and(|parsed| parsed.action == "paths-info")
     }
 
     fn pointer(&self, path: &str, origin: &HeaderMap, _: Option<&str>) -> Option<Vec<(HeaderName, String)>> {
@@ -57,21 +113,6 @@ impl Kind for HuggingFace {
         let needs_xet = size.and_then(|size| size.parse().ok()) > Some(MAX_PLAIN);
         headers.extend(text(origin, XET_HASH).filter(|_| needs_xet).map(|hash| (XET_HASH, hash.to_owned())));
         Some(headers)
-    }
-
-    fn revision_of(&self, path: &str) -> Option<String> {
-        let segments: Vec<_> = path.split('/').collect();
-        let index = revision_index(&segments).filter(|index| !is_commit(segments[*index]))?;
-        let kind = if matches!(segments[0], "datasets" | "spaces") { "" } else { "models/" };
-        Some(format!("api/{kind}{}/revision/{}", segments[..index - 1].join("/"), segments[index]))
-    }
-
-    fn at_revision(&self, path: &str, index: &[u8]) -> Option<String> {
-        let revision: Value = serde_json::from_slice(index).ok()?;
-        let mut segments: Vec<_> = path.split('/').collect();
-        let index = revision_index(&segments)?;
-        segments[index] = revision["sha"].as_str().filter(|commit| is_commit(commit))?;
-        Some(segments.join("/"))
     }
 
     fn allows_html(&self, _: &Class, response: &HeaderMap) -> bool {
@@ -109,9 +150,25 @@ impl Kind for HuggingFace {
     }
 }
 
+/// Returns the path of a repository in the API.
+pub(crate) fn api_path(repository: &str) -> String {
+    let has_type = repository.split_once('/').is_some_and(|(first, _)| TYPES.contains(&first));
+    format!("api/{}{repository}", if has_type { "" } else { "models/" })
+}
+
+/// Names the cause of a 401 that clients would infer from the hub's own URL.
+pub(crate) fn explain_refusal(status: StatusCode, headers: &mut HeaderMap) {
+    // This text is the hub's only sign of a wrong token, and its client compares it too.
+    if status == StatusCode::UNAUTHORIZED
+        && text(headers, "x-error-message") != Some("Invalid credentials in Authorization header")
+    {
+        headers.entry("x-error-code").or_insert(http::HeaderValue::from_static("RepoNotFound"));
+    }
+}
+
 /// Returns the index of the revision in `[TYPE/][OWNER/]NAME/resolve/REVISION/FILE`.
 fn revision_index(segments: &[&str]) -> Option<usize> {
-    let start = usize::from(matches!(segments.first(), Some(&("datasets" | "spaces"))));
+    let start = usize::from(segments.first().is_some_and(|first| TYPES.contains(first)));
     let has_file =
         |at: &usize| matches!(segments.get(at - 1..), Some(["resolve", _, .., file]) if !file.is_empty());
     [start + 3, start + 2].into_iter().find(has_file)
@@ -130,6 +187,6 @@ fn has_hidden_checksum(index: &Value) -> bool {
     }
 }
 
-fn is_commit(revision: &str) -> bool {
+pub(crate) fn is_commit(revision: &str) -> bool {
     is_hex(revision, 40)
 }

@@ -4,7 +4,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use serde_json::json;
 use url::Url;
 
-use super::{Class, ContentDigest, Kind, PREVIOUS, Resource, TARGET, text};
+use super::{Class, ContentDigest, EARLIER, Kind, MANIFEST, PREVIOUS, Resource, TARGET, is_name, text};
 use crate::rules::fields;
 
 pub(crate) const DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");
@@ -15,6 +15,11 @@ const MANIFEST_TYPES: [&str; 4] = [
     "application/vnd.oci.image.index.v1+json",
     "application/vnd.docker.distribution.manifest.list.v2+json",
 ];
+
+/// The start of the query of a manifest whose registry may know it only by this tag, as that of ollama does.
+pub(crate) const BY_TAG: &str = "?tag=";
+/// The number of earlier digests of a tag.
+const MAX_EARLIER: usize = 32;
 
 #[derive(Debug)]
 pub(super) struct Oci;
@@ -32,6 +37,10 @@ impl Kind for Oci {
             _ => return None,
         };
         repository.split('/').all(is_name).then_some(resource)
+    }
+
+    fn repository(&self, path: &str) -> Option<String> {
+        split(path).map(|[name, ..]| name.to_owned())
     }
 
     /// Current clients accept all four types, in different words. A digest names one manifest, whatever the client accepts.
@@ -56,6 +65,11 @@ impl Kind for Oci {
         let mut headers =
             vec![(header::ETAG, format!("\"{digest}\"")), (TARGET, format!("{folder}/{digest}"))];
         headers.extend(previous.map(|digest| (PREVIOUS, format!("{folder}/{digest}"))));
+        let size = text(origin, header::CONTENT_LENGTH).filter(|size| *size != "0");
+        headers.extend(
+            size.zip(text(origin, header::CONTENT_TYPE))
+                .map(|(size, kind)| (MANIFEST, format!("{size} {kind}"))),
+        );
         Some(headers)
     }
 
@@ -72,7 +86,31 @@ pub(crate) fn split(path: &str) -> Option<[&str; 3]> {
     Some([repository, folder, name])
 }
 
-/// Returns the URL of an anonymous token for a repository, if a response has a bearer challenge.
+/// Returns the digest that the pointer of a tag names, and then the earlier ones.
+pub(crate) fn digests(pointer: &HeaderMap) -> Vec<&str> {
+    let current = text(pointer, header::ETAG).map(|tag| tag.trim_matches('"'));
+    let previous = text(pointer, PREVIOUS).and_then(|path| path.rsplit('/').next());
+    let earlier = pointer
+        .get_all(EARLIER)
+        .into_iter()
+        .filter_map(|line| line.to_str().ok())
+        .flat_map(str::split_whitespace);
+    let mut digests = Vec::new();
+    for digest in current.into_iter().chain(previous).chain(earlier) {
+        digests.extend((!digests.contains(&digest)).then_some(digest));
+    }
+    digests
+}
+
+/// Lets the pointer of a tag remember the digests of an earlier one.
+pub(crate) fn add_earlier(pointer: &mut HeaderMap, earlier: &HeaderMap) {
+    if pointer.contains_key(TARGET) && earlier.contains_key(TARGET) {
+        let known = digests(earlier).into_iter().take(MAX_EARLIER).collect::<Vec<_>>();
+        pointer.append(EARLIER, fields::value(known.join(" ")));
+    }
+}
+
+/// Returns the URL of a token for a repository, if a response has a bearer challenge.
 pub(crate) fn token_url(page: &Url, response: &HeaderMap, repository: &str) -> Option<Url> {
     let items =
         fields::items(response, header::WWW_AUTHENTICATE).filter_map(|item| str::from_utf8(item).ok());
@@ -84,7 +122,10 @@ pub(crate) fn token_url(page: &Url, response: &HeaderMap, repository: &str) -> O
         parameters.iter().find(|(name, _)| is_wanted(name)).map(|(_, value)| value.trim_matches([' ', '"']))
     };
     let mut url = page.join(find("realm")?).ok()?;
-    let scope = find("scope").map_or_else(|| format!("repository:{repository}:pull"), str::to_owned);
+    // The challenge for `/v2/` has an example as its scope.
+    let scope = find("scope")
+        .filter(|_| !page.path().ends_with("/v2/"))
+        .map_or_else(|| format!("repository:{repository}:pull"), str::to_owned);
     url.query_pairs_mut()
         .extend_pairs(find("service").map(|name| ("service", name)))
         .append_pair("scope", &scope);
@@ -96,16 +137,14 @@ pub(crate) fn error_body(status: StatusCode, path: &str, message: &str) -> Strin
     let code = match (status.as_u16(), split(path)) {
         (404, Some([_, "manifests", _])) => "MANIFEST_UNKNOWN",
         (404, Some([_, "blobs", _])) => "BLOB_UNKNOWN",
+        // After `NAME_UNKNOWN`, clients would not look for the tag that replaces this API.
+        (404, Some([_, "referrers", _])) => "UNSUPPORTED",
         (404, _) => "NAME_UNKNOWN",
+        (401, _) => "UNAUTHORIZED",
         (403, _) => "DENIED",
         (405, _) => "UNSUPPORTED",
         (429, _) => "TOOMANYREQUESTS",
         _ => "UNKNOWN",
     };
     json!({ "errors": [{ "code": code, "message": message }] }).to_string()
-}
-
-/// Returns whether a text can be a tag, or a part of the name of a repository.
-fn is_name(text: &str) -> bool {
-    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }

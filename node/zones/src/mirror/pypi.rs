@@ -2,7 +2,7 @@
 
 use http::{HeaderMap, HeaderValue, header};
 
-use super::{Class, Kind, Resource, text};
+use super::{Class, Kind, Resource, is_name, text};
 
 const JSON_FIRST: &str =
     "application/vnd.pypi.simple.v1+json, application/vnd.pypi.simple.v1+html;q=0.2, text/html;q=0.01";
@@ -16,11 +16,32 @@ pub(super) struct Pypi;
 
 impl Kind for Pypi {
     fn classify(&self, path: &str, _: &str) -> Option<Resource> {
-        if matches!(path.split('/').collect::<Vec<_>>()[..], ["simple"] | ["simple", _] | ["simple", _, ""]) {
+        if matches!(
+            path.split('/').collect::<Vec<_>>()[..],
+            ["simple"] | ["simple", _] | ["simple", _, ""] | ["whl", .., ""]
+        ) {
             return Some(Resource::moving(Class::Index));
         }
         let package = path.strip_suffix(METADATA).unwrap_or(path);
         ENDINGS.iter().any(|ending| package.ends_with(ending)).then(|| Resource::file(None))
+    }
+
+    /// The name of a file begins with its project. An origin could end a path at `;` or an escape, and so serve another one.
+    fn repository(&self, path: &str) -> Option<String> {
+        let plain = path.replace("%2B", "+").replace("%2b", "+").replace("%21", "!");
+        let last = plain.trim_end_matches('/').rsplit('/').next().filter(|_| !plain.contains(['%', ';']))?;
+        let name = if self.classify(path, "")?.class == Class::Index {
+            last
+        } else if last.trim_end_matches(METADATA).ends_with(".whl") {
+            last.split_once('-')?.0
+        } else {
+            last.rsplit_once('-')?.0
+        };
+        (is_name(name) && plain.trim_end_matches('/') != "simple").then(|| name.to_owned())
+    }
+
+    fn normalize(&self, name: &str) -> String {
+        name.to_ascii_lowercase().replace(['_', '.'], "-")
     }
 
     fn allows_html(&self, class: &Class, _: &HeaderMap) -> bool {
@@ -58,4 +79,21 @@ impl Kind for Pypi {
     fn is_pull(&self, path: &str, _: &HeaderMap) -> bool {
         !path.ends_with(METADATA)
     }
+}
+
+/// Returns the URL below which the files lie, if an origin looks like the URL of an index as pip gets it.
+pub(crate) fn above_index(origin: &str) -> Option<&str> {
+    let wheels = format!("{origin}/").find("/whl/").and_then(|start| origin.get(..start + "/whl".len()));
+    origin
+        .strip_suffix("/simple")
+        .or(origin.strip_suffix("/+simple"))
+        .or(wheels)
+        .filter(|url| !url.ends_with('/'))
+}
+
+/// Returns the two URLs that a page can have at an origin with a path, the more probable one first. `url` is the one with `simple`.
+pub(crate) fn page_urls(origin: &str, url: &str) -> Option<[String; 2]> {
+    origin.split('/').nth(3)?;
+    let direct = format!("{origin}{}", url.strip_prefix(origin)?.strip_prefix("/simple")?);
+    Some(if above_index(origin).is_some() { [direct, url.to_owned()] } else { [url.to_owned(), direct] })
 }

@@ -47,13 +47,17 @@ fn each_path_has_its_class() {
             "Index moving",
         ),
         ("huggingface", "api/models/o/n/tree/COMMIT?recursive=true", "Index fixed"),
-        ("huggingface", "api/models/o/n/xet-read-token/COMMIT", "Relayed moving"),
         (
             "huggingface",
-            "api/whoami-v2 api/spaces/o/n/jwt o/n o/n/resolve/main/ o/n/resolve/COMMIT/%2e%2e/main/a",
+            "api/models/o/n/xet-read-token/COMMIT api/whoami-v2 api/organizations/o/overview api/kernels/o/n/paths-info/main",
+            "Relayed moving",
+        ),
+        (
+            "huggingface",
+            "api/settings api/spaces/o/n/jwt o/n o/n/resolve/main/ o/n/resolve/COMMIT/%2e%2e/main/a",
             "",
         ),
-        ("pypi", "simple/ simple/a/ simple/a simple/a.zip/", "Index moving"),
+        ("pypi", "simple/ simple/a/ simple/a simple/a.zip/ whl/cpu/torch/", "Index moving"),
         ("pypi", "_files/p/a.whl _files/a.whl.metadata packages/a.tar.gz", "File(None) fixed"),
         ("pypi", "account/ _files/a.html _files/../a.whl _files/..%5Ca.whl", ""),
     ] {
@@ -108,7 +112,7 @@ fn a_challenge_names_the_url_of_the_token() {
         (r#"Basic realm="https://t.example""#, None),
     ] {
         let headers = HeaderMap::from_iter([(header::WWW_AUTHENTICATE, challenge.parse().unwrap())]);
-        let url = oci::token_url(&"https://r.example/v2/".parse().unwrap(), &headers, "a");
+        let url = oci::token_url(&"https://r.example/v2/a/tags/list".parse().unwrap(), &headers, "a");
         assert_eq!(url.as_ref().map(Url::as_str), expected);
     }
 }

@@ -8,25 +8,19 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use http::Uri;
-use hyper_util::client::legacy::connect::dns::{GaiAddrs, GaiResolver};
-use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
-use hyper_util::rt::TokioIo;
+use hyper_util::client::legacy::connect::{Connected, Connection};
 use pop_limiter::internal::is_loopback_host;
-use pop_limiter::{Meter, RemoteEndpoint, ShapedStream, Shaper, is_public_address};
+use pop_limiter::{Meter, ShapedStream, is_public_address};
 use pop_platform::internal::SocketPurpose;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
 use tokio_util::either::Either;
-use tower::util::BoxCloneSyncService;
-use tower::{BoxError, ServiceExt};
 
 use crate::zone::ActiveZone;
 
 /// The deadline for a TCP connection.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-
-pub(super) type Connector = BoxCloneSyncService<Uri, TokioIo<OriginConnection>, BoxError>;
 
 type MeteredStream = Compat<ShapedStream<Compat<TcpStream>>>;
 
@@ -59,7 +53,7 @@ impl Reach {
     }
 
     /// Returns the first variant that includes an address.
-    fn needed_for(address: IpAddr) -> Self {
+    pub(super) fn needed_for(address: IpAddr) -> Self {
         match address.to_canonical() {
             address if is_public_address(address) => Self::Public,
             address if address.is_loopback() || address.is_unspecified() => Self::Loopback,
@@ -82,30 +76,15 @@ pub(super) fn is_local(url: &Uri) -> bool {
     url.host().is_some_and(is_loopback_host)
 }
 
-/// Returns a connector whose connections to other machines obey `shaper`.
-pub(super) fn connector(shaper: Shaper, reach: Reach) -> Connector {
-    // Descriptors can run out during a lookup, and a socket has one before it is connected.
-    let admit = |found: io::Result<GaiAddrs>| SocketPurpose::Outgoing.admit_next().and(found);
-    let mut tcp = HttpConnector::new_with_resolver(GaiResolver::new().map_result(admit));
-    tcp.enforce_http(false);
-    tcp.set_nodelay(true);
-    tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-    Connector::new(tower::service_fn(move |url: Uri| {
-        let meter = (!is_local(&url)).then(|| shaper.meter(RemoteEndpoint::Server(url.to_string())));
-        let tcp = tcp.clone();
-        async move {
-            let url = if reach == Reach::Any { url } else { resolve(&url, reach).await? };
-            SocketPurpose::Outgoing.admit_next()?;
-            let socket = tcp.oneshot(url).await?.into_inner();
-            SocketPurpose::Outgoing.admit(&socket)?;
-            let reach = Reach::needed_for(socket.peer_addr()?.ip());
-            let stream = match meter.clone() {
-                Some(meter) => Either::Right(ShapedStream::new(socket.compat(), meter).compat()),
-                None => Either::Left(Either::Left(socket)),
-            };
-            Ok(TokioIo::new(OriginConnection { stream, meter, reach, is_reset: false, has_read_all: false }))
-        }
-    }))
+impl OriginConnection {
+    /// Wraps a socket whose traffic obeys `meter`. `reach` is that of the server, also behind a proxy.
+    pub(super) fn new(socket: TcpStream, meter: Option<Meter>, reach: Reach) -> Self {
+        let stream = match meter.clone() {
+            Some(meter) => Either::Right(ShapedStream::new(socket.compat(), meter).compat()),
+            None => Either::Left(Either::Left(socket)),
+        };
+        Self { stream, meter, reach, is_reset: false, has_read_all: false }
+    }
 }
 
 /// Connects to a Unix socket, whose traffic is not counted. Cancel safe.
@@ -126,22 +105,6 @@ pub(super) async fn connect_unix(path: &Path, reach: Reach) -> io::Result<Origin
     }
     let stream = Either::Left(Either::Right(socket));
     Ok(OriginConnection { stream, meter: None, reach: Reach::Loopback, is_reset: false, has_read_all: false })
-}
-
-/// Returns a URL with an address of the host of another, so that no second lookup can have another result.
-///
-/// # Errors
-/// The host has no address, or one beyond `reach`.
-async fn resolve(url: &Uri, reach: Reach) -> Result<Uri, BoxError> {
-    let port = url.port_u16().unwrap_or(if url.scheme_str() == Some("https") { 443 } else { 80 });
-    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
-    let found: Vec<_> =
-        tokio::time::timeout(CONNECT_TIMEOUT, tokio::net::lookup_host((host, port))).await??.collect();
-    // Every server has IPv4.
-    let address = found.iter().min_by_key(|address| address.is_ipv6());
-    let address = address.filter(|_| found.iter().all(|address| Reach::needed_for(address.ip()) <= reach));
-    Ok(format!("http://{}", address.ok_or("the address is private, and not in the settings of this node")?)
-        .parse()?)
 }
 
 impl Drop for OriginConnection {
@@ -222,21 +185,6 @@ mod tests {
                 addresses.split(' ').all(|text| Reach::needed_for(text.parse().unwrap()) == reach),
                 "{addresses}"
             );
-        }
-    }
-
-    #[tokio::test]
-    async fn a_connector_for_public_addresses_makes_no_connection_to_others() {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        listener.set_nonblocking(true).unwrap();
-        for (host, is_public) in
-            [("localhost", true), ("127.0.0.1", true), ("2130706433", true), ("127.0.0.1", false)]
-        {
-            let url = format!("http://{host}:{}", listener.local_addr().unwrap().port()).parse().unwrap();
-            let connected = connector(Shaper::default(), if is_public { Reach::Public } else { Reach::Any })
-                .oneshot(url)
-                .await;
-            assert_eq!((connected.is_ok(), listener.accept().is_ok()), (!is_public, !is_public), "{host}");
         }
     }
 }

@@ -11,11 +11,12 @@ use http::{Extensions, HeaderValue, Request, Uri};
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder, MaybeHttpsStream};
 use hyper_util::client::legacy::connect::Connection;
 use hyper_util::rt::TokioIo;
-use pop_limiter::Shaper;
 use rustls::ClientConfig;
+use tower::util::BoxCloneSyncService;
 use tower::{BoxError, ServiceExt};
 
-use super::connection::{Connector, OriginConnection, Reach, connect_unix, connector};
+use super::connection::{OriginConnection, Reach, connect_unix};
+use super::connector::{Connector, ProxyMode};
 use crate::rules::fields;
 
 /// An extension of a request that goes to this socket instead of the host in its URL. No URL, and so no redirect, can
@@ -29,6 +30,7 @@ pub(super) struct OriginServer {
     scheme: Option<Scheme>,
     authority: Option<Authority>,
     socket: Option<UnixSocket>,
+    pub(super) mode: ProxyMode,
 }
 
 /// The protocol that a connection is opened for.
@@ -41,8 +43,8 @@ pub(super) enum HttpVersion {
 /// The way in which the connections of one pool are opened.
 #[derive(Clone)]
 pub(super) struct Dialer {
-    connector: HttpsConnector<Connector>,
-    reach: Reach,
+    connector: HttpsConnector<BoxCloneSyncService<Uri, TokioIo<OriginConnection>, BoxError>>,
+    pub(super) plain: Connector,
     protocol: HttpVersion,
     /// The size of the buffers in which a response arrives, in bytes.
     pub(super) buffer_size: usize,
@@ -69,6 +71,7 @@ impl OriginServer {
             scheme: request.uri().scheme().cloned(),
             authority: request.uri().authority().cloned(),
             socket: request.extensions().get().cloned(),
+            mode: ProxyMode::Tunnel,
         }
     }
 
@@ -88,8 +91,7 @@ impl OriginServer {
 impl Dialer {
     /// Creates a dialer that uses `tls_name` for TLS instead of the name in a URL.
     pub(super) fn new(
-        shaper: Shaper,
-        reach: Reach,
+        plain: Connector,
         tls: ClientConfig,
         tls_name: Option<&str>,
         protocol: HttpVersion,
@@ -99,18 +101,21 @@ impl Dialer {
         if let Some(name) = tls_name.and_then(|name| name.to_owned().try_into().ok()) {
             https = https.with_server_name_resolver(FixedServerNameResolver::new(name));
         }
-        let tcp = connector(shaper, reach);
+        let inner = plain.clone();
+        let tcp = BoxCloneSyncService::new(tower::service_fn(move |url| {
+            inner.clone().connect(url, ProxyMode::Tunnel)
+        }));
         let connector = match protocol {
             HttpVersion::Http1 => https.enable_http1().wrap_connector(tcp),
             HttpVersion::Http2 => https.enable_http2().wrap_connector(tcp),
         };
-        Self { connector, reach, protocol, buffer_size }
+        Self { connector, plain, protocol, buffer_size }
     }
 
     /// Opens a connection. Cancel safe.
     pub(super) async fn dial(&self, server: &OriginServer) -> Result<Dialed, SendError> {
         let stream = if let Some(UnixSocket(path)) = &server.socket {
-            let connection = connect_unix(path, self.reach).await.map_err(SendError::unsent)?;
+            let connection = connect_unix(path, self.plain.reach).await.map_err(SendError::unsent)?;
             MaybeHttpsStream::Http(TokioIo::new(connection))
         } else {
             let mut url = Parts::default();
@@ -118,9 +123,14 @@ impl Dialer {
             url.authority.clone_from(&server.authority);
             url.path_and_query = Some(PathAndQuery::from_static("/"));
             let url = Uri::from_parts(url).map_err(SendError::unsent)?;
-            // Boxed, because the compiler cannot prove otherwise that the future is `Send`.
-            let stream = FutureExt::boxed(self.connector.clone().oneshot(url));
-            stream.await.map_err(SendError::unsent)?
+            let stream = match server.mode {
+                // Boxed, because the compiler cannot prove otherwise that the future is `Send`.
+                ProxyMode::Tunnel => FutureExt::boxed(self.connector.clone().oneshot(url)).await,
+                ProxyMode::Forward => {
+                    self.plain.clone().connect(url, server.mode).boxed().await.map(MaybeHttpsStream::Http)
+                }
+            };
+            stream.map_err(SendError::unsent)?
         };
         let connected = stream.connected();
         if self.protocol == HttpVersion::Http2 && server.is_https() && !connected.is_negotiated_h2() {

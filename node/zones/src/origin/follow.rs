@@ -1,4 +1,4 @@
-//! A request of a mirror, with the redirects and the anonymous token that its origin asks for.
+//! A request of a mirror, with the redirects and the token that its origin asks for.
 //!
 //! The URL of a redirect is usually signed, so it is neither kept nor logged.
 
@@ -19,6 +19,7 @@ use super::connection::Reach;
 use super::exchange::{NoResponse, RequestBody, exchange};
 use super::pool::PoolKey;
 use crate::mirror::{oci, text};
+use crate::request::CDN_LOOP;
 use crate::zone::ActiveZone;
 
 /// The number of repositories with a token. Beyond it, rarely used ones get a new one each time.
@@ -29,8 +30,9 @@ const MAX_TOKEN_SIZE: usize = 32 << 10;
 /// The seconds for which a token is used if it states no lifetime, and at most.
 const TOKEN_SECONDS: [u64; 2] = [60, 3600];
 
-/// The values for `Authorization` with their expiry, by server and repository.
-pub(super) type Tokens = quick_cache::sync::Cache<(url::Origin, String), (HeaderValue, Instant)>;
+/// The values for `Authorization` with their expiry, by server, repository and login.
+pub(super) type Tokens =
+    quick_cache::sync::Cache<(url::Origin, String, Option<HeaderValue>), (HeaderValue, Instant)>;
 
 /// A request that can be sent several times.
 #[derive(Clone)]
@@ -42,6 +44,9 @@ pub(super) struct MirrorRequest {
     pub(super) headers: HeaderMap,
     /// The repository, if the origin is a registry.
     pub(super) repository: Option<String>,
+    /// The value for `Authorization` at the origin, or at the service that it names for tokens.
+    pub(super) login: Option<HeaderValue>,
+    pub(super) body: Bytes,
     pub(super) silence: Duration,
 }
 
@@ -52,6 +57,12 @@ pub(super) struct Followed {
     /// The addresses to which this server may send the mirror: none that is more private than its own.
     reach: Reach,
     is_redirected: bool,
+}
+
+impl Followed {
+    pub(super) fn is_refused(&self) -> bool {
+        matches!(self.response.status().as_u16(), 401 | 403)
+    }
 }
 
 impl MirrorRequest {
@@ -68,7 +79,11 @@ impl MirrorRequest {
         let headers = followed.response.headers();
         let lacks_size = followed.response.status() == StatusCode::OK
             && !(headers.contains_key(header::CONTENT_LENGTH) || headers.contains_key(oci::DIGEST));
-        if is_refused(&followed) || (self.method == Method::HEAD && lacks_size) {
+        // Amazon's public registry refuses every `HEAD` of a blob.
+        let needs_get = lacks_size
+            || matches!(followed.response.status().as_u16(), 405 | 501)
+            || (followed.is_refused() && self.repository.is_some() && self.url.path().contains("/blobs/"));
+        if (is_refused(&followed) && self.method.is_safe()) || (self.method == Method::HEAD && needs_get) {
             followed = Self { method: Method::GET, ..self.clone() }.send_with_token().await?;
         }
         if is_refused(&followed) {
@@ -92,35 +107,63 @@ impl MirrorRequest {
         }
     }
 
+    /// Returns a request for another URL, without a range, a condition or a body.
+    pub(super) fn to(&self, method: Method, url: Url) -> Self {
+        let kept = self
+            .headers
+            .iter()
+            .filter(|(name, _)| [header::USER_AGENT, header::ACCEPT, CDN_LOOP].contains(name));
+        let headers = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
+        Self { method, url, headers, body: Bytes::new(), ..self.clone() }
+    }
+
     async fn send_with_token(&self) -> Result<Followed, NoResponse> {
         let reach = Reach::of(&self.zone);
-        let Some(repository) = &self.repository else { return self.follow(reach, None).await };
-        let key = (self.url.origin(), repository.clone());
-        let token = self.origins.tokens.get(&key).filter(|(_, expiry)| Instant::now() < *expiry);
-        let refused = self.follow(reach, token.map(|(token, _)| token)).await?;
-        let url = oci::token_url(&refused.url, refused.response.headers(), repository);
-        let Some(url) = url.filter(|_| refused.response.status() == StatusCode::UNAUTHORIZED) else {
-            return Ok(refused);
+        let Some(repository) = &self.repository else { return self.follow(reach, self.login.clone()).await };
+        let key = (self.url.origin(), repository.clone(), self.login.clone());
+        let known = self.origins.tokens.get(&key).filter(|(_, expiry)| Instant::now() < *expiry);
+        let lacks_login = known.is_none() && self.login.is_some();
+        let first = self.follow(reach, known.map(|(token, _)| token)).await?;
+        let refused = match first.response.status().as_u16() {
+            401 => first,
+            // Some registries offer their login only at `/v2/`.
+            403 | 404 | 429 if lacks_login => Box::pin(self.ask_for_challenge(reach)).await.unwrap_or(first),
+            _ => return Ok(first),
         };
-        check_step(&refused.url, &url)?;
-        let headers = self.headers.get(header::USER_AGENT).map(|agent| (header::USER_AGENT, agent.clone()));
-        let request =
-            Self { method: Method::GET, url, headers: headers.into_iter().collect(), ..self.clone() };
-        let answer =
-            request.follow(refused.reach, None).await.map_err(|error| at_host(&request.url, error))?;
-        let status = answer.response.status();
-        if status.is_client_error() || status.is_server_error() {
-            return Ok(answer);
-        }
-        let body = self.read_body(answer.response.into_body(), MAX_TOKEN_SIZE).await?;
+        // A registry can redirect to another one, which gets only its own anonymous token.
+        let is_own = refused.url.origin() == key.0;
+        let login = self.login.clone().filter(|_| is_own);
         let (token, lifetime) =
-            parse_token(&body).ok_or_else(|| NoResponse::of_mirror("the origin sent an invalid token"))?;
-        // A registry can redirect to another one, and only that may get its token.
-        if refused.url.origin() != key.0 {
+            match (oci::token_url(&refused.url, refused.response.headers(), repository), login) {
+                (None, None) => return Ok(refused),
+                (None, Some(login)) => (login, Duration::from_secs(TOKEN_SECONDS[0])),
+                (Some(url), login) => {
+                    check_step(&refused.url, &url)?;
+                    let mut request = self.to(Method::GET, url);
+                    request.headers.remove(header::ACCEPT);
+                    let answer = request
+                        .follow(refused.reach, login)
+                        .await
+                        .map_err(|error| at_host(&request.url, error))?;
+                    if answer.response.status().as_u16() >= 400 {
+                        return Ok(answer);
+                    }
+                    let body = self.read_body(answer.response.into_body(), MAX_TOKEN_SIZE).await?;
+                    parse_token(&body)
+                        .ok_or_else(|| NoResponse::of_mirror("the origin sent an invalid token"))?
+                }
+            };
+        if !is_own {
             return Self { url: refused.url, ..self.clone() }.follow(refused.reach, Some(token)).await;
         }
         self.origins.tokens.insert(key, (token.clone(), Instant::now() + lifetime));
         self.follow(reach, Some(token)).await
+    }
+
+    async fn ask_for_challenge(&self, reach: Reach) -> Option<Followed> {
+        let url = format!("{}/v2/", self.zone.config.origin()).parse().ok()?;
+        let answer = self.to(Method::GET, url).follow(reach, None).await.ok()?;
+        (answer.response.status() == StatusCode::UNAUTHORIZED && !answer.is_redirected).then_some(answer)
     }
 
     async fn follow(&self, mut reach: Reach, token: Option<HeaderValue>) -> Result<Followed, NoResponse> {
@@ -138,9 +181,14 @@ impl MirrorRequest {
                 .client(PoolKey::plain(reach))
                 .await
                 .map_err(|failure| NoResponse::new(OriginCause::Other, failure.to_string()))?;
-            let sent =
-                exchange(&client, || head.clone(), &RequestBody::new(Body::empty()), true, self.silence)
-                    .await;
+            let sent = exchange(
+                &client,
+                || head.clone(),
+                &RequestBody::new(self.body.clone().into()),
+                self.body.is_empty(),
+                self.silence,
+            )
+            .await;
             let mut response =
                 sent.map_err(|error| if is_redirected { at_host(&url, error) } else { error })?;
             reach = reach.min(response.extensions().get().copied().unwrap_or(Reach::Public));

@@ -6,23 +6,31 @@ use std::time::Duration;
 
 use flate2::read::MultiGzDecoder;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
+use pop_config::MirrorKind;
 use pop_dag::hash::sha256;
 use pop_gateway::hosts::Body;
 use pop_rpc::OriginCause;
 use pop_units::ByteCount;
 use serde::de::IgnoredAny;
 
-use super::OriginClient;
-use super::exchange::NoResponse;
+use super::continued::ContinuedBody;
+use super::exchange::{NoResponse, RequestBody};
 use super::follow::{Followed, MirrorRequest};
+use super::mirror_login::LoginChoice;
 use super::verify::verified;
-use crate::mirror::{Class, ContentDigest, MAX_INDEX, MISMATCH, Mirror, TARGET, is_encoded, oci, text};
+use super::{OriginClient, refusal};
+use crate::mirror::{
+    Class, ContentDigest, MAX_INDEX, MISMATCH, Mirror, TARGET, huggingface, is_encoded, is_json, oci, pypi,
+    text,
+};
 use crate::request::{CDN_LOOP, ZoneRequest};
 use crate::rules::fields;
 use crate::rules::range::{ContentRange, content_length};
 
 /// The size of a manifest that every registry must accept.
 const MAX_MANIFEST: usize = 4 << 20;
+/// The size of the body of a read that uses `POST`.
+const MAX_POSTED: usize = 1 << 20;
 /// The start of the entity tag of an edited index. The origin's tag follows.
 const EDITED: &str = "\"pop-";
 
@@ -31,6 +39,7 @@ struct MirrorRead<'a> {
     request: MirrorRequest,
     mirror: &'a Mirror,
     origin: &'a str,
+    target: &'a str,
     /// The path in the zone.
     path: &'a str,
     /// The entity tag of the stored response.
@@ -44,46 +53,43 @@ struct EditedIndex {
     is_redacted: bool,
 }
 
-/// Answers a `GET` or `HEAD` of the cache. The origin learns nothing about the client, unless the response is not stored.
+/// Answers a read of the cache. The origin learns nothing about the client, unless the response is not stored.
 pub(super) async fn read(
     origins: &Arc<OriginClient>,
     request: &ZoneRequest,
     mirror: &Mirror,
     origin: &str,
     head: &Request<()>,
+    body: &RequestBody,
     silence: Duration,
 ) -> Result<Response<Body>, NoResponse> {
     let (zone, target) = (&request.zone, request.target.as_str());
     let found = mirror.classify(target).zip(head.uri().to_string().parse().ok());
+    let path = mirror.path(target);
+    let found = found.filter(|_| head.method().is_safe() || mirror.kind.is_posted(path));
     let (resource, url) = found.ok_or_else(|| NoResponse::new(OriginCause::Other, "invalid path"))?;
     let is_file = matches!(resource.class, Class::File(_));
-    let is_forwarded = |name: &header::HeaderName| {
-        name == CDN_LOOP
-            || (name == header::RANGE && is_file)
-            || (name == header::AUTHORIZATION && request.is_bypass)
-    };
-    let forwarded = head.headers().iter().filter(|(name, _)| is_forwarded(name));
-    let mut headers: HeaderMap = forwarded.map(|(name, value)| (name.clone(), value.clone())).collect();
     let accept = mirror.kind.accept(&resource.class, head.headers());
+    let mut headers = headers_for_origin(head, is_file, request.is_bypass);
     headers.insert(header::ACCEPT, accept.clone().unwrap_or(HeaderValue::from_static("*/*")));
-    headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static("identity"));
-    headers.insert(header::USER_AGENT, HeaderValue::from_static(concat!("pop/", env!("CARGO_PKG_VERSION"))));
-    let path = mirror.path(target);
-    let repository = oci::split(path).filter(|_| zone.policy.is_registry()).map(|[name, ..]| name.to_owned());
-    let (origins, method) = (Arc::clone(origins), head.method().clone());
-    let sent = MirrorRequest { origins, zone: Arc::clone(zone), method, url, headers, repository, silence };
-    let read = MirrorRead {
-        request: sent,
-        mirror,
-        origin,
-        path,
-        known: text(head.headers(), header::IF_NONE_MATCH),
+    let sent = MirrorRequest {
+        origins: Arc::clone(origins),
+        zone: Arc::clone(zone),
+        method: head.method().clone(),
+        repository: mirror.kind.repository(path).filter(|_| zone.policy.is_registry()),
+        login: None,
+        body: bytes::Bytes::new(),
+        url,
+        headers,
+        silence,
     };
+    let known = text(head.headers(), header::IF_NONE_MATCH);
+    let read = MirrorRead { request: sent, mirror, origin, target, path, known };
     let mut response = match &resource.class {
         Class::Pointer => read.pointer().await?,
         Class::Index => read.index().await?,
         Class::File(digest) => read.file(digest.as_ref()).await?,
-        Class::Relayed => read.file(None).await?,
+        Class::Relayed => read.relay(body).await?,
     };
     let is_page =
         text(response.headers(), header::CONTENT_TYPE).is_some_and(|kind| kind.starts_with("text/html"));
@@ -105,17 +111,90 @@ pub(super) async fn read(
     Ok(response)
 }
 
+fn headers_for_origin(head: &Request<()>, is_file: bool, is_bypass: bool) -> HeaderMap {
+    let is_forwarded = |name: &header::HeaderName| {
+        name == CDN_LOOP
+            || (name == header::RANGE && is_file)
+            || (name == header::AUTHORIZATION && is_bypass)
+            || (name == header::CONTENT_TYPE && head.method() == Method::POST)
+    };
+    let forwarded = head.headers().iter().filter(|(name, _)| is_forwarded(name));
+    let mut headers: HeaderMap = forwarded.map(|(name, value)| (name.clone(), value.clone())).collect();
+    headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+    headers.insert(header::USER_AGENT, HeaderValue::from_static(concat!("pop/", env!("CARGO_PKG_VERSION"))));
+    headers
+}
+
 impl MirrorRead<'_> {
+    async fn send(&mut self) -> Result<Followed, NoResponse> {
+        Box::pin(LoginChoice { request: &mut self.request, mirror: self.mirror, target: self.target }.send())
+            .await
+    }
+
+    /// Notes whether the origin still serves a name that can move. Fails if its refusal counts as an outage.
+    async fn check_refusal(&self, answer: &mut Followed) -> Result<(), NoResponse> {
+        let is_public =
+            !self.mirror.is_private(self.target) && !self.request.headers.contains_key(header::AUTHORIZATION);
+        match self.mirror.repository(self.target).filter(|_| is_public) {
+            Some(name) if answer.response.status().as_u16() < 400 => refusal::on_served(&self.request, name),
+            Some(name) if answer.is_refused() && self.known.is_some() => {
+                Box::pin(refusal::on_refused(&self.request, name, answer)).await?
+            }
+            Some(_) | None => {}
+        }
+        Ok(())
+    }
+
+    /// Asks for the page of an index. The origin can be the URL that pip gets, or the one above `simple`.
+    async fn send_for_page(&mut self) -> Result<Followed, NoResponse> {
+        let zone = Arc::clone(&self.request.zone);
+        let urls = pypi::page_urls(self.origin, self.request.url.as_str())
+            .filter(|_| zone.policy.kind == Some(MirrorKind::Pypi));
+        let Some([Ok(probable), Ok(other)]) = urls.map(|urls| urls.map(|url| url.parse())) else {
+            return self.send().await;
+        };
+        self.request.url = probable;
+        let first = self.send().await?;
+        zone.state.mirror.lock().knows_layout |= first.response.status().as_u16() < 400;
+        if zone.state.mirror.lock().knows_layout || !matches!(first.response.status().as_u16(), 403 | 404) {
+            return Ok(first);
+        }
+        self.request.url = other;
+        self.send().await
+    }
+
+    async fn relay(mut self, body: &RequestBody) -> Result<Response<Body>, NoResponse> {
+        let has_body = self.request.method == Method::POST;
+        if has_body {
+            self.request.body = self.request.read_body(Body::new(body.clone()), MAX_POSTED).await?;
+            self.request.headers.insert(header::CONTENT_LENGTH, self.request.body.len().into());
+        }
+        // The next origin would get no body.
+        let answer = self
+            .send()
+            .await
+            .map_err(|error| NoResponse { is_unsent: error.is_unsent && !has_body, ..error })?;
+        Ok(self.filter(answer))
+    }
+
     /// Asks with `HEAD`, which registries do not count as a pull.
     async fn pointer(mut self) -> Result<Response<Body>, NoResponse> {
         self.request.method = Method::HEAD;
-        let mut followed = self.request.send().await?;
-        if self.request.repository.is_some()
-            && followed.response.status().is_success()
-            && !followed.response.headers().contains_key(oci::DIGEST)
-        {
+        let mut followed = self.send().await?;
+        self.check_refusal(&mut followed).await?;
+        let status = followed.response.status();
+        let lacks_digest = status.is_success() && !followed.response.headers().contains_key(oci::DIGEST);
+        // Only a body has the code of an error.
+        if self.request.repository.is_some() && (lacks_digest || matches!(status.as_u16(), 400 | 404)) {
             self.request.method = Method::GET;
-            followed = self.request.send().await?;
+            let whole = self.send().await?;
+            if !lacks_digest && matches!(whole.response.status().as_u16(), 429 | 500..) {
+                return Ok(with_body(self.filter(followed), Vec::new()));
+            }
+            if !whole.response.status().is_success() {
+                return Ok(self.filter(whole));
+            }
+            followed = whole;
             let manifest =
                 self.request.read_body(std::mem::take(followed.response.body_mut()), MAX_MANIFEST).await?;
             serde_json::from_slice::<IgnoredAny>(&manifest)
@@ -123,8 +202,8 @@ impl MirrorRead<'_> {
             let digest = fields::value(format!("sha256:{}", hex::encode(sha256(&manifest))));
             followed.response.headers_mut().insert(oci::DIGEST, digest);
         }
-        // That length is not the size of the file.
-        if is_encoded(followed.response.headers()) {
+        // An encoded length is not the size of the file, and without a length, `HEAD` fetches the manifest by its tag.
+        if is_encoded(followed.response.headers()) || self.request.method == Method::GET {
             followed.response.headers_mut().remove(header::CONTENT_LENGTH);
         }
         let pointer = self.mirror.kind.pointer(self.path, followed.response.headers(), self.known);
@@ -140,6 +219,11 @@ impl MirrorRead<'_> {
         );
         if !headers.contains_key("x-xet-hash") {
             headers.remove(header::LINK);
+        }
+        if let Some((path, [.., tag])) =
+            text(headers, TARGET).zip(oci::split(self.path)).filter(|_| self.request.method == Method::GET)
+        {
+            headers.insert(TARGET, fields::value(format!("{path}{}{tag}", oci::BY_TAG)));
         }
         let content = text(headers, TARGET).map(|path| format!("{}{path}", self.request.zone.config.path()));
         let content = content.and_then(|target| self.mirror.classify(&target));
@@ -157,7 +241,12 @@ impl MirrorRead<'_> {
         self.request.headers.extend(known.map(|tag: HeaderValue| (header::IF_NONE_MATCH, tag)));
         self.request.headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
         self.request.method = Method::GET;
-        let followed = self.request.send().await?;
+        let mut followed = self.send_for_page().await?;
+        self.check_refusal(&mut followed).await?;
+        // A bucket has this status for a missing project. uv knows that only of PyTorch's own host, and would try no other index.
+        if followed.response.status() == StatusCode::FORBIDDEN && self.request.url.path().contains("/whl/") {
+            *followed.response.status_mut() = StatusCode::NOT_FOUND;
+        }
         let (page, sent) = (followed.url.clone(), followed.response.headers());
         let is_packed = is_encoded(sent);
         let tag =
@@ -203,18 +292,42 @@ impl MirrorRead<'_> {
         Ok(with_body(response, if is_new { body } else { Vec::new() }))
     }
 
-    async fn file(self, digest: Option<&ContentDigest>) -> Result<Response<Body>, NoResponse> {
-        let mut response = self.filter(self.request.send().await?);
+    async fn file(mut self, digest: Option<&ContentDigest>) -> Result<Response<Body>, NoResponse> {
+        let mut followed = self.send().await?;
+        if matches!(followed.response.status().as_u16(), 400 | 404 | 500)
+            && let Some((_, tag)) = self.target.split_once(oci::BY_TAG).filter(|_| digest.is_some())
+            && let Ok(url) = self.request.url.join(&crate::mirror::listing::escape(tag))
+        {
+            self.request.url = url;
+            self.request.headers.remove(header::RANGE);
+            followed = self.send().await?;
+        }
+        let mut response = self.filter(followed);
         let (status, headers) = (response.status(), response.headers_mut());
-        let is_whole = match (status, ContentRange::parse(headers)) {
-            (StatusCode::OK, _) => true,
-            (StatusCode::PARTIAL_CONTENT, Some(part)) => part.range == (0..part.size),
+        let range = match (status, ContentRange::parse(headers)) {
+            (StatusCode::OK, _) => 0..u64::MAX,
+            (StatusCode::PARTIAL_CONTENT, Some(part)) if part.range.end == part.size => {
+                part.range.start..u64::MAX
+            }
+            (StatusCode::PARTIAL_CONTENT, Some(part)) => part.range,
             _ if status.as_u16() >= 400 => return Ok(response),
             _ => return Err(NoResponse::of_mirror(format!("the origin answers {status} for a file"))),
         };
         headers.remove(header::LINK);
         headers.insert(header::ACCEPT_RANGES, HeaderValue::from_static("bytes"));
-        let Some(digest) = digest else { return Ok(response) };
+        let continued = |body, tag| ContinuedBody::new(self.request.clone(), body, range.clone(), tag);
+        let Some(digest) = digest else {
+            // Only a strong tag shows that the rest belongs to the same bytes.
+            let tag = headers
+                .get(header::ETAG)
+                .filter(|tag| !tag.as_bytes().starts_with(b"W/") && !is_encoded(headers))
+                .cloned();
+            return Ok(if tag.is_some() {
+                response.map(|body| continued(body, tag).into_body())
+            } else {
+                response
+            });
+        };
         // The digest is that of the plain file, and the client would keep the bytes that precede the mismatch.
         if is_encoded(headers) && !self.mirror.kind.has_verifying_clients() {
             return Err(NoResponse::of_mirror(
@@ -228,13 +341,14 @@ impl MirrorRead<'_> {
         headers.extend(
             self.request.origins.mismatches.get(&digest.bytes).map(|()| (MISMATCH, HeaderValue::from(1))),
         );
-        if !is_whole || self.request.method == Method::HEAD {
-            return Ok(response);
+        if range != (0..u64::MAX) || self.request.method == Method::HEAD {
+            return Ok(response.map(|body| continued(body, None).into_body()));
         }
         // Bytes that match the digest are the file itself, such as an archive that a bucket labels as encoded.
         headers.remove(header::CONTENT_ENCODING);
         let is_empty = content_length(headers) == Some(0);
-        let mut response = response.map(|body| verified(self.request.clone(), body, digest.clone()));
+        let mut response =
+            response.map(|body| verified(self.request.clone(), continued(body, None), digest.clone()));
         // It has no bytes to hold back.
         if is_empty {
             self.request.read_body(std::mem::take(response.body_mut()), 0).await?;
@@ -252,16 +366,29 @@ impl MirrorRead<'_> {
         if !is_encoded(response.headers()) {
             response.headers_mut().remove(header::CONTENT_ENCODING);
         }
-        *response.headers_mut() = self.mirror.filter_headers(self.origin, &url, response.headers());
-        if self.request.repository.is_some() && matches!(response.status().as_u16(), 401 | 403) {
-            *response.status_mut() = StatusCode::NOT_FOUND;
-        }
-        if response.status().as_u16() < 400 {
+        *response.headers_mut() =
+            self.mirror.filter_headers(self.origin, self.path, &url, response.headers());
+        let status = response.status();
+        if status.as_u16() < 400 {
             return response;
         }
         response.headers_mut().remove(header::ETAG);
+        if self.request.zone.policy.kind == Some(MirrorKind::HuggingFace)
+            && self.mirror.repository(self.target).is_some()
+        {
+            huggingface::explain_refusal(status, response.headers_mut());
+        }
+        if self.request.repository.is_some() && matches!(status.as_u16(), 401 | 403) {
+            *response.status_mut() = StatusCode::NOT_FOUND;
+            return with_body(response, Vec::new());
+        }
         // The error page of a bucket repeats the signature.
-        if url == self.request.url { response } else { with_body(response, Vec::new()) }
+        if url == self.request.url || (url.query() == self.request.url.query() && is_json(response.headers()))
+        {
+            response
+        } else {
+            with_body(response, Vec::new())
+        }
     }
 
     fn status_for(&self, headers: &HeaderMap) -> StatusCode {

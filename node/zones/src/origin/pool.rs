@@ -7,13 +7,13 @@ use std::time::Duration;
 use http::{Request, Response, header};
 use parking_lot::Mutex;
 use pop_gateway::hosts::Body;
-use pop_limiter::Shaper;
 use rustls::ClientConfig;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::connection::Reach;
+use super::connector::{Connector, ProxyMode};
 use super::dialer::{Dialer, HttpVersion, OriginServer, SendError};
 use super::http1::{Http1Connection, IdleConnections, to_origin_form};
 use super::http2::Http2Connections;
@@ -31,7 +31,7 @@ const MIN_LOGIN_TIME: Duration = Duration::from_millis(500);
 pub(super) struct PoolKey {
     /// The name for TLS instead of that in the URL.
     tls_name: Option<String>,
-    reach: Reach,
+    pub(super) reach: Reach,
     /// The fingerprints of the only certificates that are accepted. Without any, the authorities decide.
     pub(super) pins: Vec<[u8; 32]>,
     is_http2: bool,
@@ -95,21 +95,14 @@ impl PoolKey {
 impl ConnectionPool {
     pub(super) fn new(
         key: PoolKey,
-        shaper: &Shaper,
+        connector: &Connector,
         tls: &ClientConfig,
         max_idle: usize,
         buffer_size: usize,
         logins: Arc<LoginConnections>,
     ) -> Self {
         let dial = |protocol| {
-            Dialer::new(
-                shaper.clone(),
-                key.reach,
-                tls.clone(),
-                key.tls_name.as_deref(),
-                protocol,
-                buffer_size,
-            )
+            Dialer::new(connector.clone(), tls.clone(), key.tls_name.as_deref(), protocol, buffer_size)
         };
         let dialer = dial(HttpVersion::Http1);
         let http2 = key.is_http2.then(|| Http2Connections::new(dial(HttpVersion::Http2)));
@@ -117,9 +110,37 @@ impl ConnectionPool {
         Self { key, dialer, probe_dialer, idle: Arc::new(IdleConnections::new(max_idle)), http2, logins }
     }
 
+    /// Returns the server of a request. A proxy that forwards it would replace its `Host`, and share its connection.
+    fn server_of<B>(&self, request: &Request<B>) -> OriginServer {
+        let mut server = OriginServer::of(request);
+        let headers = request.headers();
+        if self.dialer.plain.proxies.find(request.uri()).is_some()
+            && request.uri().scheme_str() == Some("http")
+            && !self.key.is_http2
+            && !headers.contains_key(header::HOST)
+            && !headers.contains_key(header::UPGRADE)
+            && request.extensions().get::<Login>().is_none()
+            && !login::has_credential(headers)
+        {
+            server.mode = ProxyMode::Forward;
+        }
+        server
+    }
+
+    fn for_proxy(&self, mut request: Request<Body>, server: &OriginServer) -> Request<Body> {
+        let login =
+            self.dialer.plain.proxies.find(request.uri()).and_then(|proxy| proxy.basic_auth().cloned());
+        let headers = request.headers_mut();
+        headers.insert(header::HOST, server.host());
+        headers.extend(login.map(|login| (header::PROXY_AUTHORIZATION, login)));
+        // No purge reaches the cache of the proxy.
+        headers.append(header::CACHE_CONTROL, http::HeaderValue::from_static("no-cache"));
+        request
+    }
+
     /// Opens a connection to the server of a request, with its TLS handshake, and closes it. Cancel safe.
     pub(super) async fn test_connection(&self, request: &Request<()>) -> Result<(), SendError> {
-        let server = OriginServer::of(request);
+        let server = self.server_of(request);
         self.probe_dialer.dial(&server).await.map(drop)
     }
 
@@ -137,8 +158,11 @@ impl ConnectionPool {
         if let Some(http2) = self.http2.as_ref().filter(|_| is_shared && !is_upgrade) {
             return Box::pin(http2.send(request)).await;
         }
-        let server = OriginServer::of(&request);
-        let mut request = to_origin_form(request, &server);
+        let server = self.server_of(&request);
+        let mut request = match server.mode {
+            ProxyMode::Tunnel => to_origin_form(request, &server),
+            ProxyMode::Forward => self.for_proxy(request, &server),
+        };
         loop {
             let kept = match &login {
                 Some(login) => Box::pin(self.logins.take(login.id, &server, &self.key)).await,
@@ -154,6 +178,14 @@ impl ConnectionPool {
                 None => Box::pin(Http1Connection::open(&self.dialer, &server, request)).await?,
             };
             let mut error = match sent {
+                // Clients and the cache would take the proxy's page for the origin's.
+                Ok(response)
+                    if server.mode == ProxyMode::Forward
+                        && (response.status() == 407 || response.headers().contains_key("x-squid-error")) =>
+                {
+                    let error = SendError::unsent(format!("the proxy answers {}", response.status()));
+                    return Err(SendError { is_unsent: false, ..error });
+                }
                 Ok(response) => {
                     let response = connection.on_response(response);
                     match login {

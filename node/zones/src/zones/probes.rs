@@ -8,7 +8,12 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use pop_rpc::OriginCause;
 
+use pop_config::OriginProxy;
+use pop_rpc::internal::SubjectFinding;
+use pop_rpc::{CheckStatus, Finding};
+
 use super::Zones;
+use crate::origin::Proxies;
 use crate::origin::{needs_probe, probe_origins};
 use crate::state::PlannedProbe;
 use crate::zone::ActiveZone;
@@ -86,4 +91,37 @@ pub(crate) fn take_due(zones: &Zones, count: usize, now: Instant) -> Vec<Arc<Act
         *zone.state.next_probe.lock() = Some(PlannedProbe { due: now + delay, delay });
     }
     due.into_iter().map(|(_, zone)| zone).collect()
+}
+
+/// Returns a warning if the environment names a proxy for an origin that the node does not use, or none although it should.
+pub fn unused_proxy(zones: &Zones) -> Option<SubjectFinding> {
+    let variables = Proxies::new(Some(OriginProxy::Environment));
+    let has_proxy = |url: &str| url.parse().is_ok_and(|url| variables.find(&url).is_some());
+    let setting = zones.cache.upstream.origin.proxies.read().setting.clone();
+    let (message, next_step) = match setting {
+        None => {
+            let direct = zones.find(|zone| zone.origins.iter().any(|origin| has_proxy(origin)))?;
+            let name = direct.zone.config.label();
+            (
+                format!("HTTPS_PROXY or HTTP_PROXY is set, but the zone {name} asks its origin directly"),
+                "set origin_proxy to env, or to off",
+            )
+        }
+        Some(OriginProxy::Environment)
+            if !has_proxy("https://any.invalid") && !has_proxy("http://any.invalid") =>
+        {
+            (
+                "origin_proxy is env, but the node has no valid HTTPS_PROXY or HTTP_PROXY".to_owned(),
+                "set them where the node is started, then stop and start it",
+            )
+        }
+        Some(_) => return None,
+    };
+    let finding = Finding {
+        check: "proxy".to_owned(),
+        status: CheckStatus::Warning,
+        message,
+        next_step: Some(next_step.to_owned()),
+    };
+    Some(SubjectFinding::about("origin_proxy", finding))
 }

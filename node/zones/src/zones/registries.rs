@@ -3,29 +3,45 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use http::request::Parts;
 use http::{HeaderValue, Request, Response, StatusCode, Uri, header};
 use percent_encoding::percent_decode_str;
+use pop_config::UnnamedRequests;
+use pop_config::internal::is_docker_hub;
 use pop_gateway::hosts::{Body, PurgeScope};
-use pop_gateway::internal::{FilterSettings, HandlerContext, HostHandler, Route};
+use pop_gateway::internal::{
+    FilterSettings, HandlerContext, HostHandler, REGISTRY_TOKEN_PATH, Route, sent_secret,
+};
 
 use super::Zones;
+use crate::claim::filter_settings;
 use crate::failure::Failure;
 use crate::handler::Handler;
 use crate::handler::mirror::{check_method, edit_links, refusal, to_registry_response};
-
-/// The only registry for which Docker's daemon uses a mirror. It does not name it.
-const DOCKER_HUB: &str = "docker.io";
+use crate::mirror::oci;
 
 /// The handler that passes a request to the mirror of the registry that it names.
 pub(crate) struct Registries(pub(crate) Zones);
 
 /// How a client has named a registry.
+#[derive(Clone)]
 pub(super) enum Naming {
     /// With the parameter `ns`, as containerd does.
     Parameter(String),
     /// As the first part of the repository.
     Prefix,
+    /// By the host, or not at all for the mirror that is meant for that.
     None,
+    /// Not at all, and the node has only one.
+    Guessed,
+}
+
+/// An extension of a request with its mirror, whose filters it has passed.
+#[derive(Clone)]
+struct Selection {
+    found: Option<(Arc<Handler>, Naming)>,
+    /// The URI as the client has sent it.
+    sent: Uri,
 }
 
 /// Returns the route for all mirrors of registries, if the node has any.
@@ -39,38 +55,72 @@ pub fn is_for_registry(host: &str, path: &str) -> bool {
     (path == "/v2" || path.starts_with("/v2/")) && !host.contains(".ipfs.") && !host.contains(".ipns.")
 }
 
-/// Returns the filters of that route. They stand for those of each mirror, whose policy cannot ask for others.
+/// Returns the filters of that route. They stand for those of each mirror without access entries.
 pub(crate) fn registries_filters() -> FilterSettings {
     FilterSettings { only_trusted_networks: true, ..FilterSettings::default() }
 }
 
-/// Returns the mirror for a request, and removes its name from the URI.
+/// Returns the mirror of the registry with a name, or with this host and port in its origin.
+pub(super) fn find_registry(zones: &Zones, name: &str) -> Option<Arc<Handler>> {
+    let find = |is_wanted: &dyn Fn(&pop_config::Zone) -> bool| {
+        zones.find(|zone| zone.policy.is_registry() && is_wanted(&zone.config))
+    };
+    find(&|zone| zone.name().eq_ignore_ascii_case(name))
+        .or_else(|| find(&|zone| zone.origin().split('/').nth(2) == Some(name)))
+        .or_else(|| find(&|zone| is_docker_hub(name) && mirrors_docker_hub(zone)))
+}
+
+/// Returns the mirror for a request, and gives the URI the path at its registry.
 pub(super) fn select(zones: &Zones, host: &str, uri: &mut Uri) -> Option<(Arc<Handler>, Naming)> {
-    let table = zones.table.read();
-    let all: Vec<_> = table.handlers.iter().filter(|handler| handler.zone.policy.is_registry()).collect();
-    let named = |name: &str| all.iter().find(|handler| handler.zone.config.name().eq_ignore_ascii_case(name));
+    let named = |name: &str| {
+        zones.find(|zone| zone.policy.is_registry() && zone.config.name().eq_ignore_ascii_case(name))
+    };
     let parameters = uri.query().into_iter().flat_map(|query| query.split('&'));
     let (names, others): (Vec<_>, Vec<_>) = parameters.partition(|parameter| parameter.starts_with("ns="));
     let mut path = uri.path().strip_prefix("/v2/")?;
-    let (handler, naming) = if let Some(name) =
-        names.first().and_then(|parameter| parameter.strip_prefix("ns="))
-    {
-        let name = percent_decode_str(name).decode_utf8().ok()?;
-        // The name of a zone has no port.
-        let by_origin =
-            all.iter().find(|handler| handler.zone.config.origin().split('/').nth(2) == Some(&name));
-        (named(&name).or(by_origin)?, Naming::Parameter(name.into_owned()))
-    } else if let Some((first, rest)) = path.split_once('/').filter(|(_, rest)| rest.matches('/').count() > 1)
-        && let Some(handler) = named(first)
-    {
-        path = rest;
-        (handler, Naming::Prefix)
+    let prefix = path.split_once('/').filter(|(_, rest)| rest.matches('/').count() > 1);
+    let (handler, naming) =
+        if let Some(name) = names.first().and_then(|parameter| parameter.strip_prefix("ns=")) {
+            let name = percent_decode_str(name).decode_utf8().ok()?;
+            let handler = find_registry(zones, &name)?;
+            // With `override_path`, containerd names the registry twice.
+            let is_repeated =
+                |first: &str| first == name || (first.contains('.') && first == handler.zone.config.name());
+            path = prefix.filter(|(first, _)| is_repeated(first)).map_or(path, |(_, rest)| rest);
+            (handler, Naming::Parameter(name.into_owned()))
+        } else if let Some((first, rest)) = prefix
+            && let Some(handler) = named(first)
+        {
+            path = rest;
+            (handler, Naming::Prefix)
+        } else {
+            let by_host =
+                named(host).or_else(|| zones.find(|zone| zone.policy.is_registry() && zone.has_host(host)));
+            by_host.map(|handler| (handler, Naming::None)).or_else(|| select_unnamed(zones))?
+        };
+    let library = if mirrors_docker_hub(&handler.zone.config) && path.matches('/').count() == 2 {
+        "library/"
     } else {
-        let by_host = named(host).or(all.iter().find(|handler| handler.zone.has_host(host)));
-        (by_host.or(all.first().filter(|_| all.len() == 1)).or(named(DOCKER_HUB))?, Naming::None)
+        ""
     };
-    *uri = format!("/v2/{path}?{}", others.join("&")).trim_end_matches('?').parse().ok()?;
-    Some((Arc::clone(handler), naming))
+    *uri = format!("/v2/{library}{path}?{}", others.join("&")).trim_end_matches('?').parse().ok()?;
+    Some((handler, naming))
+}
+
+/// Returns the mirror for the requests that name none.
+pub(super) fn select_unnamed(zones: &Zones) -> Option<(Arc<Handler>, Naming)> {
+    let table = zones.table.read();
+    let all: Vec<_> = table.handlers.iter().filter(|handler| handler.zone.policy.is_registry()).collect();
+    let chosen = all.iter().find(|handler| handler.zone.policy.unnamed == Some(UnnamedRequests::Serve));
+    let undecided = || all.iter().filter(|handler| handler.zone.policy.unnamed.is_none());
+    match chosen.or(undecided().find(|handler| mirrors_docker_hub(&handler.zone.config))) {
+        Some(handler) => Some((Arc::clone(handler), Naming::None)),
+        None => undecided().next().filter(|_| all.len() == 1).map(|only| (Arc::clone(only), Naming::Guessed)),
+    }
+}
+
+fn mirrors_docker_hub(zone: &pop_config::Zone) -> bool {
+    is_docker_hub(zone.name()) || zone.origin().split('/').nth(2).is_some_and(is_docker_hub)
 }
 
 /// Returns the scope of a purge without the name of the registry, which clients can have in their paths.
@@ -83,13 +133,31 @@ pub(super) fn without_name(scope: &PurgeScope, name: &str) -> PurgeScope {
     }
 }
 
+impl Registries {
+    /// Selects the mirror of a request once, so that a change of the zones cannot lead it past the filters.
+    fn selection(&self, host: &str, head: &mut Parts) -> Selection {
+        let Parts { extensions, uri, .. } = head;
+        let create = || Selection {
+            sent: uri.clone(),
+            found: if is_probe(uri) { None } else { select(&self.0, host, uri) },
+        };
+        extensions.get_or_insert_with(create).clone()
+    }
+}
+
 impl HostHandler for Registries {
-    fn refusal(&self, host: &str, uri: &Uri, status: StatusCode, message: &str) -> Option<Response<Body>> {
-        let mut response = to_registry_response(refusal(status, message), uri.path(), Some(message));
+    fn select_filters(&self, host: &str, head: &mut Parts) -> Option<FilterSettings> {
+        if let Some((handler, _)) = self.selection(host, head).found {
+            return handler.zone.access.is_active().then(|| filter_settings(&handler.zone));
+        }
+        self.0.find(|zone| is_probe(&head.uri) && zone.policy.is_registry() && zone.access.has_login())?;
+        Some(FilterSettings { offers_registry_login: true, ..FilterSettings::default() })
+    }
+
+    fn refusal(&self, host: &str, head: &Parts, status: StatusCode, message: &str) -> Option<Response<Body>> {
+        let mut response = to_registry_response(refusal(status, message), head.uri.path(), Some(message));
         // The shared route has no counters, and the operator looks for refused clients in the statistics of the mirror.
-        if !is_probe(uri)
-            && let Some((handler, _)) = select(&self.0, host, &mut uri.clone())
-        {
+        if let Some((handler, _)) = self.selection(host, &mut head.clone()).found {
             response.extensions_mut().insert(Arc::clone(&handler.zone.counters));
         }
         Some(response)
@@ -97,16 +165,22 @@ impl HostHandler for Registries {
 
     fn respond(
         self: Arc<Self>,
-        mut request: Request<Body>,
+        request: Request<Body>,
         context: HandlerContext,
     ) -> BoxFuture<'static, Response<Body>> {
         Box::pin(async move {
-            let is_probe = is_probe(request.uri());
-            let Some((handler, naming)) =
-                select(&self.0, context.visitor.host_name(), request.uri_mut()).filter(|_| !is_probe)
-            else {
-                return respond_without_zone(check_method(request.method()), is_probe);
-            };
+            let (mut head, body) = request.into_parts();
+            let Selection { found, sent } = self.selection(context.visitor.host_name(), &mut head);
+            let Some((handler, naming)) = found else { return respond_without_zone(&head) };
+            if matches!(naming, Naming::Guessed)
+                && handler.zone.state.mirror.lock().unnamed.replace(std::time::Instant::now()).is_none()
+            {
+                tracing::warn!(
+                    zone = handler.zone.config.name(),
+                    "a pull names no registry and gets this one, although Docker would mean Docker Hub"
+                );
+            }
+            let request = Request::from_parts(head, body);
             let zone = Arc::clone(&handler.zone);
             let mut response = handler.respond(request, context).await;
             response.extensions_mut().insert(Arc::clone(&zone.counters));
@@ -115,8 +189,15 @@ impl HostHandler for Registries {
                     format!("{target}{}ns={name}", if target.contains('?') { '&' } else { '?' })
                 }
                 Naming::Prefix => target.replacen("/v2/", &format!("/v2/{}/", zone.config.name()), 1),
-                Naming::None => target.to_owned(),
+                Naming::None | Naming::Guessed => target.to_owned(),
             });
+            // ollama downloads a blob only from this URL.
+            if response.status() == StatusCode::OK
+                && matches!(oci::split(sent.path().trim_start_matches('/')), Some([_, "blobs", _]))
+                && let Some(Ok(own)) = sent.path_and_query().map(|target| target.as_str().parse())
+            {
+                response.headers_mut().insert(header::LOCATION, own);
+            }
             if let Naming::Parameter(name) = naming
                 && let Ok(name) = name.try_into()
             {
@@ -127,17 +208,30 @@ impl HostHandler for Registries {
     }
 }
 
-/// Returns whether a request only asks whether this is a registry.
+/// Returns whether a request only asks whether this is a registry, or for a token.
 fn is_probe(uri: &Uri) -> bool {
-    matches!(uri.path(), "/v2" | "/v2/")
+    matches!(uri.path(), "/v2" | "/v2/" | REGISTRY_TOKEN_PATH)
 }
 
 /// Answers the question whether this is a registry, or a request for a registry that the node does not mirror.
-fn respond_without_zone(admitted: Result<(), Failure>, is_probe: bool) -> Response<Body> {
+fn respond_without_zone(head: &Parts) -> Response<Body> {
     let why = "this node has no mirror for this registry; write an image as NODE/REGISTRY/NAME".to_owned();
-    let unknown = (!is_probe).then_some(Failure::Denied { status: StatusCode::NOT_FOUND, why });
-    let failure = admitted.err().or(unknown);
-    let mut response = failure.as_ref().map_or_else(|| Response::new("{}".into()), Failure::to_response);
+    let unknown = (!is_probe(&head.uri)).then_some(Failure::Denied { status: StatusCode::NOT_FOUND, why });
+    // Clients that try OAuth first ask with `GET` after 404.
+    let is_for_token = head.uri.path() == REGISTRY_TOKEN_PATH;
+    let wrong_method = check_method(&head.method)
+        .err()
+        .map(|refusal| if is_for_token { Failure::Status(StatusCode::NOT_FOUND) } else { refusal });
+    let failure = wrong_method.or(unknown);
+    let token = sent_secret(&head.headers)
+        .filter(|token| !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_hexdigit()));
+    let body = if is_for_token {
+        format!(r#"{{"token":"{}"}}"#, token.as_deref().unwrap_or("anonymous"))
+    } else {
+        "{}".to_owned()
+    };
+    let mut response = failure.as_ref().map_or_else(|| Response::new(body.into()), Failure::to_response);
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     to_registry_response(response, "", failure.map(|failure| failure.to_string()).as_deref())
 }

@@ -216,6 +216,7 @@ fn cases() -> [Case; 7] {
     let guard = crate::internal::AccessGuard::new(Default::default(), Some(&[entry]), &Default::default());
     // A new setting does not compile here until it has a case.
     let open = || FilterSettings {
+        offers_registry_login: false,
         only_trusted_networks: false,
         access: None,
         password: None,

@@ -1,0 +1,165 @@
+//! `mirror`: the mirrors of well-known services, and the images and models that a node fetches in advance.
+
+mod services;
+
+use clap::{Args, Subcommand};
+use pop_config::internal::complete_origin;
+use pop_node::config::Zone;
+use pop_rpc::{
+    AccessEntry, Error, ErrorCode, MirrorUnpinParams, MirrorWarmParams, MirroredItem, NoParams, ZoneEntry,
+};
+use serde_json::json;
+
+use self::services::Service;
+use crate::client::{connect, finish};
+use crate::context::Context;
+use crate::output::{printable, table};
+use crate::zone::mirror::MirrorArgs;
+
+/// The subcommands of `pop mirror`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum MirrorCommand {
+    /// Mirror a well-known service; for others, use `pop zone add --kind`
+    Add(ServiceArgs),
+    /// Fetch an image or a model before it is needed
+    Warm {
+        /// Image like nginx:1.27 or registry.example/team/app:1.0, or model like hf://team/model@main
+        #[arg(value_name = "IMAGE|MODEL")]
+        name: String,
+        /// Keep it on this node until `pop mirror unpin`; this replaces an earlier pin of the name
+        #[arg(long)]
+        pin: bool,
+        /// Platform of the image, like linux/arm64, or all; can be repeated [default: Linux on the node's processor]
+        #[arg(long, value_delimiter = ',')]
+        platform: Vec<String>,
+        /// Fetch only these files of the model, like '*.json'; can be repeated
+        #[arg(long, value_name = "PATTERN")]
+        include: Vec<String>,
+        /// Name of the mirror, if several fit
+        #[arg(long, value_name = "NAME")]
+        mirror: Option<String>,
+    },
+    /// List the mirrors and the pins
+    List,
+    /// Let the node evict an image or a model again
+    Unpin {
+        /// Name of the pin, as `pop mirror list` shows it
+        name: String,
+    },
+    /// Remove a mirror
+    Rm {
+        /// Name of the service or the mirror
+        name: String,
+    },
+}
+
+/// The arguments of `pop mirror add`.
+#[derive(Debug, Args)]
+pub(crate) struct ServiceArgs {
+    /// Service to mirror
+    #[arg(ignore_case = true)]
+    service: Service,
+    #[command(flatten)]
+    options: MirrorArgs,
+    /// Admit only the users from `pop access user add`
+    #[arg(long)]
+    login: bool,
+    /// Let all members of the cluster serve the mirror of a registry
+    #[arg(long)]
+    cluster: bool,
+    /// Ask this server instead of the service
+    #[arg(long, value_name = "URL")]
+    origin: Option<String>,
+    /// URL of the other host that the index at --origin links to
+    #[arg(long, value_name = "URL")]
+    files: Option<String>,
+}
+
+/// Runs a subcommand of `pop mirror`.
+pub(crate) async fn run(command: MirrorCommand, context: &Context) -> Result<(), Error> {
+    let output = context.output;
+    match command {
+        MirrorCommand::Add(args) => add(args, context).await?,
+        MirrorCommand::Rm { name } => {
+            let is_zone = context.load_config()?.zones.iter().any(|zone| zone.name() == name);
+            crate::zone::remove(if is_zone { &name } else { Service::zone_name(&name) }, context).await?;
+        }
+        MirrorCommand::Warm { name, pin, platform, include, mirror } => {
+            let mut params = MirrorWarmParams::new(name);
+            params.pin = Some(pin);
+            params.platforms = Some(platform);
+            params.include = Some(include);
+            params.mirror = mirror;
+            let client = connect(&context.repo).await?;
+            let item = finish(client.mirror_warm(params).await?, output).await?;
+            output.show(&item, |item| describe(if item.pinned { "pinned" } else { "stored" }, item));
+        }
+        MirrorCommand::Unpin { name } => {
+            let item = connect(&context.repo).await?.mirror_unpin(MirrorUnpinParams::new(name)).await?;
+            output.show(&item, |item| describe("unpinned", item));
+        }
+        MirrorCommand::List => {
+            let client = connect(&context.repo).await?;
+            let mut mirrors = client.zone_list(NoParams {}).await?;
+            mirrors.retain(|zone| zone.saved_pulls.is_some());
+            let pins = client.mirror_pins(NoParams {}).await?;
+            output.show(&json!({ "mirrors": mirrors, "pins": pins }), |_| list(&mirrors, &pins));
+        }
+    }
+    Ok(())
+}
+
+async fn add(args: ServiceArgs, context: &Context) -> Result<(), Error> {
+    let known = args.service.describe();
+    let mut policy = known.policy();
+    let origin = args.origin.as_deref().map_or(known.origin.to_owned(), complete_origin);
+    let zone = Zone::new(known.name, &origin, known.path().as_deref(), false)
+        .map_err(|error| Error::of(ErrorCode::Usage, &error))?;
+    policy.files = args.files.or(policy.files);
+    policy.cluster = args.cluster;
+    policy.access.extend(args.login.then(|| AccessEntry::login_below("/")));
+    args.options.apply(&mut policy)?;
+    if args.cluster && zone.host().is_none() {
+        let hint = format!(
+            "run this command on each member, or `pop zone add HOST --kind {} --origin {origin} --cluster`",
+            known.kind
+        );
+        return Err(
+            Error::new(ErrorCode::Usage, "a mirror for the cluster needs a host name").with_hint(hint)
+        );
+    }
+    crate::zone::add(zone, policy, context).await
+}
+
+fn describe(action: &str, item: &MirroredItem) -> String {
+    printable(&format!("{action} {} at {}: {}", item.name, item.version, item.size)).to_string()
+}
+
+fn list(mirrors: &[ZoneEntry], pins: &[MirroredItem]) -> String {
+    let mirror_row = |zone: &ZoneEntry| {
+        vec![
+            zone.label.clone(),
+            zone.origin.clone(),
+            zone.saved_pulls.unwrap_or(0).to_string(),
+            zone.saved.to_string(),
+        ]
+    };
+    let pin_row = |pin: &MirroredItem| {
+        let state = if pin.complete { "complete" } else { "incomplete" };
+        vec![
+            printable(&pin.name).to_string(),
+            pin.size.to_string(),
+            state.to_owned(),
+            printable(&pin.version).to_string(),
+        ]
+    };
+    let mut parts = vec![if mirrors.is_empty() {
+        "no mirrors; `pop mirror add docker` creates one".to_owned()
+    } else {
+        table(&["mirror", "origin", "saved pulls", "saved"], mirrors.iter().map(mirror_row))
+    }];
+    parts.extend(
+        (!pins.is_empty()).then(|| table(&["pin", "size", "state", "version"], pins.iter().map(pin_row))),
+    );
+    parts.join("\n\n")
+}

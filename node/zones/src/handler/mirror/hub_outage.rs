@@ -1,0 +1,220 @@
+//! The answers that follow from the stored lists of a model while the hub fails.
+//!
+//! A program that loads a model asks for other paths than its download: by the branch instead of the commit, and for optional
+//! files that the model lacks. It repeats each request that fails.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
+use percent_encoding::percent_decode_str;
+use pop_config::MirrorKind;
+use pop_gateway::hosts::Body;
+
+use super::reads::{MAX_DOCUMENT, MirrorReads, Traced, has_failed, next_page, stored};
+use crate::mirror::huggingface::{HubPath, api_path, is_commit};
+use crate::mirror::listing::{Revision, TreeItem, WHOLE_TREE, is_within, revision_paths};
+use crate::mirror::{Class, text};
+use crate::request::ZoneRequest;
+use crate::rules::fields;
+use crate::trace::Staleness;
+
+/// The number of pages of a tree that are read for one client.
+const MAX_PAGES: usize = 64;
+
+/// The search for an answer to one request.
+struct StoredModel<'a> {
+    reads: &'a MirrorReads<'a>,
+    path: &'a HubPath,
+    /// Whether only the responses on this node count.
+    is_local: bool,
+}
+
+/// Sends a request, and replaces its failure if the mirror knows the answer.
+pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Traced {
+    let Some(path) = hub_path(reads, request.target.as_str()) else { return reads.send(request).await };
+    let query = request.target.query().unwrap_or_default().to_ascii_lowercase();
+    let derive = async {
+        match (StoredModel { reads, path: &path, is_local: true }).answer(&query).await {
+            None if has_members(reads) => {
+                StoredModel { reads, path: &path, is_local: false }.answer(&query).await
+            }
+            answer => answer,
+        }
+    };
+    let mut sent = pin!(reads.send(request));
+    let first = tokio::select! {
+        biased;
+        answer = &mut sent => Some(answer),
+        () = reads.wait_for_origin() => None,
+    };
+    // The stale answers for a branch can be those of different commits.
+    let is_missing = first
+        .as_ref()
+        .is_none_or(|(result, trace)| has_failed(result) || trace.staleness == Staleness::OriginFailed);
+    // The client's own token can get a current answer.
+    let has_other_way = reads.headers.contains_key(header::AUTHORIZATION)
+        && matches!(&first, Some((Ok(limited), _)) if limited.status() == 429);
+    if is_missing
+        && !has_other_way
+        && let Some(response) = Box::pin(derive).await
+    {
+        return (Ok(response), stored(Staleness::OriginFailed));
+    }
+    match first {
+        Some(answer) => answer,
+        None => sent.await,
+    }
+}
+
+/// Stores the tree of a model in the background. Before version 1, `huggingface_hub` downloads one without it.
+pub(super) fn fetch_tree_for_old_client(reads: &MirrorReads<'_>, target: &str) {
+    let is_old = text(reads.headers, header::USER_AGENT).is_some_and(|agent| agent.contains("hf_hub/0."));
+    let Some(path) = hub_path(reads, target).filter(|path| is_old && path.action == "revision") else {
+        return;
+    };
+    let handler = Arc::clone(reads.handler);
+    reads.handler.cache.spawn(async move {
+        let Some(mirror) = handler.zone.source.as_mirror() else { return };
+        let reads =
+            MirrorReads { handler: &handler, mirror, headers: &HeaderMap::new(), context: None, login: None };
+        let model = StoredModel { reads: &reads, path: &path, is_local: false };
+        if let Some((revision, _)) = model.revision().await {
+            model.pages(&revision.sha, WHOLE_TREE[0]).await;
+        }
+    });
+}
+
+impl StoredModel<'_> {
+    async fn answer(&self, query: &str) -> Option<Response<Body>> {
+        let HubPath { repository, action, revision, file } = self.path;
+        let described = self.revision().await;
+        if matches!(action.as_str(), "" | "revision") {
+            return described
+                .filter(|_| query.is_empty() || query == "expand=sha")
+                .map(|(_, index)| index.map(Body::from));
+        }
+        let described = described.map(|(described, _)| described);
+        let commit =
+            described.as_ref().map(|described| &described.sha).or(is_commit(revision).then_some(revision))?;
+        let name = percent_decode_str(file).decode_utf8().ok()?;
+        let name = name.trim_end_matches('/');
+        if action == "resolve"
+            && let Some(pointer) =
+                self.read(&self.reads.target(&format!("{repository}/resolve/{commit}/{file}"))).await
+        {
+            return Some(unstored(pointer.map(Body::from)));
+        }
+        let mut tree = None;
+        for spelling in WHOLE_TREE {
+            if tree.is_none() {
+                tree = self.pages(commit, spelling).await;
+            }
+        }
+        let is_absent = match &tree {
+            Some(items) => !items.iter().any(|item| is_within(&item.path, name)),
+            None => described.as_ref()?.lacks(name),
+        };
+        if is_absent {
+            return Some(entry_not_found(commit));
+        }
+        let is_plain = query
+            .split('&')
+            .all(|part| ["", "recursive=true", "recursive=false", "expand=false"].contains(&part));
+        let mut items = tree.filter(|_| action == "tree" && is_plain)?;
+        items.retain(|item| item.is_listed_in(name, query.contains("recursive=true")));
+        Some(json(serde_json::to_vec(&items).ok()?))
+    }
+
+    /// Returns the newest description of the revision.
+    async fn revision(&self) -> Option<(Revision, Response<Bytes>)> {
+        let wanted = &self.path.revision;
+        let mut found = Vec::new();
+        for path in revision_paths(&self.path.repository, wanted) {
+            let target = self.reads.target(&path);
+            let mut index = self.reads.read_local(&target).await;
+            if index.is_none() && found.is_empty() && !self.is_local {
+                index = self
+                    .reads
+                    .read_soon(&target, Method::GET)
+                    .await
+                    .map(|index| (index, std::time::UNIX_EPOCH));
+            }
+            if let Some((index, time)) = index
+                && let Some(revision) =
+                    Revision::parse(index.body()).filter(|found| !is_commit(wanted) || found.sha == *wanted)
+            {
+                found.push((time, (revision, index)));
+            }
+        }
+        found.into_iter().max_by_key(|(time, _)| *time).map(|(_, described)| described)
+    }
+
+    /// Returns the items of all pages of a tree.
+    async fn pages(&self, commit: &str, query: &str) -> Option<Vec<TreeItem>> {
+        let mut target =
+            self.reads.target(&format!("{}/tree/{commit}?{query}", api_path(&self.path.repository)));
+        let mut items = Vec::new();
+        let mut space = MAX_DOCUMENT;
+        for _ in 0..MAX_PAGES {
+            let page = self.read(&target).await?;
+            space = space.checked_sub(page.body().len())?;
+            items.extend(serde_json::from_slice::<Vec<TreeItem>>(page.body()).ok()?);
+            let Some(next) = next_page(page.headers()) else { return Some(items) };
+            target = next;
+        }
+        None
+    }
+
+    async fn read(&self, target: &str) -> Option<Response<Bytes>> {
+        if self.is_local {
+            Some(self.reads.read_local(target).await?.0)
+        } else {
+            self.reads.read_soon(target, Method::GET).await
+        }
+    }
+}
+
+/// Returns the parts of a target whose answer can follow from the lists.
+fn hub_path(reads: &MirrorReads<'_>, target: &str) -> Option<HubPath> {
+    if reads.handler.zone.policy.kind != Some(MirrorKind::HuggingFace) || reads.login.is_some() {
+        return None;
+    }
+    reads
+        .mirror
+        .classify(target)
+        .filter(|resource| matches!(resource.class, Class::Pointer | Class::Index))?;
+    HubPath::parse(reads.mirror.path(target))
+        .filter(|path| matches!(path.action.as_str(), "" | "revision" | "tree" | "resolve"))
+}
+
+fn has_members(reads: &MirrorReads<'_>) -> bool {
+    let zone = &reads.handler.zone;
+    let order = reads.handler.cache.upstream.order(zone, &[0; 32]);
+    zone.is_remote() || !order.before.is_empty() || !order.after.is_empty()
+}
+
+fn entry_not_found(commit: &str) -> Response<Body> {
+    let mut response = json(br#"{"error":"Entry not found"}"#.to_vec());
+    *response.status_mut() = StatusCode::NOT_FOUND;
+    response.headers_mut().insert("x-error-code", HeaderValue::from_static("EntryNotFound"));
+    response.headers_mut().insert("x-repo-commit", fields::value(commit.to_owned()));
+    response
+}
+
+fn json(body: Vec<u8>) -> Response<Body> {
+    let headers = [
+        (header::CONTENT_TYPE, HeaderValue::from_static("application/json")),
+        (header::CONTENT_LENGTH, body.len().into()),
+    ];
+    let mut response = Response::new(Body::from(body));
+    response.headers_mut().extend(headers);
+    unstored(response)
+}
+
+/// The answer for a commit never expires, but that for a branch does.
+fn unstored(mut response: Response<Body>) -> Response<Body> {
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
+}

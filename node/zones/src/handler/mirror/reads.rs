@@ -1,0 +1,222 @@
+//! The requests that a mirror sends to its cache and its pins, for a client or for itself.
+
+use std::sync::Arc;
+use std::time::{Instant, SystemTime};
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
+use http_body_util::{BodyExt, Limited};
+use pop_gateway::hosts::Body;
+use pop_gateway::internal::HandlerContext;
+
+use crate::entry::Entry;
+use crate::failure::Failure;
+use crate::handler::Handler;
+use crate::mirror::{Class, Mirror, oci};
+use crate::purge::is_purged;
+use crate::request::{CDN_LOOP, ZoneRequest};
+use crate::response::Planned;
+use crate::rules::fields;
+use crate::rules::range::content_length;
+use crate::trace::{Staleness, Storage, Trace};
+
+/// The size of a manifest or a list that the mirror reads itself. It has up to about 50,000 files.
+pub(crate) const MAX_DOCUMENT: usize = 4 << 20;
+
+/// A response or a failure, and how it was made.
+pub(super) type Traced = (Result<Response<Body>, Failure>, Trace);
+
+/// What the requests for one client have in common.
+pub(crate) struct MirrorReads<'a> {
+    pub(crate) handler: &'a Arc<Handler>,
+    pub(crate) mirror: &'a Mirror,
+    /// The headers of the client.
+    pub(crate) headers: &'a HeaderMap,
+    pub(crate) context: Option<&'a HandlerContext>,
+    /// The client's credentials, once the origin has refused to answer without. Requests with them go past the cache.
+    pub(crate) login: Option<HeaderValue>,
+}
+
+impl MirrorReads<'_> {
+    /// Returns the target for a path in the zone.
+    pub(crate) fn target(&self, path: &str) -> String {
+        format!("{}{path}", self.handler.zone.config.path())
+    }
+
+    /// Returns a request that has only these conditions of the client, so that all clients share its response.
+    pub(crate) fn prepare(
+        &self,
+        target: &str,
+        method: Method,
+        conditions: &[HeaderName],
+    ) -> Result<ZoneRequest, Failure> {
+        let Handler { cache, zone } = &**self.handler;
+        let class = self.mirror.classify(target).ok_or(Failure::Path)?.class;
+        let request = Request::builder().method(method).uri(target).body(());
+        let (mut head, ()) = request.map_err(|_| Failure::Path)?.into_parts();
+        let kept = self.headers.iter().filter(|(name, _)| conditions.contains(name) || *name == CDN_LOOP);
+        head.headers.extend(kept.map(|(name, value)| (name.clone(), value.clone())));
+        head.headers
+            .extend(self.mirror.kind.accept(&class, self.headers).map(|types| (header::ACCEPT, types)));
+        head.headers.extend(self.login.clone().map(|login| (header::AUTHORIZATION, login)));
+        let mut request =
+            ZoneRequest::new(Arc::clone(zone), Arc::clone(zone.rules.find(target)), head, &cache.name)?;
+        request.files = self.context.map(|context| Arc::clone(&context.files));
+        request.is_internal = self.context.is_none();
+        request.client = self.context.map(|context| context.visitor.client);
+        request.is_bypass = self.login.is_some() || class == Class::Relayed;
+        Ok(request)
+    }
+
+    /// Answers a request. A pin answers for content at once, and for a name that can move while the origin fails.
+    pub(crate) async fn send(&self, request: ZoneRequest) -> Traced {
+        let Some(pinned) = self.pinned(&request) else { return self.send_to_cache(request).await };
+        let Handler { cache, zone } = &**self.handler;
+        let conditions: Vec<_> = request.conditions.keys().cloned().collect();
+        let copy = self.prepare(request.target.as_str(), request.method.clone(), &conditions);
+        let from_pin = async { self.open(copy.ok()?, &pinned).await };
+        if self.mirror.classify(request.target.as_str()).is_some_and(|resource| resource.is_fixed) {
+            return match from_pin.await {
+                Some(response) => (Ok(response), stored(Staleness::Fresh)),
+                None => self.send_to_cache(request).await,
+            };
+        }
+        let is_cached = !cache.load(request.key).await.is_empty();
+        let (mut result, trace) = tokio::select! {
+            biased;
+            answer = self.send_to_cache(request) => answer,
+            () = self.wait_for_origin(), if !is_cached => (Err(Failure::Silent), Trace::default()),
+        };
+        match &mut result {
+            Ok(pointer) if zone.policy.is_registry() && pointer.status().is_success() => {
+                oci::add_earlier(pointer.headers_mut(), &pinned.headers())
+            }
+            result => {
+                // A firewall answers like this too. Only the loss of a login's right ends a pinned name.
+                let is_refused = result.as_ref().is_ok_and(|answer| answer.status().is_client_error())
+                    && !self.mirror.is_private(&pinned.target);
+                if (has_failed(result) || is_refused || trace.staleness == Staleness::OriginFailed)
+                    && let Some(response) = from_pin.await
+                {
+                    return (Ok(response), stored(Staleness::OriginFailed));
+                }
+            }
+        }
+        (result, trace)
+    }
+
+    /// Waits as long as a request may that has a stored answer. Cancel safe.
+    pub(super) async fn wait_for_origin(&self) {
+        let Handler { cache, zone } = &**self.handler;
+        if zone.state.has_origin_timed_out() {
+            // In this time, the cache answers or starts the fetch that shows a recovery.
+            tokio::time::sleep(cache.limits.hang / 50).await;
+        } else {
+            crate::lookup::wait_for_slow_origin(cache, zone).await;
+        }
+    }
+
+    /// Returns the entry of a pin for a request.
+    pub(crate) fn pinned(&self, request: &ZoneRequest) -> Option<Arc<Entry>> {
+        let Handler { cache, zone } = &**self.handler;
+        let entry = cache.pins.get(&request.key)?;
+        (!request.is_bypass && !entry.is_useless() && !is_purged(&cache.records, &zone.config, &entry))
+            .then_some(entry)
+    }
+
+    /// Returns the successful response for a request that is in this node's cache, however old. Cancel safe.
+    pub(crate) async fn cached(&self, request: &ZoneRequest) -> Option<Arc<Entry>> {
+        let Handler { cache, zone } = &**self.handler;
+        let _loaded = cache.load(request.key).await;
+        let entry = cache.variants(zone, &request.key).into_iter().find(|entry| entry.matches(request));
+        entry.filter(|entry| entry.status == StatusCode::OK)
+    }
+
+    /// Drops the entry of a file whose bytes were evicted, which would still answer `HEAD`. Cancel safe.
+    pub(crate) async fn forget_if_evicted(&self, target: &str) {
+        let Handler { cache, zone } = &**self.handler;
+        for entry in cache.load(zone.key("", target)).await {
+            let shared = Arc::clone(cache);
+            // The pool fails only when the node stops.
+            let _ = cache.pool.run(move || shared.forget_evicted(&entry)).await;
+        }
+    }
+
+    /// Returns a manifest or a list that this node has, and when it got that.
+    pub(super) async fn read_local(&self, target: &str) -> Option<(Response<Bytes>, SystemTime)> {
+        let request = self.prepare(target, Method::GET, &[]).ok()?;
+        let (entry, time) = match self.pinned(&request) {
+            Some(entry) => (entry, SystemTime::now()),
+            None => self
+                .cached(&request)
+                .await
+                .map(|entry| (Arc::clone(&entry), entry.freshness.times.received))?,
+        };
+        Some((collect(self.open(ZoneRequest { files: None, ..request }, &entry).await?).await.ok()?, time))
+    }
+
+    /// Returns a manifest or a list from any source, or with `HEAD` whether there is one for a file.
+    pub(crate) async fn read_whole(&self, target: &str, method: Method) -> Result<Response<Bytes>, Failure> {
+        let request = ZoneRequest { files: None, is_internal: true, ..self.prepare(target, method, &[])? };
+        collect(Box::pin(self.send(request)).await.0?).await
+    }
+
+    /// Like [`Self::read_whole`], but only waits as long as a member or a working origin needs.
+    pub(super) async fn read_soon(&self, target: &str, method: Method) -> Option<Response<Bytes>> {
+        tokio::time::timeout(self.handler.cache.limits.hang * 2, self.read_whole(target, method))
+            .await
+            .ok()?
+            .ok()
+    }
+
+    pub(crate) async fn send_to_cache(&self, request: ZoneRequest) -> Traced {
+        let target = request.target.clone();
+        let (result, trace) = Box::pin(self.handler.send(request, Body::empty())).await;
+        let hit = result
+            .as_ref()
+            .ok()
+            .filter(|response| trace.forward.is_none() && response.status() == StatusCode::OK);
+        if let Some(file) =
+            hit.and_then(|hit| self.handler.zone.mirror_file(target.as_str(), content_length(hit.headers())))
+        {
+            self.handler.cache.recent_files.lock().on_use(file, Instant::now());
+        }
+        (result, trace)
+    }
+
+    async fn open(&self, request: ZoneRequest, entry: &Arc<Entry>) -> Option<Response<Body>> {
+        let planned = Planned::new(&request, entry, SystemTime::now());
+        Box::pin(planned.open(&self.handler.cache, &Arc::new(request), entry, true)).await.ok()
+    }
+}
+
+/// Returns whether the origin has failed or limits requests.
+pub(super) fn has_failed(result: &Result<Response<Body>, Failure>) -> bool {
+    result.as_ref().map_or_else(
+        |failure| !matches!(failure, Failure::Denied { .. }),
+        |response| matches!(response.status().as_u16(), 429 | 500..),
+    )
+}
+
+/// Returns the target of the next page of a list.
+pub(crate) fn next_page(headers: &HeaderMap) -> Option<String> {
+    fields::items(headers, header::LINK).find_map(|link| {
+        let (target, parameters) = str::from_utf8(link).ok()?.strip_prefix('<')?.split_once('>')?;
+        parameters.contains("next").then(|| target.to_owned())
+    })
+}
+
+/// Returns the trace of an answer that needed no origin.
+pub(super) fn stored(staleness: Staleness) -> Trace {
+    Trace { storage: Storage::Stored, staleness, ..Trace::default() }
+}
+
+/// Reads a successful response to its end.
+pub(crate) async fn collect(response: Response<Body>) -> Result<Response<Bytes>, Failure> {
+    let (head, body) = response.into_parts();
+    if head.status != StatusCode::OK {
+        return Err(Failure::Status(head.status));
+    }
+    let body = Limited::new(body, MAX_DOCUMENT).collect().await.map_err(|_| Failure::WrongLength)?;
+    Ok(Response::from_parts(head, body.to_bytes()))
+}

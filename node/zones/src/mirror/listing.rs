@@ -1,0 +1,78 @@
+//! The lists of a hub, and the answers that follow from them.
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use super::huggingface::{api_path, is_commit};
+
+/// The queries with which clients list a whole commit, that of the current `huggingface_hub` first.
+pub(crate) const WHOLE_TREE: [&str; 3] =
+    ["recursive=true&expand=false", "recursive=True&expand=False", "recursive=true"];
+/// The characters that `huggingface_hub` escapes.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// The description of a repository at one commit.
+#[derive(Deserialize)]
+pub(crate) struct Revision {
+    pub(crate) sha: String,
+    siblings: Option<Vec<Sibling>>,
+}
+
+#[derive(Deserialize)]
+struct Sibling {
+    rfilename: String,
+}
+
+/// A file or a folder in a tree.
+#[derive(Deserialize, Serialize)]
+pub(crate) struct TreeItem {
+    pub(crate) path: String,
+    #[serde(flatten)]
+    fields: Map<String, Value>,
+}
+
+impl Revision {
+    pub(crate) fn parse(index: &[u8]) -> Option<Self> {
+        serde_json::from_slice(index).ok().filter(|revision: &Self| is_commit(&revision.sha))
+    }
+
+    /// Returns whether the commit is known to have neither a file nor a folder with this path.
+    pub(crate) fn lacks(&self, path: &str) -> bool {
+        self.siblings.as_ref().is_some_and(|files| !files.iter().any(|file| is_within(&file.rfilename, path)))
+    }
+}
+
+impl TreeItem {
+    /// Returns the size of a file, or `None` for a folder.
+    pub(crate) fn file_size(&self) -> Option<u64> {
+        (self.fields.get("type")? == "file")
+            .then(|| self.fields.get("size").and_then(Value::as_u64).unwrap_or(0))
+    }
+
+    /// Returns whether the list of a folder has it.
+    pub(crate) fn is_listed_in(&self, folder: &str, is_recursive: bool) -> bool {
+        let parent = self.path.rsplit_once('/').map_or("", |(parent, _)| parent);
+        parent == folder || (is_recursive && is_within(parent, folder))
+    }
+}
+
+/// Returns whether a path is another, or lies below it.
+pub(crate) fn is_within(path: &str, folder: &str) -> bool {
+    folder.is_empty()
+        || path.strip_prefix(folder).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// Returns the paths at which a revision may be described. For a commit, those of the main branch are among them.
+pub(crate) fn revision_paths(repository: &str, revision: &str) -> Vec<String> {
+    let api = api_path(repository);
+    let mut paths = vec![format!("{api}/revision/{revision}")];
+    paths.extend(is_commit(revision).then(|| format!("{api}/revision/main")));
+    paths.extend((is_commit(revision) || revision == "main").then_some(api));
+    paths
+}
+
+/// Escapes one segment of a path.
+pub(crate) fn escape(text: &str) -> String {
+    utf8_percent_encode(text, ESCAPED).to_string()
+}

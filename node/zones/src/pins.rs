@@ -1,0 +1,191 @@
+//! The images and models that a node keeps. A pin has copies of their entries, which no eviction or validation changes, and pins
+//! the refs of their bodies.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
+use pop_api_error::{ApiError, Result};
+use pop_dag::Cid;
+use pop_dag::hash::sha256;
+use pop_rpc::{ErrorCode, MirroredItem};
+use pop_store::internal::{BodyKind, ObjectBody};
+use pop_store::{Batch, KeyValueError, Store};
+use pop_units::ByteCount;
+use serde::{Deserialize, Serialize};
+
+use crate::entry::{Entry, SavedEntry};
+use crate::key::Key;
+
+/// The table with each [`SavedPin`] in dag-cbor, in rows whose keys are the hash of its name and their number.
+const TABLE: &str = "store/zone-pin";
+/// The size of a row.
+const ROW: usize = 2048;
+/// The memory for the entries of all pins, with their small bodies.
+pub(crate) const MAX_MEMORY: usize = 128 << 20;
+
+/// The pins of all mirrors.
+pub(crate) struct Pins {
+    store: Store,
+    /// Locked during a change, so only threads that may block take it.
+    by_name: Mutex<BTreeMap<String, MirrorPin>>,
+    by_key: RwLock<HashMap<Key, Arc<Entry>>>,
+}
+
+struct MirrorPin {
+    item: MirroredItem,
+    entries: Vec<Arc<Entry>>,
+    roots: BTreeSet<Cid>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct SavedPin {
+    item: MirroredItem,
+    entries: Vec<PinnedEntry>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct PinnedEntry {
+    #[serde(with = "serde_bytes")]
+    key: Key,
+    entry: SavedEntry,
+    small: Option<Bytes>,
+}
+
+impl Pins {
+    /// Reads the pins. Blocks the thread, like all methods but [`Self::get`].
+    pub(crate) fn open(store: Store) -> Result<Self, KeyValueError> {
+        let mut by_name = BTreeMap::new();
+        for rows in store
+            .state()
+            .scan(TABLE, &[])?
+            .chunk_by(|one, other| one.0.first_chunk::<32>() == other.0.first_chunk())
+        {
+            let bytes: Vec<u8> = rows.iter().flat_map(|(_, row)| row).copied().collect();
+            match serde_ipld_dagcbor::from_slice::<SavedPin>(&bytes) {
+                Ok(saved) => _ = by_name.insert(saved.item.name.clone(), saved.restore()),
+                Err(error) => tracing::error!(%error, "cannot read a pin of a mirror"),
+            }
+        }
+        Ok(Self { store, by_key: RwLock::new(index(&by_name)), by_name: Mutex::new(by_name) })
+    }
+
+    pub(crate) fn get(&self, key: &Key) -> Option<Arc<Entry>> {
+        self.by_key.read().get(key).cloned()
+    }
+
+    /// Returns all pins. One is complete if its refs are still pinned, and all its entries are in use.
+    pub(crate) fn list(&self, is_in_use: impl Fn(&Entry) -> bool) -> Vec<MirroredItem> {
+        let describe = |pin: &MirrorPin| {
+            let mut item = pin.item.clone();
+            item.complete &= pin.entries.iter().all(|entry| is_in_use(entry) && !entry.is_useless())
+                && pin.roots.iter().all(|root| self.is_pinned(root));
+            item
+        };
+        self.by_name.lock().values().map(describe).collect()
+    }
+
+    /// Durably adds a pin, or replaces the one with its name. After a crash, it can be incomplete.
+    pub(crate) fn add(&self, item: MirroredItem, entries: &[Arc<Entry>]) -> Result<()> {
+        let mut by_name = self.by_name.lock();
+        let others = by_name.values().filter(|pin| pin.item.name != item.name).flat_map(|pin| &pin.entries);
+        if others.chain(entries).map(|entry| entry.memory).sum::<usize>() > MAX_MEMORY {
+            return Err(too_many_files());
+        }
+        let save = |entry: &Arc<Entry>| {
+            let small = entry.parts.small.as_ref().map(|body| body.data.clone());
+            Some(PinnedEntry { key: entry.key, entry: entry.save(&mut Vec::new())?, small })
+        };
+        let entries = entries.iter().map(save).collect::<Option<_>>();
+        let saved = SavedPin {
+            item,
+            entries: entries
+                .ok_or_else(|| ApiError::new(ErrorCode::Storage, "a file was removed meanwhile"))?,
+        };
+        let bytes =
+            serde_ipld_dagcbor::to_vec(&saved).map_err(|error| ApiError::of(ErrorCode::Internal, &error))?;
+        let pin = saved.restore();
+        let roots = pin.roots.clone();
+        self.write(&pin.item.name, &bytes)?;
+        let old = by_name.insert(pin.item.name.clone(), pin);
+        *self.by_key.write() = index(&by_name);
+        let pinned = roots
+            .iter()
+            .filter(|root| !self.is_pinned(root))
+            .try_for_each(|root| self.store.set_pinned(root, true));
+        old.map_or(Ok(()), |old| self.release(&old, by_name.values()))?;
+        Ok(pinned?)
+    }
+
+    /// Durably removes the pins that `is_ended` selects by their descriptions and entries, and returns them.
+    pub(crate) fn remove(
+        &self,
+        is_ended: impl Fn(&MirroredItem, &[Arc<Entry>]) -> bool,
+    ) -> Result<Vec<MirroredItem>> {
+        let mut by_name = self.by_name.lock();
+        let ended = by_name.values().filter(|pin| is_ended(&pin.item, &pin.entries));
+        let ended: Vec<_> = ended.map(|pin| pin.item.clone()).collect();
+        for MirroredItem { name, .. } in &ended {
+            self.release(&by_name[name], by_name.values().filter(|other| other.item.name != *name))?;
+            self.write(name, &[])?;
+            by_name.remove(name);
+            *self.by_key.write() = index(&by_name);
+        }
+        Ok(ended)
+    }
+
+    /// Unpins the refs of a pin, except those of the others, and those that the owner has added or pinned too.
+    fn release<'a>(&self, pin: &MirrorPin, others: impl Iterator<Item = &'a MirrorPin>) -> Result<()> {
+        let needed: BTreeSet<_> = others.flat_map(|other| &other.roots).collect();
+        for root in pin.roots.iter().filter(|root| !needed.contains(root)) {
+            if self.is_pinned(root) && self.store.is_unlisted(root)? {
+                self.store.set_pinned(root, false)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn is_pinned(&self, root: &Cid) -> bool {
+        self.store.ref_meta(root).is_ok_and(|meta| meta.is_some_and(|meta| meta.pinned))
+    }
+
+    fn write(&self, name: &str, bytes: &[u8]) -> Result<(), pop_store::Error> {
+        let state = self.store.state();
+        let prefix = sha256(name.as_bytes());
+        let surplus = state.scan(TABLE, &prefix)?.into_iter().skip(bytes.len().div_ceil(ROW));
+        let mut batch = surplus.fold(Batch::new(), |batch, (key, _)| batch.delete(TABLE, key));
+        for (number, row) in (0u32..).zip(bytes.chunks(ROW)) {
+            batch = batch.put(TABLE, [&prefix[..], &number.to_be_bytes()].concat(), row.to_vec());
+        }
+        Ok(state.apply(batch)?)
+    }
+}
+
+impl SavedPin {
+    fn restore(self) -> MirrorPin {
+        let roots = self.entries.iter().flat_map(|saved| &saved.entry.refs).map(|(_, root)| *root).collect();
+        let mut pin = MirrorPin { item: self.item, entries: Vec::new(), roots };
+        for PinnedEntry { key, entry, small } in self.entries {
+            let body = small.map(|data| ObjectBody { digest: sha256(&data), kind: BodyKind::Hidden, data });
+            let restored = Entry::restore(key, entry, body.as_slice());
+            pin.item.complete &= restored.is_some();
+            pin.entries.extend(restored);
+        }
+        pin
+    }
+}
+
+/// Returns the error for entries beyond [`MAX_MEMORY`].
+pub(crate) fn too_many_files() -> ApiError {
+    let limit = ByteCount::new(MAX_MEMORY.try_into().unwrap_or(u64::MAX));
+    ApiError::new(ErrorCode::Refused, format!("the lists and small files need more than {limit} of memory"))
+        .with_hint("choose fewer files with --include, or unpin something")
+}
+
+/// Returns the newest entry for each key.
+fn index(pins: &BTreeMap<String, MirrorPin>) -> HashMap<Key, Arc<Entry>> {
+    let mut entries: Vec<_> = pins.values().flat_map(|pin| &pin.entries).collect();
+    entries.sort_by_key(|entry| entry.freshness.times.requested);
+    entries.into_iter().map(|entry| (entry.key, Arc::clone(entry))).collect()
+}

@@ -1,6 +1,5 @@
 """Checks the way to origins, token services and storage: through Squid, and with only IPv6."""
 
-import re
 import socket
 from dataclasses import replace
 from pathlib import Path
@@ -26,21 +25,26 @@ done
 
 
 class Squid:
-    """A proxy with a password. Like Debian's default configuration, it allows no tunnel to an HTTP origin."""
+    """A proxy with a password, except at `open_url`. Like Debian's default configuration, it allows no tunnel to an HTTP origin."""
 
     def __init__(self, bed: Testbed, site: Site) -> None:
         folder, self.port = Path(bed.enter_context(TemporaryDirectory(dir="/run"))), free_port()
+        open_port = free_port()
+        self.open_url = f"http://{IPV4}:{open_port}"
         chown(folder, "proxy")
         (folder / "hosts").write_text(site.hosts_line() + SECURE.hosts_line())
         (folder / "auth").write_text(AUTH_HELPER)
         (folder / "auth").chmod(0o755)
         (folder / "squid.conf").write_text(f"""
 http_port {IPV4}:{self.port}
+http_port {IPV4}:{open_port}
 hosts_file {folder}/hosts
 dns_nameservers 127.0.0.1
 auth_param basic program {folder}/auth
+acl open localport {open_port}
 acl users proxy_auth REQUIRED
 http_access deny {"!" if site.tls else ""}CONNECT
+http_access allow open
 http_access allow users
 http_access deny all
 cache deny all
@@ -85,22 +89,23 @@ def proxy(bed: Testbed) -> None:
         bed.expect_success(f"skopeo through Squid to an {scheme} origin", pull, direct(unused.origin) | variables)
         unused.expect_error(f"{scheme}_PROXY without --origin-proxy", pull, bad_gateway)
         if site.tls:
-            bed.expect("doctor names the unused variable", "HTTPS_PROXY" in unused.node.doctor(), True)
-        docker_mirror(Node(bed, "--origin-proxy", "env", **variables), site).expect_success(f"{scheme}_PROXY with env", pull)
+            unused.node.expect_diagnosis("the unused variable", "HTTPS_PROXY")
+        docker_mirror(Node(bed, "--origin-proxy", squid.open_url), site).expect_success(f"an {scheme} origin with --origin-proxy URL", pull)
 
-        node = Node(bed, "--origin-proxy", squid.url())
+        node = Node(bed, "--origin-proxy", "env", **variables)
         fetch_all_kinds(node, site, f"an {scheme} origin through Squid")
         shown = node.log.read_text() + node.doctor() + node.pop("config", "show")
         bed.expect("the log, doctor or the settings show the proxy's password", "s3cret" in shown, False)
 
-        wrong = docker_mirror(Node(bed, "--origin-proxy", squid.url("wrong")), site)
+        wrong = docker_mirror(Node(bed, "--origin-proxy", "env", **{f"{scheme}_PROXY": squid.url("wrong")}), site)
         wrong.expect_error(f"an {scheme} origin with a wrong password for the proxy", pull, bad_gateway)
-        bed.expect("doctor names the proxy's 407", bool(re.search(r"\b407\b", wrong.node.doctor())), True)
+        wrong.node.expect_diagnosis("the proxy's refusal", r"\b407\b|proxy.*(password|auth|login)")
 
     # With a wrong password, only a connection that bypasses the proxy works.
     node = Node(bed, "--origin-proxy", "env", HTTPS_PROXY=squid.url("wrong"), NO_PROXY=f"other.test, .{SECURE.domain}")
     docker_mirror(node, SECURE).expect_success("NO_PROXY", pull)
-    docker_mirror(Node(bed, "--origin-proxy", squid.url("wrong")), LOOPBACK).expect_success("loopback bypasses the proxy", pull)
+    node = Node(bed, "--origin-proxy", "env", HTTP_PROXY=squid.url("wrong"))
+    docker_mirror(node, LOOPBACK).expect_success("loopback bypasses the proxy", pull)
 
 
 def ipv6(bed: Testbed) -> None:

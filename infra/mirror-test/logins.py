@@ -81,8 +81,16 @@ def registry(bed: Testbed) -> None:
         mirror.expect_error(f"{client} with a wrong token", script, REFUSED, TOKEN="wrong")
     mirror.expect_error("skopeo without a token", skopeo("team/private"), REFUSED)
     quay = Quay(bed, SECURE)
-    quay.publish("app")
-    Mirror(mirror.node, quay).expect_success("an open mirror on the same node", skopeo("team/app"))
+    quay.repository("team/app").push_index()
+    open_mirror = Mirror(mirror.node, quay)
+    for client, script in {
+        "skopeo": skopeo("team/app"),
+        "containerd": containerd("team/app:latest"),
+        "podman": podman("$REGISTRY/team/app"),
+        "crane": "crane pull --insecure $REGISTRY/team/app image.tar",
+        "oras": "oras manifest fetch --plain-http $REGISTRY/team/app:latest",
+    }.items():
+        open_mirror.expect_success(f"{client} without a token, at an open mirror on the same node", script)
 
 
 def hub(bed: Testbed) -> None:
@@ -113,6 +121,7 @@ def hub(bed: Testbed) -> None:
 
     token = mirror.require_login()
     mirror.expect_success("hf as a user", download["gated"], HF_TOKEN=token)
+    mirror.expect_success("llama.cpp as a user", llama("team/gated-gguf"), HF_TOKEN=token)
     mirror.expect_error("hf without a token", download["gated"], UNAVAILABLE)
     origin.stop()
     wait_until_stale()

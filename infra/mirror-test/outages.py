@@ -1,6 +1,5 @@
 """Checks that stored images and models stay available while their origin limits, refuses or fails."""
 
-import re
 
 from hub import Hub
 from mirrors import Mirror
@@ -43,7 +42,7 @@ def registry(bed: Testbed) -> None:
     wait_until_stale()
     mirror.expect_success("401 for all repositories", skopeo("team/app"))
     mirror.expect_error("the withdrawn image meanwhile", skopeo("team/withdrawn"), NOT_FOUND)
-    bed.expect("doctor names the refusal", bool(re.search(r"docker\.io.*(\b401\b|refus)", mirror.node.doctor())), True)
+    mirror.node.expect_diagnosis("the refusal", r"docker\.io.*(\b401\b|refus)")
     origin.stop()
     wait_until_stale()
     mirror.expect_success("the registry then goes down", skopeo("team/app"))

@@ -157,6 +157,11 @@ class Node:
         """Returns the output of `pop doctor`, whatever its exit code."""
         return self.bed.shell('"$POP" doctor', {"POP": str(self.bed.pop), "POP_REPO": str(self.repo)}).stdout
 
+    def expect_diagnosis(self, problem: str, pattern: str) -> None:
+        output = self.doctor()
+        line = re.search(f".*({pattern}).*", output)
+        self.bed.report(f"doctor on {problem}", tail(line[0] if line else output), "names it", bool(line))
+
     def pop(self, *arguments: str) -> str:
         return self.bed.run(self.bed.pop, "--repo", self.repo, *arguments)
 

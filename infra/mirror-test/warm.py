@@ -3,12 +3,17 @@
 from hub import Hub
 from mirrors import Mirror
 from network import NAMED
-from registries import DockerHub
-from scripts import containerd, hf_download, hf_payload, hub_versions, llama, podman, skopeo, transformers
+from registries import DockerHub, Ollama
+from scripts import containerd, hf_download, hf_payload, hub_versions, llama, ollama, podman, skopeo, transformers
 from server import MIB
 from testbed import Node, Testbed, wait_until_stale
 
 CAPACITY_MIB, FILLER_MIB = 100, 20
+
+
+def small_node(bed: Testbed) -> Node:
+    # The default policy could keep the small files without a pin.
+    return Node(bed, "--capacity", f"{CAPACITY_MIB}MiB", "--eviction", "lru")
 
 
 def warm(mirror: Mirror, mib: int, *arguments: str) -> None:
@@ -24,9 +29,9 @@ def evict_and_disconnect(mirror: Mirror, origin: DockerHub | Hub) -> None:
     for number in range(CAPACITY_MIB // FILLER_MIB + 2):
         name = f"filler{number}"
         digest = origin.publish(name, FILLER_MIB)
-        # The second download makes the file more popular than the pinned ones.
-        downloads += 2 * [f"{hf_payload(name, digest) if isinstance(origin, Hub) else skopeo(f'team/{name}')}; rm -r ./*"]
+        downloads.append(f"{hf_payload(name, digest) if isinstance(origin, Hub) else skopeo(f'team/{name}')}; rm -r ./*")
     mirror.expect_success("more downloads than fit", "\n".join(downloads))
+    mirror.expect_stored("the last of them again", downloads[-1])
     origin.stop()
     mirror.node.restart()
     wait_until_stale()
@@ -39,9 +44,9 @@ def unpin(node: Node, name: str) -> None:
 
 
 def image(bed: Testbed) -> None:
-    bed.require("skopeo", "containerd", "ctr", "podman", "crane")
+    bed.require("skopeo", "containerd", "ctr", "podman", "crane", "ollama")
     origin = DockerHub(bed, NAMED)
-    mirror = Mirror(Node(bed, "--capacity", f"{CAPACITY_MIB}MiB"), origin)
+    mirror = Mirror(small_node(bed), origin)
     for name in ("team/app", "team/unpinned", "library/nginx"):
         origin.repository(name).push_index()
     warm(mirror, 2, "docker.io/team/unpinned:latest", "--platform", "linux/arm64")
@@ -49,7 +54,20 @@ def image(bed: Testbed) -> None:
     warm(mirror, 4, "docker.io/team/app:latest", "--platform", "all")
     warm(mirror, 0, "docker.io/team/app:latest", "--platform", "all", "--pin")
     warm(mirror, 2, "docker.io/nginx:latest", "--pin")
+    models = Ollama(bed, NAMED)
+    models.repository("library/model").push_ollama_model()
+    model_mirror = Mirror(small_node(bed), models, "--unnamed", "serve")
+    warm(model_mirror, 3, f"{models.zone}/library/model:latest", "--pin")
+    models.stop()
+    origin.publish("moved")
+    warm(mirror, 2, "docker.io/team/moved:latest", "--pin")
+    origin.publish("moved")
+    wait_until_stale()
+    mirror.expect_success("the manifest of a pinned tag that has moved", "crane manifest --insecure $REGISTRY/team/moved")
+    mirror.expect_stored("a pull that revalidates a pinned tag", skopeo("team/app"))
     evict_and_disconnect(mirror, origin)
+    model_mirror.expect_success("a pinned model without the origin", ollama("library/model"))
+    mirror.expect_success("the moved tag without the origin", skopeo("team/moved"))
     for client, script in {
         "skopeo": skopeo("team/app", "--all"),
         "containerd": containerd("library/nginx:latest"),
@@ -64,7 +82,7 @@ def image(bed: Testbed) -> None:
 def model(bed: Testbed) -> None:
     bed.require("llama-server")
     origin, versions = Hub(bed, NAMED), hub_versions(bed)
-    mirror = Mirror(Node(bed, "--capacity", f"{CAPACITY_MIB}MiB"), origin)
+    mirror = Mirror(small_node(bed), origin)
     digest = origin.publish("app")
     origin.commit("team/gguf", {"model-Q4_K_M.gguf": 2, "model-Q8_0.gguf": 3})
     origin.commit("team/tagged", {"payload": 4}, branch="v1")
@@ -72,7 +90,14 @@ def model(bed: Testbed) -> None:
     warm(mirror, 2, "hf://team/app", "--pin")
     warm(mirror, 3, "hf://team/gguf", "--include", "*Q8_0*", "--pin")
     warm(mirror, 4, "hf://team/tagged@v1", "--pin")
+    origin.publish("moved")
+    warm(mirror, 2, "hf://team/moved", "--pin")
+    origin.publish("moved")
+    wait_until_stale()
+    mirror.expect_success("one file of a pinned branch that has moved", hf_download("team/moved --include config.json"))
+    mirror.expect_stored("a download that revalidates a pinned branch", hf_payload("app", digest))
     evict_and_disconnect(mirror, origin)
+    mirror.expect_success("the moved branch without the origin", hf_download("team/moved"))
     for label, variables in versions.items():
         for client, script in {
             "hf download": hf_payload("app", digest),

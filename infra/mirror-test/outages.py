@@ -1,6 +1,5 @@
 """Checks that stored images and models stay available while their origin limits, refuses or fails."""
 
-
 from hub import Hub
 from mirrors import Mirror
 from network import NAMED

@@ -13,6 +13,7 @@ mod http2_origins;
 mod isolation;
 mod large_files;
 mod logins;
+mod mirror_origins;
 mod mirror_ranges;
 mod mirrors;
 mod options;

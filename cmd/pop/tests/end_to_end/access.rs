@@ -14,12 +14,12 @@ use serde_json::Value;
 
 use crate::daemon::TIMEOUT;
 
-fn pop(node: &Node, line: &str) -> Value {
+pub(crate) fn pop(node: &Node, line: &str) -> Value {
     node.call(&line.split(' ').collect::<Vec<_>>()).unwrap()
 }
 
 /// Adds a user, and returns the header line.
-fn add_user(node: &Node, host: &str, name: &str) -> String {
+pub(crate) fn add_user(node: &Node, host: &str, name: &str) -> String {
     pop(node, &format!("access user add {host} {name}"))["header"].as_str().unwrap().to_owned()
 }
 
@@ -33,7 +33,7 @@ fn open(node: &Node, request: &str, headers: &[&str]) -> TcpStream {
     stream
 }
 
-fn visit(node: &Node, request: &str, headers: &[&str]) -> HttpResponse {
+pub(crate) fn visit(node: &Node, request: &str, headers: &[&str]) -> HttpResponse {
     let mut bytes = Vec::new();
     open(node, request, &[headers, &["connection: close"]].concat()).read_to_end(&mut bytes).unwrap();
     HttpResponse::parse(&bytes, false).unwrap()
@@ -44,7 +44,7 @@ pub(crate) fn status(node: &Node, request: &str, headers: &[&str]) -> u16 {
 }
 
 /// Returns whether a node has a block with these bytes for everyone.
-fn has_block(node: &Node, bytes: &[u8]) -> bool {
+pub(crate) fn has_block(node: &Node, bytes: &[u8]) -> bool {
     let block = pop_dag::Block::of(pop_dag::Codec::Raw, bytes.to_vec().into());
     status(node, &format!("127.0.0.1/ipfs/{}", block.cid()), &["cache-control: only-if-cached"]) == 200
 }

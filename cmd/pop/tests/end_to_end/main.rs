@@ -37,6 +37,7 @@ mod market;
 mod member_rights;
 mod members;
 mod memory;
+mod mirrors;
 mod names;
 mod netlab;
 mod outages;

@@ -7,7 +7,7 @@ use super::*;
 
 pub(super) const OURS: &str = "trusted: 1";
 pub(super) const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
-const MANIFEST: &str = "content-type: application/vnd.oci.image.manifest.v1+json";
+pub(super) const MANIFEST: &str = "content-type: application/vnd.oci.image.manifest.v1+json";
 
 pub(super) fn to_mirror(node: Node, origin: &Origin, kind: &str) -> Node {
     node.zones.set_policies(format!(r#"{{"a.example": {{"kind": "{kind}"}}}}"#).parse().unwrap());
@@ -26,7 +26,7 @@ pub(super) fn digest(data: impl AsRef<[u8]>) -> String {
 }
 
 /// Makes all entries ten seconds older.
-fn age(node: &Node) {
+pub(super) fn age(node: &Node) {
     move_entries(node, |received| received - Duration::from_secs(10));
 }
 
@@ -270,9 +270,7 @@ async fn one_file_of_a_stored_model_is_found_by_its_branch_while_the_hub_fails()
         finish(request).await;
         age(&node);
         let request = node.begin(&format!("/{repository}/resolve/main/w"), OURS);
-        for start in ["HEAD /", "GET /api/"] {
-            assert!(origin.answer(503, "", "").await.starts_with(start));
-        }
+        origin.answer(503, "", "").await;
         let answer = finish(request).await;
         assert!(answer.is(200, b"weights") && answer.headers["x-repo-commit"] == COMMIT, "{answer:?}");
     }

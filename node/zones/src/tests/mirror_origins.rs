@@ -1,0 +1,197 @@
+//! Mirrors in front of the habits and the outages of real services.
+
+use super::mirrors::{COMMIT, MANIFEST, OURS, age, digest, start};
+use super::*;
+
+/// The status, the headers and the body for the requests whose head contains a text. The last one that fits applies.
+type Script = Arc<Mutex<Vec<(String, (u16, String, String))>>>;
+
+/// An origin that answers by a script, and else with 503.
+struct Scripted {
+    node: Node,
+    script: Script,
+    heads: Arc<Mutex<Vec<String>>>,
+}
+
+impl Scripted {
+    async fn start(policy: &str, folder: &str) -> Self {
+        let origin = Origin::new().await;
+        let node = Node::new(&origin);
+        node.zones.set_policies(format!(r#"{{"a.example": {{{policy}}}}}"#).parse().unwrap());
+        node.zones.set_zones(&[format!("a.example={}{folder}", origin.url()).parse().unwrap()]);
+        let this = Self { node, script: Arc::default(), heads: Arc::default() };
+        let script = Arc::clone(&this.script);
+        let heads = Arc::clone(&this.heads);
+        tokio::spawn(async move {
+            loop {
+                let exchange = Exchange::accept(&origin.0).await;
+                let found = script
+                    .lock()
+                    .iter()
+                    .rfind(|(text, _)| exchange.head.contains(text))
+                    .map(|(_, answer)| answer.clone());
+                let (status, headers, body) = found.unwrap_or((503, String::new(), String::new()));
+                heads.lock().push(exchange.head.clone());
+                exchange.answer(status, &headers, &body).await;
+            }
+        });
+        this
+    }
+
+    fn on(&self, text: &str, status: u16, headers: &str, body: &str) {
+        self.script.lock().push((text.to_owned(), (status, headers.to_owned(), body.to_owned())));
+    }
+
+    /// Gives all tags an image with this layer, and returns its manifest.
+    fn push(&self, layer: &str) -> String {
+        let manifest = format!(r#"{{"layers": [{{"digest": "{}"}}]}}"#, digest(layer));
+        self.on(
+            "/manifests/",
+            200,
+            &format!("{MANIFEST} | docker-content-digest: {}", digest(&manifest)),
+            &manifest,
+        );
+        self.on(&digest(layer), 200, "", layer);
+        age(&self.node);
+        manifest
+    }
+
+    async fn ask(&self, line: &str) -> Answer {
+        finish(self.node.send(line, OURS, "")).await
+    }
+}
+
+#[tokio::test]
+async fn a_tag_keeps_its_last_complete_image_through_moves_limits_and_an_outage() {
+    let registry = Scripted::start(r#""kind": "oci""#, "").await;
+    let first = registry.push("1");
+    assert_eq!(
+        registry.ask("HEAD /v2/a/manifests/t").await.headers["content-length"],
+        first.len().to_string()
+    );
+    assert_eq!(registry.heads.lock().len(), 1);
+    registry.ask("GET /v2/a/manifests/t").await;
+    registry.ask(&format!("GET /v2/a/blobs/{}", digest("1"))).await;
+    for layer in ["2", "3"] {
+        registry.push(layer);
+        registry.on("GET /v2/a/manifests/", 429, "", "");
+        assert_eq!(
+            registry.ask("HEAD /v2/a/manifests/t").await.headers["docker-content-digest"],
+            digest(&first)
+        );
+    }
+    let inspected = registry.push("4");
+    assert_eq!(registry.ask("GET /v2/a/manifests/t").await.text(), inspected);
+    registry.on("/", 503, "", "");
+    age(&registry.node);
+    assert_eq!(registry.ask("GET /v2/a/manifests/t").await.text(), first);
+}
+
+#[tokio::test]
+async fn a_refusal_is_an_outage_only_with_the_option_and_for_all_repositories() {
+    for (option, refused, expected) in [(true, "/v2/", 200), (true, "/v2/a/", 404), (false, "/v2/", 404)] {
+        let registry = Scripted::start(&format!(r#""kind": "oci", "stale_if_refused": {option}"#), "").await;
+        registry.push("1");
+        for name in ["b", "a"] {
+            registry.ask(&format!("GET /v2/{name}/manifests/t")).await;
+        }
+        registry.on(refused, 401, "", "");
+        age(&registry.node);
+        assert_eq!(registry.ask("GET /v2/a/manifests/t").await.status, expected);
+        assert_eq!(
+            crate::internal::Mirrors(&registry.node.zones).findings().await.len(),
+            usize::from(expected == 404)
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_odd_answers_of_registries_keep_their_meaning() {
+    let registry = Scripted::start(r#""kind": "oci""#, "").await;
+    let blob = format!("/v2/a.example/a/blobs/{}?ns=a.example", digest("1"));
+    registry.on("GET /v2/a/blobs/", 200, "", "1");
+    registry.on("HEAD /v2/a/blobs/", 401, "", "");
+    assert_eq!(registry.ask(&format!("HEAD {blob}")).await.headers["location"], blob);
+    registry.on("/v2/a/manifests/", 404, "content-type: application/json", "NAME_UNKNOWN");
+    assert_eq!(registry.ask("GET /v2/a/manifests/t").await.text(), "NAME_UNKNOWN");
+    registry.on("/v2/a/tags/list", 307, "location: /other/tags/list", "");
+    registry.on("/other/", 200, "link: </other/tags/list?last=t>; rel=next", "{}");
+    assert_eq!(
+        registry.ask("GET /v2/a/tags/list").await.headers["link"],
+        "</v2/a/tags/list?last=t>; rel=next"
+    );
+    registry.on("/v2/ollama/manifests/sha256", 500, "", "");
+    registry.on("/v2/ollama/manifests/t", 200, "", "{}");
+    assert_eq!(registry.ask("GET /v2/ollama/manifests/t").await.text(), "{}");
+}
+
+#[tokio::test]
+async fn the_stored_lists_of_a_model_answer_for_its_branch_in_an_outage() {
+    let hub = Scripted::start(r#""kind": "huggingface""#, "").await;
+    hub.on("/revision/main", 200, "", &format!(r#"{{"sha": "{COMMIT}"}}"#));
+    hub.on("/tree/", 200, "", r#"[{"path":"d"},{"path":"d/w"}]"#);
+    for rest in ["revision/main".to_owned(), format!("tree/{COMMIT}?recursive=true&expand=false")] {
+        hub.ask(&format!("GET /api/models/o/n/{rest}")).await;
+    }
+    hub.on("/", 503, "", "");
+    for path in ["o/n/resolve/main/w", "api/models/o/n/tree/main/other"] {
+        assert_eq!(hub.ask(&format!("GET /{path}")).await.headers["x-error-code"], "EntryNotFound");
+    }
+    assert_eq!(hub.ask("GET /api/models/o/n/tree/main?recursive=False").await.text(), r#"[{"path":"d"}]"#);
+    for path in ["o/n/resolve/main/d/w", "o/n/resolve/other/w"] {
+        assert_eq!(hub.ask(&format!("GET /{path}")).await.status, 503);
+    }
+}
+
+#[tokio::test]
+async fn after_429_the_login_fetches_only_what_the_hub_calls_public() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "secret").unwrap();
+    for (about, expected) in [
+        (r#"false, "gated": false"#, 200),
+        (r#"false, "gated": "auto""#, 429),
+        (r#"true, "gated": false"#, 429),
+        ("false", 429),
+    ] {
+        let hub =
+            Scripted::start(&format!(r#""kind": "huggingface", "origin_login_file": {:?}"#, file.path()), "")
+                .await;
+        hub.on("/", 429, "", "");
+        hub.on("Bearer secret", 200, "", &format!(r#"{{"private": {about}}}"#));
+        assert_eq!(hub.ask("GET /api/models/o/n/refs").await.status, expected, "{about}");
+        assert_eq!(hub.ask("GET /api/whoami-v2").await.status, 429);
+    }
+}
+
+#[tokio::test]
+async fn the_origin_of_an_index_can_be_its_url_as_pip_gets_it() {
+    for (folder, file, local) in [
+        ("/whl/cpu", "/whl/a.whl", "_parent/a.whl"),
+        ("/x/simple", "/x/p/a.whl", "_parent/p/a.whl"),
+        ("/x", "/x/a.whl", "a.whl"),
+    ] {
+        let index = Scripted::start(r#""kind": "pypi""#, folder).await;
+        index.on("/", 403, "", "");
+        index.on(&format!("GET {folder}/a/ "), 200, "", &format!("href='{file}'"));
+        index.on(&format!("GET {file} "), 200, "", "wheel");
+        assert_eq!(index.ask("GET /simple/a/").await.text(), format!("href='../../{local}'"));
+        assert_eq!(index.ask(&format!("GET /{local}")).await.text(), "wheel");
+    }
+}
+
+#[tokio::test]
+async fn a_silent_package_continues_only_with_the_same_tag() {
+    for (tag, is_whole) in [("etag: \"1\"", true), ("etag: \"2\"", false)] {
+        let (origin, node) = start("pypi").await;
+        let data = content(2 * MIB, 0);
+        let request = node.begin("/a.whl", OURS);
+        let mut first = origin.next().await;
+        first.send_head(200, &format!("etag: \"1\" | content-length: {}", data.len())).await;
+        first.send(&data[..MIB]).await;
+        let _open = is_whole.then_some(first);
+        let second = origin.next().await;
+        assert_eq!(second.header("range"), Some("bytes=1048576-"));
+        second.send_part(&data, MIB..data.len(), tag).await;
+        assert_eq!(finish(request).await.is(200, &data), is_whole);
+    }
+}

@@ -128,6 +128,15 @@ impl Users {
         users
     }
 
+    /// Returns the names of the users of a host that neither this node nor its seed has added, in order.
+    pub(crate) fn of_other_members(&self, host: &str) -> Vec<String> {
+        let table = self.current();
+        let users = table.by_hash.values().filter(|user| user.host == host && !user.is_own);
+        let mut names: Vec<_> = users.filter_map(|user| Some(user.name.to_str().ok()?.to_owned())).collect();
+        names.sort();
+        names
+    }
+
     /// Ends the streams of removed and expired users. Never returns. Cancel safe.
     pub(crate) async fn follow(self: Arc<Self>) {
         let mut changes = self.records.subscribe_lasting();

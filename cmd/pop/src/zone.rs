@@ -151,11 +151,11 @@ pub(crate) async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -
         Some(daemon) => !is_empty(&find_setting(&daemon.settings, "gateway_listen")?.value),
         None => context.load_config()?.gateway_listen.is_some(),
     };
-    let published = entries::of_other_holders(client.filter(|_| policy.cluster)).await;
+    let published = entries::published_for(client, &zone, &policy).await;
     let change = |config: &mut Config| {
         let old = config.zone_policy.get(&zone.label()).cloned().unwrap_or_default();
         policy.rules.clone_from(&old.rules);
-        entries::keep(&mut policy, &old, published.get(&zone.label()))?;
+        entries::keep(&mut policy, &old, published.as_ref())?;
         config.zone_policy.set(&zone.label(), policy.clone()).map_err(|error| usage_error(&error))?;
         let replaced = insert(&mut config.zones, &zone)?;
         Ok((

@@ -157,6 +157,11 @@ impl Route {
         })
     }
 
+    /// Returns its access entries.
+    pub fn guard(&self) -> Option<&Arc<crate::access::guard::AccessGuard>> {
+        self.settings.access.as_ref()
+    }
+
     /// Returns the route with other filters, if its handler selects them for a request.
     pub(crate) fn narrowed(&self, visitor: &Visitor, head: &mut Parts) -> Option<Arc<Self>> {
         let Target::Handler(handler) = &self.target else { return None };

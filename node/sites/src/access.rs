@@ -8,7 +8,9 @@ use pop_records::Confirmations;
 use pop_rpc::{AccessChange, AccessEntry, ErrorCode, Reporter};
 use pop_serving::internal::{AccessEdit, PasswordHash};
 
-use crate::access_records::{access_folder, entry_record, has_restriction, opened_key, read_entries};
+use crate::access_records::{
+    access_folder, entry_record, has_restriction, opened_key, read_entries, split_public,
+};
 use crate::history::Bundle;
 use crate::sites::{Sites, parse_name, record_error};
 
@@ -32,6 +34,7 @@ impl Sites {
                 .with_hint("update this node")
         })?;
         let was_restricted = entries.iter().any(AccessEntry::restricts);
+        let command = entry.clone();
         edit.apply(&mut entries, entry).map_err(ApiError)?;
         let restricts = entries.iter().any(AccessEntry::restricts);
         if edit != AccessEdit::Remove && restricts {
@@ -44,10 +47,15 @@ impl Sites {
         if was_restricted && !restricts {
             records.put(&opened_key(site), Vec::new()).await.map_err(record_error)?;
         }
-        for (key, value) in
-            entries.iter().filter(|entry| entry.path == path).map(|entry| entry_record(site, entry))
-        {
-            records.put(&key, value).await.map_err(record_error)?;
+        // Another member may have removed entries without this one knowing. A new restriction must not be the only one that is left,
+        // and a public path must not come back.
+        for part in entries.iter().flat_map(split_public) {
+            let (key, value) = entry_record(site, &part);
+            let is_named =
+                part.path == path && (command.public || !part.public || records.get(&key).is_none());
+            if is_named || (command.restricts() && part.restricts()) {
+                records.put(&key, value).await.map_err(record_error)?;
+            }
             replaced.retain(|old| old.key != key);
         }
         for old in replaced {

@@ -20,6 +20,16 @@ pub(crate) fn entry_record(site: &str, entry: &AccessEntry) -> (String, Vec<u8>)
     (format!("{}{}", access_folder(site), hex::encode(&sha256(&value)[..16])), value)
 }
 
+/// Returns the parts of an entry that have a record each: its conditions, and that its path is public.
+pub(crate) fn split_public(entry: &AccessEntry) -> Vec<AccessEntry> {
+    let mut public = AccessEntry::default();
+    public.path.clone_from(&entry.path);
+    public.public = entry.public;
+    let mut rest = entry.clone();
+    rest.public = false;
+    [rest, public].into_iter().filter(|part| part.public || part.restricts() || part.rate.is_some()).collect()
+}
+
 /// Returns the key of the record which says that the owner has removed the last restriction. Without it, one may only be missing.
 pub(crate) fn opened_key(site: &str) -> String {
     format!("{}opened", access_folder(site))
@@ -31,7 +41,13 @@ pub(crate) fn read_entries(records: &Records, site: &str) -> Option<Vec<AccessEn
     all.retain(|record| record.key != opened_key(site));
     let mut entries: Vec<AccessEntry> =
         all.iter().map(|record| serde_json::from_slice(&record.value).ok()).collect::<Option<_>>()?;
-    entries.sort_by(|one, other| one.path.cmp(&other.path));
+    entries.sort_by(|one, other| (&one.path, one.public).cmp(&(&other.path, other.public)));
+    entries.dedup_by(|public, rest| {
+        let is_split =
+            public.public && public.path == rest.path && !rest.login && split_public(public).len() == 1;
+        rest.public |= is_split;
+        is_split
+    });
     Some(entries)
 }
 

@@ -99,7 +99,14 @@ pub(crate) async fn remove_user(node: &NodeState, params: AccessUserRemovalParam
 /// Removes the users of a host that no site and no zone has, and returns whether there were any. If the future is dropped, that
 /// may still happen.
 pub(crate) async fn forget_if_gone(node: &NodeState, host: &str) -> Result<bool> {
-    let is_gone = !exists(node, host)
+    // The members of a seed share the users of their own zones, and one that is off cannot name its zones.
+    let is_seed_whole = node
+        .roster
+        .members()
+        .iter()
+        .all(|member| member.is_own || member.is_reachable || !member.relation.has_seed);
+    let is_gone = is_seed_whole
+        && !exists(node, host)
         && node.users.list().iter().any(|user| user.host == host)
         && own_zones::of_members(node).await.iter().all(|(_, zone)| zone.host != host);
     Ok(is_gone && node.users.remove(host, None).await?)

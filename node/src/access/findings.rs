@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pop_config::internal::{AUTH_AT_HOLDER, server_of};
+use pop_config::internal::{AUTH_AT_HOLDER, matches_wildcard, server_of};
 use pop_gateway::internal::AccessGuard;
 use pop_rpc::internal::SubjectFinding;
 use pop_rpc::{CheckStatus, Finding};
@@ -35,6 +35,7 @@ pub(super) async fn find(node: &NodeState) -> Vec<SubjectFinding> {
     for guard in all.iter().filter(|guard| guard.restricts()) {
         found.check_rest_of_host(guard, &zones, &sites);
     }
+    found.check_wildcards(&zones);
     found.check_members(node, &all).await;
     for zone in zones.iter().filter(|zone| zone.guard.restricts() && !zone.is_remote) {
         found.check_own_zone(zone, &zones);
@@ -60,6 +61,19 @@ impl AccessFindings {
                 "nearly all visitors of {host} have the address {address}, so networks, rates and budgets cannot tell them apart"
             );
             self.add(CheckStatus::Warning, host, message, "a proxy must set X-Forwarded-For and be in gateway_proxies; a TCP forwarder must not be in it, nor in gateway_fetch_for");
+        }
+        if guard.realm.has_own_users
+            && let [first, ..] = &node.users.of_other_members(host)[..]
+        {
+            let message = format!(
+                "a zone of {host} has no --cluster, so it refuses the users that other members have added, like {first}"
+            );
+            self.add(
+                CheckStatus::Warning,
+                host,
+                message,
+                "add them here with --replace, or add the zone with --cluster",
+            );
         }
         if guard.is_closed {
             let message =
@@ -89,7 +103,7 @@ impl AccessFindings {
         }
     }
 
-    /// Finds the members that serve a restricted host from a zone of their own without any restriction.
+    /// Finds the members that serve a restricted host from a zone of their own that leaves a closed path open.
     async fn check_members(&mut self, node: &NodeState, guards: &[&Arc<AccessGuard>]) {
         let hosts: Vec<_> =
             guards.iter().filter(|guard| guard.restricts()).map(|guard| &guard.realm.host).collect();
@@ -100,7 +114,13 @@ impl AccessFindings {
             published.get(&zone.host).into_iter().flatten().any(pop_rpc::AccessEntry::restricts)
         });
         zones.extend(hiding.map(|zone| ("this node".to_owned(), zone)));
-        for (member, zone) in zones.iter().filter(|(_, zone)| !zone.is_restricted) {
+        let is_open = |zone: &own_zones::OwnZone| {
+            let here =
+                guards.iter().filter(|guard| guard.realm.host == zone.host).flat_map(|guard| guard.entries());
+            let closed = own_zones::closed_paths(here.chain(published.get(&zone.host).into_iter().flatten()));
+            closed.iter().any(|path| !zone.closed_paths.iter().any(|theirs| theirs == path || theirs == "/*"))
+        };
+        for (member, zone) in zones.iter().filter(|(_, zone)| is_open(zone)) {
             let message =
                 format!("{member} serves {} without its access entries, from a zone of its own", zone.host);
             self.add(
@@ -141,7 +161,9 @@ impl AccessFindings {
                 // A site has its own files, whereas two zones can have one origin.
                 if (is_direct || !sites.iter().any(|site| Arc::ptr_eq(site, other)))
                     && rule.reaches_below(prefix)
-                    && other.entries().all(|entry| *entry != rule.entry)
+                    && !other.has(&rule.entry)
+                    && !(rule.entry == pop_rpc::AccessEntry::login_below("/")
+                        && other.has(&pop_rpc::AccessEntry::login_below(prefix)))
                 {
                     let open = if is_direct { "its paths" } else { "other spellings of its paths" };
                     let message = format!("{name} lacks the entry {path} of {host}, so {open} are open");
@@ -152,6 +174,26 @@ impl AccessFindings {
                         "repeat `pop access add` for it, on the node that has it",
                     );
                 }
+            }
+        }
+    }
+
+    /// Finds the restricted zones for a path whose host otherwise belongs to a wildcard with other entries.
+    fn check_wildcards(&mut self, zones: &[GuardedZone]) {
+        for part in zones.iter().filter(|part| part.zone.path() != "/" && part.guard.restricts()) {
+            let host = part.zone.name();
+            let differs = |rest: &&GuardedZone| {
+                matches_wildcard(rest.zone.name(), host) && !part.guard.entries().eq(rest.guard.entries())
+            };
+            if let Some(rest) = zones.iter().find(differs)
+                && zones.iter().all(|other| other.zone.label() != host)
+            {
+                let message = format!(
+                    "{} and {} have different entries and users, so some paths of {host} refuse everyone",
+                    part.zone.label(),
+                    rest.zone.name()
+                );
+                self.add(CheckStatus::Error, host, message, "give that host a zone without a path too");
             }
         }
     }

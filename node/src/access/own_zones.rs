@@ -17,7 +17,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Serialize, Deserialize)]
 pub(super) struct OwnZone {
     pub(super) host: String,
-    pub(super) is_restricted: bool,
+    #[serde(default)]
+    pub(super) closed_paths: Vec<String>,
 }
 
 /// Answers the call. A member without the seed learns only of the hosts that the cluster has too.
@@ -37,7 +38,9 @@ pub(super) fn serve(node: &NodeState) {
 pub(super) fn of_this_node(node: &NodeState) -> Vec<OwnZone> {
     let guards =
         guarded_zones(&node.zones).into_iter().map(|zone| zone.guard).filter(|guard| guard.realm.is_own);
-    guards.map(|guard| OwnZone { host: guard.realm.host.clone(), is_restricted: guard.restricts() }).collect()
+    guards
+        .map(|guard| OwnZone { host: guard.realm.host.clone(), closed_paths: closed_paths(guard.entries()) })
+        .collect()
 }
 
 /// Returns the zones of the connected members, each with the name of its member. Cancel safe.
@@ -49,4 +52,11 @@ pub(super) async fn of_members(node: &NodeState) -> Vec<(String, OwnZone)> {
         all.extend(zones.into_iter().map(|zone| (member.clone(), zone)));
     }
     all
+}
+
+/// Returns the paths that are only for some visitors. A list of denied networks leaves them open.
+pub(super) fn closed_paths<'a>(entries: impl Iterator<Item = &'a pop_rpc::AccessEntry>) -> Vec<String> {
+    let closed =
+        entries.filter(|entry| entry.login || entry.forward_auth.is_some() || !entry.allow.is_empty());
+    closed.map(|entry| entry.path.clone()).collect()
 }

@@ -125,8 +125,8 @@ pub(super) async fn join(
 
 /// Removes a member for good.
 pub(super) async fn remove(node: &NodeState, params: ClusterMemberParams) -> Result<ClusterChange> {
-    let id = node.roster.find(&params.member)?.peer.to_string();
-    let (name, holders) = node.cluster_zones.remove_holder(&id, node.roster.remove(&id)).await?;
+    let (name, holders) = node.roster.remove(&params.member).await?;
+    node.cluster_zones.follow();
     Ok(ClusterChange::new(name, holders.confirmed, holders.missing))
 }
 

@@ -32,14 +32,16 @@ pub(super) struct Routes {
     /// The answer while the node does not know its sites. Any other could be wrong, and be cached by a browser.
     loading: Arc<Route>,
     missing_preview: Arc<Route>,
+    /// The answer for a restricted path that would reach a wildcard without the restriction.
+    unguarded: Arc<Route>,
     slash_redirect: Arc<Route>,
 }
 
 /// The sites and zones at one moment.
 struct Table {
     hosts: HostTable<HostClaim>,
-    /// For each host, the path of a zone with a login. The login page can lie outside of it.
-    logins: HashMap<String, String>,
+    /// The restricted zones for parts of each host. The login page and the paths of their entries can lie outside of them.
+    parts: HashMap<String, Vec<ZoneClaim>>,
     /// The route for all mirrors of registries, if there is any.
     registries: Option<Arc<Route>>,
     /// A receiver for each source, from before that was read. A change is marked before it is confirmed, so the request after
@@ -74,6 +76,10 @@ impl Routes {
             link: Arc::new(crate::shares::links::route(node)),
             loading: refusal(StatusCode::SERVICE_UNAVAILABLE, "this server has not loaded its sites yet"),
             missing_preview: refusal(StatusCode::NOT_FOUND, "this preview does not exist, or has expired"),
+            unguarded: refusal(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "this path is restricted, so its host needs a zone of its own",
+            ),
             slash_redirect: Arc::new(Route::to_slash_redirect()),
         }
     }
@@ -87,8 +93,18 @@ impl Routes {
     }
 
     fn find_by_name(&self, table: &Table, host: &str, path: &str) -> Option<Arc<Route>> {
-        let login = (path == LOGIN_PATH).then(|| table.logins.get(host)).flatten();
-        let path = login.map_or(path, String::as_str);
+        let parts = || table.parts.get(host).into_iter().flatten();
+        if path == LOGIN_PATH
+            && let Some(part) = parts().find(|part| part.has_login())
+        {
+            let rest = table
+                .hosts
+                .owner(host, path)
+                .and_then(|(Owner::Exact(claim) | Owner::Wildcard(claim))| claim.route());
+            return rest
+                .filter(|rest| rest.guard().is_some_and(|guard| guard.has_login()))
+                .or(Some(Arc::clone(part.route())));
+        }
         let wildcard = match table.hosts.owner(host, path) {
             Some(Owner::Exact(claim)) => return claim.route(),
             Some(Owner::Wildcard(claim)) => Some(claim),
@@ -100,7 +116,10 @@ impl Routes {
             return Some(Arc::clone(&self.loading));
         }
         if let Some(claim) = wildcard {
-            return claim.route();
+            let route = claim.route()?;
+            let mut guards = parts().filter_map(|part| part.route().guard().zip(route.guard()));
+            let is_open = guards.any(|(part, wildcard)| part.is_stricter_at(path, wildcard));
+            return Some(if is_open { Arc::clone(&self.unguarded) } else { route });
         }
         if may_be_site && self.node.sites.is_preview_name(host) {
             return Some(Arc::clone(&self.missing_preview));
@@ -163,13 +182,15 @@ impl Table {
         let changes =
             [node.cluster_zones.subscribe(), node.records.subscribe_lasting(), subscribe_served(&node.sites)];
         let mut hosts = own_names::host_table(gateway_hosts, domains);
-        let mut logins = HashMap::new();
+        let mut parts = HashMap::<_, Vec<_>>::new();
         for claim in zone_claims(&node.zones) {
             let is_from_seed = own_names::is_from_seed(node, &claim);
             for name in claim.names() {
-                logins.extend(
-                    name.filter(|_| claim.has_login()).map(|name| (name.to_owned(), claim.path().to_owned())),
-                );
+                if let Some(name) = name.filter(|_| {
+                    claim.path() != "/" && claim.route().guard().is_some_and(|guard| guard.restricts())
+                }) {
+                    parts.entry(name.to_owned()).or_default().push(claim.clone());
+                }
                 hosts.insert(name, HostClaim::Zone { claim: claim.clone(), is_from_seed });
             }
         }
@@ -180,7 +201,7 @@ impl Table {
             let claim = SiteClaim { sites: node.sites.clone(), name: name.clone(), route: OnceLock::new() };
             hosts.insert(Some(&name), HostClaim::Site(claim));
         }
-        Self { hosts, logins, registries: registries_route(&node.zones), changes }
+        Self { hosts, parts, registries: registries_route(&node.zones), changes }
     }
 
     fn is_current(&self) -> bool {

@@ -1,30 +1,40 @@
 //! The access entries that a zone gets from the zones of other members with its host, so that none leads around them.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use pop_config::internal::{LOGIN_PAGES, matches_wildcard};
 use pop_config::{Zone, ZonePolicy};
 use pop_rpc::AccessEntry;
 
-/// The zones with entries that other members publish, or that their holders have [lost](crate::lost_entries).
+use crate::published::Holder;
+
+/// The zones with entries that other members publish, or that their holders have [lost](crate::restrictions).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HostEntries {
     by_host: HashMap<String, Vec<EntrySource>>,
+    /// The holders and the labels of the zones that lead to the pages of an auth server.
+    login_pages: HashSet<(String, String)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct EntrySource {
-    label: String,
+    holder: String,
     entries: Vec<AccessEntry>,
     /// Whether a member still publishes it. Otherwise it applies only to zones for the cluster.
     is_current: bool,
 }
 
 impl HostEntries {
-    pub(crate) fn add(&mut self, zone: &Zone, policy: &ZonePolicy, is_current: bool) {
-        let names = [zone.name()].into_iter().chain(policy.aliases.iter().map(String::as_str));
-        for host in names.filter(|_| !policy.access.is_empty()) {
-            let source = EntrySource { label: zone.label(), entries: policy.access.clone(), is_current };
+    pub(crate) fn add(&mut self, holder: &Holder, is_current: bool) {
+        let Holder { id, zone, policy } = holder;
+        // Only the holder knows the origin, and has then left out its forward auth.
+        if LOGIN_PAGES.contains(&zone.path())
+            && policy.access.iter().all(|entry| entry.forward_auth.is_none())
+        {
+            self.login_pages.insert((id.clone(), zone.label()));
+        }
+        for host in holder.names().filter(|_| !policy.access.is_empty()) {
+            let source = EntrySource { holder: id.clone(), entries: policy.access.clone(), is_current };
             self.by_host.entry(host.to_owned()).or_default().push(source);
         }
     }
@@ -48,7 +58,7 @@ impl HostEntries {
         for source in sources {
             let mut entries = source.entries.clone();
             // Visitors need the pages of the auth server in order to log in.
-            if LOGIN_PAGES.contains(&zone.path()) && source.label != zone.label() {
+            if self.login_pages.contains(&(source.holder.clone(), zone.label())) {
                 entries.iter_mut().for_each(|entry| entry.forward_auth = None);
             }
             lists.push(entries);

@@ -25,7 +25,7 @@ const HARMLESS_OPTIONS: [&str; 8] =
     ["aliases", "buffer", "compress", "compress_unstored", "protect", "share", "signed", "timeout"];
 
 /// The value of a record.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Publication {
     pub(crate) name: String,
     path: String,
@@ -71,6 +71,14 @@ impl Publication {
             source: short_hash(format!("{} {:?}", zone.origin(), policy.request_headers).as_bytes()),
             options: published_options(policy),
         }
+    }
+
+    /// Returns only the names and the access entries of a zone.
+    pub(crate) fn of_access(holder: &Holder) -> Self {
+        let mut policy = ZonePolicy::default();
+        policy.aliases.clone_from(&holder.policy.aliases);
+        policy.access.clone_from(&holder.policy.access);
+        Self { share: false, origin: None, source: 0, ..Self::new(&holder.zone, &policy) }
     }
 
     /// Returns the zone as another member serves it. Whatever the record says, it gets no file and no credential of that member.

@@ -72,6 +72,16 @@ pub(super) async fn of_other_holders(client: Option<&pop_rpc::Client>) -> Publis
     list_all(client).await.published
 }
 
+/// Returns the entries of another member's zone that a new one doubles, or takes as an alias.
+pub(super) async fn published_for(
+    client: Option<&pop_rpc::Client>,
+    zone: &Zone,
+    policy: &ZonePolicy,
+) -> Option<Vec<AccessEntry>> {
+    let mut published = of_other_holders(client).await;
+    [zone.label()].iter().chain(&policy.aliases).find_map(|label| published.remove(label))
+}
+
 async fn list_all(client: Option<&pop_rpc::Client>) -> AccessList {
     let Some(client) = client else { return AccessList::default() };
     // A daemon of an earlier release lacks the method.

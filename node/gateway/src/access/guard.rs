@@ -24,6 +24,8 @@ const FORWARDER_REQUESTS: u64 = 100;
 pub struct Realm {
     /// The name of the site or zone.
     pub host: String,
+    /// The zone with another name that has the rest of the host, whose users count too.
+    pub root: Option<String>,
     /// Whether only this node's settings have it.
     pub is_own: bool,
     /// Whether they ask for the login too, so that the users of other members do not count.
@@ -128,6 +130,22 @@ impl AccessGuard {
         self.entries().any(|entry| entry.login)
     }
 
+    /// Returns whether a restriction applies to a path that another guard does not have.
+    pub fn is_stricter_at(&self, path: &str, other: &Self) -> bool {
+        let path = SpelledPath::new(path);
+        self.rules
+            .all()
+            .iter()
+            .any(|rule| rule.entry.restricts() && rule.matches(&path) && !other.has(&rule.entry))
+    }
+
+    /// Returns whether it has an entry, or its conditions for all paths.
+    pub fn has(&self, entry: &AccessEntry) -> bool {
+        let mut widened = entry.clone();
+        "/*".clone_into(&mut widened.path);
+        self.entries().any(|own| own == entry || *own == widened)
+    }
+
     /// Returns whether it keeps content from some visitors.
     pub fn restricts(&self) -> bool {
         self.is_closed || self.entries().any(AccessEntry::restricts)
@@ -202,7 +220,8 @@ impl AccessGuard {
 
     pub(crate) fn find_user(&self, sources: &AccessSources, token: &[u8]) -> Option<Arc<AccessUser>> {
         let user = sources.users.as_ref()?.find(token)?;
-        (user.host == self.realm.host && (user.is_own || !self.realm.has_own_users)).then_some(user)
+        let is_for_host = user.host == self.realm.host || self.realm.root.as_ref() == Some(&user.host);
+        (is_for_host && (user.is_own || !self.realm.has_own_users)).then_some(user)
     }
 
     /// Checks the entries for a site's file that the `requested` path has not matched, as with a rewrite or without `.html`.

@@ -129,11 +129,7 @@ impl Roster {
         }
     }
 
-    /// Returns the member with a name or a peer ID.
-    ///
-    /// # Errors
-    /// There is none, or several.
-    pub fn find(&self, member: &str) -> Result<RosterEntry> {
+    fn find(&self, member: &str) -> Result<RosterEntry> {
         let mut members = self.members();
         members.retain(|found| {
             found.profile.name.eq_ignore_ascii_case(member) || found.peer.to_string() == member

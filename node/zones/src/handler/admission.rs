@@ -9,7 +9,7 @@ use pop_serving::internal::SpelledPath;
 use super::Handler;
 use crate::access::REMOTE_USER;
 use crate::failure::Failure;
-use crate::origin::AuthVerdict;
+use crate::origin::{AuthVerdict, RequestBody};
 use crate::request::ZoneRequest;
 
 impl Handler {
@@ -24,9 +24,21 @@ impl Handler {
         let mut cookies = Vec::new();
         if !self.zone.is_remote() && self.zone.needs_forward_auth(request.target.path()) {
             let _permit = self.cache.upstream.admit(request)?;
-            match Box::pin(self.cache.upstream.origin.authorize(request)).await? {
-                AuthVerdict::Admitted(lines) => cookies = lines,
-                AuthVerdict::Refused(answer) => return Ok(answer),
+            match Box::pin(self.cache.upstream.origin.authorize(request)).await {
+                Ok(AuthVerdict::Admitted(lines)) => cookies = lines,
+                Ok(AuthVerdict::Refused(answer)) => return Ok(answer),
+                Err(failure) if self.zone.holders.is_empty() => return Err(failure),
+                // The member then asks the next holder, which has its own auth server.
+                Err(_) if request.is_from_member() => return Err(Failure::Silent),
+                Err(failure) if request.headers.contains_key(header::UPGRADE) => return Err(failure),
+                Err(failure) => {
+                    let upstream = &self.cache.upstream;
+                    let passed = Box::pin(upstream.pass_to_holder(request, &RequestBody::new(body))).await;
+                    let (holder, response) = passed.map_err(|_| failure)?;
+                    return Ok(upstream
+                        .member_reply(request, &request.method, response, holder)
+                        .into_response());
+                }
             }
         }
         let mut response = Arc::clone(self).pass(request, body, budget).await?;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
+use pop_config::internal::{matches_wildcard, without_origins};
 use pop_config::{Zone, ZonePolicies, ZonePolicy};
 use pop_gateway::internal::{Claim, ClaimSource, HostTable};
 use pop_rpc::AccessEntry;
@@ -14,7 +15,7 @@ use super::table::ZoneTable;
 use crate::handler::Handler;
 use crate::host_entries::HostEntries;
 use crate::key::short_hash;
-use crate::published::HeldZone;
+use crate::published::{HeldZone, Holder};
 use crate::zone::{ActiveZone, Role};
 
 /// A zone of this node's settings, before it is active.
@@ -28,6 +29,8 @@ struct Aliases<'a> {
     by_zone: HashMap<(&'a str, &'a str), Vec<&'a str>>,
     /// The hosts with the paths for which they have a zone.
     taken: HashSet<(&'a str, &'a str)>,
+    /// The aliases and wildcards of the restricted zones without a path, each with the name of its zone.
+    roots: Vec<(&'a str, &'a str)>,
 }
 
 impl Zones {
@@ -87,7 +90,7 @@ impl Zones {
             if let Some(known) = known {
                 active.take_over(known);
             }
-            active.activate_access(&entries);
+            active.activate_access(&entries, all_aliases.root_of(&active));
             handlers.push(Arc::new(Handler { cache: Arc::clone(&self.cache), zone: Arc::new(active) }));
         }
         for removed in old.into_values() {
@@ -146,13 +149,33 @@ impl Claim for OwnClaim<'_> {
 
 impl<'a> Aliases<'a> {
     fn new(zones: &'a [Zone], policies: &'a ZonePolicies) -> Self {
-        let mut aliases = Self { by_zone: HashMap::new(), taken: HashSet::new() };
+        let mut aliases = Self { by_zone: HashMap::new(), taken: HashSet::new(), roots: Vec::new() };
         for zone in zones {
             let hosts: Vec<_> = policies.hosts(zone).collect();
             aliases.taken.extend(hosts.iter().map(|host| (*host, zone.path())));
+            if zone.path() == "/" && policies.get(&zone.label()).is_some_and(ZonePolicy::is_restricted) {
+                let others = hosts.iter().filter(|host| **host != zone.name() || host.starts_with('*'));
+                aliases.roots.extend(others.map(|host| (*host, zone.name())));
+            }
             aliases.by_zone.insert((zone.name(), zone.path()), hosts);
         }
         aliases
+    }
+
+    /// Returns the name of the zone that answers the other paths of a zone's host under an alias or a wildcard. A login of its own
+    /// is not meant for all users of a wildcard.
+    fn root_of(&self, zone: &ActiveZone) -> Option<String> {
+        let name = zone.config.name();
+        if self.by_zone.contains_key(&(name, "/")) {
+            return None;
+        }
+        let takes_wildcard =
+            !self.taken.contains(&(name, "/")) && !zone.policy.access.iter().any(|entry| entry.login);
+        let roots = self
+            .roots
+            .iter()
+            .filter(|(host, _)| *host == name || (takes_wildcard && matches_wildcard(host, name)));
+        roots.max_by_key(|(host, _)| host.len()).map(|(_, root)| (*root).to_owned())
     }
 
     /// Returns the aliases of the zones that a zone has taken its path from, unless they have a zone for that path themselves.
@@ -168,7 +191,10 @@ impl<'a> Aliases<'a> {
 fn with_own_entries(mut entries: HostEntries, own: &[Zone], policies: &ZonePolicies) -> HostEntries {
     for zone in own {
         if let Some(policy) = policies.get(&zone.label()).filter(|policy| policy.cluster) {
-            entries.add(zone, &pop_config::internal::without_origins(policy), true);
+            entries.add(
+                &Holder { id: String::new(), zone: zone.clone(), policy: without_origins(policy) },
+                true,
+            );
         }
     }
     entries

@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use http::{Request, Response, StatusCode};
 use pop_api_error::ApiError;
 use pop_gateway::hosts::Body;
-use pop_records::Record;
 use pop_records::internal::ClusterRecords;
 use pop_rpc::internal::SubjectFinding;
 use pop_rpc::{ErrorCode, ZoneEntry};
@@ -21,7 +20,7 @@ use crate::members::ClusterLinks;
 use crate::published::{self, FOLDER, Holder, Publication};
 use crate::request::MEMBER_HEADER;
 use crate::zone::Role;
-use crate::{holder_conflicts, lost_entries, purge};
+use crate::{holder_conflicts, purge, restrictions};
 
 /// A handle to the zones of a node as a member of a cluster. Clones share them.
 #[derive(Clone)]
@@ -88,28 +87,32 @@ impl ClusterZones {
         let mut stamps = self.publishing.lock().await;
         let records = &self.zones.cache.records;
         let failed = |error| ApiError::of(ErrorCode::Storage, &error);
-        let mut known: BTreeMap<_, _> =
-            self.records_of(&self.own).into_iter().map(|record| (record.key.clone(), record)).collect();
-        let lost = lost_entries::all(records);
+        let mut known: BTreeMap<_, _> = records
+            .list(FOLDER)
+            .into_iter()
+            .filter(|record| record.key.ends_with(&self.own))
+            .map(|record| (record.key.clone(), record))
+            .collect();
         let wanted = self.publications();
-        // A record that this repo has neither had nor written is newer than its backup.
-        let is_ending =
-            |old: &&Arc<Record>| !wanted.contains_key(&old.key) || stamps.get(&old.key) != Some(&old.stamp);
-        let ending: Vec<_> = known.values().filter(is_ending).cloned().collect();
-        let mut remaining = Vec::new();
-        if !ending.is_empty() {
-            remaining = self.zones_without(&self.own);
-            remaining.extend(wanted.into_values().filter_map(|zone| zone.into_holder(&self.own)));
-            lost_entries::keep(records, &ending, &remaining).await.map_err(failed)?;
-            self.follow();
-        }
+        let to_zone = |publication: &Publication| publication.clone().into_holder(&self.own);
+        let own: Vec<_> = wanted.values().filter_map(to_zone).collect();
+        restrictions::record(records, &own).await.map_err(failed)?;
         let mut has_changed = false;
-        for (key, publication) in self.publications() {
+        let mut added = Vec::new();
+        for (key, publication) in wanted {
             let old = known.remove(&key);
             let value = serde_json::to_vec(&publication).unwrap_or_default();
             if let Some(same) = old.as_ref().filter(|old| old.value == value) {
                 stamps.insert(key, same.stamp);
                 continue;
+            }
+            // A record that this repo has neither had nor written is newer than its backup.
+            let is_known = stamps.get(&key) == old.as_ref().map(|old| &old.stamp);
+            match (old.as_deref().and_then(Holder::parse), to_zone(&publication).filter(|_| is_known)) {
+                (Some(old), Some(new)) => {
+                    restrictions::on_change(records, &old, &new).await.map_err(failed)?
+                }
+                (_, new) => added.extend(new),
             }
             let source =
                 old.and_then(|old| Some(serde_json::from_slice::<Publication>(&old.value).ok()?.source));
@@ -120,44 +123,13 @@ impl ClusterZones {
             stamps.insert(key, written.stamp);
             has_changed = true;
         }
-        // A zone that was removed meanwhile is left to the next call.
-        for old in ending.iter().filter(|old| known.contains_key(&old.key)) {
-            records.delete(&old.key).await.map_err(failed)?;
-            has_changed = true;
+        for key in known.keys() {
+            records.delete(key).await.map_err(failed)?;
+            stamps.remove(key);
         }
-        lost_entries::drop_unused(records, &ending, &remaining).await.map_err(failed)?;
-        lost_entries::drop_replaced(records, &self.records_of(&self.own)).await.map_err(failed)?;
-        if lost_entries::all(records) != lost {
-            self.follow();
-            has_changed = true;
-        }
-        Ok(has_changed)
-    }
-
-    /// Runs the removal of a member, and keeps its restrictions for the zones that remain. If the future is dropped, they may be
-    /// kept although the member stays.
-    ///
-    /// # Errors
-    /// The removal fails. A record that cannot be stored does not stop it, because the member may be stolen.
-    pub async fn remove_holder<T>(
-        &self,
-        id: &str,
-        removal: impl Future<Output = Result<T, ApiError>>,
-    ) -> Result<T, ApiError> {
-        let records = &self.zones.cache.records;
-        let ending = if id == self.own { Vec::new() } else { self.records_of(id) };
-        let remaining = self.zones_without(id);
-        let kept = lost_entries::keep(records, &ending, &remaining).await;
-        if !lost_entries::all(records).is_empty() {
-            // A removal overtakes other records.
-            records.replicated().await;
-        }
-        let removed = removal.await?;
-        if let Err(error) = kept.and(lost_entries::drop_unused(records, &ending, &remaining).await) {
-            tracing::error!(%error, "cannot keep the access entries of a removed member");
-        }
+        restrictions::drop_obsolete(records, &self.own, &added).await.map_err(failed)?;
         self.follow();
-        Ok(removed)
+        Ok(has_changed || !known.is_empty())
     }
 
     /// Returns the values that this node's records must have, by their keys.
@@ -174,14 +146,6 @@ impl ClusterZones {
             (published::key(&zone.config, &self.own), publication)
         })
         .collect()
-    }
-
-    fn records_of(&self, id: &str) -> Vec<Arc<Record>> {
-        self.zones.cache.records.list(FOLDER).into_iter().filter(|record| record.key.ends_with(id)).collect()
-    }
-
-    fn zones_without(&self, id: &str) -> Vec<Holder> {
-        published::all(&self.zones.cache.records).into_iter().filter(|zone| zone.id != id).collect()
     }
 
     /// Returns the names and aliases of the active zones that are for the cluster, or of the others.
@@ -230,7 +194,7 @@ impl ClusterZones {
     /// Returns a warning for each holder that wants something else for a name than the members do.
     pub fn holder_conflicts(&self) -> Vec<SubjectFinding> {
         let mut findings = holder_conflicts::find(&self.holders_by_label(), |id| self.name_of(id));
-        findings.extend(lost_entries::findings(&self.zones.cache.records, |id| self.name_of(id)));
+        findings.extend(restrictions::findings(&self.zones.cache.records, |id| self.name_of(id)));
         findings
     }
 
@@ -286,14 +250,9 @@ impl ClusterZones {
         let records = &self.zones.cache.records;
         let is_member = !ClusterRecords(records).is_excluded(&self.own);
         let mut entries = HostEntries::default();
-        // Entries move between the two kinds of records, so the copies are read before and after the zones.
-        let lost = lost_entries::all(records);
-        self.zones_without(&self.own)
-            .iter()
-            .for_each(|held| entries.add(&held.zone, &held.policy, is_member));
-        lost.iter()
-            .chain(&lost_entries::all(records))
-            .for_each(|held| entries.add(&held.zone, &held.policy, false));
+        let published = published::all(records);
+        published.iter().filter(|zone| zone.id != self.own).for_each(|zone| entries.add(zone, is_member));
+        restrictions::lost(records, &published).iter().for_each(|zone| entries.add(zone, false));
         let has_other_entries =
             std::mem::replace(&mut *self.zones.host_entries.write(), entries.clone()) != entries;
         std::mem::replace(&mut *self.zones.held.write(), held.clone()) != held || has_other_entries

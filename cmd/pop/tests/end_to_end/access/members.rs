@@ -83,3 +83,47 @@ fn a_member_cannot_close_the_own_name_of_another() {
             .contains("eu serves a.example without its access entries")
     );
 }
+
+#[test]
+fn a_login_outlasts_a_removal_by_a_member_that_has_missed_it() {
+    let (origin, _) = start_origin();
+    let mut home = Node::start(&GATEWAY).unwrap();
+    let [mut eu, mut us] = ["eu", "us"].map(|name| join(&home, name, &GATEWAY));
+    crate::members::wait_for_members(&us, 3);
+    for node in [&eu, &us] {
+        pop(node, &format!("zone add a.example --origin {} --cluster", origin.url()));
+    }
+    home.stop().unwrap();
+    pop(&us, "access add a.example /* --login");
+    us.stop().unwrap();
+    eu.stop().unwrap();
+    home.start_daemon().unwrap();
+    pop(&home, "cluster remove us");
+    eu.start_daemon().unwrap();
+    for node in [&eu, &home] {
+        let is_known = || Ok(crate::alerts::doctor(node).contains("has lost access entries").then_some(()));
+        pop_testkit::wait_for("the lost entry", crate::daemon::TIMEOUT, is_known).unwrap();
+        assert_eq!(status(node, "a.example/", &[]), 401);
+    }
+}
+
+#[test]
+fn zones_of_two_members_that_meet_by_an_alias_or_a_wildcard_open_nothing() {
+    let (origin, _) = start_origin();
+    let add = |node, rest| pop(node, &format!("zone add --cluster --origin {} {rest}", origin.url()));
+    let home = Node::start(&GATEWAY).unwrap();
+    let eu = join(&home, "eu", &GATEWAY);
+    add(&home, "a.example --alias www.a.example --login");
+    add(&eu, "www.a.example --path /api/");
+    assert_eq!(status(&eu, "www.a.example/api/a", &[&add_user(&home, "a.example", "guest")]), 200);
+    add(&home, "a.example");
+    add(&home, "*.b.example");
+    add(&eu, "x.b.example --path /api/");
+    pop(&eu, "access add x.b.example /* --login");
+    for node in [&home, &eu] {
+        assert_eq!(
+            ["www.a.example/api/a", "x.b.example/", "y.b.example/"].map(|url| status(node, url, &[])),
+            [401, 503, 200]
+        );
+    }
+}

@@ -121,7 +121,7 @@ def hub(bed: Testbed) -> None:
 
     token = mirror.require_login()
     mirror.expect_success("hf as a user", download["gated"], HF_TOKEN=token)
-    mirror.expect_success("llama.cpp as a user", llama("team/gated-gguf"), HF_TOKEN=token)
+    mirror.expect_success("llama.cpp as a user", llama("team/gated-gguf"), HF_TOKEN=f"hf_{token}")
     mirror.expect_error("hf without a token", download["gated"], UNAVAILABLE)
     origin.stop()
     wait_until_stale()

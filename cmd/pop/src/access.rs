@@ -163,11 +163,6 @@ async fn change(
         let error = if is_kept { error.with_hint(KEPT_BY_OTHERS) } else { error };
         return Err(explain_missing(client, &host, error).await);
     }
-    if entry.public && client.is_some() && list.entries.iter().all(|listed| listed.path != entry.path) {
-        warnings.push(
-            "the path is not public yet; repeat the command on each member that has the login".to_owned(),
-        );
-    }
     warnings.extend(is_kept.then(|| KEPT_BY_OTHERS.to_owned()));
     warnings
         .extend((entry.login && list.users.is_empty() && client.is_some()).then(|| first_user_step(&host)));

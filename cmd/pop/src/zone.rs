@@ -4,6 +4,7 @@ mod add_args;
 mod bucket;
 pub(crate) mod entries;
 pub(crate) mod mirror;
+mod pins;
 pub(crate) mod quiet;
 mod releases;
 mod rule;
@@ -414,6 +415,9 @@ async fn change_zones<T>(
     // Removals can repair a file step by step.
     if config.zones.len() >= before.zones.len() {
         config.check_consistency().map_err(|error| usage_error(&error))?;
+    }
+    if let Some(daemon) = daemon {
+        pins::check_kept(&daemon.client, &before, &config).await?;
     }
     if !knows_policies && config.zone_policy != ZonePolicies::default() {
         return Err(too_old());

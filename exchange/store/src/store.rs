@@ -282,7 +282,7 @@ impl Store {
     pub fn pinned_ref_metas(&self) -> Result<Vec<RefMeta>, Error> {
         let mut metas = self.listed_metas(|summary| summary.pinned_ids.iter().cloned().collect())?;
         let is_unlisted = |meta: &RefMeta| {
-            !meta.complete && refs::unlisted::is_marked(&self.inner.state, &meta.root).unwrap_or(true)
+            !meta.complete && refs::unlisted::is_kept(&self.inner.state, &meta.root).unwrap_or(true)
         };
         metas.retain(|meta| meta.pinned && !is_unlisted(meta));
         metas.sort_by_key(|meta| (meta.frequency, meta.last_used));

@@ -196,6 +196,9 @@ impl BackupContent {
         if self.tables.remove(TX_TABLE).is_some() {
             self.left_out.push("the open transaction, which `pop status` lists".to_owned());
         }
+        if store.stats().pinned_refs > store.pinned_ref_metas()?.len().try_into().unwrap_or(u64::MAX) {
+            self.left_out.push("the pins of mirrors, which `pop mirror list` shows".to_owned());
+        }
         self.name_files_in_place(store)?;
         let pinned: HashSet<_> = pinned.iter().map(Cid::hash).collect();
         let mut annotations = read_rows(&store.state(), ANNOTATIONS)?;

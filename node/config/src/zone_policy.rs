@@ -73,6 +73,8 @@ pub struct ZonePolicy {
     pub private_repositories: Vec<String>,
     /// Whether a mirror takes a refusal for an outage, unless the origin serves another repository.
     pub stale_if_refused: bool,
+    /// How long the client of a mirror waits for the origin if there is a stored answer.
+    pub stale_after: Option<HumanDuration>,
     /// What the mirror of a registry does with requests that name no registry.
     pub unnamed: Option<UnnamedRequests>,
     /// Whether requests are spread over all origins. This includes the checks of [`Self::health_path`].

@@ -1,7 +1,7 @@
 //! The methods of the control API that change users, and the entries of sites.
 
 use pop_api_error::{ApiError, Result};
-use pop_gateway::internal::LOGIN_PATH;
+use pop_gateway::internal::{LOGIN_PATH, LoginScheme};
 use pop_records::Confirmations;
 use pop_rpc::{
     AccessChange, AccessLogin, AccessUserParams, AccessUserRemovalParams, ErrorCode, Reporter,
@@ -65,7 +65,10 @@ pub(crate) async fn add_user(node: &NodeState, params: AccessUserParams) -> Resu
     let is_for_own_zone = own.iter().any(|guard| guard.realm.is_own);
     node.users.remove(&host, Some(&name)).await?;
     login.token = node.users.add(&host, &name, login.expires_s, is_for_own_zone).await?;
-    login.link = format!("{}{LOGIN_PATH}#{}", visitor_origin(node, &host), login.token);
+    // The name of a mirror is that of its origin, which must not get the token.
+    if own.iter().all(|guard| guard.realm.scheme == LoginScheme::Page) {
+        login.link = format!("{}{LOGIN_PATH}#{}", visitor_origin(node, &host), login.token);
+    }
     login.header = format!("Pop-Token: {}", login.token);
     login.missing = node.records.replicated().await.missing;
     if !own.is_empty() && !own.iter().any(|guard| guard.has_login()) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pop_config::internal::{AUTH_AT_HOLDER, matches_wildcard, server_of};
-use pop_gateway::internal::AccessGuard;
+use pop_gateway::internal::{AccessGuard, LoginScheme};
 use pop_rpc::internal::SubjectFinding;
 use pop_rpc::{CheckStatus, Finding};
 use pop_serving::internal::AccessRule;
@@ -17,6 +17,8 @@ use crate::node::NodeState;
 
 /// How long the check waits for the first reading of `geo_file`.
 const GEO_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long before its expiry the token for a mirror is named.
+const EXPIRY_WARNING: Duration = Duration::from_secs(14 * 86_400);
 
 /// The findings by their messages, because several zones and previews have the entries of one host.
 #[derive(Default)]
@@ -32,6 +34,7 @@ pub(super) async fn find(node: &NodeState) -> Vec<SubjectFinding> {
     }
     let mut found = AccessFindings::default();
     all.iter().for_each(|guard| found.check_guard(node, guard));
+    all.iter().for_each(|guard| found.check_users(node, guard));
     for guard in all.iter().filter(|guard| guard.restricts()) {
         found.check_rest_of_host(guard, &zones, &sites);
     }
@@ -62,19 +65,6 @@ impl AccessFindings {
             );
             self.add(CheckStatus::Warning, host, message, "a proxy must set X-Forwarded-For and be in gateway_proxies; a TCP forwarder must not be in it, nor in gateway_fetch_for");
         }
-        if guard.realm.has_own_users
-            && let [first, ..] = &node.users.of_other_members(host)[..]
-        {
-            let message = format!(
-                "a zone of {host} has no --cluster, so it refuses the users that other members have added, like {first}"
-            );
-            self.add(
-                CheckStatus::Warning,
-                host,
-                message,
-                "add them here with --replace, or add the zone with --cluster",
-            );
-        }
         if guard.is_closed {
             let message =
                 format!("{host} serves nothing, because an access entry is missing or from a newer release");
@@ -98,6 +88,37 @@ impl AccessFindings {
                     host,
                     message,
                     "upgrade it; until then, visitors must not be sent there",
+                );
+            }
+        }
+    }
+
+    fn check_users(&mut self, node: &NodeState, guard: &AccessGuard) {
+        let host = &guard.realm.host;
+        if guard.realm.has_own_users
+            && let [first, ..] = &node.users.of_other_members(host)[..]
+        {
+            let message = format!(
+                "a zone of {host} has no --cluster, so it refuses the users that other members have added, like {first}"
+            );
+            self.add(
+                CheckStatus::Warning,
+                host,
+                message,
+                "add them here with --replace, or add the zone with --cluster",
+            );
+        }
+        // No person sees the refusal that a machine gets.
+        if guard.realm.scheme != LoginScheme::Page && guard.has_login() {
+            let soon = pop_task::unix_seconds().saturating_add(EXPIRY_WARNING.as_secs());
+            for user in node.users.list().iter().filter(|user| user.host == *host && user.expires_s < soon) {
+                let message =
+                    format!("the token of {} at {host} has expired, or does so within two weeks", user.name);
+                self.add(
+                    CheckStatus::Warning,
+                    host,
+                    message,
+                    "give its clients a new user, and remove this one",
                 );
             }
         }
@@ -222,6 +243,17 @@ impl AccessFindings {
                 host,
                 message,
                 "if it serves the same content, give it entries too, or remove it",
+            );
+        }
+        for path in &own.ignored_public_paths {
+            let message = format!(
+                "{path} of {host} is public only in the settings of this node, so it still needs the login"
+            );
+            self.add(
+                CheckStatus::Warning,
+                host,
+                message,
+                "make it public on each member with the login, or run `pop access rm` for it here",
             );
         }
         self.check_forward_auth(own, zones);

@@ -23,7 +23,12 @@ pub(crate) type Solution = [u8; 32];
 
 /// Returns the solution in a request, if it is valid for a host at a time in seconds since 1970.
 pub(crate) fn find_solution(headers: &HeaderMap, host: &str, now_s: u64) -> Option<Solution> {
-    let value = cookies(headers).find(|cookie| cookie.name == CHALLENGE_COOKIE.as_bytes())?.value;
+    // Another host of the domain can have set one too.
+    let sent = cookies(headers).filter(|cookie| cookie.name == CHALLENGE_COOKIE.as_bytes());
+    sent.take(2).find_map(|cookie| check_solution(cookie.value, host, now_s))
+}
+
+fn check_solution(value: &[u8], host: &str, now_s: u64) -> Option<Solution> {
     let left = fields::number(value.split(|byte| *byte == b'.').next()?)?.checked_sub(now_s)?;
     if value.len() > MAX_COOKIE || left > LIFETIME + CLOCK_TOLERANCE {
         return None;

@@ -443,6 +443,6 @@ impl<'a> Lookup<'a> {
 /// Waits as long as the client of a mirror does before it gets a stored answer. Later clients then do not wait. Cancel safe.
 pub(crate) async fn wait_for_slow_origin(cache: &Cache, zone: &crate::zone::ActiveZone) {
     let started = std::time::Instant::now();
-    sleep(cache.limits.hang * SLOW_FACTOR).await;
+    sleep(zone.policy.stale_after.map_or(cache.limits.hang * SLOW_FACTOR, |wait| wait.as_duration())).await;
     zone.state.health.lock().on_long_wait(started, std::time::Instant::now());
 }

@@ -10,7 +10,7 @@ use pop_api_error::{ApiError, Result};
 use pop_dag::Cid;
 use pop_dag::hash::sha256;
 use pop_rpc::{ErrorCode, MirroredItem};
-use pop_store::internal::{BodyKind, ObjectBody};
+use pop_store::internal::{BodyKind, ObjectBody, Objects};
 use pop_store::{Batch, KeyValueError, Store};
 use pop_units::ByteCount;
 use serde::{Deserialize, Serialize};
@@ -93,6 +93,15 @@ impl Pins {
         if others.chain(entries).map(|entry| entry.memory).sum::<usize>() > MAX_MEMORY {
             return Err(too_many_files());
         }
+        self.replace(&mut by_name, item, entries)
+    }
+
+    fn replace(
+        &self,
+        by_name: &mut BTreeMap<String, MirrorPin>,
+        item: MirroredItem,
+        entries: &[Arc<Entry>],
+    ) -> Result<()> {
         let save = |entry: &Arc<Entry>| {
             let small = entry.parts.small.as_ref().map(|body| body.data.clone());
             Some(PinnedEntry { key: entry.key, entry: entry.save(&mut Vec::new())?, small })
@@ -109,41 +118,45 @@ impl Pins {
         let roots = pin.roots.clone();
         self.write(&pin.item.name, &bytes)?;
         let old = by_name.insert(pin.item.name.clone(), pin);
-        *self.by_key.write() = index(&by_name);
-        let pinned = roots
-            .iter()
-            .filter(|root| !self.is_pinned(root))
-            .try_for_each(|root| self.store.set_pinned(root, true));
+        *self.by_key.write() = index(by_name);
+        let pinned = roots.iter().try_for_each(|root| Objects::of(&self.store).set_kept(root, true));
         old.map_or(Ok(()), |old| self.release(&old, by_name.values()))?;
         Ok(pinned?)
     }
 
-    /// Durably removes the pins that `is_ended` selects by their descriptions and entries, and returns them.
-    pub(crate) fn remove(
-        &self,
-        is_ended: impl Fn(&MirroredItem, &[Arc<Entry>]) -> bool,
-    ) -> Result<Vec<MirroredItem>> {
+    /// Durably removes a pin.
+    pub(crate) fn remove(&self, name: &str) -> Result<()> {
         let mut by_name = self.by_name.lock();
-        let ended = by_name.values().filter(|pin| is_ended(&pin.item, &pin.entries));
-        let ended: Vec<_> = ended.map(|pin| pin.item.clone()).collect();
-        for MirroredItem { name, .. } in &ended {
-            self.release(&by_name[name], by_name.values().filter(|other| other.item.name != *name))?;
-            self.write(name, &[])?;
-            by_name.remove(name);
-            *self.by_key.write() = index(&by_name);
+        let Some(pin) = by_name.get(name) else { return Ok(()) };
+        self.release(pin, by_name.values().filter(|other| other.item.name != name))?;
+        self.write(name, &[])?;
+        by_name.remove(name);
+        *self.by_key.write() = index(&by_name);
+        Ok(())
+    }
+
+    /// Frees the entries that can never be used again. Their pins stay as incomplete ones, so that the loss is reported.
+    pub(crate) fn drop_entries(&self, is_dropped: impl Fn(&Entry) -> bool) -> Result<()> {
+        let mut by_name = self.by_name.lock();
+        let affected = by_name.values().filter(|pin| pin.entries.iter().any(|entry| is_dropped(entry)));
+        for (mut item, mut entries) in
+            Vec::from_iter(affected.map(|pin| (pin.item.clone(), pin.entries.clone())))
+        {
+            tracing::warn!(name = item.name, "a purge or a change of its mirror has removed files of a pin");
+            entries.retain(|entry| !is_dropped(entry) && !entry.is_useless());
+            item.complete = false;
+            self.replace(&mut by_name, item, &entries)?;
         }
-        Ok(ended)
+        Ok(())
     }
 
     /// Unpins the refs of a pin, except those of the others, and those that the owner has added or pinned too.
     fn release<'a>(&self, pin: &MirrorPin, others: impl Iterator<Item = &'a MirrorPin>) -> Result<()> {
         let needed: BTreeSet<_> = others.flat_map(|other| &other.roots).collect();
-        for root in pin.roots.iter().filter(|root| !needed.contains(root)) {
-            if self.is_pinned(root) && self.store.is_unlisted(root)? {
-                self.store.set_pinned(root, false)?;
-            }
-        }
-        Ok(())
+        let roots: Vec<_> = pin.roots.iter().filter(|root| !needed.contains(root)).copied().collect();
+        let objects = Objects::of(&self.store);
+        roots.iter().try_for_each(|root| objects.set_kept(root, false))?;
+        Ok(objects.release(roots, ByteCount::ZERO)?)
     }
 
     fn is_pinned(&self, root: &Cid) -> bool {

@@ -55,7 +55,7 @@ impl Zones {
     #[doc(hidden)]
     pub fn sweep_until(&self, is_cancelled: impl Fn() -> bool) -> bool {
         let cache = &self.cache;
-        self.end_purged_pins();
+        self.sweep_pins();
         self.sweep_entries(cache.entries.in_memory());
         let finished = cache.entries.objects.for_each(|found| {
             self.sweep_entries(
@@ -74,17 +74,20 @@ impl Zones {
             .unwrap_or(false)
     }
 
-    /// A pin outlasts a zone that is missing, because that can be a mistake in the settings.
-    fn end_purged_pins(&self) {
-        let is_purged = |entry: &Arc<Entry>| {
-            self.find_entry(entry)
-                .is_some_and(|handler| purge::is_purged(&self.cache.records, &handler.zone.config, entry))
+    /// A pin outlasts a zone that is missing or has other terms, because that can be a mistake in the settings. But what is now
+    /// restricted must not stay readable by its CID.
+    fn sweep_pins(&self) {
+        let is_dropped = |entry: &Entry| {
+            let Some(handler) = self.table.read().find_id(entry.zone).cloned() else { return false };
+            let zone = &handler.zone;
+            let is_plain = entry.parts.key.is_none() && entry.parts.small.is_none();
+            purge::is_purged(&self.cache.records, &zone.config, entry)
+                || (is_plain
+                    && self.find_entry(entry).is_none()
+                    && (zone.access.restricts() || zone.source.is_private(&entry.target)))
         };
-        match self.cache.pins.remove(|_, entries| entries.iter().all(is_purged)) {
-            Ok(ended) => {
-                ended.iter().for_each(|pin| tracing::warn!(name = pin.name, "a purge has ended a pin"))
-            }
-            Err(error) => tracing::warn!(%error, "cannot end a purged pin"),
+        if let Err(error) = self.cache.pins.drop_entries(is_dropped) {
+            tracing::warn!(%error, "cannot remove files of a pin");
         }
     }
 

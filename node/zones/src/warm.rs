@@ -83,6 +83,7 @@ impl<'a> Warming<'a> {
         let mut item = MirroredItem::default();
         item.name = self.reference.to_string();
         item.mirror = self.reads.handler.zone.config.label();
+        item.repository.clone_from(&self.reference.repository);
         item.version = plan.version;
         item.files = plan.files.len().try_into().unwrap_or(u64::MAX);
         item.size = ByteCount::new(plan.files.values().fold(0, |sum, size| sum.saturating_add(*size)));

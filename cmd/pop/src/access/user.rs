@@ -52,7 +52,11 @@ pub(super) async fn run(command: UserCommand, context: &Context) -> Result<(), E
             let login = client.access_user_add(params).await?;
             output.show(&login, |login| {
                 fields(&[
-                    ("link", login.link.clone()),
+                    if login.link.is_empty() {
+                        ("token", login.token.clone())
+                    } else {
+                        ("link", login.link.clone())
+                    },
                     ("header", login.header.clone()),
                     ("expires", expiry(login.expires_s)),
                 ])

@@ -23,12 +23,16 @@ pub(crate) struct MirrorArgs {
     /// Serve or refuse pulls that name no registry, as those of Docker's daemon and ollama
     #[arg(long, value_name = "ACTION", value_parser = ["serve", "refuse"], hide_short_help = true)]
     unnamed: Option<String>,
+    /// Send a stored answer if the origin of a mirror is silent for this long [default: 5s; 1s for the service huggingface]
+    #[arg(long, value_name = "DURATION", hide_short_help = true)]
+    stale_after: Option<pop_units::HumanDuration>,
 }
 
 impl MirrorArgs {
     pub(crate) fn apply(self, policy: &mut ZonePolicy) -> Result<(), Error> {
         policy.origin_login_file = self.origin_login_file.as_deref().map(to_absolute).transpose()?;
         policy.private_repositories = self.private_repository;
+        policy.stale_after = self.stale_after.or(policy.stale_after);
         if let Some(action) = self.unnamed {
             policy.unnamed =
                 Some(if action == "serve" { UnnamedRequests::Serve } else { UnnamedRequests::Refuse });
@@ -74,7 +78,8 @@ pub(super) async fn describe(
     } else {
         context.load_config()?.gateway_listen.map(|address| format!("NODE:{}", address.port()))
     };
-    let clients = if policy.access.iter().any(|entry| entry.login) {
+    let has_login = policy.access.iter().any(|entry| entry.login);
+    let clients = if has_login {
         "Clients send the token of a user as their password, or in HF_TOKEN.".to_owned()
     } else {
         let command = command_for(&context.repo);
@@ -82,10 +87,13 @@ pub(super) async fn describe(
             "Only the networks in gateway_fetch_for are served; add one with `{command} config add gateway_fetch_for NETWORK`."
         )
     };
-    Ok(Some(format!("{}\n{clients}", client_setting(zone, kind, address.as_deref().unwrap_or("NODE:PORT")))))
+    Ok(Some(format!(
+        "{}\n{clients}",
+        client_setting(zone, kind, has_login, address.as_deref().unwrap_or("NODE:PORT"))
+    )))
 }
 
-fn client_setting(zone: &Zone, kind: MirrorKind, gateway: &str) -> String {
+fn client_setting(zone: &Zone, kind: MirrorKind, has_login: bool, gateway: &str) -> String {
     let port = gateway.rsplit_once(':').map_or("80", |(_, port)| port);
     let host = zone.host().filter(|_| kind != MirrorKind::Oci);
     let node = host.map_or(gateway.to_owned(), |host| format!("{host}:{port}"));
@@ -96,7 +104,8 @@ fn client_setting(zone: &Zone, kind: MirrorKind, gateway: &str) -> String {
         zone.origin().split('/').nth(2).filter(|host| host.starts_with(&format!("{name}:"))).unwrap_or(name);
     let docker =
         format!("For Docker, add to /etc/docker/daemon.json:\n  \"registry-mirrors\": [\"{url}\"]\n");
-    let docker = if is_docker_hub(name) { &docker } else { "" };
+    // Docker sends no login to such a mirror.
+    let docker = if is_docker_hub(name) && !has_login { &docker } else { "" };
     // PyTorch has an index for each kind of processor.
     let index =
         if name == "pytorch" && zone.origin().split('/').nth(3).is_none() { "whl/cpu" } else { "simple" };

@@ -155,8 +155,7 @@ fn a_pin_outlasts_evictions_a_restart_and_the_origin() {
     assert!(visit(&node, &blob_url("app", 2), &[]).expect_ok() == layer(2));
     assert!((3..=9).any(|seed| status(&node, &blob_url("app", seed), &[]) == 503));
     assert_eq!(pop(&node, "mirror list")["pins"][0]["complete"], true);
-    pop(&node, "mirror rm docker");
-    assert!(doctor(&node).contains("the pin docker.io/library/app:2 is incomplete"));
+    assert_eq!(node.call(&["mirror", "rm", "docker"]).unwrap_err().code, Some(6));
     pop(&node, "mirror unpin app:2");
     assert!(pop(&node, "list").as_array().unwrap().iter().all(|root| root["pinned"] == false));
 }
@@ -179,4 +178,22 @@ fn a_proxy_gets_full_urls_and_tunnels_and_a_guessed_registry_a_warning() {
             && heads.contains("CONNECT 192.0.2.1:443 "),
         "{heads}"
     );
+}
+
+#[test]
+fn a_restriction_in_the_file_leaves_no_pinned_layer_readable_by_its_cid() {
+    let registry = Registry::start(1);
+    let node = Node::start(&GATEWAY).unwrap();
+    registry.add_to(&node, "");
+    pop(&node, "mirror warm app:1 --pin");
+    assert!(has_block(&node, &layer(1)));
+    let file = node.repo().join("config.toml");
+    let entry = "\n[[zone_policy.'docker.io'.access]]\npath = '/*'\nlogin = true\n";
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap() + entry).unwrap();
+    pop(&node, "reload");
+    pop_testkit::wait_for("the sweep", crate::daemon::TIMEOUT, || {
+        Ok((!has_block(&node, &layer(1))).then_some(()))
+    })
+    .unwrap();
+    assert!(doctor(&node).contains("the pin docker.io/library/app:1 is incomplete"));
 }

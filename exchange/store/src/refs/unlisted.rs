@@ -10,6 +10,8 @@ use crate::error::KeyValueError;
 use crate::state::{Batch, KeyValueStore};
 
 const ANNOTATION: &str = "unlisted";
+/// The annotation of one that stays unlisted although it is pinned.
+const KEPT: &str = "kept";
 
 /// Whether the new refs of a commit are for other nodes too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +23,20 @@ pub(crate) enum Visibility {
 /// Returns whether a ref has the annotation.
 pub(crate) fn is_marked(state: &KeyValueStore, root: &Cid) -> Result<bool, KeyValueError> {
     Ok(state.get(TABLE, &annotation_key(root, ANNOTATION))?.is_some())
+}
+
+/// Returns whether the node has pinned a ref only for itself.
+pub(crate) fn is_kept(state: &KeyValueStore, root: &Cid) -> Result<bool, KeyValueError> {
+    Ok(is_marked(state, root)? && state.get(TABLE, &annotation_key(root, KEPT))?.is_some())
+}
+
+/// Adds the change of that to the batch that pins or unpins a ref.
+pub(crate) fn set_kept(batch: &mut Batch, root: &Cid, is_kept: bool) {
+    if is_kept {
+        batch.set_row(TABLE, &annotation_key(root, KEPT), Vec::new());
+    } else {
+        batch.delete_row(TABLE, &annotation_key(root, KEPT));
+    }
 }
 
 /// Returns whether any ref has the annotation.

@@ -6,7 +6,7 @@ use super::Store;
 use crate::error::Error;
 use crate::refs;
 use crate::refs::annotations::{TABLE, annotation_key, annotations};
-use crate::refs::unlisted::is_marked;
+use crate::refs::unlisted::{is_kept, is_marked};
 use crate::state::Batch;
 
 impl Store {
@@ -46,13 +46,15 @@ impl Store {
     }
 
     /// Returns whether a root must not be offered to other nodes: it is stored only by [`crate::Staging::commit_unlisted`], is
-    /// not pinned, and is not part of another ref.
+    /// not pinned by the owner, and is not part of another ref.
     ///
     /// # Errors
     /// The state database returns an error.
     pub fn is_unlisted(&self, root: &Cid) -> Result<bool, Error> {
         Ok(is_marked(&self.inner.state, root)?
-            && refs::load_meta(&self.inner.state, root)?.is_some_and(|meta| !meta.pinned && !meta.complete)
+            && refs::load_meta(&self.inner.state, root)?.is_some_and(|meta| {
+                !meta.complete && (!meta.pinned || is_kept(&self.inner.state, root).unwrap_or(true))
+            })
             && self.inner.find_block(root, |_, entry| entry.refs > 1).is_none())
     }
 }

@@ -188,6 +188,28 @@ impl Objects {
         committed.map(drop).inspect_err(|_| drop(staging.discard()))
     }
 
+    /// Durably pins an unlisted ref without listing it, or ends such a pin. A pin of the owner stays as it is.
+    ///
+    /// # Errors
+    /// The ref to pin is missing, the store is closed, or an I/O error occurs.
+    pub fn set_kept(&self, root: &Cid, is_kept: bool) -> Result<(), Error> {
+        let inner = &self.0.inner;
+        let _rows = inner.rows.lock();
+        inner.check_open()?;
+        if !is_kept && !crate::refs::unlisted::is_kept(&inner.state, root)? {
+            return Ok(());
+        }
+        let old = crate::refs::load_meta(&inner.state, root)?.ok_or(Error::NoRef { root: *root })?;
+        if is_kept && old.pinned {
+            return Ok(());
+        }
+        let new = crate::RefMeta { pinned: is_kept, ..old.clone() };
+        let mut batch = crate::Batch::new();
+        crate::refs::put_meta(&mut batch, &new)?;
+        crate::refs::unlisted::set_kept(&mut batch, root, is_kept);
+        inner.apply_with_cache(batch, &[(Some(&old), Some(&new))])
+    }
+
     /// Gives up the bodies of former objects, unless the last object that named them is still there. Their refs are evicted
     /// if they are unlisted, or have at most `small` bytes and no names.
     ///

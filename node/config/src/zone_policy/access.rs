@@ -34,9 +34,11 @@ pub fn with_shared_access(zones: &[Zone], policies: &ZonePolicies) -> ZonePolici
         for entry in policies.hosts(zone).filter_map(|host| by_host.get(host)).flatten() {
             let is_own = policies.get(&zone.label()).is_some_and(|own| own.access.contains(entry));
             let mut entry = AccessEntry::clone(entry);
-            // Visitors need the pages of the auth server in order to log in.
+            // Visitors need the pages of the auth server in order to log in. If another holder has that server, its zones decide.
             entry.forward_auth.take_if(|url| {
-                !is_own && LOGIN_PAGES.contains(&zone.path()) && server_of(url) == server_of(zone.origin())
+                !is_own
+                    && LOGIN_PAGES.contains(&zone.path())
+                    && (server_of(url) == server_of(zone.origin()) || url == AUTH_AT_HOLDER)
             });
             if entry.restricts() || entry.public || entry.rate.is_some() {
                 let own = &mut shared.0.entry(zone.label()).or_default().access;

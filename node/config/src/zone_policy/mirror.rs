@@ -12,7 +12,8 @@ use super::{Zone, ZonePolicy, ZonePolicyError, changed_keys, mistake};
 /// its clients verify.
 const OPTIONS: [&str; 7] = ["kind", "files", "fallback_origins", "timeout", "cluster", "aliases", "access"];
 /// The further options that only a mirror has.
-const OWN_OPTIONS: [&str; 4] = ["origin_login_file", "private_repositories", "stale_if_refused", "unnamed"];
+const OWN_OPTIONS: [&str; 5] =
+    ["origin_login_file", "private_repositories", "stale_after", "stale_if_refused", "unnamed"];
 /// The name of Docker Hub in images. It is the only registry for which Docker's daemon uses a mirror, and it does not name it.
 pub const DOCKER_HUB: &str = "docker.io";
 
@@ -85,6 +86,7 @@ pub(super) fn check(policy: &ZonePolicy) -> Result<(), ZonePolicyError> {
     }
     if policy.kind.is_none() {
         let has_any = policy.origin_login_file.is_some()
+            || policy.stale_after.is_some()
             || policy.stale_if_refused
             || !policy.private_repositories.is_empty();
         return if has_any {
@@ -95,6 +97,9 @@ pub(super) fn check(policy: &ZonePolicy) -> Result<(), ZonePolicyError> {
     }
     if policy.origin_login_file.as_ref().is_some_and(|path| !path.is_absolute()) {
         return Err(mistake("origin_login_file", "write an absolute path"));
+    }
+    if policy.stale_after.is_some_and(|wait| !(1..=3600).contains(&wait.as_duration().as_secs())) {
+        return Err(mistake("stale_after", "choose a time from 1s to 1h"));
     }
     let is_part = |part: &str| {
         !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-*".contains(&byte))

@@ -67,8 +67,15 @@ impl LoginFile {
         let wanted = host_of(zone.origin());
         let found = logins
             .iter()
-            .find(|(host, _)| *host == wanted || (is_docker_hub(host) && is_docker_hub(&wanted)));
-        found.map(|(_, login)| login.clone()).ok_or_else(|| {
+            .filter(|(host, _)| *host == wanted || (is_docker_hub(host) && is_docker_hub(&wanted)));
+        let mut found: Vec<_> = found.map(|(_, login)| login.clone()).collect();
+        found.dedup();
+        if found.len() > 1 {
+            return Err(format!(
+                "the login file has several logins for {wanted}, but a mirror uses only one; write a file with that"
+            ));
+        }
+        found.pop().ok_or_else(|| {
             format!("the login file has no password for {wanted}; if a credential helper keeps it, write a file with USER:PASSWORD")
         })
     }
@@ -77,7 +84,9 @@ impl LoginFile {
         if pop_text::trim(text).starts_with('{') {
             let json: Value = serde_json::from_str(pop_text::trim(text))
                 .map_err(|error| format!("line {} is not valid JSON", error.line()))?;
-            let logins = json["auths"].as_object().into_iter().flatten();
+            // Docker keeps the tokens of a login in the browser beside it.
+            let logins =
+                json["auths"].as_object().into_iter().flatten().filter(|(url, _)| !url.ends_with("-token"));
             return Ok(Self::ByHost(
                 logins.filter_map(|(url, entry)| Some((host_of(url), docker_login(entry)?))).collect(),
             ));

@@ -220,6 +220,9 @@ impl MirrorVisit<'_> {
             self.mirror.classify(&path).ok_or(Failure::Denied { status: StatusCode::NOT_FOUND, why })?;
         match resource.class {
             Class::Pointer => self.follow_pointer(&path).await,
+            Class::File(None) => {
+                self.read_file(&self.reads.stored_spelling(path).await, method.clone()).await
+            }
             Class::File(_) => self.read_file(&path, method.clone()).await,
             Class::Index | Class::Relayed => {
                 let target = uri.query().map_or_else(|| path.clone(), |query| format!("{path}?{query}"));
@@ -316,18 +319,19 @@ impl MirrorVisit<'_> {
         // A registry that limits pulls still tells that a tag has moved.
         let is_failing =
             staleness == Staleness::OriginFailed || failed.is_some_and(|at| at.elapsed() < FAILURE_TIME);
-        let mut earlier = None;
-        if is_tag && is_failing {
-            earlier = Box::pin(last_image::find_earlier(&self.reads, path, &headers, 0)).await;
-        }
-        let mut result = self.read_file(earlier.as_ref().unwrap_or(&target), Method::GET).await;
-        if is_tag && !is_failing && has_failed(&result) {
-            earlier = Box::pin(last_image::find_earlier(&self.reads, path, &headers, 1)).await;
-            if let Some(earlier) = &earlier {
-                result = self.read_file(earlier, Method::GET).await;
-            }
-        }
-        if earlier.is_some() {
+        // A silent registry would not let the request for a missing manifest end in time.
+        let is_missing = is_tag
+            && staleness == Staleness::OriginFailed
+            && self.reads.read_soon(&target, Method::GET).await.is_none();
+        let mut result =
+            if is_missing { Err(Failure::Unreachable) } else { self.read_file(&target, Method::GET).await };
+        if is_tag
+            && (is_failing || has_failed(&result))
+            && let Some(earlier) =
+                Box::pin(last_image::find_earlier(&self.reads, path, &headers, has_failed(&result).into()))
+                    .await
+        {
+            result = self.read_file(&earlier, Method::GET).await;
             headers.remove(header::ETAG);
             staleness = Staleness::OriginFailed;
         }

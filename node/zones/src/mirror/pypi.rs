@@ -83,12 +83,13 @@ impl Kind for Pypi {
 
 /// Returns the URL below which the files lie, if an origin looks like the URL of an index as pip gets it.
 pub(crate) fn above_index(origin: &str) -> Option<&str> {
+    // An index of devpi, at `/USER/INDEX`, also lists the files of those that it inherits from.
+    let devpi = origin
+        .strip_suffix("/+simple")
+        .and_then(|index| index.rsplitn(3, '/').nth(2))
+        .filter(|url| url.contains("://"));
     let wheels = format!("{origin}/").find("/whl/").and_then(|start| origin.get(..start + "/whl".len()));
-    origin
-        .strip_suffix("/simple")
-        .or(origin.strip_suffix("/+simple"))
-        .or(wheels)
-        .filter(|url| !url.ends_with('/'))
+    origin.strip_suffix("/simple").or(devpi).or(wheels).filter(|url| !url.ends_with('/'))
 }
 
 /// Returns the two URLs that a page can have at an origin with a path, the more probable one first. `url` is the one with `simple`.

@@ -1,5 +1,6 @@
 //! Makes the origin of a mirror look like a plain HTTP server that states the right lifetimes.
 
+use std::collections::HashMap;
 use std::io::Read;
 use std::sync::Arc;
 use std::time::Duration;
@@ -197,8 +198,12 @@ impl MirrorRead<'_> {
             followed = whole;
             let manifest =
                 self.request.read_body(std::mem::take(followed.response.body_mut()), MAX_MANIFEST).await?;
-            serde_json::from_slice::<IgnoredAny>(&manifest)
-                .map_err(|_| NoResponse::of_mirror("the origin sent a manifest that is not JSON"))?;
+            serde_json::from_slice::<HashMap<String, IgnoredAny>>(&manifest)
+                .ok()
+                .filter(|fields| {
+                    ["schemaVersion", "layers", "manifests"].iter().any(|name| fields.contains_key(*name))
+                })
+                .ok_or_else(|| NoResponse::of_mirror("the origin sent a page instead of a manifest"))?;
             let digest = fields::value(format!("sha256:{}", hex::encode(sha256(&manifest))));
             followed.response.headers_mut().insert(oci::DIGEST, digest);
         }

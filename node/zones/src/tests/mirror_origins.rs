@@ -121,8 +121,12 @@ async fn the_odd_answers_of_registries_keep_their_meaning() {
         "</v2/a/tags/list?last=t>; rel=next"
     );
     registry.on("/v2/ollama/manifests/sha256", 500, "", "");
-    registry.on("/v2/ollama/manifests/t", 200, "", "{}");
-    assert_eq!(registry.ask("GET /v2/ollama/manifests/t").await.text(), "{}");
+    let manifest = r#"{"schemaVersion": 2}"#;
+    for body in [manifest, r#"{"status": "maintenance"}"#] {
+        registry.on("/v2/ollama/manifests/t", 200, "", body);
+        assert_eq!(registry.ask("GET /v2/ollama/manifests/t").await.text(), manifest);
+        age(&registry.node);
+    }
 }
 
 #[tokio::test]
@@ -168,6 +172,7 @@ async fn the_origin_of_an_index_can_be_its_url_as_pip_gets_it() {
     for (folder, file, local) in [
         ("/whl/cpu", "/whl/a.whl", "_parent/a.whl"),
         ("/x/simple", "/x/p/a.whl", "_parent/p/a.whl"),
+        ("/u/dev/+simple", "/u/base/a.whl", "_parent/u/base/a.whl"),
         ("/x", "/x/a.whl", "a.whl"),
     ] {
         let index = Scripted::start(r#""kind": "pypi""#, folder).await;

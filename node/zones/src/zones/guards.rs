@@ -16,6 +16,8 @@ pub struct GuardedZone {
     pub is_remote: bool,
     /// Why the last request for forward auth got no answer.
     pub auth_error: Option<String>,
+    /// Its public paths that the login of another member closes.
+    pub ignored_public_paths: Vec<String>,
     /// Its entries.
     pub guard: Arc<AccessGuard>,
 }
@@ -29,6 +31,13 @@ pub fn guarded_zones(zones: &Zones) -> Vec<GuardedZone> {
             zone: zone.config.clone(),
             is_remote: zone.is_remote(),
             auth_error: zone.state.auth_error.lock().clone(),
+            ignored_public_paths: zone
+                .policy
+                .access
+                .iter()
+                .filter(|entry| entry.public && !zone.access.has(entry))
+                .map(|entry| entry.path.clone())
+                .collect(),
             guard: Arc::clone(&zone.access),
         })
         .collect()

@@ -79,7 +79,7 @@ impl Mirrors<'_> {
         };
         let cache = Arc::clone(&self.0.cache);
         let full = pin.name.clone();
-        self.0.cache.pool.run(move || cache.pins.remove(|item, _| item.name == full)).await??;
+        self.0.cache.pool.run(move || cache.pins.remove(&full)).await??;
         pin.pinned = false;
         Ok(pin)
     }

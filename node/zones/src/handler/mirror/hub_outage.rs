@@ -50,9 +50,14 @@ pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Trace
         () = reads.wait_for_origin() => None,
     };
     // The stale answers for a branch can be those of different commits.
-    let is_missing = first
-        .as_ref()
-        .is_none_or(|(result, trace)| has_failed(result) || trace.staleness == Staleness::OriginFailed);
+    let is_missing = first.as_ref().is_none_or(|(result, trace)| {
+        let is_refused = result
+            .as_ref()
+            .is_ok_and(|answer| reads.mirror.kind.needs_login(answer.status(), answer.headers()));
+        has_failed(result)
+            || trace.staleness == Staleness::OriginFailed
+            || (is_refused && has_public_pin(reads, &path))
+    });
     // The client's own token can get a current answer.
     let has_other_way = reads.headers.contains_key(header::AUTHORIZATION)
         && matches!(&first, Some((Ok(limited), _)) if limited.status() == 429);
@@ -187,6 +192,13 @@ fn hub_path(reads: &MirrorReads<'_>, target: &str) -> Option<HubPath> {
         .filter(|resource| matches!(resource.class, Class::Pointer | Class::Index))?;
     HubPath::parse(reads.mirror.path(target))
         .filter(|path| matches!(path.action.as_str(), "" | "revision" | "tree" | "resolve"))
+}
+
+fn has_public_pin(reads: &MirrorReads<'_>, path: &HubPath) -> bool {
+    revision_paths(&path.repository, &path.revision).iter().map(|path| reads.target(path)).any(|target| {
+        !reads.mirror.is_private(&target)
+            && reads.prepare(&target, Method::GET, &[]).is_ok_and(|request| reads.pinned(&request).is_some())
+    })
 }
 
 fn has_members(reads: &MirrorReads<'_>) -> bool {

@@ -87,20 +87,21 @@ impl MirrorReads<'_> {
             answer = self.send_to_cache(request) => answer,
             () = self.wait_for_origin(), if !is_cached => (Err(Failure::Silent), Trace::default()),
         };
-        match &mut result {
-            Ok(pointer) if zone.policy.is_registry() && pointer.status().is_success() => {
-                oci::add_earlier(pointer.headers_mut(), &pinned.headers())
-            }
-            result => {
-                // A firewall answers like this too. Only the loss of a login's right ends a pinned name.
-                let is_refused = result.as_ref().is_ok_and(|answer| answer.status().is_client_error())
-                    && !self.mirror.is_private(&pinned.target);
-                if (has_failed(result) || is_refused || trace.staleness == Staleness::OriginFailed)
-                    && let Some(response) = from_pin.await
-                {
-                    return (Ok(response), stored(Staleness::OriginFailed));
-                }
-            }
+        let is_refused =
+            !has_failed(&result) && result.as_ref().is_ok_and(|answer| answer.status().is_client_error());
+        // A firewall refuses too. Only the loss of a login's right ends a pinned name.
+        let needs_pin = if is_refused {
+            !self.mirror.is_private(&pinned.target)
+        } else {
+            has_failed(&result) || trace.staleness == Staleness::OriginFailed
+        };
+        if needs_pin && let Some(response) = from_pin.await {
+            return (Ok(response), stored(Staleness::OriginFailed));
+        }
+        if let Ok(pointer) = &mut result
+            && zone.policy.is_registry()
+        {
+            oci::add_earlier(pointer.headers_mut(), &pinned.headers());
         }
         (result, trace)
     }
@@ -130,6 +131,19 @@ impl MirrorReads<'_> {
         let _loaded = cache.load(request.key).await;
         let entry = cache.variants(zone, &request.key).into_iter().find(|entry| entry.matches(request));
         entry.filter(|entry| entry.status == StatusCode::OK)
+    }
+
+    /// Returns the spelling under which a package is stored. pip escapes a plus and uv does not, and a bucket tells them apart.
+    pub(super) async fn stored_spelling(&self, target: String) -> String {
+        for other in [target.replace('+', "%2B"), target.replace("%2B", "+")] {
+            if other != target
+                && let Ok(request) = self.prepare(&other, Method::GET, &[])
+                && self.cached(&request).await.is_some()
+            {
+                return other;
+            }
+        }
+        target
     }
 
     /// Drops the entry of a file whose bytes were evicted, which would still answer `HEAD`. Cancel safe.

@@ -39,6 +39,7 @@ impl Component for ZonesComponent {
         removed::start(node, tasks)?;
         self.signed.start(node).await;
         members::serve(node);
+        mirrors::serve(node);
         outage::serve(node);
         tasks.spawn_endless("zones of the cluster", members::follow(node.clone()));
         let zones = node.zones.clone();

@@ -198,11 +198,6 @@ const JOBS: &[(&[&str], &str, &str)] = &[
         "to publish an application through a public server that runs `pop serve NAME`",
         "serve app.example.org 3000 --join TICKET",
     ),
-    (
-        &["mirror"],
-        "to mirror a container registry",
-        "zone add registry.example --kind oci --origin https://registry.example",
-    ),
 ];
 
 /// Reduces the suggestions in a usage error to one: the command for a job, the equivalent command, or else the most similar

@@ -48,7 +48,7 @@ const EXAMPLES: &[(&str, &str, &str)] = &[
     ("pop", "serve www.example.org ./site", "host a website with HTTPS"),
     ("pop", "serve app.example.org 3000", "put an application on HTTPS"),
     ("pop", "zone add cdn.example.org --origin https://example.org", "cache a server"),
-    ("pop", "zone add hub.example --kind oci --origin https://ghcr.io", "mirror images"),
+    ("pop", "mirror add docker", "mirror images"),
     ("pop", "share ./photos", "print a ticket for a directory"),
     ("pop", "get TICKET", "fetch it on another machine"),
     ("serve", "serve ./site", "serve a folder in the local network"),

@@ -147,7 +147,7 @@ fn list(mirrors: &[ZoneEntry], pins: &[MirroredItem]) -> String {
     let pin_row = |pin: &MirroredItem| {
         let state = if pin.complete { "complete" } else { "incomplete" };
         vec![
-            printable(&pin.name).to_string(),
+            printable(&crate::zone::pins::full_name(pin)).to_string(),
             pin.size.to_string(),
             state.to_owned(),
             printable(&pin.version).to_string(),

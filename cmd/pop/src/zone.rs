@@ -4,7 +4,7 @@ mod add_args;
 mod bucket;
 pub(crate) mod entries;
 pub(crate) mod mirror;
-mod pins;
+pub(crate) mod pins;
 pub(crate) mod quiet;
 mod releases;
 mod rule;
@@ -157,8 +157,7 @@ pub(crate) async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -
         let old = config.zone_policy.get(&zone.label()).cloned().unwrap_or_default();
         policy.rules.clone_from(&old.rules);
         entries::keep(&mut policy, &old, published.as_ref())?;
-        config.zone_policy.set(&zone.label(), policy.clone()).map_err(|error| usage_error(&error))?;
-        let replaced = insert(&mut config.zones, &zone)?;
+        let replaced = insert_with_policy(config, &zone, &policy)?;
         Ok((
             replaced,
             old,
@@ -198,13 +197,8 @@ pub(crate) async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -
         warn_of_other_holders(client, &zone, context).await;
     }
     if let Some(client) = client {
-        crate::access_notes::note_after_change(
-            client,
-            zone.name(),
-            policy.access != old_policy.access,
-            context,
-        )
-        .await;
+        let has_new_login = policy.access != old_policy.access;
+        crate::access_notes::note_after_change(client, zone.name(), has_new_login, context).await;
     }
     warn_if_unserved(has_gateway, daemon.is_some(), context);
     Ok(())
@@ -300,8 +294,9 @@ pub(crate) async fn remove(name: &str, context: &Context) -> Result<(), Error> {
     let take = |config: &mut Config| {
         let removed = find_zone(&config.zones, name)?.clone();
         entries::check_stays_closed(&removed, config, &others)?;
+        let entries = entries::in_effect(&removed, config);
         config.zones.retain(|zone| *zone != removed);
-        entries::hand_over(&removed, config)?;
+        entries::hand_over(entries, config)?;
         config
             .zone_policy
             .set(&removed.label(), ZonePolicy::default())
@@ -443,6 +438,15 @@ async fn change_zones<T>(
     drop(file);
     crate::reload::warn_of_other_settings(context).await;
     Ok(result)
+}
+
+/// Like [`insert`], for the settings. Other zones keep the entries that they had through its aliases.
+fn insert_with_policy(config: &mut Config, zone: &Zone, policy: &ZonePolicy) -> Result<Option<Zone>, Error> {
+    let entries = entries::in_effect(zone, config);
+    config.zone_policy.set(&zone.label(), policy.clone()).map_err(|error| usage_error(&error))?;
+    let replaced = insert(&mut config.zones, zone)?;
+    entries::hand_over(entries, config)?;
+    Ok(replaced)
 }
 
 /// Adds a zone to a list. Returns the zone with the same name and path that it replaces.

@@ -149,7 +149,7 @@ fn errors_match_the_golden_file() {
 #[test]
 fn the_name_of_a_job_gets_one_tip_with_a_valid_command() {
     let repo = tempfile::tempdir().unwrap();
-    for job in ["proxy", "reverse-proxy", "deploy", "publish", "purge", "tunnel", "mirror"] {
+    for job in ["proxy", "reverse-proxy", "deploy", "publish", "purge", "tunnel"] {
         let output = pop(repo.path(), &[job]);
         let text = String::from_utf8(output.stderr).unwrap();
         assert_eq!((output.status.code(), text.matches("tip: ").count()), (Some(2), 1), "{text}");

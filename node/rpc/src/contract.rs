@@ -357,7 +357,7 @@ contract! {
         zone_explain = "pop_zoneExplain", ZoneExplainParams => ZoneExplanation;
         /// Sends a test request to the bucket of a zone, and waits for at most 3 seconds.
         zone_test_bucket = "pop_zoneTestBucket", BucketTestParams => BucketTest;
-        /// Lists the images and models that this node has pinned.
+        /// Lists the images and models that this node has pinned, and the connected members in mirrors for the cluster.
         mirror_pins = "pop_mirrorPins", NoParams => Vec<MirroredItem>;
         /// Lets this node evict an image or a model again.
         mirror_unpin = "pop_mirrorUnpin", MirrorUnpinParams => MirroredItem;

@@ -9,7 +9,7 @@ use pop_rpc::{AccessChange, AccessEntry, ErrorCode, Reporter};
 use pop_serving::internal::{AccessEdit, PasswordHash};
 
 use crate::access_records::{
-    access_folder, entry_record, has_restriction, opened_key, read_entries, split_public,
+    access_folder, entry_record, has_restriction, is_opened, opened_key, read_entries, split_public,
 };
 use crate::history::Bundle;
 use crate::sites::{Sites, parse_name, record_error};
@@ -127,6 +127,19 @@ pub async fn change_access(
     }
     let history = sites.load(&site);
     let current = history.current_or_last().map_or_else(|| history.require_current(&site), Ok)?;
+    let has_lost_all = current.bundle.password == Some(PasswordHash::NO_PASSWORD)
+        && !has_restriction(records, &site)
+        && !is_opened(records, &site);
+    let closes_all = entry.path == "/*" && (entry.login || !entry.allow.is_empty());
+    if has_lost_all && edit == AccessEdit::Add && entry.restricts() && !closes_all {
+        let error = ApiError::new(
+            ErrorCode::Refused,
+            format!("{site} has lost its restrictions, and this one alone would open the rest"),
+        );
+        return Err(
+            error.with_hint("first add a login for '/*'; --replace confirms that this entry is enough")
+        );
+    }
     let is_first = entry.restricts()
         && (!has_restriction(records, &site) || crate::restriction::has_public_versions(sites, &site));
     sites.write_entry(&site, edit, entry, current.bundle).await?;

@@ -109,6 +109,7 @@ pub(crate) async fn forget_if_gone(node: &NodeState, host: &str) -> Result<bool>
         .iter()
         .all(|member| member.is_own || member.is_reachable || !member.relation.has_seed);
     let is_gone = is_seed_whole
+        && !node.cluster_zones.is_alias(host)
         && !exists(node, host)
         && node.users.list().iter().any(|user| user.host == host)
         && own_zones::of_members(node).await.iter().all(|(_, zone)| zone.host != host);

@@ -186,6 +186,17 @@ impl Entry {
         })
     }
 
+    /// Returns a copy as if it had been requested for `target` at a time, so that only later purges of that target apply to it.
+    pub(crate) fn copy_for(&self, target: &str, requested: std::time::SystemTime) -> Option<Arc<Self>> {
+        let mut bodies = Vec::new();
+        let saved = self.save(&mut bodies)?;
+        Self::restore(
+            self.key,
+            SavedEntry { target: target.into(), times: ExchangeTimes { requested, ..saved.times }, ..saved },
+            &bodies,
+        )
+    }
+
     pub(crate) fn headers(&self) -> HeaderMap {
         parse_head(&self.head)
     }

@@ -61,6 +61,8 @@ pub(crate) struct Fetched {
     /// The status that the origin or the member has sent.
     pub(crate) status: StatusCode,
     pub(crate) sender: Sender,
+    /// Whether a member has sent it because its origin has failed.
+    pub(crate) is_stale: bool,
 }
 
 /// What answers the request that caused a fetch.
@@ -156,12 +158,12 @@ impl Fetch {
                 }
             }
         }
-        let Reply { status, sender, .. } = reply;
+        let Reply { status, sender, stale_from, .. } = reply;
         let outcome = match validated {
             Some(outcome) => outcome,
             None => self.store_or_pass(reply).await?,
         };
-        Ok(Fetched { outcome, status, sender })
+        Ok(Fetched { outcome, status, sender, is_stale: stale_from.is_some() })
     }
 
     /// Returns whether an entry is served instead of a response. A client whose bytes the entry lacks gets the origin's own
@@ -328,11 +330,9 @@ impl Fetch {
             return Ok(self.pass(reply, Refusal::TooLarge));
         };
         let key = key.or_else(|| behaviour.encrypts_large_bodies.then(BodyKey::random));
-        let (parts, conditions) = (Parts::new(size, validator, key, None), &self.request.conditions);
-        let asked_for_range = self.purpose != FetchPurpose::Background
-            && WantedRange::parse(conditions).is_some()
-            && !conditions.contains_key(header::IF_RANGE);
-        parts.state.lock().ignores_ranges = asked_for_range && reply.status != StatusCode::PARTIAL_CONTENT;
+        let parts = Parts::new(size, validator, key, None);
+        parts.state.lock().ignores_ranges =
+            self.asks_for_range() && reply.status != StatusCode::PARTIAL_CONTENT;
         parts.state.lock().end = if size.is_none() { reply.body.end } else { BodyEnd::Strict };
         reply.body.encrypt(key, sent.start);
         reply.body = reply.body.narrow(claimed.start - sent.start, claimed.end - claimed.start);
@@ -342,6 +342,14 @@ impl Fetch {
         self.insert(&entry, false);
         filler.holding(space).spawn(Some(reply));
         Ok(FetchOutcome::Stored(entry))
+    }
+
+    /// Returns whether an origin that knows ranges must answer with a part.
+    fn asks_for_range(&self) -> bool {
+        let conditions = &self.request.conditions;
+        self.purpose != FetchPurpose::Background
+            && WantedRange::parse(conditions).is_some()
+            && !conditions.contains_key(header::IF_RANGE)
     }
 
     /// Returns the way in which this response is stored.

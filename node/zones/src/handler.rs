@@ -17,6 +17,7 @@ use pop_api_error::ApiError;
 use pop_gateway::hosts::{Body, PurgeScope};
 use pop_gateway::internal::{ForwardReason, HandlerContext, HostHandler, LoginChallenge, MissCause};
 
+use self::mirror::reads::MirrorReads;
 use self::relay::ClientEncoding;
 use crate::cache::Cache;
 use crate::comparison::ComparedRequest;
@@ -42,7 +43,7 @@ pub(crate) struct Handler {
 
 impl Handler {
     /// Answers the `GET` or `HEAD` of a member. A response without [`MEMBER_HEADER`] makes it try elsewhere.
-    pub(crate) async fn respond_to_member(&self, request: Request<()>) -> Response<Body> {
+    pub(crate) async fn respond_to_member(self: &Arc<Self>, request: Request<()>) -> Response<Body> {
         let (result, trace) = match ZoneRequest::from_member(
             Arc::clone(&self.zone),
             request.into_parts().0,
@@ -50,7 +51,17 @@ impl Handler {
         ) {
             // The member has another policy.
             Ok(request) if request.is_bypass => return Failure::Busy.to_response(),
-            Ok(request) => self.read(request).await,
+            Ok(request) => match self.zone.source.as_mirror() {
+                Some(mirror) => {
+                    let headers = request.conditions.clone();
+                    Box::pin(
+                        MirrorReads { handler: self, mirror, headers: &headers, context: None, login: None }
+                            .send(request),
+                    )
+                    .await
+                }
+                None => self.read(request).await,
+            },
             Err(failure) => (Err(failure), Trace::default()),
         };
         to_member_response(

@@ -20,7 +20,7 @@ pub(crate) struct HostEntries {
 struct EntrySource {
     holder: String,
     entries: Vec<AccessEntry>,
-    /// Whether a member still publishes it. Otherwise it applies only to zones for the cluster.
+    /// Whether a member still publishes it. Otherwise it applies only to zones for the cluster, and to those that had it before.
     is_current: bool,
 }
 
@@ -46,6 +46,7 @@ impl HostEntries {
         zone: &Zone,
         policy: &ZonePolicy,
         names: &[&str],
+        is_bound: bool,
         has_root: impl Fn(&str) -> bool,
     ) -> Vec<AccessEntry> {
         let mut sources: Vec<_> = names.iter().filter_map(|name| self.by_host.get(*name)).flatten().collect();
@@ -53,7 +54,7 @@ impl HostEntries {
             let wildcards = self.by_host.iter().filter(|(host, _)| matches_wildcard(host, name));
             sources.extend(wildcards.flat_map(|(_, sources)| sources));
         }
-        sources.retain(|source| source.is_current || policy.cluster);
+        sources.retain(|source| source.is_current || policy.cluster || is_bound);
         let mut lists = Vec::new();
         for source in sources {
             let mut entries = source.entries.clone();

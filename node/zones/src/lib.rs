@@ -64,6 +64,7 @@ mod resume;
 mod reuse;
 mod rules;
 mod saved;
+mod saved_set;
 mod source;
 mod state;
 mod stream_compression;
@@ -92,15 +93,18 @@ pub mod internal {
     pub use crate::zones::buckets::{test_bucket, test_doubtful_buckets};
     pub use crate::zones::cluster::ClusterZones;
     pub use crate::zones::guards::{GuardedZone, crawled_zones, guarded_zones};
+    pub use crate::zones::memory::{
+        allow_waiting_misses, has_waiting_misses, set_burst, set_compression_memory, set_entry_memory,
+        set_fill_memory, set_fitting_requests, set_relay_buffer,
+    };
     pub use crate::zones::mirrors::Mirrors;
     pub use crate::zones::probes::{
         origin_downtimes, probe_doubtful_origins, unconfirmed_errors, unused_proxy,
     };
     pub use crate::zones::registries::{is_for_registry, registries_route};
     pub use crate::zones::{
-        alias_target, allow_waiting_misses, find_rule, has_waiting_misses, remote_holders, set_burst,
-        set_compression_memory, set_entry_memory, set_eviction_guards, set_fill_memory, set_fitting_requests,
-        set_relay_buffer, unmatched_rules, zone_claims, zone_counters,
+        alias_target, find_rule, remote_holders, set_eviction_guards, unmatched_rules, zone_claims,
+        zone_counters,
     };
 }
 

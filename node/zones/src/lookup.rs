@@ -375,7 +375,11 @@ impl<'a> Lookup<'a> {
     }
 
     async fn respond_with(&mut self, fetched: Fetched, found: &Found) -> Result<Response<Body>, Failure> {
-        let Fetched { outcome, status, sender } = fetched;
+        let Fetched { outcome, status, sender, is_stale } = fetched;
+        // A mirror then looks for a better answer.
+        if is_stale && self.request.zone.source.as_mirror().is_some() {
+            self.trace.staleness = Staleness::OriginFailed;
+        }
         let is_from_member = sender != Sender::Origin;
         self.trace.forward_status = Some(status);
         self.trace.supplier = Supplier::OwnFetch(sender);

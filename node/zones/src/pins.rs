@@ -169,7 +169,7 @@ impl Pins {
         let surplus = state.scan(TABLE, &prefix)?.into_iter().skip(bytes.len().div_ceil(ROW));
         let mut batch = surplus.fold(Batch::new(), |batch, (key, _)| batch.delete(TABLE, key));
         for (number, row) in (0u32..).zip(bytes.chunks(ROW)) {
-            batch = batch.put(TABLE, [&prefix[..], &number.to_be_bytes()].concat(), row.to_vec());
+            batch = batch.put(TABLE, [&prefix[..], &number.to_be_bytes()].concat(), row);
         }
         Ok(state.apply(batch)?)
     }

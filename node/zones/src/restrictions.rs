@@ -15,6 +15,8 @@ use crate::published::{self, Holder, Publication};
 
 /// The folder of the records. A key goes on with a hash of the value, a slash and the peer ID of the holder.
 const FOLDER: &str = "zone-access/";
+/// The folder of the records which say that an owner has removed the last zone of such a record. A key goes on with that of the other.
+const RETIRED: &str = "retired/";
 
 /// Returns the restricted zones that are not among the `published` ones, also those that the removal of their holder has undone.
 pub(crate) fn lost(records: &Records, published: &[Holder]) -> Vec<Holder> {
@@ -34,6 +36,7 @@ pub(crate) async fn record(records: &Records, own: &[Holder]) -> Result<(), Reco
         if records.get(&key).is_none() {
             records.put(&key, value).await?;
         }
+        delete_key(records, &retired_key(&zone)).await?;
     }
     Ok(())
 }
@@ -48,12 +51,25 @@ pub(crate) async fn on_change(records: &Records, old: &Holder, new: &Holder) -> 
     if is_needed { Ok(()) } else { delete(records, old).await }
 }
 
+/// Lets a host begin again without restrictions, if its owner has removed its last zone.
+pub(crate) async fn on_removal(records: &Records, removed: &Holder) -> Result<(), RecordError> {
+    let published = published::all(records);
+    for lost in lost(records, &published) {
+        if removed.shares_host(&lost) && !published.iter().any(|zone| zone.shares_host(&lost)) {
+            records.put(&retired_key(&lost), Vec::new()).await?;
+        }
+    }
+    Ok(())
+}
+
 /// Ends the lost restrictions that this node's zones have again, and those of a host that begins again with an `added` zone.
 pub(crate) async fn drop_obsolete(records: &Records, own: &str, added: &[Holder]) -> Result<(), RecordError> {
     let published = published::all(records);
     for lost in lost(records, &published) {
         let users: Vec<_> = published.iter().filter(|zone| zone.shares_host(&lost)).collect();
-        let is_obsolete = users.iter().all(|zone| added.contains(zone)) || is_replaced(&lost, &published);
+        let begins_again =
+            records.get(&retired_key(&lost)).is_some() && users.iter().all(|zone| added.contains(zone));
+        let is_obsolete = begins_again || is_replaced(&lost, &published);
         if is_obsolete && users.iter().any(|zone| zone.id == own) {
             delete(records, &lost).await?;
         }
@@ -61,8 +77,12 @@ pub(crate) async fn drop_obsolete(records: &Records, own: &str, added: &[Holder]
     Ok(())
 }
 
-/// Returns an error for each lost zone whose restrictions apply, and are in the settings of no holder.
-pub(crate) fn findings(records: &Records, name_of: impl Fn(&str) -> String) -> Vec<SubjectFinding> {
+/// Returns an error for each lost zone whose restrictions apply, and are in the settings of no holder. `bound` are zones without `--cluster`.
+pub(crate) fn findings(
+    records: &Records,
+    bound: &[Holder],
+    name_of: impl Fn(&str) -> String,
+) -> Vec<SubjectFinding> {
     let describe = |lost: &Holder| {
         let entries: Vec<_> =
             lost.policy.access.iter().map(|entry| format!("{} {entry}", entry.path)).collect();
@@ -76,13 +96,14 @@ pub(crate) fn findings(records: &Records, name_of: impl Fn(&str) -> String) -> V
                 entries.join("; ")
             ),
             next_step: Some(
-                "give a holder the same entries with `pop access add --replace`, and no other public paths; `pop access rm` can then remove them".to_owned(),
+                "give a zone of each name the same entries with `pop access add --replace`, and no other public paths; `pop access rm` can then remove them".to_owned(),
             ),
         };
         SubjectFinding::about(&lost.zone.label(), finding)
     };
     let published = published::all(records);
-    lost(records, &published).iter().filter(|lost| !is_replaced(lost, &published)).map(describe).collect()
+    let all = [&published, bound].concat();
+    lost(records, &published).iter().filter(|lost| !is_replaced(lost, &all)).map(describe).collect()
 }
 
 fn undone(records: &Records) -> Vec<Holder> {
@@ -95,11 +116,19 @@ fn undone(records: &Records) -> Vec<Holder> {
 }
 
 async fn delete(records: &Records, zone: &Holder) -> Result<(), RecordError> {
-    let (key, _) = to_record(zone);
-    if records.get(&key).is_some() {
-        records.delete(&key).await?;
+    delete_key(records, &to_record(zone).0).await?;
+    delete_key(records, &retired_key(zone)).await
+}
+
+async fn delete_key(records: &Records, key: &str) -> Result<(), RecordError> {
+    if records.get(key).is_some() {
+        records.delete(key).await?;
     }
     Ok(())
+}
+
+fn retired_key(zone: &Holder) -> String {
+    format!("{RETIRED}{}", to_record(zone).0)
 }
 
 /// Returns the key and the value.

@@ -294,6 +294,7 @@ impl<'a> Warming<'a> {
         let cache = &self.reads.handler.cache;
         let request = self.reads.prepare(target, Method::GET, &[]).map_err(|_| invalid(target))?;
         for _ in 0..COMMIT_POLLS {
+            let now = cache.records.now();
             let Some(entry) = self.pinned(target).or(self.reads.cached(&request).await) else { break };
             let Some(roots) = entry.parts.committed_roots() else {
                 tokio::time::sleep(COMMIT_POLL).await;
@@ -309,6 +310,8 @@ impl<'a> Warming<'a> {
                     .collect::<Option<Vec<_>>>()
             };
             let Some(guards) = cache.pool.run(protect).await? else { break };
+            // Another repository can have fetched a layer first.
+            let Some(entry) = entry.copy_for(target, now) else { break };
             if self.memory.fetch_add(entry.memory, Relaxed) > MAX_MEMORY {
                 return Err(too_many_files());
             }

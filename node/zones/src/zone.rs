@@ -170,7 +170,7 @@ impl ActiveZone {
     }
 
     /// Applies the access entries of its host.
-    pub(crate) fn activate_access(&mut self, entries: &[AccessEntry], root: Option<String>) {
+    pub(crate) fn activate_access(&mut self, entries: &[AccessEntry], other_hosts: Vec<String>) {
         let is_own = !self.is_for_cluster();
         let has_own_users = is_own && self.policy.access.iter().any(|entry| entry.login);
         let scheme = match self.policy.kind {
@@ -178,7 +178,7 @@ impl ActiveZone {
             Some(pop_config::MirrorKind::Oci) => LoginScheme::Registry,
             Some(_) => LoginScheme::Basic,
         };
-        let realm = Realm { host: self.config.name().to_owned(), is_own, has_own_users, scheme, root };
+        let realm = Realm { host: self.config.name().to_owned(), is_own, has_own_users, scheme, other_hosts };
         self.access = Arc::new(AccessGuard::new(realm, Some(entries), &self.access));
         if self.is_remote() && entries.iter().any(|entry| entry.forward_auth.is_some()) {
             self.origins.clear();

@@ -5,6 +5,7 @@ pub(crate) mod buckets;
 mod checks;
 pub(crate) mod cluster;
 pub(crate) mod guards;
+pub(crate) mod memory;
 pub(crate) mod mirrors;
 pub(crate) mod probes;
 pub(crate) mod registries;
@@ -52,6 +53,7 @@ use crate::purge;
 use crate::request::{ISOLATED_SUFFIX, LOGIN_PARAMETER, MEMBER_HEADER, alias_of};
 use crate::rules::fields;
 use crate::saved;
+use crate::saved_set::SavedSet;
 use crate::unused_rules::{ZonesByPath, unused_rules};
 use crate::writer;
 use crate::zone::ActiveZone;
@@ -69,6 +71,11 @@ pub struct Zones {
     policies: Arc<RwLock<ZonePolicies>>,
     /// The zones of other members, as of the last look at the records.
     held: Arc<RwLock<Vec<HeldZone>>>,
+    /// The labels of this node's zones that the entries of other members restrict. Such a zone stays so when those are lost, also
+    /// without `--cluster`, until its own settings have them.
+    bound: Arc<SavedSet>,
+    /// The key and the hash of each record that this repo has published. The records themselves can be newer than its backup.
+    published: Arc<SavedSet>,
     host_entries: Arc<RwLock<HostEntries>>,
     /// The names at which the entries of other members do not apply to a zone of this node alone.
     own_names: Arc<RwLock<Vec<String>>>,
@@ -99,6 +106,8 @@ impl Zones {
         let (sender, commits) = mpsc::channel(MAX_COMMITS);
         let cache = Arc::new(Cache::open(store, pool, records, limits, sender)?);
         Ok(Self {
+            bound: Arc::new(SavedSet::open(&cache.store.state(), "zones/bound")?),
+            published: Arc::new(SavedSet::open(&cache.store.state(), "zones/published")?),
             cache,
             table: Arc::new(RwLock::new(ZoneTable::new(Vec::new()))),
             policies: Arc::default(),
@@ -428,46 +437,6 @@ pub fn set_eviction_guards(
 /// Returns the claims of the active zones for the node's table of routes.
 pub fn zone_claims(zones: &Zones) -> Vec<ZoneClaim> {
     zones.table.read().claims.clone()
-}
-
-/// Sets the memory for the entries of all zones, in bytes.
-pub fn set_entry_memory(zones: &Zones, size: usize) {
-    zones.cache.entries.set_max_memory(size);
-}
-
-/// Sets the memory for the bodies that all zones store while they arrive, in bytes. Further ones are relayed.
-pub fn set_fill_memory(zones: &Zones, size: usize) {
-    zones.cache.set_fill_memory(size);
-}
-
-/// Sets the memory for compression, in bytes. Without any left, a response that is stored waits, and others stay plain.
-pub fn set_compression_memory(zones: &Zones, size: usize) {
-    zones.cache.compression.set_size(size);
-}
-
-/// Sets the number of requests to origins and members that fit into memory.
-pub fn set_fitting_requests(zones: &Zones, count: usize) {
-    zones.cache.upstream.requests.set_fitting(count);
-}
-
-/// Returns whether any miss waits for its turn in a burst.
-pub fn has_waiting_misses(zones: &Zones) -> bool {
-    !zones.cache.upstream.waiting_misses.is_empty()
-}
-
-/// Sets whether misses may wait for their turn in a burst. If not, they are refused.
-pub fn allow_waiting_misses(zones: &Zones, is_allowed: bool) {
-    zones.cache.upstream.waiting_misses.set_closed(!is_allowed);
-}
-
-/// Sets the number of misses of a zone that begin at once. Further ones wait a moment.
-pub fn set_burst(zones: &Zones, count: usize) {
-    zones.cache.upstream.burst.store(count, std::sync::atomic::Ordering::Relaxed);
-}
-
-/// Sets the size of the buffers in which responses arrive from origins, in bytes. It applies to later requests.
-pub fn set_relay_buffer(zones: &Zones, size: usize) {
-    zones.cache.upstream.origin.set_buffer_size(size);
 }
 
 /// Returns the name of each zone with its path, whether it is for the cluster, and its counters.

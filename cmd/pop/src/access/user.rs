@@ -61,7 +61,10 @@ pub(super) async fn run(command: UserCommand, context: &Context) -> Result<(), E
                     ("expires", expiry(login.expires_s)),
                 ])
             });
-            output.note("the link is a password: it works on any number of devices, and is not shown again");
+            let secret = if login.link.is_empty() { "token" } else { "link" };
+            output.note(&format!(
+                "the {secret} is a password: it works on any number of devices, and is not shown again"
+            ));
             (login.missing, login.warnings)
         }
         UserCommand::Rm { host, name } => {

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use pop_node::config::{Config, Zone, ZonePolicy};
+use pop_config::internal::with_shared_access;
+use pop_node::config::{Config, Zone, ZonePolicies, ZonePolicy};
 use pop_rpc::{AccessEntry, AccessList, Error, ErrorCode, ListedEntry};
 use pop_serving::internal::{AccessEdit, AccessRules};
 
@@ -78,7 +79,7 @@ pub(super) async fn published_for(
     zone: &Zone,
     policy: &ZonePolicy,
 ) -> Option<Vec<AccessEntry>> {
-    let mut published = of_other_holders(client).await;
+    let mut published = of_other_holders(client.filter(|_| policy.cluster)).await;
     [zone.label()].iter().chain(&policy.aliases).find_map(|label| published.remove(label))
 }
 
@@ -120,15 +121,36 @@ pub(super) fn keep(
     own.into_iter().try_for_each(|entry| AccessEdit::Add.apply(&mut policy.access, entry))
 }
 
-/// Gives the entries of a zone that is removed to another one of its host, to which they have applied too.
-pub(super) fn hand_over(removed: &Zone, config: &mut Config) -> Result<(), Error> {
-    let entries =
-        config.zone_policy.get(&removed.label()).map(|policy| policy.access.clone()).unwrap_or_default();
-    let Some((zone, mut policy)) = zones_of(config, removed.name()).into_iter().next() else { return Ok(()) };
-    for entry in entries {
-        policy.access.extend((!policy.access.contains(&entry)).then_some(entry));
+/// Returns the policies with all entries that apply to each zone, if a change of this one can take any from another.
+pub(super) fn in_effect(changed: &Zone, config: &Config) -> Option<ZonePolicies> {
+    config.zone_policy.get(&changed.label()).filter(|policy| !policy.access.is_empty())?;
+    Some(with_shared_access(&config.zones, &config.zone_policy))
+}
+
+/// Gives each zone the entries that it had `before` through a zone or an alias that is gone.
+pub(super) fn hand_over(before: Option<ZonePolicies>, config: &mut Config) -> Result<(), Error> {
+    let Some(before) = before else { return Ok(()) };
+    let mut after = with_shared_access(&config.zones, &config.zone_policy);
+    for label in config.zones.iter().map(Zone::label) {
+        let [old, new] =
+            [&before, &after].map(|all| all.get(&label).map_or(&[][..], |policy| &policy.access));
+        let lost: Vec<_> =
+            old.iter().filter(|entry| !new.iter().any(|kept| is_kept_in(entry, kept))).cloned().collect();
+        if !lost.is_empty() {
+            let mut policy = config.zone_policy.get(&label).cloned().unwrap_or_default();
+            policy.access.extend(lost);
+            config.zone_policy.set(&label, policy).map_err(|error| usage_error(&error))?;
+            after = with_shared_access(&config.zones, &config.zone_policy);
+        }
     }
-    config.zone_policy.set(&zone.label(), policy).map_err(|error| usage_error(&error))
+    Ok(())
+}
+
+/// Returns whether an entry is still there. `zone add --login` can have added a login to it.
+fn is_kept_in(old: &AccessEntry, new: &AccessEntry) -> bool {
+    let mut old = old.clone();
+    old.login |= new.login;
+    old == *new
 }
 
 /// Returns the entries in the file, for a node that does not run.

@@ -17,8 +17,10 @@ struct PinTerms<'a> {
 pub(super) async fn check_kept(client: &Client, before: &Config, after: &Config) -> Result<(), Error> {
     // A daemon of an earlier release lacks the method.
     let pins = client.mirror_pins(NoParams {}).await.unwrap_or_default();
-    let lost = pins.iter().filter(|pin| pin.complete && terms(pin, before) != terms(pin, after));
-    let names: Vec<_> = lost.map(|pin| pin.name.as_str()).collect();
+    let lost = pins
+        .iter()
+        .filter(|pin| pin.complete && terms(pin, before).is_some_and(|old| Some(old) != terms(pin, after)));
+    let names: Vec<_> = lost.map(full_name).collect();
     if names.is_empty() {
         return Ok(());
     }
@@ -39,4 +41,9 @@ fn terms<'a>(pin: &MirroredItem, config: &'a Config) -> Option<PinTerms<'a>> {
             .iter()
             .any(|pattern| matches_glob(&pattern.to_lowercase(), &pin.repository.to_lowercase())),
     })
+}
+
+/// Returns the name of a pin with its member.
+pub(crate) fn full_name(pin: &MirroredItem) -> String {
+    pin.member.as_ref().map_or_else(|| pin.name.clone(), |member| format!("{} at {member}", pin.name))
 }

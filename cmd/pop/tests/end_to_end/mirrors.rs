@@ -197,3 +197,19 @@ fn a_restriction_in_the_file_leaves_no_pinned_layer_readable_by_its_cid() {
     .unwrap();
     assert!(doctor(&node).contains("the pin docker.io/library/app:1 is incomplete"));
 }
+
+#[test]
+fn the_pin_of_a_member_outlasts_changes_at_the_holder_and_the_purge_of_another_repository() {
+    let registry = Registry::start(1);
+    let home = Node::start(&GATEWAY).unwrap();
+    let eu = crate::members::join(&home, "eu", &GATEWAY);
+    registry.add_to(&home, " --cluster");
+    pop(&eu, "mirror warm other:1");
+    pop(&eu, "mirror warm app:1 --pin");
+    registry.state.lock().unwrap().failure = Some(503);
+    assert!(
+        home.call(&["mirror", "rm", "docker"]).unwrap_err().json.to_string().contains("app:1 at member eu")
+    );
+    pop(&home, "zone purge docker.io --prefix /v2/library/other/");
+    assert!(visit(&eu, &blob_url("app", 1), &[]).expect_ok() == layer(1));
+}

@@ -24,8 +24,8 @@ const FORWARDER_REQUESTS: u64 = 100;
 pub struct Realm {
     /// The name of the site or zone.
     pub host: String,
-    /// The zone with another name that has the rest of the host, whose users count too.
-    pub root: Option<String>,
+    /// The other names whose users count too.
+    pub other_hosts: Vec<String>,
     /// Whether only this node's settings have it.
     pub is_own: bool,
     /// Whether they ask for the login too, so that the users of other members do not count.
@@ -220,7 +220,7 @@ impl AccessGuard {
 
     pub(crate) fn find_user(&self, sources: &AccessSources, token: &[u8]) -> Option<Arc<AccessUser>> {
         let user = sources.users.as_ref()?.find(token)?;
-        let is_for_host = user.host == self.realm.host || self.realm.root.as_ref() == Some(&user.host);
+        let is_for_host = user.host == self.realm.host || self.realm.other_hosts.contains(&user.host);
         (is_for_host && (user.is_own || !self.realm.has_own_users)).then_some(user)
     }
 

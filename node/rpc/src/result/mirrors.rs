@@ -14,6 +14,8 @@ results! {
         pub name: String,
         /// The name of the mirror.
         pub mirror: String,
+        /// The other member that has pinned it in a mirror for the cluster.
+        pub member: Option<String>,
         /// The name of its repository at the origin.
         pub repository: String,
         /// The digest of the manifest, or the commit.

@@ -15,8 +15,8 @@ use super::exchange::NoResponse;
 use super::follow::{Followed, MirrorRequest};
 use crate::mirror::{Class, MAX_INDEX, Mirror, huggingface, oci};
 
-/// How long a hub's word counts that a repository is public. The files of a model are requested at once.
-const PUBLIC_TIME: Duration = Duration::from_secs(2);
+/// How long a hub's word that a repository is public is enough to ask with the login.
+const PUBLIC_TIME: Duration = Duration::from_secs(60);
 
 /// A request for a target of a mirror. It keeps the login if the response has needed that.
 pub(super) struct LoginChoice<'a> {
@@ -87,33 +87,39 @@ impl LoginChoice<'_> {
 
     /// Repeats a request with the login after 429, if its content is public. That status says nothing about it.
     async fn pass_limit(&mut self, login: HeaderValue, repository: &str) -> Option<Followed> {
-        let origin = self.request.zone.config.origin().to_owned();
-        let mut public_tag = None;
-        match self.request.zone.policy.kind? {
-            MirrorKind::Oci => drop(
-                self.ask(Method::GET, format!("{origin}/v2/{repository}/tags/list?n=1").parse().ok()?)
-                    .await?,
-            ),
-            MirrorKind::HuggingFace => self.check_public_at_hub(&login, &origin).await?,
-            // An index can list more versions for a login.
-            _ => {
-                public_tag = Some(
-                    self.ask(Method::HEAD, self.request.url.clone())
-                        .await?
-                        .response
-                        .headers()
-                        .get(header::ETAG)?
-                        .clone(),
-                )
-            }
-        }
-        let answer = self.send_with(login, repository).await.ok()?;
-        public_tag
-            .is_none_or(|tag| answer.response.headers().get(header::ETAG) == Some(&tag))
-            .then_some(answer)
+        self.check_public(&login, repository, PUBLIC_TIME).await?;
+        let answer = self.send_with(login.clone(), repository).await.ok()?;
+        // It may have become private, and got this content, since the first check.
+        let tag = self.check_public(&login, repository, Duration::ZERO).await?;
+        tag.is_none_or(|tag| answer.response.headers().get(header::ETAG) == Some(&tag)).then_some(answer)
     }
 
-    async fn check_public_at_hub(&self, login: &HeaderValue, origin: &str) -> Option<()> {
+    /// Returns `None` unless the content is public. An index can list more versions for a login, so its entity tag is returned.
+    async fn check_public(
+        &self,
+        login: &HeaderValue,
+        repository: &str,
+        max_age: Duration,
+    ) -> Option<Option<HeaderValue>> {
+        let origin = self.request.zone.config.origin();
+        match self.request.zone.policy.kind? {
+            MirrorKind::Oci => self
+                .ask(Method::GET, format!("{origin}/v2/{repository}/tags/list?n=1").parse().ok()?)
+                .await
+                .map(|_| None),
+            MirrorKind::HuggingFace => self.check_public_at_hub(login, origin, max_age).await.map(|()| None),
+            _ => self
+                .ask(Method::HEAD, self.request.url.clone())
+                .await?
+                .response
+                .headers()
+                .get(header::ETAG)
+                .cloned()
+                .map(Some),
+        }
+    }
+
+    async fn check_public_at_hub(&self, login: &HeaderValue, origin: &str, max_age: Duration) -> Option<()> {
         let path = self.mirror.path(self.target);
         // A token for Xet would be one of the login, and a space can be public without its files.
         let is_relayed =
@@ -125,7 +131,7 @@ impl LoginChoice<'_> {
             .lock()
             .public
             .as_ref()
-            .is_some_and(|(known, since)| *known == name && since.elapsed() < PUBLIC_TIME)
+            .is_some_and(|(known, since)| *known == name && since.elapsed() < max_age)
         {
             return Some(());
         }
@@ -143,7 +149,11 @@ impl LoginChoice<'_> {
 
     /// Returns the answer to an anonymous request if that succeeds.
     async fn ask(&self, method: Method, url: Url) -> Option<Followed> {
-        self.request.to(method, url).send().await.ok().filter(|answer| answer.response.status().is_success())
+        MirrorRequest { login: None, ..self.request.to(method, url) }
+            .send()
+            .await
+            .ok()
+            .filter(|answer| answer.response.status().is_success())
     }
 
     fn note_login(&self, answer: &Followed, repository: &str) {

@@ -27,6 +27,7 @@ struct OwnClaim<'a> {
 /// The hosts of a set of zones, by the name and the path of each.
 struct Aliases<'a> {
     by_zone: HashMap<(&'a str, &'a str), Vec<&'a str>>,
+    names: HashSet<&'a str>,
     /// The hosts with the paths for which they have a zone.
     taken: HashSet<(&'a str, &'a str)>,
     /// The aliases and wildcards of the restricted zones without a path, each with the name of its zone.
@@ -90,10 +91,14 @@ impl Zones {
             if let Some(known) = known {
                 active.take_over(known);
             }
-            active.activate_access(&entries, all_aliases.root_of(&active));
+            active.activate_access(&entries, all_aliases.other_hosts_of(&active));
+            let has_foreign =
+                entries.iter().any(|entry| entry.restricts() && !active.policy.access.contains(entry));
+            self.bound.set(label, has_foreign && !active.is_remote());
             handlers.push(Arc::new(Handler { cache: Arc::clone(&self.cache), zone: Arc::new(active) }));
         }
         for removed in old.into_values() {
+            self.bound.set(removed.config.label(), false);
             self.removed_counts.lock().add_counts(&removed.counters.total());
         }
         self.cache.settings.store(settings_hash(&handlers), Ordering::Relaxed);
@@ -125,7 +130,7 @@ impl Zones {
             names.clear();
         }
         let has_root = |name: &str| zone.path() == "/" || aliases.taken.contains(&(name, "/"));
-        sources.for_zone(zone, policy, &names, has_root)
+        sources.for_zone(zone, policy, &names, self.bound.contains(&zone.label()), has_root)
     }
 }
 
@@ -149,7 +154,12 @@ impl Claim for OwnClaim<'_> {
 
 impl<'a> Aliases<'a> {
     fn new(zones: &'a [Zone], policies: &'a ZonePolicies) -> Self {
-        let mut aliases = Self { by_zone: HashMap::new(), taken: HashSet::new(), roots: Vec::new() };
+        let mut aliases = Self {
+            by_zone: HashMap::new(),
+            taken: HashSet::new(),
+            roots: Vec::new(),
+            names: zones.iter().map(Zone::name).collect(),
+        };
         for zone in zones {
             let hosts: Vec<_> = policies.hosts(zone).collect();
             aliases.taken.extend(hosts.iter().map(|host| (*host, zone.path())));
@@ -160,6 +170,12 @@ impl<'a> Aliases<'a> {
             aliases.by_zone.insert((zone.name(), zone.path()), hosts);
         }
         aliases
+    }
+
+    /// Returns the other names whose users a zone admits. An alias has users if the zone had that name before.
+    fn other_hosts_of(&self, zone: &ActiveZone) -> Vec<String> {
+        let earlier = zone.policy.aliases.iter().filter(|alias| !self.names.contains(alias.as_str()));
+        earlier.cloned().chain(self.root_of(zone)).collect()
     }
 
     /// Returns the name of the zone that answers the other paths of a zone's host under an alias or a wildcard. A login of its own

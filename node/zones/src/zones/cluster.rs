@@ -16,6 +16,7 @@ use tokio::sync::{Mutex, watch};
 use super::{Zones, empty, unmatched_rules};
 use crate::holders::PASS_HEADER;
 use crate::host_entries::HostEntries;
+use crate::key::short_hash;
 use crate::members::ClusterLinks;
 use crate::published::{self, FOLDER, Holder, Publication};
 use crate::request::MEMBER_HEADER;
@@ -30,8 +31,7 @@ pub struct ClusterZones {
     own: String,
     /// Whether this node serves the zones of others. Without a gateway, it makes no request for them.
     is_serving: Arc<AtomicBool>,
-    /// The stamps of the records that this repo had at its start or has written, by their keys.
-    publishing: Arc<Mutex<BTreeMap<String, pop_records::Stamp>>>,
+    publishing: Arc<Mutex<()>>,
     following: Arc<parking_lot::Mutex<()>>,
 }
 
@@ -39,18 +39,11 @@ impl ClusterZones {
     /// Connects the zones to the members. Call it before [`Zones::set_zones`].
     pub fn new(zones: &Zones, own: String, is_serving: bool, links: Arc<dyn ClusterLinks>) -> Self {
         *zones.cache.upstream.holders.0.write() = Some(links);
-        let stamps = zones
-            .cache
-            .records
-            .list(FOLDER)
-            .iter()
-            .map(|record| (record.key.clone(), record.stamp))
-            .collect();
         let cluster = Self {
             zones: zones.clone(),
             own,
             is_serving: Arc::new(AtomicBool::new(is_serving)),
-            publishing: Arc::new(Mutex::new(stamps)),
+            publishing: Arc::default(),
             following: Arc::default(),
         };
         cluster.read_records();
@@ -84,7 +77,7 @@ impl ClusterZones {
     /// # Errors
     /// A record cannot be stored.
     pub async fn publish(&self) -> Result<bool, ApiError> {
-        let mut stamps = self.publishing.lock().await;
+        let _publishing = self.publishing.lock().await;
         let records = &self.zones.cache.records;
         let failed = |error| ApiError::of(ErrorCode::Storage, &error);
         let mut known: BTreeMap<_, _> = records
@@ -102,12 +95,13 @@ impl ClusterZones {
         for (key, publication) in wanted {
             let old = known.remove(&key);
             let value = serde_json::to_vec(&publication).unwrap_or_default();
-            if let Some(same) = old.as_ref().filter(|old| old.value == value) {
-                stamps.insert(key, same.stamp);
+            let hash = Some(short_hash(&value));
+            let old_hash = old.as_ref().map(|old| short_hash(&old.value));
+            if old_hash == hash {
+                self.set_published(&key, hash);
                 continue;
             }
-            // A record that this repo has neither had nor written is newer than its backup.
-            let is_known = stamps.get(&key) == old.as_ref().map(|old| &old.stamp);
+            let is_known = self.published(&key) == old_hash;
             match (old.as_deref().and_then(Holder::parse), to_zone(&publication).filter(|_| is_known)) {
                 (Some(old), Some(new)) => {
                     restrictions::on_change(records, &old, &new).await.map_err(failed)?
@@ -119,17 +113,39 @@ impl ClusterZones {
             if source.is_some_and(|source| source != publication.source) {
                 purge::record_all(records, &publication.name).await?;
             }
-            let written = records.put(&key, value).await.map_err(failed)?;
-            stamps.insert(key, written.stamp);
+            records.put(&key, value).await.map_err(failed)?;
+            self.set_published(&key, hash);
             has_changed = true;
         }
-        for key in known.keys() {
+        for (key, old) in &known {
             records.delete(key).await.map_err(failed)?;
-            stamps.remove(key);
+            if self.set_published(key, None) == Some(short_hash(&old.value))
+                && let Some(removed) = Holder::parse(old)
+            {
+                restrictions::on_removal(records, &removed).await.map_err(failed)?;
+            }
         }
         restrictions::drop_obsolete(records, &self.own, &added).await.map_err(failed)?;
         self.follow();
+        let zones = self.zones.clone();
+        let save = move || {
+            [&zones.published, &zones.bound].iter().try_for_each(|set| set.save(&zones.cache.store.state()))
+        };
+        self.zones.cache.pool.run(save).await?.map_err(|error| ApiError::of(ErrorCode::Storage, &error))?;
         Ok(has_changed || !known.is_empty())
+    }
+
+    /// Returns the hash of the value that this repo has last published under a key.
+    fn published(&self, key: &str) -> Option<u64> {
+        self.zones.published.after(&format!("{key} "))?.parse().ok()
+    }
+
+    /// Replaces that hash, and returns the earlier one.
+    fn set_published(&self, key: &str, hash: Option<u64>) -> Option<u64> {
+        let earlier = self.published(key);
+        earlier.into_iter().for_each(|hash| self.zones.published.set(format!("{key} {hash}"), false));
+        hash.into_iter().for_each(|hash| self.zones.published.set(format!("{key} {hash}"), true));
+        earlier
     }
 
     /// Returns the values that this node's records must have, by their keys.
@@ -174,6 +190,13 @@ impl ClusterZones {
             .any(|record| !record.key.ends_with(&self.own))
     }
 
+    /// Returns whether a name is the alias of a zone of this node or another member.
+    pub fn is_alias(&self, name: &str) -> bool {
+        let has = |policy: &pop_config::ZonePolicy| policy.aliases.iter().any(|alias| alias == name);
+        self.zones.find(|zone| has(&zone.policy)).is_some()
+            || published::all(&self.zones.cache.records).iter().any(|zone| has(&zone.policy))
+    }
+
     /// Returns the entries of the zones that other members hold, by their labels, even if this node does not serve them.
     pub fn entries_of_others(&self) -> BTreeMap<String, Vec<pop_rpc::AccessEntry>> {
         let held = published::held_zones(&self.zones.cache.records, &self.own).into_iter();
@@ -194,7 +217,17 @@ impl ClusterZones {
     /// Returns a warning for each holder that wants something else for a name than the members do.
     pub fn holder_conflicts(&self) -> Vec<SubjectFinding> {
         let mut findings = holder_conflicts::find(&self.holders_by_label(), |id| self.name_of(id));
-        findings.extend(restrictions::findings(&self.zones.cache.records, |id| self.name_of(id)));
+        let handlers = self.zones.table.read().handlers.clone();
+        let alone = handlers.iter().map(|handler| &handler.zone).filter(|zone| zone.role == Role::Alone);
+        let bound: Vec<_> = alone
+            .filter(|zone| self.zones.bound.contains(&zone.config.label()))
+            .map(|zone| Holder {
+                id: self.own.clone(),
+                zone: zone.config.clone(),
+                policy: zone.policy.clone(),
+            })
+            .collect();
+        findings.extend(restrictions::findings(&self.zones.cache.records, &bound, |id| self.name_of(id)));
         findings
     }
 

@@ -63,6 +63,16 @@ impl Mirrors<'_> {
         Ok(self.0.cache.pool.run(list).await?)
     }
 
+    /// Returns the labels of the mirrors for the cluster.
+    pub fn for_cluster(self) -> Vec<String> {
+        let table = self.0.table.read();
+        let zones = table.handlers.iter().map(|handler| &handler.zone);
+        zones
+            .filter(|zone| zone.policy.kind.is_some() && zone.is_for_cluster())
+            .map(|zone| zone.config.label())
+            .collect()
+    }
+
     /// Ends a pin, also one of a mirror that was removed. If the future is dropped, it may still end.
     ///
     /// # Errors

@@ -1,6 +1,8 @@
-//! A search in sequences of commands at three members: a login ends only with `access rm`, or with the last zone of its host.
+//! A search in sequences of commands at three members: a login ends only with `access rm`, or when a host whose last zone was removed begins again.
 //!
 //! `POP_ACCESS_SEEDS` sets the number of sequences. A failure prints the seed and the steps.
+
+#![expect(clippy::print_stderr, reason = "the harness shows the steps of a failed test")]
 
 use std::collections::BTreeSet;
 
@@ -37,6 +39,10 @@ struct Model {
     with_login: BTreeSet<usize>,
     /// Whether the last login of a holder has ended without `access rm`.
     is_lost: bool,
+    /// Whether an owner has then removed the last published zone.
+    is_retired: bool,
+    /// The members whose zones have the login only through others.
+    bound: BTreeSet<usize>,
 }
 
 impl Model {
@@ -53,12 +59,15 @@ impl Model {
 
     fn is_closed_at(&self, member: usize) -> bool {
         let is_alone = self.with_zone.contains(&member) && !self.holders.contains(&member);
-        self.is_published() || self.with_login.contains(&member) || (self.is_lost && !is_alone)
+        self.is_published()
+            || self.with_login.contains(&member)
+            || (self.is_lost && (!is_alone || self.bound.contains(&member)))
     }
 }
 
 fn apply(step: Step, at: usize, nodes: &mut [Node], origin: &str, model: &mut Model) {
     let has_zone = model.with_zone.contains(&at);
+    let had_holders = !model.holders.is_empty();
     let node = &mut nodes[at];
     let mut add = |options: &str| {
         let added = pop(node, &format!("zone add a.example --origin {origin}{options}"));
@@ -97,7 +106,15 @@ fn apply(step: Step, at: usize, nodes: &mut [Node], origin: &str, model: &mut Mo
         }
         _ => {}
     }
-    model.is_lost &= !model.holders.is_empty() && !model.is_published();
+    model.is_retired |= had_holders && model.holders.is_empty() && !matches!(step, Step::ReplaceMember);
+    let begins_again = !model.holders.is_empty() && std::mem::take(&mut model.is_retired);
+    model.is_lost &= !begins_again && !model.is_published();
+    model.bound = model
+        .with_zone
+        .difference(&model.with_login)
+        .copied()
+        .filter(|member| model.is_closed_at(*member))
+        .collect();
 }
 
 fn run(steps: impl IntoIterator<Item = (usize, Step)>) {
@@ -140,6 +157,11 @@ fn a_login_outlasts_its_zone_and_its_holder_until_another_holder_removes_it() {
         (2, EmptySettings),
         (0, RemoveZone),
         (1, Publish),
+        (0, AddOwnZone),
+        (1, Restrict),
+        (1, ReplaceMember),
+        (0, Restart),
+        (2, Publish),
     ]);
 }
 

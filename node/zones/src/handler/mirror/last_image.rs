@@ -43,10 +43,10 @@ pub(super) async fn find_earlier(
     targets.get(1)?;
     let mut best = None;
     let search = async {
-        for index in skipped..targets.len() {
-            let is_local = reads.read_local(&targets[index]).await.is_some();
+        for (index, target) in targets.iter().enumerate().skip(skipped) {
+            let is_local = reads.read_local(target).await.is_some();
             if (is_local || index < MAX_REQUESTED)
-                && let Some(manifest) = read(reads, &targets[index]).await
+                && let Some(manifest) = read(reads, target).await
             {
                 best.get_or_insert(index);
                 if is_complete(reads, tag, &manifest).await {

@@ -127,3 +127,31 @@ fn zones_of_two_members_that_meet_by_an_alias_or_a_wildcard_open_nothing() {
         );
     }
 }
+
+#[test]
+fn a_holder_with_an_old_copy_of_its_repo_ends_no_login_by_a_change_of_its_zone() {
+    let (origin, _) = start_origin();
+    let add = format!("zone add a.example --origin {} --cluster", origin.url());
+    let eu = Node::start(&GATEWAY).unwrap();
+    let mut home = join(&eu, "home", &GATEWAY);
+    let folder = tempfile::tempdir().unwrap();
+    let copy = |from: &std::path::Path, to: &std::path::Path| {
+        assert!(std::process::Command::new("cp").arg("-aT").args([from, to]).status().unwrap().success())
+    };
+    pop(&home, &add);
+    home.stop().unwrap();
+    copy(home.repo(), folder.path());
+    home.start_daemon().unwrap();
+    crate::members::wait_for_members(&home, 2);
+    pop(&home, "access add a.example /* --login");
+    home.stop().unwrap();
+    std::fs::remove_dir_all(home.repo()).unwrap();
+    copy(folder.path(), home.repo());
+    pop(&home, &format!("{add} --compress"));
+    home.start_daemon().unwrap();
+    for node in [&home, &eu] {
+        let is_known = || Ok(crate::alerts::doctor(node).contains("has lost access entries").then_some(()));
+        pop_testkit::wait_for("the lost entry", crate::daemon::TIMEOUT, is_known).unwrap();
+        assert_eq!(status(node, "a.example/", &[]), 401);
+    }
+}

@@ -16,8 +16,8 @@ use pop_config::internal;
 use pop_node::config::{Config, LockedConfigFile, Origin, Zone, ZonePolicies, ZonePolicy};
 use pop_rpc::internal::{unconfirmed_purge_warning, wildcard_warning};
 use pop_rpc::{
-    Client, ConfigValue, EffectiveConfig, Error, ErrorCode, NamedMember, NoParams, PurgeTarget,
-    ZoneExplainParams, ZonePurgeParams,
+    Client, ConfigValue, EffectiveConfig, Error, ErrorCode, NoParams, PurgeTarget, ZoneExplainParams,
+    ZonePurgeParams,
 };
 use pop_units::HumanDuration;
 use serde_json::{Value, json};
@@ -25,7 +25,9 @@ use serde_json::{Value, json};
 use self::add_args::AddArgs;
 use self::releases::excludes_earlier_daemon;
 use self::rule::RuleCommand;
-use self::text::{explanation_text, option_warnings, origin_text, replaces_options, zones_table};
+use self::text::{
+    explanation_text, member_warnings, option_warnings, origin_text, replaces_options, zones_table,
+};
 use crate::client::connect;
 use crate::config;
 use crate::context::Context;
@@ -261,18 +263,6 @@ fn warn_if_unserved(has_gateway: bool, is_running: bool, context: &Context) {
     } else if !is_running {
         print_warning(&format!("the node does not run; start it with `{command} start`"), context.output);
     }
-}
-
-/// Why members do not serve a zone for the cluster.
-fn member_warnings(members: &[NamedMember], name: &str) -> impl Iterator<Item = String> {
-    let alone = "this node is in no cluster yet; the members serve the zone after `pop cluster join`";
-    let owner = members.iter().find(|member| members.len() > 1 && member.domain.as_deref() == Some(name));
-    let away = members.iter().filter(|member| member.gateway && !member.connected);
-    away.map(|member| format!("member {} is not connected, so it cannot reach the origin", member.name))
-        .chain(owner.map(|member| {
-            format!("{name} is the own name of member {}, where no other member can publish it", member.name)
-        }))
-        .chain(members.is_empty().then(|| alone.to_owned()))
 }
 
 /// Removes the zone with this name.

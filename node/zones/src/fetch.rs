@@ -15,7 +15,6 @@ use pop_units::ByteCount;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::behaviour::Behaviour;
 use crate::cache::{Cache, Commit, CommitContent};
 use crate::compress::compress;
 use crate::download::BodyEnd;
@@ -292,7 +291,7 @@ impl Fetch {
             Err(refusal) => return Ok(self.pass(reply, refusal)),
         };
         let is_whole = sent == (0..size.unwrap_or(u64::MAX));
-        let behaviour = self.behaviour();
+        let behaviour = self.request.zone.behaviour_for(self.request.target.as_str());
         let validator =
             validation::strong_validator(&headers).filter(|_| status == 200 && behaviour.combines_parts);
         let key = behaviour.encrypts_all_bodies.then(BodyKey::random);
@@ -352,15 +351,6 @@ impl Fetch {
             && !conditions.contains_key(header::IF_RANGE)
     }
 
-    /// Returns the way in which this response is stored.
-    fn behaviour(&self) -> Behaviour {
-        let zone = &self.request.zone;
-        if zone.source.is_private(self.request.target.as_str()) {
-            return Behaviour { hides_small_bodies: true, encrypts_all_bodies: true, ..zone.behaviour };
-        }
-        zone.behaviour
-    }
-
     /// Returns the whole body if it is small and arrives at once. Otherwise the body stays unread.
     async fn read_small(&self, reply: &mut Reply) -> Result<Option<Bytes>, Failure> {
         let read = reply.body.read_whole(SMALL, Instant::now() + self.cache.limits.hold_back).await;
@@ -371,7 +361,8 @@ impl Fetch {
     /// Returns a small body as a part of an object. One that other nodes may get must be a ref.
     fn saved_with_entry(&self, data: &Bytes) -> Option<ObjectBody> {
         let zone = &self.request.zone;
-        let kind = if self.behaviour().hides_small_bodies { BodyKind::Hidden } else { BodyKind::Public };
+        let behaviour = zone.behaviour_for(self.request.target.as_str());
+        let kind = if behaviour.hides_small_bodies { BodyKind::Hidden } else { BodyKind::Public };
         (!data.is_empty() && !zone.config.is_shared()).then(|| ObjectBody {
             digest: sha256(data),
             kind,

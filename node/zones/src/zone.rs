@@ -373,6 +373,14 @@ impl ActiveZone {
         Some(MirrorFile { key: self.key("", target), repository, size })
     }
 
+    /// Returns the way in which the response for a target is stored.
+    pub(crate) fn behaviour_for(&self, target: &str) -> Behaviour {
+        if self.source.is_private(target) {
+            return Behaviour { hides_small_bodies: true, encrypts_all_bodies: true, ..self.behaviour };
+        }
+        self.behaviour
+    }
+
     /// Returns the target under which the response for a client's target is stored.
     pub(crate) fn stored_target(&self, target: String) -> String {
         self.rules.find(&target).reduce_query(&target).unwrap_or(target)

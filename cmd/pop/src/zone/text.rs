@@ -1,12 +1,24 @@
 //! Warnings about options, the list of zones and the explanation of a URL, as text.
 
 use pop_node::config::{Zone, ZonePolicy};
-use pop_rpc::{StoredResponse, ZoneEntry, ZoneExplanation};
+use pop_rpc::{NamedMember, StoredResponse, ZoneEntry, ZoneExplanation};
 use pop_units::HumanDuration;
 use serde_json::{Value, json};
 
 use super::releases::{EARLIER_MEMBERS_WARNING, excludes_earlier_members};
 use crate::output::fields;
+
+/// Why members do not serve a zone for the cluster.
+pub(super) fn member_warnings(members: &[NamedMember], name: &str) -> impl Iterator<Item = String> {
+    let alone = "this node is in no cluster yet; the members serve the zone after `pop cluster join`";
+    let owner = members.iter().find(|member| members.len() > 1 && member.domain.as_deref() == Some(name));
+    let away = members.iter().filter(|member| member.gateway && !member.connected);
+    away.map(|member| format!("member {} is not connected, so it cannot reach the origin", member.name))
+        .chain(owner.map(|member| {
+            format!("{name} is the own name of member {}, where no other member can publish it", member.name)
+        }))
+        .chain(members.is_empty().then(|| alone.to_owned()))
+}
 
 /// Returns whether `policy` drops or changes an option that `old` has set.
 pub(super) fn replaces_options(old: &ZonePolicy, policy: &ZonePolicy) -> bool {

@@ -47,7 +47,7 @@ def registry(bed: Testbed) -> None:
     docker.publish("app")
     layer, docker.limited = docker.publish("private"), True
     Mirror(Node(bed), docker).expect_error("the pull limit without a login", containerd("team/app:latest"), LIMITED)
-    config = json.dumps({"auths": {"other.test": {"auth": "YTpi"}, "https://index.docker.io/v1/": {"auth": BASIC}}})
+    config = json.dumps({"auths": {"other.test": {"auth": "YTpi"}, f"{docker.url}/v1/": {"auth": BASIC}}})
     for form, login in (("USER:PASSWORD", LOGIN), ("config.json", config)):
         mirror = Mirror(Node(bed), docker, login=login)
         mirror.expect_success(f"the pull limit with {form}", containerd("team/app:latest"))

@@ -36,6 +36,7 @@ use crate::purge;
 use crate::request::ZoneRequest;
 use crate::rules::fields;
 use crate::saved;
+use crate::saved_set::SavedSet;
 use crate::upstream::Upstream;
 use crate::zone::ActiveZone;
 
@@ -67,6 +68,8 @@ pub(crate) struct Cache {
     pub(crate) entries: Entries,
     pub(crate) guards: BodyGuards,
     pub(crate) pins: Pins,
+    /// The repositories that hubs have refused.
+    pub(crate) refused: SavedSet,
     pub(crate) recent_files: Mutex<RecentFiles>,
     pub(crate) flights: Flights,
     pub(crate) upstream: Upstream,
@@ -134,6 +137,7 @@ impl Cache {
             entries: Entries::new(objects, limits.entry_memory),
             guards: BodyGuards::default(),
             pins: Pins::open(store.clone())?,
+            refused: SavedSet::open(&store.state(), "store/zone-refused")?,
             recent_files: Mutex::default(),
             flights: Flights::new(),
             upstream: Upstream::new(limits, records.clone()),

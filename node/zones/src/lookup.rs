@@ -447,6 +447,7 @@ impl<'a> Lookup<'a> {
 /// Waits as long as the client of a mirror does before it gets a stored answer. Later clients then do not wait. Cancel safe.
 pub(crate) async fn wait_for_slow_origin(cache: &Cache, zone: &crate::zone::ActiveZone) {
     let started = std::time::Instant::now();
-    sleep(zone.policy.stale_after.map_or(cache.limits.hang * SLOW_FACTOR, |wait| wait.as_duration())).await;
+    let wait = zone.policy.stale_after.map(|limit| zone.state.mirror.lock().silence(limit.as_duration()));
+    sleep(wait.unwrap_or(cache.limits.hang * SLOW_FACTOR)).await;
     zone.state.health.lock().on_long_wait(started, std::time::Instant::now());
 }

@@ -27,6 +27,10 @@ impl SavedSet {
         self.current.lock().contains(text)
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.current.lock().len()
+    }
+
     pub(crate) fn set(&self, text: String, is_included: bool) {
         let mut current = self.current.lock();
         if is_included {

@@ -77,8 +77,22 @@ pub(crate) struct MirrorState {
     pub(crate) failed: Option<Instant>,
     /// When a request that named no registry last came here, only because there is no other mirror.
     pub(crate) unnamed: Option<Instant>,
-    /// Whether an index has had a page at the more probable of its two URLs.
+    /// Whether an index has had a page at the most probable of its URLs.
     pub(crate) knows_layout: bool,
+    /// The time of the slowest recent answer for a name.
+    latency: Option<Duration>,
+}
+
+impl MirrorState {
+    /// Notes how long the origin took to answer for a name. A slow answer counts less with each later one.
+    pub(crate) fn on_answer(&mut self, time: Duration) {
+        self.latency = Some(self.latency.map_or(time, |slowest| time.max(slowest / 32 * 31)));
+    }
+
+    /// Returns after how much silence the origin has probably failed, up to `limit`.
+    pub(crate) fn silence(&self, limit: Duration) -> Duration {
+        self.latency.map_or(limit, |slowest| slowest.saturating_mul(4).clamp(limit / 4, limit))
+    }
 }
 
 /// What is known about the bodies of an origin since the last whole one.

@@ -1,6 +1,7 @@
 //! Answers the client of a mirror from the cache: with one response, or with a pointer and the content that it names.
 
 mod hub_outage;
+mod hub_refusal;
 mod last_image;
 pub(crate) mod reads;
 

@@ -92,9 +92,17 @@ pub(crate) fn above_index(origin: &str) -> Option<&str> {
     origin.strip_suffix("/simple").or(devpi).or(wheels).filter(|url| !url.ends_with('/'))
 }
 
-/// Returns the two URLs that a page can have at an origin with a path, the more probable one first. `url` is the one with `simple`.
-pub(crate) fn page_urls(origin: &str, url: &str) -> Option<[String; 2]> {
+/// Returns the URLs that a page can have at an origin with a path, the most probable one first. `url` is the one with `simple`.
+pub(crate) fn page_urls(origin: &str, url: &str) -> Option<Vec<String>> {
     origin.split('/').nth(3)?;
-    let direct = format!("{origin}{}", url.strip_prefix(origin)?.strip_prefix("/simple")?);
-    Some(if above_index(origin).is_some() { [direct, url.to_owned()] } else { [url.to_owned(), direct] })
+    let page = url.strip_prefix(origin)?.strip_prefix("/simple")?;
+    let folders: &[&str] = if above_index(origin).is_some() {
+        &["", "/simple"]
+    } else if origin.split('/').nth(4).is_some() {
+        // Without `+simple`, devpi sends the page only to the installers that it knows.
+        &["/simple", "/+simple", ""]
+    } else {
+        &["/simple", ""]
+    };
+    Some(folders.iter().map(|folder| format!("{origin}{folder}{page}")).collect())
 }

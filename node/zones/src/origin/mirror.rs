@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::io::Read;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use flate2::read::MultiGzDecoder;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
@@ -86,12 +86,16 @@ pub(super) async fn read(
     };
     let known = text(head.headers(), header::IF_NONE_MATCH);
     let read = MirrorRead { request: sent, mirror, origin, target, path, known };
+    let started = Instant::now();
     let mut response = match &resource.class {
         Class::Pointer => read.pointer().await?,
         Class::Index => read.index().await?,
         Class::File(digest) => read.file(digest.as_ref()).await?,
         Class::Relayed => read.relay(body).await?,
     };
+    if matches!(resource.class, Class::Pointer | Class::Index) && response.status().as_u16() < 400 {
+        zone.state.mirror.lock().on_answer(started.elapsed());
+    }
     let is_page =
         text(response.headers(), header::CONTENT_TYPE).is_some_and(|kind| kind.starts_with("text/html"));
     let is_unverified = matches!(resource.class, Class::Index | Class::File(None));
@@ -151,17 +155,22 @@ impl MirrorRead<'_> {
         let zone = Arc::clone(&self.request.zone);
         let urls = pypi::page_urls(self.origin, self.request.url.as_str())
             .filter(|_| zone.policy.kind == Some(MirrorKind::Pypi));
-        let Some([Ok(probable), Ok(other)]) = urls.map(|urls| urls.map(|url| url.parse())) else {
-            return self.send().await;
-        };
-        self.request.url = probable;
-        let first = self.send().await?;
-        zone.state.mirror.lock().knows_layout |= first.response.status().as_u16() < 400;
-        if zone.state.mirror.lock().knows_layout || !matches!(first.response.status().as_u16(), 403 | 404) {
-            return Ok(first);
+        let mut urls = urls.into_iter().flatten().filter_map(|url| url.parse().ok());
+        if let Some(probable) = urls.next() {
+            self.request.url = probable;
         }
-        self.request.url = other;
-        self.send().await
+        let mut answer = self.send().await?;
+        zone.state.mirror.lock().knows_layout |= answer.response.status().as_u16() < 400;
+        for other in urls {
+            if zone.state.mirror.lock().knows_layout
+                || !matches!(answer.response.status().as_u16(), 403 | 404)
+            {
+                break;
+            }
+            self.request.url = other;
+            answer = self.send().await?;
+        }
+        Ok(answer)
     }
 
     async fn relay(mut self, body: &RequestBody) -> Result<Response<Body>, NoResponse> {

@@ -200,3 +200,60 @@ async fn a_silent_package_continues_only_with_the_same_tag() {
         assert_eq!(finish(request).await.is(200, &data), is_whole);
     }
 }
+
+#[tokio::test]
+async fn the_origin_can_be_an_index_of_devpi() {
+    let index = Scripted::start(r#""kind": "pypi""#, "/u/dev").await;
+    index.on("/", 404, "", "");
+    index.on("GET /u/dev/a/ ", 200, "", "a page for people");
+    index.on("GET /u/dev/+simple/a/ ", 200, "", "href='/u/dev/+f/a.whl'");
+    assert_eq!(index.ask("GET /simple/a/").await.text(), "href='../../+f/a.whl'");
+}
+
+#[tokio::test]
+async fn a_model_that_the_hub_has_refused_stays_refused_in_an_outage() {
+    const FILE: &str = "HEAD /o/n/resolve/main/w";
+    for (option, refused, code, stays_refused) in [
+        (false, "/o/n/", "", true),
+        (true, "/o/n/", "", true),
+        (true, "/o/n/resolve/main/w", "x-error-code: GatedRepo", true),
+        (true, "/", "", false),
+    ] {
+        let hub =
+            Scripted::start(&format!(r#""kind": "huggingface", "stale_if_refused": {option}"#), "").await;
+        let headers = format!("x-repo-commit: {COMMIT} | etag: \"1\"");
+        let serve = || hub.on("/", 200, &headers, &format!(r#"{{"sha": "{COMMIT}"}}"#));
+        let works_in_outage = async |line| {
+            hub.on("/", 503, "", "");
+            age(&hub.node);
+            hub.ask(line).await.status == 200
+        };
+        serve();
+        for path in ["api/models/o/other", "api/models/o/n/revision/main", "o/n/resolve/dev/w"] {
+            hub.ask(&format!("HEAD /{path}")).await;
+        }
+        hub.ask(&FILE.replace("main", COMMIT)).await;
+        assert!(works_in_outage(FILE).await);
+        serve();
+        hub.on(refused, 403, code, "");
+        assert_eq!(hub.ask(FILE).await.status, 403);
+        hub.ask("HEAD /o/n/resolve/main/README.md").await;
+        for line in [FILE, "HEAD /o/n/resolve/dev/w"] {
+            assert_eq!(works_in_outage(line).await, !stays_refused, "{option} {refused} {line}");
+        }
+        serve();
+        assert_eq!(hub.ask(FILE).await.status, 200);
+        assert!(works_in_outage(FILE).await);
+    }
+}
+
+#[test]
+fn the_wait_for_a_silent_origin_follows_its_slowest_recent_answer() {
+    for (answers, wait) in
+        [(&[][..], 1000), (&[1], 250), (&[1, 100], 400), (&[160, 1], 620), (&[900, 1], 1000)]
+    {
+        let mut state = crate::state::MirrorState::default();
+        answers.iter().for_each(|time| state.on_answer(Duration::from_millis(*time)));
+        assert_eq!(state.silence(Duration::from_secs(1)).as_millis(), wait, "{answers:?}");
+    }
+}

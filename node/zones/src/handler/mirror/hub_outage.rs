@@ -12,6 +12,7 @@ use percent_encoding::percent_decode_str;
 use pop_config::MirrorKind;
 use pop_gateway::hosts::Body;
 
+use super::hub_refusal::HubName;
 use super::reads::{MAX_DOCUMENT, MirrorReads, Traced, has_failed, next_page, stored};
 use crate::mirror::huggingface::{HubPath, api_path, is_commit};
 use crate::mirror::listing::{Revision, TreeItem, WHOLE_TREE, is_within, revision_paths};
@@ -43,6 +44,7 @@ pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Trace
             answer => answer,
         }
     };
+    let name = HubName::new(reads, request.target.as_str());
     let mut sent = pin!(reads.send(request));
     let first = tokio::select! {
         biased;
@@ -63,6 +65,7 @@ pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Trace
         && matches!(&first, Some((Ok(limited), _)) if limited.status() == 429);
     if is_missing
         && !has_other_way
+        && !name.is_some_and(|name| name.is_refused())
         && let Some(response) = Box::pin(derive).await
     {
         return (Ok(response), stored(Staleness::OriginFailed));
@@ -182,7 +185,7 @@ impl StoredModel<'_> {
 }
 
 /// Returns the parts of a target whose answer can follow from the lists.
-fn hub_path(reads: &MirrorReads<'_>, target: &str) -> Option<HubPath> {
+pub(super) fn hub_path(reads: &MirrorReads<'_>, target: &str) -> Option<HubPath> {
     if reads.handler.zone.policy.kind != Some(MirrorKind::HuggingFace) || reads.login.is_some() {
         return None;
     }
@@ -194,7 +197,7 @@ fn hub_path(reads: &MirrorReads<'_>, target: &str) -> Option<HubPath> {
         .filter(|path| matches!(path.action.as_str(), "" | "revision" | "tree" | "resolve"))
 }
 
-fn has_public_pin(reads: &MirrorReads<'_>, path: &HubPath) -> bool {
+pub(super) fn has_public_pin(reads: &MirrorReads<'_>, path: &HubPath) -> bool {
     revision_paths(&path.repository, &path.revision).iter().map(|path| reads.target(path)).any(|target| {
         !reads.mirror.is_private(&target)
             && reads.prepare(&target, Method::GET, &[]).is_ok_and(|request| reads.pinned(&request).is_some())

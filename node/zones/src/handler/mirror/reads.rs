@@ -9,6 +9,7 @@ use http_body_util::{BodyExt, Limited};
 use pop_gateway::hosts::Body;
 use pop_gateway::internal::HandlerContext;
 
+use super::hub_refusal::HubName;
 use crate::entry::Entry;
 use crate::failure::Failure;
 use crate::handler::Handler;
@@ -68,8 +69,21 @@ impl MirrorReads<'_> {
         Ok(request)
     }
 
-    /// Answers a request. A pin answers for content at once, and for a name that can move while the origin fails.
+    /// Answers a request from a pin, the cache or the origin.
     pub(crate) async fn send(&self, request: ZoneRequest) -> Traced {
+        match HubName::new(self, request.target.as_str()) {
+            Some(name) => name.send(request).await,
+            None => self.send_with_pins(request).await,
+        }
+    }
+
+    /// Returns whether this node has a successful response for a request. Cancel safe.
+    pub(super) async fn is_stored(&self, request: &ZoneRequest) -> bool {
+        self.pinned(request).is_some() || self.cached(request).await.is_some()
+    }
+
+    /// Answers a request. A pin answers for content at once, and for a name that can move while the origin fails.
+    pub(super) async fn send_with_pins(&self, request: ZoneRequest) -> Traced {
         let Some(pinned) = self.pinned(&request) else { return self.send_to_cache(request).await };
         let Handler { cache, zone } = &**self.handler;
         let conditions: Vec<_> = request.conditions.keys().cloned().collect();

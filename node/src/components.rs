@@ -19,6 +19,7 @@ pub(crate) fn all() -> Vec<Box<dyn AnyComponent>> {
         Box::new(crate::outages::OutagesComponent),
         Box::new(crate::cluster::ClusterComponent),
         Box::new(crate::health::HealthComponent::default()),
+        Box::new(crate::congestion::CongestionComponent),
         Box::new(crate::names::NamesComponent),
         Box::new(crate::ipfs::IpfsComponent::default()),
     ]

@@ -9,6 +9,7 @@ mod certificates;
 mod checks;
 mod cluster;
 mod components;
+mod congestion;
 pub mod connector;
 mod connector_error;
 mod current;
@@ -123,8 +124,9 @@ pub mod config {
         AccessLogFormat, AlertUrl, ChainChoice, Config, ConfigCheckError, ConfigEntry, ConfigError,
         EncryptionChoice, FetchChoice, IpfsMode, LockedConfigFile, LogFormat, LogLevel, MirrorKind, Network,
         Origin, ParseAlertUrlError, ParseZoneError, PeerAccess, Percent, RoutingChoice, SETTINGS, SellChoice,
-        ServeChoice, SettingInfo, SiteFolder, SwitchChoice, Toggle, WriteError, Zone, ZonePolicies,
-        ZonePolicy, ZonePolicyError, ZoneRule, add_in_file, remove_in_file, set_in_file, write_template,
+        ServeChoice, SettingInfo, SiteFolder, SwitchChoice, TcpCongestion, Toggle, WriteError, Zone,
+        ZonePolicies, ZonePolicy, ZonePolicyError, ZoneRule, add_in_file, remove_in_file, set_in_file,
+        write_template,
     };
 }
 

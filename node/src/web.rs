@@ -93,6 +93,9 @@ impl Gateway {
     pub(crate) async fn start(node: &NodeState, tasks: &mut Tasks) -> Result<Self, ServeError> {
         let content = Arc::new(NodeContent::new(node.clone(), announced_addresses(node).await));
         let generations = Generations::new(node.sockets.clone());
+        if node.config.tcp_congestion == pop_config::TcpCongestion::Bbr {
+            generations.prefer_bbr();
+        }
         let figures = generations.metrics();
         let (runs, started) = mpsc::channel(1);
         let stop = tasks.calls.clone();

@@ -18,8 +18,16 @@ use super::{ConfigError, SETTINGS, SettingInfo, Zone, ZonePolicies, document, so
 /// How long a change waits for other changes: enough for hundreds of them on a slow disk.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The settings that the latest release does not know. It refuses a file with such a key, whatever its value.
-const UNRELEASED: [&str; 7] =
-    ["acme", "alert_url", "default_host", "https_only", "origin_proxy", "peer_access", "sites"];
+const UNRELEASED: [&str; 8] = [
+    "acme",
+    "alert_url",
+    "default_host",
+    "https_only",
+    "origin_proxy",
+    "peer_access",
+    "sites",
+    "tcp_congestion",
+];
 
 /// An error from changing the configuration file.
 #[derive(Debug, thiserror::Error)]

@@ -59,7 +59,7 @@ pub use origin_proxy::{OriginProxy, ParseOriginProxyError};
 pub use pop_dns::{Location, ParseLocationError};
 pub use setting::{
     AccessLogFormat, ChainChoice, EncryptionChoice, FetchChoice, IpfsMode, LogFormat, LogLevel, PeerAccess,
-    Percent, RoutingChoice, SellChoice, ServeChoice, SwitchChoice, Toggle,
+    Percent, RoutingChoice, SellChoice, ServeChoice, SwitchChoice, TcpCongestion, Toggle,
 };
 
 pub use reload::SettingsChange;
@@ -219,6 +219,8 @@ settings! {
     mdns: SwitchChoice = "auto";
     /// Encryption that this node proposes first on TCP: tls, or noise, which is slower. The node accepts both.
     encryption: EncryptionChoice = "tls";
+    /// Congestion control of TCP with visitors and other nodes: bbr (where Linux allows it), or system.
+    tcp_congestion: TcpCongestion = "bbr";
     /// Regions in which this node answers queries for content.
     regions: Vec<Region> = "Global";
     /// Maximum disk space for blocks.

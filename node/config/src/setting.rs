@@ -203,6 +203,7 @@ plain! {
     "local|URL": ChainChoice;
     "MODE": FetchChoice, IpfsMode, RoutingChoice, SellChoice, SwitchChoice;
     "all|members": PeerAccess;
+    "bbr|system": TcpCongestion;
     "on|off": Toggle;
     "NUMBER": NonZeroUsize, u32;
     "PERCENT": PartsPerMillion, Percent<1>, Percent<50>;
@@ -419,6 +420,18 @@ words! {
         All = "all",
         /// The members of its cluster.
         Members = "members",
+    }
+}
+
+words! {
+    /// The congestion control of TCP connections with visitors and other nodes.
+    ///
+    /// Exhaustive: the system's default selects any other algorithm.
+    TcpCongestion {
+        /// BBR, where the system allows it.
+        Bbr = "bbr",
+        /// The system's default.
+        System = "system",
     }
 }
 

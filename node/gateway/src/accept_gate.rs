@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use pop_platform::internal::CongestionControl;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
@@ -43,6 +44,8 @@ pub(crate) struct AcceptGate {
     longest_ms: AtomicU64,
     /// The clients that have waited at a socket that was replaced by one with the same port.
     moved_clients: Mutex<Vec<std::net::TcpStream>>,
+    /// It is applied to each connection, because listeners outlive the settings and also serve loopback.
+    pub(crate) congestion: CongestionControl,
 }
 
 /// A guard that keeps a connection in the list of its gate.

@@ -39,7 +39,6 @@ use super::event::{NetEvent, PeerSummary};
 use super::event_sender::EventSender;
 use super::handle::{ListenAddresses, NetCommand, NetHandle};
 use super::ipfs::IpfsConfig;
-use super::paced_peers::PacedPeers;
 use super::peers::{ConnectedPeer, Peers};
 use super::ping::answer_ping;
 use super::priority::{ConnectionTask, PeerPriorities};
@@ -134,9 +133,9 @@ impl Driver {
         let executor = TrackedExecutor { tasks: tasks.clone(), priorities: priorities.clone() };
         let refunds = CircuitRefunds::default();
         let ipfs = ipfs::IpfsPeers::new(ipfs);
-        let paced = PacedPeers::default();
+        let sending = transport::SendControls::default();
         let mut swarm =
-            build_swarm(&config, executor, &counters, accepted, refunds.clone(), &ipfs.identified, &paced)?;
+            build_swarm(&config, executor, &counters, accepted, refunds.clone(), &ipfs.identified, &sending)?;
         let pending_listeners = listen(&mut swarm, &config)?;
         let local = *swarm.local_peer_id();
         let (command_sender, commands) = mpsc::channel(config.limits.commands.max(1));
@@ -181,7 +180,8 @@ impl Driver {
             access,
             shaper,
             priorities,
-            paced,
+            paced: sending.paced,
+            congestion: sending.congestion,
             named: Arc::default(),
             ipfs_bootstrap: driver.ipfs.config.as_ref().map(IpfsConfig::bootstrap_peers),
         };
@@ -418,7 +418,7 @@ fn build_swarm(
     accepted: AcceptedWebSockets,
     refunds: CircuitRefunds,
     excluded: &ExcludedPeers,
-    paced: &PacedPeers,
+    sending: &transport::SendControls,
 ) -> Result<Swarm<Behaviour>, StartError> {
     let mut protocols = vec![PING];
     for name in &config.protocols {
@@ -433,7 +433,7 @@ fn build_swarm(
     let streams = streams::StreamsBehaviour::new(protocols.into(), timeouts, counters, shaper);
     let (relayed, relay_client) = relay::client::new(config.keypair.public().to_peer_id());
     let behaviour = Behaviour::new(config, streams, relay_client, refunds, excluded)?;
-    let transport = transport::build_transport(config, relayed, accepted, paced)?;
+    let transport = transport::build_transport(config, relayed, accepted, sending)?;
     let settings = swarm::Config::with_executor(executor)
         .with_idle_connection_timeout(config.limits.idle)
         .with_dial_concurrency_factor(DIAL_CONCURRENCY)

@@ -11,6 +11,7 @@ use futures::{AsyncRead, AsyncWrite, FutureExt};
 use libp2p::{Multiaddr, PeerId};
 use parking_lot::Mutex;
 use pop_limiter::Shaper;
+use pop_platform::internal::CongestionControl;
 use pop_units::ByteCount;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -194,6 +195,7 @@ pub struct NetHandle {
     pub(super) shaper: Shaper,
     pub(super) priorities: PeerPriorities,
     pub(super) paced: PacedPeers,
+    pub(super) congestion: CongestionControl,
     /// The peers that were passed to [`Self::name_peer`], the latest last.
     pub(super) named: Arc<Mutex<VecDeque<PeerId>>>,
     /// `None` if this node does not use IPFS.
@@ -458,4 +460,9 @@ impl NetHandle {
 /// effect on QUIC.
 pub fn pace(net: &NetHandle, peer: PeerId) -> LineCapacity {
     net.paced.insert(peer)
+}
+
+/// Makes new TCP connections with other machines use BBR, where the system allows it.
+pub fn prefer_bbr(net: &NetHandle) {
+    net.congestion.prefer_bbr();
 }

@@ -14,7 +14,7 @@ use libp2p::core::upgrade::{InboundConnectionUpgrade, OutboundConnectionUpgrade,
 use libp2p::identity::Keypair;
 use libp2p::{PeerId, noise, quic, relay, tcp, websocket};
 use pop_http_client::internal::TrustedAuthorities;
-use pop_platform::internal::SocketPurpose;
+use pop_platform::internal::{CongestionControl, SocketPurpose};
 
 use super::buffered_socket::BufferedSocket;
 use super::config::{Encryption, NetConfig};
@@ -28,35 +28,43 @@ use super::web_socket::{AcceptedWebSockets, MAX_MESSAGE};
 /// A transport with authenticated and multiplexed connections.
 type BoxedTransport = Boxed<(PeerId, StreamMuxerBox)>;
 
+/// The settings for how connections send, which the handle changes after the transport is built.
+#[derive(Default)]
+pub(super) struct SendControls {
+    pub(super) paced: PacedPeers,
+    pub(super) congestion: CongestionControl,
+}
+
 /// Builds the libp2p transport, which combines TCP, QUIC and others, with DNS resolution. `relayed` is the transport
 /// for connections through relays, and `accepted` is that for WebSockets that another server has accepted.
 pub(super) fn build_transport(
     config: &NetConfig,
     relayed: relay::client::Transport,
     accepted: AcceptedWebSockets,
-    paced: &PacedPeers,
+    sending: &SendControls,
 ) -> Result<BoxedTransport, StartError> {
     let (keypair, timeout) = (&config.keypair, config.limits.dial);
     let security = SecurityUpgrade::new(keypair, config.encryption)?;
     let relayed = relayed
         .upgrade(Version::V1Lazy)
         .authenticate(security.clone())
-        .multiplex_ext(muxer_for_peer(muxer::MuxerConfig::relayed(), paced))
+        .multiplex_ext(muxer_for_peer(muxer::MuxerConfig::relayed(), &sending.paced))
         .timeout(timeout)
         .map(|(peer, connection), _| (peer, StreamMuxerBox::new(connection)));
-    let web_sockets = web_socket_transport(DnsTransport::new(tcp_transport().boxed()))
-        .or_transport(accepted)
-        .upgrade(Version::V1Lazy)
-        .authenticate(security.clone())
-        .multiplex_ext(muxer_for_peer(muxer::MuxerConfig::direct(), paced))
-        .timeout(timeout)
-        .map(|(peer, connection), _| (peer, StreamMuxerBox::new(connection)));
+    let web_sockets =
+        web_socket_transport(DnsTransport::new(tcp_transport(sending.congestion.clone()).boxed()))
+            .or_transport(accepted)
+            .upgrade(Version::V1Lazy)
+            .authenticate(security.clone())
+            .multiplex_ext(muxer_for_peer(muxer::MuxerConfig::direct(), &sending.paced))
+            .timeout(timeout)
+            .map(|(peer, connection), _| (peer, StreamMuxerBox::new(connection)));
     // The relayed transport comes first, because the others would resolve and dial the address of the relay. WebSocket comes
     // before the resolving transport, because TLS checks the host name.
     let all = relayed
         .or_transport(web_sockets)
         .map(|either, _| either.into_inner())
-        .or_transport(DnsTransport::new(build_without_dns(keypair, &security, paced, timeout)));
+        .or_transport(DnsTransport::new(build_without_dns(keypair, &security, sending, timeout)));
     Ok(all.map(|either, _| either.into_inner()).boxed())
 }
 
@@ -70,11 +78,15 @@ fn muxer_for_peer(
 }
 
 /// Returns the transport for TCP, which closes sockets that have a reserved file descriptor.
-fn tcp_transport()
--> impl Transport<Output = tcp::tokio::TcpStream, Error = io::Error, Dial: Send, ListenerUpgrade: Send>
+fn tcp_transport(
+    congestion: CongestionControl,
+) -> impl Transport<Output = tcp::tokio::TcpStream, Error = io::Error, Dial: Send, ListenerUpgrade: Send>
 + Send
 + Unpin {
-    let admit = |stream: tcp::tokio::TcpStream, point: ConnectedPoint| {
+    let admit = move |stream: tcp::tokio::TcpStream, point: ConnectedPoint| {
+        if let Ok(peer) = stream.0.peer_addr() {
+            congestion.apply(&stream.0, peer.ip());
+        }
         let purpose = if point.is_dialer() { SocketPurpose::Outgoing } else { SocketPurpose::Client };
         std::future::ready(purpose.admit(&stream.0).map(|()| stream))
     };
@@ -111,15 +123,15 @@ where
 fn build_without_dns(
     keypair: &Keypair,
     security: &SecurityUpgrade,
-    paced: &PacedPeers,
+    sending: &SendControls,
     timeout: Duration,
 ) -> BoxedTransport {
     // WebSocket comes first, because the TCP transport would also accept `/tcp/../ws`.
-    let streams = web_socket_transport(tcp_transport())
-        .or_transport(tcp_transport())
+    let streams = web_socket_transport(tcp_transport(sending.congestion.clone()))
+        .or_transport(tcp_transport(sending.congestion.clone()))
         .upgrade(Version::V1Lazy)
         .authenticate(security.clone())
-        .multiplex_ext(muxer_for_peer(muxer::MuxerConfig::direct(), paced))
+        .multiplex_ext(muxer_for_peer(muxer::MuxerConfig::direct(), &sending.paced))
         .timeout(timeout)
         .map(|(peer, connection), _| (peer, StreamMuxerBox::new(connection)));
     let datagrams = quic::tokio::Transport::new(quic_config(keypair, timeout))

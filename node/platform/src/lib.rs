@@ -6,6 +6,7 @@
 //! the drive. So durable writes use these methods, and never `fsync` itself.
 
 mod capabilities;
+mod congestion;
 mod descriptors;
 mod durable_file;
 mod group;
@@ -41,6 +42,7 @@ use self::portable as system;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::capabilities::copy_capabilities;
+    pub use crate::congestion::{CongestionControl, check_bbr};
     pub use crate::descriptors::SocketPurpose;
     pub use crate::durable_file::{
         DEFAULT_MODE, PRIVATE_MODE, replace_file, sync_parent, write_edited_file, write_private_file,

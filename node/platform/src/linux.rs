@@ -36,6 +36,11 @@ pub(crate) fn limit_unsent_bytes(socket: BorrowedFd<'_>, limit: u32) {
     let _ = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(limit);
 }
 
+/// Sets `TCP_CONGESTION`.
+pub(crate) fn use_bbr(socket: BorrowedFd<'_>) -> io::Result<()> {
+    socket2::SockRef::from(&socket).set_tcp_congestion(b"bbr")
+}
+
 /// Reads the host name from `/proc`, as an image may contain no other program.
 pub(crate) fn host_name() -> Option<String> {
     Some(fs::read_to_string("/proc/sys/kernel/hostname").ok()?.trim().to_owned())

@@ -25,6 +25,11 @@ pub(crate) fn read_cached(_: &File, _: u64, _: &mut [u8]) -> io::Result<()> {
 /// Does nothing.
 pub(crate) fn limit_unsent_bytes(_: BorrowedFd<'_>, _: u32) {}
 
+/// Fails, because macOS has no BBR.
+pub(crate) fn use_bbr(_: BorrowedFd<'_>) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// Runs `mkfifo`, because `rustix` has no such call for macOS.
 pub(crate) fn create_fifo(path: &Path) -> io::Result<()> {
     run(Command::new("mkfifo").args(["-m", "600", "--"]).arg(path)).map(drop)

@@ -8,7 +8,7 @@ use futures::FutureExt;
 use pop_config::identity_seed::{DerivedKeys, member_ids};
 use pop_config::internal::RestoreMarker;
 use pop_config::repo::{Repo, RepoError, RepoLock, SystemGroup};
-use pop_config::{Config, EncryptionChoice, IpfsMode, PeerAccess, SwitchChoice};
+use pop_config::{Config, EncryptionChoice, IpfsMode, PeerAccess, SwitchChoice, TcpCongestion};
 use pop_content::internal::{StoreMarker, open_private_beside};
 use pop_content::private::PrivateContent;
 use pop_interledger as interledger;
@@ -296,6 +296,9 @@ pub(super) fn start_net(
             pop_net::start_with_ipfs(settings, ipfs, tasks.network.clone())?
         }
     };
+    if config.tcp_congestion == TcpCongestion::Bbr {
+        pop_net::internal::prefer_bbr(&net);
+    }
     tasks.spawn("net", driver.instrument(tracing::info_span!("net")));
     for service in services {
         tasks.spawn_endless("DNS discovery", dns_discovery::run_discovery(service, net.clone()));

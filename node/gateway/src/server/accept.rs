@@ -172,6 +172,7 @@ fn spawn_connection(
 ) {
     // Responses are written in large pieces; Nagle's algorithm would only delay the last one.
     let _ = stream.set_nodelay(true);
+    state.reporter.metrics.gate().congestion.apply(&stream, info.peer.ip());
     if let Some(tls) = &tls {
         tls.closed_port.on_connection(info.peer.ip(), || Some(stream.local_addr().ok()?.ip()));
     }

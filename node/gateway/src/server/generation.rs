@@ -70,6 +70,11 @@ impl Generations {
         Self { metrics: GatewayMetrics::new(), sockets, newest, active: None }
     }
 
+    /// Makes new connections from other machines use BBR, where the system allows it.
+    pub fn prefer_bbr(&self) {
+        self.metrics.gate().congestion.prefer_bbr();
+    }
+
     /// Returns the metrics of all generations.
     pub fn metrics(&self) -> GatewayMetrics {
         self.metrics.clone()

@@ -54,7 +54,8 @@ pub(super) fn rule(key: &str) -> Option<Rule> {
         | "max_open_files"
         | "regions"
         | "shutdown_delay"
-        | "stale_with_s_maxage" => Some(Rule::Always),
+        | "stale_with_s_maxage"
+        | "tcp_congestion" => Some(Rule::Always),
         _ => None,
     }
 }

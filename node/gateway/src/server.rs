@@ -12,6 +12,7 @@ mod connection;
 mod generation;
 mod handover;
 mod http2_streams;
+mod http_stream;
 mod joined_writes;
 mod list_checks;
 mod metered_stream;

@@ -17,7 +17,8 @@ use tokio::time::timeout;
 
 use crate::eviction::SharedLimit;
 use crate::server::client_limits::ConnectionPermit;
-use crate::server::connection::{HttpStream, serve_connection};
+use crate::server::connection::serve_connection;
+use crate::server::http_stream::HttpStream;
 use crate::server::metered_stream::progress::WatchedConnection;
 use crate::server::metered_stream::{ConnectionStats, MeteredStream};
 use crate::server::request_context::{ConnectionInfo, stream_limits};

@@ -13,11 +13,11 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto;
 use pop_units::ByteCount;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Interval, MissedTickBehavior, interval_at};
 
 use crate::extensions::{ClientConnection, Upgrade};
 use crate::metrics::AbortReason;
+use crate::server::http_stream::HttpStream;
 use crate::server::http2_streams::StreamExecutor;
 use crate::server::joined_writes::JoinedWrites;
 use crate::server::metered_stream::ConnectionStats;
@@ -61,14 +61,6 @@ const BUFFERED_STREAMS: usize = 512;
 /// The maximum number of streams that a client may reset before they are accepted. More indicate an attack
 /// (CVE-2023-44487).
 const MAX_RESET_STREAMS: usize = 20;
-
-/// A stream that carries HTTP. Boxed, because hyper's code would otherwise be compiled for each type of stream.
-pub(super) type HttpStream = Box<dyn ReadWrite>;
-
-/// A stream that can be read and written.
-pub(super) trait ReadWrite: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<S: AsyncRead + AsyncWrite + Unpin + Send> ReadWrite for S {}
 
 /// Returns the hyper configuration for HTTP/1 and HTTP/2 connections.
 fn http_builder(executor: StreamExecutor, send_memory: ByteCount) -> auto::Builder<StreamExecutor> {

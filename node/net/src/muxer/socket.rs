@@ -39,16 +39,16 @@ pub(super) struct FrameSocket {
     filled: usize,
     /// When the last header or part of a payload was passed on.
     passed_at: Instant,
-    outgoing: Option<OutgoingFrame<Vec<u8>>>,
+    outgoing: Option<OutgoingFrame>,
     is_flushed: bool,
     /// Whether a write has failed, perhaps in the middle of a frame.
     is_broken: bool,
 }
 
 /// A frame that is being written.
-struct OutgoingFrame<P> {
+struct OutgoingFrame {
     header: [u8; FrameHeader::LEN],
-    payload: P,
+    payload: Vec<u8>,
     /// The number of bytes of both that were written.
     written: usize,
 }
@@ -79,16 +79,13 @@ impl FrameSocket {
     ///
     /// # Errors
     /// The socket has failed.
-    pub(super) fn send(&mut self, header: FrameHeader, payload: &[u8]) -> io::Result<()> {
-        let mut frame = OutgoingFrame { header: header.encode(), payload, written: 0 };
-        let mut sent = self.poll_write(&mut frame);
+    pub(super) fn send(&mut self, header: FrameHeader, payload: [&[u8]; 2]) -> io::Result<()> {
+        let header = header.encode();
+        let mut written = 0;
+        let mut sent = self.poll_write([&header[..], payload[0], payload[1]], &mut written);
         match sent {
             Poll::Pending => {
-                self.outgoing = Some(OutgoingFrame {
-                    header: frame.header,
-                    payload: payload.to_vec(),
-                    written: frame.written,
-                });
+                self.outgoing = Some(OutgoingFrame { header, payload: payload.concat(), written })
             }
             Poll::Ready(Ok(())) => sent = self.poll_flush(),
             Poll::Ready(Err(_)) => {}
@@ -111,7 +108,7 @@ impl FrameSocket {
         };
         let mut used = 0;
         while let Some(mut frame) = self.outgoing.take().or_else(next) {
-            if self.poll_write(&mut frame)?.is_pending() {
+            if self.poll_write([&frame.header[..], &frame.payload[..]], &mut frame.written)?.is_pending() {
                 self.outgoing = Some(frame);
                 return Poll::Pending;
             }
@@ -187,17 +184,18 @@ impl FrameSocket {
         Poll::Ready(Ok(size))
     }
 
-    /// Writes the rest of a frame.
-    fn poll_write(&mut self, frame: &mut OutgoingFrame<impl AsRef<[u8]>>) -> Poll<io::Result<()>> {
+    /// Writes the parts of a frame, after the bytes that are already `written`.
+    fn poll_write<const N: usize>(&mut self, parts: [&[u8]; N], written: &mut usize) -> Poll<io::Result<()>> {
         self.is_flushed = false;
-        let (header, payload) = (&frame.header, frame.payload.as_ref());
-        while frame.written < header.len() + payload.len() {
-            let of_header = frame.written.min(header.len());
-            let rest = [&header[of_header..], &payload[frame.written - of_header..]].map(IoSlice::new);
+        let size: usize = parts.iter().map(|part| part.len()).sum();
+        while *written < size {
+            let mut slices = parts.map(IoSlice::new);
+            let mut rest = &mut slices[..];
+            IoSlice::advance_slices(&mut rest, *written);
             let context = &mut Context::from_waker(&self.waker);
-            match ready!(self.socket.as_mut().poll_write_vectored(context, &rest))? {
+            match ready!(self.socket.as_mut().poll_write_vectored(context, rest))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                count => frame.written += count,
+                count => *written += count,
             }
         }
         Poll::Ready(Ok(()))

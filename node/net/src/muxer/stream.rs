@@ -1,6 +1,6 @@
 //! One stream of a connection.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -67,9 +67,18 @@ impl AsyncRead for MuxedStream {
 
 impl AsyncWrite for MuxedStream {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &[u8]) -> Poll<io::Result<usize>> {
-        if buffer.is_empty() {
-            return Poll::Ready(Ok(0));
-        }
+        self.poll_write_vectored(context, &[IoSlice::new(buffer)])
+    }
+
+    /// Sends up to two slices in one frame, such as the header and the payload of a message.
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let mut parts = slices.iter().map(|slice| &**slice).filter(|part| !part.is_empty());
+        let Some(first) = parts.next() else { return Poll::Ready(Ok(0)) };
+        let second = parts.next().unwrap_or_default();
         // The socket is locked until the frame is sent or queued, so that no later frame is sent before it.
         self.connection.with_socket(|socket| {
             let mut session = self.connection.session.lock();
@@ -79,9 +88,10 @@ impl AsyncWrite for MuxedStream {
             {
                 session.start_pacing(capacity, now);
             }
-            let size = ready!(session.poll_room(self.id, buffer.len(), context, now));
+            let size = ready!(session.poll_room(self.id, first.len() + second.len(), context, now));
             let header = ready!(session.poll_write(self.id, size, context))?;
-            let payload = &buffer[..header.size()];
+            let of_first = header.size().min(first.len());
+            let payload = [&first[..of_first], &second[..header.size() - of_first]];
             if socket.is_idle() && !session.has_queued() {
                 let has_ping = session.on_sent(header, now);
                 drop(session);
@@ -91,10 +101,10 @@ impl AsyncWrite for MuxedStream {
                 }
             } else {
                 // The task of the connection already has something to send, and continues with this frame.
-                session.queue_data(header, payload.to_vec());
+                session.queue_data(header, payload.concat());
                 session.on_sent(header, now);
             }
-            Poll::Ready(Ok(payload.len()))
+            Poll::Ready(Ok(header.size()))
         })
     }
 

@@ -82,6 +82,25 @@ async fn server(socket: Pipe) -> impl StreamMuxer<Substream: Unpin + Send, Error
 const MIB: usize = 1024 * 1024;
 
 #[tokio::test]
+async fn two_slices_share_a_frame_also_if_the_socket_or_the_window_cuts_them() {
+    for (capacity, length) in [(MIB, 1000), (5, 1000), (20, 1000), (500, 1000), (MIB, MIB)] {
+        let (left, mut right) = pipe(capacity);
+        let mut sender = client(left).await;
+        let mut stream = std::future::poll_fn(|context| sender.poll_outbound_unpin(context)).await.unwrap();
+        let sent = pattern(0, length);
+        let slices = [&sent[..256], &sent[256..]].map(std::io::IoSlice::new);
+        let count = stream.write_vectored(&slices).await.unwrap();
+        assert_eq!(count, length.min(muxer::FRAME_SIZE));
+        let mut frame = vec![0; 12 + count];
+        tokio::select! {
+            read = within(right.read_exact(&mut frame)) => read.unwrap(),
+            _ = std::future::poll_fn(|context| sender.poll_unpin(context)) => panic!("the connection has ended"),
+        }
+        assert!(frame[12..] == sent[..count], "{capacity}");
+    }
+}
+
+#[tokio::test]
 async fn server_interoperates_with_the_libp2p_muxer() {
     let (left, right) = pipe(64 * 1024);
     let stock = libp2p::yamux::Config::default().upgrade_outbound(left, "/yamux/1.0.0").await.unwrap();

@@ -10,6 +10,7 @@ pub(crate) mod join;
 pub(crate) mod link;
 pub(crate) mod links;
 mod liveness;
+mod member_stream;
 pub(crate) mod message;
 mod pieces;
 pub(crate) mod profile;

@@ -16,12 +16,12 @@ use pop_task::internal::TaskLock;
 use pop_wire::{MEMBER_BULK, MEMBER_HTTP};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
-use tokio_util::compat::FuturesAsyncReadCompatExt;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::duplicates::StreamOrder;
 use super::liveness::{Liveness, PingTimer};
+use super::member_stream::MemberStream;
 use super::message::MemberBody;
 use super::upload::cancellable_task;
 
@@ -35,6 +35,9 @@ const SETTLE: Duration = Duration::from_secs(3);
 pub(super) const GREETING_BUFFER: usize = 64;
 /// The largest window of HTTP/2, so that slow readers cannot stop the other responses of a connection.
 const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
+/// The maximum payload of a frame in bytes: one read from an origin. A frame is passed on only when it is complete, which takes
+/// half a second if a fast line drops to 1 Mbit/s.
+const MAX_FRAME: u32 = 64 << 10;
 /// The maximum size of the headers of a message: more than the gateway and its clients for origins accept.
 const MAX_HEADERS: u32 = 256 << 10;
 /// The maximum number of connections of one kind to a member. When all are full, further requests fail.
@@ -197,10 +200,11 @@ impl MemberLink {
             .keep_alive_timeout(kind.silence)
             .initial_stream_window_size(kind.window)
             .initial_connection_window_size(CONNECTION_WINDOW)
+            .max_frame_size(MAX_FRAME)
             .max_header_list_size(MAX_HEADERS)
             .max_concurrent_reset_streams(usize::from(PLAIN.requests))
             .max_local_error_reset_streams(MAX_LATE_FRAMES)
-            .handshake(TokioIo::new(stream.compat()))
+            .handshake(TokioIo::new(MemberStream::new(stream)))
             .await
             .map_err(io::Error::other)?;
         // Its requests report the error.
@@ -221,6 +225,7 @@ impl MemberLink {
             .keep_alive_timeout(kind.silence * 3)
             .initial_stream_window_size(kind.window)
             .initial_connection_window_size(CONNECTION_WINDOW)
+            .max_frame_size(MAX_FRAME)
             .max_header_list_size(MAX_HEADERS)
             .max_concurrent_streams(u32::from(kind.requests))
             // Members cancel a request whenever its client leaves.

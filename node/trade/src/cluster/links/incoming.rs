@@ -12,10 +12,10 @@ use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use pop_limiter::internal::GuardedBody;
 use pop_net::{PeerId, Stream};
-use tokio_util::compat::FuturesAsyncReadCompatExt;
 
 use super::{MemberLinks, SERVICE};
 use crate::cluster::link::{ConnectionKind, GREETING_BUFFER, MemberLink};
+use crate::cluster::member_stream::MemberStream;
 use crate::cluster::message::{MemberBody, seal_response, unseal_request};
 use crate::restart::EndlessResponse;
 use crate::shared::{RemotePeer, Shared};
@@ -51,7 +51,7 @@ impl MemberLinks {
         let service =
             hyper::service::service_fn(move |request| links.clone().answer(peer.id, request).boxed());
         let mut connection =
-            Box::pin(link.server(kind).serve_connection(TokioIo::new(stream.compat()), service));
+            Box::pin(link.server(kind).serve_connection(TokioIo::new(MemberStream::new(stream)), service));
         let shared = Arc::clone(&self.0.cache.client.shared);
         let closing = async move {
             shared.draining.run_until_cancelled(shared.member_requests.wait_for_pause(true)).await;

@@ -61,8 +61,13 @@ impl MachineLab {
 
     /// Adds a machine that is 100 ms from all others.
     pub(crate) fn add(&mut self, name: &str, nat: Nat) -> Result<Machine> {
+        self.add_with_delay(name, nat, DELAY)
+    }
+
+    /// Adds a machine with this delay to the middle of the internet.
+    pub(crate) fn add_with_delay(&mut self, name: &str, nat: Nat, delay: Duration) -> Result<Machine> {
         let before = own_namespaces()?;
-        let host = self.wire.host(nat, DELAY)?;
+        let host = self.wire.host(nat, delay)?;
         let has_ipv6 = self.has_ipv6 && nat == Nat::None;
         if has_ipv6 {
             host.enable_ipv6()?;

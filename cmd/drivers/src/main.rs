@@ -116,10 +116,12 @@ usage: cargo drivers COMMAND
       [--only restarts,memory,idle-clients,alerts] [--restarts 20] [--stored 100000] [--streams 100] [--urls 1000000]
       [--clients 10000] [--rounds 5] [--healthy-seconds 30] [--outage-seconds 90] [--pop PATH] [--dir DIR] [--json]
   bench zone        compare a zone with nginx and Varnish, and measure a site; needs
-                    `apt-get install nginx-light varnish hitch wrk nghttp2-client`
+                    `apt-get install nginx-light varnish hitch wrk nghttp2-client caddy valgrind curl iproute2
+                    nftables`, and root for lossy-link
       [--repeat 5] [--seconds 3] [--only hits,hits-tls,hits-1mib,hits-1mib-tls,new-tls,hits-http2,hits-60mib,
       many-urls,cold,million-urls,crawler,changes,traces,ten-million,statistics,site,site-rules,first-deploy,misses,
-      large,memory,deploy,rules,failover,websockets,upload] [--address IP] [--pop PATH] [--dir DIR] [--json]
+      large,memory,deploy,rules,failover,websockets,upload,mix,mix-304,mix-compress,app,app-holder,app-holder-large,
+      cid,instructions,lossy-link] [--address IP] [--pop PATH] [--dir DIR] [--json]
   bitswap           exchange a file and a folder with Kubo and Helia in both directions; needs npm and Node.js 22
       --kubo PATH [--only kubo,helia] [--node PATH] [--modules DIR] [--pop PATH] [--dir DIR]
   cdn               run servers in two places and a home behind a NAT as one CDN, in network namespaces; needs root,

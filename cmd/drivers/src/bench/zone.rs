@@ -2,21 +2,29 @@
 //! and measures a site and its deploys.
 
 mod applications;
+mod browser_mix;
+mod h2load;
 mod hits;
+mod instructions;
 mod large_file;
+mod lossy_link;
 pub(super) mod origin;
+mod proxies;
 mod scale;
 mod statistics;
+mod uncached;
 mod varnish;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use pop_testkit::{Node, path_to_str};
 use pop_units::ByteCount;
+use tempfile::TempDir;
 
+use self::browser_mix::MixKind;
 use self::origin::Origin;
 use self::varnish::Varnish;
 use super::gateway::sample::{Counted, compare, compare_cpu, measure_in_turn};
@@ -50,7 +58,7 @@ struct ZoneBench {
     varnish: Varnish,
 }
 
-const MEASUREMENTS: [Measurement<ZoneBench>; 26] = [
+const MEASUREMENTS: [Measurement<ZoneBench>; 35] = [
     ("hits", |bench| hits::measure_zone(bench, SMALL_SIZE, false)),
     ("hits-tls", |bench| hits::measure_zone(bench, SMALL_SIZE, true)),
     ("hits-1mib", |bench| hits::measure_zone(bench, ByteCount::MIB, false)),
@@ -58,9 +66,9 @@ const MEASUREMENTS: [Measurement<ZoneBench>; 26] = [
     ("new-tls", hits::measure_handshakes),
     ("hits-http2", hits::measure_http2),
     ("hits-60mib", hits::measure_large),
-    ("many-urls", |bench| hits::measure_many_urls(bench, 30_000)),
+    ("many-urls", |bench| hits::measure_many_urls(bench, 30_000, 0.95)),
     ("cold", hits::measure_cold),
-    ("million-urls", |bench| hits::measure_many_urls(bench, 1_000_000)),
+    ("million-urls", |bench| hits::measure_many_urls(bench, 1_000_000, 0.9)),
     ("crawler", scale::measure_crawler),
     ("changes", scale::measure_changes),
     ("traces", scale::measure_traces),
@@ -77,6 +85,15 @@ const MEASUREMENTS: [Measurement<ZoneBench>; 26] = [
     ("failover", applications::measure_failover),
     ("websockets", applications::measure_websockets),
     ("upload", applications::measure_upload),
+    ("mix", |bench| browser_mix::measure(bench, MixKind::Plain)),
+    ("mix-304", |bench| browser_mix::measure(bench, MixKind::NotModified)),
+    ("mix-compress", |bench| browser_mix::measure(bench, MixKind::Compressed)),
+    ("app", uncached::measure_json),
+    ("app-holder", uncached::measure_json_through_holder),
+    ("app-holder-large", uncached::measure_large_through_holder),
+    ("cid", hits::measure_cid),
+    ("instructions", instructions::measure),
+    ("lossy-link", lossy_link::measure),
 ];
 
 /// Runs the benchmark.
@@ -89,6 +106,7 @@ pub(super) fn run(args: &[&str]) -> Result<bool> {
     if uses_tls {
         program::check_installed(&[("hitch", "hitch"), ("h2load", "nghttp2-client")])?;
     }
+    only.iter().try_for_each(|name| check_programs(name))?;
     let (binary, folder) = (binary::find_or_build(flags.value("--pop"))?, flags.temporary_folder()?);
     let origin = Origin::start()?;
     let mut content = BenchContent::create(folder.path(), ByteCount::MIB, OBJECTS, uses_tls)?;
@@ -116,6 +134,11 @@ pub(super) fn run_origin() -> Result<bool> {
 }
 
 impl ZoneBench {
+    /// Creates a folder for the files that only one measurement needs.
+    fn temporary_folder(&self) -> Result<TempDir> {
+        Ok(tempfile::tempdir_in(self.content.path(""))?)
+    }
+
     /// Starts another node with the zone.
     fn start_node(&self, name: &str, flags: &[&str]) -> Result<Node> {
         let listen = self.content.new_server_address()?.plain.to_string();
@@ -123,6 +146,24 @@ impl ZoneBench {
         let flags = [&["--gateway-listen", &listen], &limits[..], flags].concat();
         let node = Node::start_in(&self.binary, &self.content.path(name), &flags)?;
         add_zone(&node, &self.origin).map(|()| node)
+    }
+}
+
+/// Checks the programs that only some measurements need.
+fn check_programs(measurement: &str) -> Result<()> {
+    let h2load = ("h2load", "nghttp2-client");
+    let caddy = ("caddy", "caddy");
+    match measurement {
+        "mix" | "mix-304" | "mix-compress" | "app-holder" | "app-holder-large" => {
+            program::check_installed(&[h2load])
+        }
+        "app" => program::check_installed(&[h2load, caddy]),
+        "instructions" => program::check_installed(&[("valgrind", "valgrind")]),
+        "lossy-link" => {
+            ensure!(rustix::process::geteuid().is_root(), "lossy-link needs root; select others with --only");
+            program::check_installed(&[caddy, ("curl", "curl"), ("ip", "iproute2"), ("nft", "nftables")])
+        }
+        _ => Ok(()),
     }
 }
 
@@ -218,14 +259,7 @@ fn measure_deploy(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
 fn measure_first_deploy(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
     let deploy = |round: u32| -> Result<f64> {
         let (name, noise) = (format!("first{round}.test"), pop_testkit::random_bytes(1 << 20, round.into()));
-        let word = |pair: &[u8]| {
-            format!(
-                "{:x}{}",
-                u32::from(pair[0]).pow(3),
-                b" .(=;,\n)".map(char::from)[usize::from(pair[1] % 8)]
-            )
-        };
-        let (text, site) = (noise.chunks(2).map(word).collect::<String>(), bench.content.path(&name));
+        let (text, site) = (origin::script_text(&noise), bench.content.path(&name));
         std::fs::create_dir(&site)?;
         for (number, file) in text.as_bytes().chunks(64 << 10).take(40).enumerate() {
             std::fs::write(site.join(format!("{number}.js")), file)?;

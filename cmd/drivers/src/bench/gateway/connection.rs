@@ -165,7 +165,7 @@ impl Write for Connection {
 }
 
 /// Checks that a server returns the correct bytes for all files and for a range.
-pub(super) fn check_content(server: &ServerAddress, content: &BenchContent) -> Result<()> {
+pub(crate) fn check_content(server: &ServerAddress, content: &BenchContent) -> Result<()> {
     let size = content.size.get();
     let (start, length) = (size / 3 + 1, 64 << 10);
     let range = format!("Range: bytes={start}-{}\r\n", start + length - 1);

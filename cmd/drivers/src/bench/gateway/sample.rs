@@ -86,9 +86,24 @@ pub(crate) fn compare_cpu(
     ours: &[Sample],
     baseline: &[Sample],
 ) -> MeasurementRow {
+    compare_cpu_of(name, limit, Counted::Requests, ours, baseline)
+}
+
+/// Returns a row with the ratio of the amounts for each second of CPU time.
+pub(crate) fn compare_cpu_of(
+    name: String,
+    limit: RowLimit,
+    counted: Counted,
+    ours: &[Sample],
+    baseline: &[Sample],
+) -> MeasurementRow {
+    let unit = match counted {
+        Counted::Requests => "requests/CPU second",
+        Counted::Mebibytes => "MiB/CPU second",
+    };
     let rate = |sample: &Sample| sample.amount / sample.cpu_seconds;
     let pairs: Vec<_> = baseline.iter().zip(ours).map(|(other, ours)| (rate(other), rate(ours))).collect();
-    MeasurementRow::from_ratios(name, limit, &pairs, "requests/CPU second")
+    MeasurementRow::from_ratios(name, limit, &pairs, unit)
 }
 
 /// Returns the CPU time that the processes `pids` and their descendants have used, in user space and in the kernel.

@@ -8,7 +8,7 @@ use pop_units::ByteCount;
 
 use super::GatewayBench;
 use super::sample::{Counted, Sample, compare, measure_in_turn};
-use super::servers::{HOST, SMALL_SIZE, ServerAddress};
+use super::servers::{BenchContent, HOST, SMALL_SIZE, ServerAddress};
 use crate::table::{MeasurementRow, RowLimit, to_f64};
 
 /// Number of persistent connections.
@@ -80,6 +80,19 @@ impl WrkLoad {
         Self::new(script, setup, format!("return all[math.random(0, {count} - 1)]"), size)
     }
 
+    /// Returns requests for random ranges of 64 KiB of the large file.
+    pub(crate) fn of_ranges(content: &BenchContent) -> Self {
+        let (path, size) = (&content.large_path, content.size);
+        let request = format!(
+            "local start = math.random(0, {} - {RANGE})
+            local range = 'bytes=' .. start .. '-' .. (start + {RANGE} - 1)
+            return wrk.format('GET', '{path}', {{ ['Range'] = range }})",
+            size.get()
+        );
+        let load = Self::new(&content.path("wrk"), String::new(), request, ByteCount::new(RANGE));
+        Self { status: 206, ..load }
+    }
+
     /// Fills the caches of a server for a second, and checks the status and the length of each response. That would slow
     /// down a measurement, which checks only that there is no error and that the sum of all bytes is right.
     pub(crate) fn warm_up(&self, server: &WrkTarget) -> Result<()> {
@@ -144,15 +157,8 @@ pub(super) fn measure_small_files(bench: &mut GatewayBench) -> Result<Vec<Measur
 
 /// Compares the request rate for random ranges of the large file with that of nginx.
 pub(super) fn measure_ranges(bench: &mut GatewayBench) -> Result<Vec<MeasurementRow>> {
-    let (path, size) = (&bench.content.large_path, bench.content.size);
-    let request = format!(
-        "local start = math.random(0, {} - {RANGE})
-        local range = 'bytes=' .. start .. '-' .. (start + {RANGE} - 1)
-        return wrk.format('GET', '{path}', {{ ['Range'] = range }})",
-        size.get()
-    );
-    let load = WrkLoad::new(&bench.content.path("wrk"), String::new(), request, ByteCount::new(RANGE));
-    measure(bench, &format!("random 64 KiB ranges of a file of {size}"), &WrkLoad { status: 206, ..load })
+    let size = bench.content.size;
+    measure(bench, &format!("random 64 KiB ranges of a file of {size}"), &WrkLoad::of_ranges(&bench.content))
 }
 
 /// Sends the same load to this node and to nginx.

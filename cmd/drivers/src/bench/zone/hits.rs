@@ -1,4 +1,4 @@
-//! Requests for stored objects of a zone, and for the files of a site.
+//! Requests for stored objects of a zone, for the files of a site, and for files by their CID.
 
 use std::process::Command;
 
@@ -8,9 +8,9 @@ use pop_units::ByteCount;
 
 use super::scale::{Target, request_all};
 use super::{HOST, OBJECTS, ZoneBench};
-use crate::bench::gateway::connection::Connection;
+use crate::bench::gateway::connection::{Connection, check_content};
 use crate::bench::gateway::sample::{Counted, Sample, compare, compare_cpu, measure_in_turn};
-use crate::bench::gateway::servers::{self, SMALL_SIZE, ServerAddress};
+use crate::bench::gateway::servers::{self, BenchContent, Nginx, PopServer, SMALL_SIZE, ServerAddress};
 use crate::bench::gateway::wrk::{WrkLoad, WrkTarget};
 use crate::table::{MeasurementRow, RowLimit, to_f64};
 use crate::{files, program};
@@ -90,7 +90,7 @@ pub(super) fn measure_zone(
     let (name, limit) = (format!("hits of {size}{tls}"), RowLimit::AtLeast);
     let [least_cpu, least] = match (size == SMALL_SIZE, uses_tls) {
         (true, false) => [1.0, 0.95],
-        (false, false) => [0.7, 0.9],
+        (false, false) => [0.9, 0.9],
         (_, true) => [1.1, 0.95],
     };
     Ok(vec![
@@ -156,11 +156,17 @@ pub(super) fn measure_http2(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
 }
 
 /// Compares hits of URLs that are each requested less than once a second.
-pub(super) fn measure_many_urls(bench: &ZoneBench, count: u64) -> Result<Vec<MeasurementRow>> {
+pub(super) fn measure_many_urls(
+    bench: &ZoneBench,
+    count: u64,
+    least_cpu: f64,
+) -> Result<Vec<MeasurementRow>> {
     let (servers, _) = fill(bench, count)?;
     let load = numbered_load(bench, &format!("n = math.random(0, {count} - 1)"));
     let name = format!("hits of 4 KiB, any of {count} URLs");
-    compare_hits(bench, &name, [0.9, 0.9], servers, |server| run_and_settle(&load, server, bench.seconds))
+    compare_hits(bench, &name, [least_cpu, 0.9], servers, |server| {
+        run_and_settle(&load, server, bench.seconds)
+    })
 }
 
 /// Compares hits whose files are not in the page cache.
@@ -273,7 +279,36 @@ pub(super) fn measure_site(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
     let row = |name: &str, other| {
         compare(format!("files of 4 KiB of a site ÷ {name}"), RowLimit::None, Counted::Requests, &site, other)
     };
-    Ok(vec![row("the gateway by CID", &by_cid), row("nginx with files", &nginx)])
+    let name = "files of 4 KiB of a site: CPU time of nginx ÷ pop".to_owned();
+    let cpu = compare_cpu(name, RowLimit::AtLeast(0.95), &site, &nginx);
+    Ok(vec![row("the gateway by CID", &by_cid), row("nginx with files", &nginx), cpu])
+}
+
+/// Compares small files and ranges by their CID with the same files from nginx.
+pub(super) fn measure_cid(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
+    let folder = bench.temporary_folder()?;
+    let mut content =
+        BenchContent::create(folder.path(), ByteCount::MIB.saturating_mul(1024), OBJECTS, false)?;
+    content.ip = bench.content.ip;
+    let pop = PopServer::start(&bench.binary, &mut content)?;
+    let nginx = Nginx::start(&content, std::thread::available_parallelism()?)?;
+    // This also loads the files into the page cache.
+    check_content(&pop.address, &content).context("pop")?;
+    check_content(&nginx.address, &content).context("nginx")?;
+    crate::bench::flush_disks();
+    let measure = |name: &str, load: &WrkLoad| -> Result<MeasurementRow> {
+        let targets = [&pop.address, &nginx.address].map(|server| WrkTarget::new(server, false));
+        targets.iter().try_for_each(|target| load.warm_up(target))?;
+        let [ours, baseline] =
+            measure_in_turn(bench.rounds, targets, |target| load.run(target, bench.seconds))?;
+        Ok(compare(name, RowLimit::AtLeast(0.9), Counted::Requests, &ours, &baseline))
+    };
+    let script = content.path("wrk");
+    let small = WrkLoad::of_files(&script, servers::HOST, &content.small_folder_path, OBJECTS, SMALL_SIZE);
+    Ok(vec![
+        measure("files of 4 KiB by CID ÷ nginx", &small)?,
+        measure("ranges of 64 KiB by CID ÷ nginx", &WrkLoad::of_ranges(&content))?,
+    ])
 }
 
 /// Compares a site with 2,000 forced redirects and one without rules: for hits, and for requests that no prepared response answers.

@@ -2,6 +2,7 @@
 //!
 //! `/SPEED/SIZE/ANYTHING` has `SIZE` bytes. `SPEED` is `fast`, `slow` for a distant server, or `changing` for another
 //! body each time. No two paths have equal blocks. The body of a request is discarded, and a WebSocket returns the bytes that it gets.
+//! `text` and `image` are like `fast` with a content type, and only `text` can be compressed. `private` forbids caching.
 //! `/events/ANYTHING` is an event stream that never ends.
 
 use std::hash::{BuildHasher, RandomState};
@@ -28,7 +29,9 @@ const PIECE: u64 = 64 << 10;
 pub(crate) struct Origin {
     pub(crate) address: SocketAddr,
     sent: AtomicU64,
+    received: AtomicU64,
     filler: Vec<u8>,
+    text: Vec<u8>,
     hasher: RandomState,
 }
 
@@ -36,7 +39,14 @@ impl Origin {
     pub(crate) fn start() -> Result<Arc<Self>> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let (address, filler) = (listener.local_addr()?, random_bytes(usize::try_from(PIECE)?, 1));
-        let origin = Arc::new(Self { address, sent: AtomicU64::new(0), filler, hasher: RandomState::new() });
+        let origin = Arc::new(Self {
+            address,
+            sent: AtomicU64::new(0),
+            received: AtomicU64::new(0),
+            text: script_text(&filler).into_bytes(),
+            filler,
+            hasher: RandomState::new(),
+        });
         let shared = Arc::clone(&origin);
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
@@ -53,6 +63,11 @@ impl Origin {
         self.sent.load(Ordering::Relaxed)
     }
 
+    /// Returns the number of bytes in the complete request bodies so far.
+    pub(super) fn received(&self) -> u64 {
+        self.received.load(Ordering::Relaxed)
+    }
+
     /// Returns all bytes of `path`.
     pub(crate) fn body(&self, path: &str, size: u64) -> Result<Vec<u8>> {
         let (mut body, mut offset) = (Vec::new(), 0);
@@ -67,7 +82,8 @@ impl Origin {
         let (number, before) = (start / PIECE, to.len());
         let (skipped, length) = (usize::try_from(start % PIECE)?, (end - number * PIECE).min(PIECE));
         let stamp = self.hasher.hash_one((path, number)).to_be_bytes();
-        to.extend_from_slice(&self.filler[..usize::try_from(length)?]);
+        let filler = if path.starts_with("/text/") { &self.text } else { &self.filler };
+        to.extend_from_slice(&filler[..usize::try_from(length)?]);
         to[before..].iter_mut().zip(stamp).for_each(|(byte, stamp)| *byte = stamp);
         to.drain(before..before + skipped);
         Ok(number * PIECE + length)
@@ -94,6 +110,7 @@ impl Origin {
             if let Some(length) = request.content_length() {
                 let received = std::io::copy(&mut reader.by_ref().take(length), &mut std::io::sink())?;
                 ensure!(received == length, "incomplete body");
+                self.received.fetch_add(received, Ordering::Relaxed);
             }
             self.respond(&request, stream)?;
         }
@@ -119,9 +136,17 @@ impl Origin {
         };
         let (lifetime, version, path) = match speed {
             "changing" => ("no-cache", rand::random(), &*rand::random::<u64>().to_string()),
+            "private" => ("private, no-store", 1, path),
+            "text" | "image" => ("public, max-age=36000", 1, path),
             _ => ("max-age=36000", 1_u64, path),
         };
-        let headers = format!("cache-control: {lifetime}\r\netag: \"{version}\"\r\naccept-ranges: bytes");
+        let content_type = match speed {
+            "text" => "content-type: text/javascript\r\n",
+            "image" => "content-type: image/jpeg\r\n",
+            _ => "",
+        };
+        let headers =
+            format!("{content_type}cache-control: {lifetime}\r\netag: \"{version}\"\r\naccept-ranges: bytes");
         let mut bytes =
             format!("HTTP/1.1 {status}\r\n{headers}\r\ncontent-length: {}\r\n\r\n", end - start).into_bytes();
         let (begin, mut offset) = (Instant::now() + DELAY, start);
@@ -138,6 +163,14 @@ impl Origin {
         }
         Ok(())
     }
+}
+
+/// Turns an even number of random bytes into text that is at least as long, and as varied as real scripts.
+pub(super) fn script_text(noise: &[u8]) -> String {
+    let word = |pair: &[u8]| {
+        format!("{:x}{}", u32::from(pair[0]).pow(3), b" .(=;,\n)".map(char::from)[usize::from(pair[1] % 8)])
+    };
+    noise.chunks(2).map(word).collect()
 }
 
 /// Sends an event each second, until the client has closed the connection.

@@ -38,6 +38,7 @@ mod storage;
 mod table;
 #[cfg(test)]
 mod tests;
+mod view_marks;
 mod writers;
 
 /// Items for the other crates of this workspace. They can change in any release.

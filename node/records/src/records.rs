@@ -17,6 +17,7 @@ use crate::replica::{ChangeContext, Replica};
 use crate::signature::MemberIdentity;
 use crate::storage::{UnsavedRows, read_rows};
 use crate::table::Provenance;
+use crate::view_marks::ViewMarks;
 
 /// The number of records outside of [`CACHE_FOLDER`](crate::CACHE_FOLDER), including deletions, at which writes to new
 /// keys fail. Members may send twice as many, because several can fill the last places at once.
@@ -43,6 +44,7 @@ pub struct Records(pub(crate) Arc<SharedRecords>);
 #[derive(Debug)]
 pub(crate) struct SharedRecords {
     pub(crate) replica: RwLock<Replica>,
+    marks: ViewMarks,
     pub(crate) holders: watch::Sender<Holders>,
     changed: watch::Sender<()>,
     lasting_changed: watch::Sender<()>,
@@ -90,6 +92,7 @@ impl Records {
         Ok(Self(Arc::new(SharedRecords {
             clock: AtomicU64::new(last_arrival.unwrap_or_default()),
             synced: AtomicU64::new(replica.last_change()),
+            marks: ViewMarks::of(&replica),
             replica: RwLock::new(replica),
             holders: watch::Sender::new(holders),
             changed: watch::Sender::new(()),
@@ -131,7 +134,13 @@ impl Records {
 
     /// Returns when the last record in [`CACHE_FOLDER`](crate::CACHE_FOLDER) has arrived on this node.
     pub fn last_purge(&self) -> Option<SystemTime> {
-        self.0.replica.read().view.last_purge
+        self.0.marks.last_purge()
+    }
+
+    /// Returns the cursor for [`Self::changes`] after the last change. That is only for the crates of this workspace.
+    #[doc(hidden)]
+    pub fn version(&self) -> u64 {
+        self.0.marks.version()
     }
 
     /// Returns a time that is later than all earlier results and all arrivals of records, and earlier than all that
@@ -263,7 +272,9 @@ impl Records {
 
     /// Returns whether [`Self::caught_up`] would return at once.
     pub fn is_caught_up(&self) -> bool {
-        self.catch_up_deadline().is_none()
+        self.0.marks.is_caught_up(|| {
+            self.0.holders.borrow().is_current || self.0.opened.elapsed() >= CATCH_UP_TIMEOUT
+        }) || self.catch_up_deadline().is_none()
     }
 
     /// Returns whether the node may have sites that it does not know at all: its volume has never got the records, and
@@ -485,6 +496,7 @@ impl SharedRecords {
         let mut replica = self.replica.write();
         let result = apply(&mut replica, records, &mut context);
         let has_changed = replica.last_change() != before;
+        self.marks.update(&replica);
         drop(replica);
         if has_changed {
             self.changed.send_replace(());

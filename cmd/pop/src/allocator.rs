@@ -11,6 +11,7 @@ use mimalloc::MiMalloc;
 
 unsafe extern "C" {
     fn mi_malloc(size: usize) -> *mut u8;
+    fn mi_zalloc(size: usize) -> *mut u8;
     fn mi_collect(force: bool);
     fn mi_option_get(option: c_int) -> c_long;
     fn mi_option_set(option: c_int, value: c_long);
@@ -40,8 +41,13 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: The caller has the same contract.
-        unsafe { MiMalloc.alloc_zeroed(layout) }
+        if layout.align() <= align_of::<usize>() {
+            // SAFETY: The function takes no pointer.
+            unsafe { mi_zalloc(layout.size()) }
+        } else {
+            // SAFETY: The caller has the same contract.
+            unsafe { MiMalloc.alloc_zeroed(layout) }
+        }
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {

@@ -83,8 +83,8 @@ mod tests;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::file_places::{FilePlace, MIN_IN_PLACE};
-    pub use crate::objects::StoredObject;
     pub use crate::objects::record::{BodyKind, MAX_BODIES, Object, ObjectBody};
+    pub use crate::objects::{ObjectTag, StoredObject};
     pub use crate::state::database::set_state_cache;
     pub use crate::state::{Section, StateReport, accepts_rows};
     pub use crate::store::damage::pin_as_damaged;

@@ -7,6 +7,7 @@ mod evict;
 mod file;
 pub(crate) mod record;
 mod table;
+mod visit;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -36,6 +37,9 @@ const MAX_FILE: u64 = 256 << 20;
 /// The number of bodies of an object that are listed.
 const LISTED_BODIES: usize = 32;
 
+/// A number by which objects are selected without reading them. Only memory and hints have it, so a crash can lose it.
+pub type ObjectTag = std::num::NonZeroU16;
+
 /// The files of the log, with the tables that lead to their records.
 pub(crate) struct ObjectLog {
     dir: PathBuf,
@@ -47,8 +51,8 @@ pub(crate) struct ObjectLog {
     writer: Mutex<Writer>,
     /// The size of all files, which counts against the capacity of the store.
     size: Arc<AtomicU64>,
-    /// The place from which the objects on probation are young.
-    young: Mutex<Place>,
+    /// The place from which the objects on probation are young, as [`Place::to_bits`].
+    young: AtomicU64,
     /// The files that no table leads to, but that could not be deleted. A start would find their objects again.
     undeleted: Mutex<Vec<Arc<ObjectFile>>>,
     latest_time: AtomicU64,
@@ -80,6 +84,7 @@ struct Slot {
     len: u32,
     uses: u8,
     queue: Queue,
+    tag: Option<ObjectTag>,
 }
 
 /// An object that was read, with its place.
@@ -103,6 +108,7 @@ pub(crate) struct ListedBody {
 pub(crate) struct NewRecord {
     pub(crate) bytes: Bytes,
     pub(crate) uses: u8,
+    pub(crate) tag: Option<ObjectTag>,
 }
 
 impl ObjectLog {
@@ -119,7 +125,7 @@ impl ObjectLog {
             bodies: Table::new(),
             writer: Mutex::default(),
             size,
-            young: Mutex::new(Place { file: u32::MAX, offset: 0 }),
+            young: u64::MAX.into(),
             undeleted: Mutex::default(),
             latest_time: 0.into(),
             damage_count: 0.into(),
@@ -182,40 +188,21 @@ impl ObjectLog {
         })
     }
 
-    /// Reads the objects in the order of their files, until `visit` returns false. One that is moved meanwhile can come twice.
-    /// Returns whether it has reached the end, or else the first read error, after it has visited all other objects.
-    pub(crate) fn for_each(&self, visit: &mut dyn FnMut(StoredObject) -> bool) -> io::Result<bool> {
-        let mut failure = None;
-        // Objects move only to later files of their queue, or from probation to the main queue.
-        for queue in [Queue::Probation, Queue::Main] {
-            let mut next = 0;
-            while let Some(file) = self.first_file(queue, next) {
-                let rows =
-                    file.list().map_err(|error| _ = failure.get_or_insert(error)).unwrap_or_default().rows;
-                let read =
-                    |row: &Row| self.read(row.key).map_err(|error| _ = failure.get_or_insert(error)).ok()?;
-                if !rows.iter().filter_map(read).all(&mut *visit) {
-                    return Ok(false);
-                }
-                next = file.id.saturating_add(1);
-            }
-        }
-        failure.map_or(Ok(true), Err)
-    }
-
-    /// Counts a use for eviction. Does not block.
-    pub(crate) fn count_use(&self, key: &Digest) {
+    /// Counts a use for eviction, and returns whether the object is there. Does not block.
+    pub(crate) fn count_use(&self, key: &Digest) -> bool {
         self.slots.update(fingerprint(key), |slot| {
-            if slot.uses < MAX_USES && (slot.queue == Queue::Main || slot.place < *self.young.lock()) {
+            if slot.uses < MAX_USES
+                && (slot.queue == Queue::Main || slot.place.to_bits() < self.young.load(Relaxed))
+            {
                 slot.uses += 1;
             }
-        });
+        })
     }
 
     /// Appends records in files of `file_size`, and removes those that they replace. One with uses is not on probation.
     pub(crate) fn put(&self, records: Vec<NewRecord>, file_size: u64) -> io::Result<()> {
         let (writer, mut queues) = (&mut *self.writer.lock(), BTreeMap::<_, Vec<_>>::new());
-        for NewRecord { bytes, uses } in records {
+        for NewRecord { bytes, uses, tag } in records {
             let key = fingerprint(&record::key(&bytes));
             let old = self.slots.get(key);
             let is_main =
@@ -223,7 +210,7 @@ impl ObjectLog {
             let uses = old.map_or(0, |old| old.uses).max(uses).min(MAX_USES);
             self.latest_time.fetch_max(record::time(&bytes), Relaxed);
             let queue = if is_main { Queue::Main } else { Queue::Probation };
-            queues.entry(queue).or_default().push(NewRecord { bytes, uses });
+            queues.entry(queue).or_default().push(NewRecord { bytes, uses, tag });
         }
         for (queue, records) in queues {
             let mut replaced = Vec::new();
@@ -233,7 +220,8 @@ impl ObjectLog {
         }
         if let Some(file) = writer.active.get(&Queue::Probation) {
             let young = u32::try_from(self.queue_size(Queue::Probation) / YOUNG_SHARE).unwrap_or(u32::MAX);
-            *self.young.lock() = Place { file: file.id, offset: file.len().saturating_sub(young) };
+            self.young
+                .store(Place { file: file.id, offset: file.len().saturating_sub(young) }.to_bits(), Relaxed);
         }
         Ok(())
     }
@@ -373,7 +361,7 @@ impl ObjectLog {
             let mut offset =
                 file.append(&batch.iter().map(|record| &*record.bytes).collect::<Vec<_>>().concat())?;
             for record in batch {
-                let row = Row::of(&record.bytes, offset, record.uses);
+                let row = Row { tag: record.tag, ..Row::of(&record.bytes, offset, record.uses) };
                 replaced.extend(self.index(&file, &row));
                 offset += row.len;
             }
@@ -405,7 +393,9 @@ impl ObjectLog {
     fn write_hint(&self, file: &ObjectFile) {
         let Ok(mut listing) = file.list() else { return };
         listing.rows.retain_mut(|row| {
-            self.slot_at(row.key, row.place(file.id)).map(|slot| row.uses = slot.uses).is_some()
+            self.slot_at(row.key, row.place(file.id))
+                .map(|slot| (row.uses, row.tag) = (slot.uses, slot.tag))
+                .is_some()
         });
         file.write_hint(&listing);
     }
@@ -414,7 +404,9 @@ impl ObjectLog {
     fn index(&self, file: &ObjectFile, row: &Row) -> Option<Slot> {
         let place = row.place(file.id);
         file.live.fetch_add(row.len, Relaxed);
-        let old = self.slots.insert(row.key, Slot { place, len: row.len, uses: row.uses, queue: file.queue });
+        let old = self
+            .slots
+            .insert(row.key, Slot { place, len: row.len, uses: row.uses, queue: file.queue, tag: row.tag });
         row.bodies.iter().for_each(|body| _ = self.bodies.insert(*body, place));
         old.inspect(|old| self.subtract_live(*old))
     }
@@ -428,10 +420,8 @@ impl ObjectLog {
     /// Marks the record of a former slot as removed, so that no start finds it. If that fails, its file is deleted.
     fn erase(&self, writer: &mut Writer, Slot { place, len, .. }: Slot) {
         let Some(file) = self.files.load().get(&place.file).cloned() else { return };
-        self.forget_bodies(
-            &Row::of(&file.read(place.offset, len).unwrap_or_default(), place.offset, 0),
-            file.id,
-        );
+        let start = file.read_descriptors(place.offset, len).unwrap_or_default();
+        self.forget_bodies(&Row::of(&start, place.offset, 0), file.id);
         if file.mark_removed(place.offset).is_err() {
             self.delete_file(writer, &file, &file.list().unwrap_or_default().rows);
         }
@@ -460,6 +450,13 @@ impl ObjectLog {
                 self.undeleted.lock().push(file);
             }
         }
+    }
+}
+
+impl Place {
+    /// Returns a number with the same order.
+    fn to_bits(self) -> u64 {
+        u64::from(self.file) << u32::BITS | u64::from(self.offset)
     }
 }
 

@@ -88,6 +88,8 @@ pub(crate) struct StoreInner {
     pub(crate) cache: Mutex<CacheState>,
     /// Changed only while `ops` is held, except for its permits.
     pub(crate) withheld: Mutex<WithheldBlocks>,
+    /// Grows after each addition to `withheld`, and is zero while that has always been empty.
+    pub(crate) withheld_version: std::sync::atomic::AtomicU64,
     pub(crate) index: Index,
     /// The blocks that were dropped as damaged since the last verification.
     pub(crate) unreported_damage: Mutex<Vec<DamagedBlock>>,

@@ -48,6 +48,10 @@ impl WithheldBlocks {
     pub(crate) fn contains(&self, fingerprint: &Fingerprint) -> bool {
         self.queues.iter().any(|queue| queue.row_of.contains_key(fingerprint))
     }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.queues.iter().all(|queue| queue.rows.is_empty())
+    }
 }
 
 impl FingerprintQueue {

@@ -1,7 +1,5 @@
 //! What the cache has done for a response. `Cache-Status` (RFC 9211) and all figures are written from it.
 
-use std::fmt::Write;
-
 use http::{HeaderName, HeaderValue, Response, StatusCode};
 
 use crate::counters::CacheResult;
@@ -106,9 +104,10 @@ impl CacheStatus {
             Self::StaleHit => return HeaderValue::from_static("pop; hit; detail=stale"),
             Self::Forwarded(forward) => forward,
         };
-        let mut text = format!("pop; fwd={}", forward.reason.as_str());
+        let mut text = String::with_capacity(64);
+        text.extend(["pop; fwd=", forward.reason.as_str()]);
         if let Some(status) = forward.status {
-            let _ = write!(text, "; fwd-status={}", status.as_u16());
+            text.extend(["; fwd-status=", status.as_str()]);
         }
         let flags = [
             (forward.is_stored, "; stored"),

@@ -1,5 +1,6 @@
 //! The counters of a site or a zone. The server counts each response once, here and in the metrics, with the same result.
 
+mod batch;
 mod comparisons;
 mod failures;
 mod frequent;
@@ -17,6 +18,7 @@ use pop_limiter::client_network;
 use pop_rpc::RequestCounts;
 use pop_units::ByteCount;
 
+use self::batch::CountBatch;
 use self::comparisons::Comparisons;
 pub use self::comparisons::{Comparison, Visit};
 pub use self::failures::{FailedResponse, FailureKind, Outcomes, RefusedAtLimit};
@@ -24,6 +26,7 @@ pub use self::frequent::{Frequent, FrequentText};
 pub use self::miss_cause::MissCause;
 use self::served_clients::{ServedClients, is_isolated};
 pub(crate) use self::wait::{Wait, watch_head};
+use crate::per_thread::PerThread;
 
 /// How the figures count a response. The server finds it as an extension, which `CacheStatus::apply` sets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -67,7 +70,11 @@ pub struct TopLists {
 
 /// The counters of a site or a zone since the start.
 #[derive(Debug, Default)]
-pub struct HostCounters(Mutex<Tally>);
+pub struct HostCounters {
+    tally: Mutex<Tally>,
+    /// Locked before the tally. A reader empties them, so that a quiet host has none.
+    batches: PerThread<Mutex<Option<Box<CountBatch>>>>,
+}
 
 #[derive(Debug, Default)]
 struct Tally {
@@ -113,21 +120,15 @@ impl TopLists {
     }
 }
 
-impl HostCounters {
-    /// Counts the head of a response.
-    pub fn count_response(&self, status: StatusCode, result: CacheResult, path: &str) {
-        self.count_response_to(None, status, result, path);
-    }
-
-    /// The same for a client that may be known.
-    pub(crate) fn count_response_to(
-        &self,
+impl Tally {
+    fn count_response(
+        &mut self,
         client: Option<IpAddr>,
         status: StatusCode,
         result: CacheResult,
         path: &str,
     ) {
-        let Tally { total, top, served, outcomes, .. } = &mut *self.lock();
+        let Tally { total, top, served, outcomes, .. } = self;
         total.requests += 1;
         if let Some(client) = client.filter(|_| status.as_u16() < 400) {
             served.add(client_network(client), total.requests);
@@ -151,6 +152,28 @@ impl HostCounters {
         }
         if status.as_u16() >= 400 {
             top.errors.add(&format!("{} {path}", status.as_str()), 1);
+        }
+    }
+}
+
+impl HostCounters {
+    /// Counts the head of a response.
+    pub fn count_response(&self, status: StatusCode, result: CacheResult, path: &str) {
+        self.count_response_to(None, status, result, path);
+    }
+
+    /// The same for a client that may be known.
+    pub(crate) fn count_response_to(
+        &self,
+        client: Option<IpAddr>,
+        status: StatusCode,
+        result: CacheResult,
+        path: &str,
+    ) {
+        if result == CacheResult::Hit {
+            self.in_batch(|batch| batch.add_hit(client, status, path));
+        } else {
+            self.lock().count_response(client, status, result, path);
         }
     }
 
@@ -186,7 +209,7 @@ impl HostCounters {
 
     /// Returns the responses and their failures since the previous call.
     pub fn take_outcomes(&self) -> Outcomes {
-        let Tally { total, outcomes, judged, declined, served, .. } = &mut *self.lock();
+        let Tally { total, outcomes, judged, declined, served, .. } = &mut *self.complete_tally();
         outcomes.served.extend(served.since(*judged));
         let requests = total.requests.saturating_sub(std::mem::replace(judged, total.requests));
         outcomes.responses += requests.saturating_sub(std::mem::take(declined));
@@ -195,23 +218,24 @@ impl HostCounters {
 
     /// Returns whether other clients were served after this number of responses, so that the errors of one are its own.
     pub fn is_serving_others(&self, client: IpAddr, responses: u64) -> bool {
-        is_isolated(client_network(client), false, self.lock().served.since(responses))
+        is_isolated(client_network(client), false, self.complete_tally().served.since(responses))
     }
 
     /// Counts the bytes of its body that were sent.
     pub fn count_body(&self, result: CacheResult, size: ByteCount) {
-        let total = &mut self.lock().total;
-        total.served = total.served.saturating_add(size);
-        match result {
-            CacheResult::Hit => total.saved = total.saved.saturating_add(size),
-            CacheResult::MemberHit => total.member_saved = total.member_saved.saturating_add(size),
-            CacheResult::Miss | CacheResult::MemberMiss | CacheResult::None => {}
-        }
+        self.in_batch(|CountBatch { counts: total, .. }| {
+            total.served = total.served.saturating_add(size);
+            match result {
+                CacheResult::Hit => total.saved = total.saved.saturating_add(size),
+                CacheResult::MemberHit => total.member_saved = total.member_saved.saturating_add(size),
+                CacheResult::Miss | CacheResult::MemberMiss | CacheResult::None => {}
+            }
+        });
     }
 
     /// Counts the cause of a miss, and the path of a rule for it.
     pub fn count_cause(&self, cause: MissCause, path: &str) {
-        let rule = format!("{} {path}", cause.name());
+        let rule = [cause.name(), " ", path].concat();
         let top = &mut self.lock().top;
         top.causes.add(cause.name(), 1);
         top.rules.add(&rule, 1);
@@ -237,33 +261,52 @@ impl HostCounters {
         self.lock().comparisons.results()
     }
 
-    /// Changes the counts for the origin.
+    /// Adds to the counts for the origin.
     pub fn count_origin(&self, change: impl FnOnce(&mut RequestCounts)) {
-        change(&mut self.lock().total);
+        self.in_batch(|batch| change(&mut batch.counts));
     }
 
     /// Returns the counts since the start.
     pub fn total(&self) -> RequestCounts {
-        self.lock().total
+        self.complete_tally().total
     }
 
     /// Returns the counts since the previous call.
     pub fn take_change(&self) -> RequestCounts {
-        let Tally { total, taken, .. } = &mut *self.lock();
+        let Tally { total, taken, .. } = &mut *self.complete_tally();
         total.since(&std::mem::replace(taken, *total))
     }
 
     /// Returns a copy of the lists.
     pub fn top(&self) -> TopLists {
-        self.lock().top.clone()
+        self.complete_tally().top.clone()
     }
 
     /// Returns the lists, and begins new ones.
     pub fn take_top(&self) -> TopLists {
-        std::mem::take(&mut self.lock().top)
+        std::mem::take(&mut self.complete_tally().top)
+    }
+
+    fn in_batch(&self, count: impl FnOnce(&mut CountBatch)) {
+        let mut own = self.batches.own().lock().unwrap_or_else(PoisonError::into_inner);
+        let batch = own.get_or_insert_default();
+        count(batch);
+        if batch.is_full() {
+            batch.move_to(&mut self.lock());
+        }
+    }
+
+    /// Locks the tally, with all that the threads have counted.
+    fn complete_tally(&self) -> MutexGuard<'_, Tally> {
+        for batch in self.batches.all() {
+            if let Some(mut batch) = batch.lock().unwrap_or_else(PoisonError::into_inner).take() {
+                batch.move_to(&mut self.lock());
+            }
+        }
+        self.lock()
     }
 
     fn lock(&self) -> MutexGuard<'_, Tally> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tally.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

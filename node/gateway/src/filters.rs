@@ -92,25 +92,6 @@ trait Filter: Send + Sync {
 }
 
 impl FilterSettings {
-    /// Returns whether every visitor gets the same answer.
-    pub(crate) fn is_public(&self) -> bool {
-        let Self {
-            access,
-            only_trusted_networks,
-            password,
-            needs_signature,
-            has_secret_url: _,
-            is_unlisted: _,
-            accepts_purge: _,
-            offers_registry_login,
-        } = self;
-        !*only_trusted_networks
-            && !*offers_registry_login
-            && password.is_none()
-            && !*needs_signature
-            && access.as_ref().is_none_or(|guard| !guard.is_active())
-    }
-
     /// Returns the settings of a link.
     pub fn for_link() -> Self {
         Self { has_secret_url: true, is_unlisted: true, ..Self::default() }

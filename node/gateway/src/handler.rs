@@ -1,10 +1,11 @@
-//! The way of every request: its visitor, its route, the filters, and then a prepared response or the target.
+//! The way of every request: its visitor, its route, the filters, and then a hit, a prepared response or the target.
 //!
 //! The gateway serves only content and, if enabled, accepts uploads. The control API has its own listener in another
 //! crate and cannot be reached through the gateway.
 
 mod content;
 mod forward;
+mod hit;
 mod names;
 mod own_paths;
 mod prepared;
@@ -19,10 +20,11 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body::Body as _;
 
+use self::hit::HitRequest;
 use self::prepared::PlainRequest;
 use crate::access::revocation::until_revoked;
 use crate::counters::{Declined, HostCounters, Wait, watch_head};
-use crate::extensions::HealthCheck;
+use crate::extensions::{ClientConnection, HealthCheck};
 use crate::peer::Peer;
 use crate::request::host_command::HostCommand;
 use crate::request::is_web_socket;
@@ -63,23 +65,36 @@ pub(crate) fn handle(
         }
         hosted = hosted.map(|route| route.narrowed(&visitor, &mut head).unwrap_or(route));
         let route = hosted.as_ref().unwrap_or(&state.own_route);
-        let mut response =
-            if let Err(error) = route.filters.on_request(&state.filters, &visitor, &mut head).await {
-                let refusal = route.refusal(error, &visitor, &head);
-                if route.is_gateway() { own_paths::finish(&state, &head, refusal) } else { refusal }
+        let mut response = if let Err(error) =
+            route.filters.on_request(&state.filters, &visitor, &mut head).await
+        {
+            let refusal = route.refusal(error, &visitor, &head);
+            if route.is_gateway() { own_paths::finish(&state, &head, refusal) } else { refusal }
+        } else {
+            let is_plain =
+                body.is_end_stream() && !peer.logins.as_ref().is_some_and(ClientConnection::has_logins);
+            let plain = if is_plain && route.hits().is_none() {
+                PlainRequest::new(&state, route, &visitor, &peer, &head)
             } else {
-                let plain = PlainRequest::new(&state, route, &visitor, &peer, &head, &body);
-                if let Some(plain) = &plain
-                    && let Some(response) = plain.respond(&head).await
-                {
-                    response
-                } else {
-                    peer.add_to(&mut head.extensions);
-                    let user = head.extensions.get().cloned();
-                    let response = Box::pin(call_target(&state, route, &visitor, plain, head, body));
-                    until_revoked(response, user, route.settings.access.as_deref()).await
-                }
+                None
             };
+            if let Some(hits) = route.hits().filter(|_| is_plain)
+                && let Some(response) = (HitRequest { state: &state, route, visitor: &visitor, peer: &peer })
+                    .respond(hits, &head)
+                    .await
+            {
+                response
+            } else if let Some(plain) = &plain
+                && let Some(response) = plain.respond(&head).await
+            {
+                response
+            } else {
+                peer.add_to(&mut head.extensions);
+                let user = head.extensions.get().cloned();
+                let response = Box::pin(call_target(&state, route, &visitor, plain, head, body));
+                until_revoked(response, user, route.settings.access.as_deref()).await
+            }
+        };
         route.filters.on_response(&mut response);
         if let Some(counters) = &route.counters {
             response.extensions_mut().insert(Arc::clone(counters));

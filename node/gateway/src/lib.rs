@@ -98,6 +98,7 @@ mod metrics;
 pub mod names;
 mod pages;
 mod peer;
+mod per_thread;
 mod prepared;
 mod reader;
 mod released;
@@ -158,11 +159,15 @@ pub mod internal {
     pub use crate::link::{Link, LinkEvent};
     pub use crate::memory::GatewayMemory;
     pub use crate::metrics::shared_refusals;
+    pub use crate::per_thread::PerThread;
     pub use crate::released::to_zone_handler;
     pub use crate::request::range::RangeSpec;
     pub use crate::request::visitor::Visitor;
     pub use crate::response::error::text_error;
-    pub use crate::route::handler::{FileSource, HandlerContext, HostHandler, OfferedEntry, ReuseOffer};
+    pub use crate::route::handler::{
+        FileSource, HandlerContext, Hit, HitAttempt, HitBody, HitSource, HostHandler, OfferedEntry,
+        ReuseOffer,
+    };
     pub use crate::route::host_table::{Claim, ClaimSource, HostTable, Owner, is_local_host};
     pub use crate::route::{Route, Router, VariantSearch};
     pub use crate::secret_file::SecretFile;

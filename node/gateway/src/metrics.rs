@@ -3,6 +3,7 @@
 //! All counters are created at startup, so an increment is a single atomic operation without a lookup or a lock. Label
 //! values come from fixed lists, so that clients cannot create new time series.
 
+mod first_byte;
 mod sample;
 
 use std::fmt;
@@ -15,17 +16,13 @@ use pop_rpc::{CacheCounts, LoggedRequest, RequestLines};
 use pop_units::ByteCount;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
 
+use self::first_byte::FirstByte;
 pub use self::sample::Sample;
 use crate::accept_gate::AcceptGate;
 use crate::counters::CacheResult;
 use crate::tail::FollowedRequests;
-
-/// The histogram buckets for the time to first byte, in seconds.
-const BUCKETS: [f64; 13] =
-    [0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.05, 0.25, 1.0, 5.0, 15.0, 60.0];
 
 /// A handle to the gateway's metrics. Clones share the counters.
 #[derive(Clone)]
@@ -53,15 +50,6 @@ struct Metrics {
     /// Here, because all generations of a gateway share the metrics.
     gate: AcceptGate,
     followed: FollowedRequests,
-}
-
-/// The times from the head of a request to that of its response.
-struct FirstByte(Histogram);
-
-impl Default for FirstByte {
-    fn default() -> Self {
-        Self(Histogram::new(BUCKETS))
-    }
 }
 
 /// The label values of status classes. `other` stands for any status outside the classes that HTTP defines.
@@ -214,7 +202,7 @@ impl GatewayMetrics {
         let help = "Bytes of uploads that were stored";
         to.register_with_unit("uploaded", help, Unit::Bytes, metrics.uploaded.clone());
         let help = "Time from the head of a request to that of its response";
-        to.register_with_unit("first_byte", help, Unit::Seconds, metrics.first_byte.0.clone());
+        to.register_with_unit("first_byte", help, Unit::Seconds, metrics.first_byte.clone());
         to.register("requests_open", "Requests in progress", metrics.requests_open.clone());
         to.register("connections", "Open connections", metrics.connections.clone());
         to.register("unlogged", "Entries that the access log dropped", metrics.unlogged.clone());
@@ -299,7 +287,7 @@ impl GatewayMetrics {
         first_byte: Duration,
     ) {
         self.count_request(status, ResponseKind::from_response(status, headers));
-        self.0.first_byte.0.observe(first_byte.as_secs_f64());
+        self.0.first_byte.observe(first_byte);
         if result != CacheResult::None {
             increment(&self.0.caches, result.is_miss().into());
         }

@@ -55,8 +55,6 @@ pub(crate) struct PreparedResponse {
     pub(crate) data: OnceLock<Buf>,
     pub(crate) served_root: Option<ServedRoot>,
     pub(crate) result: CacheResult,
-    /// The name of the only user who may get it.
-    pub(crate) user: Option<http::HeaderValue>,
     pub(crate) zone_entry: Option<Arc<dyn OfferedEntry>>,
 }
 

@@ -9,13 +9,15 @@ use std::time::Duration;
 
 use axum::body::Body;
 use futures::future::BoxFuture;
+use http::request::Parts;
 use http::{HeaderMap, Method, Request, Response, header};
-use pop_dag::{Buf, Cid};
+use pop_dag::Cid;
 use pop_units::ByteCount;
 
 use crate::cache_status::own_cache_status;
 use crate::content::Content;
 use crate::counters::{CacheResult, HostCounters};
+use crate::extensions::{ClientConnection, UpgradeOffer, WebSocketRequest};
 use crate::filters::{FilterSettings, FilterState};
 use crate::hosts::service::{SiteTerms, served_site};
 use crate::hosts::{
@@ -24,7 +26,7 @@ use crate::hosts::{
 };
 use crate::request::host::RequestHost;
 use crate::request::visitor::Visitor;
-use crate::route::handler::{FileSource, HandlerContext, HostHandler, OfferedEntry, ReuseOffer};
+use crate::route::handler::{FileSource, HandlerContext, HitBody, HostHandler, OfferedEntry, ReuseOffer};
 use crate::route::{Route, Router, Target};
 use crate::server::{GatewayServer, ServeError};
 use crate::settings::{AcmeOptions, GatewaySettings};
@@ -44,9 +46,6 @@ struct RouteAsZone {
     handler: Arc<dyn HostHandler>,
     needs_signature: bool,
 }
-
-/// An offer as a [`ReusableEntry`].
-struct OfferAsEntry(ReuseOffer);
 
 /// An extension of a request for a [`ZoneHandler`]: the gateway counts the response.
 #[derive(Clone, Copy)]
@@ -137,14 +136,7 @@ impl HostHandler for Adapter<dyn ZoneHandler> {
         Box::pin(async move {
             let mut response = Arc::clone(&self.0).respond(request, context).await;
             if let Some(ReusableResponse { root, size, entry }) = response.extensions_mut().remove() {
-                let offer = ReuseOffer {
-                    root,
-                    size,
-                    key: None,
-                    user: None,
-                    body: entry.body(),
-                    entry: Arc::new(Adapter(entry)),
-                };
+                let offer = ReuseOffer { root, size, body: entry.body(), entry: Arc::new(Adapter(entry)) };
                 response.extensions_mut().insert(offer);
             }
             let result = response.extensions().get().copied().unwrap_or_else(|| result_in_header(&response));
@@ -177,23 +169,24 @@ impl ZoneHandler for RouteAsZone {
             let verdict =
                 self.route.filters.on_request(&FilterState::default(), &context.visitor, &mut head).await;
             let mut response = match verdict {
-                Ok(()) => Arc::clone(&self.handler).respond(Request::from_parts(head, body), context).await,
+                Ok(()) => {
+                    let hit = if http_body::Body::is_end_stream(&body) {
+                        self.hit(&head, &context).await
+                    } else {
+                        None
+                    };
+                    match hit {
+                        Some(hit) => hit,
+                        None => {
+                            Arc::clone(&self.handler).respond(Request::from_parts(head, body), context).await
+                        }
+                    }
+                }
                 Err(error) => self.route.refusal(error, &context.visitor, &head),
             };
             self.route.filters.on_response(&mut response);
-            if let Some(offer) =
-                response.extensions_mut().remove::<ReuseOffer>().filter(|offer| offer.key.is_none())
-            {
-                let reusable = ReusableResponse {
-                    root: offer.root,
-                    size: offer.size,
-                    entry: Arc::new(OfferAsEntry(offer)),
-                };
-                // The gateway would send it again without the checks that have run here.
-                if self.route.settings.is_public() {
-                    response.extensions_mut().insert(reusable);
-                }
-            }
+            // The gateway would send it again without the checks that have run here.
+            response.extensions_mut().remove::<ReuseOffer>();
             // Another server than the gateway does not report what it has sent.
             let counters = self.route.counters.as_ref().or_else(|| response.extensions().get());
             if let Some(counters) = counters.filter(|_| !is_counted) {
@@ -258,21 +251,18 @@ impl OfferedEntry for Adapter<dyn ReusableEntry> {
     }
 }
 
-impl ReusableEntry for OfferAsEntry {
-    fn age_if_current(&self) -> Option<Duration> {
-        self.0.entry.age_if_current()
-    }
-
-    fn applies_to(&self, request: &HeaderMap) -> bool {
-        self.0.entry.applies_to(request)
-    }
-
-    fn body(&self) -> Option<Buf> {
-        self.0.body.clone()
-    }
-
-    fn record_hit(&self, size: ByteCount) {
-        self.0.entry.on_use(size);
+impl RouteAsZone {
+    /// Returns a hit whose body is in memory. Cancel safe.
+    async fn hit(&self, head: &Parts, context: &HandlerContext) -> Option<Response<Body>> {
+        if head.extensions.get().is_some_and(ClientConnection::has_logins)
+            || head.extensions.get::<WebSocketRequest>().is_some()
+            || head.extensions.get::<UpgradeOffer>().is_some()
+        {
+            return None;
+        }
+        let hit = self.handler.hits()?.try_hit(head, &context.visitor).finish().await?;
+        let HitBody::Memory { data, root } = hit.body else { return None };
+        root.is_none_or(|root| context.files.check(&root).is_ok()).then(|| hit.head.map(|()| data.into()))
     }
 }
 

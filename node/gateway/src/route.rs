@@ -162,6 +162,12 @@ impl Route {
         self.settings.access.as_ref()
     }
 
+    /// Returns the cache of its handler.
+    pub(crate) fn hits(&self) -> Option<&dyn handler::HitSource> {
+        let Target::Handler(handler) = &self.target else { return None };
+        handler.hits()
+    }
+
     /// Returns the route with other filters, if its handler selects them for a request.
     pub(crate) fn narrowed(&self, visitor: &Visitor, head: &mut Parts) -> Option<Arc<Self>> {
         let Target::Handler(handler) = &self.target else { return None };

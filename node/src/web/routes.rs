@@ -1,8 +1,9 @@
 //! The node's table of routes. It is replaced as a whole when a site or a zone has changed.
 
 use std::collections::HashMap;
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
+use arc_swap::ArcSwap;
 use http::StatusCode;
 use pop_config::Config;
 use pop_gateway::internal::{
@@ -27,7 +28,9 @@ pub(super) struct Routes {
     default_host: Option<String>,
     serves_only_hosts: bool,
     https_only: Vec<String>,
-    table: RwLock<Table>,
+    table: ArcSwap<Table>,
+    /// Locked while a new table is read.
+    updating: Mutex<()>,
     link: Arc<Route>,
     /// The answer while the node does not know its sites. Any other could be wrong, and be cached by a browser.
     loading: Arc<Route>,
@@ -67,7 +70,8 @@ impl Routes {
         let refusal = |status, message| Arc::new(Route::to_refusal(status, message));
         Self {
             node: node.clone(),
-            table: RwLock::new(Table::read(node, &gateway_hosts, &config.domains)),
+            updating: Mutex::new(()),
+            table: ArcSwap::from_pointee(Table::read(node, &gateway_hosts, &config.domains)),
             gateway_hosts,
             domains: config.domains.clone(),
             default_host: config.default_host.as_deref().map(str::to_ascii_lowercase),
@@ -141,7 +145,7 @@ impl Router for Routes {
 
     fn is_member_application(&self, host: &str) -> bool {
         // The route of the request has just made the table current.
-        let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
+        let table = self.table.load();
         let Some(Owner::Exact(HostClaim::Zone { claim, .. })) = table.hosts.owner(host, "/") else {
             return false;
         };
@@ -164,16 +168,16 @@ impl Router for Routes {
         if path.starts_with(LINK_PATH) {
             return Some(Arc::clone(&self.link));
         }
-        let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
+        let table = self.table.load();
         if table.is_current() {
             return self.find(&table, host, path);
         }
         drop(table);
-        let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
-        if !table.is_current() {
-            *table = Table::read(&self.node, &self.gateway_hosts, &self.domains);
+        let _updating = self.updating.lock().unwrap_or_else(PoisonError::into_inner);
+        if !self.table.load().is_current() {
+            self.table.store(Arc::new(Table::read(&self.node, &self.gateway_hosts, &self.domains)));
         }
-        self.find(&table, host, path)
+        self.find(&self.table.load(), host, path)
     }
 }
 

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use pop_dag::Cid;
+use pop_gateway::internal::PerThread;
 use pop_limiter::client_network;
 use pop_store::Store;
 use pop_task::{Pool, unix_seconds};
@@ -44,7 +45,7 @@ type RootAndClient = (Cid, IpAddr);
 #[derive(Debug, Default)]
 pub(super) struct UsageCounter {
     /// The bytes sent since the last flush.
-    pending: Mutex<HashMap<RootAndClient, ByteCount>>,
+    pending: PerThread<Mutex<HashMap<RootAndClient, ByteCount>>>,
     windows: Arc<Mutex<UsageWindows>>,
 }
 
@@ -78,17 +79,18 @@ struct UsageWindow {
 impl UsageCounter {
     /// Adds bytes of a root's content that were sent to a client. Does not access the store.
     pub(super) fn record(&self, root: &Cid, size: ByteCount, to: IpAddr) {
-        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
-        let key = (*root, client_network(to));
-        if pending.len() < MAX_PENDING || pending.contains_key(&key) {
-            let sum = pending.entry(key).or_default();
-            *sum = sum.saturating_add(size);
-        }
+        let mut pending = self.pending.own().lock().unwrap_or_else(PoisonError::into_inner);
+        add_bounded(&mut pending, (*root, client_network(to)), size);
     }
 
     /// Removes and returns the bytes that were recorded since they were last written to the store.
     fn take_pending(&self) -> HashMap<RootAndClient, ByteCount> {
-        std::mem::take(&mut self.pending.lock().unwrap_or_else(PoisonError::into_inner))
+        let mut all = HashMap::<_, ByteCount>::new();
+        for own in self.pending.all() {
+            let taken = std::mem::take(&mut *own.lock().unwrap_or_else(PoisonError::into_inner));
+            taken.into_iter().for_each(|(key, size)| add_bounded(&mut all, key, size));
+        }
+        all
     }
 
     /// Writes the statistics to the store once a second, and one last time when `stop` is cancelled.
@@ -177,6 +179,13 @@ impl CountedPairs {
 fn bits(hash: u64) -> impl Iterator<Item = (usize, u8)> {
     let places = (0..3).map(move |round| hash.wrapping_add(round * (hash >> 32)) % FILTER_BITS);
     places.map(|place| (ByteCount::new(place / 8).as_usize(), 1 << (place % 8)))
+}
+
+fn add_bounded(sums: &mut HashMap<RootAndClient, ByteCount>, key: RootAndClient, size: ByteCount) {
+    if sums.len() < MAX_PENDING || sums.contains_key(&key) {
+        let sum = sums.entry(key).or_default();
+        *sum = sum.saturating_add(size);
+    }
 }
 
 #[cfg(test)]

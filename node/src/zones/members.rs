@@ -158,6 +158,10 @@ impl ClusterLinks for ZoneLinks {
         self.roster.members().into_iter().filter(|member| !member.is_own).map(known).collect()
     }
 
+    fn find_reachable(&self, id: &str) -> Option<(u32, Asker)> {
+        self.roster.find_reachable(&id.parse().ok()?).map(|(number, relation)| (number, to_asker(relation)))
+    }
+
     fn name_of(&self, id: &str) -> Option<String> {
         let peer = id.parse().ok()?;
         self.roster.members().into_iter().find(|member| member.peer == peer).map(|member| member.profile.name)

@@ -9,8 +9,6 @@ use crate::source::Source;
 pub(crate) struct Behaviour {
     /// Whether ranges from several responses make up one body. A digest verifies only a whole body.
     pub(crate) combines_parts: bool,
-    /// Whether the gateway may repeat a hit by itself. It would send that of a mirror to clients of any network.
-    pub(crate) offers_hits: bool,
     /// Whether all clients wait the same few seconds for a validation before they get the stale response, also the one that
     /// has caused it. The clients of a mirror give up long before its timeout.
     pub(crate) has_fixed_stale_wait: bool,
@@ -43,7 +41,6 @@ impl Behaviour {
         let is_proxy = matches!(source, Source::Http);
         Self {
             combines_parts: !is_mirror,
-            offers_hits: !is_mirror,
             has_fixed_stale_wait: is_mirror,
             has_logins: is_proxy,
             is_proxy,

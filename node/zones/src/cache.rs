@@ -27,6 +27,7 @@ use crate::entry::Entry;
 use crate::fair_limiter::FairLimiter;
 use crate::fill_space::{FillSpace, RecentFiles};
 use crate::flights::Flights;
+use crate::hit::PopularSummaries;
 use crate::index_memory::IndexMemory;
 use crate::key::Key;
 use crate::limits::Limits;
@@ -66,6 +67,7 @@ pub(crate) struct Cache {
     pub(crate) records: Records,
     pub(crate) limits: Limits,
     pub(crate) entries: Entries,
+    pub(crate) popular: PopularSummaries,
     pub(crate) guards: BodyGuards,
     pub(crate) pins: Pins,
     /// The repositories that hubs have refused.
@@ -134,7 +136,8 @@ impl Cache {
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
         Ok(Self {
-            entries: Entries::new(objects, limits.entry_memory),
+            entries: Entries::new(objects, table_share(limits.entry_memory)),
+            popular: PopularSummaries::new(limits.entry_memory - table_share(limits.entry_memory)),
             guards: BodyGuards::default(),
             pins: Pins::open(store.clone())?,
             refused: SavedSet::open(&store.state(), "store/zone-refused")?,
@@ -148,7 +151,7 @@ impl Cache {
             index_memory: IndexMemory::new(),
             buffers: Buffers::new(pool.clone(), tasks.clone(), stop.clone()),
             settings: AtomicU64::new(0),
-            first_version: purge::version(&records),
+            first_version: records.version(),
             is_stale_with_s_maxage: AtomicBool::new(false),
             full_at: Mutex::new((!store.has_disk_space()).then(Instant::now)),
             uses: Mutex::default(),
@@ -175,20 +178,8 @@ impl Cache {
         Box::pin(self.read_disk(move |entries| entries.load(&key))).await.unwrap_or_default()
     }
 
-    /// Returns copies of the entries of a key that is [rare](Entries::is_rare). Keeping them would only push others out of
-    /// memory, and out of the caches of the CPU. Cancel safe.
-    pub(crate) async fn peek(self: &Arc<Self>, key: Key) -> Option<Vec<Arc<Entry>>> {
-        let objects = self.entries.is_rare(&key).then_some(&self.entries.objects)?;
-        let found = match objects.try_get(&key) {
-            None if objects.contains(&key) => {
-                Box::pin(self.read_disk(move |entries| entries.objects.get(&key))).await?
-            }
-            found => found,
-        };
-        Some(saved::from_object(&found?.object))
-    }
-
-    async fn read_disk<T: Send + 'static>(
+    /// Runs a read of entries in the pool. Cancel safe.
+    pub(crate) async fn read_disk<T: Send + 'static>(
         self: &Arc<Self>,
         read: impl FnOnce(&Entries) -> T + Send + 'static,
     ) -> Option<T> {
@@ -232,6 +223,12 @@ impl Cache {
             return Some(FillSpace::default());
         };
         self.recent_files.lock().reserve(file, self.max_together(), Instant::now())
+    }
+
+    /// Sets the memory for entries and for the summaries of popular keys, in bytes.
+    pub(crate) fn set_entry_memory(&self, size: usize) {
+        self.entries.set_max_memory(table_share(size));
+        self.popular.set_memory(size - table_share(size));
     }
 
     /// Sets the memory for the bodies that are stored while they arrive, in bytes. Those that have begun go on.
@@ -298,4 +295,9 @@ impl Cache {
         // Boxed, because each layer would copy the whole future.
         self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(Box::pin(task)));
     }
+}
+
+/// Returns the part of the memory for entries that their table gets. With less than 1 MiB, fetches wait for the disk one by one.
+fn table_share(memory: usize) -> usize {
+    (memory / 4).max(1 << 20).min(memory)
 }

@@ -15,7 +15,7 @@ pub struct ZoneClaim(Arc<ClaimedZone>);
 struct ClaimedZone {
     handler: Arc<Handler>,
     route: Arc<Route>,
-    /// The form for other programs. A gateway keeps its prepared responses only while it gets the same one.
+    /// The form for other programs.
     released: OnceLock<Arc<dyn ZoneHandler>>,
 }
 

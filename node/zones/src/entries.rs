@@ -3,7 +3,7 @@
 //! The entries of a key are one object of the store. A key stays in memory while anything holds one of its entries, so all
 //! requests for it share the same ones.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::SystemTime;
@@ -13,9 +13,10 @@ use pop_store::internal::{Objects, StoredObject};
 use tokio::sync::Notify;
 
 use crate::entry::Entry;
-use crate::key::Key;
+use crate::key::{FastMap, Key};
+use crate::key_versions::KeyVersions;
 use crate::parts::Parts;
-use crate::saved;
+use crate::saved::{self, DiskAccess, ObjectBatch};
 
 /// The number of variants for each URL. A further one replaces the oldest.
 const MAX_VARIANTS: usize = 8;
@@ -25,8 +26,6 @@ const INVALIDATION_SLOTS: usize = 4096;
 const KEY_MEMORY: usize = 256;
 /// The number of keys that one request examines to free memory.
 const MAX_EXAMINED: usize = 64;
-/// The number of keys that are remembered after a hit from the disk. Only one that is requested again meanwhile is worth memory.
-const RECENT_KEYS: usize = 1024;
 /// The number of keys that are saved at once.
 const SAVED_AT_ONCE: usize = 256;
 
@@ -34,6 +33,7 @@ const SAVED_AT_ONCE: usize = 256;
 pub(crate) struct Entries {
     table: Mutex<EntryTable>,
     pub(crate) objects: Objects,
+    pub(crate) versions: KeyVersions,
     max_memory: AtomicUsize,
     /// Notified when there is something to save.
     pub(crate) changed: Notify,
@@ -44,7 +44,7 @@ pub(crate) struct Entries {
 
 #[derive(Default)]
 struct EntryTable {
-    by_key: HashMap<Key, Variants>,
+    by_key: FastMap<Key, Variants>,
     /// All keys, in the order in which they leave memory.
     queue: VecDeque<Key>,
     /// The keys that differ from their objects.
@@ -55,8 +55,6 @@ struct EntryTable {
     /// The number of changes so far.
     clock: u64,
     invalidated: Vec<SystemTime>,
-    /// A part of each of the recent keys, at its slot.
-    recent: Vec<u32>,
 }
 
 #[derive(Default)]
@@ -72,11 +70,11 @@ struct Variants {
 impl Entries {
     pub(crate) fn new(objects: Objects, max_memory: usize) -> Self {
         let invalidated = vec![SystemTime::UNIX_EPOCH; INVALIDATION_SLOTS];
-        let table =
-            Mutex::new(EntryTable { invalidated, recent: vec![0; RECENT_KEYS], ..EntryTable::default() });
+        let table = Mutex::new(EntryTable { invalidated, ..EntryTable::default() });
         Self {
             table,
             objects,
+            versions: KeyVersions::new(),
             max_memory: max_memory.into(),
             changed: Notify::new(),
             saved: Notify::new(),
@@ -104,35 +102,30 @@ impl Entries {
         self.table.lock().by_key.get(key).map(|variants| variants.entries.clone()).unwrap_or_default()
     }
 
-    /// Returns whether a key is neither in memory nor was requested recently. Its object, if it is read after this call, is then
-    /// as new as all changes that came before the call.
-    pub(crate) fn is_rare(&self, key: &Key) -> bool {
-        let (mut table, tag) = (self.table.lock(), key.last_chunk().copied().map_or(0, u32::from_be_bytes));
-        !table.by_key.contains_key(key)
-            && std::mem::replace(&mut table.recent[slot(key) % RECENT_KEYS], tag) != tag
-    }
-
     /// Returns the entries of a key, which stay in memory while they are held. Returns `None` instead of waiting for the disk.
     pub(crate) fn try_load(&self, key: &Key) -> Option<Vec<Arc<Entry>>> {
         if let Some(variants) = self.table.lock().by_key.get_mut(key) {
             variants.is_used = true;
             return Some(variants.entries.clone());
         }
-        match self.objects.try_get(key) {
-            Some(found) => self.adopt(&found),
-            None => (!self.objects.contains(key)).then(Vec::new),
+        match DiskAccess::PageCache.read(&self.objects, key).ok()? {
+            Some(found) => self.adopt(&found, DiskAccess::PageCache),
+            None => Some(Vec::new()),
         }
     }
 
     /// Like [`Self::try_load`], but blocks the thread.
     pub(crate) fn load(&self, key: &Key) -> Vec<Arc<Entry>> {
-        std::iter::from_fn(|| self.objects.get(key)).find_map(|found| self.adopt(&found)).unwrap_or_default()
+        std::iter::from_fn(|| self.objects.get(key))
+            .find_map(|found| self.adopt(&found, DiskAccess::Blocking))
+            .unwrap_or_else(|| self.get(key))
     }
 
     /// Returns the entries for the key of an object, which are its own unless there are some in memory. Returns `None` if the
-    /// object has changed since it was read.
-    pub(crate) fn adopt(&self, found: &StoredObject) -> Option<Vec<Arc<Entry>>> {
-        let (key, entries) = (found.object.key, saved::from_object(&found.object));
+    /// object has changed since it was read, or a body is not in reach.
+    pub(crate) fn adopt(&self, found: &StoredObject, access: DiskAccess) -> Option<Vec<Arc<Entry>>> {
+        let (key, entries) =
+            (found.object.key, saved::from_object(&self.objects, &found.object, access).ok()?);
         let mut table = self.table.lock();
         if let Some(variants) = table.by_key.get(&key) {
             return Some(variants.entries.clone());
@@ -149,11 +142,6 @@ impl Entries {
         // Freeing them takes long enough to make others wait.
         drop((table, unloaded));
         Some(entries)
-    }
-
-    /// Returns a number that is less than [`Entry::changed_at`] after the next change of an entry.
-    pub(crate) fn clock(&self) -> u64 {
-        self.table.lock().clock
     }
 
     pub(crate) fn in_memory(&self) -> Vec<Arc<Entry>> {
@@ -248,20 +236,18 @@ impl Entries {
             (table.unsaved.clone(), unneeded)
         };
         for keys in keys.chunks(SAVED_AT_ONCE) {
-            let (clock, mut objects) = (self.clock(), Vec::new());
-            for key in keys {
-                match saved::to_object(*key, &self.get(key)) {
-                    Some(object) => objects.push(object),
-                    None => self.objects.remove(key),
-                }
-            }
-            result = result.and(self.objects.put(&objects));
+            let clock = self.table.lock().clock;
+            let mut batch = ObjectBatch::default();
+            keys.iter().for_each(|key| batch.add(&self.objects, *key, &self.get(key)));
+            result = result.and(batch.write(&self.objects));
             let mut table = self.table.lock();
             table.unsaved.drain(..keys.len());
             for key in keys {
                 let Some(variants) = table.by_key.get_mut(key) else { continue };
                 if variants.unsaved_at.take_if(|at| *at <= clock).is_none() {
                     table.unsaved.push(*key);
+                } else {
+                    self.versions.on_saved(key);
                 }
             }
             drop(table);
@@ -278,8 +264,7 @@ impl Entries {
         let before = variants.entries.clone();
         change(&mut variants.entries);
         table.memory = table.memory - memory(&before) + memory(&variants.entries);
-        for Entry { parts, changed_at, .. } in before.iter().map(Arc::as_ref) {
-            changed_at.store(table.clock, Ordering::Release);
+        for Entry { parts, .. } in before.iter().map(Arc::as_ref) {
             if !variants.entries.iter().any(|entry| Arc::ptr_eq(&entry.parts, parts))
                 && !parts.is_dropped.swap(true, Ordering::Relaxed)
             {
@@ -287,6 +272,7 @@ impl Entries {
             }
         }
         if variants.unsaved_at.replace(table.clock).is_none() {
+            self.versions.on_unsaved(key);
             table.unsaved.push(*key);
         }
         self.changed.notify_one();
@@ -313,7 +299,6 @@ impl EntryTable {
                 self.queue.push_back(key);
                 continue;
             }
-            variants.entries.iter().for_each(|entry| entry.changed_at.store(u64::MAX, Ordering::Release));
             self.memory -= KEY_MEMORY + memory(&variants.entries);
             unloaded.extend(self.by_key.remove(&key));
         }
@@ -335,5 +320,5 @@ fn memory(entries: &[Arc<Entry>]) -> usize {
 }
 
 fn slot(key: &Key) -> usize {
-    usize::from(u16::from_be_bytes([key[0], key[1]])) % INVALIDATION_SLOTS
+    crate::key::slot(key, INVALIDATION_SLOTS)
 }

@@ -2,10 +2,11 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use memchr::{memchr, memchr_iter};
 use pop_dag::Cid;
 use pop_dag::hash::Digest;
 use pop_serving::internal::BodyKey;
@@ -21,6 +22,8 @@ use crate::rules::freshness::{ExchangeTimes, Freshness, RequestTraits};
 use crate::rules::validation;
 use crate::rules::vary::Selector;
 
+/// The number of headers that a hit gets besides the stored ones.
+const ADDED_HEADERS: usize = 4;
 /// The memory of an entry with one part, without its path and headers.
 const ENTRY_MEMORY: usize = 1024;
 /// The number of bytes of a large body for which its parts need one byte of memory.
@@ -37,7 +40,7 @@ pub(crate) struct Entry {
     pub(crate) selector: Selector,
     pub(crate) status: StatusCode,
     /// The headers, as lines of the form `name:value`. A `HeaderMap` would need several times the memory.
-    head: Bytes,
+    pub(crate) head: Bytes,
     pub(crate) freshness: Freshness,
     pub(crate) parts: Arc<Parts>,
     /// Whether the release that has stored it keeps a connection with a login from other clients. Earlier ones may have
@@ -47,10 +50,6 @@ pub(crate) struct Entry {
     pub(crate) memory: usize,
     /// The last state of the records in which no purge applied to this entry.
     pub(crate) unpurged_at: AtomicU64,
-    /// The clock of the table when this entry was removed, or when its parts or the other entries of its key last changed.
-    pub(crate) changed_at: AtomicU64,
-    /// Whether it has answered a request since it came into memory.
-    pub(crate) has_answered: AtomicBool,
 }
 
 /// An entry as it is written to disk.
@@ -64,7 +63,7 @@ pub(crate) struct SavedEntry {
     status: u16,
     head: Bytes,
     times: ExchangeTimes,
-    size: u64,
+    pub(crate) size: u64,
     is_resumable: bool,
     pub(crate) refs: Vec<(Range<u64>, Cid)>,
     #[serde(default, skip_serializing_if = "str::is_empty")]
@@ -73,7 +72,10 @@ pub(crate) struct SavedEntry {
     body_key: Option<BodyKey>,
     /// The index of a small body among those of the object.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    body: Option<usize>,
+    pub(crate) body: Option<usize>,
+    /// The digest of a small body that is [an object of its own](crate::detached).
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "serde_bytes")]
+    pub(crate) detached: Option<Digest>,
     /// Earlier releases ignore it, and leave it out when they save the entry again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_login_safe: bool,
@@ -107,8 +109,6 @@ impl Entry {
             selector: Selector::new(headers, &request.headers),
             memory: memory(request.target.as_str(), &head, &parts),
             unpurged_at: AtomicU64::new(u64::MAX),
-            changed_at: AtomicU64::new(0),
-            has_answered: AtomicBool::new(true),
             is_login_safe,
             status,
             head,
@@ -133,6 +133,7 @@ impl Entry {
             alias,
             body_key,
             body,
+            detached: _,
             is_login_safe,
         } = saved;
         let (status, headers) = (StatusCode::from_u16(status).ok()?, parse_head(&head));
@@ -147,8 +148,6 @@ impl Entry {
             freshness: Freshness::admit(RequestTraits::default(), status, &headers, times).ok()?,
             memory: memory(&target, &head, &parts),
             unpurged_at: AtomicU64::new(u64::MAX),
-            changed_at: AtomicU64::new(0),
-            has_answered: AtomicBool::new(false),
             is_login_safe,
             key,
             zone,
@@ -172,6 +171,7 @@ impl Entry {
             size,
             refs,
             body,
+            detached: None,
             zone: self.zone,
             alias: self.alias.clone(),
             body_key: self.parts.key,
@@ -224,13 +224,17 @@ fn memory(target: &str, head: &[u8], parts: &Parts) -> usize {
     for_parts.saturating_add(ENTRY_MEMORY + target.len() + head.len() + small)
 }
 
-fn parse_head(head: &Bytes) -> HeaderMap {
-    // Enough for most responses, with the headers that a hit adds.
-    let mut headers = HeaderMap::with_capacity(16);
-    for line in head.split(|byte| *byte == b'\n') {
-        let Some(colon) = line.iter().position(|byte| *byte == b':') else { continue };
-        let value = HeaderValue::from_maybe_shared(head.slice_ref(&line[colon + 1..]));
-        if let (Ok(name), Ok(value)) = (HeaderName::from_bytes(&line[..colon]), value) {
+/// Returns the headers in the lines of an entry, with room for those that a hit adds.
+pub(crate) fn parse_head(head: &Bytes) -> HeaderMap {
+    let mut headers = HeaderMap::with_capacity(memchr_iter(b'\n', head).count() + ADDED_HEADERS);
+    let mut next = 0;
+    for end in memchr_iter(b'\n', head) {
+        let start = std::mem::replace(&mut next, end + 1);
+        let Some(colon) = memchr(b':', &head[start..]).map(|at| start + at).filter(|at| *at < end) else {
+            continue;
+        };
+        let value = HeaderValue::from_maybe_shared(head.slice(colon + 1..end));
+        if let (Ok(name), Ok(value)) = (HeaderName::from_bytes(&head[start..colon]), value) {
             headers.append(name, value);
         }
     }

@@ -1,12 +1,13 @@
 //! A limit that all zones share, and of which no zone can take everything.
 
-use std::collections::HashMap;
 use std::hash::Hash;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use pop_limiter::client_network;
+
+use crate::key::FastMap;
 
 /// The part of the limit that each zone can use, whatever the others hold: one in this many permits.
 const GUARANTEED_DIVISOR: usize = 64;
@@ -29,8 +30,8 @@ struct HeldPermits {
     /// The number of permits that fit into memory. It applies if it is below the limit.
     fitting: usize,
     total: usize,
-    by_zone: HashMap<u64, usize>,
-    by_client: HashMap<(u64, IpAddr), usize>,
+    by_zone: FastMap<u64, usize>,
+    by_client: FastMap<(u64, IpAddr), usize>,
 }
 
 /// A permit of a zone. Dropping it releases it.
@@ -133,9 +134,10 @@ impl HeldPermits {
 }
 
 /// Lowers a count, and removes it at zero.
-fn decrement<K: Eq + Hash>(counts: &mut HashMap<K, usize>, key: K) {
-    if let Some(count) = counts.remove(&key).filter(|count| *count > 1) {
-        counts.insert(key, count - 1);
+fn decrement<K: Eq + Hash>(counts: &mut FastMap<K, usize>, key: K) {
+    match counts.get_mut(&key) {
+        Some(count @ 2..) => *count -= 1,
+        _ => _ = counts.remove(&key),
     }
 }
 

@@ -185,8 +185,15 @@ impl Fetch {
         }
         let request = &self.request;
         let status = if reply.status == StatusCode::PARTIAL_CONTENT { StatusCode::OK } else { reply.status };
-        let is_admitted = |reply: &Reply| self.admit(status, &reply.headers, reply).is_ok();
-        if self.purpose == FetchPurpose::Own && is_admitted(&reply) {
+        let is_own = self.purpose == FetchPurpose::Own;
+        // What is not stored may be personal, and its compressed size would reveal parts of it.
+        let may_compress = request.zone.behaviour.compresses && reply.sender == Sender::Origin;
+        if (is_own || may_compress)
+            && let Err(refusal) = self.admit(status, &reply.headers, &reply)
+        {
+            return Ok(self.pass(reply, refusal));
+        }
+        if is_own {
             if self.cache.entries.has_backlog() {
                 return Ok(FetchOutcome::Passed(Box::new(reply)));
             }
@@ -194,8 +201,7 @@ impl Fetch {
                 return Ok(FetchOutcome::NeedsRefetch(Box::new(reply)));
             }
         }
-        // What is not stored may be personal, and its compressed size would reveal parts of it.
-        if request.zone.behaviour.compresses && reply.sender == Sender::Origin && is_admitted(&reply) {
+        if may_compress {
             Box::pin(compress(&self.cache, request, &mut reply)).await?;
         }
         self.store(reply).await

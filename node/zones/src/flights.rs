@@ -3,7 +3,6 @@
 //! A waiting request learns only that the fetch has ended. Then it looks for an entry like any other request, so it can
 //! never get a response that was not stored.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::failure::Failure;
-use crate::key::Key;
+use crate::key::{FastMap, Key};
 use crate::request::ZoneRequest;
 use crate::rules::credentials;
 use crate::rules::freshness::Refusal;
@@ -53,7 +52,7 @@ struct NotedRefusal {
 
 const SCOPES: [RefusalScope; 3] = [RefusalScope::All, RefusalScope::Credentialed, RefusalScope::Single];
 
-type RunningFlights = Mutex<HashMap<FlightKey, (Instant, watch::Sender<Option<Failure>>)>>;
+type RunningFlights = Mutex<FastMap<FlightKey, (Instant, watch::Sender<Option<Failure>>)>>;
 
 /// The fetches that wait for a head, and the keys whose last response was not stored.
 pub(crate) struct Flights {

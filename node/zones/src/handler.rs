@@ -15,7 +15,9 @@ use http::{HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::Body as _;
 use pop_api_error::ApiError;
 use pop_gateway::hosts::{Body, PurgeScope};
-use pop_gateway::internal::{ForwardReason, HandlerContext, HostHandler, LoginChallenge, MissCause};
+use pop_gateway::internal::{
+    ForwardReason, HandlerContext, HitSource, HostHandler, LoginChallenge, MissCause,
+};
 
 use self::mirror::reads::MirrorReads;
 use self::relay::ClientEncoding;
@@ -295,6 +297,10 @@ impl Handler {
 }
 
 impl HostHandler for Handler {
+    fn hits(&self) -> Option<&dyn HitSource> {
+        self.zone.source.as_mirror().is_none().then_some(self)
+    }
+
     fn forwards_web_sockets(&self) -> bool {
         self.zone.source.as_mirror().is_none()
     }

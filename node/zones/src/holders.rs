@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::failure::Failure;
 use crate::login::Login;
-use crate::members::{ClusterLinks, KnownMember};
+use crate::members::{Asker, ClusterLinks, KnownMember};
 use crate::origin::{ReplayBudget, RequestBody, is_refusal, report};
 use crate::request::{ISOLATED_SUFFIX, LOGIN_PARAMETER, MEMBER_HEADER, WEB_SOCKET};
 use crate::rules::fields;
@@ -85,6 +85,28 @@ pub(crate) struct HolderFailure {
 #[derive(Default)]
 pub(crate) struct Holders(pub(crate) RwLock<Option<Arc<dyn ClusterLinks>>>, ReplayBudget);
 
+/// The order of holders: first those that have not failed, of them those with the same options, and then the near ones.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct HolderRank<'a> {
+    is_paused: bool,
+    is_differing: bool,
+    is_far: bool,
+    id: &'a str,
+    number: u32,
+}
+
+impl<'a> HolderRank<'a> {
+    fn new(zone: &ActiveZone, id: &'a str, number: u32, asker: Asker) -> Self {
+        Self {
+            is_paused: zone.state.is_member_paused(number),
+            is_differing: zone.differing.contains_key(id),
+            is_far: !asker.is_near,
+            id,
+            number,
+        }
+    }
+}
+
 impl Holders {
     pub(crate) fn members(&self) -> Vec<KnownMember> {
         self.0.read().as_ref().map(|links| links.members()).unwrap_or_default()
@@ -119,8 +141,13 @@ impl Holders {
 
     /// Returns the numbers of the other holders that are connected, in the order in which they are asked.
     pub(crate) fn reachable(&self, zone: &ActiveZone) -> Vec<u32> {
-        let connected = self.ranked(zone).into_iter().filter(|member| member.is_reachable);
-        connected.map(|member| member.number).take(MAX_TRIED).collect()
+        let links = self.0.read();
+        let rank = |id| {
+            links.as_ref()?.find_reachable(id).map(|(number, asker)| HolderRank::new(zone, id, number, asker))
+        };
+        let mut ranks = Vec::from_iter(zone.holders.iter().map(String::as_str).filter_map(rank));
+        ranks.sort();
+        ranks.iter().map(|rank| rank.number).take(MAX_TRIED).collect()
     }
 
     /// Like [`Self::reachable`]. If all of those have failed, adds the holders that another member reaches. Cancel safe.
@@ -143,13 +170,14 @@ impl Holders {
         ways
     }
 
-    /// Returns the other holders: first those that have not failed, of them those with the same options, and then the near ones.
+    /// Returns the other holders in their order.
     fn ranked(&self, zone: &ActiveZone) -> Vec<KnownMember> {
         let mut members = if zone.holders.is_empty() { Vec::new() } else { self.members() };
         members.retain(|member| zone.holders.contains(&member.id));
-        members.sort_by_key(|member| {
-            let is_paused = zone.state.is_member_paused(member.number);
-            (is_paused, zone.differing.contains_key(&member.id), !member.asker.is_near, member.id.clone())
+        members.sort_by(|one, other| {
+            let [one, other] =
+                [one, other].map(|member| HolderRank::new(zone, &member.id, member.number, member.asker));
+            one.cmp(&other)
         });
         members
     }

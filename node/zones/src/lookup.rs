@@ -4,7 +4,6 @@ mod passing;
 mod replacement;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use http::{Method, Response, StatusCode};
@@ -22,7 +21,6 @@ use crate::flights::{Flight, FlightKey};
 use crate::protection::{BudgetPermit, BudgetShare};
 use crate::request::ZoneRequest;
 use crate::response::{self, Planned};
-use crate::reuse;
 use crate::rules::freshness::{Refusal, Reuse};
 use crate::trace::{Staleness, Storage, Supplier, Trace};
 
@@ -81,16 +79,12 @@ impl<'a> Lookup<'a> {
 
     /// Returns the response. If the future is dropped, fetches go on, except for the client's own.
     pub(crate) async fn respond(&mut self) -> Result<Response<Body>, Failure> {
-        if let Some(response) = self.rare_hit().await {
-            return Ok(response);
-        }
         for _ in 0..MAX_ROUNDS {
             let _loaded = self.cache.load(self.request.key).await;
-            let clock = self.cache.entries.clock();
             let found = self.find();
             let reuse = found.entry.as_ref().map(|entry| (entry, self.reuse(entry, found.at)));
             let result = match reuse {
-                Some((entry, Reuse::Fresh)) => self.fresh_hit(entry, clock).await.map(Some),
+                Some((entry, Reuse::Fresh)) => self.hit(entry).await.map(Some),
                 Some((entry, Reuse::WhileRevalidating)) => {
                     self.fetch_in_background(&found);
                     self.trace.staleness = Staleness::Stale;
@@ -109,21 +103,6 @@ impl<'a> Lookup<'a> {
             return Box::pin(self.replace(&failure)).await.ok_or(failure);
         }
         Err(Failure::Gone)
-    }
-
-    /// Answers from a fresh entry with a small body that is not worth memory. All other cases need the entry there.
-    async fn rare_hit(&mut self) -> Option<Response<Body>> {
-        let (cache, request) = (self.cache, self.request);
-        let entry = cache.peek(request.key).await?.into_iter().find(|entry| entry.matches(request))?;
-        let now = SystemTime::now();
-        let is_hit = entry.parts.small.is_some()
-            && self.may_use(&entry)
-            && self.reuse(&entry, now) == Reuse::Fresh
-            && cache.is_usable(&request.zone, &entry);
-        let planned = is_hit.then(|| Planned::new(request, &entry, now))?;
-        let response = planned.open(cache, request, &entry, true).await.ok()?;
-        self.trace.storage = Storage::Stored;
-        Some(response)
     }
 
     fn admit(&mut self) -> Result<(), Failure> {
@@ -192,21 +171,6 @@ impl<'a> Lookup<'a> {
     /// Returns whether the credentials and the preconditions of the request allow an entry.
     fn may_use(&self, entry: &Entry) -> bool {
         entry.freshness.applies_to(self.request.traits) && self.request.accepts(|| entry.headers())
-    }
-
-    /// Answers from a fresh entry, and lets the gateway repeat a plain hit that is not the first in a while. `clock` is from
-    /// before the entry was found.
-    async fn fresh_hit(&mut self, entry: &Arc<Entry>, clock: u64) -> Result<Response<Body>, Failure> {
-        let mut response = self.hit(entry).await?;
-        if self.trace.forward.is_none()
-            && self.trace.staleness == Staleness::Fresh
-            && self.request.zone.behaviour.offers_hits
-            && entry.has_answered.swap(true, Ordering::Relaxed)
-            && let Some(reusable) = reuse::offer(self.cache, self.request, entry, clock)
-        {
-            response.extensions_mut().insert(reusable);
-        }
-        Ok(response)
     }
 
     /// Answers from an entry that another request has caused.

@@ -35,6 +35,14 @@ pub trait ClusterLinks: Send + Sync + 'static {
     /// Returns the other members. Must not block.
     fn members(&self) -> Vec<KnownMember>;
 
+    /// Returns the number of the member with a peer ID and what it is to this node, if it can be asked. Must not block.
+    fn find_reachable(&self, id: &str) -> Option<(u32, Asker)> {
+        self.members()
+            .into_iter()
+            .find(|member| member.id == id && member.is_reachable)
+            .map(|member| (member.number, member.asker))
+    }
+
     /// Returns the name of the member with a peer ID, which can be that of this node.
     fn name_of(&self, id: &str) -> Option<String> {
         self.members().into_iter().find(|member| member.id == id).map(|member| member.name)

@@ -25,7 +25,6 @@ mod turns;
 mod verify;
 
 use std::borrow::Cow;
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
@@ -57,7 +56,7 @@ pub(crate) use self::replay::ReplayBudget;
 use self::turns::{LoginOrigins, Turns};
 use crate::failure::Failure;
 use crate::fair_limiter::FairLimiter;
-use crate::key::short_hash;
+use crate::key::{FastMap, short_hash};
 use crate::request::{MEMBER_HEADER, ZoneRequest};
 use crate::rules::compression::COMPRESSED_HEADER;
 use crate::rules::fields::{self, FORWARDED_HOST};
@@ -98,7 +97,7 @@ struct Pools {
     created: Instant,
     /// The size of the read buffers of their connections.
     buffer_size: usize,
-    by_key: HashMap<PoolKey, Arc<ConnectionPool>>,
+    by_key: FastMap<PoolKey, Arc<ConnectionPool>>,
 }
 
 impl OriginClient {
@@ -148,9 +147,10 @@ impl OriginClient {
             return Err(Failure::Silent);
         }
         let result = try_origins(&client, self, request, &head, body, silence).await;
-        let (now, path) = (Instant::now().into_std(), short_hash(request.target.path().as_bytes()));
+        let now = Instant::now().into_std();
+        let path = || short_hash(request.target.path().as_bytes());
         match &result {
-            Err(Failure::TimedOut) if is_read => zone.state.health.lock().on_timeout(path, started, now),
+            Err(Failure::TimedOut) if is_read => zone.state.health.lock().on_timeout(path(), started, now),
             Err(Failure::Path) => {}
             // The client may have stalled in its own body.
             Err(_) if !is_read => {}
@@ -217,7 +217,7 @@ impl OriginClient {
 
 impl Pools {
     fn new(buffer_size: usize) -> Self {
-        Self { created: Instant::now(), buffer_size, by_key: HashMap::new() }
+        Self { created: Instant::now(), buffer_size, by_key: FastMap::default() }
     }
 }
 
@@ -240,16 +240,17 @@ async fn try_origins(
     let mut faults = Vec::new();
     while let Some(turn) = turns.take() {
         let Some(origin) = zone.origins.get(turn.index) else { break };
-        let head = for_origin(zone, head, origin, zone.url_at(origin, request.target.as_str())?);
+        let url = zone.url_at(origin, request.target.as_str())?;
+        let head = || for_origin(zone, head, origin, url.clone());
         let result = match &zone.source {
-            Source::Http => exchange(client, || head.clone(), &body, is_read, silence).await,
+            Source::Http => exchange(client, head, &body, is_read, silence).await,
             Source::Bucket => {
                 let send =
                     |head: Request<()>| exchange(client, move || head.clone(), &body, is_read, silence);
-                Box::pin(origins.buckets.read(request, origin, &head, send)).await
+                Box::pin(origins.buckets.read(request, origin, &head(), send)).await
             }
             Source::Mirror(mirror) => {
-                Box::pin(mirror::read(origins, request, mirror, origin, &head, &body, silence)).await
+                Box::pin(mirror::read(origins, request, mirror, origin, &head(), &body, silence)).await
             }
         };
         request.was_sent.fetch_or(!result.as_ref().is_err_and(|error| error.is_unsent), Ordering::Relaxed);

@@ -4,9 +4,13 @@
 //! when the entry is used, so neither a fetch in progress nor a crash can undo a purge. Both times come from
 //! [`Records::now`], so neither can a clock that jumps.
 
+pub(crate) mod tags;
+
+use std::borrow::Cow;
 use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
+use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 use pop_api_error::ApiError;
 use pop_config::Zone;
@@ -14,7 +18,7 @@ use pop_gateway::hosts::PurgeScope;
 use pop_records::{CACHE_FOLDER, MAX_VALUE, RecordError, Records};
 use pop_rpc::ErrorCode;
 
-use crate::entry::Entry;
+use crate::entry::{Entry, parse_head};
 use crate::key::{short_hash, without_query};
 use crate::rules::fields;
 
@@ -91,44 +95,49 @@ pub(crate) fn has_known_logins(records: &Records, zone: &Zone) -> bool {
     records.get(&logins_key(zone)).is_some()
 }
 
-/// Returns a number that changes with each record.
-pub(crate) fn version(records: &Records) -> u64 {
-    // No record comes after this cursor, so the call only moves it to the present.
-    let mut version = u64::MAX;
-    records.changes(&mut version);
-    version
-}
-
 /// Returns whether an entry of a zone must no longer be used.
 pub(crate) fn is_purged(records: &Records, zone: &Zone, entry: &Entry) -> bool {
-    let version = version(records);
+    let version = records.version();
     if entry.unpurged_at.load(Ordering::Relaxed) == version {
         return false;
     }
     let times = entry.freshness.times;
     // After the clock was set back, the age of a response from the future is unknown. It stays only if an outage needs it.
     let is_purged = (times.received > SystemTime::now() && !entry.freshness.outlasts_outages)
-        || (records.last_purge() >= Some(times.requested) && has_record(records, zone, entry));
+        || has_record(records, zone, &entry.target, times.requested, &entry.head);
     if !is_purged {
         entry.unpurged_at.store(version, Ordering::Relaxed);
     }
     is_purged
 }
 
-/// Returns whether a record that applies to an entry has arrived since it was requested.
-fn has_record(records: &Records, zone: &Zone, entry: &Entry) -> bool {
-    let (folder, requested) = (folder(zone.name()), entry.freshness.times.requested);
+/// Returns whether a record that applies to a response has arrived since it was requested. `head` has its header lines.
+pub(crate) fn has_record(
+    records: &Records,
+    zone: &Zone,
+    target: &str,
+    requested: SystemTime,
+    head: &Bytes,
+) -> bool {
+    if records.last_purge() < Some(requested) {
+        return false;
+    }
+    let folder = folder(zone.name());
     let applies = |key: &str| records.last_arrival(key) >= Some(requested);
-    let target: Vec<u8> = percent_decode_str(&entry.target).collect();
+    let decoded = Cow::from(percent_decode_str(target));
+    let has_groups = head
+        .split(|byte| *byte == b'\n')
+        .any(|line| fields::GROUP_FIELDS.iter().any(|name| line.starts_with(name.as_bytes())));
     applies(&folder)
         || applies(&logins_key(zone))
-        || applies(&path_key(&folder, &entry.target))
-        || applies(&url_key(&folder, &entry.target))
-        || fields::groups(&entry.headers()).iter().any(|group| applies(&group_key(&folder, group)))
+        || applies(&path_key(&folder, target))
+        || applies(&url_key(&folder, target))
+        || (has_groups
+            && fields::groups(&parse_head(head)).iter().any(|group| applies(&group_key(&folder, group))))
         || records
             .list(&format!("{folder}prefix/"))
             .iter()
-            .any(|record| target.starts_with(&record.value) && applies(&record.key))
+            .any(|record| decoded.starts_with(&record.value) && applies(&record.key))
 }
 
 /// Removes the fragment from a URL that was copied from a browser. No request has one.
@@ -169,13 +178,20 @@ fn logins_key(zone: &Zone) -> String {
 }
 
 fn url_key(folder: &str, target: &str) -> String {
-    format!("{folder}url/{}", short_hash(target.as_bytes()) % SLOTS)
+    format!("{folder}url/{}", url_slot(target))
+}
+
+fn url_slot(target: &str) -> u64 {
+    short_hash(target.as_bytes()) % SLOTS
 }
 
 /// Returns the key for a path with any query, however it is escaped.
 fn path_key(folder: &str, target: &str) -> String {
-    let path: Vec<u8> = percent_decode_str(without_query(target)).collect();
-    format!("{folder}path/{}", short_hash(&path) % SLOTS)
+    format!("{folder}path/{}", path_slot(target))
+}
+
+fn path_slot(target: &str) -> u64 {
+    short_hash(&Cow::from(percent_decode_str(without_query(target)))) % SLOTS
 }
 
 fn group_key(folder: &str, group: &str) -> String {

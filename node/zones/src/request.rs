@@ -1,5 +1,7 @@
 //! A request for a zone, with the headers that the origin gets.
 
+mod forwarded;
+
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -9,6 +11,8 @@ use http::uri::{Authority, PathAndQuery};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, header};
 use pop_gateway::internal::{FileSource, HandlerContext, UpgradeOffer, Visitor, WebSocketRequest};
 
+pub(crate) use self::forwarded::{ForwardedHost, is_replaced, reduced_encodings};
+use self::forwarded::{describe_visitor, reduce_encodings};
 use crate::access::{REMOTE_USER, identify_client};
 use crate::as_sent::AsSent;
 use crate::burst_queue::BurstPermit;
@@ -22,7 +26,7 @@ use crate::protection::{BudgetPermit, BudgetShare};
 use crate::rules::fields::FORWARDED_HOST;
 use crate::rules::freshness::RequestTraits;
 use crate::rules::{fields, signature, validation, vary};
-use crate::zone::{ActiveZone, OriginHost, Role};
+use crate::zone::{ActiveZone, Role};
 
 /// The header between members. In a request it has the ID of the zone, and in a response how that was made.
 pub(crate) const MEMBER_HEADER: HeaderName = HeaderName::from_static("pop-zone");
@@ -36,44 +40,6 @@ pub(crate) const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
 pub(crate) const WEB_SOCKET: HeaderValue = HeaderValue::from_static("websocket");
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
-/// The headers of clients that are not forwarded, besides `X-Forwarded-…`. Most could change a response, but not its key.
-const REPLACED: &[&str] = &[
-    "cf-connecting-ip",
-    "cf-connecting-ipv6",
-    "client-ip",
-    "cloudfront-viewer-address",
-    "expect",
-    "fastly-client-ip",
-    "fly-client-ip",
-    "forwarded",
-    "forwarded-for",
-    "front-end-https",
-    "host",
-    "pop-pass",
-    "pop-zone",
-    "proxy",
-    "true-client-ip",
-    "x-azure-clientip",
-    "x-client-ip",
-    "x-cluster-client-ip",
-    "x-envoy-external-address",
-    "x-forwarded",
-    "x-host",
-    "x-http-method",
-    "x-http-method-override",
-    "x-method-override",
-    "x-original-forwarded-for",
-    "x-original-host",
-    "x-original-uri",
-    "x-original-url",
-    "x-originating-ip",
-    "x-real-ip",
-    "x-remote-addr",
-    "x-remote-ip",
-    "x-rewrite-url",
-    "x-scheme",
-    "x-url-scheme",
-];
 /// The headers that the cache evaluates itself.
 pub(crate) const CONDITIONS: [HeaderName; 4] =
     [header::RANGE, header::IF_RANGE, header::IF_NONE_MATCH, header::IF_MODIFIED_SINCE];
@@ -142,7 +108,7 @@ impl ZoneRequest {
             _ if zone.source.drops_header(name) => true,
             "content-length" => is_read && !is_read_with_body,
             "cache-control" | "pragma" => is_read && !visitor.is_trusted,
-            _ if name.contains("-method") && !is_read => false,
+            _ if !is_read && name.contains("-method") => false,
             // Many servers read an underscore as a hyphen.
             _ if name.contains('_') => is_replaced(&name.replace('_', "-")),
             _ => is_replaced(name),
@@ -248,19 +214,16 @@ impl ZoneRequest {
         node: &HeaderValue,
     ) -> Result<Self, Failure> {
         let Parts { method, uri, mut headers, .. } = head;
-        if fields::items(&headers, CDN_LOOP)
-            .enumerate()
-            .any(|(hop, name)| name == node.as_bytes() || hop >= MAX_HOPS)
-        {
+        if is_loop(&headers, node) {
             return Err(Failure::Loop);
         }
         headers.append(CDN_LOOP, node.clone());
         let mut conditions = HeaderMap::new();
         for name in CONDITIONS {
-            for line in headers.get_all(&name) {
-                conditions.append(&name, line.clone());
+            if headers.contains_key(&name) {
+                conditions.extend(headers.get_all(&name).iter().map(|line| (name.clone(), line.clone())));
+                headers.remove(name);
             }
-            headers.remove(name);
         }
         let target = uri.into_parts().path_and_query.ok_or(Failure::Path)?;
         let alias = alias_of(&zone, &headers).to_owned();
@@ -388,6 +351,11 @@ impl ZoneRequest {
     }
 }
 
+/// Returns whether a request has passed this node, or too many caches.
+pub(crate) fn is_loop(headers: &HeaderMap, node: &HeaderValue) -> bool {
+    fields::items(headers, CDN_LOOP).enumerate().any(|(hop, name)| name == node.as_bytes() || hop >= MAX_HOPS)
+}
+
 /// Returns the alias in the headers that a node has prepared.
 pub(crate) fn alias_of<'a>(zone: &ActiveZone, headers: &'a HeaderMap) -> &'a str {
     let authority = headers.get(FORWARDED_HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
@@ -425,44 +393,10 @@ fn as_sent(zone: &ActiveZone, headers: &HeaderMap) -> AsSent {
     if zone.behaviour.is_proxy { AsSent::of(headers) } else { AsSent::default() }
 }
 
-/// Gives a read the `Accept-Encoding` of the variant that can answer it.
-fn reduce_encodings(zone: &ActiveZone, headers: &mut HeaderMap, query: Option<&str>) {
-    // A part of a compressed body is of no use to a client, and such a body has no strong validator.
-    let needs_validator = [header::RANGE, header::IF_MATCH].iter().any(|name| headers.contains_key(name));
-    // An S3 client takes an encoding for that of the object, and would save the compressed bytes.
-    if zone.behaviour.compresses && (needs_validator || signature::is_from_s3_client(headers, query)) {
-        headers.remove(header::ACCEPT_ENCODING);
-    }
-    vary::reduce_encodings(headers);
-}
-
-/// Sets the `X-Forwarded-` headers.
-fn describe_visitor(zone: &ActiveZone, visitor: &Visitor, headers: &mut HeaderMap) {
-    headers.insert(FORWARDED_FOR, fields::value(visitor.client.to_string()));
-    headers
-        .insert(FORWARDED_PROTO, HeaderValue::from_static(if visitor.is_https() { "https" } else { "http" }));
-    if let Some(name) = zone.config.host() {
-        // The members refuse a host that the zone does not have.
-        if zone.is_for_cluster() && zone.is_default_for(visitor.host_name()) {
-            headers.insert(FORWARDED_HOST, fields::value(name.to_owned()));
-            return;
-        }
-        let host = Some(zone.alias(visitor.host_name())).filter(|alias| !alias.is_empty()).unwrap_or(name);
-        let usual = if visitor.is_https() { 443 } else { 80 };
-        let port = visitor.port().filter(|port| *port != usual && zone.host != OriginHost::Own);
-        let host = port.map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
-        headers.insert(FORWARDED_HOST, fields::value(host));
-    }
-}
-
 fn check_method(zone: &ActiveZone, method: &Method) -> Result<(), Failure> {
     if zone.allows(method) && method != Method::CONNECT {
         return Ok(());
     }
     let why = "this zone does not forward this method".to_owned();
     Err(Failure::Denied { status: StatusCode::METHOD_NOT_ALLOWED, why })
-}
-
-fn is_replaced(name: &str) -> bool {
-    name.starts_with("x-forwarded-") || REPLACED.contains(&name)
 }

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use http::{HeaderMap, Method, Response, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
 use pop_gateway::hosts::{Body, StoredFileError};
 
 use crate::cache::Cache;
@@ -20,7 +20,7 @@ use crate::rules::{fields, validation};
 
 /// The response from an entry, before its body is read.
 pub(crate) struct Planned {
-    head: Response<()>,
+    pub(crate) head: Response<()>,
     /// The offsets of the body.
     pub(crate) range: Range<u64>,
 }
@@ -31,34 +31,53 @@ impl Planned {
             let state = entry.parts.state.lock();
             (state.size, state.end)
         };
-        let mut status = entry.status;
-        let mut headers = entry.headers();
-        let (conditions, mut range) = (&request.conditions, 0..size.unwrap_or(u64::MAX));
-        headers.insert(header::AGE, entry.freshness.age(now).as_secs().into());
-        headers.extend(
-            size.filter(|_| status != StatusCode::NO_CONTENT)
-                .map(|size| (header::CONTENT_LENGTH, size.into())),
-        );
-        let has_ranges = status == StatusCode::OK
-            && request.method == Method::GET
-            && validation::is_range_current(conditions, &headers);
-        if status.is_success() && validation::is_not_modified(conditions, &headers) {
-            (status, range) = (not_modified(&mut headers), 0..0);
-        } else if let Some((wanted, size)) =
-            WantedRange::parse(conditions).zip(size).filter(|(_, size)| has_ranges && *size > 0)
-        {
-            range = wanted.within(size).unwrap_or(0..0);
-            status = select_range(&mut headers, ContentRange { range: range.clone(), size });
-        }
-        let mut head = Response::new(());
-        (*head.status_mut(), *head.headers_mut()) = (status, headers);
+        let age = fields::from_number(entry.freshness.age(now).as_secs());
+        let mut planned = Self::whole(entry.status, entry.headers(), size, age);
+        planned.narrow(&request.method, &request.conditions, size);
         if end != BodyEnd::Strict {
-            head.extensions_mut().insert(OpenEnd);
+            planned.head.extensions_mut().insert(OpenEnd);
         }
         if entry.is_suspect(request.zone.behaviour) {
-            head.extensions_mut().insert(Suspect);
+            planned.head.extensions_mut().insert(Suspect);
         }
-        Self { head, range: if request.method == Method::HEAD { 0..0 } else { range } }
+        planned
+    }
+
+    /// Returns a stored response for a `GET` without conditions.
+    pub(crate) fn whole(
+        status: StatusCode,
+        mut headers: HeaderMap,
+        size: Option<u64>,
+        age: HeaderValue,
+    ) -> Self {
+        headers.insert(header::AGE, age);
+        if let Some(size) = size.filter(|_| status != StatusCode::NO_CONTENT) {
+            headers.insert(header::CONTENT_LENGTH, fields::from_number(size));
+        }
+        let mut head = Response::new(());
+        *head.status_mut() = status;
+        *head.headers_mut() = headers;
+        Self { head, range: 0..size.unwrap_or(u64::MAX) }
+    }
+
+    /// Applies the method, the conditions and the range of a request to a whole response.
+    pub(crate) fn narrow(&mut self, method: &Method, conditions: &HeaderMap, size: Option<u64>) {
+        let status = self.head.status();
+        let headers = self.head.headers_mut();
+        if status.is_success() && validation::is_not_modified(conditions, headers) {
+            self.range = 0..0;
+            *self.head.status_mut() = not_modified(headers);
+        } else if method == Method::HEAD {
+            self.range = 0..0;
+        } else if let Some(size @ 1..) = size
+            && status == StatusCode::OK
+            && method == Method::GET
+            && let Some(wanted) = WantedRange::parse(conditions)
+            && validation::is_range_current(conditions, headers)
+        {
+            self.range = wanted.within(size).unwrap_or(0..0);
+            *self.head.status_mut() = select_range(headers, ContentRange { range: self.range.clone(), size });
+        }
     }
 
     /// Returns the response once its first bytes are there.
@@ -71,6 +90,9 @@ impl Planned {
     ) -> Result<Response<Body>, Failure> {
         if is_saving {
             cache.entries.objects.count_use(&entry.key);
+            if let Some(small) = &entry.parts.small {
+                cache.entries.objects.count_use(&crate::detached::key(&entry.key, &small.digest));
+            }
         }
         if let Some(small) = &entry.parts.small {
             if cache.is_withheld(entry) {

@@ -1,35 +1,134 @@
-//! Entries on disk. Those of a key are one object, whose head is a list of [`SavedEntry`] in dag-cbor.
+//! Entries on disk. Those of a key are one object, whose head is a list of [`SavedEntry`] in dag-cbor, and whose last body
+//! is their [summary](crate::summary).
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use pop_store::internal::{BodyKind, MAX_BODIES, Object, ObjectBody, Objects};
+use pop_store::internal::{BodyKind, MAX_BODIES, Object, ObjectBody, Objects, StoredObject};
 use pop_store::{Batch, KeyValueError, KeyValueStore};
 use pop_task::error_chain;
 
 use crate::entry::{Entry, SavedEntry};
 use crate::key::Key;
+use crate::{detached, purge, summary};
 
 /// The table in which earlier releases keep the same lists, in rows whose keys end with their number.
 const TABLE: &str = "store/zone-entry";
 
-/// Returns the object for the entries of a key, unless none of them has stored bytes yet.
+/// Whether a read may wait for the disk.
+#[derive(Clone, Copy)]
+pub(crate) enum DiskAccess {
+    PageCache,
+    Blocking,
+}
+
+/// The error for an object that is not in the page cache.
+#[derive(Debug)]
+pub(crate) struct WouldBlock;
+
+/// The changes of several keys, which are written at once.
+#[derive(Default)]
+pub(crate) struct ObjectBatch {
+    new: Vec<Object>,
+    removed: Vec<Key>,
+    tags: crate::key::FastMap<Key, pop_store::internal::ObjectTag>,
+}
+
+impl DiskAccess {
+    pub(crate) fn read(self, objects: &Objects, key: &Key) -> Result<Option<StoredObject>, WouldBlock> {
+        match self {
+            Self::Blocking => Ok(objects.get(key)),
+            Self::PageCache => match objects.try_get(key) {
+                None if objects.contains(key) => Err(WouldBlock),
+                found => Ok(found),
+            },
+        }
+    }
+}
+
+impl ObjectBatch {
+    /// Adds what makes the objects of a key those of `entries`. Blocks the thread.
+    pub(crate) fn add(&mut self, objects: &Objects, key: Key, entries: &[Arc<Entry>]) {
+        let old = objects.get(&key).map(|found| found.object);
+        let mut unused =
+            Vec::from_iter(old.iter().flat_map(|old| decode(&old.head)).filter_map(|saved| saved.detached));
+        let detach = |body: &ObjectBody, time| {
+            let was_written = unused.contains(&body.digest)
+                || old.iter().flat_map(|old| &old.bodies).any(|known| known.digest == body.digest);
+            if body.data.len() < detached::MIN_SIZE || !(was_written || entries.len() > 1) {
+                return false;
+            }
+            unused.retain(|digest| *digest != body.digest);
+            let own = detached::to_object(&key, time, body.clone());
+            if !objects.contains(&own.key) && self.new.iter().all(|other| other.key != own.key) {
+                self.new.push(own);
+            }
+            true
+        };
+        match encode(key, entries, detach) {
+            Some(object) => self.new.push(object),
+            None => self.removed.push(key),
+        }
+        self.removed.extend(unused.iter().map(|digest| detached::key(&key, digest)));
+        self.tags.extend(purge::tags::of(entries).map(|tag| (key, tag)));
+    }
+
+    /// Blocks the thread.
+    pub(crate) fn write(self, objects: &Objects) -> Result<(), pop_store::Error> {
+        self.removed.iter().for_each(|key| objects.remove(key));
+        objects.put_tagged(&self.new, &|object| self.tags.get(&detached::owner(object)).copied())
+    }
+}
+
+/// Returns the object for the entries of a key with all their small bodies, unless none of them has stored bytes yet.
 pub(crate) fn to_object(key: Key, entries: &[Arc<Entry>]) -> Option<Object> {
+    encode(key, entries, |_, _| false)
+}
+
+/// The same without the bodies that `detach` takes. It also gets the time of the object.
+fn encode(
+    key: Key,
+    entries: &[Arc<Entry>],
+    mut detach: impl FnMut(&ObjectBody, u64) -> bool,
+) -> Option<Object> {
+    let requested = entries.iter().map(|entry| entry.freshness.times.requested).max()?;
+    let time = requested.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_micros().try_into().ok()?;
     let mut bodies = Vec::new();
-    let saved: Vec<_> = entries.iter().filter_map(|entry| entry.save(&mut bodies)).collect();
-    let requested =
-        entries.iter().map(|entry| entry.freshness.times.requested).max().filter(|_| !saved.is_empty())?;
-    for (_, root) in saved.iter().flat_map(|saved| &saved.refs).take(MAX_BODIES - bodies.len()) {
+    let save = |entry: &Arc<Entry>| {
+        let mut saved = entry.save(&mut bodies)?;
+        if let Some(body) = bodies.pop_if(|body| saved.body.is_some() && detach(body, time)) {
+            saved.body = None;
+            saved.detached = Some(body.digest);
+        }
+        Some(saved)
+    };
+    let saved = Some(Vec::from_iter(entries.iter().filter_map(save))).filter(|saved| !saved.is_empty())?;
+    for (_, root) in saved.iter().flat_map(|saved| &saved.refs).take(MAX_BODIES - 1 - bodies.len()) {
         let digest = root.hash().digest().try_into().ok()?;
         bodies.push(ObjectBody { digest, kind: BodyKind::Ref, data: Default::default() });
     }
-    let time = requested.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_micros().try_into().ok()?;
-    Some(Object { key, time, head: serde_ipld_dagcbor::to_vec(&saved).ok()?.into(), bodies })
+    let head = serde_ipld_dagcbor::to_vec(&saved).ok()?;
+    bodies.push(summary::encode(entries, &saved, &head));
+    Some(Object { key, time, head: head.into(), bodies })
 }
 
-/// Reverses [`to_object`], without the entries that cannot be read.
-pub(crate) fn from_object(object: &Object) -> Vec<Arc<Entry>> {
-    restore(object.key, &object.head, &object.bodies)
+/// Returns the entries of an object, without those that cannot be read.
+pub(crate) fn from_object(
+    objects: &Objects,
+    object: &Object,
+    access: DiskAccess,
+) -> Result<Vec<Arc<Entry>>, WouldBlock> {
+    let mut entries = Vec::new();
+    for mut saved in decode(&object.head) {
+        if let Some(digest) = saved.detached {
+            let Some(body) = detached::read(objects, &object.key, &digest, access)? else { continue };
+            saved.body = Some(0);
+            entries.extend(Entry::restore(object.key, saved, &[body]));
+        } else {
+            entries.extend(Entry::restore(object.key, saved, &object.bodies));
+        }
+    }
+    Ok(entries)
 }
 
 /// Returns when the last saved response was requested.
@@ -48,7 +147,8 @@ pub(crate) fn migrate(state: &KeyValueStore, objects: &Objects) -> Result<(), Ke
     let convert = |rows: &[pop_store::Row]| {
         let key = *rows.first()?.0.first_chunk()?;
         let head: Vec<u8> = rows.iter().flat_map(|(_, row)| row).copied().collect();
-        let object = to_object(key, &restore(key, &head, &[]))?;
+        let entries = decode(&head).into_iter().filter_map(|saved| Entry::restore(key, saved, &[]));
+        let object = to_object(key, &Vec::from_iter(entries))?;
         objects.get(&key).is_none_or(|known| known.object.time < object.time).then_some(object)
     };
     let keys = rows.chunk_by(|one, other| one.0.first_chunk::<32>() == other.0.first_chunk());
@@ -63,7 +163,6 @@ pub(crate) fn migrate(state: &KeyValueStore, objects: &Objects) -> Result<(), Ke
         .map(drop)
 }
 
-fn restore(key: Key, head: &[u8], bodies: &[ObjectBody]) -> Vec<Arc<Entry>> {
-    let saved: Vec<SavedEntry> = serde_ipld_dagcbor::from_slice(head).unwrap_or_default();
-    saved.into_iter().filter_map(|saved| Entry::restore(key, saved, bodies)).collect()
+fn decode(head: &[u8]) -> Vec<SavedEntry> {
+    serde_ipld_dagcbor::from_slice(head).unwrap_or_default()
 }

@@ -83,7 +83,7 @@ impl Source {
                 if has_folder && segments::ambiguity(without_query(rest)) == Ambiguity::Parent {
                     return None;
                 }
-                format!("{origin}/{rest}").parse().ok()
+                [origin, "/", rest].concat().try_into().ok()
             }
             Self::Bucket => bucket::object_url(origin, rest),
             Self::Mirror(mirror) => mirror.url_at(origin, target)?.parse().ok(),

@@ -1,51 +1,73 @@
 //! Sweeps, which free the responses that no request can use: those that were purged or removed, or whose zones have changed.
 //!
-//! Each request checks the same, so a sweep is only for the space, and for the bodies that can be read by CID. It reads the whole cache.
+//! Each request checks the same, so a sweep is only for the space, and for the bodies that can be read by CID.
+//! It reads the whole cache, except after purges of URLs and paths.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use pop_store::Batch;
+use pop_store::internal::StoredObject;
 use pop_task::error_chain;
 use tokio::time::{Instant, sleep};
 
+use crate::cache::Cache;
 use crate::entry::Entry;
-use crate::{Zones, purge, writer};
+use crate::purge::tags::{self, PurgedTags};
+use crate::saved::DiskAccess;
+use crate::{Zones, detached, purge, writer};
 
 /// How often the need for a sweep is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How many times its own duration the next sweep for purges waits.
 const PAUSE_FACTOR: u32 = 100;
-/// The table whose one row has the hash of the settings for which the last sweep was made.
+/// The table with what the last sweep was made for.
 const TABLE: &str = "store/zone-sweep";
+/// Its row with the hash of the settings.
+const SETTINGS: &[u8] = b"";
+/// Its row with the arrival of the last purge.
+const SWEPT: &[u8] = b"purge";
 
 impl Zones {
     /// Sweeps after each change of the zones, and after purges as often as that takes a hundredth of the time. Cancel safe.
     pub(crate) async fn sweep_when_due(&self) {
-        let (cache, state) = (&self.cache, self.cache.store.state());
-        let read = cache.pool.run(move || state.get(TABLE, &[]).ok().flatten()).await;
-        let mut settings = read.ok().flatten().and_then(|row| Some(u64::from_be_bytes(*row.first_chunk()?)));
+        let cache = &self.cache;
+        let mut settings = state_row(cache, SETTINGS).await;
+        // After a stop or an error has cut a sweep short, the next one reads all objects.
+        let swept = state_row(cache, SWEPT).await;
+        let mut is_behind = cache.records.last_purge().is_some() && swept != Some(last_purge(cache));
         let (mut version, mut not_before) = (cache.first_version, Instant::now());
         loop {
             sleep(CHECK_INTERVAL).await;
-            let (new_settings, new_version) =
-                (cache.settings.load(Ordering::Relaxed), purge::version(&cache.records));
+            let new_settings = cache.settings.load(Ordering::Relaxed);
             // A restart forgets purges that are only in memory.
             let may_purge = Instant::now() >= not_before || cache.records.storage_failure().is_some();
-            if settings == Some(new_settings) && (version == new_version || !may_purge) {
+            if settings == Some(new_settings) && (version == cache.records.version() || !may_purge) {
                 continue;
             }
-            let (zones, started, is_new) = (self.clone(), Instant::now(), settings != Some(new_settings));
+            let purge_time = last_purge(cache);
+            let purged = PurgedTags::since(&cache.records, &mut version)
+                .filter(|_| settings == Some(new_settings) && !is_behind);
+            if purged.as_ref().is_some_and(PurgedTags::is_empty) {
+                continue;
+            }
+            let (zones, started) = (self.clone(), Instant::now());
             let sweep = move || {
-                if zones.sweep_until(|| zones.cache.stop.is_cancelled()) && is_new {
-                    // Without the row, the next start sweeps again.
-                    let row = Batch::new().put(TABLE, [], new_settings.to_be_bytes());
-                    let _ = zones.cache.store.state().apply_unsynced(row);
+                let is_finished = zones.sweep(purged.as_ref(), &|| zones.cache.stop.is_cancelled());
+                if is_finished {
+                    // Without the rows, the next start sweeps again.
+                    let rows = Batch::new().put(TABLE, SETTINGS, new_settings.to_be_bytes()).put(
+                        TABLE,
+                        SWEPT,
+                        purge_time.to_be_bytes(),
+                    );
+                    let _ = zones.cache.store.state().apply_unsynced(rows);
                 }
+                is_finished
             };
-            let _ = cache.pool.run(sweep).await;
-            (settings, version) = (Some(new_settings), new_version);
+            is_behind = !cache.pool.run(sweep).await.unwrap_or(false);
+            settings = Some(new_settings);
             not_before = Instant::now() + started.elapsed() * PAUSE_FACTOR;
         }
     }
@@ -54,18 +76,25 @@ impl Zones {
     /// That is only for the crates of this workspace.
     #[doc(hidden)]
     pub fn sweep_until(&self, is_cancelled: impl Fn() -> bool) -> bool {
+        self.sweep(None, &is_cancelled)
+    }
+
+    /// The same for the objects with some tags, or for all.
+    pub(crate) fn sweep(&self, purged: Option<&PurgedTags>, is_cancelled: &dyn Fn() -> bool) -> bool {
         let cache = &self.cache;
         self.sweep_pins();
         self.sweep_entries(cache.entries.in_memory());
-        let finished = cache.entries.objects.for_each(|found| {
-            self.sweep_entries(
-                cache.entries.adopt(&found).unwrap_or_else(|| cache.entries.load(&found.object.key)),
-            );
+        let visit = |found| {
+            self.sweep_object(&found);
             if cache.entries.has_backlog() {
                 writer::save(cache);
             }
             !is_cancelled()
-        });
+        };
+        let finished = match purged {
+            Some(purged) => cache.entries.objects.for_each_tagged(|tag| purged.contains(tag), visit),
+            None => cache.entries.objects.for_each(visit),
+        };
         writer::save(cache);
         finished
             .inspect_err(
@@ -91,6 +120,29 @@ impl Zones {
         }
     }
 
+    fn sweep_object(&self, found: &StoredObject) {
+        let entries = &self.cache.entries;
+        let key = found.object.key;
+        let owner = detached::owner(&found.object);
+        let adopted = if owner == key { entries.adopt(found, DiskAccess::Blocking) } else { None };
+        let loaded = adopted.unwrap_or_else(|| entries.load(&owner));
+        entries.objects.set_tag(&key, tags::of(&loaded));
+        self.sweep_entries(loaded.clone());
+        // A body can outlast the eviction of its entry.
+        if let Some(body) = found.object.bodies.first().filter(|_| owner != key)
+            && !entries
+                .get(&owner)
+                .iter()
+                .flat_map(|entry| &entry.parts.small)
+                .any(|kept| kept.digest == body.digest)
+        {
+            entries.objects.remove(&key);
+            if let Err(error) = entries.objects.release(vec![body.cid()], pop_units::ByteCount::ZERO) {
+                tracing::warn!(error = %error_chain(&error), "cannot free responses of zones");
+            }
+        }
+    }
+
     fn sweep_entries(&self, entries: Vec<Arc<Entry>>) {
         let cache = &self.cache;
         for entry in entries {
@@ -103,4 +155,16 @@ impl Zones {
             }
         }
     }
+}
+
+async fn state_row(cache: &Cache, key: &'static [u8]) -> Option<u64> {
+    let state = cache.store.state();
+    let row = cache.pool.run(move || state.get(TABLE, key)).await.ok()?.ok()??;
+    Some(u64::from_be_bytes(*row.first_chunk()?))
+}
+
+/// Returns when the last purge has arrived, in microseconds since 1970.
+fn last_purge(cache: &Cache) -> u64 {
+    let since = cache.records.last_purge().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+    since.and_then(|since| since.as_micros().try_into().ok()).unwrap_or(0)
 }

@@ -8,10 +8,12 @@ mod collapsing;
 mod damage;
 mod earlier_entries;
 mod eviction;
+mod hits;
 mod holders;
 mod http2_origins;
 mod isolation;
 mod large_files;
+mod log_io;
 mod logins;
 mod mirror_origins;
 mod mirror_ranges;
@@ -29,7 +31,6 @@ mod relaying;
 mod released;
 mod reloads;
 mod requests;
-mod reuse;
 mod several_holders;
 mod small_bodies;
 mod storage;
@@ -281,6 +282,24 @@ impl Node {
         headers: &str,
         body: &'static str,
     ) -> JoinHandle<Response<Body>> {
+        let (request, context) = self.prepare(connection, line, headers, body);
+        let handler = self.zones.lookup(&context.host, request.uri().path());
+        let handler = handler.unwrap_or_else(|| {
+            use crate::zones::registries::{Registries, is_for_registry, registries_filters};
+            assert!(is_for_registry(&context.host, request.uri().path()), "no zone for {line}");
+            let registries = Arc::new(Registries(self.zones.clone()));
+            pop_gateway::internal::to_zone_handler(registries, registries_filters(), None)
+        });
+        tokio::spawn(soon(handler.respond(request, context)))
+    }
+
+    fn prepare(
+        &self,
+        connection: &ClientConnection,
+        line: &str,
+        headers: &str,
+        body: &'static str,
+    ) -> (Request<Body>, ZoneContext) {
         let (method, target) = line.split_once(' ').unwrap();
         let lines = headers.split(" | ").filter_map(|line| line.split_once(": "));
         let request = lines.fold(Request::builder().method(method).uri(target), |request, (name, value)| {
@@ -295,21 +314,14 @@ impl Node {
         let client = client.filter(|_| request.headers().contains_key("via"));
         let context = ZoneContext {
             host: request.uri().host().unwrap_or("a.example").to_owned(),
-            port: None,
+            port: request.uri().port_u16(),
             is_https: target.starts_with("https"),
             client: client.unwrap_or(Ipv4Addr::new(192, 0, 2, 1).into()),
             is_trusted: request.headers().contains_key("trusted"),
             is_from_proxy: false,
             files: Arc::new(StoreFiles(self.store.clone())),
         };
-        let handler = self.zones.lookup(&context.host, request.uri().path());
-        let handler = handler.unwrap_or_else(|| {
-            use crate::zones::registries::{Registries, is_for_registry, registries_filters};
-            assert!(is_for_registry(&context.host, request.uri().path()), "no zone for {line}");
-            let registries = Arc::new(Registries(self.zones.clone()));
-            pop_gateway::internal::to_zone_handler(registries, registries_filters(), None)
-        });
-        tokio::spawn(soon(handler.respond(request, context)))
+        (request, context)
     }
 
     fn begin(&self, target: &str, headers: &str) -> JoinHandle<Response<Body>> {

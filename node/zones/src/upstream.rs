@@ -115,7 +115,15 @@ impl Upstream {
 
     /// Returns whether the origin of a zone is known to log in connections.
     pub(crate) fn has_known_logins(&self, zone: &ActiveZone) -> bool {
-        zone.behaviour.has_logins && purge::has_known_logins(&self.records, &zone.config)
+        let version = self.records.version();
+        if !zone.behaviour.has_logins || zone.state.no_logins_at.load(Ordering::Relaxed) == version {
+            return false;
+        }
+        let is_known = purge::has_known_logins(&self.records, &zone.config);
+        if !is_known {
+            zone.state.no_logins_at.store(version, Ordering::Relaxed);
+        }
+        is_known
     }
 
     /// Records it if a reply shows that the origin logs in connections, and returns the reply.
@@ -204,9 +212,9 @@ impl Upstream {
     /// Sends a client's own `GET` or `HEAD` as it is. Other members only stand in if this node does not reach the origin: a
     /// response that nobody stores would depend on them for nothing.
     pub(crate) async fn read_own(&self, request: &ZoneRequest) -> Result<Reply, Failure> {
-        let MemberOrder { before, after } = self.route_of(request);
-        let after = if request.zone.is_remote() { Vec::new() } else { [before, after].concat() };
-        let order = MemberOrder { before: Vec::new(), after };
+        let MemberOrder { before, after } =
+            if request.zone.is_remote() { MemberOrder::default() } else { self.route_of(request) };
+        let order = MemberOrder { before: Vec::new(), after: [before, after].concat() };
         let reply = self.read_in_order(request, request.own_head(), order, true).await?;
         Ok(self.learn_from(request, reply).await)
     }

@@ -186,7 +186,7 @@ impl ActiveZone {
     }
 
     pub(crate) fn needs_forward_auth(&self, path: &str) -> bool {
-        !self.access.rules.auth_servers(path).is_empty()
+        !self.access.rules.all().is_empty() && !self.access.rules.auth_servers(path).is_empty()
     }
 
     /// Returns whether another zone asks the same servers in the same way.

@@ -52,7 +52,6 @@ use crate::published::HeldZone;
 use crate::purge;
 use crate::request::{ISOLATED_SUFFIX, LOGIN_PARAMETER, MEMBER_HEADER, alias_of};
 use crate::rules::fields;
-use crate::saved;
 use crate::saved_set::SavedSet;
 use crate::unused_rules::{ZonesByPath, unused_rules};
 use crate::writer;
@@ -279,7 +278,10 @@ impl Zones {
     /// Returns a URL for each of these roots that is the body of a response, or a part of one. Blocks the thread.
     pub fn find_bodies(&self, roots: Vec<pop_dag::Cid>) -> Vec<pop_rpc::ZoneBody> {
         let find = |root: pop_dag::Cid| {
-            let entries = saved::from_object(&self.cache.entries.objects.find_body(&root)?);
+            let entries = self
+                .cache
+                .entries
+                .load(&crate::detached::owner(&self.cache.entries.objects.find_body(&root)?));
             let (entry, handler) = entries
                 .first()
                 .and_then(|entry| Some((entry, self.table.read().find_id(entry.zone).cloned()?)))?;

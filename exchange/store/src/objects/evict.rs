@@ -117,7 +117,8 @@ impl ObjectLog {
     fn rows_with_uses(&self, file: &ObjectFile) -> io::Result<Vec<Row>> {
         let mut rows = file.list()?.rows;
         for row in &mut rows {
-            row.uses = self.slot_at(row.key, row.place(file.id)).map_or(0, |slot| slot.uses);
+            (row.uses, row.tag) =
+                self.slot_at(row.key, row.place(file.id)).map_or((0, None), |slot| (slot.uses, slot.tag));
         }
         Ok(rows)
     }
@@ -137,7 +138,11 @@ impl ObjectLog {
             let mut records = Vec::new();
             for row in rows.iter().filter(|row| self.slot_at(row.key, row.place(file.id)).is_some()) {
                 let bytes = read_or_empty(file, row.offset, row.len)?;
-                records.extend(record::is_intact(&bytes).then_some(NewRecord { bytes, uses: row.uses }));
+                records.extend(record::is_intact(&bytes).then_some(NewRecord {
+                    bytes,
+                    uses: row.uses,
+                    tag: row.tag,
+                }));
             }
             self.append(writer, to, &records, file_size, &mut replaced)
         });

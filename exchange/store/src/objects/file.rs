@@ -2,7 +2,7 @@
 //!
 //! A hint is an entry file whose stamp is the length of the file. Its first entry is the greatest time, u64. Each further
 //! one is a record: the fingerprint of its key u64, its offset u32, its length u32, its uses u8, and the fingerprints of the
-//! bodies that are not hidden, u64 each.
+//! bodies that are not hidden, u64 each. Its tag can follow, u16, which earlier releases ignore.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read};
@@ -16,6 +16,7 @@ use bytes::Bytes;
 
 use super::record::{self, BodyKind};
 use super::table::{Fingerprint, fingerprint};
+use super::{LISTED_BODIES, ObjectTag};
 use crate::bytes_at::{len_u64, to_usize, u32_at, u64_at};
 use crate::entry_file;
 
@@ -53,6 +54,7 @@ pub(super) struct Row {
     pub(super) offset: u32,
     pub(super) len: u32,
     pub(super) uses: u8,
+    pub(super) tag: Option<ObjectTag>,
     pub(super) bodies: Vec<Fingerprint>,
 }
 
@@ -102,7 +104,14 @@ impl Row {
     pub(super) fn of(record: &[u8], offset: u32, uses: u8) -> Self {
         let named = record::descriptors(record).filter(|body| body.kind != BodyKind::Hidden);
         let (key, len) = (fingerprint(&record::key(record)), record.len().try_into().unwrap_or(u32::MAX));
-        Self { key, offset, len, uses, bodies: named.map(|body| fingerprint(&body.digest)).collect() }
+        Self {
+            key,
+            offset,
+            len,
+            uses,
+            tag: None,
+            bodies: named.map(|body| fingerprint(&body.digest)).collect(),
+        }
     }
 }
 
@@ -138,6 +147,13 @@ impl ObjectFile {
         crate::faults::check(&crate::faults::FileCall::ReadObject)?;
         let mut bytes = vec![0; to_usize(len.into())];
         self.file.read_exact_at(&mut bytes, offset.into()).map(|()| bytes.into())
+    }
+
+    /// Reads the start of a record with all its descriptors.
+    pub(super) fn read_descriptors(&self, offset: u32, len: u32) -> io::Result<Bytes> {
+        let start =
+            self.read(offset, len.min(record::prefix_len(LISTED_BODIES).try_into().unwrap_or(len)))?;
+        if record::body_count(&start) > LISTED_BODIES { self.read(offset, len) } else { Ok(start) }
     }
 
     /// Like [`Self::read`], but fails instead of waiting for the disk.
@@ -200,9 +216,16 @@ impl ObjectFile {
         let _ = fs::remove_file(self.hint_path());
         let written = entry_file::write_stamped_unsynced(&self.hint_path(), self.len().into(), |hint| {
             hint.push(&[&listing.time.to_le_bytes()])?;
-            listing.rows.iter().try_for_each(|Row { key, offset, len, uses, bodies }| {
+            listing.rows.iter().try_for_each(|Row { key, offset, len, uses, tag, bodies }| {
                 let bodies: Vec<u8> = bodies.iter().flat_map(|body| body.to_le_bytes()).collect();
-                hint.push(&[&key.to_le_bytes(), &offset.to_le_bytes(), &len.to_le_bytes(), &[*uses], &bodies])
+                hint.push(&[
+                    &key.to_le_bytes(),
+                    &offset.to_le_bytes(),
+                    &len.to_le_bytes(),
+                    &[*uses],
+                    &bodies,
+                    &tag.map_or(0, ObjectTag::get).to_le_bytes(),
+                ])
             })
         });
         if written.is_err() {
@@ -229,9 +252,11 @@ impl ObjectFile {
                 time = Some(u64::from_le_bytes(entry.try_into().ok()?));
                 return Some(());
             }
-            let bodies = entry.get(ROW..)?.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect();
+            let (bodies, tag) = entry.get(ROW..)?.as_chunks();
+            let tag = ObjectTag::new(tag.try_into().map_or(0, u16::from_le_bytes));
+            let bodies = bodies.iter().copied().map(u64::from_le_bytes).collect();
             let (offset, len) = (u32_at(entry, 8), u32_at(entry, 12));
-            rows.push(Row { key: u64_at(entry, 0), offset, len, uses: entry[16], bodies });
+            rows.push(Row { key: u64_at(entry, 0), offset, len, uses: entry[16], tag, bodies });
             (offset.checked_add(len)? <= end).then_some(())
         })?;
         Some(Listing { rows, time: time?, end })

@@ -164,6 +164,6 @@ fn try_fill(file: &mut impl Read, bytes: &mut [u8]) -> io::Result<bool> {
     }
 }
 
-fn body_count(record: &[u8]) -> usize {
+pub(crate) fn body_count(record: &[u8]) -> usize {
     to_usize(u32_at(record, 12).into()).min(MAX_BODIES)
 }

@@ -1,7 +1,6 @@
 //! The memory of the object log: tables by fingerprint, and the ghosts of evicted objects.
 
-use std::collections::HashMap;
-
+use foldhash::fast::RandomState;
 use parking_lot::{Mutex, MutexGuard};
 use pop_dag::hash::Digest;
 
@@ -17,8 +16,11 @@ const MIN_OBJECTS: usize = 256;
 /// The first 64 bits of a key or a digest. A record has the whole one, which each read compares.
 pub(super) type Fingerprint = u64;
 
+/// Fingerprints are hashes already, so a fast hash with a secret seed is enough.
+type Shard<V> = std::collections::HashMap<Fingerprint, V, RandomState>;
+
 /// A table for millions of small values.
-pub(super) struct Table<V>(Box<[Mutex<HashMap<Fingerprint, V>>]>);
+pub(super) struct Table<V>(Box<[Mutex<Shard<V>>]>);
 
 /// Sixteen bits of the keys of evicted objects. A new ghost replaces the one at its position.
 #[derive(Default)]
@@ -33,9 +35,9 @@ impl<V: Copy> Table<V> {
         self.shard(key).get(&key).copied()
     }
 
-    /// Changes a value if it exists.
-    pub(super) fn update(&self, key: Fingerprint, change: impl FnOnce(&mut V)) {
-        self.shard(key).get_mut(&key).map(change);
+    /// Changes a value if it exists, and returns whether it does.
+    pub(super) fn update(&self, key: Fingerprint, change: impl FnOnce(&mut V)) -> bool {
+        self.shard(key).get_mut(&key).map(change).is_some()
     }
 
     /// Sets a value, and returns the previous one.
@@ -43,7 +45,8 @@ impl<V: Copy> Table<V> {
         let mut shard = self.shard(key);
         // A map that removals have used up would double, even if it is half empty.
         if shard.len() == shard.capacity() {
-            let mut new = HashMap::with_capacity(shard.len() + shard.len() / 8 + 1);
+            let mut new =
+                Shard::with_capacity_and_hasher(shard.len() + shard.len() / 8 + 1, RandomState::default());
             new.extend(shard.drain());
             *shard = new;
         }
@@ -72,7 +75,7 @@ impl<V: Copy> Table<V> {
             .flat_map(|shard| shard.lock().iter().map(|(key, value)| (*key, *value)).collect::<Vec<_>>())
     }
 
-    fn shard(&self, key: Fingerprint) -> MutexGuard<'_, HashMap<Fingerprint, V>> {
+    fn shard(&self, key: Fingerprint) -> MutexGuard<'_, Shard<V>> {
         self.0[to_usize(key) % SHARDS].lock()
     }
 }

@@ -13,7 +13,7 @@ use crate::bytes_at::len_u64;
 use crate::error::Error;
 use crate::log::{RESERVE, ReservationBalance};
 use crate::objects::record::{BodyKind, Object, ObjectBody};
-use crate::objects::{NewRecord, StoredObject};
+use crate::objects::{NewRecord, ObjectTag, StoredObject};
 use crate::refs::Ref;
 
 /// The uses with which an object begins if it names refs. Their bytes are of no use without it.
@@ -55,9 +55,19 @@ impl Objects {
         self.0.inner.objects.is_current(found)
     }
 
-    /// Counts a use for eviction. Does not block.
-    pub fn count_use(&self, key: &Digest) {
-        self.0.inner.objects.count_use(key);
+    /// Counts a use for eviction, and returns whether the object is there. Does not block.
+    pub fn count_use(&self, key: &Digest) -> bool {
+        self.0.inner.objects.count_use(key)
+    }
+
+    /// Sets the tag of an object. Does not block.
+    pub fn set_tag(&self, key: &Digest, tag: Option<ObjectTag>) {
+        self.0.inner.objects.set_tag(key, tag);
+    }
+
+    /// Returns a number that changes whenever further content is withheld. Does not block.
+    pub fn withheld_version(&self) -> u64 {
+        self.0.inner.withheld_version.load(Ordering::Acquire)
     }
 
     /// Returns the number of objects. Does not block.
@@ -84,12 +94,40 @@ impl Objects {
         self.0.inner.objects.for_each(&mut visit).map_err(Error::io_error("reading the objects"))
     }
 
+    /// Like [`Self::for_each`], but may skip the objects with a tag that is not wanted.
+    ///
+    /// # Errors
+    /// As [`Self::for_each`].
+    pub fn for_each_tagged(
+        &self,
+        is_wanted: impl Fn(ObjectTag) -> bool,
+        mut visit: impl FnMut(StoredObject) -> bool,
+    ) -> Result<bool, Error> {
+        self.0
+            .inner
+            .objects
+            .for_each_tagged(&is_wanted, &mut visit)
+            .map_err(Error::io_error("reading the objects"))
+    }
+
     /// Stores objects without a sync, and evicts for them if necessary. Their times are microseconds since 1970. One that is
     /// too large, or that an error keeps out, only removes the object that it replaces.
     ///
     /// # Errors
     /// The store is full or closed, or an I/O error occurs.
     pub fn put(&self, objects: &[Object]) -> Result<(), Error> {
+        self.put_tagged(objects, &|_| None)
+    }
+
+    /// Like [`Self::put`], with a tag for each object.
+    ///
+    /// # Errors
+    /// As [`Self::put`].
+    pub fn put_tagged(
+        &self,
+        objects: &[Object],
+        tag_of: &dyn Fn(&Object) -> Option<ObjectTag>,
+    ) -> Result<(), Error> {
         let inner = &self.0.inner;
         let limit = BATCH.min(inner.log.segment_size());
         let mut rest = objects;
@@ -103,7 +141,11 @@ impl Objects {
                 };
                 let has_refs = object.bodies.iter().any(|body| body.kind == BodyKind::Ref);
                 size += len_u64(&bytes);
-                records.push(NewRecord { bytes, uses: if has_refs { USES_WITH_REFS } else { 0 } });
+                records.push(NewRecord {
+                    bytes,
+                    tag: tag_of(object),
+                    uses: if has_refs { USES_WITH_REFS } else { 0 },
+                });
             }
             inner
                 .put_records(records, size)

@@ -102,6 +102,7 @@ pub(crate) fn open(repo: &Path, options: &Options) -> Result<StoreInner, OpenErr
     cache.in_place = sweep_places(&opener.state, &index)?;
     cache.set_object_size(ByteCount::new(objects.size()));
     let stagings = Mutex::new(stagings);
+    let withheld = WithheldBlocks::load(&opener.state)?;
     Ok(StoreInner {
         eviction: Mutex::new(()),
         ops: Mutex::new(()),
@@ -121,7 +122,8 @@ pub(crate) fn open(repo: &Path, options: &Options) -> Result<StoreInner, OpenErr
         eviction_guards: GuardCounts::default(),
         expected_size: 0.into(),
         cache: Mutex::new(cache),
-        withheld: Mutex::new(WithheldBlocks::load(&opener.state)?),
+        withheld_version: u64::from(!withheld.is_empty()).into(),
+        withheld: Mutex::new(withheld),
         index,
         state: opener.state,
         report: opener.report,

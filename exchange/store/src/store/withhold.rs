@@ -5,6 +5,7 @@
 //! [`RetrievalPermit`].
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use pop_dag::Cid;
 
@@ -48,13 +49,18 @@ impl Store {
             let [roots, blocks] = &mut self.inner.withheld.lock().queues;
             roots.add(&[fingerprint(&block_key(root))]);
             blocks.add(&below);
+            self.inner.withheld_version.fetch_add(1, Ordering::Release);
         }
         self.inner.save_withheld()
     }
 
     /// Returns whether a root or block is withheld. Does not access the disk.
     pub fn is_withheld(&self, cid: &Cid) -> bool {
-        self.inner.withheld.lock().contains(&fingerprint(&block_key(cid)))
+        if self.inner.withheld_version.load(Ordering::Acquire) == 0 {
+            return false;
+        }
+        let wanted = fingerprint(&block_key(cid));
+        self.inner.withheld.lock().contains(&wanted)
     }
 
     /// Lets retrievals commit a withheld root until the permit is dropped, because the owner has asked for it. Does not
@@ -80,7 +86,7 @@ impl StoreInner {
 
     /// Stops withholding blocks. [`Self::save_withheld`] makes this durable.
     pub(crate) fn forget_withheld<'a>(&self, keys: impl Iterator<Item = &'a BlockKey>) {
-        if self.withheld.lock().queues.iter().all(|queue| queue.rows.is_empty()) {
+        if self.withheld.lock().is_empty() {
             return;
         }
         let fingerprints: Vec<Fingerprint> = keys.map(|key| fingerprint(key)).collect();

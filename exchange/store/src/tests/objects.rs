@@ -204,7 +204,7 @@ fn uses_and_the_latest_time_survive_a_restart() {
     let repo = tempfile::tempdir().unwrap();
     let store = open(repo.path());
     Objects::of(&store).put(&[object(9, 0), object(2, 0), object(3, 0)]).unwrap();
-    (0..2).for_each(|_| Objects::of(&store).count_use(&key(9)));
+    (0..2).for_each(|_| assert!(Objects::of(&store).count_use(&key(9))));
     store.close().unwrap();
     drop(store);
     let objects = Objects::of(&open(repo.path()));

@@ -3,7 +3,7 @@
 /// The number of texts that are kept. A text with more than one in this many occurrences is always among them.
 const CAPACITY: usize = 24;
 /// The number of bytes after which a text is cut.
-const MAX_LENGTH: usize = 96;
+pub(super) const MAX_LENGTH: usize = 96;
 
 /// The most frequent texts, with counts that are never too high, and exact while there are few texts.
 #[derive(Clone, Debug, Default)]

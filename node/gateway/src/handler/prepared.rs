@@ -1,4 +1,4 @@
-//! Answering repeated hits with prepared responses, for CIDs, sites and zones.
+//! Answering repeated hits with prepared responses, for CIDs, sites and the caches of other programs.
 //!
 //! A request that was answered from a stored file leaves its response in a table, so that the next one with the same key
 //! is not parsed, resolved and formatted again. Nothing is ever removed from the table to make a change take effect.
@@ -11,14 +11,12 @@ use std::sync::{Arc, OnceLock};
 use axum::body::Body;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
-use http_body::Body as _;
 use pop_dag::Buf;
 use pop_serving::RetrievalRequest;
 use pop_serving::internal::if_range_holds;
 use pop_units::ByteCount;
 
-use crate::access::users::AccessUser;
-use crate::extensions::{ClientConnection, NoTimeLimit, SentFile};
+use crate::extensions::{NoTimeLimit, SentFile};
 use crate::file_spans::MIN_SPAN;
 use crate::headers::X_REQUEST_ID;
 use crate::peer::Peer;
@@ -46,31 +44,22 @@ pub(super) struct PlainRequest<'a> {
 }
 
 impl<'a> PlainRequest<'a> {
-    /// Returns `None` if the request has a body, conditions, or anything else that needs the full handler.
+    /// Returns `None` if the request has conditions, or anything else that needs the full handler.
     pub(super) fn new(
         state: &'a Arc<GatewayState>,
         route: &'a Arc<Route>,
         visitor: &'a Visitor,
         peer: &'a Peer,
         head: &Parts,
-        body: &Body,
     ) -> Option<Self> {
-        if peer.logins.as_ref().is_some_and(ClientConnection::has_logins) {
-            return None;
-        }
-        let key = RequestKey::of(visitor, head).filter(|_| body.is_end_stream())?;
+        let key = RequestKey::of(visitor, head)?;
         Some(Self { state, route, visitor, peer, key })
     }
 
     /// Returns the prepared response, if there is one that is still right and whose first bytes are stored. Cancel safe.
     pub(super) async fn respond(&self, head: &Parts) -> Option<Response<Body>> {
         let prepared = self.state.prepared.table.get(&self.key)?;
-        let is_other_user = |name: &HeaderValue| {
-            head.extensions.get::<Arc<AccessUser>>().is_none_or(|user| user.name != name)
-        };
-        if prepared.user.as_ref().is_some_and(is_other_user)
-            || !prepared.is_current(self.state, self.route, self.visitor)
-        {
+        if !prepared.is_current(self.state, self.route, self.visitor) {
             return None;
         }
         let age = match &prepared.zone_entry {
@@ -116,11 +105,7 @@ impl<'a> PlainRequest<'a> {
 
     /// Returns what [`Self::insert`] needs. Must be called before the request is handled in full.
     pub(super) fn preconditions(&self) -> Preconditions {
-        Preconditions {
-            route: Arc::clone(self.route),
-            removal_count: self.state.content.removal_count(),
-            list_version: self.state.lists.version(),
-        }
+        Preconditions::now(self.state, self.route)
     }
 
     /// Keeps a response if it is a hit whose body is one stored file.
@@ -132,7 +117,7 @@ impl<'a> PlainRequest<'a> {
                 Some(SentFile {
                     cid: offer.root,
                     size: offer.size,
-                    key: offer.key,
+                    key: None,
                     path: Vec::new(),
                     retrieval: None,
                 }),
@@ -165,7 +150,6 @@ impl<'a> PlainRequest<'a> {
             data,
             served_root,
             result,
-            user: offer.as_ref().and_then(|offer| offer.user.clone()),
             zone_entry: offer.map(|offer| offer.entry),
         };
         // Only a body in memory is decrypted.
@@ -214,10 +198,20 @@ impl<'a> PlainRequest<'a> {
     }
 }
 
+impl Preconditions {
+    pub(super) fn now(state: &GatewayState, route: &Arc<Route>) -> Self {
+        Self {
+            route: Arc::clone(route),
+            removal_count: state.content.removal_count(),
+            list_version: state.lists.version(),
+        }
+    }
+}
+
 impl PreparedResponse {
     /// Returns whether the full handler would still give this response: the target is the same, the lists are unchanged,
     /// the blocks of the path are stored, and the client does not have to pay.
-    fn is_current(&self, state: &GatewayState, route: &Route, visitor: &Visitor) -> bool {
+    pub(super) fn is_current(&self, state: &GatewayState, route: &Route, visitor: &Visitor) -> bool {
         let Preconditions { route: prepared_for, removal_count, list_version } = &self.preconditions;
         let content = &state.content;
         let is_free_cid = || {
@@ -271,7 +265,7 @@ impl PreparedResponse {
 }
 
 /// Returns a range of a file that is in memory.
-fn slice(data: &Buf, range: &Range<u64>) -> Buf {
+pub(super) fn slice(data: &Buf, range: &Range<u64>) -> Buf {
     data.slice(ByteCount::new(range.start).as_usize()..ByteCount::new(range.end).as_usize())
 }
 

@@ -67,6 +67,11 @@ impl RequestKey {
         (key.len() <= MAX_LENGTH).then_some(Self(key))
     }
 
+    /// Returns the key for a body without a head. Those of requests begin with 0 or 1.
+    pub(crate) fn of_body(leaf: &pop_dag::Cid) -> Self {
+        Self([b"body", leaf.hash().digest()].concat())
+    }
+
     /// Returns the memory of the key in bytes.
     pub(crate) const fn memory(&self) -> usize {
         self.0.capacity()

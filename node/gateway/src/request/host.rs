@@ -117,7 +117,7 @@ pub(crate) fn is_trusted_proxy(settings: &GatewaySettings, peer: IpAddr) -> bool
 pub(crate) fn client_address(settings: &GatewaySettings, headers: &HeaderMap, peer: IpAddr) -> IpAddr {
     let mut client = peer.to_canonical();
     // Most requests come directly, and need no lookup of the header.
-    if !came_through_proxy(headers) || !is_trusted_proxy(settings, client) {
+    if !is_trusted_proxy(settings, client) || !came_through_proxy(headers) {
         return client;
     }
     for hop in forwarded_for(headers).map_while(|hop| hop) {

@@ -25,6 +25,11 @@ pub trait HostHandler: Send + Sync + 'static {
         context: HandlerContext,
     ) -> BoxFuture<'static, Response<Body>>;
 
+    /// Returns the handler's cache, which is asked first. The responses of such a handler are never prepared.
+    fn hits(&self) -> Option<&dyn HitSource> {
+        None
+    }
+
     /// Returns the filters that replace those of the route, if the handler stands for several zones. It may change the head.
     fn select_filters(&self, _host: &str, _head: &mut Parts) -> Option<crate::filters::FilterSettings> {
         None
@@ -45,6 +50,53 @@ pub trait HostHandler: Send + Sync + 'static {
     ) -> Option<Response<Body>> {
         None
     }
+}
+
+/// A cache that answers without taking the request.
+pub trait HitSource: Send + Sync {
+    /// Looks for what [`HostHandler::respond`] would send. The request has no body, asks for no upgrade, and its connection has no
+    /// login. Must not block.
+    fn try_hit<'a>(&'a self, head: &'a Parts, visitor: &'a Visitor) -> HitAttempt<'a>;
+}
+
+/// The result of [`HitSource::try_hit`]. Without a hit, the handler gets the request.
+#[expect(clippy::large_enum_variant, reason = "a box would cost each hit an allocation")]
+pub enum HitAttempt<'a> {
+    /// Memory and the page cache have decided.
+    Now(Option<Hit>),
+    /// The disk must be read.
+    Later(BoxFuture<'a, Option<Hit>>),
+}
+
+impl HitAttempt<'_> {
+    /// Waits for the result. Cancel safe.
+    pub async fn finish(self) -> Option<Hit> {
+        match self {
+            Self::Now(hit) => hit,
+            Self::Later(hit) => hit.await,
+        }
+    }
+}
+
+/// A fresh response of a cache.
+pub struct Hit {
+    /// Its status and headers.
+    pub head: Response<()>,
+    /// Its body.
+    pub body: HitBody,
+}
+
+/// The body of a [`Hit`].
+pub enum HitBody {
+    /// Bytes in memory.
+    Memory {
+        /// The wanted ones.
+        data: Buf,
+        /// The CID of all, for the deny list.
+        root: Option<Cid>,
+    },
+    /// A range of a stored file, and the key with which that is encrypted.
+    File(StoredRange, Option<pop_serving::internal::BodyKey>),
 }
 
 /// The visitor of a request, and the handler's access to stored files.
@@ -90,10 +142,6 @@ pub struct ReuseOffer {
     pub size: ByteCount,
     /// The body, unless it is a stored UnixFS file.
     pub body: Option<Buf>,
-    /// The key with which the body is encrypted.
-    pub key: Option<pop_serving::internal::BodyKey>,
-    /// The name of the only user who may get it.
-    pub user: Option<http::HeaderValue>,
     /// The entry of the handler's cache.
     pub entry: Arc<dyn OfferedEntry>,
 }

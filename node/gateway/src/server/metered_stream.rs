@@ -49,6 +49,8 @@ const MAX_UNSENT_PAGES: u32 = 8 << 20;
 /// The transferred bytes and the state of one HTTP connection, shared by its stream, its responses and its timeouts.
 #[derive(Default)]
 pub(super) struct ConnectionStats {
+    /// The meter for the requests whose client is the peer itself.
+    pub(super) meter: std::sync::OnceLock<Option<pop_limiter::Meter>>,
     read: AtomicU64,
     written: AtomicU64,
     /// Whether a write waits for the client. The timeouts of HTTP/2 streams share it.

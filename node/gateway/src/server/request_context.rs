@@ -139,7 +139,11 @@ impl RequestContext {
             method: parts.method.clone(),
             accepts_trailers: parts.version == Version::HTTP_11
                 && has_directive(&parts.headers, &TE, "trailers"),
-            meter: meter_for(state, client),
+            meter: if client == self.info.peer.ip().to_canonical() {
+                self.connection_stats.meter.get_or_init(|| meter_for(state, client)).clone()
+            } else {
+                meter_for(state, client)
+            },
             upgrade,
         }
     }

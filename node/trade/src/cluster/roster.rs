@@ -183,6 +183,16 @@ impl Roster {
         members
     }
 
+    /// Returns the number of another member that is connected and confirms records, and what it is to this node. Cheap enough
+    /// for each request. That is only for the crates of this workspace.
+    #[doc(hidden)]
+    pub fn find_reachable(&self, peer: &PeerId) -> Option<(u32, MemberRelation)> {
+        let link = self.links().0.links.read().values().find(|link| link.peer == *peer).cloned()?;
+        let is_connected = link.is_connected.borrow().is_some();
+        ((is_connected || self.0.dialled.lock().contains(peer)) && self.records().is_reachable(&link.name))
+            .then(|| (link.number, self.cache().relation(peer)))
+    }
+
     /// Returns the names of the members as which two nodes are connected.
     pub fn duplicated_members(&self) -> Vec<String> {
         let links = self.links().0.links.read();

@@ -148,16 +148,28 @@ impl AsyncRead for OriginConnection {
 impl AsyncWrite for OriginConnection {
     /// Discards the bytes for an origin that has closed, until all that it has sent is read. Otherwise, the error of a write
     /// could hide the 413 with which it has refused an upload.
-    fn poll_write(
+    fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-        buffer: &[u8],
+        slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let result = ready!(Pin::new(&mut self.stream).poll_write(context, buffer));
+        let result = ready!(Pin::new(&mut self.stream).poll_write_vectored(context, slices));
         let kind = result.as_ref().err().map(io::Error::kind);
         self.is_reset |= kind == Some(io::ErrorKind::ConnectionReset);
         let is_closed = matches!(kind, Some(io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset));
-        Poll::Ready(if is_closed && !self.has_read_all { Ok(buffer.len()) } else { result })
+        Poll::Ready(if is_closed && !self.has_read_all {
+            Ok(slices.iter().map(|slice| slice.len()).sum())
+        } else {
+            result
+        })
+    }
+
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[io::IoSlice::new(buffer)])
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        matches!(self.stream, Either::Left(_))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

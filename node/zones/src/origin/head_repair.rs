@@ -225,8 +225,8 @@ fn is_interim(head: &[u8]) -> bool {
     status(head).is_some_and(|status| status.starts_with(b"1") && status != b"101")
 }
 
-fn lines(data: &[u8]) -> impl Iterator<Item = &[u8]> {
-    data.split_inclusive(|byte| *byte == b'\n')
+fn lines(mut data: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || data.split_off(..=memchr::memchr(b'\n', data).or(data.len().checked_sub(1))?))
 }
 
 fn without_ending(line: &[u8]) -> &[u8] {
@@ -250,7 +250,8 @@ const fn is_continuation(line: &[u8]) -> bool {
 }
 
 fn has_control(line: &[u8]) -> bool {
-    line.iter().any(|byte| is_control(*byte))
+    // Without an early end, the compiler checks many bytes at once.
+    line.iter().fold(false, |found, byte| found | is_control(*byte))
 }
 
 const fn is_control(byte: u8) -> bool {

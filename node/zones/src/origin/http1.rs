@@ -1,6 +1,6 @@
 //! HTTP/1.1 connections to origins, and those among them that wait for a request.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::error::Error as _;
 use std::io;
 use std::pin::pin;
@@ -25,6 +25,7 @@ use super::dialer::{Dialed, Dialer, OriginServer, SendError};
 use super::head_repair::{HeadExpectation, HeadRepair};
 use super::short_reads::{MAX_BUFFER, ShortReads};
 use crate::failure::{OpenEnd, UnconfirmedEnd};
+use crate::key::FastMap;
 use crate::rules::fields;
 
 /// How long an unused connection is kept.
@@ -63,7 +64,7 @@ pub(super) struct IdleConnections {
 #[derive(Default)]
 struct IdleState {
     /// The connections with the ends of their last responses, the oldest first.
-    by_server: HashMap<OriginServer, VecDeque<(Http1Connection, Instant)>>,
+    by_server: FastMap<OriginServer, VecDeque<(Http1Connection, Instant)>>,
     has_expiry_task: bool,
 }
 

@@ -4,55 +4,7 @@
 
 use http::{HeaderMap, HeaderName};
 
-/// The headers that browsers, package managers, proxies and this cache add to the requests of all users.
-const ANONYMOUS: &[&str] = &[
-    "a-im",
-    "accept",
-    "alt-used",
-    "baggage",
-    "cache-control",
-    "cdn-loop",
-    "cf-ipcountry",
-    "cf-ray",
-    "cf-visitor",
-    "content-type",
-    "dnt",
-    "early-data",
-    "from",
-    "icy-metadata",
-    "max-forwards",
-    "npm-auth-type",
-    "npm-command",
-    "npm-in-ci",
-    "npm-scope",
-    "npm-session",
-    "origin",
-    "pragma",
-    "priority",
-    "purpose",
-    "range",
-    "referer",
-    "save-data",
-    "sec-gpc",
-    "sec-purpose",
-    "service-worker",
-    "traceparent",
-    "tracestate",
-    "upgrade-insecure-requests",
-    "user-agent",
-    "via",
-    "x-amz-checksum-mode",
-    "x-amz-cf-id",
-    "x-amzn-trace-id",
-    "x-cloud-trace-context",
-    "x-envoy-attempt-count",
-    "x-envoy-expected-rq-timeout-ms",
-    "x-playback-session-id",
-    "x-request-id",
-    "x-requested-with",
-    "x-varnish",
-];
-/// The beginnings of further ones. Of the `X-Forwarded-` headers, the origin gets only those that this cache sets.
+/// The beginnings of further anonymous headers. Of the `X-Forwarded-` headers, the origin gets only those that this cache sets.
 const ANONYMOUS_PREFIXES: &[&str] =
     &["accept-", "amz-sdk-", "if-", "pacote-", "sec-ch-", "sec-fetch-", "x-b3-", "x-forwarded-"];
 
@@ -67,5 +19,57 @@ pub(crate) fn are_among(request: &HeaderMap, names: &[HeaderName]) -> bool {
 }
 
 fn is_credential(name: &str) -> bool {
-    !ANONYMOUS.contains(&name) && !ANONYMOUS_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+    !is_anonymous(name) && !ANONYMOUS_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// Returns whether browsers, package managers, proxies or this cache add a header to the requests of all users.
+fn is_anonymous(name: &str) -> bool {
+    matches!(
+        name,
+        "a-im"
+            | "accept"
+            | "alt-used"
+            | "baggage"
+            | "cache-control"
+            | "cdn-loop"
+            | "cf-ipcountry"
+            | "cf-ray"
+            | "cf-visitor"
+            | "content-type"
+            | "dnt"
+            | "early-data"
+            | "from"
+            | "icy-metadata"
+            | "max-forwards"
+            | "npm-auth-type"
+            | "npm-command"
+            | "npm-in-ci"
+            | "npm-scope"
+            | "npm-session"
+            | "origin"
+            | "pragma"
+            | "priority"
+            | "purpose"
+            | "range"
+            | "referer"
+            | "save-data"
+            | "sec-gpc"
+            | "sec-purpose"
+            | "service-worker"
+            | "traceparent"
+            | "tracestate"
+            | "upgrade-insecure-requests"
+            | "user-agent"
+            | "via"
+            | "x-amz-checksum-mode"
+            | "x-amz-cf-id"
+            | "x-amzn-trace-id"
+            | "x-cloud-trace-context"
+            | "x-envoy-attempt-count"
+            | "x-envoy-expected-rq-timeout-ms"
+            | "x-playback-session-id"
+            | "x-request-id"
+            | "x-requested-with"
+            | "x-varnish"
+    )
 }

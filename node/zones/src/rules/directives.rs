@@ -46,7 +46,8 @@ impl Directives {
 
     /// Parses `CDN-Cache-Control`. Returns `None` if it is missing, empty or invalid.
     pub(crate) fn parse_targeted(headers: &HeaderMap) -> Option<Self> {
-        let text = fields::joined(headers, "cdn-cache-control", b",");
+        headers.get(header::CDN_CACHE_CONTROL)?;
+        let text = fields::joined(headers, header::CDN_CACHE_CONTROL, b",");
         let (members, mut directives) =
             (sfv::Parser::new(&text).parse::<Dictionary>().ok()?, Self::default());
         for (name, member) in &members {

@@ -23,6 +23,11 @@ pub(crate) fn mark_streamed(response: &mut HeaderMap) {
     });
 }
 
+/// Returns whether a condition has a tag from [`mark_streamed`].
+pub(crate) fn is_streamed(condition: &HeaderValue) -> bool {
+    condition.to_str().is_ok_and(|text| text.contains(STREAMED_END))
+}
+
 /// Undoes [`mark_streamed`] in a condition, and returns whether that had such a tag. The syntax around the tags stays, so this
 /// also suits the `If` of WebDAV.
 pub(crate) fn restore_streamed(request: &mut HeaderMap, condition: HeaderName) -> bool {

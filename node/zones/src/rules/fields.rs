@@ -6,31 +6,23 @@ use http::header::{self, AsHeaderName};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 pub(crate) const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
-/// The fields that are neither forwarded nor stored (§3.1).
-const HOP_BY_HOP: [&str; 10] = [
-    "connection",
-    "keep-alive",
-    "proxy-authenticate",
-    "proxy-authentication-info",
-    "proxy-authorization",
-    "proxy-connection",
-    "te",
-    "trailer",
-    "transfer-encoding",
-    "upgrade",
-];
+/// The fields that [`groups`] reads.
+pub(crate) const GROUP_FIELDS: [&str; 3] = ["cache-groups", "surrogate-key", "cache-tag"];
 
 /// Returns the members of a list in all lines of a field, without the space around them. Commas in quotes do not count.
 pub(crate) fn items(headers: &HeaderMap, name: impl AsHeaderName) -> impl Iterator<Item = &[u8]> {
-    let lines = headers.get_all(name).into_iter().flat_map(|line| {
-        let (mut is_quoted, mut is_escaped) = (false, false);
-        line.as_bytes().split(move |byte| {
-            is_quoted ^= *byte == b'"' && !is_escaped;
-            is_escaped = is_quoted && !is_escaped && *byte == b'\\';
-            *byte == b',' && !is_quoted
-        })
+    headers.get_all(name).into_iter().flat_map(|line| items_in(line.as_bytes()))
+}
+
+/// The same for one line.
+pub(crate) fn items_in(line: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    let items = line.split(move |byte| {
+        is_quoted ^= *byte == b'"' && !is_escaped;
+        is_escaped = is_quoted && !is_escaped && *byte == b'\\';
+        *byte == b',' && !is_quoted
     });
-    lines.map(<[u8]>::trim_ascii).filter(|item| !item.is_empty())
+    items.map(<[u8]>::trim_ascii).filter(|item| !item.is_empty())
 }
 
 /// Returns the value of a field that has exactly one line.
@@ -54,25 +46,29 @@ pub(crate) fn number(digits: &[u8]) -> Option<u64> {
 
 /// Parses a field with a date, in upper or lower case (§4.2).
 pub(crate) fn date(headers: &HeaderMap, name: impl AsHeaderName) -> Option<SystemTime> {
+    let text = single(headers, name)?.to_str().ok()?;
+    if let Ok(time) = httpdate::parse_http_date(text) {
+        return Some(time);
+    }
     let mut is_first = true;
     let capitalize = |letter: char| {
         let is_capital = std::mem::replace(&mut is_first, !letter.is_ascii_alphabetic());
         if is_capital { letter.to_ascii_uppercase() } else { letter.to_ascii_lowercase() }
     };
-    let text: String = single(headers, name)?.to_str().ok()?.chars().map(capitalize).collect();
+    let text: String = text.chars().map(capitalize).collect();
     httpdate::parse_http_date(&text.replace("Gmt", "GMT")).ok()
 }
 
 /// Returns the names in `Cache-Groups` (RFC 9875), Fastly's `Surrogate-Key` and Cloudflare's `Cache-Tag`.
 pub(crate) fn groups(headers: &HeaderMap) -> Vec<String> {
-    let list: sfv::List =
-        sfv::Parser::new(&joined(headers, "cache-groups", b",")).parse().unwrap_or_default();
+    let [groups, surrogate_key, cache_tag] = GROUP_FIELDS;
+    let list: sfv::List = sfv::Parser::new(&joined(headers, groups, b",")).parse().unwrap_or_default();
     let name = |entry: &sfv::ListEntry| match entry {
         sfv::ListEntry::Item(item) => Some(item.bare_item.as_string()?.as_str().to_owned()),
         sfv::ListEntry::InnerList(_) => None,
     };
-    let keys = joined(headers, "surrogate-key", b" ");
-    let others = keys.split(u8::is_ascii_whitespace).chain(items(headers, "cache-tag"));
+    let keys = joined(headers, surrogate_key, b" ");
+    let others = keys.split(u8::is_ascii_whitespace).chain(items(headers, cache_tag));
     let others =
         others.filter(|name| !name.is_empty()).map(|name| String::from_utf8_lossy(name).into_owned());
     list.iter().filter_map(name).chain(others).collect()
@@ -80,12 +76,7 @@ pub(crate) fn groups(headers: &HeaderMap) -> Vec<String> {
 
 /// Removes the fields that apply to one connection, and those for which `is_unwanted` returns true.
 pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
-    let named = items(headers, header::CONNECTION).filter_map(|name| HeaderName::from_bytes(name).ok());
-    let known =
-        headers.keys().filter(|name| HOP_BY_HOP.contains(&name.as_str()) || is_unwanted(name.as_str()));
-    for name in named.chain(known.cloned()).collect::<Vec<_>>() {
-        headers.remove(name);
-    }
+    remove_hop_by_hop_except(headers, &[], is_unwanted);
 }
 
 /// The same, but the fields in `kept` stay.
@@ -94,13 +85,10 @@ pub(crate) fn remove_hop_by_hop_except(
     kept: &[HeaderName],
     is_unwanted: impl Fn(&str) -> bool,
 ) {
-    let mut lines = Vec::new();
-    for name in kept {
-        lines.extend(headers.get_all(name).iter().map(|value| (name, value.clone())));
-    }
-    remove_hop_by_hop(headers, is_unwanted);
-    for (name, value) in lines {
-        headers.append(name, value);
+    let named = items(headers, header::CONNECTION).filter_map(|name| HeaderName::from_bytes(name).ok());
+    let known = headers.keys().filter(|name| is_hop_by_hop(name.as_str()) || is_unwanted(name.as_str()));
+    for name in Vec::from_iter(named.chain(known.cloned()).filter(|name| !kept.contains(name))) {
+        headers.remove(name);
     }
 }
 
@@ -120,6 +108,11 @@ pub(crate) fn value(text: String) -> HeaderValue {
     HeaderValue::try_from(text).expect("the text has no control characters")
 }
 
+/// Converts a number to the value of a field, with one allocation instead of the two of `From`.
+pub(crate) fn from_number(number: u64) -> HeaderValue {
+    HeaderValue::from_str(itoa::Buffer::new().format(number)).expect("digits are valid")
+}
+
 /// Removes the last line of a header.
 pub(crate) fn remove_last(headers: &mut HeaderMap, name: &HeaderName) {
     let mut values = Vec::from_iter(headers.get_all(name).iter().cloned());
@@ -128,4 +121,21 @@ pub(crate) fn remove_last(headers: &mut HeaderMap, name: &HeaderName) {
     for value in values {
         headers.append(name, value);
     }
+}
+
+/// Returns whether a field is neither forwarded nor stored (§3.1).
+fn is_hop_by_hop(name: &str) -> bool {
+    matches!(
+        name,
+        "connection"
+            | "keep-alive"
+            | "proxy-authenticate"
+            | "proxy-authentication-info"
+            | "proxy-authorization"
+            | "proxy-connection"
+            | "te"
+            | "trailer"
+            | "transfer-encoding"
+            | "upgrade"
+    )
 }

@@ -1,4 +1,6 @@
 //! Which responses are stored (§3), and when they are reused (§4.2, RFC 5861).
+//!
+//! Summaries keep the result. A change that stores less, or for a shorter time, needs a new `summary::VERSION`.
 
 use std::time::{Duration, SystemTime};
 
@@ -97,7 +99,7 @@ pub(crate) struct Freshness {
     pub(crate) lifetime: Duration,
     /// Whether the lifetime is a guess, because neither the origin nor a rule states one.
     pub(crate) is_heuristic: bool,
-    initial_age: Duration,
+    pub(crate) initial_age: Duration,
     /// How long after the lifetime it is served during a revalidation.
     while_revalidating: Duration,
     /// The same for an origin that answers with an error.

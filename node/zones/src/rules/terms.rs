@@ -72,9 +72,10 @@ impl Terms {
             ("mirror", self.outlasts_outages),
             ("covered", self.covers_credentials),
         ];
-        let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.to_owned());
-        let text = times.chain(flags).collect::<Vec<_>>().join(",");
-        (!text.is_empty()).then(|| fields::value(text))
+        let mut text = String::new();
+        times.for_each(|time| text.extend([&time, ","]));
+        flags.into_iter().filter(|(_, is_set)| *is_set).for_each(|(name, _)| text.extend([name, ","]));
+        HeaderValue::from_str(text.strip_suffix(',')?).ok()
     }
 
     /// Returns the terms without the lifetimes, unless a response can get them.

@@ -11,7 +11,7 @@ use super::freshness::{ExchangeTimes, Freshness, Refusal, RequestTraits, Reuse};
 use super::location::{self, Visit};
 use super::range::{ContentRange, LEAF, WantedRange};
 use super::validation;
-use super::vary::{Selector, reduce_encodings};
+use super::vary::{Selector, reduced_encodings};
 
 fn at(seconds: i64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_secs((1_800_000_000 + seconds).try_into().unwrap())
@@ -341,9 +341,7 @@ fn encodings_are_reduced_to_four_values() {
         ("br", "br"),
         ("zstd", "identity"),
     ] {
-        let mut request = headers(&format!("accept-encoding: {sent}"));
-        reduce_encodings(&mut request);
-        assert_eq!(request["accept-encoding"], reduced);
+        assert_eq!(reduced_encodings(&headers(&format!("accept-encoding: {sent}"))), reduced);
     }
 }
 

@@ -7,12 +7,19 @@ use pop_serving::internal::coding_weight;
 use super::fields::{self, FORWARDED_HOST};
 use super::terms::Terms;
 
+/// The size of most fields in bytes.
+const USUAL_FIELD: usize = 64;
+
 /// The fields of the request that a response was made for. Only their hash is kept, because they may be secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Selector {
     pub(crate) names: Vec<HeaderName>,
     pub(crate) digest: Digest,
 }
+
+/// The fields of a request in the form that is hashed.
+#[derive(Default)]
+pub(crate) struct VariantText(Vec<u8>);
 
 impl Selector {
     /// Returns the selector of a response to `request`.
@@ -51,17 +58,35 @@ impl Selector {
 
     /// Hashes the named fields of a request, without the space around commas. A missing field differs from an empty one.
     pub(crate) fn digest_of(&self, request: &HeaderMap) -> Digest {
-        let mut text = Vec::new();
+        let mut text = VariantText::default();
         for name in &self.names {
-            let mut value = fields::items(request, name).collect::<Vec<_>>().join(&b',');
-            if name == header::ACCEPT_LANGUAGE {
-                value.make_ascii_lowercase();
-            }
-            text.extend(
-                [name.as_str().as_bytes(), &[u8::from(request.contains_key(name))], &value, b"\n"].concat(),
-            );
+            text.add(name, request.get_all(name).into_iter().map(HeaderValue::as_bytes));
         }
-        if text.is_empty() { Digest::default() } else { sha256(&text) }
+        text.digest()
+    }
+}
+
+impl VariantText {
+    /// Adds a field with its lines.
+    pub(crate) fn add<'a>(&mut self, name: &HeaderName, lines: impl IntoIterator<Item = &'a [u8]>) {
+        let text = &mut self.0;
+        let mut lines = lines.into_iter().peekable();
+        text.reserve(USUAL_FIELD);
+        text.extend_from_slice(name.as_ref());
+        text.push(lines.peek().is_some().into());
+        let start = text.len();
+        for item in lines.flat_map(fields::items_in) {
+            text.extend((text.len() > start).then_some(b','));
+            text.extend_from_slice(item);
+        }
+        if name == header::ACCEPT_LANGUAGE {
+            text[start..].make_ascii_lowercase();
+        }
+        text.push(b'\n');
+    }
+
+    pub(crate) fn digest(&self) -> Digest {
+        if self.0.is_empty() { Digest::default() } else { sha256(&self.0) }
     }
 }
 
@@ -70,14 +95,20 @@ pub(crate) fn names(response: &HeaderMap) -> impl Iterator<Item = HeaderName> {
     fields::items(response, header::VARY).filter_map(|name| HeaderName::from_bytes(name).ok())
 }
 
-/// Reduces `Accept-Encoding` to brotli and gzip, so that all clients share a few variants.
-pub(crate) fn reduce_encodings(request: &mut HeaderMap) {
+/// Returns `Accept-Encoding` with only brotli and gzip, so that all clients share a few variants.
+pub(crate) fn reduced_encodings(request: &HeaderMap) -> &'static str {
+    // What browsers send.
+    if request
+        .get(header::ACCEPT_ENCODING)
+        .is_some_and(|line| line == "gzip, deflate, br, zstd" || line == "gzip, deflate, br")
+    {
+        return "br, gzip";
+    }
     let accepts = |coding: &str| coding_weight(request, coding).is_some_and(|weight| weight > 0.0);
-    let reduced = match (accepts("br"), accepts("gzip")) {
+    match (accepts("br"), accepts("gzip")) {
         (true, true) => "br, gzip",
         (true, false) => "br",
         (false, true) => "gzip",
         (false, false) => "identity",
-    };
-    request.insert(header::ACCEPT_ENCODING, HeaderValue::from_static(reduced));
+    }
 }

@@ -106,13 +106,24 @@ async fn of_the_entries_of_earlier_releases_only_those_that_may_be_personal_are_
         let entry = node.zones.cache.entries.in_memory().remove(0);
         assert_eq!(entry.headers()[TERMS_HEADER], "app,host,covered");
         let mut object = crate::saved::to_object(entry.key, &[entry]).unwrap();
-        assert_eq!(crate::saved::from_object(&object).len(), 1);
+        assert_eq!(
+            crate::saved::from_object(&Objects::of(&node.store), &object, crate::saved::DiskAccess::Blocking)
+                .unwrap()
+                .len(),
+            1
+        );
         // Spaces keep the length of the encoded headers.
         let mut head = object.head.to_vec();
         let at = head.windows(8).position(|word| word == b",covered").unwrap();
         head[at..at + 8].fill(b' ');
         object.head = head.into();
-        assert_eq!(crate::saved::from_object(&object).len(), usize::from(is_kept), "{response}");
+        assert_eq!(
+            crate::saved::from_object(&Objects::of(&node.store), &object, crate::saved::DiskAccess::Blocking)
+                .unwrap()
+                .len(),
+            usize::from(is_kept),
+            "{response}"
+        );
     }
 }
 

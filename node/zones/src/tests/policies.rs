@@ -149,6 +149,7 @@ async fn a_change_drops_only_the_responses_whose_terms_it_changes() {
     };
     set_policy(&node, &origin, &format!("{{{ruled}}}"));
     assert_eq!(node.get("/s/a", "").await.cache_status(), "pop; hit");
+    assert_eq!(counts(&node).await, [1, 1]);
     set_policy(&node, &origin, "{}");
     assert_eq!(counts(&node).await, [0, 1]);
     set_policy(&node, &origin, &format!("{{{ruled}}}"));

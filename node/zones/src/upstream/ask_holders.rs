@@ -27,10 +27,6 @@ impl Upstream {
         let mut failure = None;
         let mut was_asked = false;
         let has_logins = self.has_known_logins(zone);
-        let mut head = head.clone();
-        if has_logins {
-            head.extensions_mut().insert(NeedsIsolation);
-        }
         let is_repeatable = !request.sends_body() && head.method().is_safe();
         loop {
             let mut may_repeat = true;
@@ -41,8 +37,10 @@ impl Upstream {
                 .into_iter()
                 .filter(|holder| self.checks_auth(request, *holder))
             {
-                let sent =
-                    self.holders.send(holder, zone, head.clone(), body, silence + self.limits.member).await;
+                let sent = self
+                    .holders
+                    .send(holder, zone, copy_head(head, has_logins), body, silence + self.limits.member)
+                    .await;
                 if sent.is_ok() {
                     *zone.state.holders_missing.lock() = None;
                 }
@@ -113,4 +111,12 @@ impl Upstream {
         head.headers_mut().insert(PASS_HEADER, kind.to_value());
         self.ask_holders(request, &head, body, self.silence(&request.zone)).await
     }
+}
+
+fn copy_head(head: &Request<()>, has_logins: bool) -> Request<()> {
+    let mut head = head.clone();
+    if has_logins {
+        head.extensions_mut().insert(NeedsIsolation);
+    }
+    head
 }

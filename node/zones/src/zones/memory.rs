@@ -4,7 +4,7 @@ use super::Zones;
 
 /// Sets the memory for the entries of all zones, in bytes.
 pub fn set_entry_memory(zones: &Zones, size: usize) {
-    zones.cache.entries.set_max_memory(size);
+    zones.cache.set_entry_memory(size);
 }
 
 /// Sets the memory for the bodies that all zones store while they arrive, in bytes. Further ones are relayed.

@@ -88,14 +88,7 @@ impl HostHandler for OfferingZone {
         assert_eq!(request.uri().query(), None, "the zone sees no signature");
         assert!(!request.headers().contains_key("authorization"), "the zone sees no password");
         self.requests.fetch_add(1, Ordering::SeqCst);
-        let offer = ReuseOffer {
-            root: self.root,
-            size: ByteCount::new(5),
-            body: None,
-            key: None,
-            user: None,
-            entry: self,
-        };
+        let offer = ReuseOffer { root: self.root, size: ByteCount::new(5), body: None, entry: self };
         let response = Response::builder().header("cache-control", "public, max-age=60").extension(offer);
         std::future::ready(response.body(Body::from("hello")).unwrap()).boxed()
     }
@@ -277,12 +270,9 @@ async fn every_filter_applies_to_every_target_before_and_after_its_response_is_p
                 }
             }
             // The gateway cannot run the filters inside of a released zone, so it must not prepare what they guard.
-            let is_guarded_inside = case.settings.only_trusted_networks
-                || case.settings.password.is_some()
-                || case.settings.access.is_some();
             let (prepared, zone_requests) = match kind {
-                Kind::ReleasedZone if is_guarded_inside => (0, 6),
-                Kind::Zone | Kind::ReleasedZone => (1, 1),
+                Kind::ReleasedZone => (0, 6),
+                Kind::Zone => (1, 1),
                 Kind::Site | Kind::Gateway => (1, 0),
                 Kind::Link | Kind::Refusal => (0, 0),
             };

@@ -110,7 +110,9 @@ async fn is_prepared(state: &Arc<GatewayState>, path: &str, headers: &[(&str, &s
     let (head, body) = request("GET", path, headers).into_parts();
     let visitor = find_visitor(state, &head, LOCAL);
     let route = find_route(state, &visitor, &head).unwrap_or_else(|| Arc::clone(&state.own_route));
-    match PlainRequest::new(state, &route, &visitor, &Peer::at(LOCAL), &head, &body) {
+    match PlainRequest::new(state, &route, &visitor, &Peer::at(LOCAL), &head)
+        .filter(|_| http_body::Body::is_end_stream(&body))
+    {
         Some(plain) => plain.respond(&head).await.is_some(),
         None => false,
     }

@@ -27,12 +27,13 @@ use crate::entry::Entry;
 use crate::fair_limiter::FairLimiter;
 use crate::fill_space::{FillSpace, RecentFiles};
 use crate::flights::Flights;
-use crate::hit::PopularSummaries;
 use crate::index_memory::IndexMemory;
 use crate::key::Key;
 use crate::limits::Limits;
+use crate::mirror::loads::ModelLoads;
 use crate::parts::StagedLeaves;
 use crate::pins::Pins;
+use crate::popular::PopularSummaries;
 use crate::purge;
 use crate::request::ZoneRequest;
 use crate::rules::fields;
@@ -70,8 +71,9 @@ pub(crate) struct Cache {
     pub(crate) popular: PopularSummaries,
     pub(crate) guards: BodyGuards,
     pub(crate) pins: Pins,
-    /// The repositories that hubs have refused.
+    /// The repositories that the origins of mirrors have refused.
     pub(crate) refused: SavedSet,
+    pub(crate) model_loads: ModelLoads,
     pub(crate) recent_files: Mutex<RecentFiles>,
     pub(crate) flights: Flights,
     pub(crate) upstream: Upstream,
@@ -141,6 +143,7 @@ impl Cache {
             guards: BodyGuards::default(),
             pins: Pins::open(store.clone())?,
             refused: SavedSet::open(&store.state(), "store/zone-refused")?,
+            model_loads: ModelLoads::new(),
             recent_files: Mutex::default(),
             flights: Flights::new(),
             upstream: Upstream::new(limits, records.clone()),

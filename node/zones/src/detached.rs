@@ -5,8 +5,8 @@
 use pop_dag::hash::Digest;
 use pop_store::internal::{Object, ObjectBody, Objects};
 
+use crate::disk_access::{DiskAccess, WouldBlock};
 use crate::key::Key;
-use crate::saved::{DiskAccess, WouldBlock};
 
 /// The size in bytes from which writing a body again costs more than a second read for each hit.
 pub(crate) const MIN_SIZE: usize = 8 << 10;

@@ -12,11 +12,12 @@ use parking_lot::Mutex;
 use pop_store::internal::{Objects, StoredObject};
 use tokio::sync::Notify;
 
+use crate::disk_access::DiskAccess;
 use crate::entry::Entry;
 use crate::key::{FastMap, Key};
 use crate::key_versions::KeyVersions;
 use crate::parts::Parts;
-use crate::saved::{self, DiskAccess, ObjectBatch};
+use crate::saved::{self, ObjectBatch};
 
 /// The number of variants for each URL. A further one replaces the oldest.
 const MAX_VARIANTS: usize = 8;

@@ -23,6 +23,7 @@ use crate::failure::Failure;
 use crate::fill::Filler;
 use crate::flights::{Flight, RefusalScope};
 use crate::parts::{PartSource, Parts, SMALL};
+use crate::refused_repositories::RepositoryName;
 use crate::reply::Reply;
 use crate::request::ZoneRequest;
 use crate::response::Planned;
@@ -139,6 +140,10 @@ impl Fetch {
         if let Some(member) = reply.stale_from.filter(|_| self.request.zone.state.may_check_member()) {
             let (cache, request) = (Arc::clone(&self.cache), Arc::clone(&self.request));
             self.cache.spawn(async move { cache.upstream.check_member(&request, member).await });
+        }
+        if let Some(name) = RepositoryName::new(&self.cache, &self.request.zone, self.request.target.as_str())
+        {
+            Box::pin(name.learn(&reply, self.stale.is_some())).await;
         }
         let mut validated = None;
         if let Some(stale) = &self.stale {

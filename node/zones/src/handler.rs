@@ -1,6 +1,7 @@
 //! The handler of a zone: sends requests through the cache or past it, invalidates URLs, and reports what it has done.
 
 mod admission;
+mod hit;
 pub(crate) mod mirror;
 mod purge_request;
 mod relay;
@@ -56,11 +57,9 @@ impl Handler {
             Ok(request) => match self.zone.source.as_mirror() {
                 Some(mirror) => {
                     let headers = request.conditions.clone();
-                    Box::pin(
-                        MirrorReads { handler: self, mirror, headers: &headers, context: None, login: None }
-                            .send(request),
-                    )
-                    .await
+                    let reads =
+                        MirrorReads { handler: self, mirror, headers: &headers, context: None, login: None };
+                    Box::pin(mirror::hub_outage::send_for_member(&reads, request)).await
                 }
                 None => self.read(request).await,
             },

@@ -5,11 +5,13 @@
 
 pub(crate) mod huggingface;
 pub(crate) mod listing;
+pub(crate) mod loads;
 pub(crate) mod manifest;
 pub(crate) mod oci;
 pub(crate) mod pypi;
 pub(crate) mod range;
 pub(crate) mod reference;
+pub(crate) mod refused;
 #[cfg(test)]
 mod tests;
 

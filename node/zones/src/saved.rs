@@ -4,27 +4,18 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use pop_store::internal::{BodyKind, MAX_BODIES, Object, ObjectBody, Objects, StoredObject};
+use pop_store::internal::{BodyKind, MAX_BODIES, Object, ObjectBody, Objects};
 use pop_store::{Batch, KeyValueError, KeyValueStore};
 use pop_task::error_chain;
 
+use crate::disk_access::{DiskAccess, WouldBlock};
 use crate::entry::{Entry, SavedEntry};
 use crate::key::Key;
+use crate::summary::Summary;
 use crate::{detached, purge, summary};
 
 /// The table in which earlier releases keep the same lists, in rows whose keys end with their number.
 const TABLE: &str = "store/zone-entry";
-
-/// Whether a read may wait for the disk.
-#[derive(Clone, Copy)]
-pub(crate) enum DiskAccess {
-    PageCache,
-    Blocking,
-}
-
-/// The error for an object that is not in the page cache.
-#[derive(Debug)]
-pub(crate) struct WouldBlock;
 
 /// The changes of several keys, which are written at once.
 #[derive(Default)]
@@ -32,18 +23,6 @@ pub(crate) struct ObjectBatch {
     new: Vec<Object>,
     removed: Vec<Key>,
     tags: crate::key::FastMap<Key, pop_store::internal::ObjectTag>,
-}
-
-impl DiskAccess {
-    pub(crate) fn read(self, objects: &Objects, key: &Key) -> Result<Option<StoredObject>, WouldBlock> {
-        match self {
-            Self::Blocking => Ok(objects.get(key)),
-            Self::PageCache => match objects.try_get(key) {
-                None if objects.contains(key) => Err(WouldBlock),
-                found => Ok(found),
-            },
-        }
-    }
 }
 
 impl ObjectBatch {
@@ -129,6 +108,20 @@ pub(crate) fn from_object(
         }
     }
     Ok(entries)
+}
+
+/// Reads the summary of a key. That of an object of another version is made from its entries.
+pub(crate) fn read_summary(
+    objects: &Objects,
+    key: &Key,
+    access: DiskAccess,
+) -> Result<Option<Summary>, WouldBlock> {
+    let Some(found) = access.read(objects, key)? else { return Ok(None) };
+    if let Some(summary) = Summary::decode(&found.object) {
+        return Ok(Some(summary));
+    }
+    let entries = from_object(objects, &found.object, access)?;
+    Ok(to_object(*key, &entries).as_ref().and_then(Summary::decode))
 }
 
 /// Returns when the last saved response was requested.

@@ -31,13 +31,10 @@ impl SavedSet {
         self.current.lock().len()
     }
 
-    pub(crate) fn set(&self, text: String, is_included: bool) {
+    /// Adds or removes a text, and returns whether that is a change.
+    pub(crate) fn set(&self, text: String, is_included: bool) -> bool {
         let mut current = self.current.lock();
-        if is_included {
-            current.insert(text)
-        } else {
-            current.remove(&text)
-        };
+        if is_included { current.insert(text) } else { current.remove(&text) }
     }
 
     /// Returns the rest of the first text with a beginning.

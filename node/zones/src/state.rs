@@ -19,6 +19,8 @@ use crate::origin_addresses::OriginAddresses;
 
 /// How long a member that has failed is not asked for the responses of a zone.
 const MEMBER_PAUSE: Duration = Duration::from_secs(10);
+/// The longest wait that slow answers of an origin earn it. The client of a hub gives up after ten seconds.
+const MAX_SLOW_WAIT: Duration = Duration::from_secs(8);
 
 /// What the last requests have shown about the origins of a zone, and about the members that ask them.
 #[derive(Debug)]
@@ -88,12 +90,12 @@ pub(crate) struct MirrorState {
 impl MirrorState {
     /// Notes how long the origin took to answer for a name. A slow answer counts less with each later one.
     pub(crate) fn on_answer(&mut self, time: Duration) {
-        self.latency = Some(self.latency.map_or(time, |slowest| time.max(slowest / 32 * 31)));
+        self.latency = Some(time.max(self.latency.unwrap_or_default() / 32 * 31));
     }
 
-    /// Returns after how much silence the origin has probably failed, up to `limit`.
-    pub(crate) fn silence(&self, limit: Duration) -> Duration {
-        self.latency.map_or(limit, |slowest| slowest.saturating_mul(4).clamp(limit / 4, limit))
+    /// Returns after how much silence the origin has probably failed. `usual` applies while its latency is unknown.
+    pub(crate) fn silence(&self, usual: Duration) -> Duration {
+        self.latency.map_or(usual, |slowest| slowest.saturating_mul(4).clamp(usual / 4, usual.max(MAX_SLOW_WAIT)))
     }
 }
 

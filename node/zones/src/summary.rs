@@ -18,11 +18,11 @@ use pop_serving::internal::BodyKey;
 use pop_store::internal::{BodyKind, Object, ObjectBody, Objects};
 use pop_units::ByteCount;
 
+use crate::disk_access::{DiskAccess, WouldBlock};
 use crate::download::BodyEnd;
 use crate::entry::{Entry, SavedEntry};
 use crate::key::Key;
 use crate::rules::vary::Selector;
-use crate::saved::{self, DiskAccess, WouldBlock};
 
 /// The version of the layout, and of the rules that have admitted the entries.
 const VERSION: Digest = *b"summary of entries, version 0001";
@@ -79,17 +79,8 @@ pub(crate) enum VariantBody {
 }
 
 impl Summary {
-    /// Reads the summary of a key. That of an object of another version is made from its entries.
-    pub(crate) fn read(objects: &Objects, key: &Key, access: DiskAccess) -> Result<Option<Self>, WouldBlock> {
-        let Some(found) = access.read(objects, key)? else { return Ok(None) };
-        if let Some(summary) = Self::decode(&found.object) {
-            return Ok(Some(summary));
-        }
-        let entries = saved::from_object(objects, &found.object, access)?;
-        Ok(saved::to_object(*key, &entries).as_ref().and_then(Self::decode))
-    }
-
-    fn decode(object: &Object) -> Option<Self> {
+    /// Returns `None` if the object has no summary of this version.
+    pub(crate) fn decode(object: &Object) -> Option<Self> {
         let mut rest = &*object.bodies.last().filter(|body| body.digest == VERSION)?.data;
         let mut summary =
             Self { variants: Vec::with_capacity(1), memory: VARIANT_MEMORY + object.head.len() };

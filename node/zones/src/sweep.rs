@@ -13,9 +13,9 @@ use pop_task::error_chain;
 use tokio::time::{Instant, sleep};
 
 use crate::cache::Cache;
+use crate::disk_access::DiskAccess;
 use crate::entry::Entry;
 use crate::purge::tags::{self, PurgedTags};
-use crate::saved::DiskAccess;
 use crate::{Zones, detached, purge, writer};
 
 /// How often the need for a sweep is checked.

@@ -1,7 +1,7 @@
 //! Answers the client of a mirror from the cache: with one response, or with a pointer and the content that it names.
 
-mod hub_outage;
-mod hub_refusal;
+mod hub_load;
+pub(super) mod hub_outage;
 mod last_image;
 pub(crate) mod reads;
 
@@ -18,6 +18,7 @@ use self::reads::{MirrorReads, has_failed};
 use super::Handler;
 use crate::failure::Failure;
 use crate::index_memory::SMALL_INDEX;
+use crate::mirror::refused::REFUSED;
 use crate::mirror::{
     Class, EARLIER, MANIFEST, MAX_INDEX, MISMATCH, Mirror, PREVIOUS, SIZE, TARGET, is_encoded, is_json, oci,
     range, text,
@@ -74,7 +75,7 @@ pub(super) async fn respond(
         }
     });
     let headers = response.headers_mut();
-    for name in [TARGET, PREVIOUS, EARLIER, MANIFEST, SIZE, MISMATCH] {
+    for name in [TARGET, PREVIOUS, EARLIER, MANIFEST, SIZE, MISMATCH, REFUSED] {
         headers.remove(name);
     }
     protect(headers);
@@ -402,7 +403,7 @@ impl MirrorVisit<'_> {
         conditions: &[HeaderName],
     ) -> Result<Response<Body>, Failure> {
         let request = self.reads.prepare(target, method, conditions)?;
-        let (result, trace) = Box::pin(hub_outage::send(&self.reads, request)).await;
+        let (result, trace) = Box::pin(hub_load::send(&self.reads, request)).await;
         self.trace = trace;
         result
     }

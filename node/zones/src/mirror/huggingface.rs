@@ -33,6 +33,11 @@ pub(crate) struct HubPath {
 }
 
 impl HubPath {
+    /// Returns whether it is a file other than the card and the licence, which even a gated repository shows to everyone.
+    pub(crate) fn is_content(&self) -> bool {
+        self.action == "resolve" && !["README", "LICEN"].iter().any(|name| self.file.starts_with(name))
+    }
+
     pub(crate) fn parse(path: &str) -> Option<Self> {
         let all: Vec<_> = path.split('/').collect();
         let (name, rest) = match all.as_slice() {

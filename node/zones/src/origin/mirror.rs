@@ -20,6 +20,7 @@ use super::follow::{Followed, MirrorRequest};
 use super::mirror_login::LoginChoice;
 use super::verify::verified;
 use super::{OriginClient, refusal};
+use crate::mirror::refused::Refused;
 use crate::mirror::{
     Class, ContentDigest, MAX_INDEX, MISMATCH, Mirror, TARGET, huggingface, is_encoded, is_json, oci, pypi,
     text,
@@ -45,6 +46,7 @@ struct MirrorRead<'a> {
     path: &'a str,
     /// The entity tag of the stored response.
     known: Option<&'a str>,
+    refused: Option<Refused>,
 }
 
 /// An index as clients get it.
@@ -85,7 +87,7 @@ pub(super) async fn read(
         silence,
     };
     let known = text(head.headers(), header::IF_NONE_MATCH);
-    let read = MirrorRead { request: sent, mirror, origin, target, path, known };
+    let read = MirrorRead { request: sent, mirror, origin, target, path, known, refused: None };
     let started = Instant::now();
     let mut response = match &resource.class {
         Class::Pointer => read.pointer().await?,
@@ -93,7 +95,7 @@ pub(super) async fn read(
         Class::File(digest) => read.file(digest.as_ref()).await?,
         Class::Relayed => read.relay(body).await?,
     };
-    if matches!(resource.class, Class::Pointer | Class::Index) && response.status().as_u16() < 400 {
+    if matches!(resource.class, Class::Pointer | Class::Index) && !response.status().is_server_error() {
         zone.state.mirror.lock().on_answer(started.elapsed());
     }
     let is_page =
@@ -137,15 +139,19 @@ impl MirrorRead<'_> {
     }
 
     /// Notes whether the origin still serves a name that can move. Fails if its refusal counts as an outage.
-    async fn check_refusal(&self, answer: &mut Followed) -> Result<(), NoResponse> {
-        let is_public =
-            !self.mirror.is_private(self.target) && !self.request.headers.contains_key(header::AUTHORIZATION);
-        match self.mirror.repository(self.target).filter(|_| is_public) {
-            Some(name) if answer.response.status().as_u16() < 400 => refusal::on_served(&self.request, name),
-            Some(name) if answer.is_refused() && self.known.is_some() => {
-                Box::pin(refusal::on_refused(&self.request, name, answer)).await?
-            }
-            Some(_) | None => {}
+    async fn check_refusal(&mut self, answer: &mut Followed) -> Result<(), NoResponse> {
+        let name = self
+            .mirror
+            .repository(self.target)
+            .filter(|_| !self.request.headers.contains_key(header::AUTHORIZATION));
+        let Some(name) = name else { return Ok(()) };
+        let is_private = self.mirror.is_private(self.target);
+        let status = answer.response.status();
+        self.refused = Box::pin(refusal::scope(&self.request, &name, is_private, answer)).await;
+        if !is_private && status.as_u16() < 400 {
+            refusal::on_served(&self.request, name);
+        } else if !is_private && answer.is_refused() && self.known.is_some() {
+            refusal::on_refused(&self.request.zone, name, status, self.refused)?;
         }
         Ok(())
     }
@@ -387,6 +393,9 @@ impl MirrorRead<'_> {
             return response;
         }
         response.headers_mut().remove(header::ETAG);
+        if let Some(refused) = self.refused {
+            refused.add_to(response.headers_mut());
+        }
         if self.request.zone.policy.kind == Some(MirrorKind::HuggingFace)
             && self.mirror.repository(self.target).is_some()
         {

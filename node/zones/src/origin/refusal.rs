@@ -2,11 +2,13 @@
 
 use std::time::Instant;
 
-use http::Method;
+use http::{Method, StatusCode};
 
 use super::exchange::NoResponse;
 use super::follow::{Followed, MirrorRequest};
+use crate::mirror::refused::Refused;
 use crate::mirror::text;
+use crate::zone::ActiveZone;
 
 /// Notes that the origin has served a name of a public repository.
 pub(super) fn on_served(request: &MirrorRequest, repository: String) {
@@ -17,19 +19,43 @@ pub(super) fn on_served(request: &MirrorRequest, repository: String) {
     state.served.truncate(2);
 }
 
-/// Handles the refusal of a name of a public repository. Cancel safe.
+/// Returns what the refusal of a name says about its repository, if anything. Cancel safe.
+pub(super) async fn scope(
+    request: &MirrorRequest,
+    repository: &str,
+    is_private: bool,
+    answer: &mut Followed,
+) -> Option<Refused> {
+    let policy = &request.zone.policy;
+    let status = answer.response.status();
+    let code = text(answer.response.headers(), "x-error-code");
+    match code {
+        Some("GatedRepo") => return Some(Refused::Files),
+        Some("RepoNotFound") if status == StatusCode::NOT_FOUND => return Some(Refused::Repository),
+        _ if !answer.is_refused() => return None,
+        _ => {}
+    }
+    // A filter can refuse one file of a hub, and a bucket refuses a project that only one of its indexes lacks.
+    let is_single = status == StatusCode::FORBIDDEN
+        && code.is_none()
+        && ["/resolve/", "/whl/"].iter().any(|part| request.url.path().contains(part));
+    if policy.stale_if_refused && !is_private && !serves_another(request, repository).await {
+        return Some(Refused::Everything);
+    }
+    (!is_single).then_some(Refused::Repository)
+}
+
+/// Reports the refusal of a stored name of a public repository.
 ///
 /// # Errors
 /// The zone takes it for an outage.
-pub(super) async fn on_refused(
-    request: &MirrorRequest,
+pub(super) fn on_refused(
+    zone: &ActiveZone,
     repository: String,
-    refusal: &mut Followed,
+    status: StatusCode,
+    scope: Option<Refused>,
 ) -> Result<(), NoResponse> {
-    let zone = &request.zone;
-    let status = refusal.response.status();
-    let is_gated = text(refusal.response.headers(), "x-error-code") == Some("GatedRepo");
-    if zone.policy.stale_if_refused && !is_gated && !serves_another(request, &repository).await {
+    if scope == Some(Refused::Everything) {
         return Err(NoResponse::of_mirror(format!(
             "the origin answers {status} for what was public, and is not known to serve anything"
         )));

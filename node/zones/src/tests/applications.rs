@@ -107,9 +107,13 @@ async fn of_the_entries_of_earlier_releases_only_those_that_may_be_personal_are_
         assert_eq!(entry.headers()[TERMS_HEADER], "app,host,covered");
         let mut object = crate::saved::to_object(entry.key, &[entry]).unwrap();
         assert_eq!(
-            crate::saved::from_object(&Objects::of(&node.store), &object, crate::saved::DiskAccess::Blocking)
-                .unwrap()
-                .len(),
+            crate::saved::from_object(
+                &Objects::of(&node.store),
+                &object,
+                crate::disk_access::DiskAccess::Blocking
+            )
+            .unwrap()
+            .len(),
             1
         );
         // Spaces keep the length of the encoded headers.
@@ -118,9 +122,13 @@ async fn of_the_entries_of_earlier_releases_only_those_that_may_be_personal_are_
         head[at..at + 8].fill(b' ');
         object.head = head.into();
         assert_eq!(
-            crate::saved::from_object(&Objects::of(&node.store), &object, crate::saved::DiskAccess::Blocking)
-                .unwrap()
-                .len(),
+            crate::saved::from_object(
+                &Objects::of(&node.store),
+                &object,
+                crate::disk_access::DiskAccess::Blocking
+            )
+            .unwrap()
+            .len(),
             usize::from(is_kept),
             "{response}"
         );

@@ -235,8 +235,8 @@ async fn a_model_that_the_hub_has_refused_stays_refused_in_an_outage() {
         hub.ask(&FILE.replace("main", COMMIT)).await;
         assert!(works_in_outage(FILE).await);
         serve();
-        hub.on(refused, 403, code, "");
-        assert_eq!(hub.ask(FILE).await.status, 403);
+        hub.on(refused, 401, code, "");
+        assert_eq!(hub.ask(FILE).await.status, if stays_refused { 401 } else { 200 });
         hub.ask("HEAD /o/n/resolve/main/README.md").await;
         for line in [FILE, "HEAD /o/n/resolve/dev/w"] {
             assert_eq!(works_in_outage(line).await, !stays_refused, "{option} {refused} {line}");
@@ -250,10 +250,76 @@ async fn a_model_that_the_hub_has_refused_stays_refused_in_an_outage() {
 #[test]
 fn the_wait_for_a_silent_origin_follows_its_slowest_recent_answer() {
     for (answers, wait) in
-        [(&[][..], 1000), (&[1], 250), (&[1, 100], 400), (&[160, 1], 620), (&[900, 1], 1000)]
+        [(&[][..], 1000), (&[1], 250), (&[1, 1500], 6000), (&[160, 1], 620), (&[9000], 8000)]
     {
         let mut state = crate::state::MirrorState::default();
         answers.iter().for_each(|time| state.on_answer(Duration::from_millis(*time)));
         assert_eq!(state.silence(Duration::from_secs(1)).as_millis(), wait, "{answers:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_refusal_of_one_name_ends_all_names_of_its_repository_in_an_outage() {
+    for [kind, refused, sibling, other] in [
+        ["oci", "/v2/a/manifests/1", "/v2/a/manifests/2", "/v2/b/manifests/1"],
+        ["pypi", "/simple/a-b/", "/simple/A_B/", "/simple/c/"],
+        ["huggingface", "/api/models/o/a", "/api/models/o/a/refs", "/api/models/o/b"],
+    ] {
+        let origin = Scripted::start(&format!(r#""kind": "{kind}""#), "").await;
+        let get = async |path| origin.ask(&format!("GET {path}")).await;
+        origin.on("/", 200, "", "{}");
+        origin.push("1");
+        for path in [sibling, other] {
+            assert_eq!(get(path).await.status, 200);
+        }
+        origin.on("/", 401, "", "");
+        assert!(!get(refused).await.headers.contains_key("pop-refused"));
+        origin.on("/", 503, "", "");
+        age(&origin.node);
+        assert_eq!([get(sibling).await.status / 100, get(other).await.status], [4, 200], "{kind}");
+    }
+}
+
+/// Tries each order of answers and failures of a hub whose branch has moved, with each way in which the old files were stored.
+#[tokio::test]
+async fn one_load_never_has_files_of_two_commits() {
+    let moved = COMMIT.replace('0', "f");
+    for stored in [COMMIT, "main"] {
+        for failures in 0..8 {
+            let hub = Scripted::start(r#""kind": "huggingface""#, "").await;
+            let serve = |text, commit: &str| {
+                hub.on(
+                    text,
+                    200,
+                    &format!("x-repo-commit: {commit} | etag: \"1\""),
+                    &format!(r#"{{"sha": "{commit}"}}"#),
+                )
+            };
+            serve("/", COMMIT);
+            hub.ask("GET /api/models/o/n/revision/main").await;
+            for file in 0..3 {
+                let other_client = "trusted: 1 | via: 1 | x-forwarded-for: 192.0.2.9";
+                assert_eq!(
+                    finish(hub.node.send(&format!("HEAD /o/n/resolve/{stored}/{file}"), other_client, ""))
+                        .await
+                        .status,
+                    200
+                );
+            }
+            age(&hub.node);
+            serve("/", &moved);
+            serve(COMMIT, COMMIT);
+            for file in 0..3 {
+                if failures >> file & 1 == 1 {
+                    hub.on(&format!("/main/{file}"), 503, "", "");
+                }
+                let answer = hub.ask(&format!("HEAD /o/n/resolve/main/{file}")).await;
+                assert_eq!(
+                    answer.headers["x-repo-commit"],
+                    if failures & 1 == 1 { COMMIT } else { &moved },
+                    "{stored} {failures:03b} {file}"
+                );
+            }
+        }
     }
 }

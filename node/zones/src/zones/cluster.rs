@@ -143,8 +143,8 @@ impl ClusterZones {
     /// Replaces that hash, and returns the earlier one.
     fn set_published(&self, key: &str, hash: Option<u64>) -> Option<u64> {
         let earlier = self.published(key);
-        earlier.into_iter().for_each(|hash| self.zones.published.set(format!("{key} {hash}"), false));
-        hash.into_iter().for_each(|hash| self.zones.published.set(format!("{key} {hash}"), true));
+        earlier.into_iter().for_each(|hash| _ = self.zones.published.set(format!("{key} {hash}"), false));
+        hash.into_iter().for_each(|hash| _ = self.zones.published.set(format!("{key} {hash}"), true));
         earlier
     }
 

@@ -9,14 +9,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
 use percent_encoding::percent_decode_str;
-use pop_config::MirrorKind;
 use pop_gateway::hosts::Body;
 
-use super::hub_refusal::HubName;
 use super::reads::{MAX_DOCUMENT, MirrorReads, Traced, has_failed, next_page, stored};
 use crate::mirror::huggingface::{HubPath, api_path, is_commit};
 use crate::mirror::listing::{Revision, TreeItem, WHOLE_TREE, is_within, revision_paths};
-use crate::mirror::{Class, text};
+use crate::mirror::refused::Refused;
+use crate::mirror::text;
 use crate::request::ZoneRequest;
 use crate::rules::fields;
 use crate::trace::Staleness;
@@ -34,17 +33,17 @@ struct StoredModel<'a> {
 
 /// Sends a request, and replaces its failure if the mirror knows the answer.
 pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Traced {
-    let Some(path) = hub_path(reads, request.target.as_str()) else { return reads.send(request).await };
+    let Some(path) = reads.hub_path(request.target.as_str()) else { return reads.send(request).await };
     let query = request.target.query().unwrap_or_default().to_ascii_lowercase();
     let derive = async {
         match (StoredModel { reads, path: &path, is_local: true }).answer(&query).await {
-            None if has_members(reads) => {
+            None if reads.context.is_some() && has_members(reads) => {
                 StoredModel { reads, path: &path, is_local: false }.answer(&query).await
             }
             answer => answer,
         }
     };
-    let name = HubName::new(reads, request.target.as_str());
+    let target = request.target.clone();
     let mut sent = pin!(reads.send(request));
     let first = tokio::select! {
         biased;
@@ -56,16 +55,21 @@ pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Trace
         let is_refused = result
             .as_ref()
             .is_ok_and(|answer| reads.mirror.kind.needs_login(answer.status(), answer.headers()));
+        let headers = result.as_ref().ok().map(Response::headers);
+        let is_deleted = headers.and_then(|headers| text(headers, "x-error-code"))
+            == Some("RevisionNotFound")
+            && !reads.has_public_pin(&path);
         has_failed(result)
-            || trace.staleness == Staleness::OriginFailed
-            || (is_refused && has_public_pin(reads, &path))
+            || headers.and_then(Refused::of) == Some(Refused::Everything)
+            || (trace.staleness == Staleness::OriginFailed && !is_deleted)
+            || (is_refused && reads.has_public_pin(&path))
     });
     // The client's own token can get a current answer.
     let has_other_way = reads.headers.contains_key(header::AUTHORIZATION)
         && matches!(&first, Some((Ok(limited), _)) if limited.status() == 429);
     if is_missing
         && !has_other_way
-        && !name.is_some_and(|name| name.is_refused())
+        && reads.refusal(target.as_str()).is_none()
         && let Some(response) = Box::pin(derive).await
     {
         return (Ok(response), stored(Staleness::OriginFailed));
@@ -76,10 +80,18 @@ pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Trace
     }
 }
 
+/// Answers a member, which derives answers itself, but cannot know that a pin outlasts a refusal.
+pub(crate) async fn send_for_member(reads: &MirrorReads<'_>, request: ZoneRequest) -> Traced {
+    if reads.hub_path(request.target.as_str()).is_some_and(|path| reads.has_public_pin(&path)) {
+        return send(reads, request).await;
+    }
+    reads.send(request).await
+}
+
 /// Stores the tree of a model in the background. Before version 1, `huggingface_hub` downloads one without it.
 pub(super) fn fetch_tree_for_old_client(reads: &MirrorReads<'_>, target: &str) {
     let is_old = text(reads.headers, header::USER_AGENT).is_some_and(|agent| agent.contains("hf_hub/0."));
-    let Some(path) = hub_path(reads, target).filter(|path| is_old && path.action == "revision") else {
+    let Some(path) = reads.hub_path(target).filter(|path| is_old && path.action == "revision") else {
         return;
     };
     let handler = Arc::clone(reads.handler);
@@ -184,26 +196,6 @@ impl StoredModel<'_> {
     }
 }
 
-/// Returns the parts of a target whose answer can follow from the lists.
-pub(super) fn hub_path(reads: &MirrorReads<'_>, target: &str) -> Option<HubPath> {
-    if reads.handler.zone.policy.kind != Some(MirrorKind::HuggingFace) || reads.login.is_some() {
-        return None;
-    }
-    reads
-        .mirror
-        .classify(target)
-        .filter(|resource| matches!(resource.class, Class::Pointer | Class::Index))?;
-    HubPath::parse(reads.mirror.path(target))
-        .filter(|path| matches!(path.action.as_str(), "" | "revision" | "tree" | "resolve"))
-}
-
-pub(super) fn has_public_pin(reads: &MirrorReads<'_>, path: &HubPath) -> bool {
-    revision_paths(&path.repository, &path.revision).iter().map(|path| reads.target(path)).any(|target| {
-        !reads.mirror.is_private(&target)
-            && reads.prepare(&target, Method::GET, &[]).is_ok_and(|request| reads.pinned(&request).is_some())
-    })
-}
-
 fn has_members(reads: &MirrorReads<'_>) -> bool {
     let zone = &reads.handler.zone;
     let order = reads.handler.cache.upstream.order(zone, &[0; 32]);
@@ -229,7 +221,7 @@ fn json(body: Vec<u8>) -> Response<Body> {
 }
 
 /// The answer for a commit never expires, but that for a branch does.
-fn unstored(mut response: Response<Body>) -> Response<Body> {
+pub(super) fn unstored(mut response: Response<Body>) -> Response<Body> {
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }

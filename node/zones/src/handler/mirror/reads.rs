@@ -6,15 +6,19 @@ use std::time::{Instant, SystemTime};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
+use pop_config::MirrorKind;
 use pop_gateway::hosts::Body;
 use pop_gateway::internal::HandlerContext;
 
-use super::hub_refusal::HubName;
 use crate::entry::Entry;
 use crate::failure::Failure;
 use crate::handler::Handler;
+use crate::mirror::huggingface::HubPath;
+use crate::mirror::listing::revision_paths;
+use crate::mirror::refused::Refused;
 use crate::mirror::{Class, Mirror, oci};
 use crate::purge::is_purged;
+use crate::refused_repositories::RepositoryName;
 use crate::request::{CDN_LOOP, ZoneRequest};
 use crate::response::Planned;
 use crate::rules::fields;
@@ -71,19 +75,57 @@ impl MirrorReads<'_> {
 
     /// Answers a request from a pin, the cache or the origin.
     pub(crate) async fn send(&self, request: ZoneRequest) -> Traced {
-        match HubName::new(self, request.target.as_str()) {
-            Some(name) => name.send(request).await,
-            None => self.send_with_pins(request).await,
-        }
+        let target = request.target.clone();
+        let (result, trace) = Box::pin(self.send_with_pins(request)).await;
+        let is_outage = self.login.is_none() && (has_failed(&result) || trace.staleness != Staleness::Fresh);
+        let Some(refused) = is_outage.then(|| self.refusal(target.as_str())).flatten() else {
+            return (result, trace);
+        };
+        let status = if self.handler.zone.policy.is_registry() {
+            StatusCode::NOT_FOUND
+        } else {
+            StatusCode::FORBIDDEN
+        };
+        let why = "the origin fails, and has last refused this repository".to_owned();
+        let mut response = Failure::Denied { status, why }.to_response();
+        refused.add_to(response.headers_mut());
+        (Ok(response), Trace::forwarded(pop_gateway::internal::ForwardReason::Stale))
     }
 
-    /// Returns whether this node has a successful response for a request. Cancel safe.
-    pub(super) async fn is_stored(&self, request: &ZoneRequest) -> bool {
-        self.pinned(request).is_some() || self.cached(request).await.is_some()
+    /// Returns the refusal that keeps what is stored from answering for a target in an outage. A public pin outlasts it.
+    pub(super) fn refusal(&self, target: &str) -> Option<Refused> {
+        let Handler { cache, zone } = &**self.handler;
+        let refused = RepositoryName::new(cache, zone, target)?.refusal()?;
+        let is_pinned = self.is_public_pin(target)
+            || self.hub_path(target).is_some_and(|path| self.has_public_pin(&path));
+        (!is_pinned).then_some(refused)
+    }
+
+    /// Returns the parts of a target whose answer can follow from the lists.
+    pub(super) fn hub_path(&self, target: &str) -> Option<HubPath> {
+        if self.handler.zone.policy.kind != Some(MirrorKind::HuggingFace) || self.login.is_some() {
+            return None;
+        }
+        self.mirror
+            .classify(target)
+            .filter(|resource| matches!(resource.class, Class::Pointer | Class::Index))?;
+        HubPath::parse(self.mirror.path(target))
+            .filter(|path| matches!(path.action.as_str(), "" | "revision" | "tree" | "resolve"))
+    }
+
+    pub(super) fn has_public_pin(&self, path: &HubPath) -> bool {
+        revision_paths(&path.repository, &path.revision)
+            .iter()
+            .any(|path| self.is_public_pin(&self.target(path)))
+    }
+
+    fn is_public_pin(&self, target: &str) -> bool {
+        !self.mirror.is_private(target)
+            && self.prepare(target, Method::GET, &[]).is_ok_and(|request| self.pinned(&request).is_some())
     }
 
     /// Answers a request. A pin answers for content at once, and for a name that can move while the origin fails.
-    pub(super) async fn send_with_pins(&self, request: ZoneRequest) -> Traced {
+    async fn send_with_pins(&self, request: ZoneRequest) -> Traced {
         let Some(pinned) = self.pinned(&request) else { return self.send_to_cache(request).await };
         let Handler { cache, zone } = &**self.handler;
         let conditions: Vec<_> = request.conditions.keys().cloned().collect();

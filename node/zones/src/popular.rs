@@ -25,11 +25,11 @@ pub(crate) struct PopularSummaries {
 }
 
 /// A summary with what it depends on.
-pub(super) struct PopularSummary {
-    pub(super) summary: Summary,
-    pub(super) version: KeyVersion,
+pub(crate) struct PopularSummary {
+    pub(crate) summary: Summary,
+    pub(crate) version: KeyVersion,
     /// The rule that has changed its usual headers.
-    pub(super) rule: Arc<PathRule>,
+    pub(crate) rule: Arc<PathRule>,
 }
 
 #[derive(Clone)]
@@ -47,16 +47,16 @@ impl PopularSummaries {
         self.by_key.set_capacity(to_weight(memory));
     }
 
-    pub(super) fn get(&self, key: &Key) -> Option<Arc<PopularSummary>> {
+    pub(crate) fn get(&self, key: &Key) -> Option<Arc<PopularSummary>> {
         self.by_key.get(key)
     }
 
-    pub(super) fn insert(&self, key: Key, popular: PopularSummary) {
+    pub(crate) fn insert(&self, key: Key, popular: PopularSummary) {
         self.by_key.insert(key, Arc::new(popular));
     }
 
     /// Notes a hit from the disk, and returns whether its key had one recently.
-    pub(super) fn is_repeated(&self, key: &Key, now: Duration) -> bool {
+    pub(crate) fn is_repeated(&self, key: &Key, now: Duration) -> bool {
         let known = &self.recent[slot(key, RECENT_KEYS)];
         let tag = key.last_chunk().copied().map_or(0, u32::from_be_bytes);
         let is_known = known.load(Ordering::Relaxed) == tag;

@@ -2,7 +2,6 @@
 //!
 //! In any doubt there is no hit, and [`Lookup`](crate::lookup::Lookup) answers. `tests/hits.rs` compares the two.
 
-mod popular;
 mod request;
 
 use std::ops::Range;
@@ -18,21 +17,20 @@ use pop_gateway::internal::{CacheStatus, Hit, HitAttempt, HitBody, HitSource, Vi
 use pop_store::internal::ObjectBody;
 use pop_units::ByteCount;
 
-pub(crate) use self::popular::PopularSummaries;
-use self::popular::PopularSummary;
 use self::request::PlainRead;
 use crate::cache::Cache;
+use crate::disk_access::{DiskAccess, WouldBlock};
 use crate::entries::Entries;
 use crate::entry::parse_head;
 use crate::handler::Handler;
 use crate::key_versions::KeyVersion;
 use crate::parts::indexes;
+use crate::popular::PopularSummary;
 use crate::response::Planned;
 use crate::rules::fields;
 use crate::rules::range::LEAF;
-use crate::saved::{DiskAccess, WouldBlock};
 use crate::summary::{Summary, Variant, VariantBody};
-use crate::{detached, purge};
+use crate::{detached, purge, saved};
 
 /// The value in the usual headers of a variant that each hit replaces by its age. A rule can set another one.
 const ANY_AGE: HeaderValue = HeaderValue::from_static("?");
@@ -73,14 +71,15 @@ impl<'a> HitSearch<'a> {
         {
             return self.answer(&popular.summary, true);
         }
-        let summary = Summary::read(&self.cache.entries.objects, &self.read.key, DiskAccess::PageCache)?;
+        let summary =
+            saved::read_summary(&self.cache.entries.objects, &self.read.key, DiskAccess::PageCache)?;
         summary.map_or(Ok(None), |summary| self.answer_and_keep(summary))
     }
 
     async fn on_disk(mut self) -> Option<Hit> {
         let key = self.read.key;
         let read = move |Entries { objects, .. }: &Entries| {
-            let summary = Summary::read(objects, &key, DiskAccess::Blocking).ok()??;
+            let summary = saved::read_summary(objects, &key, DiskAccess::Blocking).ok()??;
             summary
                 .variants
                 .iter()

@@ -1,14 +1,23 @@
 //! Buffers that are used again, because a read from the page cache takes hardly longer than clearing new memory.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 
-use bytes::Bytes as Buf;
+use bytes::{Bytes as Buf, BytesMut};
 use parking_lot::Mutex;
 
-/// The sizes of the buffers that are kept. A part of less than half of a size gets memory of its own.
-const SIZES: [usize; 2] = [64 << 10, 256 << 10];
-/// The number of unused buffers of each size: 5 MiB in all. Further ones are freed.
+/// The sizes of the buffers that are kept. The first holds the chunks around a range of 64 KiB. A part of less than half of a size gets memory of its own.
+const SIZES: [usize; 2] = [80 << 10, 256 << 10];
+/// The number of unused buffers of each size: about 5 MiB in all. Further ones are freed.
 const MAX_UNUSED: usize = 16;
+
+/// The difference between the sizes of small buffers, in bytes.
+const SMALL_STEP: usize = 512;
+
+thread_local! {
+    /// The last buffer of each size up to 16 KiB that this thread has filled.
+    static SMALL: RefCell<[Buf; 33]> = const { RefCell::new([const { Buf::new() }; 33]) };
+}
 
 type Unused = Arc<Mutex<Vec<Vec<u8>>>>;
 
@@ -40,6 +49,19 @@ impl BufferPool {
             PooledBuffer { bytes: bytes.unwrap_or_else(|| vec![0; size]), len, unused: Arc::clone(unused) };
         fill(&mut buffer.bytes[..len]).map(|()| Buf::from_owner(buffer))
     }
+}
+
+/// Like [`BufferPool::fill`] without a lock, for a few KiB that are usually sent before the thread reads again.
+pub(crate) fn fill_small<E>(len: usize, fill: impl FnOnce(&mut [u8]) -> Result<(), E>) -> Result<Buf, E> {
+    let steps = len.div_ceil(SMALL_STEP);
+    let last = SMALL.with_borrow_mut(|last| last.get_mut(steps).map(std::mem::take));
+    let unused = last.and_then(|last| last.try_into_mut().ok()).filter(|last| last.len() >= len);
+    let mut buffer = unused.unwrap_or_else(|| BytesMut::zeroed(steps * SMALL_STEP));
+    fill(&mut buffer[..len])?;
+    let buffer = buffer.freeze();
+    let data = buffer.slice(..len);
+    SMALL.with_borrow_mut(|last| last.get_mut(steps).map(|last| *last = buffer));
+    Ok(data)
 }
 
 impl AsRef<[u8]> for PooledBuffer {
@@ -79,6 +101,17 @@ mod tests {
         let third = filled(&pool, 40 << 10, 3);
         assert_eq!(third.as_ptr(), address);
         assert_eq!((second, third), (vec![2; 64 << 10].into(), vec![3; 40 << 10].into()));
+    }
+
+    #[test]
+    fn a_small_buffer_is_not_overwritten_while_it_is_in_use() {
+        let filled =
+            |data: &[u8]| fill_small(data.len(), |to| std::io::Read::read_exact(&mut &*data, to)).unwrap();
+        let kept = filled(b"first");
+        let address = filled(b"second").as_ptr();
+        let third = filled(b"3");
+        assert_eq!(third.as_ptr(), address);
+        assert_eq!([kept, third], ["first", "3"]);
     }
 
     #[test]

@@ -158,8 +158,8 @@ impl ClusterLinks for ZoneLinks {
         self.roster.members().into_iter().filter(|member| !member.is_own).map(known).collect()
     }
 
-    fn find_reachable(&self, id: &str) -> Option<(u32, Asker)> {
-        self.roster.find_reachable(&id.parse().ok()?).map(|(number, relation)| (number, to_asker(relation)))
+    fn reachable(&self, id: Option<&str>) -> Vec<(u32, Asker)> {
+        self.roster.reachable(id).into_iter().map(|(number, relation)| (number, to_asker(relation))).collect()
     }
 
     fn name_of(&self, id: &str) -> Option<String> {

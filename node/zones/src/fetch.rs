@@ -1,5 +1,7 @@
 //! A fetch: the task that requests a response or validates an entry, and stores what the rules permit.
 
+mod task;
+
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,8 +14,7 @@ use pop_gateway::internal::Sender;
 use pop_serving::internal::BodyKey;
 use pop_store::internal::{BodyKind, ObjectBody};
 use pop_units::ByteCount;
-use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use crate::cache::{Cache, Commit, CommitContent};
 use crate::compress::compress;
@@ -21,7 +22,7 @@ use crate::download::BodyEnd;
 use crate::entry::Entry;
 use crate::failure::Failure;
 use crate::fill::Filler;
-use crate::flights::{Flight, RefusalScope};
+use crate::flights::RefusalScope;
 use crate::parts::{PartSource, Parts, SMALL};
 use crate::refused_repositories::RepositoryName;
 use crate::reply::Reply;
@@ -77,45 +78,6 @@ pub(crate) enum FetchOutcome {
 }
 
 impl Fetch {
-    /// Starts the task, which goes on if the returned future is dropped, unless others need its place. It ends `flight` when the
-    /// entry is there.
-    pub(crate) fn spawn(self, flight: Option<Flight>) -> impl Future<Output = Result<Fetched, Failure>> {
-        let (mut sender, receiver) = oneshot::channel();
-        if let Ok(permit) = self.cache.upstream.admit(&self.request) {
-            Arc::clone(&self.cache).spawn(async move {
-                let result = tokio::select! {
-                    biased;
-                    result = self.run() => Some(result),
-                    () = self.give_way(&mut sender) => None,
-                };
-                drop(permit);
-                if let Some(flight) = flight {
-                    flight.end(result.as_ref().and_then(|result| result.as_ref().err().cloned()));
-                }
-                drop(result.map(|result| sender.send(result)));
-            });
-        }
-        async { receiver.await.unwrap_or(Err(Failure::Busy)) }
-    }
-
-    /// Returns when the client has left, the origin is slow, and permits are short. An origin that has recovered may never answer
-    /// the requests of its outage, which would keep the zone's share from new visitors until they time out.
-    ///
-    /// A long poll ends with its client, because the origin would give it an event that is meant for the next one.
-    async fn give_way<T>(&self, client: &mut oneshot::Sender<T>) {
-        client.closed().await;
-        let is_first = self.purpose == FetchPurpose::Shared && self.stale.is_none();
-        if is_first && self.request.may_be_long_poll() && !self.request.zone.state.is_origin_silent() {
-            return;
-        }
-        loop {
-            sleep(self.cache.limits.hang).await;
-            if self.cache.upstream.requests.is_crowded() {
-                return;
-            }
-        }
-    }
-
     /// Fetches the response. If the future is dropped before the head has arrived, the request to the origin ends.
     pub(crate) async fn run(&self) -> Result<Fetched, Failure> {
         let result = self.fetch().await;

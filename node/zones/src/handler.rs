@@ -254,7 +254,11 @@ impl Handler {
             let targets: Vec<_> = targets.into_iter().map(drop_here).collect();
             let purged = s3_scope(request);
             // The holder tells the others.
-            if !reply.is_from_member() {
+            let may_be_stored = || {
+                targets.iter().any(|(was_here, _)| *was_here)
+                    || !self.cache.upstream.members_with_copies(&self.zone, &request.key).is_empty()
+            };
+            if !reply.is_from_member() && (purged.is_some() || may_be_stored()) {
                 let awaits_members = self.zone.behaviour.awaits_invalidation;
                 // A task finishes this even if the client leaves.
                 let (done, finished) = tokio::sync::oneshot::channel::<()>();

@@ -143,7 +143,11 @@ impl Holders {
     pub(crate) fn reachable(&self, zone: &ActiveZone) -> Vec<u32> {
         let links = self.0.read();
         let rank = |id| {
-            links.as_ref()?.find_reachable(id).map(|(number, asker)| HolderRank::new(zone, id, number, asker))
+            links
+                .as_ref()?
+                .reachable(Some(id))
+                .pop()
+                .map(|(number, asker)| HolderRank::new(zone, id, number, asker))
         };
         let mut ranks = Vec::from_iter(zone.holders.iter().map(String::as_str).filter_map(rank));
         ranks.sort();

@@ -35,12 +35,10 @@ pub trait ClusterLinks: Send + Sync + 'static {
     /// Returns the other members. Must not block.
     fn members(&self) -> Vec<KnownMember>;
 
-    /// Returns the number of the member with a peer ID and what it is to this node, if it can be asked. Must not block.
-    fn find_reachable(&self, id: &str) -> Option<(u32, Asker)> {
-        self.members()
-            .into_iter()
-            .find(|member| member.id == id && member.is_reachable)
-            .map(|member| (member.number, member.asker))
+    /// Returns the numbers of the members that can be asked, and what each is to this node; with a peer ID, only that member.
+    fn reachable(&self, id: Option<&str>) -> Vec<(u32, Asker)> {
+        let is_wanted = |member: &KnownMember| member.is_reachable && id.is_none_or(|id| member.id == id);
+        self.members().into_iter().filter(is_wanted).map(|member| (member.number, member.asker)).collect()
     }
 
     /// Returns the name of the member with a peer ID, which can be that of this node.

@@ -6,6 +6,7 @@ mod connection;
 mod connector;
 mod continued;
 mod dialer;
+mod driver;
 mod exchange;
 mod follow;
 mod forward_auth;

@@ -95,7 +95,8 @@ impl MirrorState {
 
     /// Returns after how much silence the origin has probably failed. `usual` applies while its latency is unknown.
     pub(crate) fn silence(&self, usual: Duration) -> Duration {
-        self.latency.map_or(usual, |slowest| slowest.saturating_mul(4).clamp(usual / 4, usual.max(MAX_SLOW_WAIT)))
+        self.latency
+            .map_or(usual, |slowest| slowest.saturating_mul(4).clamp(usual / 4, usual.max(MAX_SLOW_WAIT)))
     }
 }
 

@@ -158,7 +158,9 @@ impl ObjectFile {
 
     /// Like [`Self::read`], but fails instead of waiting for the disk.
     pub(super) fn read_cached(&self, offset: u32, len: u32) -> io::Result<Bytes> {
-        pop_platform::read_cached(&self.file, offset.into(), to_usize(len.into())).map(Bytes::from)
+        crate::buffers::fill_small(to_usize(len.into()), |to| {
+            pop_platform::read_cached_into(&self.file, offset.into(), to)
+        })
     }
 
     /// Appends records without a sync, and returns the offset of the first. After an error, the file is unchanged.

@@ -113,12 +113,12 @@ impl StoreInner {
         if is_valid { self.cut(chunks, &(start - first..end - first)) } else { None }
     }
 
-    /// Returns the bytes of `data` that are in `range`, without keeping the others in memory.
+    /// Returns the bytes of `data` that are in `range`, without keeping many others in memory.
     fn cut(&self, data: Buf, range: &Range<u64>) -> Option<Buf> {
         let end = to_usize(range.end).min(data.len());
         let part = data.get(to_usize(range.start).min(end)..end)?;
-        if part.len() == data.len() {
-            return Some(data);
+        if part.len() >= data.len() - data.len() / 5 {
+            return Some(data.slice_ref(part));
         }
         let copy = |to: &mut [u8]| {
             to.copy_from_slice(part);

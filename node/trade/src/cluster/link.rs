@@ -89,6 +89,8 @@ pub struct MemberRelation {
 pub(super) struct MemberLink {
     pub(super) number: u32,
     pub(super) peer: PeerId,
+    /// The same as text.
+    pub(super) id: String,
     /// Its name in records and messages, such as `member 2`.
     pub(super) name: String,
     /// The name of the member alone, such as `2`.
@@ -143,6 +145,7 @@ impl MemberLink {
         Self {
             number,
             peer,
+            id: peer.to_string(),
             name: format!("member {name}"),
             member_name: name.to_owned(),
             is_connected: watch::Sender::new(None),
@@ -181,6 +184,21 @@ impl MemberLink {
         if shared.len() >= MAX_CONNECTIONS {
             return Err(io::ErrorKind::QuotaExceeded.into());
         }
+        // Boxed, so that a request on an open connection does not copy its state.
+        let (sender, streams) = Box::pin(self.handshake(kind, liveness, open)).await?;
+        let connection = OpenConnection { sender, streams, failures, opened };
+        let reservation = connection.reserve().expect("a new connection has room");
+        shared.push(connection);
+        Ok(reservation)
+    }
+
+    /// Opens a connection, and returns it with its room for requests.
+    async fn handshake(
+        &self,
+        kind: ConnectionKind,
+        liveness: Liveness,
+        open: impl Future<Output = io::Result<Stream>>,
+    ) -> io::Result<(SendRequest<MemberBody>, Arc<Semaphore>)> {
         // A member that stops closes new substreams unread. The wait for its settings finds that out before a request is
         // sent, which then could not be repeated.
         let stream = open.await?;
@@ -210,10 +228,7 @@ impl MemberLink {
         // Its requests report the error.
         self.spawner.spawn(executor.lock.around(connection));
         let streams = Arc::new(Semaphore::new(kind.requests.into()));
-        let connection = OpenConnection { sender, streams, failures, opened };
-        let reservation = connection.reserve().expect("a new connection has room");
-        shared.push(connection);
-        Ok(reservation)
+        Ok((sender, streams))
     }
 
     /// Returns the builder for a connection that the member has opened.

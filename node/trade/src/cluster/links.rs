@@ -344,8 +344,10 @@ impl MemberLinks {
     async fn reserve(&self, member: PeerId, kind: ConnectionKind) -> io::Result<StreamReservation> {
         let (link, cache) = (self.link(&member).ok_or(io::ErrorKind::NotConnected)?, &self.0.cache);
         let open = async {
-            cache.prefer_tcp(member).await;
-            cache.client.shared.net.open_stream(member, kind.protocol).await.map_err(io::Error::other)
+            Box::pin(cache.prefer_tcp(member)).await;
+            Box::pin(cache.client.shared.net.open_stream(member, kind.protocol))
+                .await
+                .map_err(io::Error::other)
         };
         let liveness = Liveness::new(&cache.client.shared.net, member);
         let connect = async {

@@ -183,14 +183,14 @@ impl Roster {
         members
     }
 
-    /// Returns the number of another member that is connected and confirms records, and what it is to this node. Cheap enough
-    /// for each request. That is only for the crates of this workspace.
+    /// Returns the numbers of the other members that confirm records, and what each is to this node; with a peer ID, only that
+    /// member. Cheap enough for each request. That is only for the crates of this workspace.
     #[doc(hidden)]
-    pub fn find_reachable(&self, peer: &PeerId) -> Option<(u32, MemberRelation)> {
-        let link = self.links().0.links.read().values().find(|link| link.peer == *peer).cloned()?;
-        let is_connected = link.is_connected.borrow().is_some();
-        ((is_connected || self.0.dialled.lock().contains(peer)) && self.records().is_reachable(&link.name))
-            .then(|| (link.number, self.cache().relation(peer)))
+    pub fn reachable(&self, id: Option<&str>) -> Vec<(u32, MemberRelation)> {
+        let is_wanted = |link: &&Arc<MemberLink>| id.is_none_or(|id| link.id == id);
+        let mut links = Vec::from_iter(self.links().0.links.read().values().filter(is_wanted).cloned());
+        links.retain(|link| self.records().is_reachable(&link.name));
+        links.iter().map(|link| (link.number, self.cache().relation(&link.peer))).collect()
     }
 
     /// Returns the names of the members as which two nodes are connected.

@@ -79,8 +79,11 @@ impl OriginServer {
     pub(super) fn host(&self) -> HeaderValue {
         let usual = if self.is_https() { 443 } else { 80 };
         let port = self.authority.as_ref().and_then(Authority::port_u16).filter(|port| *port != usual);
-        let port = port.map(|port| format!(":{port}")).unwrap_or_default();
-        fields::value(format!("{}{port}", self.authority.as_ref().map_or("", Authority::host)))
+        let mut host = self.authority.as_ref().map_or("", Authority::host).to_owned();
+        if let Some(port) = port {
+            host.extend([":", itoa::Buffer::new().format(port)]);
+        }
+        fields::value(host)
     }
 
     fn is_https(&self) -> bool {

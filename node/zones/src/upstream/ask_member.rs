@@ -8,6 +8,7 @@ use pop_gateway::hosts::Body;
 use tokio::time::{sleep, timeout};
 
 use super::Upstream;
+use crate::key::Key;
 use crate::members::MemberOrder;
 use crate::request::{ISOLATED_SUFFIX, MEMBER_HEADER};
 use crate::rules::fields::{self, FORWARDED_HOST};
@@ -17,16 +18,19 @@ use crate::zone::ActiveZone;
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Upstream {
+    /// Returns the members that may have a copy for a key, the owner first.
+    pub(crate) fn members_with_copies(&self, zone: &ActiveZone, key: &Key) -> Vec<u32> {
+        let MemberOrder { before, after } = self.order(zone, key);
+        let mut far = self.holders.0.read().as_ref().map(|links| links.reachable(None)).unwrap_or_default();
+        far.retain(|(_, asker)| !asker.is_near && (zone.is_for_cluster() || asker.has_seed));
+        before.into_iter().chain(after).chain(far.into_iter().map(|(number, _)| number)).collect()
+    }
+
     /// Makes the other members drop a URL: first the owner, so that no other gets a new copy from it. Returns whether
     /// all have confirmed that they had no entry.
     pub(crate) async fn invalidate(&self, zone: &ActiveZone, alias: &str, target: &str) -> bool {
-        let (MemberOrder { before, after }, mut far) =
-            (self.order(zone, &zone.key(alias, target)), self.holders.members());
-        far.retain(|member| {
-            member.is_reachable && !member.asker.is_near && (zone.is_for_cluster() || member.asker.has_seed)
-        });
-        let (members, mut is_unknown) =
-            ([before, after, far.iter().map(|member| member.number).collect()].concat(), true);
+        let members = self.members_with_copies(zone, &zone.key(alias, target));
+        let mut is_unknown = true;
         let invalidate = async |member: &u32| {
             let response = self.ask_briefly(*member, zone, Method::DELETE, alias, target).await;
             response.is_some_and(|response| response.status() == StatusCode::NOT_FOUND)

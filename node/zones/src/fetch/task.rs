@@ -67,7 +67,7 @@ impl FetchTask {
     /// Runs the fetch. If the future is dropped, that goes on.
     pub(crate) async fn finish(mut self) -> Result<Fetched, Failure> {
         if let Some(work) = &mut self.work {
-            work.await;
+            self.cache.stop.run_until_cancelled(work).await;
             self.work = None;
         }
         (&mut self.result).await.unwrap_or(Err(Failure::Busy))

@@ -137,6 +137,14 @@ async fn the_stored_lists_of_a_model_answer_for_its_branch_in_an_outage() {
     for rest in ["revision/main".to_owned(), format!("tree/{COMMIT}?recursive=true&expand=false")] {
         hub.ask(&format!("GET /api/models/o/n/{rest}")).await;
     }
+    // A look at a newer commit, and a token that is limited too, take nothing away.
+    hub.on("/", 200, "", &format!(r#"{{"sha": "{}"}}"#, COMMIT.replace('0', "f")));
+    hub.ask("GET /api/models/o/n").await;
+    hub.on("/", 429, "", "");
+    assert_eq!(
+        hub.node.get("/api/models/o/n/tree/main", "trusted: 1 | authorization: own").await.status,
+        200
+    );
     hub.on("/", 503, "", "");
     for path in ["o/n/resolve/main/w", "api/models/o/n/tree/main/other"] {
         assert_eq!(hub.ask(&format!("GET /{path}")).await.headers["x-error-code"], "EntryNotFound");

@@ -2,14 +2,14 @@
 
 use std::time::Instant;
 
-use http::{HeaderMap, Method};
+use http::Method;
 
 use super::hub_outage::{self, unstored};
 use super::reads::{MirrorReads, Traced, has_failed};
 use crate::mirror::huggingface::{HubPath, is_commit};
 use crate::mirror::loads::LoadStep;
 use crate::mirror::text;
-use crate::request::ZoneRequest;
+use crate::request::{CONDITIONS, ZoneRequest};
 use crate::trace::Staleness;
 
 /// Sends a request. If the client's own token meets a failure, it gets what is stored for all.
@@ -18,14 +18,16 @@ pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Trace
         return send_in_load(reads, request).await;
     }
     let target = request.target.clone();
+    let conditions = request.conditions.clone();
+    let method = request.method.clone();
     let own = Box::pin(reads.send(request)).await;
-    let anonymous = MirrorReads { login: None, headers: &HeaderMap::new(), ..*reads };
+    let anonymous = MirrorReads { login: None, headers: &conditions, ..*reads };
     if has_failed(&own.0)
-        && anonymous.hub_path(target.as_str()).is_some()
-        && let Ok(request) = anonymous.prepare(target.as_str(), Method::GET, &[])
+        && let Ok(request) = anonymous.prepare(target.as_str(), method, &CONDITIONS)
+        && !request.is_bypass
     {
         let stored = Box::pin(send_in_load(&anonymous, request)).await;
-        return if stored.1.staleness == Staleness::OriginFailed { stored } else { own };
+        return if stored.1.is_stored() && stored.0.is_ok() { stored } else { own };
     }
     own
 }

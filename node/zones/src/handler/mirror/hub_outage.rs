@@ -147,7 +147,7 @@ impl StoredModel<'_> {
         Some(json(serde_json::to_vec(&items).ok()?))
     }
 
-    /// Returns the newest description of the revision.
+    /// Returns the newest description of the revision, or of those whose commit was downloaded with its tree.
     async fn revision(&self) -> Option<(Revision, Response<Bytes>)> {
         let wanted = &self.path.revision;
         let mut found = Vec::new();
@@ -165,16 +165,30 @@ impl StoredModel<'_> {
                 && let Some(revision) =
                     Revision::parse(index.body()).filter(|found| !is_commit(wanted) || found.sha == *wanted)
             {
-                found.push((time, (revision, index)));
+                found.push(((self.has_tree(&revision.sha).await, time), (revision, index)));
             }
         }
-        found.into_iter().max_by_key(|(time, _)| *time).map(|(_, described)| described)
+        found.into_iter().max_by_key(|(rank, _)| *rank).map(|(_, described)| described)
+    }
+
+    async fn has_tree(&self, commit: &str) -> bool {
+        for query in WHOLE_TREE {
+            if let Ok(request) = self.reads.prepare(&self.tree(commit, query), Method::GET, &[])
+                && (self.reads.pinned(&request).is_some() || self.reads.cached(&request).await.is_some())
+            {
+                return true;
+            }
+        }
+        false
+    }
+
+    fn tree(&self, commit: &str, query: &str) -> String {
+        self.reads.target(&format!("{}/tree/{commit}?{query}", api_path(&self.path.repository)))
     }
 
     /// Returns the items of all pages of a tree.
     async fn pages(&self, commit: &str, query: &str) -> Option<Vec<TreeItem>> {
-        let mut target =
-            self.reads.target(&format!("{}/tree/{commit}?{query}", api_path(&self.path.repository)));
+        let mut target = self.tree(commit, query);
         let mut items = Vec::new();
         let mut space = MAX_DOCUMENT;
         for _ in 0..MAX_PAGES {

@@ -334,7 +334,7 @@ impl<'a> Lookup<'a> {
 
     async fn fetch(&mut self, found: &Found, flight: Option<Flight>) -> Result<Response<Body>, Failure> {
         self.spend_budget().await?;
-        let fetched = self.new_fetch(found, FetchPurpose::Shared).into_task(flight).finish().await?;
+        let fetched = self.new_fetch(found, FetchPurpose::Shared).spawn(flight).await?;
         self.respond_with(fetched, found).await
     }
 
@@ -392,7 +392,7 @@ impl<'a> Lookup<'a> {
             return;
         }
         if let Ok(flight) = self.cache.flights.begin(found.flight) {
-            drop(self.new_fetch(found, FetchPurpose::Background).into_task(Some(flight)));
+            drop(self.new_fetch(found, FetchPurpose::Background).spawn(Some(flight)));
         }
     }
 

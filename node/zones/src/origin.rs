@@ -6,7 +6,6 @@ mod connection;
 mod connector;
 mod continued;
 mod dialer;
-mod driver;
 mod exchange;
 mod follow;
 mod forward_auth;

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::error::Error as _;
 use std::io;
+use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -21,13 +22,11 @@ use tower::BoxError;
 
 use super::connection::Reach;
 use super::dialer::{Dialed, Dialer, OriginServer, SendError};
-use super::driver::{ConnectionDriver, SHORT_BODY};
 use super::head_repair::{HeadExpectation, HeadRepair};
 use super::short_reads::{MAX_BUFFER, ShortReads};
 use crate::failure::{OpenEnd, UnconfirmedEnd};
 use crate::key::FastMap;
 use crate::rules::fields;
-use crate::rules::range::content_length;
 
 /// How long an unused connection is kept.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -46,7 +45,6 @@ pub(super) type SendResult = Result<Response<Incoming>, TrySendError<Request<Bod
 /// An open connection. Dropping it closes the connection after its response.
 pub(super) struct Http1Connection {
     pub(super) sender: SendRequest<Body>,
-    pub(super) driver: ConnectionDriver,
     reach: Reach,
     has_tls: bool,
     expectation: HeadExpectation,
@@ -84,7 +82,7 @@ impl Http1Connection {
         expectation.set_for(&request);
         let stream = HeadRepair::new(TokioIo::new(stream), expectation.clone());
         let stream = TokioIo::new(ShortReads::new(stream, dialer.buffer_size));
-        let (sender, driver) = Builder::new()
+        let (mut sender, driver) = Builder::new()
             .max_buf_size(MAX_BUFFER)
             .max_headers(MAX_HEADERS)
             // A proxy repairs these two forms (RFC 9112 §5.1 and §5.2).
@@ -93,29 +91,34 @@ impl Http1Connection {
             .handshake(stream)
             .await
             .map_err(SendError::unsent)?;
-        let driver = ConnectionDriver::new(driver.with_upgrades());
-        let mut connection =
-            Self { sender, driver, reach, has_tls, expectation, answered: Instant::now(), announced: None };
-        let result = connection.send(request).await;
-        Ok((connection, result))
+        // The connection gets a task only if it outlasts the head. Each change of tasks can wake a thread, which an origin
+        // that closes after each response, like gunicorn, would cost on every request.
+        let mut driver = Box::pin(driver.with_upgrades());
+        let result = {
+            let mut head = pin!(sender.try_send_request(request));
+            tokio::select! {
+                biased;
+                _ = &mut driver => {
+                    // This fails a request that the connection has not taken.
+                    drop(driver);
+                    head.await
+                }
+                result = &mut head => {
+                    // The task ends with the connection.
+                    tokio::spawn(driver);
+                    result
+                }
+            }
+        };
+        Ok((Self { sender, reach, has_tls, expectation, answered: Instant::now(), announced: None }, result))
     }
 
-    /// Sends a request. If the future is dropped, the connection is of no further use.
-    pub(super) fn send(&mut self, request: Request<Body>) -> impl Future<Output = SendResult> {
-        // Bytes that the origin has sent since the last response end the connection, and must not become a part of the next.
-        if self.sender.is_ready() {
-            self.driver.advance();
-        }
+    /// Sends a further request.
+    pub(super) fn send(&mut self, request: Request<Body>) -> impl Future<Output = SendResult> + use<> {
         if self.sender.is_ready() {
             self.expectation.set_for(&request);
         }
-        // A long upload gains from a second core.
-        if !request.body().is_end_stream()
-            && content_length(request.headers()).is_none_or(|size| size > SHORT_BODY)
-        {
-            self.driver.detach();
-        }
-        self.driver.until(self.sender.try_send_request(request))
+        self.sender.try_send_request(request)
     }
 
     /// Notes the head of a response, and returns the response with its [`Reach`].
@@ -127,7 +130,7 @@ impl Http1Connection {
             .iter()
             .any(|name| response.headers().contains_key(name));
         if is_delimited || !self.has_tls || response.body().is_end_stream() {
-            return response.map(|body| self.driver.read_if_arrived(body));
+            return response.map(Body::new);
         }
         response.extensions_mut().insert(OpenEnd);
         response.map(|body| Body::new(body.map_err(mark_unconfirmed_end)))
@@ -173,7 +176,7 @@ impl IdleConnections {
         let idle = Arc::downgrade(self);
         // The task ends with the response, whose reader has the deadline.
         tokio::spawn(async move {
-            if connection.driver.until(connection.sender.ready()).await.is_ok()
+            if connection.sender.ready().await.is_ok()
                 && let Some(idle) = idle.upgrade()
             {
                 idle.insert(server, connection);
@@ -198,7 +201,6 @@ impl IdleConnections {
         let now = Instant::now();
         let mut state = self.state.lock();
         state.by_server.retain(|_, idle| {
-            idle.iter_mut().for_each(|(connection, _)| connection.driver.advance());
             idle.retain(|(connection, since)| !connection.has_expired(*since, now));
             !idle.is_empty()
         });

@@ -223,7 +223,6 @@ impl LoginConnections {
 
     /// Keeps a connection until it is taken, is closed, stays unused after its response, or its client leaves.
     fn keep(&self, login: Login, server: OriginServer, pool: PoolKey, mut connection: Http1Connection) {
-        connection.driver.detach();
         let Login { id, ended } = login;
         let (wanted, taken) = oneshot::channel();
         let idle_timeout = connection.idle_timeout().max(MIN_LOGIN_TIME);

@@ -93,8 +93,6 @@ pub(crate) struct Cache {
     pub(crate) uses: Mutex<HashSet<Cid>>,
     /// A hash of the zones and their policies, or zero until they are set.
     pub(crate) settings: AtomicU64,
-    /// The version of the records when the cache was opened.
-    pub(crate) first_version: u64,
     /// The staging areas that the writer discards.
     pub(crate) unused: Arc<Mutex<Vec<Staging>>>,
     /// The space of the store that is not pinned, as the writer has last seen it.
@@ -154,7 +152,6 @@ impl Cache {
             index_memory: IndexMemory::new(),
             buffers: Buffers::new(pool.clone(), tasks.clone(), stop.clone()),
             settings: AtomicU64::new(0),
-            first_version: records.version(),
             is_stale_with_s_maxage: AtomicBool::new(false),
             full_at: Mutex::new((!store.has_disk_space()).then(Instant::now)),
             uses: Mutex::default(),

@@ -114,12 +114,19 @@ impl Planned {
             cache.pool.run(move || shared.forget_evicted(&checked)).await?;
             let state = entry.parts.state.lock();
             if !state.is_unstorable && state.sent.is_none() && state.is_useless(false) {
-                return Err(state.failure.clone().unwrap_or(Failure::Gone));
+                let failure = state.failure.clone().unwrap_or(Failure::Gone);
+                drop(state);
+                cache.entries.remove_body(entry);
+                return Err(failure);
             }
         }
         // Boxed, so that the future for a small body stays small.
-        let body = Box::pin(Reader::open(cache, request, entry, self.range, is_saving)).await?;
-        Ok(self.head.map(|()| body))
+        let body = Box::pin(Reader::open(cache, request, entry, self.range, is_saving)).await;
+        // A validation can bring back an entry that a reader has removed, and each further request would find it again.
+        if matches!(body, Err(Failure::Gone)) {
+            cache.entries.remove_body(entry);
+        }
+        body.map(|body| self.head.map(|()| body))
     }
 }
 

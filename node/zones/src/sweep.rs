@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use pop_store::Batch;
 use pop_store::internal::StoredObject;
@@ -34,10 +34,10 @@ impl Zones {
     pub(crate) async fn sweep_when_due(&self) {
         let cache = &self.cache;
         let mut settings = state_row(cache, SETTINGS).await;
-        // After a stop or an error has cut a sweep short, the next one reads all objects.
-        let swept = state_row(cache, SWEPT).await;
-        let mut is_behind = cache.records.last_purge().is_some() && swept != Some(last_purge(cache));
-        let (mut version, mut not_before) = (cache.first_version, Instant::now());
+        // The first sweep is for the purges that the last run has left.
+        let swept_earlier = UNIX_EPOCH + Duration::from_micros(state_row(cache, SWEPT).await.unwrap_or(0));
+        let mut has_failed = false;
+        let (mut version, mut not_before) = (0, Instant::now());
         loop {
             sleep(CHECK_INTERVAL).await;
             let new_settings = cache.settings.load(Ordering::Relaxed);
@@ -47,8 +47,8 @@ impl Zones {
                 continue;
             }
             let purge_time = last_purge(cache);
-            let purged = PurgedTags::since(&cache.records, &mut version)
-                .filter(|_| settings == Some(new_settings) && !is_behind);
+            let purged = PurgedTags::since(&cache.records, &mut version, swept_earlier)
+                .filter(|_| settings == Some(new_settings) && !has_failed);
             if purged.as_ref().is_some_and(PurgedTags::is_empty) {
                 continue;
             }
@@ -66,7 +66,7 @@ impl Zones {
                 }
                 is_finished
             };
-            is_behind = !cache.pool.run(sweep).await.unwrap_or(false);
+            has_failed = !cache.pool.run(sweep).await.unwrap_or(false);
             settings = Some(new_settings);
             not_before = Instant::now() + started.elapsed() * PAUSE_FACTOR;
         }
@@ -91,10 +91,10 @@ impl Zones {
             }
             !is_cancelled()
         };
-        let finished = match purged {
-            Some(purged) => cache.entries.objects.for_each_tagged(|tag| purged.contains(tag), visit),
-            None => cache.entries.objects.for_each(visit),
-        };
+        let finished = cache
+            .entries
+            .objects
+            .for_each_tagged(|tag| purged.is_none_or(|purged| purged.contains(tag)), visit);
         writer::save(cache);
         finished
             .inspect_err(
@@ -165,6 +165,6 @@ async fn state_row(cache: &Cache, key: &'static [u8]) -> Option<u64> {
 
 /// Returns when the last purge has arrived, in microseconds since 1970.
 fn last_purge(cache: &Cache) -> u64 {
-    let since = cache.records.last_purge().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+    let since = cache.records.last_purge().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
     since.and_then(|since| since.as_micros().try_into().ok()).unwrap_or(0)
 }

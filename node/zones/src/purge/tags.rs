@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use pop_records::{CACHE_FOLDER, Records};
 use pop_store::internal::ObjectTag;
@@ -26,10 +27,10 @@ pub(crate) fn of(entries: &[Arc<Entry>]) -> Option<ObjectTag> {
 }
 
 impl PurgedTags {
-    /// Returns the tags for the records after a version, which it advances; `None` if those can apply to any object.
-    pub(crate) fn since(records: &Records, version: &mut u64) -> Option<Self> {
+    /// Returns the tags for the records after a time and a version, which it advances; `None` if those can apply to any object.
+    pub(crate) fn since(records: &Records, version: &mut u64, time: SystemTime) -> Option<Self> {
         let mut tags = Self::default();
-        for record in records.changes(version) {
+        for record in records.changes(version).iter().filter(|record| record.received > time) {
             let Some(key) = record.key.strip_prefix(CACHE_FOLDER) else { continue };
             match Vec::from_iter(key.split('/'))[..] {
                 [_, "path", slot] => tags.paths.insert(low_byte(slot.parse().ok()?)),

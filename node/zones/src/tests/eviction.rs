@@ -87,3 +87,17 @@ async fn a_body_that_gets_no_guard_can_be_evicted() {
     let _hit = stalled(&node).await;
     assert_eq!(evict(&node), 0);
 }
+
+#[tokio::test]
+async fn a_validation_that_outlasts_the_eviction_of_its_body_leads_to_a_miss() {
+    let origin = Origin::new().await;
+    let node = Node::new(&origin);
+    node.fill(&origin, "/x", "cache-control: no-cache | etag: W/\"1\"", &"x".repeat(100_000)).await;
+    let root = node.wait_for_bodies(1).await[0].root;
+    let request = node.begin("/x", "");
+    let validation = origin.next().await;
+    node.zones.cache.forget(&node.zones.cache.entries.in_memory()[0], &root);
+    validation.answer(304, "", "").await;
+    assert!(!origin.answer(200, FRESH, "new").await.contains("if-none-match"));
+    assert_eq!(finish(request).await.text(), "new");
+}

@@ -84,11 +84,24 @@ async fn the_sweep_after_the_purge_of_a_path_reads_few_objects() {
     node.purge(PurgeScope::Path("/%37".into())).await;
     let read = Cell::new(0);
     assert!(
-        node.zones.sweep(PurgedTags::since(&cache.records, &mut version).as_ref(), &|| read
-            .replace(read.get() + 1)
-            > 6)
+        node.zones
+            .sweep(PurgedTags::since(&cache.records, &mut version, std::time::UNIX_EPOCH).as_ref(), &|| read
+                .replace(read.get() + 1)
+                > 6)
     );
     assert_eq!(cache.entries.objects.count(), 98);
     node.purge(PurgeScope::Prefix("/1".into())).await;
-    assert!(PurgedTags::since(&cache.records, &mut version).is_none());
+    assert!(PurgedTags::since(&cache.records, &mut version, std::time::UNIX_EPOCH).is_none());
+}
+
+#[tokio::test]
+async fn a_start_sweeps_for_the_purges_that_the_last_run_has_left() {
+    let (origin, node) = start().await;
+    node.fill(&origin, "/x", FRESH, "body").await;
+    eventually(|| node.store.state().get("store/zone-sweep", b"").unwrap().is_some()).await;
+    node.zones.close().await;
+    node.purge(PurgeScope::Path("/x".into())).await;
+    assert_eq!(node.bodies().len(), 1);
+    let node = node.restart(&origin).await;
+    eventually(|| node.bodies().is_empty()).await;
 }

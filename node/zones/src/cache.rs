@@ -30,7 +30,7 @@ use crate::flights::Flights;
 use crate::index_memory::IndexMemory;
 use crate::key::Key;
 use crate::limits::Limits;
-use crate::mirror::loads::ModelLoads;
+use crate::mirror::client_commits::ClientCommits;
 use crate::parts::StagedLeaves;
 use crate::pins::Pins;
 use crate::popular::PopularSummaries;
@@ -73,7 +73,7 @@ pub(crate) struct Cache {
     pub(crate) pins: Pins,
     /// The repositories that the origins of mirrors have refused.
     pub(crate) refused: SavedSet,
-    pub(crate) model_loads: ModelLoads,
+    pub(crate) client_commits: ClientCommits,
     pub(crate) recent_files: Mutex<RecentFiles>,
     pub(crate) flights: Flights,
     pub(crate) upstream: Upstream,
@@ -141,7 +141,7 @@ impl Cache {
             guards: BodyGuards::default(),
             pins: Pins::open(store.clone())?,
             refused: SavedSet::open(&store.state(), "store/zone-refused")?,
-            model_loads: ModelLoads::new(),
+            client_commits: ClientCommits::new(),
             recent_files: Mutex::default(),
             flights: Flights::new(),
             upstream: Upstream::new(limits, records.clone()),

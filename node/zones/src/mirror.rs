@@ -3,9 +3,9 @@
 //! `origin/mirror.rs` makes the origin look like a plain HTTP server, whose responses the cache stores like all others.
 //! `handler/mirror.rs` answers a client from one of them, or from a pointer and the content that it names.
 
+pub(crate) mod client_commits;
 pub(crate) mod huggingface;
 pub(crate) mod listing;
-pub(crate) mod loads;
 pub(crate) mod manifest;
 pub(crate) mod oci;
 pub(crate) mod pypi;

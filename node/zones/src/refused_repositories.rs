@@ -22,6 +22,8 @@ pub(crate) struct RepositoryName<'a> {
     zone: &'a ActiveZone,
     repository: String,
     is_fixed: bool,
+    /// Whether it is a list of a registry, which has other rights than its images.
+    is_tag_list: bool,
     is_private: bool,
     is_behind_gate: bool,
 }
@@ -37,6 +39,7 @@ impl<'a> RepositoryName<'a> {
             zone,
             repository: mirror.repository(target)?,
             is_fixed: resource.is_fixed,
+            is_tag_list: zone.policy.is_registry() && resource.class == Class::Index,
             is_private: mirror.is_private(target),
             is_behind_gate: zone.policy.kind == Some(MirrorKind::HuggingFace)
                 && HubPath::parse(mirror.path(target)).is_some_and(|path| path.is_content()),
@@ -56,8 +59,8 @@ impl<'a> RepositoryName<'a> {
         let is_current = reply.stale_from.is_none() && !(self.is_fixed && reply.is_from_member());
         if let Some(refused @ (Refused::Repository | Refused::Files)) = Refused::of(&reply.headers) {
             let limit = if was_stored || self.is_private { MAX_KNOWN } else { MAX_ANY };
-            has_changed = known.len() < limit && known.set(self.row(refused), true);
-        } else if reply.status.as_u16() < 400 && is_current {
+            has_changed = !self.is_tag_list && known.len() < limit && known.set(self.row(refused), true);
+        } else if reply.status.as_u16() < 400 && is_current && !self.is_tag_list {
             self.scopes().for_each(|refused| has_changed |= known.set(self.row(refused), false));
         }
         let cache = Arc::clone(self.cache);

@@ -84,19 +84,18 @@ pub(crate) struct MirrorState {
     /// Whether an index has had a page at the most probable of its URLs.
     pub(crate) knows_layout: bool,
     /// The time of the slowest recent answer for a name.
-    latency: Option<Duration>,
+    latency: Duration,
 }
 
 impl MirrorState {
     /// Notes how long the origin took to answer for a name. A slow answer counts less with each later one.
     pub(crate) fn on_answer(&mut self, time: Duration) {
-        self.latency = Some(time.max(self.latency.unwrap_or_default() / 32 * 31));
+        self.latency = time.max(self.latency / 32 * 31);
     }
 
-    /// Returns after how much silence the origin has probably failed. `usual` applies while its latency is unknown.
-    pub(crate) fn silence(&self, usual: Duration) -> Duration {
-        self.latency
-            .map_or(usual, |slowest| slowest.saturating_mul(4).clamp(usual / 4, usual.max(MAX_SLOW_WAIT)))
+    /// Returns after how much silence the origin has probably failed. One that is known to be slow gets more than `least`.
+    pub(crate) fn silence(&self, least: Duration) -> Duration {
+        self.latency.saturating_mul(4).min(MAX_SLOW_WAIT).max(least)
     }
 }
 

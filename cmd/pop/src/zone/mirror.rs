@@ -23,7 +23,7 @@ pub(crate) struct MirrorArgs {
     /// Serve or refuse pulls that name no registry, as those of Docker's daemon and ollama
     #[arg(long, value_name = "ACTION", value_parser = ["serve", "refuse"], hide_short_help = true)]
     unnamed: Option<String>,
-    /// Send a stored answer if the origin of a mirror is silent for about this long [default: 5s; 1s for the service huggingface]
+    /// Send a stored answer if the origin of a mirror is silent for this long [default: 5s; 1s for the service huggingface]
     #[arg(long, value_name = "DURATION", hide_short_help = true)]
     stale_after: Option<pop_units::HumanDuration>,
 }

@@ -39,7 +39,9 @@ pub(super) async fn scope(
     let is_single = status == StatusCode::FORBIDDEN
         && code.is_none()
         && ["/resolve/", "/whl/"].iter().any(|part| request.url.path().contains(part));
-    if policy.stale_if_refused && !is_private && !serves_another(request, repository).await {
+    // A firewall does not speak like a hub.
+    let is_from_hub = code.is_some() || answer.response.headers().contains_key("x-error-message");
+    if policy.stale_if_refused && !is_private && !is_from_hub && !serves_another(request, repository).await {
         return Some(Refused::Everything);
     }
     (!is_single).then_some(Refused::Repository)

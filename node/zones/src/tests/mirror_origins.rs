@@ -82,6 +82,8 @@ async fn a_tag_keeps_its_last_complete_image_through_moves_limits_and_an_outage(
     }
     let inspected = registry.push("4");
     assert_eq!(registry.ask("GET /v2/a/manifests/t").await.text(), inspected);
+    registry.on("/tags/list", 403, "", "");
+    assert_eq!(registry.ask("GET /v2/a/tags/list").await.status, 404);
     registry.on("/", 503, "", "");
     age(&registry.node);
     assert_eq!(registry.ask("GET /v2/a/manifests/t").await.text(), first);
@@ -225,6 +227,7 @@ async fn a_model_that_the_hub_has_refused_stays_refused_in_an_outage() {
         (false, "/o/n/", "", true),
         (true, "/o/n/", "", true),
         (true, "/o/n/resolve/main/w", "x-error-code: GatedRepo", true),
+        (true, "/", "x-error-message: no", true),
         (true, "/", "", false),
     ] {
         let hub =
@@ -258,7 +261,7 @@ async fn a_model_that_the_hub_has_refused_stays_refused_in_an_outage() {
 #[test]
 fn the_wait_for_a_silent_origin_follows_its_slowest_recent_answer() {
     for (answers, wait) in
-        [(&[][..], 1000), (&[1], 250), (&[1, 1500], 6000), (&[160, 1], 620), (&[9000], 8000)]
+        [(&[][..], 1000), (&[1], 1000), (&[1, 1500], 6000), (&[1600, 1], 6200), (&[9000], 8000)]
     {
         let mut state = crate::state::MirrorState::default();
         answers.iter().for_each(|time| state.on_answer(Duration::from_millis(*time)));
@@ -290,7 +293,7 @@ async fn the_refusal_of_one_name_ends_all_names_of_its_repository_in_an_outage()
 
 /// Tries each order of answers and failures of a hub whose branch has moved, with each way in which the old files were stored.
 #[tokio::test]
-async fn one_load_never_has_files_of_two_commits() {
+async fn a_branch_never_moves_back_for_a_client() {
     let moved = COMMIT.replace('0', "f");
     for stored in [COMMIT, "main"] {
         for failures in 0..8 {
@@ -324,7 +327,7 @@ async fn one_load_never_has_files_of_two_commits() {
                 let answer = hub.ask(&format!("HEAD /o/n/resolve/main/{file}")).await;
                 assert_eq!(
                     answer.headers["x-repo-commit"],
-                    if failures & 1 == 1 { COMMIT } else { &moved },
+                    if (0..=file).all(|earlier| failures >> earlier & 1 == 1) { COMMIT } else { &moved },
                     "{stored} {failures:03b} {file}"
                 );
             }

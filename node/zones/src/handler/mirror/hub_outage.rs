@@ -66,7 +66,7 @@ pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Trace
     });
     // The client's own token can get a current answer.
     let has_other_way = reads.headers.contains_key(header::AUTHORIZATION)
-        && matches!(&first, Some((Ok(limited), _)) if limited.status() == 429);
+        && matches!(&first, Some((Ok(refusal), _)) if reads.mirror.kind.needs_login(refusal.status(), refusal.headers()));
     if is_missing
         && !has_other_way
         && reads.refusal(target.as_str()).is_none()

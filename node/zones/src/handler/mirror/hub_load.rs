@@ -71,8 +71,9 @@ fn describe((result, trace): &Traced) -> Option<BranchAnswer> {
     let age =
         text(headers, header::AGE).filter(|_| trace.has_spared_origin()).and_then(|age| age.parse().ok());
     let sent = Instant::now();
+    // `Age` is rounded down.
     let confirmed = sent
-        .checked_sub(Duration::from_secs(age.unwrap_or(0)))
+        .checked_sub(Duration::from_secs(age.map_or(0, |age: u64| age.saturating_add(1))))
         .filter(|_| trace.staleness == Staleness::Fresh);
     Some(BranchAnswer { commit, confirmed, sent })
 }

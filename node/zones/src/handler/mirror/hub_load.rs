@@ -65,7 +65,8 @@ async fn send_or_use_public(reads: &MirrorReads<'_>, request: ZoneRequest) -> Tr
     if trace.is_stored() && is_usable { (result, trace) } else { own }
 }
 
-fn describe((result, trace): &Traced) -> Option<BranchAnswer> {
+fn describe(answer: &Traced) -> Option<BranchAnswer> {
+    let (result, trace) = answer;
     let headers = result.as_ref().ok()?.headers();
     let commit = text(headers, "x-repo-commit").filter(|commit| is_commit(commit))?.to_owned();
     let age =

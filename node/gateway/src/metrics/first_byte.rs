@@ -11,8 +11,22 @@ use prometheus_client::metrics::MetricType;
 use crate::per_thread::PerThread;
 
 /// The upper bounds of the buckets, in seconds.
-const BUCKETS: [f64; 14] =
-    [0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.05, 0.25, 1.0, 5.0, 15.0, 60.0, f64::MAX];
+const BUCKETS: [f64; 14] = [
+    0.000_1,
+    0.000_25,
+    0.000_5,
+    0.001,
+    0.002_5,
+    0.005,
+    0.01,
+    0.05,
+    0.25,
+    1.0,
+    5.0,
+    15.0,
+    60.0,
+    f64::INFINITY,
+];
 
 /// The histogram. Clones share it.
 #[derive(Clone, Debug, Default)]

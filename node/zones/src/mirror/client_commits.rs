@@ -4,15 +4,26 @@
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use pop_units::ByteCount;
+
 use crate::key::short_hash;
 
 /// The number of pairs of a client and a branch that are remembered.
 const MAX_BRANCHES: usize = 4096;
-/// The longest time between two files of a model, in which the first one is downloaded.
+/// The time after a small file at which a load counts as ended. Clients repeat a failed request after at most 8 s.
+const MIN_PAUSE: Duration = Duration::from_secs(30);
+/// The same for the largest files. Each MiB adds a second, in which the client downloads and reads it.
 const MAX_PAUSE: Duration = Duration::from_secs(600);
 
 /// The last answer for each client and branch.
-pub(crate) struct ClientCommits(quick_cache::sync::Cache<(IpAddr, u64), BranchAnswer>);
+pub(crate) struct ClientCommits(quick_cache::sync::Cache<(IpAddr, u64), Load>);
+
+/// The requests of a client for a branch, up to a pause.
+#[derive(Clone)]
+struct Load {
+    last: BranchAnswer,
+    end: Instant,
+}
 
 /// An answer for a file of a branch.
 #[derive(Clone)]
@@ -21,6 +32,7 @@ pub(crate) struct BranchAnswer {
     /// When the hub has given it, or `None` if it replaces an answer of the hub.
     pub(crate) confirmed: Option<Instant>,
     pub(crate) sent: Instant,
+    pub(crate) size: ByteCount,
 }
 
 impl ClientCommits {
@@ -31,14 +43,34 @@ impl ClientCommits {
     /// Notes an answer, or returns the commit that the client must get instead.
     pub(crate) fn check(&self, client: IpAddr, branch: &str, mut answer: BranchAnswer) -> Option<String> {
         let key = (client, short_hash(branch.as_bytes()));
-        if let Some(last) = self.0.get(&key).filter(|last| answer.sent < last.sent + MAX_PAUSE) {
+        let mut end = answer.end_of_load();
+        if let Some(Load { last, end: last_end }) = self.0.get(&key).filter(|load| answer.sent < load.end) {
             if answer.commit != last.commit && answer.confirmed <= last.confirmed {
+                // A client that repeats its request is still in the same load.
+                self.extend(client, branch, answer.sent + MIN_PAUSE);
                 return Some(last.commit);
             }
             answer.confirmed = answer.confirmed.max(last.confirmed);
+            end = end.max(last_end);
         }
-        self.0.insert(key, answer);
+        self.0.insert(key, Load { last: answer, end });
         None
+    }
+
+    /// Moves the end of a load after a replaced answer. A client that keeps trying cannot move it for ever.
+    pub(crate) fn extend(&self, client: IpAddr, branch: &str, end: Instant) {
+        let key = (client, short_hash(branch.as_bytes()));
+        if let Some(mut load) = self.0.get(&key) {
+            load.end = load.end.max(end).min(load.last.sent + MAX_PAUSE);
+            self.0.insert(key, load);
+        }
+    }
+}
+
+impl BranchAnswer {
+    /// Returns when the load ends if this is its last file.
+    pub(crate) fn end_of_load(&self) -> Instant {
+        self.sent + (MIN_PAUSE + Duration::from_secs(self.size.get() / ByteCount::MIB.get())).min(MAX_PAUSE)
     }
 }
 
@@ -58,10 +90,17 @@ mod tests {
             (1, "b", None, 10, None),
             (1, "a", Some(5), 11, Some("b")),
             (2, "a", None, 11, None),
-            (1, "a", None, 500, Some("b")),
-            (1, "a", None, 700, None),
+            (1, "a", None, 39, Some("b")),
+            (1, "a", None, 68, Some("b")),
+            (1, "a", None, 98, None),
+            // This client's files are large.
+            (3, "b", Some(0), 0, None),
+            (3, "a", None, 599, Some("b")),
+            (3, "a", None, 600, None),
         ] {
-            let answer = BranchAnswer { commit: commit.into(), confirmed: confirmed.map(at), sent: at(sent) };
+            let size = ByteCount::new(if client == 3 { 1 << 30 } else { 100 });
+            let answer =
+                BranchAnswer { size, commit: commit.into(), confirmed: confirmed.map(at), sent: at(sent) };
             assert_eq!(
                 commits.check([10, 0, 0, client].into(), "main", answer).as_deref(),
                 instead,

@@ -3,12 +3,13 @@
 use std::time::{Duration, Instant};
 
 use http::{Method, header};
+use pop_units::ByteCount;
 
 use super::hub_outage::{self, unstored};
 use super::reads::{MirrorReads, Traced, has_failed};
 use crate::mirror::client_commits::BranchAnswer;
 use crate::mirror::huggingface::{HubPath, is_commit};
-use crate::mirror::text;
+use crate::mirror::{SIZE, text};
 use crate::request::{CONDITIONS, ZoneRequest};
 use crate::trace::Staleness;
 
@@ -41,7 +42,11 @@ pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Trace
     } else {
         answer
     };
-    (result.map(unstored), trace)
+    let answer = (result.map(unstored), trace);
+    if let Some(sent) = describe(&answer) {
+        commits.extend(client, &folder(&revision), sent.end_of_load());
+    }
+    answer
 }
 
 /// Sends a request. If the client's own token meets a failure or a firewall, it gets what is stored for all.
@@ -76,5 +81,6 @@ fn describe(answer: &Traced) -> Option<BranchAnswer> {
     let confirmed = sent
         .checked_sub(Duration::from_secs(age.map_or(0, |age: u64| age.saturating_add(1))))
         .filter(|_| trace.staleness == Staleness::Fresh);
-    Some(BranchAnswer { commit, confirmed, sent })
+    let size = ByteCount::new(text(headers, SIZE).and_then(|size| size.parse().ok()).unwrap_or(0));
+    Some(BranchAnswer { commit, confirmed, sent, size })
 }

@@ -73,6 +73,8 @@ pub(crate) struct Cache {
     pub(crate) pins: Pins,
     /// The repositories that the origins of mirrors have refused.
     pub(crate) refused: SavedSet,
+    /// The repositories that they redirect, each with its new name.
+    pub(crate) renamed: SavedSet,
     pub(crate) client_commits: ClientCommits,
     pub(crate) recent_files: Mutex<RecentFiles>,
     pub(crate) flights: Flights,
@@ -141,6 +143,7 @@ impl Cache {
             guards: BodyGuards::default(),
             pins: Pins::open(store.clone())?,
             refused: SavedSet::open(&store.state(), "store/zone-refused")?,
+            renamed: SavedSet::open(&store.state(), "store/zone-renamed")?,
             client_commits: ClientCommits::new(),
             recent_files: Mutex::default(),
             flights: Flights::new(),

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use pop_config::MirrorKind;
 
 use crate::cache::Cache;
-use crate::mirror::Class;
 use crate::mirror::huggingface::HubPath;
-use crate::mirror::refused::Refused;
+use crate::mirror::refused::{RENAMED, Refused};
+use crate::mirror::{Class, text};
 use crate::reply::Reply;
 use crate::zone::ActiveZone;
 
@@ -15,6 +15,8 @@ use crate::zone::ActiveZone;
 const MAX_ANY: usize = 4096;
 /// The same for a name that is stored or private.
 const MAX_KNOWN: usize = 65_536;
+/// The number of names of one repository that are followed. They can form a circle.
+const MAX_NAMES: usize = 8;
 
 /// A tag, a file of a revision or an index, with its repository.
 pub(crate) struct RepositoryName<'a> {
@@ -48,27 +50,35 @@ impl<'a> RepositoryName<'a> {
 
     /// Returns the refusal that keeps a stored response from answering in place of the origin.
     pub(crate) fn refusal(&self) -> Option<Refused> {
-        self.scopes().find(|refused| !self.is_fixed && self.cache.refused.contains(&self.row(*refused)))
+        self.scopes().find(|refused| {
+            !self.is_fixed && self.rows(*refused).any(|row| self.cache.refused.contains(&row))
+        })
     }
 
     /// Learns from the answer to a fetch. The future makes that durable.
     pub(crate) fn learn(&self, reply: &Reply, was_stored: bool) -> impl Future<Output = ()> + use<> {
         let known = &self.cache.refused;
-        let mut has_changed = false;
         // A member has the answer for a commit for ever.
         let is_current = reply.stale_from.is_none() && !(self.is_fixed && reply.is_from_member());
+        let is_served = reply.status.as_u16() < 400 && is_current && !self.is_tag_list;
+        let new_name = text(&reply.headers, RENAMED).filter(|_| is_current);
+        let mut has_changed = (is_served || new_name.is_some()) && self.set_new_name(new_name);
         if let Some(refused @ (Refused::Repository | Refused::Files)) = Refused::of(&reply.headers) {
             let limit = if was_stored || self.is_private { MAX_KNOWN } else { MAX_ANY };
-            has_changed = !self.is_tag_list && known.len() < limit && known.set(self.row(refused), true);
-        } else if reply.status.as_u16() < 400 && is_current && !self.is_tag_list {
-            self.scopes().for_each(|refused| has_changed |= known.set(self.row(refused), false));
+            let row = self.row(new_name.unwrap_or(&self.repository), refused);
+            has_changed |= !self.is_tag_list && known.len() < limit && known.set(row, true);
+        } else if is_served {
+            self.scopes()
+                .flat_map(|refused| self.rows(refused))
+                .for_each(|row| has_changed |= known.set(row, false));
         }
         let cache = Arc::clone(self.cache);
         async move {
-            if has_changed
-                && let Ok(Err(error)) =
-                    cache.pool.clone().run(move || cache.refused.save(&cache.store.state())).await
-            {
+            let pool = cache.pool.clone();
+            let save = move || {
+                [&cache.renamed, &cache.refused].iter().try_for_each(|set| set.save(&cache.store.state()))
+            };
+            if has_changed && let Ok(Err(error)) = pool.run(save).await {
                 tracing::warn!(%error, "cannot record which repositories an origin refuses");
             }
         }
@@ -79,7 +89,32 @@ impl<'a> RepositoryName<'a> {
         [Refused::Repository].into_iter().chain(self.is_behind_gate.then_some(Refused::Files))
     }
 
-    fn row(&self, refused: Refused) -> String {
-        format!("{} {} {}", self.zone.config.name(), self.repository, refused.as_str())
+    /// Returns the rows for a refusal of the repository, by this name and by the later ones.
+    fn rows(&self, refused: Refused) -> impl Iterator<Item = String> {
+        std::iter::successors(Some(self.repository.clone()), |name| {
+            self.cache.renamed.after(&self.row_start(name))
+        })
+        .take(MAX_NAMES)
+        .map(move |name| self.row(&name, refused))
+    }
+
+    /// Notes where the origin redirects the repository, and returns whether that is a change.
+    fn set_new_name(&self, name: Option<&str>) -> bool {
+        let known = &self.cache.renamed;
+        let start = self.row_start(&self.repository);
+        let last = known.after(&start);
+        if last.as_deref() == name {
+            return false;
+        }
+        let is_removed = last.is_some_and(|last| known.set(format!("{start}{last}"), false));
+        name.is_some_and(|name| known.len() < MAX_KNOWN && known.set(start + name, true)) || is_removed
+    }
+
+    fn row(&self, repository: &str, refused: Refused) -> String {
+        self.row_start(repository) + refused.as_str()
+    }
+
+    fn row_start(&self, repository: &str) -> String {
+        format!("{} {repository} ", self.zone.config.name())
     }
 }

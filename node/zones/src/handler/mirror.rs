@@ -18,7 +18,7 @@ use self::reads::{MirrorReads, has_failed};
 use super::Handler;
 use crate::failure::Failure;
 use crate::index_memory::SMALL_INDEX;
-use crate::mirror::refused::REFUSED;
+use crate::mirror::refused::{REFUSED, RENAMED};
 use crate::mirror::{
     Class, EARLIER, MANIFEST, MAX_INDEX, MISMATCH, Mirror, PREVIOUS, SIZE, TARGET, is_encoded, is_json, oci,
     range, text,
@@ -75,7 +75,7 @@ pub(super) async fn respond(
         }
     });
     let headers = response.headers_mut();
-    for name in [TARGET, PREVIOUS, EARLIER, MANIFEST, SIZE, MISMATCH, REFUSED] {
+    for name in [TARGET, PREVIOUS, EARLIER, MANIFEST, SIZE, MISMATCH, REFUSED, RENAMED] {
         headers.remove(name);
     }
     protect(headers);

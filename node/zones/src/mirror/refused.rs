@@ -6,6 +6,8 @@ use super::text;
 
 /// The header with a [`Refused`], which members get and clients do not.
 pub(crate) const REFUSED: HeaderName = HeaderName::from_static("pop-refused");
+/// The header with the repository to which the origin has redirected a name. It is for members too.
+pub(crate) const RENAMED: HeaderName = HeaderName::from_static("pop-renamed");
 
 /// What an origin refuses.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -56,10 +56,15 @@ pub(super) struct Followed {
     pub(super) url: Url,
     /// The addresses to which this server may send the mirror: none that is more private than its own.
     reach: Reach,
-    is_redirected: bool,
+    /// The URLs to which redirects have led, in their order.
+    pub(super) steps: Vec<Url>,
 }
 
 impl Followed {
+    fn is_redirected(&self) -> bool {
+        !self.steps.is_empty()
+    }
+
     pub(super) fn is_refused(&self) -> bool {
         matches!(self.response.status().as_u16(), 401 | 403)
     }
@@ -72,7 +77,7 @@ impl MirrorRequest {
         // The signature has expired, or is only for `GET`.
         let is_refused = |followed: &Followed| {
             let has_reason = followed.response.headers().contains_key("x-error-code");
-            followed.is_redirected
+            followed.is_redirected()
                 && !has_reason
                 && matches!(followed.response.status().as_u16(), 400 | 403 | 410)
         };
@@ -163,7 +168,7 @@ impl MirrorRequest {
     async fn ask_for_challenge(&self, reach: Reach) -> Option<Followed> {
         let url = format!("{}/v2/", self.zone.config.origin()).parse().ok()?;
         let answer = self.to(Method::GET, url).follow(reach, None).await.ok()?;
-        (answer.response.status() == StatusCode::UNAUTHORIZED && !answer.is_redirected).then_some(answer)
+        (answer.response.status() == StatusCode::UNAUTHORIZED && !answer.is_redirected()).then_some(answer)
     }
 
     async fn follow(&self, mut reach: Reach, token: Option<HeaderValue>) -> Result<Followed, NoResponse> {
@@ -173,7 +178,8 @@ impl MirrorRequest {
         head.headers_mut().extend(token.map(|token| (header::AUTHORIZATION, token)));
         // A hub describes a file in its redirect.
         let mut described = HeaderMap::new();
-        for is_redirected in (0..=MAX_REDIRECTS).map(|count| count > 0) {
+        let mut steps = Vec::new();
+        while steps.len() <= MAX_REDIRECTS {
             *head.uri_mut() =
                 url.as_str().parse().map_err(|_| NoResponse::of_mirror("the origin sent an invalid URL"))?;
             let client = self
@@ -190,13 +196,13 @@ impl MirrorRequest {
             )
             .await;
             let mut response =
-                sent.map_err(|error| if is_redirected { at_host(&url, error) } else { error })?;
+                sent.map_err(|error| if steps.is_empty() { error } else { at_host(&url, error) })?;
             reach = reach.min(response.extensions().get().copied().unwrap_or(Reach::Public));
             response.headers_mut().extend(std::mem::take(&mut described));
             let (status, headers) = (response.status().as_u16(), response.headers());
             let is_enough = self.method == Method::HEAD && headers.contains_key("x-linked-size");
             if is_enough || !matches!(status, 301..=303 | 307 | 308) {
-                return Ok(Followed { response, url, reach, is_redirected });
+                return Ok(Followed { response, url, reach, steps });
             }
             let next = text(headers, header::LOCATION).and_then(|location| url.join(location).ok());
             let next =
@@ -207,6 +213,7 @@ impl MirrorRequest {
             }
             let own = headers.iter().filter(|(name, _)| name.as_str().starts_with("x-"));
             described.extend(own.map(|(name, value)| (name.clone(), value.clone())));
+            steps.push(next.clone());
             url = next;
         }
         Err(NoResponse::of_mirror(format!("the origin redirects more than {MAX_REDIRECTS} times")))

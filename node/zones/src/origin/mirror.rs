@@ -20,7 +20,7 @@ use super::follow::{Followed, MirrorRequest};
 use super::mirror_login::LoginChoice;
 use super::verify::verified;
 use super::{OriginClient, refusal};
-use crate::mirror::refused::Refused;
+use crate::mirror::refused::{RENAMED, Refused};
 use crate::mirror::{
     Class, ContentDigest, MAX_INDEX, MISMATCH, Mirror, TARGET, huggingface, is_encoded, is_json, oci, pypi,
     text,
@@ -47,6 +47,7 @@ struct MirrorRead<'a> {
     /// The entity tag of the stored response.
     known: Option<&'a str>,
     refused: Option<Refused>,
+    renamed: Option<HeaderValue>,
 }
 
 /// An index as clients get it.
@@ -87,7 +88,8 @@ pub(super) async fn read(
         silence,
     };
     let known = text(head.headers(), header::IF_NONE_MATCH);
-    let read = MirrorRead { request: sent, mirror, origin, target, path, known, refused: None };
+    let read =
+        MirrorRead { request: sent, mirror, origin, target, path, known, refused: None, renamed: None };
     let started = Instant::now();
     let mut response = match &resource.class {
         Class::Pointer => read.pointer().await?,
@@ -147,6 +149,7 @@ impl MirrorRead<'_> {
         let Some(name) = name else { return Ok(()) };
         let is_private = self.mirror.is_private(self.target);
         let status = answer.response.status();
+        self.renamed = refusal::new_name(self.mirror, self.origin, &name, answer);
         self.refused = Box::pin(refusal::scope(&self.request, &name, is_private, answer)).await;
         if !is_private && status.as_u16() < 400 {
             refusal::on_served(&self.request, name);
@@ -388,6 +391,7 @@ impl MirrorRead<'_> {
         }
         *response.headers_mut() =
             self.mirror.filter_headers(self.origin, self.path, &url, response.headers());
+        response.headers_mut().extend(self.renamed.clone().map(|name| (RENAMED, name)));
         let status = response.status();
         if status.as_u16() < 400 {
             return response;

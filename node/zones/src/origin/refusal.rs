@@ -2,12 +2,12 @@
 
 use std::time::Instant;
 
-use http::{Method, StatusCode};
+use http::{HeaderValue, Method, StatusCode};
 
 use super::exchange::NoResponse;
 use super::follow::{Followed, MirrorRequest};
 use crate::mirror::refused::Refused;
-use crate::mirror::text;
+use crate::mirror::{Mirror, text};
 use crate::zone::ActiveZone;
 
 /// Notes that the origin has served a name of a public repository.
@@ -17,6 +17,20 @@ pub(super) fn on_served(request: &MirrorRequest, repository: String) {
     state.served.retain(|(name, _)| *name != repository);
     state.served.insert(0, (repository, request.url.clone()));
     state.served.truncate(2);
+}
+
+/// Returns the other repository at the same origin to which the redirects of an answer have led.
+pub(super) fn new_name(
+    mirror: &Mirror,
+    origin: &str,
+    repository: &str,
+    answer: &Followed,
+) -> Option<HeaderValue> {
+    let last = answer.steps.iter().rev().find_map(|url| {
+        let path = url[..url::Position::AfterPath].strip_prefix(origin.trim_end_matches('/'))?;
+        mirror.kind.repository(path.strip_prefix('/')?)
+    })?;
+    Some(mirror.kind.normalize(&last)).filter(|name| name != repository)?.try_into().ok()
 }
 
 /// Returns what the refusal of a name says about its repository, if anything. Cancel safe.

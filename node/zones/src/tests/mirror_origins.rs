@@ -291,6 +291,32 @@ async fn the_refusal_of_one_name_ends_all_names_of_its_repository_in_an_outage()
     }
 }
 
+#[tokio::test]
+async fn a_refusal_holds_for_the_former_and_the_new_name_of_a_repository() {
+    for [kind, former, new] in [
+        ["oci", "/v2/old/manifests/1", "/v2/a/manifests/1"],
+        ["pypi", "/simple/old/", "/simple/a/"],
+        ["huggingface", "/api/models/old", "/api/models/o/a"],
+    ] {
+        for [asked, other] in [[former, new], [new, former]] {
+            let origin = Scripted::start(&format!(r#""kind": "{kind}""#), "").await;
+            let get = async |status, path| {
+                origin.on("/", status, "", r#"{"schemaVersion": 2}"#);
+                if status != 503 {
+                    origin.on(former, 307, &format!("location: {new}"), "");
+                }
+                age(&origin.node);
+                let answer = origin.ask(&format!("GET {path}")).await;
+                assert!(!answer.headers.contains_key("pop-renamed"));
+                answer.status / 100
+            };
+            assert_eq!(get(200, other).await, 2);
+            assert_eq!([get(401, asked).await, get(503, other).await], [4, 4], "{asked}");
+            assert_eq!([get(200, asked).await, get(503, other).await], [2, 2], "{asked}");
+        }
+    }
+}
+
 /// Tries each order of answers and failures of a hub whose branch has moved, with each way in which the old files were stored.
 #[tokio::test]
 async fn a_branch_never_moves_back_for_a_client() {

@@ -58,8 +58,9 @@ impl<'a> RepositoryName<'a> {
     /// Learns from the answer to a fetch. The future makes that durable.
     pub(crate) fn learn(&self, reply: &Reply, was_stored: bool) -> impl Future<Output = ()> + use<> {
         let known = &self.cache.refused;
-        // A member has the answer for a commit for ever.
-        let is_current = reply.stale_from.is_none() && !(self.is_fixed && reply.is_from_member());
+        // A member has the answer for a commit for ever. A holder knows all refusals, so even its stale answer counts.
+        let is_current = (reply.stale_from.is_none() || self.zone.is_remote())
+            && !(self.is_fixed && reply.is_from_member());
         let is_served = reply.status.as_u16() < 400 && is_current && !self.is_tag_list;
         let new_name = text(&reply.headers, RENAMED).filter(|_| is_current);
         let mut has_changed = (is_served || new_name.is_some()) && self.set_new_name(new_name);

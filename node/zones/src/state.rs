@@ -73,8 +73,8 @@ pub(crate) struct MirrorState {
     pub(crate) login_error: Option<(String, Instant)>,
     /// The last two public repositories that the origin has served, each with a URL.
     pub(crate) served: Vec<(String, url::Url)>,
-    /// The last stored repository that it has refused.
-    pub(crate) refused: Option<(String, Instant)>,
+    /// The last stored repositories that it has refused, the newest first.
+    pub(crate) refused: Vec<(String, Instant)>,
     /// The last repository that a hub has called public while it limited anonymous requests.
     pub(crate) public: Option<(String, Instant)>,
     /// When the origin last sent 429 or a server error for a manifest or a file.

@@ -31,8 +31,6 @@ use crate::trace::{Staleness, Trace};
 /// The headers of all responses. Anyone can publish a page at an origin, and the host may also be that of a site.
 const PROTECTIONS: [(HeaderName, &str); 2] =
     [(header::CONTENT_SECURITY_POLICY, "sandbox"), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")];
-/// How long after the failure of a file a moved tag is served only with a complete image.
-const FAILURE_TIME: std::time::Duration = std::time::Duration::from_secs(600);
 /// The headers of a client that the cache evaluates for a file. `If-Range` would make it send the whole file.
 const FILE_CONDITIONS: [HeaderName; 3] = [header::RANGE, header::IF_NONE_MATCH, header::IF_MODIFIED_SINCE];
 
@@ -317,10 +315,8 @@ impl MirrorVisit<'_> {
             }
         }
         let mut staleness = self.trace.staleness;
-        let failed = self.handler.zone.state.mirror.lock().failed;
         // A registry that limits pulls still tells that a tag has moved.
-        let is_failing =
-            staleness == Staleness::OriginFailed || failed.is_some_and(|at| at.elapsed() < FAILURE_TIME);
+        let is_failing = staleness == Staleness::OriginFailed || self.reads.has_failed_file();
         // A silent registry would not let the request for a missing manifest end in time.
         let is_missing = is_tag
             && staleness == Staleness::OriginFailed

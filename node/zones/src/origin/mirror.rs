@@ -151,6 +151,13 @@ impl MirrorRead<'_> {
         let status = answer.response.status();
         self.renamed = refusal::new_name(self.mirror, self.origin, &name, answer);
         self.refused = Box::pin(refusal::scope(&self.request, &name, is_private, answer)).await;
+        // A scanner holds back a single new image in this way.
+        if status == StatusCode::FORBIDDEN
+            && self.known.is_none()
+            && answer.url.path().contains("/manifests/")
+        {
+            self.refused.take_if(|refused| *refused == Refused::Repository);
+        }
         if !is_private && status.as_u16() < 400 {
             refusal::on_served(&self.request, name);
         } else if !is_private && answer.is_refused() && self.known.is_some() {

@@ -10,10 +10,13 @@ use crate::mirror::refused::Refused;
 use crate::mirror::{Mirror, text};
 use crate::zone::ActiveZone;
 
+/// The number of refused repositories that `doctor` names. The log has all.
+const MAX_REPORTED: usize = 10;
+
 /// Notes that the origin has served a name of a public repository.
 pub(super) fn on_served(request: &MirrorRequest, repository: String) {
     let mut state = request.zone.state.mirror.lock();
-    state.refused.take_if(|(name, _)| *name == repository);
+    state.refused.retain(|(name, _)| *name != repository);
     state.served.retain(|(name, _)| *name != repository);
     state.served.insert(0, (repository, request.url.clone()));
     state.served.truncate(2);
@@ -76,8 +79,12 @@ pub(super) fn on_refused(
             "the origin answers {status} for what was public, and is not known to serve anything"
         )));
     }
-    let earlier = zone.state.mirror.lock().refused.replace((repository.clone(), Instant::now()));
-    if earlier.is_none_or(|(name, _)| name != repository) {
+    let refused = &mut zone.state.mirror.lock().refused;
+    let is_new = refused.iter().all(|(name, _)| *name != repository);
+    refused.retain(|(name, _)| *name != repository);
+    refused.insert(0, (repository.clone(), Instant::now()));
+    refused.truncate(MAX_REPORTED);
+    if is_new {
         tracing::warn!(zone = zone.config.name(), repository, %status, "the origin refuses a repository that was public");
     }
     Ok(())

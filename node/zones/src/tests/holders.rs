@@ -18,7 +18,7 @@ struct MemoryLinks {
 
 pub(super) struct Pair {
     pub(super) origin: Origin,
-    holder: Node,
+    pub(super) holder: Node,
     pub(super) remote: Node,
 }
 

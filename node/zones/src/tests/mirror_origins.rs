@@ -19,6 +19,10 @@ impl Scripted {
         let node = Node::new(&origin);
         node.zones.set_policies(format!(r#"{{"a.example": {{{policy}}}}}"#).parse().unwrap());
         node.zones.set_zones(&[format!("a.example={}{folder}", origin.url()).parse().unwrap()]);
+        Self::serve(origin, node)
+    }
+
+    fn serve(origin: Origin, node: Node) -> Self {
         let this = Self { node, script: Arc::default(), heads: Arc::default() };
         let script = Arc::clone(&this.script);
         let heads = Arc::clone(&this.heads);
@@ -314,6 +318,54 @@ async fn a_refusal_holds_for_the_former_and_the_new_name_of_a_repository() {
             assert_eq!([get(401, asked).await, get(503, other).await], [4, 4], "{asked}");
             assert_eq!([get(200, asked).await, get(503, other).await], [2, 2], "{asked}");
         }
+    }
+}
+
+#[tokio::test]
+async fn a_new_image_that_is_held_back_does_not_end_the_stored_ones() {
+    let registry = Scripted::start(r#""kind": "oci""#, "").await;
+    registry.push("1");
+    registry.on("/manifests/new", 403, "", "");
+    for (tag, status) in [("t", 200), ("new", 404)] {
+        assert_eq!(registry.ask(&format!("GET /v2/a/manifests/{tag}")).await.status, status);
+    }
+    registry.on("/", 503, "", "");
+    age(&registry.node);
+    assert_eq!(registry.ask("GET /v2/a/manifests/t").await.status, 200);
+}
+
+#[tokio::test]
+async fn a_pin_outlasts_unavailable_newer_files_and_the_loss_of_its_branch() {
+    let hub = Scripted::start(r#""kind": "huggingface""#, "").await;
+    let describe = |commit: &str| format!(r#"{{"sha": "{commit}"}}"#);
+    hub.on("/api/", 200, "", &describe(COMMIT));
+    hub.on("/tree/", 200, "", r#"[{"path": "w", "type": "file", "size": 1}]"#);
+    hub.on("/resolve/", 200, &format!("x-repo-commit: {COMMIT} | etag: \"1\""), "1");
+    let pin = serde_json::from_str(r#"{"name": "hf://o/n", "pin": true}"#).unwrap();
+    crate::internal::Mirrors(&hub.node.zones).warm(&pin, &pop_rpc::Reporter::mute()).await.unwrap();
+    let moved = COMMIT.replace('0', "f");
+    hub.on("/revision/", 200, "", &describe(&moved));
+    for (access, commit) in [(200, moved.as_str()), (429, COMMIT), (401, COMMIT), (200, &moved)] {
+        hub.on("/resolve/", access, &format!("x-repo-commit: {moved} | etag: \"2\""), "");
+        age(&hub.node);
+        assert_eq!(hub.ask("GET /api/models/o/n/revision/main").await.text(), describe(commit));
+    }
+    hub.on("/main", 404, "x-error-code: RevisionNotFound", "");
+    age(&hub.node);
+    assert_eq!(hub.ask("GET /o/n/resolve/main/w").await.text(), "1");
+}
+
+#[tokio::test]
+async fn a_member_refuses_no_longer_than_its_holder() {
+    let holders::Pair { origin, holder, remote } =
+        holders::Pair::new("{'cluster': true, 'kind': 'pypi'}").await;
+    let index = Scripted::serve(origin, holder);
+    for (status, node, expected) in
+        [(401, &remote, 401), (503, &remote, 403), (200, &index.node, 200), (503, &remote, 200)]
+    {
+        index.on("/", status, "", "{}");
+        age(&index.node);
+        assert_eq!(finish(node.send("GET /simple/a/", OURS, "")).await.status, expected);
     }
 }
 

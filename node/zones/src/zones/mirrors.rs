@@ -135,14 +135,21 @@ impl Mirrors<'_> {
                     "if that repository exists, renew the login in its file, which the node reads again",
                 );
             }
-            if let Some((repository, _)) = state.refused.as_ref().filter(|(_, time)| is_recent(time)) {
+            let refused: Vec<_> = state
+                .refused
+                .iter()
+                .filter(|(_, time)| is_recent(time))
+                .map(|(name, _)| name.as_str())
+                .collect();
+            if !refused.is_empty() {
                 let message = format!(
-                    "the origin of {name} refuses {repository}, which was public, so the mirror no longer serves its names"
+                    "the origin of {name} refuses what was public, so only pins, digests and commits still work: {}",
+                    refused.join(", ")
                 );
                 warn(
                     &name,
                     message,
-                    "if it is private now, purge it; --stale-if-refused keeps serving while an origin refuses everything",
+                    "a purge removes those too; --stale-if-refused keeps serving while an origin refuses everything",
                 );
             }
             if is_guessed && state.unnamed.as_ref().is_some_and(is_recent) {

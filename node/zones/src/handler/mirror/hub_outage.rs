@@ -10,10 +10,11 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
 use percent_encoding::percent_decode_str;
 use pop_gateway::hosts::Body;
+use tokio::time::timeout;
 
 use super::reads::{MAX_DOCUMENT, MirrorReads, Traced, has_failed, next_page, stored};
 use crate::mirror::huggingface::{HubPath, api_path, is_commit};
-use crate::mirror::listing::{Revision, TreeItem, WHOLE_TREE, is_within, revision_paths};
+use crate::mirror::listing::{Revision, TreeItem, WHOLE_TREE, escape, is_within, revision_paths};
 use crate::mirror::refused::Refused;
 use crate::mirror::text;
 use crate::request::ZoneRequest;
@@ -56,18 +57,18 @@ pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Trace
             .as_ref()
             .is_ok_and(|answer| reads.mirror.kind.needs_login(answer.status(), answer.headers()));
         let headers = result.as_ref().ok().map(Response::headers);
-        let is_deleted = headers.and_then(|headers| text(headers, "x-error-code"))
-            == Some("RevisionNotFound")
-            && !reads.has_public_pin(&path);
+        let is_deleted =
+            headers.and_then(|headers| text(headers, "x-error-code")) == Some("RevisionNotFound");
         has_failed(result)
             || headers.and_then(Refused::of) == Some(Refused::Everything)
             || (trace.staleness == Staleness::OriginFailed && !is_deleted)
-            || (is_refused && reads.has_public_pin(&path))
+            || ((is_refused || is_deleted) && reads.has_public_pin(&path))
     });
     // The client's own token can get a current answer.
     let has_other_way = reads.headers.contains_key(header::AUTHORIZATION)
         && matches!(&first, Some((Ok(refusal), _)) if reads.mirror.kind.needs_login(refusal.status(), refusal.headers()));
-    if is_missing
+    let local = StoredModel { reads, path: &path, is_local: true };
+    if (is_missing || Box::pin(local.is_ahead_of_files(target.as_str())).await)
         && !has_other_way
         && reads.refusal(target.as_str()).is_none()
         && let Some(response) = Box::pin(derive).await
@@ -145,6 +146,39 @@ impl StoredModel<'_> {
         let mut items = tree.filter(|_| action == "tree" && is_plain)?;
         items.retain(|item| item.is_listed_in(name, query.contains("recursive=true")));
         Some(json(serde_json::to_vec(&items).ok()?))
+    }
+
+    /// Returns whether the description of a pinned model names a later commit, whose files the client would not get.
+    async fn is_ahead_of_files(&self, target: &str) -> bool {
+        let reads = self.reads;
+        if !matches!(self.path.action.as_str(), "" | "revision")
+            || reads.headers.contains_key(header::AUTHORIZATION)
+            || !reads.has_public_pin(self.path)
+        {
+            return false;
+        }
+        let current =
+            reads.read_soon(target, Method::GET).await.and_then(|index| Revision::parse(index.body()));
+        let Some((current, (pinned, _))) = current.zip(self.revision().await) else { return false };
+        if current.sha == pinned.sha {
+            return false;
+        }
+        let tree = self.pages(&pinned.sha, WHOLE_TREE[0]).await.unwrap_or_default();
+        let folder = format!("{}/resolve/{}/", self.path.repository, self.path.revision);
+        let sample = tree
+            .iter()
+            .filter(|item| item.file_size().is_some())
+            .map(|item| reads.target(&format!("{folder}{}", escape(&item.path).replace("%2F", "/"))))
+            .find(|target| reads.hub_path(target).is_some_and(|path| path.is_content()));
+        let Some(Ok(request)) = sample.map(|target| reads.prepare(&target, Method::GET, &[])) else {
+            return false;
+        };
+        let answer = timeout(reads.handler.cache.limits.hang, reads.send_to_cache(request)).await;
+        reads.has_failed_file()
+            || !answer.is_ok_and(|(result, trace)| {
+                trace.staleness == Staleness::Fresh
+                    && result.is_ok_and(|answer| matches!(answer.status().as_u16(), 200 | 404))
+            })
     }
 
     /// Returns the newest description of the revision, or of those whose commit was downloaded with its tree.

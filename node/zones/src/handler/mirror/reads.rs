@@ -1,7 +1,7 @@
 //! The requests that a mirror sends to its cache and its pins, for a client or for itself.
 
 use std::sync::Arc;
-use std::time::{Instant, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
@@ -27,6 +27,8 @@ use crate::trace::{Staleness, Storage, Trace};
 
 /// The size of a manifest or a list that the mirror reads itself. It has up to about 50,000 files.
 pub(crate) const MAX_DOCUMENT: usize = 4 << 20;
+/// How long after the failure of a file a moved name is served only with a complete image or a pinned model.
+const FAILURE_TIME: Duration = Duration::from_secs(600);
 
 /// A response or a failure, and how it was made.
 pub(super) type Traced = (Result<Response<Body>, Failure>, Trace);
@@ -160,6 +162,11 @@ impl MirrorReads<'_> {
             oci::add_earlier(pointer.headers_mut(), &pinned.headers());
         }
         (result, trace)
+    }
+
+    /// Returns whether the origin has recently failed to send a file.
+    pub(super) fn has_failed_file(&self) -> bool {
+        self.handler.zone.state.mirror.lock().failed.is_some_and(|at| at.elapsed() < FAILURE_TIME)
     }
 
     /// Waits as long as a request may that has a stored answer. Cancel safe.

@@ -59,6 +59,7 @@ mod protection;
 mod published;
 mod purge;
 mod reader;
+mod recent_names;
 mod refused_repositories;
 mod released;
 mod reply;

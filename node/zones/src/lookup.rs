@@ -226,7 +226,11 @@ impl<'a> Lookup<'a> {
             return Ok(None);
         }
         self.trace = Trace::forwarded(found.reason);
-        let stale = found.entry.as_ref().and_then(|_| self.replacement(&Failure::TimedOut));
+        let stale = found
+            .entry
+            .as_ref()
+            .filter(|_| !self.request.awaits_origin)
+            .and_then(|_| self.replacement(&Failure::TimedOut));
         if stale.is_some()
             && (zone.state.has_origin_timed_out() || cache.flights.has_timed_out(&self.request.key))
         {

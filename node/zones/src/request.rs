@@ -72,6 +72,8 @@ pub(crate) struct ZoneRequest {
     pub(crate) files: Option<Arc<dyn FileSource>>,
     /// Whether a mirror makes it for itself. It then has no `files` either.
     pub(crate) is_internal: bool,
+    /// Whether it waits for a slow origin of a mirror, although a stale response is stored.
+    pub(crate) awaits_origin: bool,
     /// The address of the client, which a member reports for its own.
     pub(crate) client: Option<IpAddr>,
     /// Its place in the zone's share, which counts while it waits for the origin or one of its fetches runs.
@@ -235,6 +237,7 @@ impl ZoneRequest {
             budget: None,
             files: None,
             is_internal: false,
+            awaits_origin: false,
             client: None,
             as_sent: AsSent::default(),
             is_read_with_body: false,

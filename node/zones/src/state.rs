@@ -16,6 +16,7 @@ use crate::failed_pages::FailedPages;
 use crate::failover::Failover;
 use crate::health::OriginHealth;
 use crate::origin_addresses::OriginAddresses;
+use crate::recent_names::RecentNames;
 
 /// How long a member that has failed is not asked for the responses of a zone.
 const MEMBER_PAUSE: Duration = Duration::from_secs(10);
@@ -73,12 +74,12 @@ pub(crate) struct MirrorState {
     pub(crate) login_error: Option<(String, Instant)>,
     /// The last two public repositories that the origin has served, each with a URL.
     pub(crate) served: Vec<(String, url::Url)>,
-    /// The last stored repositories that it has refused, the newest first.
-    pub(crate) refused: Vec<(String, Instant)>,
+    /// The last stored repositories that it has refused.
+    pub(crate) refused: RecentNames,
     /// The last repository that a hub has called public while it limited anonymous requests.
     pub(crate) public: Option<(String, Instant)>,
-    /// When the origin last sent 429 or a server error for a manifest or a file.
-    pub(crate) failed: Option<Instant>,
+    /// The last repositories of which a file has failed.
+    pub(crate) failed: RecentNames,
     /// When a request that named no registry last came here, only because there is no other mirror.
     pub(crate) unnamed: Option<Instant>,
     /// Whether an index has had a page at the most probable of its URLs.

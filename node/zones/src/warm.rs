@@ -272,6 +272,7 @@ impl<'a> Warming<'a> {
         } else {
             request.headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("max-age=0"));
             request.traits = RequestTraits::of(&request.headers);
+            request.awaits_origin = true;
             self.reads.send_to_cache(request).await
         };
         match result {

@@ -73,7 +73,8 @@ pub(super) async fn respond(
         }
     });
     let headers = response.headers_mut();
-    for name in [TARGET, PREVIOUS, EARLIER, MANIFEST, SIZE, MISMATCH, REFUSED, RENAMED] {
+    for name in [TARGET, PREVIOUS, EARLIER, MANIFEST, SIZE, MISMATCH, REFUSED, RENAMED, hub_outage::FROM_PIN]
+    {
         headers.remove(name);
     }
     protect(headers);
@@ -316,7 +317,7 @@ impl MirrorVisit<'_> {
         }
         let mut staleness = self.trace.staleness;
         // A registry that limits pulls still tells that a tag has moved.
-        let is_failing = staleness == Staleness::OriginFailed || self.reads.has_failed_file();
+        let is_failing = staleness == Staleness::OriginFailed || self.reads.has_failed_file(None);
         // A silent registry would not let the request for a missing manifest end in time.
         let is_missing = is_tag
             && staleness == Staleness::OriginFailed
@@ -346,11 +347,7 @@ impl MirrorVisit<'_> {
 
     async fn read_file(&mut self, target: &str, method: Method) -> Result<Response<Body>, Failure> {
         let is_fetched_for_head = method != self.head.method;
-        let result = self.read(target, method, &FILE_CONDITIONS).await;
-        if has_failed(&result) {
-            self.handler.zone.state.mirror.lock().failed = Some(std::time::Instant::now());
-        }
-        let response = result?;
+        let response = self.read(target, method, &FILE_CONDITIONS).await?;
         let is_resumed = self.head.method == Method::GET
             && matches!(WantedRange::parse(&self.head.headers), Some(WantedRange::Between(1.., u64::MAX)));
         if is_resumed && response.headers().contains_key(MISMATCH) {
@@ -401,6 +398,15 @@ impl MirrorVisit<'_> {
         let request = self.reads.prepare(target, method, conditions)?;
         let (result, trace) = Box::pin(hub_load::send(&self.reads, request)).await;
         self.trace = trace;
+        if has_failed(&result) && self.mirror.classify(target).is_some_and(|resource| resource.is_fixed) {
+            self.handler
+                .zone
+                .state
+                .mirror
+                .lock()
+                .failed
+                .add(self.mirror.repository(target).unwrap_or_default());
+        }
         result
     }
 }

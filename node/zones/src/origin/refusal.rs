@@ -1,7 +1,5 @@
 //! Tells a repository that has become private from an origin that refuses all of them.
 
-use std::time::Instant;
-
 use http::{HeaderValue, Method, StatusCode};
 
 use super::exchange::NoResponse;
@@ -10,13 +8,10 @@ use crate::mirror::refused::Refused;
 use crate::mirror::{Mirror, text};
 use crate::zone::ActiveZone;
 
-/// The number of refused repositories that `doctor` names. The log has all.
-const MAX_REPORTED: usize = 10;
-
 /// Notes that the origin has served a name of a public repository.
 pub(super) fn on_served(request: &MirrorRequest, repository: String) {
     let mut state = request.zone.state.mirror.lock();
-    state.refused.retain(|(name, _)| *name != repository);
+    state.refused.remove(&repository);
     state.served.retain(|(name, _)| *name != repository);
     state.served.insert(0, (repository, request.url.clone()));
     state.served.truncate(2);
@@ -79,12 +74,7 @@ pub(super) fn on_refused(
             "the origin answers {status} for what was public, and is not known to serve anything"
         )));
     }
-    let refused = &mut zone.state.mirror.lock().refused;
-    let is_new = refused.iter().all(|(name, _)| *name != repository);
-    refused.retain(|(name, _)| *name != repository);
-    refused.insert(0, (repository.clone(), Instant::now()));
-    refused.truncate(MAX_REPORTED);
-    if is_new {
+    if zone.state.mirror.lock().refused.add(repository.clone()) {
         tracing::warn!(zone = zone.config.name(), repository, %status, "the origin refuses a repository that was public");
     }
     Ok(())

@@ -336,7 +336,14 @@ async fn a_new_image_that_is_held_back_does_not_end_the_stored_ones() {
 
 #[tokio::test]
 async fn a_pin_outlasts_unavailable_newer_files_and_the_loss_of_its_branch() {
-    let hub = Scripted::start(r#""kind": "huggingface""#, "").await;
+    let holders::Pair { origin, holder, remote } =
+        holders::Pair::new("{'cluster': true, 'kind': 'huggingface'}").await;
+    let hub = Scripted::serve(origin, holder);
+    let ask_member = async |path: &str| {
+        age(&hub.node);
+        age(&remote);
+        finish(remote.send(&format!("GET {path}"), OURS, "")).await
+    };
     let describe = |commit: &str| format!(r#"{{"sha": "{commit}"}}"#);
     hub.on("/api/", 200, "", &describe(COMMIT));
     hub.on("/tree/", 200, "", r#"[{"path": "w", "type": "file", "size": 1}]"#);
@@ -347,12 +354,17 @@ async fn a_pin_outlasts_unavailable_newer_files_and_the_loss_of_its_branch() {
     hub.on("/revision/", 200, "", &describe(&moved));
     for (access, commit) in [(200, moved.as_str()), (429, COMMIT), (401, COMMIT), (200, &moved)] {
         hub.on("/resolve/", access, &format!("x-repo-commit: {moved} | etag: \"2\""), "");
-        age(&hub.node);
+        assert_eq!(ask_member("/api/models/o/n/revision/main").await.text(), describe(commit));
+    }
+    ask_member(&format!("/api/models/o/n/tree/{moved}?recursive=true")).await;
+    ask_member(&format!("/o/n/resolve/{moved}/w")).await;
+    hub.on("/broken", 503, "", "");
+    for (failing, commit) in [("other", moved.as_str()), ("n", COMMIT)] {
+        hub.ask(&format!("HEAD /o/{failing}/resolve/{}/broken", "e".repeat(40))).await;
         assert_eq!(hub.ask("GET /api/models/o/n/revision/main").await.text(), describe(commit));
     }
     hub.on("/main", 404, "x-error-code: RevisionNotFound", "");
-    age(&hub.node);
-    assert_eq!(hub.ask("GET /o/n/resolve/main/w").await.text(), "1");
+    assert_eq!(ask_member("/o/n/resolve/main/w").await.text(), "1");
 }
 
 #[tokio::test]

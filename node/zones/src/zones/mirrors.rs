@@ -135,12 +135,7 @@ impl Mirrors<'_> {
                     "if that repository exists, renew the login in its file, which the node reads again",
                 );
             }
-            let refused: Vec<_> = state
-                .refused
-                .iter()
-                .filter(|(_, time)| is_recent(time))
-                .map(|(name, _)| name.as_str())
-                .collect();
+            let refused: Vec<_> = state.refused.within(FINDING_TIME).collect();
             if !refused.is_empty() {
                 let message = format!(
                     "the origin of {name} refuses what was public, so only pins, digests and commits still work: {}",

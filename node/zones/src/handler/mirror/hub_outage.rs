@@ -7,10 +7,9 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use percent_encoding::percent_decode_str;
 use pop_gateway::hosts::Body;
-use tokio::time::timeout;
 
 use super::reads::{MAX_DOCUMENT, MirrorReads, Traced, has_failed, next_page, stored};
 use crate::mirror::huggingface::{HubPath, api_path, is_commit};
@@ -21,6 +20,8 @@ use crate::request::ZoneRequest;
 use crate::rules::fields;
 use crate::trace::Staleness;
 
+/// The header that keeps a member from replacing an answer by one from its own lists.
+pub(super) const FROM_PIN: HeaderName = HeaderName::from_static("pop-from-pin");
 /// The number of pages of a tree that are read for one client.
 const MAX_PAGES: usize = 64;
 
@@ -59,9 +60,10 @@ pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Trace
         let headers = result.as_ref().ok().map(Response::headers);
         let is_deleted =
             headers.and_then(|headers| text(headers, "x-error-code")) == Some("RevisionNotFound");
+        let is_from_pin = headers.is_some_and(|headers| headers.contains_key(FROM_PIN));
         has_failed(result)
             || headers.and_then(Refused::of) == Some(Refused::Everything)
-            || (trace.staleness == Staleness::OriginFailed && !is_deleted)
+            || (trace.staleness == Staleness::OriginFailed && !is_deleted && !is_from_pin)
             || ((is_refused || is_deleted) && reads.has_public_pin(&path))
     });
     // The client's own token can get a current answer.
@@ -84,7 +86,13 @@ pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Trace
 /// Answers a member, which derives answers itself, but cannot know that a pin outlasts a refusal.
 pub(crate) async fn send_for_member(reads: &MirrorReads<'_>, request: ZoneRequest) -> Traced {
     if reads.hub_path(request.target.as_str()).is_some_and(|path| reads.has_public_pin(&path)) {
-        return send(reads, request).await;
+        let (mut result, trace) = send(reads, request).await;
+        if let Ok(answer) = &mut result
+            && trace.staleness == Staleness::OriginFailed
+        {
+            answer.headers_mut().insert(FROM_PIN, HeaderValue::from(1));
+        }
+        return (result, trace);
     }
     reads.send(request).await
 }
@@ -173,12 +181,15 @@ impl StoredModel<'_> {
         let Some(Ok(request)) = sample.map(|target| reads.prepare(&target, Method::GET, &[])) else {
             return false;
         };
-        let answer = timeout(reads.handler.cache.limits.hang, reads.send_to_cache(request)).await;
-        reads.has_failed_file()
-            || !answer.is_ok_and(|(result, trace)| {
+        let is_served = tokio::select! {
+            biased;
+            (result, trace) = reads.send_to_cache(request) => {
                 trace.staleness == Staleness::Fresh
                     && result.is_ok_and(|answer| matches!(answer.status().as_u16(), 200 | 404))
-            })
+            }
+            () = reads.wait_for_origin() => false,
+        };
+        !is_served || reads.has_failed_file(reads.mirror.repository(target).as_deref())
     }
 
     /// Returns the newest description of the revision, or of those whose commit was downloaded with its tree.

@@ -164,9 +164,16 @@ impl MirrorReads<'_> {
         (result, trace)
     }
 
-    /// Returns whether the origin has recently failed to send a file.
-    pub(super) fn has_failed_file(&self) -> bool {
-        self.handler.zone.state.mirror.lock().failed.is_some_and(|at| at.elapsed() < FAILURE_TIME)
+    /// Returns whether the origin has recently failed to send a file of a repository, or of any.
+    pub(super) fn has_failed_file(&self, repository: Option<&str>) -> bool {
+        self.handler
+            .zone
+            .state
+            .mirror
+            .lock()
+            .failed
+            .within(FAILURE_TIME)
+            .any(|name| repository.is_none_or(|own| own == name))
     }
 
     /// Waits as long as a request may that has a stored answer. Cancel safe.

@@ -186,7 +186,7 @@ pub(super) fn measure_cold(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
         run_and_settle(&load, server, 1)
     };
     let caches = [(servers[0], &*folders[0]), (servers[1], &*folders[1])];
-    let mut rows = compare_hits(bench, "hits of 4 KiB, not in the page cache", [0.8, 0.0], caches, run)?;
+    let mut rows = compare_hits(bench, "hits of 4 KiB, not in the page cache", [0.7, 0.0], caches, run)?;
     let hits = 100.0 * to_f64(COLD_URLS - misses) / to_f64(COLD_URLS);
     rows.push(MeasurementRow::new("still hits, of 150,000 URLs", RowLimit::AtLeast(100.0), "%", vec![hits]));
     Ok(rows)

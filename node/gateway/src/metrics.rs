@@ -5,6 +5,7 @@
 
 mod first_byte;
 mod sample;
+mod split_counter;
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use prometheus_client::registry::{Registry, Unit};
 
 use self::first_byte::FirstByte;
 pub use self::sample::Sample;
+use self::split_counter::SplitCounter;
 use crate::accept_gate::AcceptGate;
 use crate::counters::CacheResult;
 use crate::tail::FollowedRequests;
@@ -32,14 +34,14 @@ pub struct GatewayMetrics(Arc<Metrics>);
 #[derive(Default)]
 struct Metrics {
     /// By content kind, then by status class.
-    requests: [[Counter; STATUS_CLASSES.len()]; ResponseKind::ALL.len()],
+    requests: [[SplitCounter; STATUS_CLASSES.len()]; ResponseKind::ALL.len()],
     rejected: [Counter; RejectReason::ALL.len()],
     aborted: [Counter; AbortReason::ALL.len()],
     evicted: [Counter; EvictReason::ALL.len()],
-    caches: [Counter; 2],
+    caches: [SplitCounter; 2],
     fetches: [Counter; FetchOutcome::ALL.len()],
-    sent: Counter,
-    sent_for_hits: Counter,
+    sent: SplitCounter,
+    sent_for_hits: SplitCounter,
     first_byte: FirstByte,
     requests_open: Gauge,
     connections: Gauge,
@@ -240,7 +242,12 @@ impl GatewayMetrics {
         let reasons = EvictReason::ALL.map(EvictReason::label);
         add("pop_gateway_evicted_total", help, "reason", &reasons, &self.0.evicted);
         let help = "Responses by whether the content was local";
-        add("pop_gateway_cache_total", help, "result", &["hit", "miss"], caches);
+        let sums = caches.each_ref().map(|parts| {
+            let sum = Counter::default();
+            sum.inc_by(parts.get());
+            sum
+        });
+        add("pop_gateway_cache_total", help, "result", &["hit", "miss"], &sums);
         let help = "Retrievals from other nodes; priced and refused are deprecated copies of too_expensive and rejected";
         let renamed = &fetches[FetchOutcome::TooExpensive.position()..];
         add(
@@ -289,7 +296,7 @@ impl GatewayMetrics {
         self.count_request(status, ResponseKind::from_response(status, headers));
         self.0.first_byte.observe(first_byte);
         if result != CacheResult::None {
-            increment(&self.0.caches, result.is_miss().into());
+            self.0.caches[usize::from(result.is_miss())].inc();
         }
     }
 

@@ -73,6 +73,8 @@ pub trait Router: Send + Sync + 'static {
 }
 
 /// The filters and the target for a host and a path. A change of a site or a zone makes a new one.
+// Each request changes the count of its `Arc`, so the fields get other cache lines.
+#[repr(align(64))]
 pub struct Route {
     pub(crate) target: Target,
     /// The address of the version or the handler behind the target. The route keeps that alive, so no other one can get it.

@@ -364,6 +364,8 @@ impl RequestHandler for GatewayState {
 }
 
 /// The state shared by all connections of a server.
+// Each request changes the count of its `Arc`, so the fields get other cache lines.
+#[repr(align(64))]
 struct ServerState {
     handler: Arc<dyn RequestHandler>,
     limits: Arc<Limits>,

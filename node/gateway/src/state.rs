@@ -22,6 +22,8 @@ use crate::settings::GatewaySettings;
 use crate::tls::Challenges;
 
 /// The settings, metrics, caches and limits that all requests to the gateway share.
+// Each request changes the count of its `Arc`, so the fields get other cache lines.
+#[repr(align(64))]
 pub(crate) struct GatewayState {
     pub(crate) settings: GatewaySettings,
     pub(crate) content: Arc<dyn Content>,

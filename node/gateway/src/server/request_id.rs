@@ -13,6 +13,8 @@ use crate::headers::X_REQUEST_ID;
 const MAX_LENGTH: usize = 128;
 
 /// A generator of request IDs that are unique across restarts of the gateway.
+// Each request changes it, so it gets a cache line of its own.
+#[repr(align(64))]
 pub(super) struct RequestIds {
     /// An ID without its number. The first half is random, and stays until the gateway restarts.
     template: [u8; 32],

@@ -4,6 +4,7 @@
 //! body when its buffer is full, so the layers above see nothing. The record of a request ends here too, when the last
 //! byte of its response is written.
 
+mod link_secret;
 pub(super) mod progress;
 pub(super) mod request_record;
 

@@ -79,7 +79,10 @@ fn a_server_forwards_the_link_of_a_member_and_keeps_nothing() {
     });
     assert_eq!(http::get(gateway, &path).unwrap().head.status, 404);
     assert_eq!([&server, &home].map(|node| node.call(&["store"]).unwrap()["used"].clone()), [0, 0]);
+    let referer = format!("Referer: https://{host}{path}\r\n");
+    http::send(gateway, &path.replace("/link/", "//link/"), &referer).unwrap().read_response().unwrap();
     server.stop().unwrap();
+    let secret = path.rsplit('/').nth(1).unwrap();
     let log = fs::read_to_string(log).unwrap();
-    assert!(log.contains("/.pop/link/") && !log.contains(&path), "{log}");
+    assert!(log.contains("/.pop/link/") && !log.contains(secret), "{log}");
 }

@@ -12,10 +12,10 @@ use http::{HeaderValue, Response, StatusCode, header};
 use pop_dag::Cid;
 use pop_units::ByteCount;
 
+use super::link_secret::without_secret;
 use crate::access::revocation::Revocation;
 use crate::cache_status::own_cache_status;
 use crate::counters::{CacheResult, FailedResponse, HostCounters, RefusedAtLimit, Wait};
-use crate::extensions::LINK_PATH;
 use crate::extensions::{HealthCheck, ServedRoot};
 use crate::headers::is_endless;
 use crate::metrics::{AbortReason, GatewayMetrics};
@@ -34,6 +34,8 @@ const MAX_LOGGED_LENGTH: usize = 2048;
 pub(in crate::server) type OnServed = dyn Fn(&Cid, ByteCount, IpAddr) + Send + Sync;
 
 /// The metrics and the access log, to which finished requests are reported.
+// Each request changes the count of its `Arc`, so the fields get other cache lines.
+#[repr(align(64))]
 pub(in crate::server) struct RequestLog {
     pub(in crate::server) metrics: GatewayMetrics,
     pub(in crate::server) log: Option<AccessLogger>,
@@ -181,7 +183,12 @@ impl RequestRecord {
             counters.count_declined(response.status(), *cause);
         } else if let Some(counters) = &self.counters {
             let path = target.as_ref().map_or("", PathAndQuery::path);
-            counters.count_response_to(Some(self.client), response.status(), self.result, path);
+            counters.count_response_to(
+                Some(self.client),
+                response.status(),
+                self.result,
+                without_secret(path),
+            );
             let url = target.as_ref().map_or("", PathAndQuery::as_str);
             if let Some(failure) = FailedResponse::of_head(response.status(), self.result, url, self.client) {
                 let is_at_limit = response.extensions().get::<RefusedAtLimit>().is_some();
@@ -294,7 +301,6 @@ impl RequestHead<'_> {
         let headers = &self.parts.headers;
         let uri = &self.parts.uri;
         let target = uri.path_and_query().map_or_else(|| uri.path(), PathAndQuery::as_str);
-        let target = if target.contains(LINK_PATH) { LINK_PATH } else { target };
         let host = match uri.authority() {
             Some(authority) => Some(truncate(authority.as_str())),
             None => headers.get(header::HOST).map(header_text),
@@ -305,10 +311,10 @@ impl RequestHead<'_> {
             client: self.client,
             method: truncate(self.parts.method.as_str()),
             host,
-            target: truncate(target),
+            target: truncate(without_secret(target)),
             version: self.parts.version,
             user_agent: headers.get(header::USER_AGENT).map(header_text),
-            referer: headers.get(header::REFERER).map(header_text),
+            referer: headers.get(header::REFERER).map(|url| without_secret(&header_text(url)).to_owned()),
             range: headers.get(header::RANGE).map(header_text),
             cache: None,
             status: 0,

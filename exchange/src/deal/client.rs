@@ -3,7 +3,7 @@
 mod provider_messages;
 
 use std::collections::VecDeque;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use pop_dag::{Cid, Scope, Walk};
 use pop_units::{AttoFil, ByteCount, PricePerByte};
@@ -139,6 +139,8 @@ pub struct Client {
     /// Set if [`Client::stop`] was called: the time at which the deal fails if the provider has not ended it.
     stop_deadline: Option<Instant>,
     last_progress: Instant,
+    /// How long the provider may be silent.
+    silence: Duration,
 }
 
 impl Client {
@@ -168,6 +170,7 @@ impl Client {
             is_settled: false,
             stop_deadline: None,
             last_progress: now,
+            silence: SILENCE,
         }
     }
 
@@ -178,6 +181,13 @@ impl Client {
     pub fn with_credit_window(self, window: ByteCount) -> Self {
         let window = window.min(limit::CREDIT_MAX);
         Self { window, granted: window, ..self }
+    }
+
+    /// Shortens the time for which the provider may be silent. That is only for the crates of this workspace.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_silence(self, silence: Duration) -> Self {
+        Self { silence: silence.min(SILENCE), ..self }
     }
 
     /// Makes the client pay for blocks before it receives them, in multiples of `unit`.
@@ -343,7 +353,7 @@ impl Client {
 
     /// Returns when [`Client::on_tick`] must be called if nothing else happens.
     pub fn deadline(&self) -> Instant {
-        let wait = if self.state == ClientState::AwaitingReceipt { RECEIPT } else { SILENCE };
+        let wait = if self.state == ClientState::AwaitingReceipt { RECEIPT } else { self.silence };
         let silence = self.last_progress + wait;
         self.stop_deadline.filter(|_| self.is_receiving()).map_or(silence, |stop| stop.min(silence))
     }
@@ -373,7 +383,7 @@ impl Client {
             }
             ClientState::Done | ClientState::Failed => Ok(Vec::new()),
             ClientState::Opening | ClientState::Flowing | ClientState::Ending => {
-                Err(TransferError::Silence { seconds: SILENCE.as_secs() })
+                Err(TransferError::Silence { seconds: self.silence.as_secs() })
             }
         }
     }

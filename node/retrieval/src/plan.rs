@@ -159,7 +159,10 @@ impl Plan {
     ) -> bool {
         let SourceState::Running { last_data, .. } = self.sources[source].state else { return false };
         if let Some(last_data) = last_data.filter(|_| has_stored) {
-            self.progress = if self.sources[source].terms.kind.is_supervised() { last_data } else { now };
+            // No other source could start beside a deal, so those that wait get their time now.
+            let kind = self.sources[source].terms.kind;
+            let is_last = kind == SourceKind::Peers && !self.has_ready_source();
+            self.progress = if kind.is_supervised() || is_last { last_data } else { now };
             for other in &mut self.sources {
                 other.pause = PAUSE[0];
                 if other.state == SourceState::Failed {

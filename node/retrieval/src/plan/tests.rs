@@ -163,7 +163,8 @@ fn money_is_spent_only_after_a_busy_free_source_has_had_time() {
 
 #[test]
 fn a_sender_that_has_vanished_is_asked_until_the_deadline() {
-    let (broken, gone) = (Breaks(10, 40_000, Unavailable), Fails(6000, NotFound));
+    let (broken, gone) = (Breaks(39_990, 40_000, Unavailable), Fails(6000, NotFound));
+    assert_eq!(run(20, &[(PAID, &[Breaks(10, 20_010, Unavailable), gone])]), "0@0 end@20010");
     assert_eq!(run(20, &[(PAID, &[broken, gone])]), "0@0 0@40250 0@46750 0@53750 end@59750");
     assert_eq!(run(20, &[(PAID, &[broken, gone, Delivers(10, 20)])]), "0@0 0@40250 0@46750 done 0@46770");
 }

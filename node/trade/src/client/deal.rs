@@ -35,6 +35,8 @@ use crate::shared::{ActiveDeal, Background, DealLabel, Reader, Writer, decode_me
 const LARGE_WINDOW: ByteCount = limit::CREDIT_WINDOW.saturating_mul(2);
 /// The interval at which bytes that have arrived are reported while no block is complete. Deals on fast links are rarely longer.
 const PROGRESS_CHECK: Duration = Duration::from_secs(2);
+/// The shortest silence that ends a deal. A part of a block shows only at such a check.
+const MIN_SILENCE: Duration = PROGRESS_CHECK.saturating_mul(2);
 
 /// What this node needs for a deal in which it is the client: the offer, the missing blocks and the payment.
 pub(crate) struct PurchaseParams {
@@ -51,6 +53,8 @@ pub(crate) struct PurchaseParams {
     pub(crate) observer: Option<Arc<dyn FetchObserver>>,
     /// The peer, the root and the expected size for the table of running deals.
     pub(crate) label: DealLabel,
+    /// Set if the deal ends after a shorter silence than usual.
+    pub(crate) timeout: Option<Duration>,
 }
 
 /// The means with which a deal is paid. A free deal has none.
@@ -90,7 +94,18 @@ impl PurchaseParams {
             can_wait: matches!(grant, Grant::Member { .. }),
         };
         let (payment, stop) = Default::default();
-        Self { terms, grant, payment, staging, missing, stop, background: None, observer: None, label }
+        Self {
+            terms,
+            grant,
+            payment,
+            staging,
+            missing,
+            stop,
+            background: None,
+            observer: None,
+            label,
+            timeout: None,
+        }
     }
 }
 
@@ -130,13 +145,26 @@ pub(crate) async fn run_client(
     progress: &mut (dyn FnMut(&Client) + Send),
 ) -> (DealTotals, Result<(), DealError>) {
     let (reader, writer) = split_block_stream(stream);
-    let PurchaseParams { terms, grant, mut payment, staging, missing, stop, background, observer, label } =
-        purchase;
+    let PurchaseParams {
+        terms,
+        grant,
+        mut payment,
+        staging,
+        missing,
+        stop,
+        background,
+        observer,
+        label,
+        timeout,
+    } = purchase;
     // Few deals at a time have a large credit window.
     let is_large = background.is_none() && terms.size > LARGE_WINDOW;
     let permit = if is_large { state.large_windows.try_acquire().ok() } else { None };
     let window = if permit.is_some() { LARGE_WINDOW } else { limit::CREDIT_WINDOW };
     let mut client = Client::new(terms, missing, Instant::now()).with_credit_window(window);
+    if let Some(timeout) = timeout {
+        client = client.with_silence(timeout.max(MIN_SILENCE));
+    }
     if payment.forwarded.is_some() {
         client = client.paying_in_advance(UNIT);
     }

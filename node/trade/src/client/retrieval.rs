@@ -59,17 +59,17 @@ pub(crate) async fn fetch(
     }
 }
 
-/// Buys the missing blocks, and calls `on_offer` for each offer that it uses. Returns what it has received and paid, even
+/// Buys the missing blocks, and calls `on_data` for each used offer and for arriving bytes. Returns what it has received and paid, even
 /// after an error, and the block that the path resolves to.
 pub(crate) async fn buy(
     state: &Arc<ClientState>,
     staged: &StagedRetrieval,
     request: FetchRequest,
-    on_offer: &(dyn Fn() + Sync),
+    on_data: &(dyn Fn() + Sync),
 ) -> (Fetched, Result<Option<Cid>, FetchError>) {
     let root = request.root;
-    let mut retrieval = RunningRetrieval::new(RetrievalContext::new(state, request, staged));
-    let result = retrieval.fetch_missing(staged, on_offer).await;
+    let mut retrieval = RunningRetrieval::new(RetrievalContext::new(state, request, staged, on_data));
+    let result = retrieval.fetch_missing(staged).await;
     let totals = retrieval.buyer.totals.into_fetched();
     if let (Ok(_), Fetched { routing, transfer, vouchers, .. }) = (&result, &totals) {
         tracing::debug!(%root, ?routing, ?transfer, vouchers, "content retrieved");
@@ -94,11 +94,7 @@ impl<'a> RunningRetrieval<'a> {
     }
 
     /// Finds out which blocks are missing, searches for offers, and buys blocks until the content is complete.
-    async fn fetch_missing(
-        &mut self,
-        staged: &StagedRetrieval,
-        on_offer: &(dyn Fn() + Sync),
-    ) -> Result<Option<Cid>, FetchError> {
+    async fn fetch_missing(&mut self, staged: &StagedRetrieval) -> Result<Option<Cid>, FetchError> {
         let context = self.buyer.context.clone();
         // A player that seeks must not wait for the rest of the file.
         let mut patience = Some(if context.request.bytes.is_some() { Duration::ZERO } else { PATIENCE });
@@ -117,7 +113,7 @@ impl<'a> RunningRetrieval<'a> {
             });
             context.progress.report("route", 0, None);
             let offer = if std::mem::take(&mut is_first) {
-                match small::first_answer(&context, &survey, offers, totals, on_offer).await? {
+                match small::first_answer(&context, &survey, offers, totals, context.on_data).await? {
                     FirstAnswer::Staged(target) => return Ok(target),
                     FirstAnswer::Offer(offer) => offer.map(|offer| *offer),
                 }
@@ -135,7 +131,7 @@ impl<'a> RunningRetrieval<'a> {
                 }
                 return Err(self.failure(offers).await);
             };
-            on_offer();
+            (context.on_data)();
             if !signed.offer.price.is_free() || signed.offer.size > limit::SMALL_SIZE {
                 staged.save_root().await?;
             }

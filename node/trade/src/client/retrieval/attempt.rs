@@ -132,8 +132,9 @@ impl<'a> Buyer<'a> {
         is_level: bool,
     ) -> AttemptOutcome {
         let retry = self.retries.on_failure(offer.provider, &error, received, is_level);
+        let is_too_late = matches!(error, DealError::Peer(TransferError::Silence { seconds }) if seconds >= self.context.request.timeout.as_secs());
         self.failures.record(offer, error);
-        AttemptOutcome::Failed(retry)
+        AttemptOutcome::Failed(if is_too_late { Retry::NextOffer } else { retry })
     }
 
     /// Records whether a deal has succeeded in the history of its provider, on which the selection of offers depends.
@@ -211,10 +212,13 @@ impl<'a> Buyer<'a> {
             missing,
             stop,
             background: None,
+            // A provider that is paid can wait for the chain.
+            timeout: offer.price.is_free().then_some(context.request.timeout),
             observer: context.observer.clone(),
             label: DealLabel::receive(offer.root, offer.provider, &stream, is_size_known.then_some(size)),
         };
         let mut on_progress = |client: &Client| {
+            (context.on_data)();
             lock.on_progress(client.count_resolved_segments(), client.staged_bytes());
             let done = stored.saturating_add(client.staged_bytes());
             context

@@ -32,16 +32,24 @@ pub(super) struct RetrievalContext<'a> {
     pub(super) staging: Staging,
     pub(super) progress: Reporter,
     pub(super) observer: Option<Arc<dyn FetchObserver>>,
+    /// Called for each offer that is used, and whenever bytes arrive.
+    pub(super) on_data: &'a (dyn Fn() + Sync),
 }
 
 impl<'a> RetrievalContext<'a> {
-    pub(super) fn new(state: &'a Arc<ClientState>, request: FetchRequest, staged: &StagedRetrieval) -> Self {
+    pub(super) fn new(
+        state: &'a Arc<ClientState>,
+        request: FetchRequest,
+        staged: &StagedRetrieval,
+        on_data: &'a (dyn Fn() + Sync),
+    ) -> Self {
         let (store, staging) = (staged.store.clone(), staged.staging.clone());
         Self {
             state,
             request,
             store,
             staging,
+            on_data,
             progress: staged.progress.clone(),
             observer: staged.observer.clone(),
         }

@@ -133,7 +133,7 @@ impl Driver {
         let executor = TrackedExecutor { tasks: tasks.clone(), priorities: priorities.clone() };
         let refunds = CircuitRefunds::default();
         let ipfs = ipfs::IpfsPeers::new(ipfs);
-        let sending = transport::SendControls::default();
+        let sending = transport::SendControls { stagger: ipfs.stagger.clone(), ..Default::default() };
         let mut swarm =
             build_swarm(&config, executor, &counters, accepted, refunds.clone(), &ipfs.identified, &sending)?;
         let pending_listeners = listen(&mut swarm, &config)?;

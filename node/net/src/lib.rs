@@ -21,6 +21,7 @@ mod driver;
 mod error;
 mod event;
 mod event_sender;
+mod fallback_transport;
 mod handle;
 mod ipfs;
 mod muxer;

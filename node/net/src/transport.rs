@@ -20,6 +20,7 @@ use super::buffered_socket::BufferedSocket;
 use super::config::{Encryption, NetConfig};
 use super::dns::DnsTransport;
 use super::error::StartError;
+use super::fallback_transport::{DialStagger, FallbackTransport};
 use super::muxer;
 use super::paced_peers::PacedPeers;
 use super::tls::{TlsError, TlsHandshake};
@@ -33,6 +34,7 @@ type BoxedTransport = Boxed<(PeerId, StreamMuxerBox)>;
 pub(super) struct SendControls {
     pub(super) paced: PacedPeers,
     pub(super) congestion: CongestionControl,
+    pub(super) stagger: DialStagger,
 }
 
 /// Builds the libp2p transport, which combines TCP, QUIC and others, with DNS resolution. `relayed` is the transport
@@ -136,7 +138,14 @@ fn build_without_dns(
         .map(|(peer, connection), _| (peer, StreamMuxerBox::new(connection)));
     let datagrams = quic::tokio::Transport::new(quic_config(keypair, timeout))
         .map(|(peer, connection), _| (peer, StreamMuxerBox::new(connection)));
-    streams.or_transport(datagrams).map(|either, _| either.into_inner()).boxed()
+    let noise = tcp_transport(sending.congestion.clone())
+        .upgrade(Version::V1Lazy)
+        .authenticate(SecurityUpgrade { preferred: Encryption::Noise, ..security.clone() })
+        .multiplex_ext(muxer_for_peer(muxer::MuxerConfig::direct(), &sending.paced))
+        .timeout(timeout)
+        .boxed();
+    let all = streams.or_transport(datagrams).map(|either, _| either.into_inner()).boxed();
+    FallbackTransport::new(all, noise, sending.stagger.clone()).boxed()
 }
 
 /// Returns the configuration of QUIC.

@@ -191,6 +191,10 @@ impl Driver {
                 let _ = reply.send(Err(error));
             }
             DialPurpose::Ipfs(IpfsDial { request, is_aborted, .. }) => {
+                // Another dial may have reached the peer.
+                if !is_aborted && !self.swarm.is_connected(&request.peer) {
+                    self.ipfs.fail_waiting(&request, &error);
+                }
                 let silent = DialError::Unreachable { tried: "no answer".to_owned() };
                 let _ = request.reply.send(Err(if is_aborted { silent } else { error }));
             }

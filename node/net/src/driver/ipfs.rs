@@ -15,6 +15,7 @@ use super::dial::{DialPurpose, IpfsDial};
 use crate::address::{ip_address, is_public};
 use crate::error::{DialError, OpenError};
 use crate::event::NetEvent;
+use crate::fallback_transport::DialStagger;
 use crate::handle::IpfsDialRequest;
 use crate::ipfs::IpfsConfig;
 use crate::ipfs::addresses::relay_of;
@@ -61,6 +62,7 @@ pub(super) struct IpfsPeers {
     /// The moving average of the time of successful dials.
     pub(super) dial_time: Duration,
     pub(super) reservations: RelayReservations,
+    pub(super) stagger: DialStagger,
 }
 
 impl IpfsPeers {
@@ -87,6 +89,17 @@ impl IpfsPeers {
     pub(super) fn keep_reader(&mut self, peer: PeerId, now: Instant) {
         if self.peers.contains_key(&peer) {
             self.readers.insert(peer, now);
+        }
+    }
+
+    /// Passes the error of a dial to the requests that wait for the same one, each of which would repeat it in turn.
+    pub(super) fn fail_waiting(&mut self, failed: &IpfsDialRequest, error: &DialError) {
+        for request in std::mem::take(&mut self.waiting) {
+            if request.peer == failed.peer && request.addresses == failed.addresses {
+                let _ = request.reply.send(Err(error.clone()));
+            } else {
+                self.waiting.push_back(request);
+            }
         }
     }
 
@@ -194,7 +207,9 @@ impl Driver {
         if !self.needs_listen_port(&request.addresses) {
             options = options.allocate_new_port();
         }
-        self.start_dial(options.build(), DialPurpose::Ipfs(IpfsDial { request, since, is_aborted: false }));
+        let purpose = DialPurpose::Ipfs(IpfsDial { request, since, is_aborted: false });
+        // Kubo limits the new connections of an address, and counts those that lose the race.
+        self.ipfs.stagger.clone().apply(|| self.start_dial(options.build(), purpose));
     }
 
     /// Moves an identified peer into the table for its role.

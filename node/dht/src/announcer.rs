@@ -104,7 +104,7 @@ pub enum Visibility {
     NoAddress,
     /// Only by hole punching. The node announces roots.
     Indirect,
-    /// Directly. The node announces roots, files and directories.
+    /// Directly. The node announces roots, files, directories and chunks.
     Direct,
 }
 

@@ -1,10 +1,10 @@
-//! The list of the keys to announce: pinned roots, and the files and directories below them.
+//! The list of the keys to announce: pinned roots, the files and directories below them, and their chunks.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use pop_dag::unixfs::Listing;
-use pop_dag::{Cid, identity_data};
+use pop_dag::{Cid, identity_data, is_leaf};
 use pop_store::Store;
 
 use crate::position::Position;
@@ -12,6 +12,9 @@ use crate::schedule::{ContentKey, Schedule};
 
 /// The number of keys from which only roots are added. Each takes about 100 bytes of memory.
 const MAX_KEYS: usize = 250_000;
+/// The size from which a chunk is not searched for links, so that files with leaves in DAG-PB are not read whole. A block with
+/// 1,024 links has less than half of it.
+const LEAF_SIZE: u64 = 128 << 10;
 /// How often to read the roots even if their number and size are the same, in seconds.
 const CHECK_INTERVAL: u64 = 60;
 
@@ -32,6 +35,9 @@ pub(crate) struct Catalog {
     store: Store,
     policy: Arc<dyn SharingPolicy>,
     listed: HashSet<Position>,
+    /// The keys that are only those of chunks or shards. At the limit, files and directories replace them.
+    chunks: BTreeSet<Position>,
+    pub(crate) max_keys: usize,
     /// The number and the size of the pinned roots when they were last read.
     totals: [u64; 2],
     checked_at: u64,
@@ -41,7 +47,16 @@ pub(crate) struct Catalog {
 
 impl Catalog {
     pub(crate) fn new(store: Store, policy: Arc<dyn SharingPolicy>) -> Self {
-        Self { store, policy, listed: HashSet::new(), totals: [0; 2], checked_at: 0, terms: None }
+        Self {
+            store,
+            policy,
+            listed: HashSet::new(),
+            chunks: BTreeSet::new(),
+            max_keys: MAX_KEYS,
+            totals: [0; 2],
+            checked_at: 0,
+            terms: None,
+        }
     }
 
     /// Makes the next update list everything again.
@@ -67,12 +82,18 @@ impl Catalog {
         if terms != self.terms || !positions.is_superset(&self.listed) {
             schedule.clear_keys(now);
             self.listed.clear();
+            self.chunks.clear();
         }
-        for meta in roots.iter().filter(|meta| !self.listed.contains(&key_of(&meta.root).position)) {
-            schedule.add(key_of(&meta.root), true);
-            if with_entities {
-                self.add_entities(meta.root, schedule);
-            }
+        roots.retain(|meta| !self.listed.contains(&key_of(&meta.root).position));
+        for meta in &roots {
+            let key = key_of(&meta.root);
+            // A root is also added above the limit.
+            self.make_room(key.position, schedule);
+            schedule.add(key, true);
+        }
+        if with_entities {
+            roots.iter().for_each(|meta| self.add_entities(meta.root, schedule));
+            roots.iter().for_each(|meta| self.add_chunks(meta.root, schedule));
         }
         (self.listed, self.terms, self.totals, self.checked_at) = (positions, terms, totals, now);
         Ok(true)
@@ -83,18 +104,48 @@ impl Catalog {
         identity_data(cid).is_none() && !self.store.is_withheld(cid) && !self.policy.is_denied(cid)
     }
 
+    /// Makes room for the key of a root, file or directory, at the limit by removing a chunk. Returns whether there is room.
+    fn make_room(&mut self, key: Position, schedule: &mut Schedule) -> bool {
+        self.chunks.remove(&key);
+        schedule.contains(key)
+            || schedule.key_count() < self.max_keys
+            || self.chunks.pop_first().inspect(|chunk| schedule.remove(*chunk)).is_some()
+    }
+
+    /// Adds the other blocks below a root, up to the limit. A reader that has the start of a file searches only for these.
+    fn add_chunks(&mut self, root: Cid, schedule: &mut Schedule) {
+        let mut unread = vec![root];
+        let mut seen = HashSet::new();
+        while let Some(cid) = unread.pop().filter(|_| schedule.key_count() < self.max_keys) {
+            let key = key_of(&cid);
+            let position = key.position;
+            if !schedule.contains(position) {
+                self.chunks.insert(position);
+                schedule.add(key, false);
+            }
+            let is_large = || matches!(self.store.size(&cid), Ok(Some(size)) if size.get() >= LEAF_SIZE);
+            if is_leaf(&cid) || (self.chunks.contains(&position) && is_large()) {
+                continue;
+            }
+            let Ok(Some(data)) = self.store.get(&cid) else { continue };
+            let links = pop_dag::links(&cid, &data).unwrap_or_default().into_iter();
+            unread.extend(links.filter(|link| seen.insert(key_of(link).position) && self.allows(link)));
+        }
+    }
+
     /// Adds the files and directories below a root, but not their chunks or shards.
-    fn add_entities(&self, root: Cid, schedule: &mut Schedule) {
+    fn add_entities(&mut self, root: Cid, schedule: &mut Schedule) {
+        let store = self.store.clone();
         let (mut unlisted, mut seen) = (vec![root], HashSet::new());
         while let Some(cid) = unlisted.pop() {
             // Fails for files.
-            let Ok(entries) = Listing::open(&cid, &self.store) else { continue };
+            let Ok(entries) = Listing::open(&cid, &store) else { continue };
             for entry in entries.map_while(Result::ok) {
-                if schedule.key_count() >= MAX_KEYS {
-                    return;
-                }
                 let key = key_of(&entry.cid);
                 if seen.insert(key.position) && self.allows(&entry.cid) {
+                    if !self.make_room(key.position, schedule) {
+                        return;
+                    }
                     schedule.add(key, false);
                     unlisted.extend(entry.kind_from_cid().is_none().then_some(entry.cid));
                 }

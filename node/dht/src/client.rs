@@ -80,7 +80,7 @@ pub enum LookupError {
     #[error("no server of the IPFS DHT is known")]
     NoServers,
     /// All requests have failed.
-    #[error("no server of the IPFS DHT answers; the last error: {0}")]
+    #[error("no entry point or known server of the IPFS DHT answers; the last error: {0}")]
     NoAnswer(String),
     /// The servers are slow, or too many lookups are running.
     #[error("the lookup in the IPFS DHT did not end within {} s", LOOKUP_TIMEOUT.as_secs())]

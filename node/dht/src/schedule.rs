@@ -56,6 +56,11 @@ impl Schedule {
         self.keys.insert(key.position, key.multihash);
     }
 
+    /// Removes a key that is not that of a root.
+    pub(crate) fn remove(&mut self, key: Position) {
+        self.keys.remove(&key);
+    }
+
     pub(crate) fn contains(&self, key: Position) -> bool {
         self.keys.contains_key(&key)
     }

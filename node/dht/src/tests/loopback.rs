@@ -19,7 +19,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{peer, peer_id};
+use crate::catalog::Catalog;
 use crate::exchange::read_length;
+use crate::position::Position;
+use crate::schedule::Schedule;
 use crate::wire::{DhtMessage, MessageType, WirePeer};
 use crate::{AnnounceStatus, Announcer, Dht, LookupError, SharingPolicy, Visibility};
 
@@ -124,6 +127,18 @@ impl TestNetwork {
         [&file, &root].into_iter().for_each(|block| staging.put(block).unwrap());
         staging.commit(Ref { pinned, complete: true, ..Ref::new(*root.cid()) }).unwrap();
         [*root.cid(), *file.cid()]
+    }
+
+    /// Pins a file of two chunks, and returns the CIDs of the file and of the chunks.
+    fn add_chunked(&self, byte: u8) -> [Cid; 3] {
+        let [first, second] = [0, 1].map(|number| Block::of(Codec::Raw, vec![byte, number].into()));
+        let link = |chunk: &Block| [b"\x12\x26\x0a\x24", &chunk.cid().to_bytes()[..]].concat();
+        let sizes = b"\x0a\x08\x08\x02\x18\x04\x20\x02\x20\x02".to_vec();
+        let file = Block::of(Codec::DagPb, [link(&first), link(&second), sizes].concat().into());
+        let staging = self.store.stage("chunked").unwrap();
+        [&first, &second, &file].into_iter().for_each(|block| staging.put(block).unwrap());
+        staging.commit(Ref { pinned: true, complete: true, ..Ref::new(*file.cid()) }).unwrap();
+        [file, first, second].map(|block| *block.cid())
     }
 
     /// Runs a new announcer until its status is as expected.
@@ -248,4 +263,31 @@ async fn a_new_ipv4_address_is_announced_even_if_that_for_ipv6_stays() {
         network.announce(announced, is_idle).await;
         assert_eq!(network.take_seen(), keys_of(expected), "{announced:?}");
     }
+}
+
+#[tokio::test]
+async fn chunks_are_announced_unless_they_or_their_files_are_denied() {
+    let network = TestNetwork::start().await;
+    let [shared, denied, with_denied_chunk] = [1, 2, 3].map(|byte| network.add_chunked(byte));
+    network.policy.denied.lock().extend([denied[0], with_denied_chunk[2]]);
+    network.announce(&[], is_idle).await;
+    assert_eq!(network.take_seen(), keys_of(&[&shared, &with_denied_chunk[..2]].concat()));
+}
+
+#[tokio::test]
+async fn at_the_limit_later_files_replace_chunks() {
+    let network = TestNetwork::start().await;
+    let mut catalog = Catalog::new(network.store.clone(), network.policy.clone());
+    catalog.max_keys = 3;
+    let mut schedule = Schedule::default();
+    let mut assert_listed = |is_direct, cids: &[Cid]| {
+        catalog.update(&mut schedule, is_direct, 0).unwrap();
+        assert_eq!(schedule.key_count(), cids.len());
+        assert!(keys_of(cids).iter().all(|key| schedule.contains(Position::of(key))));
+    };
+    let chunked = network.add_chunked(1);
+    assert_listed(false, &chunked[..1]);
+    assert_listed(true, &chunked);
+    let [root, file] = network.add("later", true);
+    assert_listed(true, &[chunked[0], root, file]);
 }

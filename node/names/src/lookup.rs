@@ -8,7 +8,7 @@ use futures::stream::{self, Stream, StreamExt};
 use libp2p_identity::PeerId;
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -35,8 +35,12 @@ const GRACE: [(usize, Duration); 3] =
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of cached names, each with a record of up to 10 KiB. Rarely used ones are evicted.
 const CACHED_NAMES: usize = 1024;
-/// The maximum number of concurrent lookups. Further ones fail at once.
+/// The maximum number of concurrent lookups.
 const MAX_LOOKUPS: usize = 64;
+/// The maximum number of lookups that wait for their turn: the requests that one address may have open at the gateway.
+const MAX_QUEUED: usize = 512;
+/// How long a lookup waits for its turn. All that were running at its start end within this time.
+const QUEUE_TIMEOUT: Duration = LOOKUP_TIMEOUT.saturating_add(Duration::from_secs(1));
 /// The number of records that are read from one router in a lookup.
 const MAX_RECORDS: usize = 128;
 
@@ -55,6 +59,7 @@ pub(crate) struct Lookups {
     cache: Cache<IpnsName, LookupAnswer>,
     /// The sender of each lookup is dropped when the lookup has ended.
     running: Mutex<HashMap<IpnsName, watch::Receiver<Option<LookupAnswer>>>>,
+    permits: Semaphore,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
@@ -76,7 +81,14 @@ impl LookupAnswer {
 impl Lookups {
     pub(crate) fn new(backend: Arc<dyn NameBackend>) -> Arc<Self> {
         let (running, tasks, stop) = Default::default();
-        Arc::new(Self { backend, cache: Cache::new(CACHED_NAMES), running, tasks, stop })
+        Arc::new(Self {
+            backend,
+            cache: Cache::new(CACHED_NAMES),
+            running,
+            permits: Semaphore::new(MAX_LOOKUPS),
+            tasks,
+            stop,
+        })
     }
 
     /// Returns the cached answer, or the first one of a lookup. Records that are older than `known` are rejected.
@@ -125,13 +137,18 @@ impl Lookups {
         if let Some(lookup) = running.get(name) {
             return Ok(lookup.clone());
         }
-        if running.len() >= MAX_LOOKUPS {
+        if running.len() >= MAX_LOOKUPS + MAX_QUEUED {
             return Err(LookupFailure::Busy);
         }
         let (sender, receiver) = watch::channel(None);
         running.insert(name.clone(), receiver.clone());
         let (this, name) = (Arc::clone(self), name.clone());
         self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(async move {
+            let Ok(_permit) = timeout(QUEUE_TIMEOUT, this.permits.acquire()).await else {
+                // Not cached, because it says nothing about the name.
+                sender.send_replace(Some(LookupAnswer::new(Err(LookupFailure::Busy), None)));
+                return;
+            };
             let report = |answer: LookupAnswer| {
                 this.cache.insert(name.clone(), answer.clone());
                 sender.send_replace(Some(answer));

@@ -14,6 +14,8 @@ use crate::name::{ContentPath, ParseNameError};
 
 /// The size limit of an encoded IPNS record, from the specification.
 pub const MAX_RECORD_BYTES: usize = 10 * 1024;
+/// The longest value that is repeated for version 1. With a longer one, the record could become too large to be kept.
+const MAX_REPEATED_VALUE: usize = 1024;
 /// What the signature covers before the data.
 const SIGNATURE_PREFIX: &[u8] = b"ipns-signature:";
 
@@ -83,14 +85,14 @@ pub(crate) struct Envelope {
     pub(crate) value: Vec<u8>,
     #[prost(bytes = "vec", tag = "2")]
     pub(crate) signature_v1: Vec<u8>,
-    #[prost(uint64, tag = "3")]
-    pub(crate) validity_type: u64,
+    #[prost(uint64, optional, tag = "3")]
+    pub(crate) validity_type: Option<u64>,
     #[prost(bytes = "vec", tag = "4")]
     pub(crate) validity: Vec<u8>,
-    #[prost(uint64, tag = "5")]
-    pub(crate) sequence: u64,
-    #[prost(uint64, tag = "6")]
-    pub(crate) ttl: u64,
+    #[prost(uint64, optional, tag = "5")]
+    pub(crate) sequence: Option<u64>,
+    #[prost(uint64, optional, tag = "6")]
+    pub(crate) ttl: Option<u64>,
     #[prost(bytes = "vec", tag = "7")]
     pub(crate) public_key: Vec<u8>,
     #[prost(bytes = "vec", tag = "8")]
@@ -100,16 +102,17 @@ pub(crate) struct Envelope {
 }
 
 impl IpnsRecord {
-    /// Signs a record of version 2.
+    /// Signs a record of version 2. Unless its value is long, it also has the fields of version 1, which old programs require.
     ///
     /// # Errors
     /// The fields cannot be encoded, or the key cannot sign.
     pub fn sign(keypair: &Keypair, fields: &RecordFields) -> Result<Self, RecordError> {
         let validity = format_time(fields.expires).ok_or(RecordError::Malformed("Validity"))?;
         let ttl = i64::try_from(fields.ttl.as_nanos()).map_err(|_| RecordError::Malformed("TTL"))?;
+        let value = fields.value.to_string().into_bytes();
         let entries = vec![
-            ("Value".into(), Value::Bytes(fields.value.to_string().into_bytes().into())),
-            ("Validity".into(), Value::Bytes(validity.into_bytes().into())),
+            ("Value".into(), Value::Bytes(value.clone().into())),
+            ("Validity".into(), Value::Bytes(validity.clone().into_bytes().into())),
             ("ValidityType".into(), Value::Unsigned(0)),
             ("Sequence".into(), Value::Unsigned(fields.sequence)),
             ("TTL".into(), Value::Unsigned(ttl.unsigned_abs())),
@@ -118,7 +121,19 @@ impl IpnsRecord {
         let data = data.ok_or(RecordError::Malformed("data"))?;
         let signature = keypair.sign(&[SIGNATURE_PREFIX, &data].concat());
         let signature = signature.map_err(|_| RecordError::UnknownKey)?;
-        let envelope = Envelope { signature, data, ..Envelope::default() };
+        let mut envelope = Envelope { signature, data, ..Envelope::default() };
+        if value.len() <= MAX_REPEATED_VALUE {
+            let signature_v1 = keypair.sign(&[&value, validity.as_bytes(), b"EOL"].concat());
+            envelope = Envelope {
+                value,
+                signature_v1: signature_v1.map_err(|_| RecordError::UnknownKey)?,
+                validity_type: Some(0),
+                validity: validity.into_bytes(),
+                sequence: Some(fields.sequence),
+                ttl: Some(ttl.unsigned_abs()),
+                ..envelope
+            };
+        }
         Self::verify(keypair.public().to_peer_id(), &envelope.encode_to_vec())
     }
 
@@ -222,7 +237,8 @@ fn decode_fields(envelope: &Envelope) -> Result<RecordFields, RecordError> {
     let has_copies = !envelope.value.is_empty() || !envelope.signature_v1.is_empty();
     let is_same = envelope.value == value
         && envelope.validity == validity
-        && [envelope.validity_type, envelope.sequence, envelope.ttl] == [0, sequence, ttl];
+        && [envelope.validity_type, envelope.sequence, envelope.ttl].map(Option::unwrap_or_default)
+            == [0, sequence, ttl];
     if has_copies && !is_same {
         return Err(RecordError::Inconsistent);
     }

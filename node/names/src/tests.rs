@@ -200,6 +200,15 @@ fn rejected_records_have_a_reason() {
     }
 }
 
+#[test]
+fn a_record_has_the_fields_of_version_1_unless_its_value_is_long() {
+    let envelope = Envelope::decode(record(A, 0).as_bytes()).unwrap();
+    assert_eq!([envelope.validity_type, envelope.sequence], [Some(0); 2]);
+    let signed = [A.as_bytes(), &envelope.validity, b"EOL"].concat();
+    assert!(keypair(1).public().verify(&signed, &envelope.signature_v1));
+    assert!(record(&format!("{A}{}", "/long".repeat(600)), 0).as_bytes().len() < 3300);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(32), ..ProptestConfig::default() })]
 
@@ -289,11 +298,11 @@ async fn a_failed_lookup_names_its_reason() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_number_of_running_lookups_is_limited() {
+async fn lookups_above_the_limit_wait_for_a_limited_time() {
     let fixture = Fixture::new(&[]);
     fixture.serve(&[(3600, &record(A, 1))]);
     let look_up = |seed| fixture.names.record(keypair(seed).public().to_peer_id(), LookupMode::Cached);
-    let results = futures::future::join_all((0..70).map(look_up)).await;
+    let results = futures::future::join_all((0..2 * 64 + 6).map(look_up)).await;
     assert_eq!(results.iter().filter(|result| **result == Err(LookupFailure::Busy)).count(), 6);
 }
 

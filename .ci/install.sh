@@ -76,6 +76,7 @@ install_for_ignored_tests() {
     can_emulate_networks || fail "network namespaces and /dev/net/tun, for the tests with NATs"
     can_inject_faults || fail "mounts and faketime, for the table of faults"
     can_mount_fuse || fail "FUSE and bindfs, for a mount that hangs"
+    need mkfs.exfat=exfatprogs mount.exfat-fuse=exfat-fuse || fail "exfatprogs and exfat-fuse, for get on exFAT"
     need_go || fail "micromamba, or Go 1.25"
     (cd "${go_peer:?}" && go build -o /dev/null .) || fail "the modules of $go_peer"
     [ -n "${POP_ILP_MODULES:-}" ] || install_npm_peers

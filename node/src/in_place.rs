@@ -1,5 +1,6 @@
 //! Files outside of the store: those that were added in place, and the download of a temporary node.
 
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -57,10 +58,7 @@ pub(crate) fn verify(store: &Store, cancel: &Cancel, progress: &Reporter) -> Res
 /// Fails if writing to a path could replace a file that was added in place. Blocks the thread.
 pub(crate) fn check_output(stores: impl Iterator<Item = Store>, output: &Path) -> Result<()> {
     let Ok(output) = output.canonicalize() else { return Ok(()) };
-    let is_below = |file: &PathBuf| {
-        !file.iter().any(|name| name == DOWNLOAD_FOLDER)
-            && file.canonicalize().is_ok_and(|file| file.starts_with(&output))
-    };
+    let is_below = |file: &PathBuf| file.canonicalize().is_ok_and(|file| file.starts_with(&output));
     for store in stores {
         if let Some(file) = InPlace(&store).survey(None)?.files.into_keys().find(is_below) {
             let message = format!(
@@ -92,7 +90,15 @@ pub(crate) fn begin_download(
     progress: Reporter,
 ) -> impl FnOnce(&Store) -> Result<Store> {
     move |store| {
-        InPlace(store).download_into(&folder, &root, &mut report_reads(store, &cancel, &progress))?;
+        // An earlier share of the same files has another root, whose leaves need the check too.
+        let mut earlier: HashSet<Cid> = store.refs()?.iter().map(|found| found.root).collect();
+        for idle in store.idle_stagings() {
+            earlier.extend(store.stage(&idle.name)?.roots()?);
+        }
+        earlier.remove(&root);
+        for root in [root].into_iter().chain(earlier) {
+            InPlace(store).download_into(&folder, &root, &mut report_reads(store, &cancel, &progress))?;
+        }
         Ok(store.clone())
     }
 }

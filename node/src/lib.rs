@@ -74,6 +74,8 @@ pub use self::ticket_reach::is_local_ticket;
 pub mod internal {
     pub use crate::hanging_files::check_paths_answer;
     pub use pop_content::output::check_writable;
+    pub use pop_dag::internal::{is_name_refused, portable_name};
+    pub use pop_dag::unixfs::{AddOptions, ExcludePatterns, SourceTree};
     pub use pop_limiter::is_public_address;
     pub use pop_sites::internal::DEPLOY_CHECK;
     pub use pop_sites::internal::folder_fingerprint;

@@ -2,6 +2,7 @@
 
 mod args;
 mod byte_range;
+mod download_dir;
 mod export;
 mod file_name;
 mod get;

@@ -30,7 +30,8 @@ pub(crate) fn prompt(
     default: &str,
     check: impl Fn(&str) -> Result<(), String>,
 ) -> std::io::Result<String> {
-    let mut to = std::io::stderr().lock();
+    // Not locked, so that an interrupted command can print its error.
+    let mut to = std::io::stderr();
     loop {
         write!(to, "{text} [{}] ", if default.is_empty() { "none" } else { default })?;
         to.flush()?;

@@ -33,6 +33,16 @@ mod source;
 pub mod unixfs;
 pub mod walk;
 
+#[doc(hidden)]
+pub mod internal {
+    //! Items for the other crates of pop, which can change in any release.
+
+    pub use crate::unixfs::deviations::{
+        Deviation, DeviationList, Deviations, Obstacle, is_name_refused, portable_name,
+    };
+    pub use crate::unixfs::reuse::{Counterpart, find_entry};
+}
+
 pub use bytes::Bytes as Buf;
 pub use cid::multibase::Base;
 

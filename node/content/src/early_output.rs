@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use pop_api_error::Result;
 use pop_dag::BlockSource;
+use pop_dag::internal::Deviations;
 use pop_dag::unixfs::{self, Destination, EntryKind};
 use pop_dag::walk::ByteRange;
 use pop_rpc::{CidPath, Reporter};
@@ -74,7 +75,7 @@ impl OutputJob {
     /// If the future is dropped, the temporary output is deleted in the pool.
     ///
     /// # Errors
-    /// The retrieval has failed, which leaves the destination as it was. Or entries with too long names were left out.
+    /// The retrieval has failed, which leaves the destination as it was. Or entries were renamed or skipped.
     pub async fn write_during<T>(
         &self,
         retrieval: impl Future<Output = Result<T>>,
@@ -147,12 +148,17 @@ impl OutputJob {
             }
             // In an existing directory, entries are replaced one by one, which a failed retrieval could not undo.
             EntryKind::Directory if !found.exists && self.bytes.is_none() => {
-                let tree = self
-                    .destination()
+                let deviations = Deviations::default();
+                let tree = deviations
+                    .allow(self.destination())
                     .prepare_tree(&resolved.cid, &source, &tree_options(), &mut on_piece)
                     .ok()?;
                 may_appear()?;
-                tree.persist().ok().map(|tree| report_skipped(&tree, &self.progress))
+                // The store may have a block that was missing here.
+                if deviations.list().skipped > 0 {
+                    return None;
+                }
+                tree.persist().ok().map(|tree| report_skipped(&tree, &deviations, &self.path, &self.progress))
             }
             EntryKind::Directory | EntryKind::Raw | EntryKind::Symlink | EntryKind::Value => None,
         }

@@ -9,6 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use pop_api_error::{ApiError, Result, file_error};
+use pop_dag::internal::{Deviation, Deviations, Obstacle};
 use pop_dag::unixfs::{
     self, Attributes, Destination, EntryKind, ExportError, OutsideSymlinks, Resolved, TreeOptions, TreeStats,
 };
@@ -25,8 +26,8 @@ use super::output::PendingFile;
 /// The size of the write buffer in bytes. Leaves of the usual sizes are at least as large, and are written without a copy.
 const BUFFER: usize = 256 << 10;
 
-/// The number of characters of an overlong name that an error shows.
-const NAME_START: usize = 40;
+/// The number of characters of a long path that an error shows.
+const PATH_START: usize = 200;
 /// The number of replaced files that are named. They must fit into the queue of reports.
 const MAX_NAMED: usize = 40;
 
@@ -151,14 +152,20 @@ pub fn write_to_disk(
     match resolved.kind {
         EntryKind::Directory | EntryKind::Symlink => {
             let existing = find_existing(store, resolved.cid, destination.path());
-            let tree = destination.write_tree(&resolved.cid, store, &tree_options(), &mut on_piece);
+            let deviations = Deviations::default();
+            let tree = deviations.allow(destination).write_tree(
+                &resolved.cid,
+                store,
+                &tree_options(),
+                &mut on_piece,
+            );
             report_replaced(existing, progress);
             let tree = tree.inspect_err(|error| explain_export_error(error, progress))?;
             if resolved.kind == EntryKind::Symlink {
                 let target = fs::read_link(destination.path()).unwrap_or_default();
                 progress.note("write", format!("the content is a symlink to {}", target.display()));
             }
-            return report_skipped(&tree, progress);
+            return report_skipped(&tree, &deviations, destination.path(), progress);
         }
         EntryKind::File | EntryKind::Raw => {
             let pending = prepare_file(store, &resolved, bytes, destination, &mut on_piece, progress)?;
@@ -255,31 +262,49 @@ fn explain_export_error(error: &ExportError, progress: &Reporter) {
 /// Reports the number of files in a written tree, and the symlinks that were left out. Returns the number of these.
 ///
 /// # Errors
-/// Entries were left out because their names are too long.
-pub(crate) fn report_skipped(tree: &TreeStats, progress: &Reporter) -> Result<u64> {
+/// Entries were renamed or skipped.
+pub(crate) fn report_skipped(
+    tree: &TreeStats,
+    deviations: &Deviations,
+    output: &Path,
+    progress: &Reporter,
+) -> Result<u64> {
     for (link, target) in &tree.left_out_first {
         let note =
             format!("skipped: the symlink {} leads outside of the tree, to {target:?}", link.display());
         progress.note("write", note);
     }
     progress.report("files", tree.files, Some(tree.files));
-    long_name_error(tree).map_or(Ok(tree.left_out), Err)
+    let list = deviations.list();
+    if list.first.is_empty() {
+        return Ok(tree.left_out);
+    }
+    let mut lines: Vec<_> = list.first.iter().map(|deviation| describe(deviation, output)).collect();
+    let more = list.renamed + list.skipped - lines.len();
+    lines.extend((more > 0).then(|| format!("and {more} more")));
+    let has_conflict = list.first.iter().any(|deviation| deviation.obstacle == Obstacle::OtherKind);
+    let code = if has_conflict { ErrorCode::Usage } else { ErrorCode::BadInput };
+    let message = format!(
+        "{} is written, with exceptions: {} renamed, {} skipped",
+        output.display(),
+        list.renamed,
+        list.skipped
+    );
+    progress.set_failure_cause(Some(EventCause::Incomplete));
+    Err(ApiError::new(code, message).with_hint(lines.join("\n")))
 }
 
-/// Returns the error for exported entries whose names are too long for the file system, or `None` if there are none.
-fn long_name_error(tree: &TreeStats) -> Option<ApiError> {
-    let path = tree.too_long_first.first()?;
-    let name = path.file_name().unwrap_or_default();
-    let start: String = name.to_string_lossy().chars().take(NAME_START).collect();
-    let dir = path.parent().unwrap_or(path).display();
-    let length = name.len();
-    let mut message =
-        format!("{dir}/{start}… was not written: its name has {length} bytes, too many for a file");
-    if tree.too_long > 1 {
-        message.push_str(&format!("; {} more entries are left out for the same reason", tree.too_long - 1));
+/// Returns the line that names a renamed or skipped entry of `output`.
+fn describe(deviation: &Deviation, output: &Path) -> String {
+    let Deviation { path, obstacle, new_name } = deviation;
+    let mut path = path.strip_prefix(output).unwrap_or(path).display().to_string();
+    if let Some((end, _)) = path.char_indices().nth(PATH_START) {
+        path.replace_range(end.., "…");
     }
-    let hint = "everything else is written; `pop ls` names the entry, and `pop get CID -o NAME` writes it";
-    Some(ApiError::new(ErrorCode::BadInput, message).with_hint(hint))
+    match new_name {
+        Some(name) => format!("renamed {path:?} to {name:?}: {obstacle}"),
+        None => format!("skipped {path:?}: {obstacle}"),
+    }
 }
 
 #[cfg(test)]

@@ -17,9 +17,11 @@ pub mod ls;
 mod omissions;
 pub mod open_tx;
 pub mod output;
+mod output_disk;
 pub mod private;
 pub mod put;
 pub mod remove;
+mod reuse;
 pub mod secrets;
 pub mod site;
 mod space;
@@ -39,6 +41,8 @@ pub mod internal {
 
     pub use crate::deletion::{abort_retrievals, delete_root};
     pub use crate::omissions::Omissions;
+    pub use crate::output_disk::{Outline, OutputDisk};
+    pub use crate::reuse::reuse_level;
     use crate::secrets::SecretPaths;
     pub use crate::space::open_private_beside;
     pub use crate::store_marker::StoreMarker;

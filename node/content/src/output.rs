@@ -27,6 +27,10 @@ pub fn check_path_unused(path: &Path) -> Result<()> {
 
 /// Fails if nothing can be written to `output`, so that no content is retrieved in vain. Blocks the thread.
 pub fn check_writable(output: &Path) -> Result<()> {
+    if pop_dag::internal::is_name_refused(output) {
+        let message = format!("the file system refuses the name of {}", output.display());
+        return Err(ApiError::new(ErrorCode::BadInput, message).with_hint("choose another name with -o"));
+    }
     let entry = if output.is_dir() { partial_path(&output.join("entry")) } else { output.to_owned() };
     let probe = PendingFile::open(Destination::new(&entry, Some(0o077)), Attributes::NONE, output);
     probe.map(drop)

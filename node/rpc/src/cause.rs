@@ -29,6 +29,8 @@ pub enum EventCause {
     Payment,
     /// The output has replaced a file. The subject is its path.
     Replaced,
+    /// The output is written, but entries were renamed or skipped. The hint names them.
+    Incomplete,
     /// Any other cause, also one that only a later version knows.
     #[serde(other)]
     Other,

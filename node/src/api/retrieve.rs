@@ -1,5 +1,7 @@
 //! `get`: from the parameters of a call to a job for the retriever, and from its result to a file or a stream.
 
+mod delivery;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -31,6 +33,7 @@ use pop_units::{AttoFil, ByteCount};
 use pop_upstream::BaseUrl;
 use pop_wire::AccessKey;
 
+use self::delivery::{Delivery, may_be_changed};
 use super::content::{blocking_for, run_on_store};
 use super::peers::parse_address;
 use crate::in_place;
@@ -101,15 +104,8 @@ pub(super) async fn get(
     let result = match (&job, download) {
         _ if is_local => get_local(node, &params).await.map(|got| (got, None)),
         (None, _) => retrieve(node, &params, wanted.what, &progress, None).await.map(|got| (got, None)),
-        (Some(_), Some(store)) => {
-            let retrieval = Box::pin(retrieve(node, &params, wanted.what, &progress, None));
-            in_place::save_during(retrieval, &store, &node.pool).await.map(|got| (got, None))
-        }
-        (Some(job), None) => {
-            let blocks = Arc::<ArrivingBlocks>::default();
-            let observer = Arc::new(OutputObserver(Arc::clone(&blocks)));
-            let retrieval = Box::pin(retrieve(node, &params, wanted.what, &progress, Some(observer)));
-            job.write_during(retrieval, blocks, &node.pool).await
+        (Some(job), download) => {
+            Box::pin(retrieve_for(job, node, &params, wanted.what, download, &cancel)).await
         }
     };
     let (mut got, written) = result
@@ -128,10 +124,46 @@ pub(super) async fn get(
     Ok(got)
 }
 
+/// Retrieves the content of an output. `download` is the store of a temporary node. Also returns the number of skipped symlinks
+/// if the output is already written.
+async fn retrieve_for(
+    job: &OutputJob,
+    node: &NodeState,
+    params: &GetParams,
+    what: DagScope,
+    download: Option<Store>,
+    cancel: &Cancel,
+) -> Result<(GetResult, Option<u64>)> {
+    let delivery = || Delivery::new(node, params, job, cancel);
+    let is_direct = job.bytes.is_none() && !params.output.as_deref().is_some_and(crate::shares::is_spooled);
+    let result = if let Some(store) = download {
+        in_place::save_during(Box::pin(delivery().download()), &store, &node.pool)
+            .await
+            .map(|got| (got, None))
+    } else {
+        if is_direct {
+            delivery().check_stored().await?;
+        }
+        let blocks = Arc::<ArrivingBlocks>::default();
+        let observer = Arc::new(OutputObserver(Arc::clone(&blocks)));
+        let retrieval = Box::pin(retrieve(node, params, what, &job.progress, Some(observer)));
+        job.write_during(retrieval, blocks, &node.pool).await
+    };
+    match result {
+        Err(error) if is_direct && may_be_changed(&error, params, &job.progress) => {
+            Err(Box::pin(delivery().deliver_intact(error)).await)
+        }
+        result => result,
+    }
+}
+
 /// Returns the absolute path of the output, unless it cannot be written.
 async fn checked_output(node: &NodeState, params: &GetParams) -> Result<Option<PathBuf>> {
     let Some(output) = &params.output else { return Ok(None) };
-    let (output, stores) = (node.resolve_path(output)?, in_place::stores(node));
+    let output = node.resolve_path(output)?;
+    // The files in place of a temporary node are those of its own download.
+    let is_temporary = in_place::download_folder(&node.repo).is_some();
+    let stores = in_place::stores(node).filter(move |_| !is_temporary);
     if !params.replace {
         check_path_unused(&output)?;
     }
@@ -238,12 +270,9 @@ pub(super) async fn retrieve(
     let is_search = matches!(job.choice, SourceChoice::All) && job.request.peers.is_empty();
     let retrieved = node.retriever.retrieve(job).await.map_err(|failure| {
         progress.set_failure_cause(failure.event_cause());
-        ApiError::from(failure)
+        if is_search { crate::ipfs::search_error(node, failure) } else { failure.into() }
     });
-    let got = to_api_result(
-        params,
-        retrieved.map_err(|error| if is_search { crate::ipfs::add_hint(node, error) } else { error })?,
-    );
+    let got = to_api_result(params, retrieved?);
     if let Some(key) = key {
         let (private, root) = (node.private.clone(), params.cid.cid);
         node.pool.run(move || private.set_key(&root, key)).await??;

@@ -1,9 +1,8 @@
 //! `get` and `cat`: retrieve content and write it to a path or to stdout.
 
-use std::fs::{self, DirBuilder};
+use std::fs;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io::{self, IsTerminal};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use pop_node::internal::{DOWNLOAD_FOLDER, check_writable, is_spooled};
@@ -12,6 +11,7 @@ use pop_rpc::{Client, Error, ErrorCode, EventCause, GetParams, GetResult, NoPara
 use pop_units::{AttoFil, ByteCount, Overflow};
 
 use super::args::{GetArgs, RetrievalArgs};
+use super::download_dir::DownloadDir;
 use super::get_progress::GetProgress;
 use super::output_target::OutputTarget;
 use super::standalone::TemporaryNode;
@@ -21,7 +21,7 @@ use crate::context::Context;
 use crate::failure::{CommandFailure, without_cause};
 use crate::interrupt::until_interrupted;
 use crate::start::TempDir;
-use crate::{blocking, errors, input, paths};
+use crate::{blocking, errors, input, paths, questions};
 
 /// Maximum size of the input of `get -` in bytes: many times that of a ticket.
 const MAX_INPUT: u64 = 64 << 10;
@@ -130,10 +130,14 @@ async fn get_standalone(
     context: &Context,
 ) -> Result<(), Error> {
     let temporary = (args.output.as_deref() == Some(Path::new("-"))).then(TempDir::on_disk).transpose()?;
-    let repo = match &temporary {
-        Some(dir) => dir.path().join("repo"),
-        None => create_download_dir(args.output.as_deref(), name)?,
+    let marker = output_marker(&args);
+    let dir = match &temporary {
+        Some(dir) => DownloadDir { path: dir.path().join("repo"), is_new: true },
+        None => DownloadDir::open(args.output.as_deref(), name, marker.as_deref())?,
     };
+    dir.note_others(context.output);
+    let DownloadDir { path: repo, is_new } = dir;
+    let shown = paths::to_display(&repo);
     let context = standalone::context_in(&repo, context);
     let mut node = TemporaryNode::start(&context, settings).await.map_err(|error| {
         if pop_rpc::socket::is_locked(&repo) {
@@ -143,14 +147,15 @@ async fn get_standalone(
             )
             .with_hint("wait until it has ended");
         }
-        // This deletes only empty directories.
-        let _ = fs::remove_dir(repo.join(DOWNLOAD_FOLDER)).and_then(|()| fs::remove_dir(&repo));
-        error
+        if is_new && fs::remove_dir_all(&repo).is_ok() { error } else { add_kept_hint(error.into(), &shown) }
     })?;
-    let result = node.run(get(args, &context)).await;
-    let is_kept = result.is_err() && temporary.is_none() && has_content(&context).await.unwrap_or(true);
+    // Without the marker, only the same content continues here.
+    let _ = marker.map(|marker| fs::write(repo.join(marker), ""));
+    let result = node.run(Box::pin(get(args, &context))).await;
+    // The next command finds written files in the output.
+    let is_unwritten = result.as_ref().is_err_and(|failure| failure.cause != Some(EventCause::Incomplete));
+    let is_kept = is_unwritten && temporary.is_none() && has_content(&context).await.unwrap_or(true);
     node.stop().await;
-    let shown = paths::to_display(&repo);
     if is_kept {
         return result.map_err(|failure| add_kept_hint(failure, &shown));
     }
@@ -164,7 +169,7 @@ async fn get_standalone(
 fn add_kept_hint(failure: CommandFailure, kept: &str) -> Error {
     let CommandFailure { error, cause, only_advises_retry } = failure;
     let is_changed = cause == Some(EventCause::FileChanged);
-    let next = if is_changed { "delete it if the file stays changed" } else { CONTINUE_HINT };
+    let next = if is_changed { "the new ticket continues with it" } else { CONTINUE_HINT };
     let own = error.hint.as_ref().filter(|_| !only_advises_retry).map(|hint| format!("{hint}\n"));
     error.with_hint(format!("{}what has arrived is kept in {kept}; {next}", own.unwrap_or_default()))
 }
@@ -177,19 +182,13 @@ async fn has_content(context: &Context) -> Result<bool, Error> {
     Ok(has_files || store.used.saturating_add(store.private) > WORTH_KEEPING)
 }
 
-/// Creates the directory for the blocks of the content `name` on the file system of the output, or finds that of an earlier command.
-fn create_download_dir(output: Option<&Path>, name: &str) -> Result<PathBuf, Error> {
-    let output = paths::to_absolute(output.unwrap_or(Path::new(".")))?;
-    let parent = output.parent().filter(|_| !output.is_dir()).unwrap_or(&output);
-    let dir = parent.join(format!(".pop-get-{name}"));
-    let is_own = |found: fs::Metadata| found.is_dir() && found.uid() == rustix::process::geteuid().as_raw();
-    match DirBuilder::new().mode(0o700).create(&dir) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(errors::file_error(parent, &error)),
-        // In a directory like /tmp, another user could have created it to read the content.
-        Err(error) if !dir.symlink_metadata().is_ok_and(is_own) => Err(errors::file_error(&dir, &error)),
-        Ok(()) | Err(_) => Ok(dir),
-    }
-    .map_err(|error| error.with_hint("choose another path with -o"))
+/// Returns the name of a file by which another ticket for the same name and output finds the download.
+fn output_marker(args: &GetArgs) -> Option<String> {
+    let Target::Ticket(ticket) = &args.target.content else { return None };
+    let path = [&ticket.target().path[..], &args.target.below].concat().join("/");
+    let output = args.output.as_deref().and_then(Path::file_name).unwrap_or_default();
+    (!path.is_empty() || !output.is_empty())
+        .then(|| format!("output-{}", digest(&format!("{}/{path}", output.display()))))
 }
 
 /// Retrieves content with the node of the repo, and writes it.
@@ -203,45 +202,41 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), CommandFailure> {
     cid.path.extend(args.target.below);
     let name = file_name::safe_file_name(&cid, is_ipns || ticket.is_some());
     let mut target = match chosen {
-        None if !args.keep_only && args.depth.is_none() => {
-            let target = OutputTarget::file(Path::new(&name))?;
-            // Checked here and not by the daemon, which may not have access to the caller's files.
-            if !args.force {
-                target.check_unused()?;
-            }
-            Some(target)
-        }
+        None if !args.keep_only && args.depth.is_none() => Some(default_target(&name, args.force)?),
         chosen => chosen,
     };
-    let mut params = GetParams::new(cid);
-    params.ticket = ticket;
-    params.replace = args.force || args.output.is_some();
-    params.depth = args.depth;
+    let has_ticket = ticket.is_some();
+    let replace = args.force || args.output.is_some();
+    let mut params = GetParams { ticket, replace, depth: args.depth, ..GetParams::new(cid) };
     set_terms(&mut params, args.terms);
     let mut progress = GetProgress::new(&params, context);
     let mut first = None;
     let mut replaced = None;
     if let Some(target) = &mut target {
-        if target.is_stdout() && ls::is_directory(&client, &params, &mut progress).await? {
-            let error = Error::new(ErrorCode::BadInput, format!("{} is a directory", params.cid));
-            return Err(CommandFailure::from(error).with_hint(
-                "write it with `pop get`, or add the name of a file to the path; `pop ls` lists the names",
-            ));
+        if target.is_stdout() {
+            check_is_file(&client, &params, &mut progress).await?;
         }
         // The user of a ticket may not know what it contains.
-        if args.output.is_some()
-            && (target.is_folder() || (params.ticket.is_some() && target.path().is_file()))
-        {
+        let is_folder = target.is_folder();
+        let must_fit = args.output.is_some() && (is_folder || (has_ticket && target.path().is_file()));
+        // With the first block, the node can compare the size with the free space.
+        if must_fit || (has_ticket && !target.is_stdout() && params.bytes.is_none()) {
             check_writable(target.path()).map_err(Error::from)?;
             first = Some(get_first_block(&client, &mut params, &mut progress).await?);
-            let is_folder = target.is_folder();
-            target.fit(ls::is_directory(&client, &params, &mut progress).await?, &name)?;
+        }
+        if must_fit {
+            let entries = ls::list_directory(&client, &params, &mut progress).await?;
+            target.fit(entries.is_some(), &name)?;
+            if let Some(entries) = entries.filter(|_| !args.force && questions::can_ask(context.output)) {
+                progress.end_line();
+                target.confirm_merge(&entries, &name).await?;
+            }
             replaced = (is_folder && target.path().is_file()).then(|| paths::to_display(target.path()));
         }
         params.output = Some(target.path_for_daemon(&client, context)?);
     }
     let options = target.as_ref().map(OutputTarget::options).unwrap_or_default();
-    let has_ticket = params.ticket.is_some();
+    let renamed = target.as_ref().and_then(OutputTarget::renaming_error);
     let got = progress.finish(client.get_with(params.clone(), options).await?).await?;
     let files = progress.into_file_count();
     let got = add_results(first, got).map_err(|error| Error::of(ErrorCode::Internal, &error))?;
@@ -252,6 +247,9 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), CommandFailure> {
         return Ok(());
     }
     replaced.inspect(|path| context.output.note(&format!("replaced {path}")));
+    if let Some(error) = renamed {
+        return Err(CommandFailure { cause: Some(EventCause::Incomplete), ..error.into() });
+    }
     context.output.show(&got, |got| match &got.path {
         Some(path) if has_ticket && got.spent_atto.is_zero() && context.verbose == 0 => {
             text::format_received(got, path, files)
@@ -259,6 +257,31 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), CommandFailure> {
         _ => text::format_get(got, files),
     });
     Ok(())
+}
+
+/// Returns the target in the current directory, which may exist only with `force`.
+fn default_target(name: &str, force: bool) -> Result<OutputTarget, Error> {
+    let target = OutputTarget::named(name)?;
+    // Checked here and not by the daemon, which may not have access to the caller's files.
+    if !force {
+        target.check_unused()?;
+    }
+    Ok(target)
+}
+
+/// Fails if the content is a directory.
+async fn check_is_file(
+    client: &Client,
+    params: &GetParams,
+    progress: &mut GetProgress,
+) -> Result<(), CommandFailure> {
+    if ls::list_directory(client, params, progress).await?.is_none() {
+        return Ok(());
+    }
+    let error = Error::new(ErrorCode::BadInput, format!("{} is a directory", params.cid));
+    Err(CommandFailure::from(error).with_hint(
+        "write it with `pop get`, or add the name of a file to the path; `pop ls` lists the names",
+    ))
 }
 
 /// Copies the output to a target that the daemon could not write, and returns whether that is stdout.
@@ -309,6 +332,9 @@ fn add_results(first: Option<GetResult>, mut rest: GetResult) -> Result<GetResul
     if rest.source == Source::Local {
         return Ok(GetResult { size: rest.size, left_out: rest.left_out, ..first });
     }
+    // The output may have had all other blocks.
+    rest.provider = rest.provider.or(first.provider);
+    rest.transport = rest.transport.or(first.transport);
     rest.spent_atto = rest.spent_atto.checked_add(first.spent_atto)?;
     rest.fees_atto = rest.fees_atto.checked_add(first.fees_atto)?;
     rest.vouchers += first.vouchers;

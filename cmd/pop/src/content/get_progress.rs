@@ -58,6 +58,11 @@ impl GetProgress {
             .map_err(|error| self.explain(error))
     }
 
+    /// Ends the current line of the display, so that a question can follow.
+    pub(super) fn end_line(&mut self) {
+        self.display = ProgressDisplay::new(self.output);
+    }
+
     /// Ends the display, and returns the number of files in a written directory.
     pub(super) fn into_file_count(self) -> Option<u64> {
         self.files
@@ -67,7 +72,12 @@ impl GetProgress {
         let failure = CommandFailure::from(released::explain_error(sent));
         let code = failure.error.code;
         let cause = failure.cause;
-        if cause == Some(EventCause::FileChanged) {
+        if cause == Some(EventCause::FileChanged) && self.files.is_some() {
+            let skipped = failure.error.hint.clone().unwrap_or_default();
+            let next = "ask the sender to share it again; `pop get --force` with the new ticket fetches only the rest";
+            CommandFailure { cause: Some(EventCause::Incomplete), ..failure }
+                .with_hint(format!("{skipped}\n{next}"))
+        } else if cause == Some(EventCause::FileChanged) {
             failure.with_hint("ask the sender to share it again")
         } else if self.has_path && code == ErrorCode::NotFound {
             failure.with_hint("check the path after the ticket; `pop ls TICKET` lists the names")

@@ -50,16 +50,16 @@ pub(super) async fn run(
     result.map_err(|failure| failure.error)
 }
 
-/// Returns whether the content is a directory. Retrieves only the blocks that `ls` needs.
-pub(super) async fn is_directory(
+/// Returns the entries if the content is a directory. Retrieves only the blocks that `ls` needs.
+pub(super) async fn list_directory(
     client: &Client,
     params: &GetParams,
     progress: &mut GetProgress,
-) -> Result<bool, CommandFailure> {
+) -> Result<Option<Vec<DirectoryEntry>>, CommandFailure> {
     let GetParams { cid, ticket, peer, providers, timeout, .. } = params.clone();
     let listed =
         progress.finish(client.ls(LsParams { cid, ticket, peer, providers, timeout }).await?).await?;
-    Ok(listed.kind == Kind::Directory)
+    Ok((listed.kind == Kind::Directory).then_some(listed.entries))
 }
 
 /// Formats a directory as a table of its entries, or other content as one line.

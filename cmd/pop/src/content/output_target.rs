@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use pop_rpc::{Client, Error, ErrorCode, OutputOptions};
+use pop_node::internal::{is_name_refused, portable_name};
+use pop_rpc::{Client, DirectoryEntry, Error, ErrorCode, OutputOptions};
 use rustix::fs::Mode;
 use rustix::process::umask;
 
@@ -18,6 +19,8 @@ pub(super) struct OutputTarget {
     spool: Option<OutputFile>,
     /// The directory for the daemon's output if it cannot write to `path` itself.
     shared_dir: Option<SharedDir>,
+    /// The name of the content, if the file system has refused it.
+    refused_name: Option<String>,
 }
 
 impl OutputTarget {
@@ -35,12 +38,78 @@ impl OutputTarget {
             return Err(Error::new(ErrorCode::Usage, message).with_hint(hint));
         }
         let spool = OutputFile::new(&context.repo)?;
-        Ok(Self { path: spool.path_for_daemon(), spool: Some(spool), shared_dir: None })
+        Ok(Self { path: spool.path_for_daemon(), spool: Some(spool), shared_dir: None, refused_name: None })
     }
 
     /// Creates the target for a path, which is relative to the current directory.
     pub(super) fn file(path: &Path) -> Result<Self, Error> {
-        Ok(Self { path: to_absolute(path)?, spool: None, shared_dir: None })
+        Ok(Self { path: to_absolute(path)?, spool: None, shared_dir: None, refused_name: None })
+    }
+
+    /// Creates the target for content with this name in the current directory.
+    pub(super) fn named(name: &str) -> Result<Self, Error> {
+        let mut target = Self::file(Path::new(name))?;
+        target.path.pop();
+        target.push(name);
+        Ok(target)
+    }
+
+    /// Appends a name to the path, or its replacement if the file system refuses it.
+    fn push(&mut self, name: &str) {
+        self.path.push(name);
+        if is_name_refused(&self.path) {
+            self.path.set_file_name(portable_name(name.as_ref()));
+            self.refused_name = Some(name.to_owned());
+        }
+    }
+
+    /// Returns the error with which a command ends that has written the content under another name.
+    pub(super) fn renaming_error(&self) -> Option<Error> {
+        let message = format!(
+            "renamed {:?} to {:?}: the file system refuses the name",
+            self.refused_name.as_ref()?,
+            self.path.file_name()?
+        );
+        Some(Error::new(ErrorCode::BadInput, message).with_hint("everything is written"))
+    }
+
+    /// Asks on the terminal before the `entries` of the directory `name` replace others, and offers an unused subfolder. A
+    /// question stays open if the future is dropped.
+    pub(super) async fn confirm_merge(
+        &mut self,
+        entries: &[DirectoryEntry],
+        name: &str,
+    ) -> Result<(), Error> {
+        let exists = |name: &str| self.path.join(name).symlink_metadata().is_ok();
+        let common: Vec<_> = entries.iter().filter(|entry| exists(&entry.name)).collect();
+        let Some(first) = common.first() else { return Ok(()) };
+        let folder = paths::to_display(&self.path);
+        let more = if common.len() > 1 {
+            format!(" and {} more of these names", common.len() - 1)
+        } else {
+            String::new()
+        };
+        let numbered = (2..=u16::MAX).map(|number| format!("{name}-{number}"));
+        let unused = [name.to_owned()].into_iter().chain(numbered).find(|name| !exists(name));
+        let subfolder = unused.unwrap_or_else(|| name.to_owned());
+        let question = format!(
+            "{folder:?} already has {:?}{more}.\nWrite to the new subfolder {subfolder:?} (s), replace files (r), or cancel (c)?",
+            first.name
+        );
+        let check = |text: &str| {
+            ["s", "r", "c"].contains(&text).then_some(()).ok_or_else(|| "answer s, r or c".to_owned())
+        };
+        let answer =
+            crate::blocking::run_blocking(move || crate::questions::prompt(&question, "s", check)).await;
+        match answer.map_err(|error| Error::of(ErrorCode::Internal, &error))?.as_str() {
+            "s" => {
+                self.push(&subfolder);
+                self.check_unused()
+            }
+            "r" => Ok(()),
+            _ => Err(Error::new(ErrorCode::Refused, format!("{folder} was not changed"))
+                .with_hint("choose another path with -o")),
+        }
     }
 
     /// Returns the absolute output path. For stdout, this is the path of the temporary file.
@@ -69,7 +138,7 @@ impl OutputTarget {
             std::fs::create_dir(&self.path).map_err(|error| crate::errors::file_error(&self.path, &error))?;
         }
         if is_into_folder {
-            self.path.push(name);
+            self.push(name);
         }
         if !self.path.exists() || self.path.is_dir() == is_directory {
             return Ok(());

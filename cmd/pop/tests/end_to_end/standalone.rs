@@ -2,6 +2,8 @@
 
 mod in_place;
 mod links;
+mod receiving;
+mod sending;
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -18,6 +20,15 @@ fn pop(user: &Node, args: &[&str]) -> Command {
     let mut command = user.command(args);
     command.env("POP_LISTEN", "/ip4/127.0.0.1/tcp/0").env("TMPDIR", user.file(""));
     command
+}
+
+/// Like [`pop`], but the command runs on a terminal.
+fn on_terminal(user: &Node, line: &str) -> Command {
+    let (inner, mut script) = (pop(user, &[]), Command::new("script"));
+    script.args(["-qefc", &format!("exec \"$PROGRAM\" {line}"), "/dev/null"]).current_dir(user.file(""));
+    script.env_clear().envs(inner.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    script.env("PROGRAM", inner.get_program()).stdin(std::process::Stdio::null());
+    script
 }
 
 /// Returns the names in the home folder of `user`.
@@ -198,13 +209,6 @@ fn scripts_and_wrong_arguments_get_no_temporary_node() {
 #[test]
 #[ignore = "needs the program script"]
 fn a_terminal_without_a_daemon_needs_no_flag() {
-    let on_terminal = |user: &Node, line: &str| {
-        let (inner, mut script) = (pop(user, &[]), Command::new("script"));
-        script.args(["-qefc", &format!("exec \"$PROGRAM\" {line}"), "/dev/null"]).current_dir(user.file(""));
-        script.env_clear().envs(inner.get_envs().filter_map(|(name, value)| Some((name, value?))));
-        script.env("PROGRAM", inner.get_program()).stdin(std::process::Stdio::null());
-        script
-    };
     let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
     fs::write(sender.file("a"), "content").unwrap();
     let share = Running::start(&mut on_terminal(&sender, "share a"));

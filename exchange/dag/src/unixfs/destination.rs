@@ -6,6 +6,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::deviations::Deviations;
 use crate::codec::unixfs::Attributes;
 
 /// The permission bits of a mode.
@@ -20,12 +21,13 @@ const SET_GROUP_ID: u32 = 0o2000;
 pub struct Destination<'a> {
     pub(super) path: &'a Path,
     pub(super) umask: Option<u32>,
+    pub(super) deviations: Option<&'a Deviations>,
 }
 
 impl<'a> Destination<'a> {
     /// Creates a destination. Without a `umask`, that of this process applies, except to modes that the content has stored.
     pub const fn new(path: &'a Path, umask: Option<u32>) -> Self {
-        Self { path, umask }
+        Self { path, umask, deviations: None }
     }
 
     /// Returns the path.
@@ -63,6 +65,13 @@ impl<'a> Destination<'a> {
     fn mode(&self, stored: Attributes, default: u32) -> Option<u32> {
         let mode = stored.mode.or(self.umask.map(|_| default))?;
         Some(mode & PERMISSIONS & !self.umask.unwrap_or(0))
+    }
+}
+
+impl Deviations {
+    /// Returns a destination whose exports report here, and leave files in place that already have the right content.
+    pub const fn allow<'a>(&'a self, destination: Destination<'a>) -> Destination<'a> {
+        Destination { deviations: Some(self), ..destination }
     }
 }
 

@@ -12,13 +12,15 @@ use std::rc::Rc;
 use bytes::Bytes as Buf;
 use pop_units::{ByteCount, name};
 use rustix::fd::OwnedFd;
+use rustix::io::Errno;
 
 use super::attributes::read_attributes;
 use super::destination::Destination;
+use super::deviations::{Deviation, Deviations, Obstacle, portable_name};
 use super::directory::is_valid_file_name;
 use super::listing::Listing;
 use super::read::{EntryKind, decode_symlink_target, kind_and_size, load_block};
-use super::symlink::{SymlinkChecker, is_valid_target};
+use super::symlink::{SymlinkChecker, is_indirect, is_valid_target};
 use super::write::{DiskWriter, FileBody, TemporaryEntry};
 use super::{ExportError, MAX_TREE_DEPTH};
 use crate::Cid;
@@ -131,7 +133,7 @@ impl Destination<'_> {
         progress: &mut dyn FnMut(ByteCount),
     ) -> Result<TreeStats, ExportError> {
         let mut writer = DiskWriter::new(self, source, options.overwrite, progress);
-        TreeExporter::new(self.path, source, options).export(root, &mut writer)
+        TreeExporter::new(self, source, options).export(root, &mut writer)
     }
 
     /// Writes a directory tree under a temporary name, and changes nothing at the destination.
@@ -151,7 +153,7 @@ impl Destination<'_> {
         }
         let mut writer = DiskWriter::new(self, source, options.overwrite, progress);
         writer.keeps_root_pending = true;
-        let stats = TreeExporter::new(self.path, source, options).export(root, &mut writer)?;
+        let stats = TreeExporter::new(self, source, options).export(root, &mut writer)?;
         let (parent, _) = writer.open_parent(self.path)?;
         let temporary = writer.pending_root.ok_or_else(wrong_kind)?;
         Ok(PendingTree { temporary, parent, path: self.path.to_owned(), stats })
@@ -186,6 +188,13 @@ struct TreeExporter<'a> {
     /// The open directories, from the root to the parent of the current entry.
     open: Vec<OpenDirectory<'a>>,
     symlinks: SymlinkChecker,
+    deviations: Option<&'a Deviations>,
+    /// The number of entries that were skipped as deviations.
+    skipped: u64,
+    /// Whether a name leads to another entry on disk than in the DAG. An indirect symlink is checked against the DAG, so a tree
+    /// never has both.
+    has_collision: bool,
+    has_indirect_symlink: bool,
 }
 
 /// A directory that is being exported, and its remaining entries.
@@ -196,14 +205,18 @@ struct OpenDirectory<'a> {
 }
 
 impl<'a> TreeExporter<'a> {
-    fn new(dest: &Path, source: &'a dyn BlockSource, options: &'a TreeOptions) -> Self {
+    fn new(dest: Destination<'a>, source: &'a dyn BlockSource, options: &'a TreeOptions) -> Self {
         Self {
             source,
             options,
             stats: TreeStats::default(),
-            path: dest.to_owned(),
+            path: dest.path.to_owned(),
             open: Vec::new(),
             symlinks: SymlinkChecker::default(),
+            deviations: dest.deviations,
+            skipped: 0,
+            has_collision: false,
+            has_indirect_symlink: false,
         }
     }
 
@@ -222,7 +235,7 @@ impl<'a> TreeExporter<'a> {
             }
             self.path.push(OsStr::from_bytes(&name::to_bytes(&entry.name)));
             let depth = self.open.len();
-            let visited = self.export_entry(&entry.cid, writer);
+            let visited = self.export_or_deviate(&entry.cid, writer);
             if visited.as_ref().is_err_and(|error| self.is_too_long(error)) {
                 self.open.truncate(depth);
                 self.stats.too_long += 1;
@@ -239,6 +252,37 @@ impl<'a> TreeExporter<'a> {
         Ok(self.stats)
     }
 
+    /// Writes an entry of a directory. If deviations are allowed, an obstacle leads to another name, or the entry is skipped.
+    fn export_or_deviate(&mut self, cid: &Cid, writer: &mut DiskWriter<'_>) -> Result<(), ExportError> {
+        let Some(deviations) = self.deviations else { return self.export_entry(cid, writer) };
+        let Some(obstacle) = self.try_entry(cid, writer)? else { return Ok(()) };
+        let mut deviation = Deviation { path: self.path.clone(), obstacle, new_name: None };
+        if matches!(obstacle, Obstacle::Name | Obstacle::SameName) {
+            let name = portable_name(self.path.file_name().unwrap_or_default());
+            self.path.set_file_name(&name);
+            match self.try_entry(cid, writer)? {
+                Some(obstacle) => deviation.obstacle = obstacle,
+                None => deviation.new_name = Some(name),
+            }
+        }
+        self.skipped += u64::from(deviation.new_name.is_none());
+        deviations.push(deviation);
+        Ok(())
+    }
+
+    /// Writes an entry, or returns what is in its way.
+    fn try_entry(&mut self, cid: &Cid, writer: &mut DiskWriter<'_>) -> Result<Option<Obstacle>, ExportError> {
+        let depth = self.open.len();
+        let Err(error) = self.export_entry(cid, writer) else { return Ok(None) };
+        self.open.truncate(depth);
+        let obstacle = Obstacle::of(&error);
+        self.has_collision |= matches!(obstacle, Some(Obstacle::SameName | Obstacle::OtherKind));
+        if obstacle.is_none() || (self.has_collision && self.has_indirect_symlink) {
+            return Err(error);
+        }
+        Ok(obstacle)
+    }
+
     /// Returns true if the file system rejected the name of the current entry as too long.
     fn is_too_long(&self, error: &ExportError) -> bool {
         let ExportError::Io { path, source } = error else { return false };
@@ -247,7 +291,7 @@ impl<'a> TreeExporter<'a> {
 
     /// Writes an entry. A directory is only opened; its entries are written by the following calls.
     fn export_entry(&mut self, cid: &Cid, writer: &mut DiskWriter<'_>) -> Result<(), ExportError> {
-        if self.stats.entries() >= self.options.max_entries {
+        if self.stats.entries() + self.skipped >= self.options.max_entries {
             return Err(ExportError::TooMany { limit: self.options.max_entries });
         }
         if is_leaf(cid) {
@@ -321,7 +365,18 @@ impl<'a> TreeExporter<'a> {
             }
         };
         if inside {
-            writer.write_symlink(&self.path, &target, attributes)?;
+            if self.has_collision && is_indirect(&target) {
+                return Err(ExportError::Link { path: self.path.clone(), target });
+            }
+            match writer.write_symlink(&self.path, &target, attributes) {
+                Err(ExportError::Io { path, source })
+                    if lacks_symlinks(&source) && self.deviations.is_some() && !self.open.is_empty() =>
+                {
+                    return Err(ExportError::Link { path, target });
+                }
+                written => written?,
+            }
+            self.has_indirect_symlink |= is_indirect(&target);
             self.stats.symlinks += 1;
             return Ok(());
         }
@@ -337,6 +392,11 @@ impl<'a> TreeExporter<'a> {
             }
         }
     }
+}
+
+/// Returns whether drivers without symlinks refuse one with this error.
+fn lacks_symlinks(error: &std::io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::NOSYS | Errno::PERM | Errno::NOTSUP))
 }
 
 #[cfg(test)]

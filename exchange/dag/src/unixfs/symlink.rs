@@ -31,6 +31,11 @@ pub(super) fn is_valid_target(target: &str) -> bool {
     !target.is_empty() && name::to_bytes(target).len() <= MAX_TARGET && !target.contains('\0')
 }
 
+/// Returns true if `target` has a `..` after a name, so that other entries decide whether it stays inside.
+pub(super) fn is_indirect(target: &str) -> bool {
+    segments(target).skip_while(|part| *part == "..").any(|part| part == "..")
+}
+
 impl SymlinkChecker {
     /// Returns true if a symlink cannot point outside the tree, even through other symlinks. `path` contains the
     /// directories from the root of the tree to the parent of the symlink.
@@ -50,9 +55,8 @@ impl SymlinkChecker {
         if !is_relative(target) {
             return Ok(false);
         }
-        let ups = segments(target).take_while(|part| *part == "..").count();
-        if !segments(target).skip(ups).any(|part| part == "..") {
-            return Ok(ups < path.len());
+        if !is_indirect(target) {
+            return Ok(segments(target).take_while(|part| *part == "..").count() < path.len());
         }
         if self.lookups >= MAX_LOOKUPS {
             return Ok(false);

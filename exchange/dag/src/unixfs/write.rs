@@ -7,8 +7,9 @@
 use std::collections::HashSet;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
-use std::io::Write;
+use std::io::{Read, Write};
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
@@ -161,12 +162,26 @@ impl<'a> DiskWriter<'a> {
         }
     }
 
+    /// Returns the existing file at `path` and its size, if it already has this content and no other name.
+    fn find_identical(&mut self, path: &Path, content: &FileBody) -> Option<(File, ByteCount)> {
+        let name = file_name(path);
+        let parent = self.directories.last().filter(|parent| parent.unused.contains(name))?;
+        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let file = File::from(rustix::fs::openat(&parent.fd, name, flags, Mode::empty()).ok()?);
+        let found = file.metadata().ok().filter(|found| found.is_file() && found.nlink() == 1)?;
+        let size = self
+            .write_content(content, path, &mut Comparison(&file))
+            .ok()
+            .filter(|size| size.get() == found.len())?;
+        self.claim_name(path).ok().map(|()| (file, size))
+    }
+
     /// Writes the content of a file from its blocks, and returns its size.
     fn write_content(
         &mut self,
         content: &FileBody,
         path: &Path,
-        file: &mut File,
+        file: &mut dyn Write,
     ) -> Result<ByteCount, ExportError> {
         let source = self.source;
         let data = match content {
@@ -206,6 +221,12 @@ impl DiskWriter<'_> {
             }
         }
         let (parent, new) = self.open_parent(path)?;
+        if !new && !self.directories.is_empty() && self.destination.deviations.is_some() {
+            // Otherwise a refused name would show only when the directory is complete.
+            rustix::fs::mkdirat(&parent, file_name(path), Mode::RWXU)
+                .and_then(|()| rustix::fs::unlinkat(&parent, file_name(path), AtFlags::REMOVEDIR))
+                .map_err(|errno| create_error(path, errno))?;
+        }
         let temporary = (!new).then(|| TemporaryEntry::in_same_directory(path, true));
         let temporary_name = temporary.as_ref().map(TemporaryEntry::name);
         let name = temporary_name.as_deref().unwrap_or(file_name(path));
@@ -252,6 +273,13 @@ impl DiskWriter<'_> {
         let may_replace = self.directories.last().is_none_or(|parent| !parent.new);
         let replaced = may_replace.then(|| fs::symlink_metadata(path).ok()).flatten();
         let access = self.destination.file_access(attributes, replaced.as_ref());
+        if self.destination.deviations.is_some()
+            && replaced.is_some_and(|found| found.is_file())
+            && let Some((file, size)) = self.find_identical(path, &content)
+        {
+            access.apply_to(&file);
+            return Ok(size);
+        }
         let finished = match &content {
             FileBody::Leaf(root) | FileBody::File(root, _) => self.source.finished_file(root),
             FileBody::Value(_) => None,
@@ -277,7 +305,13 @@ impl DiskWriter<'_> {
             let fd =
                 rustix::fs::openat(parent, name, flags, mode).map_err(|errno| create_error(path, errno))?;
             let mut file = File::from(fd);
-            let size = writer.write_content(&content, path, &mut file)?;
+            let size = writer.write_content(&content, path, &mut file);
+            let Ok(size) = size else {
+                // The export may go on without this file.
+                drop(file);
+                let _ = rustix::fs::unlinkat(parent, name, AtFlags::empty());
+                return size;
+            };
             access.apply_to(&file);
             Ok(size)
         })
@@ -302,6 +336,21 @@ impl DiskWriter<'_> {
             Ok(ByteCount::ZERO)
         });
         done.map(drop)
+    }
+}
+
+/// A writer that fails unless a file has the same bytes.
+struct Comparison<'a>(&'a File);
+
+impl Write for Comparison<'_> {
+    fn write(&mut self, data: &[u8]) -> std::io::Result<usize> {
+        let mut found = vec![0; data.len()];
+        self.0.read_exact(&mut found)?;
+        if found == data { Ok(data.len()) } else { Err(std::io::ErrorKind::InvalidData.into()) }
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
     }
 }
 

@@ -237,6 +237,19 @@ pub(crate) fn expand(template: &str, placeholders: &[(&str, String)]) -> Option<
     Some(text)
 }
 
+/// Like [`expand`] for a URL. In the values of its query, `&` and `+` are escaped, because they have no meaning in a path.
+pub(crate) fn expand_url(template: &str, placeholders: &[(&str, String)]) -> Option<String> {
+    let (url, fragment) = template.split_at(template.find('#').unwrap_or(template.len()));
+    let Some((_, values)) = url.split_once('?').and_then(|(_, query)| query.split_once('=')) else {
+        return expand(template, placeholders);
+    };
+    let escape = |value: &str| value.replace('&', "%26").replace('+', "%2B");
+    let escaped: Vec<_> = placeholders.iter().map(|(name, value)| (*name, escape(value))).collect();
+    let start = expand(url.strip_suffix(values)?, placeholders)?;
+    let text = [start, expand(values, &escaped)?, expand(fragment, placeholders)?].concat();
+    (text.len() <= MAX_EXPANDED.max(template.len())).then_some(text)
+}
+
 /// Returns the decoded bytes of a path with their offsets, without repeated slashes. `%2F` becomes NUL.
 fn decode(raw: &str) -> impl Iterator<Item = (usize, u8)> {
     let (raw, mut next) = (raw.as_bytes(), 0);

@@ -3,7 +3,7 @@
 use http::StatusCode;
 use pop_units::ByteCount;
 
-use crate::path_pattern::{MAX_EXPANDED, PathPattern, Placeholders, RulePath, expand};
+use crate::path_pattern::{MAX_EXPANDED, PathPattern, Placeholders, RulePath, expand_url};
 use crate::url_path::encode_path;
 
 /// The schemes of URLs that a rule can redirect to.
@@ -112,7 +112,7 @@ impl RedirectRule {
     /// # Errors
     /// The target is too long.
     pub fn expand_target(&self, placeholders: &Placeholders<'_>) -> Result<String, String> {
-        let target = expand(&self.to, placeholders).filter(|target| target.len() <= MAX_EXPANDED);
+        let target = expand_url(&self.to, placeholders).filter(|target| target.len() <= MAX_EXPANDED);
         target.ok_or_else(|| format!("the target of a rule is longer than {MAX_EXPANDED} bytes"))
     }
 }

@@ -4,7 +4,7 @@ use http::{HeaderMap, StatusCode, header};
 
 use super::{check_encoding, split_url};
 use crate::header_fields::cookies;
-use crate::path_pattern::{PathPattern, Placeholders, RulePath, expand};
+use crate::path_pattern::{PathPattern, Placeholders, RulePath, expand_url};
 use crate::redirects::{SCHEMES, is_condition};
 
 /// A rule that the gateway can obey.
@@ -154,7 +154,9 @@ impl SiteRedirect {
             let (_, value) = pairs.filter(|(sent, _)| sent == name).last()?;
             match wanted.strip_prefix(':').filter(|name| !name.is_empty()) {
                 Some(name) => {
-                    placeholders.push((name, form_urlencoded::byte_serialize(value.as_bytes()).collect()))
+                    // Only this form of a space is right in a path too.
+                    let encoded: String = form_urlencoded::byte_serialize(value.as_bytes()).collect();
+                    placeholders.push((name, encoded.replace('+', "%20")));
                 }
                 None if *wanted == value => {}
                 None => return None,
@@ -185,7 +187,7 @@ impl SiteRedirect {
         request: &RuleRequest<'_>,
         placeholders: &Placeholders<'_>,
     ) -> Option<RuleAction> {
-        let mut target = expand(&self.to, placeholders)?;
+        let mut target = expand_url(&self.to, placeholders)?;
         let is_catch_all = !placeholders.is_empty() && target == self.to;
         if self.to.starts_with("//") {
             target.insert_str(0, if request.is_https { "https:" } else { "http:" });

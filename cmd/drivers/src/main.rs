@@ -1,6 +1,6 @@
 //! `cargo drivers`: benchmarks, attacks, crash tests and client compatibility tests, all with the real program.
 //!
-//! Only `clients`, `bitswap`, `cdn`, `websites` and `bench ilp` use the network, to install packages from npm. Everything else
+//! Only `clients`, `bitswap`, `cdn`, `generators`, `websites` and `bench ilp` use the network, to install packages from npm and PyPI. Everything else
 //! connects only to loopback, or within its own network namespaces.
 
 /// Prints a line to stdout, and ignores errors. In all modules below, this replaces the macro of the standard library,
@@ -32,6 +32,7 @@ mod dht;
 mod filecoin;
 mod files;
 mod flags;
+mod generators;
 mod go_search;
 mod internet;
 mod ipfs;
@@ -150,6 +151,10 @@ usage: cargo drivers COMMAND
       [--keep-repos] [--pop PATH] [--dir /dev/shm]
   filecoin          serve a simulated Filecoin node
       [--listen 127.0.0.1:1234] [--token simulated] [--epoch-millis 1000] [--kind lotus]
+  generators        deploy the output of ten site generators with --strict, and compare it in Chromium with a plain
+                    file server; needs `apt-get install chromium npm python3-venv`
+      [--only astro,docsify,eleventy,hexo,mkdocs,next,pelican,sphinx,vite,vitepress] [--keep DIR] [--modules DIR]
+      [--pop PATH] [--dir DIR]
   ipfs              let pop and Kubo find each other's content and names through a DHT in a network namespace
       --kubo PATH [--servers 6] [--repeat 5] [--pop PATH] [--dir DIR] [--json]
   load              let nodes publish and fetch content by themselves, mostly the same popular files
@@ -175,7 +180,7 @@ usage: cargo drivers COMMAND
 --weed PATH     use this program of SeaweedFS
 --kubo PATH     run the same with this `ipfs` program of Kubo for comparison
 --dir DIR       directory for temporary repos and files
---keep DIR      directory that keeps a filled repo for later runs
+--keep DIR      directory that keeps a filled repo or built sites for later runs
 --modules DIR   directory with a node_modules folder where the npm packages are installed
 --out DIR       directory for screenshots or logs";
 
@@ -195,6 +200,7 @@ fn main() -> ExitCode {
         ["dht", flags @ ..] => dht::run(flags),
         ["disk-faults", flags @ ..] => go_search::run("disk_faults", flags),
         ["filecoin", flags @ ..] => filecoin::run(flags),
+        ["generators", flags @ ..] => generators::run(flags),
         ["ipfs", flags @ ..] => ipfs::run(flags),
         ["load", flags @ ..] => load::run(flags),
         ["proxy-search", flags @ ..] => go_search::run("proxy_search", flags),

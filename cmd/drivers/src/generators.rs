@@ -1,0 +1,59 @@
+//! `cargo drivers generators`: the output of real site generators in Chromium, from a strict deploy and from a plain file server.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::Result;
+use pop_testkit::{Node, path_to_str};
+
+use crate::flags::Flags;
+use crate::{binary, program, websites};
+
+/// The projects in `generate.mjs`.
+const GENERATORS: [&str; 10] =
+    ["astro", "docsify", "eleventy", "hexo", "mkdocs", "next", "pelican", "sphinx", "vite", "vitepress"];
+/// The time to install and run one generator on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(900);
+
+/// Runs `cargo drivers generators`. Returns whether all sites work as they do with the file server.
+pub(crate) fn run(args: &[&str]) -> Result<bool> {
+    let flags = Flags::parse(args, &["--only", "--keep", "--modules", "--pop", "--dir"], &[])?;
+    let only = flags.selected_names(GENERATORS)?;
+    program::check_installed(&[("chromium", "chromium"), ("npm", "npm"), ("python3", "python3-venv")])?;
+    let binary = binary::find_or_build(flags.value("--pop"))?;
+    let temporary = flags.temporary_folder()?;
+    let folder = std::path::absolute(temporary.path())?;
+    let projects = std::path::absolute(flags.value("--keep").map_or(folder.as_path(), Path::new))?;
+    websites::install_scripts(&folder, &flags)?;
+    fs::write(folder.join("generate.mjs"), include_str!("websites/generate.mjs"))?;
+    fs::write(folder.join("compare.mjs"), include_str!("websites/compare.mjs"))?;
+    let node = Node::start_in(&binary, &folder.join("node"), &["--gateway-listen", "127.0.0.1:0"])?;
+    let mut failed = 0;
+    for name in &only {
+        match check(&node, name, &folder, &projects.join(name)) {
+            Ok(summary) => println!("ok    {name}: {}", summary.trim()),
+            Err(error) => {
+                println!("FAIL  {name}: {error:#}");
+                failed += 1;
+            }
+        }
+    }
+    println!("{} sites passed, {failed} failed", only.len() - failed);
+    Ok(failed == 0)
+}
+
+/// Builds a site unless an earlier run has, deploys it, and returns the summary of the comparison.
+fn check(node: &Node, name: &str, scripts: &Path, project: &Path) -> Result<String> {
+    let run_script = |args: &[&str]| {
+        program::run_with_timeout(Command::new("node").args(args).current_dir(scripts), TIMEOUT)
+    };
+    let site = project.join("site");
+    if !site.exists() {
+        run_script(&["generate.mjs", name, path_to_str(project)?])?;
+    }
+    let host = format!("{name}.localhost");
+    node.call(&["site", "deploy", &host, path_to_str(&site)?, "--strict"])?;
+    run_script(&["compare.mjs", path_to_str(&site)?, &format!("http://{host}:{}", node.gateway()?.port())])
+}

@@ -24,6 +24,7 @@ pub(crate) async fn check_all(node: &NodeState) -> Vec<Finding> {
     // Fails only if the node is stopping.
     let mut findings = node.pool.run(check).await.unwrap_or_default();
     findings.extend(check_hosts(node).into_iter().map(|found| found.finding));
+    findings.extend(crate::sites::check_hidden_folders(node).await.into_iter().map(|found| found.finding));
     findings.extend(pop_sites::internal::halted_findings(&node.sites));
     findings.extend(pop_sites::internal::failed_folders(&node.sites).into_iter().map(|(_, finding)| finding));
     findings.extend(pop_sites::internal::left_behind_findings(&node.sites));

@@ -7,14 +7,16 @@ use std::time::Duration;
 
 use pop_api_error::file_error;
 use pop_config::{Config, ConfigCheckError, SiteFolder};
+use pop_gateway::internal::Claim;
 use pop_rpc::Finding;
 use pop_rpc::internal::SubjectFinding;
 use pop_sites::Sites;
 use pop_sites::internal::{
-    FolderSource, check_folder, declare_folders, deploy_folders, deploy_late_folders, folder_finding,
-    left_behind_findings,
+    FolderSource, ZonePath, check_folder, declare_folders, deploy_folders, deploy_late_folders,
+    folder_finding, hidden_folders, left_behind_findings,
 };
 use pop_task::internal::check_answers;
+use pop_zones::internal::{ZoneClaim, zone_claims};
 
 use crate::daemon_error::DaemonError;
 use crate::node::{Component, DoctorReport, NodeParts, NodeState};
@@ -88,6 +90,25 @@ pub fn check_site_folders(config: &Config) -> Vec<Finding> {
     config.sites.iter().filter_map(check).collect()
 }
 
+/// Returns the zones that come before a site for a part of its host. A wildcard gives way to a site.
+pub(crate) fn zone_paths(claims: &[ZoneClaim], host: &str) -> Vec<ZonePath> {
+    let own = claims.iter().filter(|claim| claim.names().any(|name| name.is_none_or(|name| name == host)));
+    own.filter_map(|claim| ZonePath::parse(claim.label(), claim.path())).collect()
+}
+
+/// Returns a finding for each folder of a site that a zone hides. Previews would only repeat them. Cancel safe.
+pub(crate) async fn check_hidden_folders(node: &NodeState) -> Vec<SubjectFinding> {
+    let claims = zone_claims(&node.zones);
+    let hosts = pop_sites::internal::served_names(&node.sites);
+    let mut findings = Vec::new();
+    for host in &hosts {
+        if !node.sites.is_preview_name(host) {
+            findings.extend(hidden_folders(&node.sites, host, zone_paths(&claims, host)).await);
+        }
+    }
+    findings
+}
+
 impl Component for SitesComponent {
     /// A missing directory is no error here, because the node must start and serve the last version.
     fn check_settings(&self, config: &Config, _repo: &Path) -> Result<(), DaemonError> {
@@ -123,6 +144,7 @@ impl Component for SitesComponent {
         let finding = |problem: Problem| Some(SubjectFinding::about(&problem.subject, problem.finding()?));
         diagnosis.extend(problems::of_sites(node).into_iter().filter_map(finding));
         diagnosis.extend(pop_sites::internal::site_findings(&node.sites).await);
+        diagnosis.extend(check_hidden_folders(node).await);
         diagnosis.findings.extend(left_behind_findings(&node.sites));
     }
 

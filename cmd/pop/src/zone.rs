@@ -198,6 +198,9 @@ pub(crate) async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -
         member_warnings(&members, zone.name()).for_each(|warning| print_warning(&warning, context.output));
         warn_of_other_holders(client, &zone, context).await;
     }
+    if let Some(client) = client.filter(|_| zone.path() != "/") {
+        crate::reload::warn_of_no_effect(client, |check| check == "paths", context).await;
+    }
     if let Some(client) = client {
         let has_new_login = policy.access != old_policy.access;
         crate::access_notes::note_after_change(client, zone.name(), has_new_login, context).await;

@@ -41,8 +41,22 @@ const SENSITIVE_NAMES: &[&str] = &[
 const SENSITIVE_EXTENSIONS: &[&str] = &["env", "kdbx", "key", "p12", "pem", "pfx"];
 
 /// The hidden files that are only for tools, and that nobody misses.
-const UNNAMED: [&str; 7] =
-    [".DS_Store", ".assetsignore", ".gitkeep", ".nojekyll", ".nowignore", ".popignore", ".vercelignore"];
+const UNNAMED: [&str; 14] = [
+    ".DS_Store",
+    ".assetsignore",
+    ".buildinfo",
+    ".buildinfo.bak",
+    ".doctrees",
+    ".gitattributes",
+    ".gitignore",
+    ".gitkeep",
+    ".keep",
+    ".nojekyll",
+    ".nowignore",
+    ".popignore",
+    ".vercelignore",
+    ".vite",
+];
 
 /// The size of the files of a `put` or `add`, and the warnings about them.
 #[derive(Debug, Default)]

@@ -7,6 +7,7 @@ use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use pop_api_error::Result;
 use pop_serving::internal::decode_rules;
 
 use crate::browser_code::is_installed;
@@ -45,11 +46,7 @@ pub(crate) fn find(directory: &Path, tree: &FileTree<'_>, code_folders: &[&str])
                 );
             } else if found.is_file() && is_code(&path) && !tree.has(&path) {
                 let text = read_start(&entry.path());
-                if is_closed
-                    || text
-                        .as_ref()
-                        .is_none_or(|text| shows_server(&path, &text.to_lowercase(), is_for_functions))
-                {
+                if is_closed || text.as_ref().is_none_or(|text| shows_server(&path, &text.to_lowercase())) {
                     servers.insert(path, text.unwrap_or_default());
                 }
             }
@@ -58,9 +55,29 @@ pub(crate) fn find(directory: &Path, tree: &FileTree<'_>, code_folders: &[&str])
     servers
 }
 
-fn shows_server(path: &str, text: &str, is_for_functions: bool) -> bool {
-    let is_at_home = is_for_functions || server_folder(path).is_some();
-    is_server(path, text) || (is_at_home && (needs_server(path, text) || exports_handler(text)))
+/// Finds the functions among the files of an archive that its patterns exclude. Blocks the thread.
+pub(crate) fn find_ignored(tree: &FileTree<'_>, is_ignored: impl Fn(&str) -> bool) -> Result<AbsentCode> {
+    let is_candidate =
+        |path: &&str| is_code(path) && is_among_functions(path) && !is_installed(path) && is_ignored(path);
+    let mut servers = AbsentCode::new();
+    for path in tree.below("").filter(is_candidate).take(MAX_ENTRIES) {
+        let text = decode_rules(&tree.first_bytes(path, u64::try_from(BUNDLE).unwrap_or_default())?);
+        if shows_server(path, &text.to_lowercase()) {
+            servers.insert(path.to_owned(), text);
+        }
+    }
+    Ok(servers)
+}
+
+fn is_among_functions(path: &str) -> bool {
+    path.split('/').any(|name| matches!(name, "api" | "functions" | "edge-functions"))
+}
+
+fn shows_server(path: &str, text: &str) -> bool {
+    let is_at_home = is_among_functions(path) || server_folder(path).is_some();
+    let has_export = is_among_functions(path)
+        && ["export default", "module.exports"].iter().any(|sign| text.contains(sign));
+    has_export || is_server(path, text) || (is_at_home && (needs_server(path, text) || exports_handler(text)))
 }
 
 fn read_start(path: &Path) -> Option<String> {

@@ -18,6 +18,7 @@ use tar::EntryType;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
+use crate::absent_code::{self, AbsentCode};
 use crate::file_tree::{FileTree, Listing, folders, split};
 use crate::host_files::{IGNORE_FILES, ignore_warning};
 use crate::summary::first_warnings;
@@ -115,8 +116,11 @@ pub(crate) fn unpack(
 }
 
 impl Unpacked {
-    /// Returns the files without the hidden ones and those of `.popignore`, and the warnings. Blocks the thread.
-    pub(crate) fn into_tree(self, blocks: &dyn BlockSource) -> Result<(FileTree<'_>, Vec<String>)> {
+    /// Returns the files without the hidden ones and those of `.popignore`, the warnings, and the ignored functions. Blocks the thread.
+    pub(crate) fn into_tree(
+        self,
+        blocks: &dyn BlockSource,
+    ) -> Result<(FileTree<'_>, Vec<String>, AbsentCode)> {
         let (mut tree, mut patterns) = (FileTree::new(blocks, self.listing), HashMap::new());
         for path in tree.below("").filter(|path| split(path).1 == ".popignore") {
             let text =
@@ -156,9 +160,11 @@ impl Unpacked {
             special.map(|path| format!("left out {path}, which is not a regular file")),
             "special files",
         ));
+        let is_ignored = |path: &str| find_left_out(path).is_some_and(|(_, is_hidden)| !is_hidden);
+        let ignored = absent_code::find_ignored(&tree, is_ignored)?;
         tree.retain(|path| find_left_out(path).is_none());
         tree.listing.links.retain(|path, _| find_left_out(path).is_none());
-        Ok((tree, warnings))
+        Ok((tree, warnings, ignored))
     }
 
     fn read_tar(&mut self, inner: Box<dyn Read + '_>, sink: &mut dyn BlockSink) -> Result<()> {

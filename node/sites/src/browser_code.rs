@@ -175,14 +175,17 @@ fn targets(site: &LinkedSite<'_>, path: &str, url: ScriptUrl<'_>, is_strict: boo
 }
 
 /// Returns the paths in lower case that a URL in the file at `path` can mean. The top of its site is the first folder with an
-/// `index.html`, and each folder from there to the file can be that of a project, or have the page of a script. `is_own_base` tells
+/// `index.html` or `_redirects`, and each folder from there to the file can be that of a project, or have the page of a script. `is_own_base` tells
 /// whether a relative URL starts at the file.
 fn resolve(tree: &FileTree<'_>, path: &str, url: &str, is_own_base: bool) -> Vec<String> {
     let url = percent_decode_str(url).decode_utf8_lossy();
     let first = if is_own_base && !url.starts_with('/') {
         split(path).0
     } else {
-        folders(path).find(|folder| tree.has(&format!("{folder}index.html"))).unwrap_or_default()
+        let is_top = |folder: &&str| {
+            ["index.html", "_redirects"].iter().any(|name| tree.has(&format!("{folder}{name}")))
+        };
+        folders(path).find(is_top).unwrap_or_default()
     };
     let bases = folders(path).filter(|folder| folder.len() >= first.len());
     let mut paths: Vec<_> = bases.map(|base| join(base, &url).to_lowercase()).collect();

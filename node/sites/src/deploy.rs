@@ -28,6 +28,7 @@ use crate::sealing::seal;
 use crate::seen::Seen;
 use crate::sites::{Sites, parse_name, record_error};
 use crate::unprotected::explain_unprotected;
+use crate::zone_paths::ZonePath;
 use crate::{bundle, conflicts, leftovers, symlinks};
 
 /// How long a rollback or a removal waits for the backing store.
@@ -65,6 +66,32 @@ pub(crate) struct PackedBundle {
     pub(crate) lock: NameLock,
 }
 
+/// Like [`Sites::deploy_with`], and warns of the files that `zones` hide. If the future is dropped, the site has either version.
+///
+/// # Errors
+/// As [`Sites::deploy`].
+pub async fn deploy_beside_zones(
+    sites: &Sites,
+    site: &str,
+    source: DeploySource,
+    no_fallback: bool,
+    options: SiteDeployOptions,
+    zones: Vec<ZonePath>,
+    progress: Reporter,
+) -> Result<SiteChange> {
+    let site = parse_name(site)?;
+    let (host, _) = Sites::deploy_target(&site, &options)?;
+    let is_first_restriction = options.login == Some(true) && !has_restriction(&sites.0.parts.records, &site);
+    let outcome = sites.deploy_to(site, source, no_fallback, options.clone(), zones, progress.clone()).await;
+    let mut change =
+        outcome.map_err(|error| explain_unprotected(error, &host, &sites.load(&host), &options))?;
+    change.warnings.extend(Box::pin(sites.encrypt_if_restricted(&host, &progress)).await?);
+    if is_first_restriction {
+        sites.remove_unlisted(&host).await?;
+    }
+    Ok(change)
+}
+
 impl Sites {
     /// Makes files the current version of a site, which is created if necessary. If the future is dropped, the site has
     /// the old or the new version.
@@ -93,18 +120,7 @@ impl Sites {
         options: SiteDeployOptions,
         progress: Reporter,
     ) -> Result<SiteChange> {
-        let site = parse_name(site)?;
-        let (host, _) = Self::deploy_target(&site, &options)?;
-        let is_first_restriction =
-            options.login == Some(true) && !has_restriction(&self.0.parts.records, &site);
-        let outcome = self.deploy_to(site, source, no_fallback, options.clone(), progress.clone()).await;
-        let mut change =
-            outcome.map_err(|error| explain_unprotected(error, &host, &self.load(&host), &options))?;
-        change.warnings.extend(Box::pin(self.encrypt_if_restricted(&host, &progress)).await?);
-        if is_first_restriction {
-            self.remove_unlisted(&host).await?;
-        }
-        Ok(change)
+        deploy_beside_zones(self, site, source, no_fallback, options, Vec::new(), progress).await
     }
 
     async fn deploy_to(
@@ -113,6 +129,7 @@ impl Sites {
         source: DeploySource,
         no_fallback: bool,
         options: SiteDeployOptions,
+        zones: Vec<ZonePath>,
         progress: Reporter,
     ) -> Result<SiteChange> {
         let cancel = Cancel::default();
@@ -127,6 +144,7 @@ impl Sites {
             site: site.clone(),
             options: options.clone(),
             is_archive,
+            zones,
             surroundings: Surroundings::of_site(&site, self.aliases_of(&site)),
         };
         let (mut files, left_out, _files_guard) =
@@ -160,29 +178,6 @@ impl Sites {
             &progress,
         )
         .await
-    }
-
-    /// Returns a warning if other visitors can read a site after a deploy than its options suggest.
-    fn audience_warning(&self, site: &str, is_private: bool, options: &SiteDeployOptions) -> Option<String> {
-        if options.login == Some(true) {
-            return None;
-        }
-        if has_restriction(&self.0.parts.records, site) {
-            return (options.signed == Some(false))
-                .then(|| format!("the access entries of {site} still apply; `pop access rm` removes one"));
-        }
-        if is_private {
-            let has_public = options.preview.is_none()
-                && self.load(site).kept().iter().any(|earlier| earlier.key.is_none());
-            return has_public.then(|| {
-                format!("earlier versions stay public by their CIDs until `pop site rm {site} VERSION`")
-            });
-        }
-        let parent = site_of(site)?;
-        self.load(parent).current()?.bundle.key?;
-        Some(format!(
-            "{site} is public, because it is a site of its own; a deploy to {parent} with --preview is protected"
-        ))
     }
 
     /// Commits and pins a bundle of the locked site with the files that `write` makes of those of the stored bundle `old`.
@@ -291,8 +286,9 @@ impl Sites {
                             BodyReader { body, stop, runtime, piece: Buf::new() },
                             &mut RoomSink { room: &mut room, staging },
                         );
-                        let (tree, warnings) =
+                        let (tree, warnings, ignored) =
                             archive::unpack(input, limit, temp_dir, sink)?.into_tree(staging)?;
+                        preparation.surroundings.absent_servers = ignored;
                         (tree, None, warnings)
                     }
                 };

@@ -13,8 +13,9 @@ use pop_serving::internal::{NEVER_SERVED, decode_rules};
 use serde_json::Value;
 
 use crate::absent_code::{self, AbsentCode};
-use crate::browser_code::SCRIPTS;
+use crate::browser_code::{SCRIPTS, is_script};
 use crate::file_tree::{FileTree, MAX_READ, extension, folders, is_within, join, original_name, split};
+use crate::function_signs::has_function;
 use crate::protections::{
     asks_for_login, assignments, header_protection, netlify_protection, redirect_protection,
 };
@@ -42,6 +43,8 @@ const SETTINGS: [&str; 9] = [
 pub(crate) const IGNORE_FILES: [&str; 3] = [".assetsignore", ".nowignore", ".vercelignore"];
 /// The folders for functions at Vercel, Cloudflare Pages and Netlify. Documentation has the same names.
 const CODE_FOLDERS: [&str; 4] = ["api/", "functions/", "netlify/functions/", "netlify/edge-functions/"];
+/// The folders in which frameworks name the scripts for browsers after their pages. They contain no project.
+const CHUNK_FOLDERS: [&str; 3] = ["_next/static/", "_nuxt/", "_app/immutable/"];
 
 /// The number of private files that are read to find one that shows a server.
 const MAX_ASKED: usize = 2000;
@@ -99,6 +102,10 @@ pub(crate) struct HostFiles {
     guessed: BTreeSet<String>,
     /// The files of a working folder that are public, although they look like a part of a server.
     pub(crate) doubtful: BTreeSet<String>,
+    /// The paths that are public, because only their names are those of functions.
+    pub(crate) unproven: BTreeSet<String>,
+    /// The folders for functions of the projects that have settings for another host.
+    configured: BTreeSet<String>,
     /// The warnings about the file that publishes such paths.
     pub(crate) unused_lines: Vec<String>,
 }
@@ -114,7 +121,9 @@ impl HostFiles {
             // The site can be in a subfolder of what is deployed.
             let parent = split(folder.trim_end_matches('/')).0;
             let is_top = folder.is_empty()
-                || (tops.contains(parent) && !tree.has(&format!("{parent}index.html")))
+                || (tops.contains(parent)
+                    && !tree.has(&format!("{parent}index.html"))
+                    && !CHUNK_FOLDERS.iter().any(|end| folder.ends_with(end)))
                 || is_project(tree, folder);
             if is_top {
                 tops.insert(folder);
@@ -181,6 +190,14 @@ impl HostFiles {
         self.unused_lines.iter().take(MAX_NAMED).cloned().chain(left_out).chain(more).chain(doubtful)
     }
 
+    /// Returns the warning for the paths that another host would keep private by their names.
+    pub(crate) fn unproven_warning(&self) -> Option<String> {
+        (!self.unproven.is_empty()).then(|| {
+            let paths = summarize(self.unproven.iter().cloned());
+            format!("published {paths}, where other hosts look for functions, because nothing there shows a server; list private files in .popignore, or public ones in {PUBLISH_FILE} to end this warning")
+        })
+    }
+
     /// Adds the server code in the folders for functions, and what it imports. Takes out what is for browsers.
     fn add_code(
         &mut self,
@@ -197,8 +214,14 @@ impl HostFiles {
         }
         for folder in code_folders {
             let may_have_server = surroundings.is_working_folder && code.has_stray_code(folder)?;
-            self.private.extend(code.private_paths(folder, may_have_server)?);
+            let paths = code.private_paths(folder, may_have_server)?;
+            let has_evidence = may_have_server
+                || self.configured.contains(folder)
+                || surroundings.absent_servers.keys().any(|path| path.starts_with(folder))
+                || (!paths.is_empty() && has_function(tree, tree.below(folder))?);
+            if has_evidence { self.private.extend(paths) } else { self.unproven.extend(paths) }
         }
+        publish_list::apply(tree, &code, &mut self.unproven)?;
         let mut known_servers = Vec::new();
         for path in
             tree.below("").filter(|path| suspects.is_some() && is_within(path, &self.private)).take(MAX_ASKED)
@@ -234,6 +257,7 @@ impl HostFiles {
         let mut copies = tree.below("").filter(is_copy).map(str::to_owned).collect();
         publish_list::apply(tree, &code, &mut copies)?;
         self.private.extend(copies);
+        self.unproven.retain(|path| !is_within(path, &self.private));
         self.doubtful = doubtful.into_iter().filter(|path| !is_within(path, &self.private)).collect();
         Ok(())
     }
@@ -286,6 +310,12 @@ impl HostFiles {
         let worker = format!("{top}_worker.js/");
         self.private.extend(tree.below(&worker).next().map(|_| worker.clone()));
         code.retain(|folder| tree.below(folder).any(|path| is_code(path) && !path.ends_with(".d.ts")));
+        let has_settings = SETTINGS
+            .iter()
+            .map(|name| format!("{top}{name}"))
+            .any(|path| tree.has(&path) || settings.contains_key(&path));
+        self.configured
+            .extend(code.iter().filter(|folder| has_settings || folder.contains("netlify/")).cloned());
         Ok(code)
     }
 
@@ -315,7 +345,9 @@ impl HostFiles {
             name.split('.').nth(1).is_some_and(|end| SCRIPTS.contains(&end) || SOURCES.contains(&end));
         let is_private = match stem {
             "_worker" => is_top && (is_code || name == "_worker.bundle"),
-            "middleware" => is_entry && is_code,
+            "middleware" => {
+                is_entry && is_code && (!is_script(original_name(path)) || has_function(tree, [path])?)
+            }
             // Next.js has this name for middleware too, but so have scripts for browsers.
             "proxy" => {
                 is_entry

@@ -28,6 +28,7 @@ mod findings;
 mod folder_scan;
 mod folder_state;
 mod folders;
+mod function_signs;
 mod history;
 mod host_files;
 mod html_tags;
@@ -63,6 +64,7 @@ mod unprotected;
 mod variants;
 mod version_files;
 mod working_folder;
+mod zone_paths;
 
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
@@ -71,6 +73,7 @@ pub mod internal {
         change_access, is_private, is_restricted, is_site, set_outdated_members, site_guards,
     };
     pub use crate::denied_variants::variant_search;
+    pub use crate::deploy::deploy_beside_zones;
     pub use crate::file_removal::remove_file;
     pub use crate::findings::{failing_sites, halted_findings, site_findings};
     pub use crate::folder_scan::{check_folder, folder_fingerprint};
@@ -84,6 +87,7 @@ pub mod internal {
     pub use crate::rollback::rollback_keeping_access;
     pub use crate::routes::{SiteRoute, is_from_member, served_names, site_route, subscribe_served};
     pub use crate::sites::{site_access, site_counters, site_history};
+    pub use crate::zone_paths::{ZonePath, hidden_folders};
 }
 
 pub use self::adoption::ForeignSite;

@@ -12,6 +12,7 @@ use crate::host_files::{HostFiles, Surroundings};
 use crate::netlify::{self, NetlifyRules};
 use crate::summary::{first_warnings, summarize};
 use crate::working_folder::{has_php_name, is_server};
+use crate::zone_paths::ZonePath;
 use crate::{rule_files, symlinks};
 
 /// What the checks need to know about a deploy.
@@ -21,6 +22,7 @@ pub(crate) struct Preparation {
     pub(crate) aliases: Vec<String>,
     pub(crate) options: SiteDeployOptions,
     pub(crate) is_archive: bool,
+    pub(crate) zones: Vec<ZonePath>,
     pub(crate) surroundings: Surroundings,
 }
 
@@ -84,11 +86,14 @@ impl Preparation {
             };
             return Err(invalid(format!("{all}. {step}")));
         }
-        warnings.extend(report.incomplete.into_iter().chain(report.others).chain(self.check_index(tree)));
+        warnings.extend(report.incomplete.into_iter().chain(report.others));
+        warnings.extend(self.check_index(tree).filter(|_| !report.has_start_page));
+        warnings.extend(self.zones.iter().filter_map(|zone| zone.warning(tree, &self.site)));
         if self.options.strict == Some(true) && !warnings.is_empty() {
             return Err(invalid(format!("a strict deploy allows no warning: {}", warnings.join("; "))));
         }
-        // It is only a guess, so it fails no strict deploy.
+        // These are only guesses, so they fail no strict deploy.
+        warnings.extend(found.unproven_warning());
         if !self.surroundings.is_working_folder
             && let Some(path) = tree.below("").find(|path| has_php_name(path))
             && is_server(path, &tree.text(path)?)

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use pop_api_error::{ApiError, Result};
 use pop_dag::unixfs::{ImportedRoot, lookup};
+use pop_dag::{Block, Codec};
 use pop_rpc::{ErrorCode, Reporter, SiteChange, SiteDeployOptions};
 use pop_task::{Cancel, unix_seconds};
 
@@ -19,21 +20,42 @@ const LIFETIME: Duration = Duration::from_secs(7 * 24 * 3600);
 const MAX_LIFETIME: Duration = Duration::from_secs(90 * 24 * 3600);
 /// The maximum number of previews of a site. Each is pinned, and may get a certificate.
 const MAX_PREVIEWS: usize = 100;
+/// The length of the readable part of a derived label. With the hash, that has the 63 characters that DNS allows.
+const MAX_READABLE: usize = 54;
 
-/// Returns the host name of a preview. `name` can also be that host name itself.
+/// Returns the host name of a preview. `name` can also be that host name itself, or the name of a branch like `fix/menu`.
 ///
 /// # Errors
-/// The name is not one label of a host name.
+/// The name is none of these.
 pub fn preview_host(site: &str, name: &str) -> Result<String> {
     let end = format!("{PREVIEW_INFIX}{}", parse_name(site)?);
     let label = name.strip_suffix(&end).unwrap_or(name);
     let is_label = label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
-    parse_name(&format!("{label}{end}")).ok().filter(|_| is_label).ok_or_else(|| {
+    let host = |label: &str| parse_name(&format!("{label}{end}")).ok();
+    host(label).filter(|_| is_label).or_else(|| host(&branch_label(name)?)).ok_or_else(|| {
         let message = format!(
-            "invalid name of a preview {name:?}: use up to 63 letters, digits and hyphens, like pr-12"
+            "invalid name of a preview {name:?}: use one like pr-12, or that of a branch like fix/menu"
         );
         ApiError::new(ErrorCode::Usage, message)
     })
+}
+
+/// Derives a label from the name of a branch. A hash keeps `fix/a` from replacing the preview of `fix_a`.
+fn branch_label(name: &str) -> Option<String> {
+    let is_refused_by_git =
+        |sign: char| sign.is_whitespace() || sign.is_control() || "~^:?*[\\".contains(sign);
+    if !name.contains(char::is_alphanumeric)
+        || name.contains(is_refused_by_git)
+        || name.contains(PREVIEW_INFIX)
+    {
+        return None;
+    }
+    let words = name.split(|sign: char| !sign.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    let mut readable = words.collect::<Vec<_>>().join("-");
+    readable.truncate(MAX_READABLE);
+    let block = Block::of(Codec::Raw, name.as_bytes().to_vec().into());
+    let hash = hex::encode(block.cid().hash().digest().get(..4)?);
+    Some(format!("{}-{hash}", readable.trim_end_matches('-')).trim_start_matches('-').to_owned())
 }
 
 impl Sites {
@@ -190,5 +212,31 @@ impl Sites {
             ApiError::new(ErrorCode::NotFound, format!("there is no preview {host}"))
                 .with_hint("`pop site list` shows the previews")
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_branch_gets_a_label_of_its_own() {
+        let label =
+            |name: &str| preview_host("a.test", name).ok().map(|host| host.replace(".preview.a.test", ""));
+        for (name, expected) in [
+            ("PR-12", "pr-12"),
+            ("pr-12.preview.a.test", "pr-12"),
+            ("fix/menu", "fix-menu-9be1a121"),
+            ("fix_menu", "fix-menu-9e770b1d"),
+            ("Release/1.2", "release-1-2-f8edf3d9"),
+            ("修正", "a05e98af"),
+        ] {
+            assert_eq!(label(name).unwrap(), expected);
+            assert_eq!(label(expected).unwrap(), expected);
+        }
+        assert_eq!(label(&"a".repeat(200)).unwrap().len(), 63);
+        for name in ["", "/", "a b", "a*", "pr-12.preview.b.test"] {
+            assert_eq!(label(name), None, "{name}");
+        }
     }
 }

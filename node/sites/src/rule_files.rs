@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use http::HeaderMap;
 use pop_api_error::{ApiError, Result};
 use pop_dag::BlockSink;
 use pop_rpc::ErrorCode;
 use pop_serving::internal::{
-    DeployedSite, RedirectRule, Remark, RemarkKind, SiteHeaders, SiteRedirects, decode_path, decode_rules,
-    encode_path,
+    DeployedSite, RedirectRule, Remark, RemarkKind, RulePath, RuleRequest, SiteHeaders, SiteRedirects,
+    decode_path, decode_rules, encode_path,
 };
 use pop_units::ByteCount;
 
@@ -22,6 +23,8 @@ const MISSPELLED: [&str; 6] =
 const MAX_DESCRIBED: usize = 50;
 /// The number of those lines.
 const MAX_NUMBERED: usize = 500;
+/// The number of redirects that are followed from `/`. A longer chain is taken for a loop.
+const MAX_HOPS: usize = 10;
 
 /// The remarks about the rules of a deploy.
 #[derive(Debug, Default)]
@@ -29,6 +32,8 @@ pub(crate) struct RuleReport {
     /// Those about rules with a part missing.
     pub(crate) incomplete: Vec<String>,
     pub(crate) others: Vec<String>,
+    /// Whether the rules lead from `/` to a page.
+    pub(crate) has_start_page: bool,
 }
 
 /// A file with rules, followed by those of `netlify.toml`.
@@ -113,6 +118,7 @@ pub(crate) fn check(
         aliases,
         find_page: &|path| find_page(tree, path),
     }));
+    report.has_start_page = has_start_page(tree, &rules, site);
     redirects.report(remarks, &mut report);
 
     let mut headers = RuleFile::read(tree, HEADERS, netlify.headers)?;
@@ -133,6 +139,27 @@ pub(crate) fn check(
         tree.put(file.name, &file.text(max)?, sink)?;
     }
     Ok(report)
+}
+
+/// Returns whether rules lead every visitor from `/` to a file, or to a URL with a host.
+fn has_start_page(tree: &FileTree<'_>, rules: &SiteRedirects, host: &str) -> bool {
+    let headers = &HeaderMap::new();
+    let mut url = "/".to_owned();
+    for _ in 0..MAX_HOPS {
+        let (path, query) = url.split_once('?').unwrap_or((&url, ""));
+        let request =
+            RuleRequest { host, port: None, is_https: true, path: RulePath::new(path), query, headers };
+        let Some(action) = rules.find(&request, false).action else { break };
+        let exists = !action.target.starts_with('/') || find_page(tree, &action.target).is_some();
+        if !action.status.is_redirection() {
+            return exists && action.status.is_success();
+        }
+        if exists {
+            return true;
+        }
+        url = action.target;
+    }
+    false
 }
 
 /// Returns the file that the gateway sends for the path of a URL, or for its other spelling.

@@ -79,12 +79,14 @@ impl<'a> SiteCode<'a> {
 
     /// Returns whether a file that is private by its name is for browsers after all, because a page loads it.
     pub(crate) fn is_for_browsers(&self, path: &str) -> Result<bool> {
+        let path = [".map", ".br", ".gz"].iter().find_map(|end| path.strip_suffix(end)).unwrap_or(path);
         if !self.browser.loads(path) {
             return Ok(false);
         }
         match split(path).1.split('.').next() {
             // Routers and stores for browsers have middleware too.
             Some("middleware") => Ok(!self.shows_server(path)?),
+            Some("proxy") => Ok(!self.shows_server(path)? && !needs_server(path, &self.tree.text(path)?)),
             Some("app" | "index" | "main") => Ok(knows_browsers(&self.tree.text(path)?)),
             _ => Ok(false),
         }

@@ -7,12 +7,41 @@ use pop_rpc::{ErrorCode, SiteDeployOptions};
 use pop_serving::internal::PasswordHash;
 
 use crate::access_records::{has_restriction, is_opened};
+use crate::history::site_of;
 use crate::sites::Sites;
 
 /// The length of the shortest password. A client with many addresses can still guess often.
 const MIN_PASSWORD: usize = 12;
 
 impl Sites {
+    /// Returns a warning if other visitors can read a site after a deploy than its options suggest.
+    pub(crate) fn audience_warning(
+        &self,
+        site: &str,
+        is_private: bool,
+        options: &SiteDeployOptions,
+    ) -> Option<String> {
+        if options.login == Some(true) {
+            return None;
+        }
+        if has_restriction(&self.0.parts.records, site) {
+            return (options.signed == Some(false))
+                .then(|| format!("the access entries of {site} still apply; `pop access rm` removes one"));
+        }
+        if is_private {
+            let has_public = options.preview.is_none()
+                && self.load(site).kept().iter().any(|earlier| earlier.key.is_none());
+            return has_public.then(|| {
+                format!("earlier versions stay public by their CIDs until `pop site rm {site} VERSION`")
+            });
+        }
+        let parent = site_of(site)?;
+        self.load(parent).current()?.bundle.key?;
+        Some(format!(
+            "{site} is public, because it is a site of its own; a deploy to {parent} with --preview is protected"
+        ))
+    }
+
     /// Returns whether a deploy to `host` is private, and its password. Without options, it is like the current version, and a
     /// preview that is not private itself is like its site. Cancel safe.
     pub(crate) async fn terms(

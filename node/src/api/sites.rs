@@ -10,7 +10,7 @@ use pop_rpc::{
     SiteRollbackOptions, SiteRollbackParams,
 };
 use pop_sites::DeploySource;
-use pop_sites::internal::{rollback_keeping_access, site_history};
+use pop_sites::internal::{deploy_beside_zones, rollback_keeping_access, site_history};
 
 use crate::cluster::dns;
 use crate::node::NodeState;
@@ -29,9 +29,12 @@ impl NodeState {
         if let Some(name) = &options.preview {
             self.free_site_name(&pop_sites::preview_host(&site, name)?)?;
         }
+        // A preview gets the warnings of its site, because it can be promoted.
+        let zones = crate::sites::zone_paths(&pop_zones::internal::zone_claims(&self.zones), &site);
         let is_local = matches!(source, DeploySource::Directory(..));
         let skips_certificate = options.skip_certificate == Some(true);
-        let change = self.sites.deploy_with(&site, source, no_fallback, options, progress).await?;
+        let change =
+            deploy_beside_zones(&self.sites, &site, source, no_fallback, options, zones, progress).await?;
         if skips_certificate {
             return Ok(self.with_site_url(change));
         }

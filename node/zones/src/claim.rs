@@ -33,6 +33,11 @@ impl ZoneClaim {
         zone.hosts().map(Some).chain(zone.config.host().is_none().then_some(None))
     }
 
+    /// Returns what tells the zone from others in commands.
+    pub fn label(&self) -> String {
+        self.0.handler.zone.config.label()
+    }
+
     /// Returns whether the zone has the option `app`.
     pub fn is_application(&self) -> bool {
         self.0.handler.zone.policy.app

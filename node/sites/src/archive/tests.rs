@@ -34,7 +34,7 @@ fn gzip(plain: &[u8]) -> Vec<u8> {
 /// Returns the paths of the files and symlinks, and the warnings.
 fn read(archive: &[u8]) -> Result<(String, Vec<String>)> {
     let mut blocks = MemoryBlocks::new();
-    let (tree, warnings) = unpack(archive, ByteCount::MIB, None, &mut blocks)?.into_tree(&blocks)?;
+    let (tree, warnings, _) = unpack(archive, ByteCount::MIB, None, &mut blocks)?.into_tree(&blocks)?;
     Ok((
         tree.below("").chain(tree.listing.links.keys().map(String::as_str)).collect::<Vec<_>>().join(" "),
         warnings,

@@ -7,6 +7,8 @@ use pop_dag::unixfs::{ChunkingOptions, ImportedRoot, Profile, add_file};
 use super::*;
 
 const PAGE: (&str, &str) = ("index.html", "<script src=/api/client.js></script>");
+/// Code that a host can call, although it shows no server.
+const FUNCTION: &str = "export default app";
 
 pub(crate) fn write(blocks: &mut MemoryBlocks, files: &[(&str, &str)]) -> ImportedRoot {
     let mut tree = UploadTree::default();
@@ -69,7 +71,7 @@ fn server_code_and_settings_are_private() {
         (&[("_worker.js/index.js", ""), ("_worker.js/chunks/a.mjs", "")], "_worker.js/"),
         (&[("functions/api/[id].ts", ""), ("functions/keys.json", "")], "functions/"),
         (
-            &[("api/hello.py", ""), ("middleware.js", ""), ("vercel.json", "{")],
+            &[("api/hello.py", ""), ("middleware.js", FUNCTION), ("vercel.json", "{")],
             "api/ middleware.js vercel.json",
         ),
         (
@@ -156,7 +158,7 @@ fn a_module_that_a_script_of_the_page_imports_is_public() {
         (("main.js", "fetch('/api/client.js')"), false),
         (("other.js", "import './api/client.js'"), false),
     ] {
-        let found = find(&[page, script, ("api/client.js", "export const a = 1")]);
+        let found = find(&[page, script, ("api/client.js", FUNCTION)]);
         assert_eq!(found.private.is_empty(), is_public, "{script:?}");
     }
 }
@@ -187,8 +189,13 @@ fn imports_are_followed_at_any_depth_and_only_their_modules_are_public() {
 
 #[test]
 fn the_owner_can_publish_what_looks_like_server_code_but_no_secret() {
-    let site =
-        [("index.html", ""), ("api/a.js", ""), ("api/ab.js", ""), ("api/.env", ""), ("middleware.js", "")];
+    let site = [
+        ("index.html", ""),
+        ("api/a.js", ""),
+        ("api/ab.js", FUNCTION),
+        ("api/.env", ""),
+        ("middleware.js", FUNCTION),
+    ];
     for (list, private) in [
         ("", "api/ api/.env middleware.js"),
         ("/\n.\n*\n# api\nap", "api/ api/.env middleware.js"),
@@ -436,4 +443,72 @@ fn a_line_without_effect_gets_a_warning_and_a_directory_publishes_no_handler() {
         );
         assert_eq!(Vec::from_iter(found.private).join(" "), private, "{list}");
     }
+}
+
+#[test]
+fn a_folder_for_functions_is_private_only_with_evidence() {
+    for (name, text, is_private) in [
+        ("api/a.js", "export async function users() { return fetch('users.json') }", false),
+        ("api/a.js", "export default class Client {\n  get(path) {}\n}", false),
+        ("api/a.js", "if (typeof module == 'object') module.exports = Client", false),
+        ("api/a.js", "// export default handler, with a password", false),
+        ("api/v1/client.js.map", "{}", false),
+        ("api/a.js", FUNCTION, true),
+        ("api/a.js", "export {\n  run as onRequestPost\n}", true),
+        ("api/a.js", "  export const GET = run", true),
+        ("api/a.js", "export * from '../lib/a.js'", true),
+        ("api/a.js", "module.exports = run", true),
+        ("api/a.js", "import Stripe from 'stripe'", true),
+        ("api/a.js", "export const API_KEY = 'hunter2'", true),
+        ("api/a.js", "connect('postgres://anna:hunter2@db/a')", true),
+        ("api/a.js.bak", FUNCTION, true),
+        ("api/a.json", r#"{"key": "a"}"#, false),
+        ("api/a.json", r#"{"private_key": "hunter2"}"#, true),
+        ("api/a.js", "require('../backend/app').listen(3000)", true),
+        ("api/a.js", "import '../backend/start.js'", true),
+        ("api/a.js", "function handler(event) {}", true),
+        ("api/a.js", "function doPost(e) {}", true),
+        ("api/a.js", "pay('sk_live_1')", true),
+        ("api/a.rb", "", true),
+        ("api/package.json", "{}", true),
+        ("vercel.json", "{}", true),
+    ] {
+        let found = find(&[PAGE, ("api/v1/users.json", ""), ("api/v1/client.js", "start()"), (name, text)]);
+        assert_eq!(found.private.contains("api/"), is_private, "{name}: {text}");
+        assert_eq!(found.private.is_empty(), !is_private, "{name}: {text}");
+    }
+}
+
+#[test]
+fn the_chunks_of_a_framework_are_no_project() {
+    let found = find(&[
+        ("en.html", ""),
+        ("_next/static/chunks/app/[lang]/api/page-1.js", "e.exports = process.env.A"),
+        ("apps/web/api/pay.js", FUNCTION),
+    ]);
+    assert_eq!(Vec::from_iter(found.private), ["apps/web/api/"]);
+}
+
+#[test]
+fn a_file_is_not_private_by_its_name_alone() {
+    let found = find(&[
+        ("index.html", "<script type=module>import './proxy.js'; import './middleware.js'</script>"),
+        ("proxy.js", "export default function (target) {}"),
+        ("middleware.js", FUNCTION),
+        ("middleware.js.map", "{}"),
+        ("src/middleware.js", "show(response, password)"),
+    ]);
+    assert!(found.private.is_empty() && found.protections.is_empty(), "{found:?}");
+}
+
+#[test]
+fn an_absolute_url_starts_at_the_rules_of_a_site_without_an_index() {
+    let found = find(&[("_redirects", "/ /en/"), ("en/index.html", PAGE.1), ("api/client.js", FUNCTION)]);
+    assert_eq!(found.private, BTreeSet::new());
+}
+
+#[test]
+fn settings_stay_private_although_a_script_caches_all_files() {
+    let found = find(&[("index.html", "<script>fetch('/vercel.json')</script>"), ("vercel.json", "{}")]);
+    assert_eq!(Vec::from_iter(found.private), ["vercel.json"]);
 }

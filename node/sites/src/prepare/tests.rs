@@ -33,6 +33,7 @@ fn prepare(files: &[(&str, &str)], change: fn(&mut SiteDeployOptions)) -> Result
         aliases: Vec::new(),
         options,
         is_archive: true,
+        zones: Vec::new(),
         surroundings: Surroundings::default(),
     };
     preparation.run(&mut tree, &mut warnings, &mut written).map_err(|error| error.0.message)?;
@@ -134,5 +135,34 @@ fn options_decide_which_remarks_fail_a_deploy() {
     ] {
         let message = prepare(files, strict).err().unwrap();
         assert!(message.contains(expected), "{message}");
+    }
+}
+
+#[test]
+fn a_rule_that_leads_to_a_page_replaces_the_index() {
+    for (rules, is_accepted) in [
+        ("/ /en/ 302", true),
+        ("/ /de/ 302 Language=de\n/ /en", true),
+        ("/* /en/:splat 200", true),
+        ("/ /latest\n/latest /en/#top", true),
+        ("/* https://b.example/:splat", true),
+        ("/ /en/ 302 Language=en", false),
+        ("/ /fr/", false),
+        ("/* /index.html 200", false),
+        ("/* /en/ 404", false),
+        ("/ /a\n/a /", false),
+    ] {
+        let site = prepare(&[("en/index.html", ""), ("_redirects", rules)], |_| {}).unwrap();
+        assert_eq!(site.warnings.is_empty(), is_accepted, "{rules}: {:?}", site.warnings);
+    }
+}
+
+#[test]
+fn a_folder_with_only_the_name_of_functions_is_named_but_passes_a_strict_deploy() {
+    for (list, count) in [("", 1), ("api/", 0)] {
+        let files = [PAGE, ("api/client.js", "start()"), ("_publish", list)];
+        let site = prepare(&files, |options| options.strict = Some(true)).unwrap();
+        assert_eq!(site.paths, "_publish api/client.js index.html");
+        assert_eq!(site.warnings.len(), count, "{:?}", site.warnings);
     }
 }

@@ -210,7 +210,7 @@ fn only_a_url_that_browsers_ask_this_site_for_publishes_a_file_of_a_server() {
 #[test]
 fn computed_urls_count_only_where_nothing_shows_a_server() {
     let page = ("index.html", "<script>fetch(`/api/${id}.json`)</script>");
-    for (code, expected) in [("write()", "api/a.js"), ("export default (req, res) => {}", "api/")] {
+    for (code, expected) in [("require('fs')", "api/a.js"), ("export default (req, res) => {}", "api/")] {
         assert_eq!(private(&[page, ("api/a.js", code), ("api/1.json", "")]), [expected; 2]);
     }
 }

@@ -91,7 +91,10 @@ fn a_token_for_previews_cannot_change_a_site() {
         ("guest", "deploy", "preview=pr-1&expires=1h&strict", 200, 1),
         ("guest", "deploy", "", 403, 1),
         ("guest", "deploy", "preview=", 400, 1),
-        ("guest", "deploy", "preview=a.b", 400, 1),
+        ("guest", "deploy", "preview=a.preview.b", 400, 1),
+        ("guest", "deploy", "preview=fix/menu", 200, 1),
+        ("guest", "rm", "preview=fix-menu", 404, 1),
+        ("guest", "rm", "preview=fix%2Fmenu", 200, 1),
         ("guest", "deploy", "preview=own", 400, 1),
         ("guest", "rm", "preview=own", 404, 1),
         ("guest", "rm", "preview=pr-1&version=1", 400, 1),
@@ -176,4 +179,29 @@ fn members_serve_and_promote_the_aliases_and_previews_of_each_other() {
     assert_eq!(get_from(&second, PREVIEW, "/", "").head.header("x-robots-tag"), Some("noindex"));
     second.call(&["site", "promote", SITE, "pr-1"]).unwrap();
     assert_eq!(served(&first), 2);
+}
+
+#[test]
+fn a_zone_that_hides_a_folder_is_named_by_zone_add_doctor_and_a_deploy() {
+    let node = Node::start(&GATEWAY).unwrap();
+    let origin = Node::start(&GATEWAY).unwrap();
+    let origin = format!("http://{}", origin.gateway().unwrap());
+    let printed = |args: &[&str]| {
+        let output = node.command(args).output().unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    let add = |name: &str, path: &str| printed(&["zone", "add", name, "--path", path, "--origin", &origin]);
+    let deploy_strictly = || node.call(&["site", "deploy", SITE, "dist", "--strict"]);
+    build(&node, 1, &[("models/index.html", "")]);
+    deploy_strictly().unwrap();
+    for text in [add("other.example", "/models/"), add("model", "/model/")] {
+        assert!(!text.contains("hides"), "{text}");
+    }
+    for text in [add("hub", "/models/"), printed(&["doctor"]), deploy_strictly().unwrap_err().assert_code(7)]
+    {
+        assert!(text.contains("the zone hub hides the directory models/ of www.example"), "{text}");
+    }
+    build(&node, 2, &[]);
+    deploy_strictly().unwrap();
+    assert!(!printed(&["doctor"]).contains("hides"));
 }

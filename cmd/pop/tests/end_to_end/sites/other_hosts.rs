@@ -77,3 +77,28 @@ fn settings_that_a_pattern_excludes_still_name_their_code() {
     assert!(deployed["warnings"].to_string().contains("left out edge.js"), "{deployed}");
     assert_eq!(get(&node, "/edge.js").head.status, 404);
 }
+
+#[test]
+fn the_helpers_of_an_ignored_function_stay_private() {
+    let node = start_with_token(&[]);
+    build(
+        &node,
+        1,
+        &[
+            ("api/pay.js", "export default (req, res) => {}"),
+            ("api/rates.js", "export const rate = 1"),
+            (".popignore", "pay.js"),
+        ],
+    );
+    for deployed in [post(&node).json().unwrap(), node.call(&["site", "deploy", SITE, "dist"]).unwrap()] {
+        assert!(deployed["warnings"].to_string().contains("left out api/,"), "{deployed}");
+    }
+}
+
+#[test]
+fn the_hidden_files_of_generators_fail_no_strict_deploy() {
+    let node = start_with_token(&[]);
+    build(&node, 1, &[(".buildinfo", ""), (".doctrees/index.doctree", ""), (".vite/manifest.json", "")]);
+    node.call(&["site", "deploy", SITE, "dist", "--strict"]).unwrap();
+    assert_eq!(get(&node, "/.buildinfo").head.status, 404);
+}

@@ -26,6 +26,9 @@ const OFFERS: StreamLimits = StreamLimits::new(1024, 32);
 const DELIVERIES: usize = 48;
 /// Maximum number of offers delivered concurrently because of queries that one neighbour has forwarded.
 const DELIVERIES_PER_NEIGHBOUR: usize = 4;
+/// Maximum number of offers sent concurrently to a neighbour for its own queries: half of what it accepts. Each takes a round
+/// trip, and a gateway asks for all files of a page at once.
+const OFFERS_PER_NEIGHBOUR: usize = 16;
 
 /// The queries that this node has received, and the limits on the delivery of offers.
 pub(crate) struct RoutingState {
@@ -34,8 +37,9 @@ pub(crate) struct RoutingState {
     provider: Arc<ProviderState>,
     received_queries: Mutex<ReceivedQueries>,
     deliveries: FairSemaphore<PeerId>,
-    /// One permit for each client to which offers are delivered.
+    /// One permit for each client to which offers are delivered, unless it is a neighbour.
     clients: Arc<KeyedSemaphore<PeerId>>,
+    neighbours: Arc<KeyedSemaphore<PeerId>>,
 }
 
 /// Registers the protocol for queries and offers, and the handler for queries by gossip.
@@ -47,6 +51,7 @@ pub(crate) fn register(client: &Arc<ClientState>, provider: &Arc<ProviderState>,
         received_queries: Mutex::default(),
         deliveries: FairSemaphore::new(DELIVERIES, DELIVERIES_PER_NEIGHBOUR),
         clients: KeyedSemaphore::new(1),
+        neighbours: KeyedSemaphore::new(OFFERS_PER_NEIGHBOUR),
     });
     // The offers for this node's own queries arrive on it too.
     router.serve(InboundProtocol::new(OFFER, OFFERS).open_to_strangers(), &state, queries::on_stream);

@@ -53,12 +53,13 @@ pub(super) async fn deliver_offer(
     }
 }
 
-/// Connects to the client of a query and sends it the offer. Returns whether it was delivered. Offers to the same
-/// client are sent one at a time, so that an unreachable client does not delay offers to others.
+/// Connects to the client of a query and sends it the offer. Returns whether it was delivered. Offers to a client that
+/// is not a neighbour are sent one at a time, so that an unreachable client does not delay offers to others.
 async fn deliver_directly(state: &Arc<RoutingState>, route: &ClientRoute, signed: SignedOffer) -> bool {
     let ClientRoute { client, source, addresses } = route;
     let delivery = async {
-        let _turn = state.clients.acquire(*client).await;
+        let turns = if client == source { &state.neighbours } else { &state.clients };
+        let _turn = turns.acquire(*client).await;
         // A client that is not a neighbour may be unreachable. Connecting to it uses the share of the neighbour that has
         // forwarded its query.
         let _permit = if client == source { None } else { Some(state.deliveries.acquire(*source).await) };

@@ -7,6 +7,7 @@
 
 mod blocks;
 mod policy;
+mod queue;
 
 use std::collections::HashMap;
 use std::num::NonZeroU32;
@@ -32,13 +33,12 @@ use tracing::Instrument;
 
 use self::blocks::RetrievalBlocks;
 use self::policy::FetchPolicy;
+use self::queue::{RetrievalQueue, RootProgress, StartPermit};
 use crate::request::{FetchObserver, FetchRequest};
 use crate::retriever::{RetrievalJob, Retriever, SourceChoice, UncommittedRetrieval};
 use crate::staging::Stagings;
 use crate::upstream::is_from_node;
 
-/// Maximum number of concurrent retrievals. Each may keep a batch of blocks in memory and a deal open.
-const MAX_RETRIEVALS: usize = 64;
 /// Maximum number of retrievals including those that only wait for their commit. Further ones wait, so clients slow down to the
 /// speed of the disk.
 const MAX_UNCOMMITTED: usize = 512;
@@ -114,6 +114,7 @@ struct RetrievalTask {
     cdn_loop: String,
     blocks: Arc<RetrievalBlocks>,
     progress: Arc<watch::Sender<RetrievalProgress>>,
+    root_progress: RootProgress,
     /// Cancelled when no more requests wait for the retrieval, or when the node stops.
     abandoned: CancellationToken,
 }
@@ -124,7 +125,7 @@ pub struct RetrievalManager {
     store: Store,
     pool: Pool,
     config: watch::Receiver<Config>,
-    permits: Arc<Semaphore>,
+    queue: RetrievalQueue,
     uncommitted: Semaphore,
     commit_rate: RateLimiter<()>,
     running: Mutex<HashMap<RetrievalKey, Weak<SharedRetrieval>>>,
@@ -136,6 +137,7 @@ pub struct RetrievalManager {
 struct SharedRetrieval {
     blocks: Arc<RetrievalBlocks>,
     progress: watch::Receiver<RetrievalProgress>,
+    root_progress: RootProgress,
     _cancel: DropGuard,
 }
 
@@ -155,7 +157,7 @@ impl RetrievalManager {
             store,
             pool,
             config,
-            permits: Arc::new(Semaphore::new(MAX_RETRIEVALS)),
+            queue: RetrievalQueue::new(),
             uncommitted: Semaphore::new(MAX_UNCOMMITTED),
             commit_rate: RateLimiter::new(COMMIT_RATE, COMMIT_BURST),
             running: Mutex::default(),
@@ -167,7 +169,7 @@ impl RetrievalManager {
     /// Starts a retrieval, or joins a running one that fetches at least the requested content.
     ///
     /// # Errors
-    /// The policy forbids retrievals, the node is stopping, or too many retrievals are running.
+    /// The policy forbids retrievals, the node is stopping, or the queue of retrievals is full.
     pub fn start_or_join(self: &Arc<Self>, wanted: RetrievalRequest) -> Result<Retrieval, RetrievalError> {
         if !wanted.only_backing_store && !FetchPolicy::from_config(&self.config.borrow()).allows_fetching() {
             return Err(RetrievalError::NotAllowed);
@@ -178,7 +180,7 @@ impl RetrievalManager {
     /// Like [`Self::start_or_join`], but for another member of the cluster, on its terms.
     ///
     /// # Errors
-    /// The node is stopping, or too many retrievals are running.
+    /// The node is stopping, or the queue of retrievals is full.
     pub fn start_for_member(
         self: &Arc<Self>,
         wanted: RetrievalRequest,
@@ -211,9 +213,13 @@ impl RetrievalManager {
         let (is_wider, retrieval) = match joined {
             Some(joined) => joined,
             None => {
-                let permit =
-                    Arc::clone(&self.permits).try_acquire_owned().map_err(|_| RetrievalError::TooMany)?;
-                let retrieval = self.spawn(key.clone(), cdn_loop, permit);
+                let permit = self.queue.enter()?;
+                let sibling = running
+                    .iter()
+                    .filter(|(other, _)| other.root == root)
+                    .find_map(|(_, other)| other.upgrade());
+                let root_progress = sibling.map(|sibling| sibling.root_progress.clone()).unwrap_or_default();
+                let retrieval = self.spawn(key.clone(), cdn_loop, permit, root_progress);
                 running.insert(key, Arc::downgrade(&retrieval));
                 (false, retrieval)
             }
@@ -228,22 +234,37 @@ impl RetrievalManager {
         self: &Arc<Self>,
         key: RetrievalKey,
         cdn_loop: String,
-        permit: OwnedSemaphorePermit,
+        permit: StartPermit,
+        root_progress: RootProgress,
     ) -> Arc<SharedRetrieval> {
         let blocks = Arc::new(RetrievalBlocks::new(self.store.clone()));
         let (sender, progress) = watch::channel(RetrievalProgress::default());
         let cancel = self.stop.child_token();
         let span = tracing::info_span!("retrieval", root = %key.root);
-        let (manager, task_blocks, abandoned) = (Arc::clone(self), Arc::clone(&blocks), cancel.clone());
+        let manager = Arc::clone(self);
+        let task = RetrievalTask {
+            key,
+            cdn_loop,
+            blocks: Arc::clone(&blocks),
+            progress: Arc::new(sender),
+            root_progress: root_progress.clone(),
+            abandoned: cancel.clone(),
+        };
         let task = async move {
-            let progress = Arc::new(sender);
-            let task = RetrievalTask { key, cdn_loop, blocks: task_blocks, progress, abandoned };
-            let result = manager.run_while_needed(&task, permit).await;
+            let result = tokio::select! {
+                result = manager.run_while_needed(&task, permit) => result,
+                never = task.root_progress.forward(&task.progress, manager.timeout()) => match never {},
+            };
             tracing::debug!(path = task.key.path.join("/"), ?result, "retrieval ended");
             task.progress.send_modify(|progress| progress.result = Some(result));
         };
         self.tasks.spawn(task.instrument(span).boxed());
-        Arc::new(SharedRetrieval { blocks, progress, _cancel: cancel.drop_guard() })
+        Arc::new(SharedRetrieval { blocks, progress, root_progress, _cancel: cancel.drop_guard() })
+    }
+
+    /// Returns the time for a step. It is a little shorter than that of a request, whose own timeout would not name the cause.
+    fn timeout(&self) -> Duration {
+        FetchPolicy::from_config(&self.config.borrow()).timeout
     }
 
     /// Runs a retrieval until it ends or no request waits for it any more. In the latter case, if all blocks have been
@@ -251,8 +272,17 @@ impl RetrievalManager {
     async fn run_while_needed(
         &self,
         task: &RetrievalTask,
-        permit: OwnedSemaphorePermit,
+        permit: StartPermit,
     ) -> Result<(), RetrievalError> {
+        let permit = match permit {
+            StartPermit::Running(permit) => permit,
+            StartPermit::Queued(_in_queue) => {
+                let turn =
+                    task.abandoned.run_until_cancelled(self.queue.wait(&task.root_progress, self.timeout()));
+                // The notification restarts the timeout of the requests.
+                turn.await.ok_or(RetrievalError::Stopped)?.inspect(|_| task.progress.send_modify(|_| ()))?
+            }
+        };
         let mut run = std::pin::pin!(self.run(task, permit));
         tokio::select! {
             result = &mut run => return result,
@@ -395,7 +425,12 @@ impl RetrievalManager {
         let earlier = task.progress.borrow().bytes;
         let (blocks, progress) = (Arc::clone(&task.blocks), Arc::clone(&task.progress));
         blocks.complete.store(false, Ordering::Release);
-        let observer: Arc<dyn FetchObserver> = Arc::new(RetrievalObserver { blocks, progress, earlier });
+        let observer: Arc<dyn FetchObserver> = Arc::new(RetrievalObserver {
+            blocks,
+            progress,
+            root_progress: task.root_progress.clone(),
+            earlier,
+        });
         let choice = match (key.only_backing_store, policy.allows_peers()) {
             (true, _) => SourceChoice::BackingStore,
             (false, true) => SourceChoice::All,
@@ -443,6 +478,7 @@ impl Drop for RetrievalManager {
 struct RetrievalObserver {
     blocks: Arc<RetrievalBlocks>,
     progress: Arc<watch::Sender<RetrievalProgress>>,
+    root_progress: RootProgress,
     /// The number of bytes that earlier fetches of the same retrieval have received.
     earlier: ByteCount,
 }
@@ -456,6 +492,9 @@ impl FetchObserver for RetrievalObserver {
     fn on_progress(&self, received: ByteCount, total: Option<ByteCount>) {
         if total.is_some_and(|total| received >= total) {
             self.blocks.set_complete();
+        }
+        if !received.is_zero() {
+            self.root_progress.report();
         }
         let sum = self.earlier.saturating_add(received);
         self.progress.send_modify(|progress| progress.bytes = progress.bytes.max(sum));

@@ -141,14 +141,21 @@ async fn traverse(
         let Some(limit) = limit else { return Ok(Vec::new()) };
         loop {
             let missing = traversal.missing_blocks(limit)?;
-            // Kubo claims to lack the block of an empty file.
-            match missing.iter().find_map(|cid| Block::verify(*cid, Buf::new()).ok()) {
+            match missing.iter().find_map(empty_block) {
                 Some(empty) => traversal.store(empty)?,
                 None => return Ok(missing),
             }
         }
     };
     Ok(bitswap.0.pool.run(work).await??)
+}
+
+/// Returns the block if it is an empty file or directory. IPFS nodes have these built in, so they may not announce or send them.
+fn empty_block(cid: &Cid) -> Option<Block> {
+    const DIRECTORY: &[u8] = b"\x0a\x02\x08\x01";
+    const FILE: &[u8] = b"\x0a\x04\x08\x02\x18\x00";
+    let candidates: &[&[u8]] = if is_leaf(cid) { &[b""] } else { &[b"", DIRECTORY, FILE] };
+    candidates.iter().find_map(|data| Block::verify(*cid, Buf::from(data.to_vec())).ok())
 }
 
 /// Returns whether a CID has another hash function than SHA2-256.
@@ -260,6 +267,7 @@ impl Retrieval<'_> {
         for (index, provider) in self.providers.iter_mut().enumerate() {
             let total = self.bitswap.0.net.received_from(provider.id);
             let more = total.saturating_sub(std::mem::replace(&mut provider.traffic, total));
+            self.session.on_users(index, self.bitswap.0.subscribers.lock().count(&provider.id));
             if self.session.on_traffic(index, more, Instant::now()) {
                 self.attempt.on_data();
                 self.search.progress = Instant::now();

@@ -71,6 +71,11 @@ impl Subscribers {
         self.providers.entry(peer).or_insert_with(new).routes.push((index, events.clone()));
     }
 
+    /// Returns the number of retrievals that use a peer.
+    pub(crate) fn count(&self, peer: &PeerId) -> u64 {
+        self.providers.get(peer).map_or(0, |known| known.routes.len().try_into().unwrap_or(u64::MAX))
+    }
+
     /// Stops sending the answers of a peer to a retrieval.
     pub(crate) fn remove(&mut self, peer: &PeerId, events: &EventSender) {
         self.last_end = Some(Instant::now());

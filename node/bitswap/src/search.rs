@@ -193,7 +193,10 @@ impl ProviderSearch {
             .skip(MAX_NAMED)
             .for_each(|(known, failure)| *others.entry(known.summary(failure)).or_default() += 1);
         parts.extend(others.into_iter().map(|(reason, count)| format!("{count} more {reason}")));
-        let message = [parts, self.errors.clone()].concat().join("; ");
+        // Without a provider, the failure of a finder is the cause.
+        let at = if providers.is_empty() { 0 } else { parts.len() };
+        parts.splice(at..at, self.errors.iter().cloned());
+        let message = parts.join("; ");
         match providers.first().map(|(_, failure)| *failure) {
             Some(failure) if is_invalid(failure) => {
                 let error = ApiError::new(ErrorCode::BadInput, message);
@@ -224,7 +227,8 @@ impl ProviderSearch {
                 )
             }
             None if !self.errors.is_empty() && !has_blocks => {
-                let hint = "check the network, and the settings ipfs_bootstrap and index";
+                let hint = "check the network, and the settings ipfs_bootstrap and index, or without a daemon \
+                            POP_IPFS_BOOTSTRAP and POP_INDEX; every server of the IPFS DHT can be an entry point";
                 SourceFailure::new(
                     FailureKind::Unavailable,
                     ApiError::new(ErrorCode::TimedOut, message).with_hint(hint),
@@ -235,9 +239,9 @@ impl ProviderSearch {
     }
 }
 
-/// Returns the hint for providers that cannot be reached. The TLS library reports its `reasons` only as text.
+/// Returns the hint for providers that cannot be reached.
 fn next_step(reasons: &str, has_relayed: bool) -> &'static str {
-    if reasons.contains("InvalidCertValidity") {
+    if pop_net::internal::is_clock_error(reasons) {
         "check the clock of this machine"
     } else if has_relayed {
         "start a node with --ipfs fetch, and forward its port in your router"

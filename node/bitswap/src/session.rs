@@ -98,6 +98,10 @@ struct Provider {
     has_sent_unwanted: bool,
     /// The traffic since its last block.
     traffic: ByteCount,
+    /// The most retrievals that have used it at the same time. It may send the windows of all others first.
+    users: u64,
+    /// When traffic has last arrived within those windows.
+    heard: Instant,
     /// The wants that have not been sent yet.
     outbox: Vec<Want>,
 }
@@ -187,6 +191,8 @@ impl Session {
             excused: 0,
             has_sent_unwanted: false,
             traffic: ByteCount::ZERO,
+            users: 1,
+            heard: now,
             outbox: Vec::new(),
         });
         self.providers.len() - 1
@@ -259,6 +265,12 @@ impl Session {
         }
     }
 
+    /// Records how many retrievals use a provider.
+    pub(crate) fn on_users(&mut self, index: usize, users: u64) {
+        let provider = &mut self.providers[index];
+        provider.users = provider.users.max(users);
+    }
+
     /// Records that more bytes have arrived from a provider. Returns whether they count as progress, which ends if they
     /// contain no needed block.
     pub(crate) fn on_traffic(&mut self, index: usize, more: ByteCount, now: Instant) -> bool {
@@ -267,9 +279,13 @@ impl Session {
         provider.traffic = provider.traffic.saturating_add(more);
         let is_progress = provider.open > 0
             && provider.traffic.get() / PROGRESS.get() > before
-            && provider.traffic <= WINDOW;
+            && provider.traffic <= WINDOW.saturating_mul(provider.users);
         if is_progress {
-            provider.progress = now;
+            provider.heard = now;
+            // Beyond the own window, the wants are sent again, because they may have been dropped.
+            if provider.traffic <= WINDOW {
+                provider.progress = now;
+            }
         }
         is_progress
     }
@@ -395,7 +411,7 @@ impl Session {
             return;
         }
         let is_guess = provider.evidence == Evidence::Guess && provider.state == ProviderState::Probing;
-        if now >= provider.progress + if is_guess { GUESS_SILENCE } else { SILENCE } {
+        if now >= provider.progress.max(provider.heard) + if is_guess { GUESS_SILENCE } else { SILENCE } {
             let failure = if provider.has_sent_unwanted { Failure::WrongBlock } else { Failure::Silent };
             self.fail(index, failure);
         } else if now >= provider.resent + RESEND {

@@ -74,7 +74,7 @@ impl<O: Send + 'static> Transport for FallbackTransport<O> {
         Ok(async move {
             delay.await;
             match first.await {
-                Err(error) if is_clock_error(&error) => {
+                Err(error) if is_clock_error(&format!("{error:?}")) => {
                     let second = noise.lock().dial(address, DialOpts { port_use: PortUse::New, ..options });
                     OptionFuture::from(second.ok()).await.and_then(Result::ok).ok_or(error)
                 }
@@ -92,10 +92,10 @@ impl<O: Send + 'static> Transport for FallbackTransport<O> {
     }
 }
 
-/// Returns whether the peer's certificate is not valid at this time. Those of Kubo begin an hour before its start, while Noise
-/// proves the same identity without a clock. libp2p does not export the type of the cause.
-fn is_clock_error(error: &io::Error) -> bool {
-    format!("{error:?}").contains("InvalidCertValidity")
+/// Returns whether a dial has failed because the peer's certificate is not valid now. Kubo's begins an hour before its start.
+/// Noise proves the same identity without a clock. libp2p does not export the type of the cause.
+pub fn is_clock_error(reason: &str) -> bool {
+    reason.contains("InvalidCertValidity")
 }
 
 #[cfg(test)]
@@ -120,6 +120,18 @@ mod tests {
         inner.listen_on(ListenerId::next(), "/memory/0".parse().unwrap()).unwrap();
         let address = futures::StreamExt::next(&mut inner).await.unwrap().into_new_address().unwrap();
         (FallbackTransport::new(inner, noise, DialStagger::default()), address)
+    }
+
+    #[test]
+    fn the_error_of_libp2p_for_a_future_certificate_is_recognized() {
+        use libp2p::tls::certificate::{generate, parse};
+
+        let mut bytes = generate(&libp2p::identity::Keypair::generate_ed25519()).unwrap().0.to_vec();
+        // Moves the start of the validity from 1975 to 2049.
+        let year = bytes.windows(13).position(|time| time == b"750101000000Z").unwrap();
+        bytes[year..year + 2].copy_from_slice(b"49");
+        let error = rustls::Error::from(parse(&bytes.into()).map(drop).unwrap_err());
+        assert!(is_clock_error(&error.to_string()) && is_clock_error(&format!("{error:?}")), "{error}");
     }
 
     #[tokio::test]

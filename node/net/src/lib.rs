@@ -73,6 +73,7 @@ pub use streams::Stream;
 pub mod internal {
     pub use crate::address::ip_address;
     pub use crate::dns::{query_txt, texts};
+    pub use crate::fallback_transport::is_clock_error;
     pub use crate::handle::ipfs::{ipfs_budget, ipfs_relay_addresses, keep_ipfs_reader};
     pub use crate::handle::{pace, prefer_bbr};
     pub use crate::ipfs::addresses::{dial_order, is_dialable};

@@ -131,6 +131,20 @@ fn traffic_counts_as_progress_only_up_to_a_window() {
 }
 
 #[test]
+fn a_provider_may_send_the_windows_of_other_retrievals_first() {
+    let mut run = Run::confirmed(1, 1, 1);
+    run.wants(0);
+    run.0.on_users(0, 3);
+    let has_failed = [1, 2, 3, 4].map(|step| {
+        let now = run.1 + SILENCE * step;
+        run.0.on_traffic(0, WINDOW, now);
+        run.0.advance(now);
+        run.0.failure(0).is_some()
+    });
+    assert_eq!(has_failed, [false, false, false, true]);
+}
+
+#[test]
 fn a_wrong_block_ends_a_provider_at_once_unless_another_session_may_want_it() {
     let mut run = Run::confirmed(2, 2, 60);
     run.wants(0);

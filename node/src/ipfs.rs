@@ -15,8 +15,10 @@ use pop_dht::Dht;
 use pop_gateway::admin::Sample;
 use pop_gateway::{DenyList, ListError, ServeError};
 use pop_net::{BITSWAP, IpfsPeer};
+use pop_retrieval::SourceFailure;
 use pop_retrieval::upstream::UpstreamClient;
 use pop_rpc::{ErrorCode, Finding};
+use pop_serving::RetrievalError;
 use pop_trade::{InboundProtocol, Parts, Router, StreamLimits};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -83,8 +85,25 @@ pub(crate) fn route(router: &mut Router, bitswap: &Bitswap) {
     router.serve(protocol, bitswap, |bitswap, peer, stream| async move { bitswap.accept(peer.id, stream) });
 }
 
+/// Returns the error of a failed search among all sources, with hints about IPFS.
+pub(crate) fn search_error(node: &NodeState, failure: SourceFailure) -> ApiError {
+    // A path that does not exist has the same error code.
+    let is_unknown = matches!(RetrievalError::from(failure.clone()), RetrievalError::NotFound { .. });
+    let mut error = add_hint(node, failure.into());
+    if let Some(hint) = error.0.hint.as_mut().filter(|_| is_unknown && node.dht.is_some()) {
+        hint.push_str("\nnew content can take a minute to be found in IPFS");
+        if node.settings.borrow().index.is_empty() {
+            hint.push_str(
+                ", and some is known only to an index; to ask cid.contact, run `pop config set index public`, or \
+                 without a daemon set POP_INDEX=public",
+            );
+        }
+    }
+    error
+}
+
 /// Adds the setting that would let a failed search among all sources reach IPFS.
-pub(crate) fn add_hint(node: &NodeState, mut error: ApiError) -> ApiError {
+fn add_hint(node: &NodeState, mut error: ApiError) -> ApiError {
     let has_entry = !node.config.ipfs_bootstrap.is_empty() || !node.settings.borrow().index.is_empty();
     let step = match &node.dht {
         None => {

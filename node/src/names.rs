@@ -68,7 +68,10 @@ impl IndexRouter {
 #[async_trait]
 impl NameBackend for NameSources {
     fn lookup_routers(&self) -> Vec<Arc<dyn RecordRouter>> {
-        self.routers(&self.settings.borrow().index)
+        let mut indexes = self.settings.borrow().index.clone();
+        // It has no records, so it need not learn the names.
+        indexes.retain(|url| url.to_string() != pop_config::internal::PUBLIC_INDEX);
+        self.routers(&indexes)
     }
 
     fn publish_routers(&self) -> Vec<Arc<dyn RecordRouter>> {

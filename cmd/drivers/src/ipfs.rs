@@ -53,9 +53,11 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
     let mut network = KuboNetwork::start(kubo, pop, flags.temporary_folder()?, servers)?;
     let entry = network.entry.clone().context("no server")?;
     let mut rows = DhtClients::start(&network, &entry)?.measure(rounds)?;
+    fetch_without_daemon(&network, &entry, "first-visit")?;
     // From here on, the entry point is gone, and then the whole network.
     drop(network.servers.remove(0));
     rows.push(fetch_without_bootstrap(&network)?);
+    rows.push(fetch_without_daemon(&network, &entry, "second-visit")?);
     network.servers.clear();
     rows.push(count_packets_when_off(&network, &entry)?);
     print_rows(&rows, flags.has_switch("--json"));
@@ -84,6 +86,7 @@ impl<'a> DhtClients<'a> {
         });
         let mut rows = vec![self.idle_memory()?];
         rows.extend(self.exchange_content()?);
+        rows.push(self.read_in_two_visits()?);
         rows.extend(self.exchange_names(rounds)?);
         drop(running);
         let most = counter.join().ok().context("the counter of connections has panicked")??;
@@ -130,6 +133,17 @@ impl<'a> DhtClients<'a> {
             rows.push(pop_get(&self.reader, &format!("pop gets a {kind} from Kubo"), &cid, &theirs)?);
         }
         Ok(rows)
+    }
+
+    /// Lets Kubo read the start of a file, disconnect, and read the rest.
+    fn read_in_two_visits(&self) -> Result<MeasurementRow> {
+        let file = self.network.path("pop-long");
+        // More than Kubo reads ahead.
+        files::write_random(&file, ByteCount::MIB.saturating_mul(24))?;
+        let cid = self.share(&file)?;
+        let start = self.kubo_reader.command(&["--timeout=60s", "cat", "--length=1000", &cid]).output()?;
+        ensure!(start.stdout.len() == 1000, "{}", String::from_utf8_lossy(&start.stderr));
+        self.kubo_get("Kubo returns for the rest of a file", &cid, &file)
     }
 
     /// Fetches content by name in each direction, and compares the times to resolve names that neither has seen.
@@ -214,6 +228,18 @@ fn fetch_without_bootstrap(network: &KuboNetwork) -> Result<MeasurementRow> {
     let cid = add_to_kubo(network.servers.last().context("no server")?, &file)?;
     let node = network.pop("reader", &["--ipfs", "fetch"])?;
     pop_get(&node, "pop gets a file after a restart without bootstrap peers", &cid, &file)
+}
+
+/// Fetches a new file with a temporary node, always as the same user.
+fn fetch_without_daemon(network: &KuboNetwork, entry: &str, name: &str) -> Result<MeasurementRow> {
+    let file = write_file(network, name)?;
+    let cid = add_to_kubo(network.servers.last().context("no server")?, &file)?;
+    time_get("a temporary node gets a file through remembered servers", &file, |copy| {
+        let mut command = std::process::Command::new(&network.pop);
+        command.env_clear().env("HOME", network.path("user")).env("POP_IPFS_BOOTSTRAP", entry);
+        command.args(["get", &format!("ipfs://{cid}"), "--standalone", "-o", copy]);
+        crate::program::run_with_timeout(&mut command, TIMEOUT).map(drop)
+    })
 }
 
 /// Counts the packets of a node that knows servers while it adds and looks for content, with `off` and with `share`.

@@ -1,4 +1,4 @@
-//! The entry points of the public IPFS network.
+//! The entry points and the index of the public IPFS network.
 
 use std::borrow::Cow;
 
@@ -12,14 +12,19 @@ const PUBLIC: &str = "\
     /ip4/104.131.131.82/tcp/4001/p2p/QmaCpDMGvV2BGHeYERUEnRQAwe3N8SzbUtfsmvsqQLuvuJ \
     /ip4/104.131.131.82/udp/4001/quic-v1/p2p/QmaCpDMGvV2BGHeYERUEnRQAwe3N8SzbUtfsmvsqQLuvuJ";
 
-/// Replaces the word `public` in the value of `ipfs_bootstrap` by its addresses.
+/// The index that Kubo asks for providers, from the same source. It has no names.
+pub const PUBLIC_INDEX: &str = "https://cid.contact";
+
+/// Replaces the word `public` in the value of `ipfs_bootstrap` or `index` by its addresses.
 pub(super) fn expand<'a>(key: &str, text: &'a str) -> Cow<'a, str> {
-    if key != "ipfs_bootstrap" {
-        return text.into();
-    }
+    let public = match key {
+        "ipfs_bootstrap" => PUBLIC,
+        "index" => PUBLIC_INDEX,
+        _ => return text.into(),
+    };
     let words = text.split(|letter| letter == ',' || pop_text::is_blank(letter));
     words
-        .map(|word| if word.eq_ignore_ascii_case("public") { PUBLIC } else { word })
+        .map(|word| if word.eq_ignore_ascii_case("public") { public } else { word })
         .collect::<Vec<_>>()
         .join(" ")
         .into()
@@ -38,5 +43,14 @@ mod tests {
             <Vec<Multiaddr>>::parse(&expand(key, "Public,/dns/public.invalid")).ok().map(|all| all.len())
         };
         assert_eq!(["ipfs_bootstrap", "bootstrap"].map(count), [Some(8), None]);
+    }
+
+    #[test]
+    fn public_stands_for_an_index_to_ask_but_not_for_one_to_publish_to() {
+        assert_eq!(
+            expand("index", "public,http://a.test/public"),
+            "https://cid.contact http://a.test/public"
+        );
+        assert_eq!(expand("index_publish", "public"), "public");
     }
 }

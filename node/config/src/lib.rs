@@ -262,7 +262,8 @@ settings! {
     max_spend_per_day: Option<AttoFil> = "" => LIVE;
     /// Trustless HTTP gateways, like https://gateway.example, that are asked for missing content before other nodes.
     upstream: Vec<BaseUrl> = "" => LIVE;
-    /// HTTP indexes of providers, like https://index.example, that are asked if no other node has the content.
+    /// HTTP indexes of providers, like https://index.example, that are asked if no other node has the content. The word public
+    /// stands for the index of the public IPFS network.
     index: Vec<BaseUrl> = "" => LIVE;
     /// HTTP indexes to which the pinned roots and the addresses of this node are published.
     index_publish: Vec<BaseUrl> = "";
@@ -520,6 +521,7 @@ pub mod internal {
 
     pub use crate::acme_directory::check_new_acme_directory;
     pub use crate::check::{check_new_files, check_replaced_header_files, orders_certificates};
+    pub use crate::entry_points::PUBLIC_INDEX;
     pub use crate::file::unset_in_file;
     pub use crate::load::{load_for_start, load_replacing};
     pub use crate::reload::change_of;

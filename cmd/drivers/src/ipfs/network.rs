@@ -23,7 +23,7 @@ pub(super) struct KuboNetwork {
     /// The address of the first server, which is all that other nodes are told.
     pub(super) entry: Option<String>,
     kubo: PathBuf,
-    pop: PathBuf,
+    pub(super) pop: PathBuf,
     hosts: Cell<u8>,
     folder: TempDir,
 }

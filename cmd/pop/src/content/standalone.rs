@@ -1,5 +1,7 @@
 //! The temporary node that `share` and `get` run inside their own process, without a repo and a daemon.
 
+mod server_cache;
+
 use std::io::{self, IsTerminal};
 use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
@@ -13,6 +15,7 @@ use pop_rpc::internal::is_starting;
 use pop_rpc::socket::is_locked;
 use pop_rpc::{Error, ErrorCode, EventCause, Target, TicketAccess};
 
+use self::server_cache::{ServerCache, is_public};
 use crate::client::{LAUNCH_TIMEOUT, POLL_INTERVAL, connect};
 use crate::context::Context;
 use crate::errors::{self, config_error};
@@ -60,13 +63,16 @@ pub(super) fn ipfs_settings(context: &Context) -> Result<Vec<(&'static str, Stri
             .with_hint("unset POP_IPFS, or start a node with `pop start`"));
     }
     let entry = value("ipfs_bootstrap").unwrap_or(("ipfs_bootstrap", "public".to_owned()));
-    let network = if entry.1 == "public" {
-        "the public IPFS network"
-    } else {
-        "the IPFS network of POP_IPFS_BOOTSTRAP"
+    let (network, index) = match value("index") {
+        index if !is_public(&entry.1) => ("the IPFS network of POP_IPFS_BOOTSTRAP, whose nodes", index),
+        Some(index) => ("the public IPFS network, whose nodes", Some(index)),
+        None => (
+            "the public IPFS network, whose nodes and index cid.contact",
+            Some(("index", "public".to_owned())),
+        ),
     };
-    context.output.note(&format!("asking {network}, whose nodes see your IP address and what you ask for"));
-    let others = ["index", "name_resolvers"].into_iter().filter_map(value);
+    context.output.note(&format!("asking {network} see your IP address and what you ask for"));
+    let others = index.into_iter().chain(value("name_resolvers"));
     Ok([("ipfs", "fetch".to_owned()), entry].into_iter().chain(others).collect())
 }
 
@@ -102,12 +108,16 @@ pub(super) struct TemporaryNode {
     node: Node,
     signals: Signals,
     dir: PathBuf,
+    /// `None` unless the node asks the IPFS network.
+    servers: Option<ServerCache>,
 }
 
 impl TemporaryNode {
     /// Starts a node in the repo of `context`, which commands then use like a daemon. `extra` overrides its settings.
     pub(super) async fn start(context: &Context, extra: Vec<(&'static str, String)>) -> Result<Self, Error> {
         let signals = Signals::new().map_err(|error| Error::of(ErrorCode::Internal, &error))?;
+        let entry_points = extra.iter().find(|(key, _)| *key == "ipfs_bootstrap");
+        let servers = entry_points.and_then(|(_, value)| ServerCache::of_user(value));
         let settings = [settings(context)?, extra].concat();
         if context.verbose > 0 {
             pop_node::log::start(
@@ -116,12 +126,15 @@ impl TemporaryNode {
         }
         let folder = context.repo.join(DOWNLOAD_FOLDER);
         std::fs::create_dir_all(&folder).map_err(|error| errors::file_error(&folder, &error))?;
+        if let Some(servers) = &servers {
+            servers.load(&context.repo).map_err(|error| errors::file_error(&context.repo, &error))?;
+        }
         // The store has a file for each segment. Without the higher limit, only very large content fails.
         let _ = pop_node::daemon::raise_file_limit(None);
         let builder = Node::builder(&context.repo).with_control_api();
         let node =
             settings.into_iter().fold(builder, |builder, (key, value)| builder.set(key, value)).start();
-        Ok(Self { node: node.await?, signals, dir: context.repo.clone() })
+        Ok(Self { node: node.await?, signals, dir: context.repo.clone(), servers })
     }
 
     /// Runs `work` until it completes or a signal arrives.
@@ -157,6 +170,10 @@ impl TemporaryNode {
             () = self.signals.wait_for_second() => {}
             // The result of the command does not depend on it, and the next start recovers the store.
             _ = self.node.shutdown() => {}
+        }
+        if let Some(servers) = self.servers {
+            // Without them, the next node begins at the entry points.
+            let _ = servers.save(&self.dir);
         }
     }
 }

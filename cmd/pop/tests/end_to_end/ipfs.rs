@@ -137,6 +137,14 @@ fn only_the_scheme_lets_a_command_without_a_daemon_ask_ipfs() {
         (&user, "get ipfs://ROOT/file", 0, "see your IP address"),
         (&user, "cat ipfs://ROOT/file", 0, "content"),
         (&user, "ls ipfs://ROOT", 0, "7 B"),
+        (
+            &user,
+            "get ipfs://QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nn -o empty-folder",
+            0,
+            "empty-folder",
+        ),
+        (&user, "get ipfs://QmbFMke1KXqnYyBBWxB74N4c5SBnJMVAiMNRcGu6x1AwQH -o empty-file", 0, "empty-file"),
+        (&user, "get ipfs://QmVQ4ya5P9QSBHekfw7FBvzbYLWS6jmBX3tXW2WNZRHBN6", 4, "POP_INDEX=public"),
         (&user, "get ROOT", 3, "pop get ipfs://CID"),
         (&stopped, "get ipfs://ROOT", 3, "--standalone"),
         (&stopped, "get ROOT/file --standalone --ipfs -o -", 0, "content"),
@@ -203,4 +211,57 @@ fn a_suffix_can_have_its_own_name_server() {
     .unwrap();
     let node = Node::start(&["--name-resolvers", &format!(".ETH={}/dns-query", server.url())]).unwrap();
     assert_eq!(node.call(&["name", "resolve", "site.eth"]).unwrap()["path"], "/ipfs/bafkqaaa");
+}
+
+#[test]
+fn the_error_begins_with_a_dead_entry_point() {
+    let mut entry = Node::start(&["--ipfs", "share"]).unwrap();
+    let root = entry.publish_bytes("file", b"content").unwrap();
+    let client = start_client(&entry, &[]);
+    entry.stop().unwrap();
+    let error = client.call(&["get", &root, "--keep-only", "--timeout", "4s"]).unwrap_err();
+    assert!(error.json.to_string().contains("POP_IPFS_BOOTSTRAP"), "{}", error.json);
+    let message = error.assert_code(5);
+    assert!(message.starts_with("no entry point or known server of the IPFS DHT answers"), "{message}");
+}
+
+#[test]
+fn the_cid_of_a_private_share_reaches_no_index() {
+    let (sender, asked) = std::sync::mpsc::channel();
+    let index = HttpServer::start(move |request| {
+        let _ = sender.send(request.path().to_owned());
+        Reply::ok(json!({ "Providers": [] }).to_string().into())
+    })
+    .unwrap();
+    let url = index.url();
+    let flags =
+        ["--ipfs", "fetch", "--index", &url, "--gateway-listen", "127.0.0.1:0", "--gateway-fetch", "free"];
+    let [mut owner, reader] = [(); 2].map(|()| Node::start(&flags).unwrap());
+    std::fs::write(owner.file("file"), "secret").unwrap();
+    let shared = owner.call(&["share", "file", "--private"]).unwrap();
+    let [root, ticket] = ["root", "ticket"].map(|field| shared[field].as_str().unwrap());
+    assert_ne!(http::get(owner.gateway().unwrap(), &format!("/ipfs/{root}")).unwrap().head.status, 200);
+    owner.stop().unwrap();
+    reader.call(&["get", ticket, "--keep-only", "--timeout", "2s"]).unwrap_err();
+    assert_eq!(asked.try_recv().ok(), None);
+    reader.call(&["get", root, "--keep-only"]).unwrap_err();
+    assert!(asked.try_recv().unwrap().contains(root), "without the ticket, it is a CID like others");
+}
+
+#[test]
+fn all_files_of_a_page_arrive_when_they_are_requested_at_once() {
+    let sharer = Node::start(&["--ipfs", "share"]).unwrap();
+    let folder = sharer.file("page");
+    std::fs::create_dir(&folder).unwrap();
+    let content = |number| random_bytes(2000, number);
+    (0..150).for_each(|number| std::fs::write(folder.join(number.to_string()), content(number)).unwrap());
+    let root = sharer.publish(&folder).unwrap();
+    let node = start_client(&sharer, &["--gateway-listen", "127.0.0.1:0", "--gateway-fetch", "free"]);
+    let gateway = node.gateway().unwrap();
+    std::thread::scope(|scope| {
+        for number in 0..150 {
+            let path = format!("/ipfs/{root}/page/{number}");
+            scope.spawn(move || assert!(http::get(gateway, &path).unwrap().expect_ok() == content(number)));
+        }
+    });
 }

@@ -26,7 +26,7 @@ use pop_rpc::{
     ErrorCode, Extended, GetParams, GetResult, OutputOptions, ProviderShare, Reporter, Source, Ticket,
     TicketAccess,
 };
-use pop_store::internal::Objects;
+use pop_store::internal::{InPlace, Objects};
 use pop_store::{Staging, Store};
 use pop_task::Cancel;
 use pop_units::{AttoFil, ByteCount};
@@ -62,6 +62,24 @@ impl FetchObserver for OutputObserver {
 
 /// Retrieves, verifies and stores content, and optionally writes it to a file.
 pub(super) async fn get(
+    node: &NodeState,
+    call: Extended<GetParams, OutputOptions>,
+    progress: Reporter,
+) -> Result<GetResult> {
+    let result = Box::pin(try_get(node, call.clone(), progress.clone())).await;
+    // A reused file of the output has changed meanwhile. A second attempt retrieves its blocks.
+    let has_lost_blocks = result.as_ref().is_err_and(|error| error.0.code == ErrorCode::Storage)
+        && in_place::download_folder(&node.repo).is_some()
+        && in_place::stores(node).any(|store| InPlace(&store).take_change().is_some());
+    if !has_lost_blocks {
+        return result;
+    }
+    progress.set_failure_cause(None);
+    Box::pin(try_get(node, call, progress)).await
+}
+
+/// Makes one attempt of [`get`].
+async fn try_get(
     node: &NodeState,
     call: Extended<GetParams, OutputOptions>,
     progress: Reporter,

@@ -23,12 +23,16 @@ pub(super) struct DownloadDir {
 impl DownloadDir {
     /// Finds the folder of an earlier command for the content `name`, or else one with the file `marker`, or creates one.
     pub(super) fn open(output: Option<&Path>, name: &str, marker: Option<&str>) -> Result<Self, Error> {
+        let is_chosen = output.and_then(Path::file_name).is_some();
         let output = paths::to_absolute(output.unwrap_or(Path::new(".")))?;
         let parent = output.parent().filter(|_| !output.is_dir()).unwrap_or(&output);
         let path = parent.join(format!("{PREFIX}{name}"));
+        // The earlier command may have created the output, beside its folder.
+        let mut idle =
+            parent.ancestors().take(if is_chosen && output.is_dir() { 2 } else { 1 }).flat_map(find_idle);
         if !path.exists()
             && let Some(marker) = marker
-            && let Some(path) = find_idle(parent).find(|dir| dir.join(marker).exists())
+            && let Some(path) = idle.find(|dir| dir.join(marker).exists())
         {
             return Ok(Self { path, is_new: false });
         }

@@ -3,6 +3,7 @@
 use std::fs;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io::{self, IsTerminal};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use pop_node::internal::{DOWNLOAD_FOLDER, check_writable, is_spooled};
@@ -177,8 +178,10 @@ fn add_kept_hint(failure: CommandFailure, kept: &str) -> Error {
 /// Returns whether the node has received more than the first nodes of the content.
 async fn has_content(context: &Context) -> Result<bool, Error> {
     let store = connect(&context.repo).await?.store(NoParams {}).await?;
+    // A file with a second link is in the output.
+    let is_unwritten = |file: fs::DirEntry| file.metadata().is_ok_and(|found| found.nlink() == 1);
     let has_files =
-        fs::read_dir(context.repo.join(DOWNLOAD_FOLDER)).is_ok_and(|mut files| files.next().is_some());
+        fs::read_dir(context.repo.join(DOWNLOAD_FOLDER)).is_ok_and(|files| files.flatten().any(is_unwritten));
     Ok(has_files || store.used.saturating_add(store.private) > WORTH_KEEPING)
 }
 
@@ -186,7 +189,7 @@ async fn has_content(context: &Context) -> Result<bool, Error> {
 fn output_marker(args: &GetArgs) -> Option<String> {
     let Target::Ticket(ticket) = &args.target.content else { return None };
     let path = [&ticket.target().path[..], &args.target.below].concat().join("/");
-    let output = args.output.as_deref().and_then(Path::file_name).unwrap_or_default();
+    let output = args.output.as_deref().unwrap_or(Path::new(&path)).file_name().unwrap_or_default();
     (!path.is_empty() || !output.is_empty())
         .then(|| format!("output-{}", digest(&format!("{}/{path}", output.display()))))
 }

@@ -74,9 +74,8 @@ impl GetProgress {
         let cause = failure.cause;
         if cause == Some(EventCause::FileChanged) && self.files.is_some() {
             let skipped = failure.error.hint.clone().unwrap_or_default();
-            let next = "ask the sender to share it again; `pop get --force` with the new ticket fetches only the rest";
-            CommandFailure { cause: Some(EventCause::Incomplete), ..failure }
-                .with_hint(format!("{skipped}\n{next}"))
+            let next = "ask the sender to share it again; `pop get TICKET -o FOLDER` with the folder above fetches only the rest";
+            failure.with_hint(format!("{skipped}\n{next}"))
         } else if cause == Some(EventCause::FileChanged) {
             failure.with_hint("ask the sender to share it again")
         } else if self.has_path && code == ErrorCode::NotFound {

@@ -81,7 +81,10 @@ impl OutputTarget {
         name: &str,
     ) -> Result<(), Error> {
         let exists = |name: &str| self.path.join(name).symlink_metadata().is_ok();
-        let common: Vec<_> = entries.iter().filter(|entry| exists(&entry.name)).collect();
+        let common: Vec<_> = entries
+            .iter()
+            .filter(|entry| exists(&entry.name) || exists(&portable_name(entry.name.as_ref())))
+            .collect();
         let Some(first) = common.first() else { return Ok(()) };
         let folder = paths::to_display(&self.path);
         let more = if common.len() > 1 {

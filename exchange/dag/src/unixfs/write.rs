@@ -173,6 +173,8 @@ impl<'a> DiskWriter<'a> {
             .write_content(content, path, &mut Comparison(&file))
             .ok()
             .filter(|size| size.get() == found.len())?;
+        // This fails for a file of another user, which could not get its mode and time either.
+        file.set_modified(found.modified().ok()?).ok()?;
         self.claim_name(path).ok().map(|()| (file, size))
     }
 

@@ -23,6 +23,8 @@ use crate::node::NodeState;
 const PARALLEL: usize = 4;
 /// The number of entries whose listings are retrieved on their own. At the limit, the search ends.
 const MAX_LISTINGS: usize = 4096;
+/// The number of entries in a row that may fail. At the limit, the provider has probably lost the whole folder.
+const MAX_FAILURES: usize = 32;
 
 /// A `get` that writes whole files.
 pub(super) struct Delivery<'a> {
@@ -83,9 +85,10 @@ impl<'a> Delivery<'a> {
         let cancel = self.cancel.clone();
         let cause = job.progress.failure_cause();
         let is_changed = cause == Some(EventCause::FileChanged);
-        // A provider that sends nothing at all has ended the share.
+        let is_temporary = crate::in_place::download_folder(&self.node.repo).is_some();
+        // A daemon may only have cached a part of a share that has ended.
         if self.fetch_entries().await.is_ok_and(|count| count > 0)
-            && (is_changed || self.got.provider.is_some())
+            && (is_changed || is_temporary || self.got.provider.is_some())
         {
             job.progress.set_failure_cause(None);
             let write = move |store: &Store| job.write(&CancellableStore { store, cancel: &cancel });
@@ -169,6 +172,7 @@ impl<'a> Delivery<'a> {
         let root = self.params.cid.cid;
         blocking_for(self.node, self.params, move |store| commit_arrived(store, root)).await?;
         let mut count = 0;
+        let mut failures = 0;
         let mut waiting = vec![self.params.cid.clone()];
         for _ in 0..MAX_LISTINGS {
             let Some(parent) = waiting.pop() else { break };
@@ -181,11 +185,14 @@ impl<'a> Delivery<'a> {
                     .map(|entry| self.fetch_entry(join(&parent, &entry.name), entry.cid))
                     .collect();
                 for (entry, got) in batch.iter().zip(join_all(fetches).await) {
-                    match got? {
+                    let got = got?;
+                    failures = if got.is_some() { 0 } else { failures + 1 };
+                    match got {
                         Some(got) => {
                             self.add(got);
                             count += 1;
                         }
+                        None if failures >= MAX_FAILURES + self.too_large.len() => return Ok(count),
                         None if is_leaf(&entry.cid) || waiting.len() >= MAX_LISTINGS => {}
                         None => waiting.push(join(&parent, &entry.name)),
                     }

@@ -16,7 +16,7 @@ fn share(sender: &Node, flag: &str) -> Running {
 /// Receives the folder `t` over an earlier one, compares it, and returns the number of transferred bytes.
 fn receive(sender: &Node, receiver: &Node, flag: &str) -> usize {
     let share = share(sender, flag);
-    let output = pop(receiver, &["--json", "get", "--force", &share.ticket()]).output().unwrap();
+    let output = pop(receiver, &["--json", "get", &share.ticket(), "-o", "t"]).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     run(Command::new("diff").arg("-rq").args([sender.file("t"), receiver.file("t")]));
     assert_eq!(files(receiver), ["t"]);
@@ -85,6 +85,38 @@ fn an_interrupted_get_continues_with_a_share_of_changed_files() {
     assert_eq!(get.end("-INT"), Some(130));
     write(&sender, "t/new", "text");
     assert!(receive(&sender, &receiver, "--private") < 20 * MIB);
+}
+
+#[test]
+fn reused_files_that_change_during_the_transfer_are_fetched() {
+    let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
+    for user in [&sender, &receiver] {
+        write(user, "t/y", random_bytes(50_000, 1));
+        write(user, "t/z", random_bytes(50_000, 2));
+    }
+    write(&sender, "t/film", random_bytes(10 * MIB, 3));
+    let slow = Running::start(pop(&sender, &["share", "--standalone", "t"]).env("POP_UP_LIMIT", "2MiB/s"));
+    let mut get = Running::start(&mut pop(&receiver, &["--json", "get", "--force", &slow.ticket()]));
+    get.line(|line| transferred(line) > 1 << 20);
+    fs::remove_file(receiver.file("t/y")).unwrap();
+    write(&receiver, "t/z", "edited");
+    assert_eq!(get.wait(), Some(0), "{}", get.text());
+    run(Command::new("diff").arg("-rq").args([sender.file("t"), receiver.file("t")]));
+}
+
+#[test]
+fn the_part_of_a_skipped_file_that_has_arrived_is_reused() {
+    let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
+    let mut film = random_bytes(24 * MIB, 1);
+    write(&sender, "t/a", random_bytes(50_000, 2));
+    write(&sender, "t/film", &film);
+    let first = share(&sender, "--private");
+    let ticket = first.ticket();
+    film[24 * MIB - 1] ^= 1;
+    write(&sender, "t/film", &film);
+    let (code, errors) = outcome(&mut pop(&receiver, &["get", &ticket]));
+    assert!(code == 5 && errors.contains("-o FOLDER") && errors.contains("is kept in"), "{errors}");
+    assert!(receive(&sender, &receiver, "--private") < 16 * MIB);
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! `add` and `share`: add a path and commit it in one step; `share` also creates a ticket.
 
+mod attributes;
+
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
@@ -157,12 +159,14 @@ async fn share(
                 name: args.name.clone().or(put.name),
                 ..put
             };
+            let paths = put.paths.clone();
             let request = PutRequest::new(put, args.standalone || args.in_place, context).await?;
             // The receiver of the ticket fetches the content from this node, so no copies are needed. A path of private
             // content becomes public only after it was added as private.
             let added =
                 add_content(request, is_private || args.public, &ReplicationArgs::no_copies(), context)
                     .await?;
+            attributes::note_dropped(paths, args, context).await;
             let keys = added.entries.into_iter().map(|entry| entry.key).filter(|_| only.is_some()).collect();
             (CidPath { cid: added.committed.dispatched.root.0, path: keys }, added.committed.warnings)
         }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use pop_dag::Cid;
 use pop_exchange::deal::client::DealTerms;
-use pop_exchange::deal::{Client, MissingBlocks, TransferError};
+use pop_exchange::deal::{Client, MissingBlocks, SILENCE, TransferError};
 use pop_net::{PeerId, Stream};
 use pop_rpc::{EventCause, Progress};
 use pop_task::error_chain;
@@ -30,6 +30,8 @@ use crate::shared::{DealLabel, authorize};
 
 /// How long an idle substream can be used. The provider waits slightly longer for the first message.
 const STREAM_LIFETIME: Duration = Duration::from_secs(5);
+/// How long two deals with a frozen provider take, with the opening of the second. With less time, the retriever does the retries.
+const TWO_SILENCES: Duration = SILENCE.saturating_mul(2).saturating_add(Duration::from_secs(10));
 
 /// The outcome of trying to buy content with one offer.
 pub(super) enum AttemptOutcome {
@@ -132,7 +134,8 @@ impl<'a> Buyer<'a> {
         is_level: bool,
     ) -> AttemptOutcome {
         let retry = self.retries.on_failure(offer.provider, &error, received, is_level);
-        let is_too_late = matches!(error, DealError::Peer(TransferError::Silence { seconds }) if seconds >= self.context.request.timeout.as_secs());
+        let is_too_late = matches!(error, DealError::Peer(TransferError::Silence { .. }))
+            && self.context.request.timeout < TWO_SILENCES;
         self.failures.record(offer, error);
         AttemptOutcome::Failed(if is_too_late { Retry::NextOffer } else { retry })
     }

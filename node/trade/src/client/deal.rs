@@ -1,34 +1,33 @@
 //! The client's side of a deal, run over a substream.
 
 mod advance;
+mod params;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use pop_dag::{Block, Cid, Scope};
-use pop_exchange::deal::client::{ClientStep, DealTerms};
-use pop_exchange::deal::{Client, MissingBlocks, TransferError, Unpaid};
+use pop_dag::{Block, Cid};
+use pop_exchange::deal::client::ClientStep;
+use pop_exchange::deal::{Client, TransferError, Unpaid};
 use pop_interledger::UNIT;
 use pop_ledger::AccountId;
 use pop_net::{Stream, TransportKind};
-use pop_retrieval::FetchObserver;
 use pop_store::Staging;
 use pop_task::{PoolClosed, error_chain};
-use pop_units::{AttoFil, ByteCount, PricePerByte};
+use pop_units::{AttoFil, ByteCount};
 use pop_wallet::{LaneReservation, Reconciliation};
-use pop_wire::transfer::{ClientMessage, DealPayer, Grant, ProviderMessage};
-use pop_wire::{DealId, Frame, Reason, limit};
+use pop_wire::transfer::{ClientMessage, ProviderMessage};
+use pop_wire::{Frame, Reason, limit};
 use tokio::time::{interval_at, sleep_until};
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::params::{DealPayment, PurchaseParams};
 use super::ClientState;
 use super::block_pipeline::{BlockPipeline, ReceivedBlock, StagedBatch, wait_and_clear};
-use crate::payments::{
-    DealError, Delivery, ForwardedPayer, OwnDebt, PaymentError, Payments, SpendingReservation,
-};
-use crate::shared::{ActiveDeal, Background, DealLabel, Reader, Writer, decode_message, split_block_stream};
+use crate::payments::{DealError, Delivery, PaymentError, Payments};
+use crate::shared::{ActiveDeal, Reader, Writer, decode_message, split_block_stream};
 
 /// The credit window of large deals, which is also the most memory that their blocks need: what 300 MiB/s need with a round-trip
 /// time of 100 ms.
@@ -37,77 +36,6 @@ const LARGE_WINDOW: ByteCount = limit::CREDIT_WINDOW.saturating_mul(2);
 const PROGRESS_CHECK: Duration = Duration::from_secs(2);
 /// The shortest silence that ends a deal. A part of a block shows only at such a check.
 const MIN_SILENCE: Duration = PROGRESS_CHECK.saturating_mul(2);
-
-/// What this node needs for a deal in which it is the client: the offer, the missing blocks and the payment.
-pub(crate) struct PurchaseParams {
-    pub(crate) terms: DealTerms,
-    pub(crate) grant: Grant,
-    pub(crate) payment: DealPayment,
-    pub(crate) staging: Staging,
-    pub(crate) missing: MissingBlocks,
-    /// Cancelled to end the deal early without an error.
-    pub(crate) stop: CancellationToken,
-    /// Set if the deal is slowed down while this node serves clients that pay.
-    pub(crate) background: Option<Arc<Background>>,
-    /// The reader of arriving blocks.
-    pub(crate) observer: Option<Arc<dyn FetchObserver>>,
-    /// The peer, the root and the expected size for the table of running deals.
-    pub(crate) label: DealLabel,
-    /// Set if the deal ends after a shorter silence than usual.
-    pub(crate) timeout: Option<Duration>,
-}
-
-/// The means with which a deal is paid. A free deal has none.
-#[derive(Default)]
-pub(crate) struct DealPayment {
-    /// The lane for payments, unless other nodes forward them.
-    pub(crate) lane: Option<LaneReservation>,
-    /// The payer with its signature for the provider, if there is a lane.
-    pub(crate) payer: Option<DealPayer>,
-    /// Set if other nodes forward the payments.
-    pub(crate) forwarded: Option<Arc<ForwardedPayer>>,
-    /// The debt to the provider. The lane covers its payment.
-    pub(crate) debt: Option<OwnDebt>,
-    /// The part of the daily spending limit that is reserved for the deal.
-    pub(crate) spending: Option<Arc<SpendingReservation>>,
-}
-
-impl PurchaseParams {
-    /// Returns the parameters of a free deal for at most `size` bytes of the root in `label`.
-    pub(crate) fn free(
-        label: DealLabel,
-        scope: Scope,
-        size: ByteCount,
-        grant: Grant,
-        staging: Staging,
-        missing: MissingBlocks,
-    ) -> Self {
-        let terms = DealTerms {
-            deal: DealId::new(rand::random()),
-            root: label.root,
-            scope,
-            size,
-            price: PricePerByte::FREE,
-            interval: limit::INTERVAL_MIN,
-            interval_max: limit::INTERVAL_MAX,
-            budget: AttoFil::ZERO,
-            can_wait: matches!(grant, Grant::Member { .. }),
-        };
-        let (payment, stop) = Default::default();
-        Self {
-            terms,
-            grant,
-            payment,
-            staging,
-            missing,
-            stop,
-            background: None,
-            observer: None,
-            label,
-            timeout: None,
-        }
-    }
-}
 
 /// The received blocks, the payments and the fees of a deal, which may have ended early.
 #[derive(Clone, Debug, Default)]

@@ -1,0 +1,89 @@
+//! What a client brings to a deal.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use pop_dag::Scope;
+use pop_exchange::deal::MissingBlocks;
+use pop_exchange::deal::client::DealTerms;
+use pop_retrieval::FetchObserver;
+use pop_store::Staging;
+use pop_units::{AttoFil, ByteCount, PricePerByte};
+use pop_wallet::LaneReservation;
+use pop_wire::transfer::{DealPayer, Grant};
+use pop_wire::{DealId, limit};
+use tokio_util::sync::CancellationToken;
+
+use crate::payments::{ForwardedPayer, OwnDebt, SpendingReservation};
+use crate::shared::{Background, DealLabel};
+
+/// What this node needs for a deal in which it is the client: the offer, the missing blocks and the payment.
+pub(crate) struct PurchaseParams {
+    pub(crate) terms: DealTerms,
+    pub(crate) grant: Grant,
+    pub(crate) payment: DealPayment,
+    pub(crate) staging: Staging,
+    pub(crate) missing: MissingBlocks,
+    /// Cancelled to end the deal early without an error.
+    pub(crate) stop: CancellationToken,
+    /// Set if the deal is slowed down while this node serves clients that pay.
+    pub(crate) background: Option<Arc<Background>>,
+    /// The reader of arriving blocks.
+    pub(crate) observer: Option<Arc<dyn FetchObserver>>,
+    /// The peer, the root and the expected size for the table of running deals.
+    pub(crate) label: DealLabel,
+    /// Set if the deal ends after a shorter silence than usual.
+    pub(crate) timeout: Option<Duration>,
+}
+
+/// The means with which a deal is paid. A free deal has none.
+#[derive(Default)]
+pub(crate) struct DealPayment {
+    /// The lane for payments, unless other nodes forward them.
+    pub(crate) lane: Option<LaneReservation>,
+    /// The payer with its signature for the provider, if there is a lane.
+    pub(crate) payer: Option<DealPayer>,
+    /// Set if other nodes forward the payments.
+    pub(crate) forwarded: Option<Arc<ForwardedPayer>>,
+    /// The debt to the provider. The lane covers its payment.
+    pub(crate) debt: Option<OwnDebt>,
+    /// The part of the daily spending limit that is reserved for the deal.
+    pub(crate) spending: Option<Arc<SpendingReservation>>,
+}
+
+impl PurchaseParams {
+    /// Returns the parameters of a free deal for at most `size` bytes of the root in `label`.
+    pub(crate) fn free(
+        label: DealLabel,
+        scope: Scope,
+        size: ByteCount,
+        grant: Grant,
+        staging: Staging,
+        missing: MissingBlocks,
+    ) -> Self {
+        let terms = DealTerms {
+            deal: DealId::new(rand::random()),
+            root: label.root,
+            scope,
+            size,
+            price: PricePerByte::FREE,
+            interval: limit::INTERVAL_MIN,
+            interval_max: limit::INTERVAL_MAX,
+            budget: AttoFil::ZERO,
+            can_wait: matches!(grant, Grant::Member { .. }),
+        };
+        let (payment, stop) = Default::default();
+        Self {
+            terms,
+            grant,
+            payment,
+            staging,
+            missing,
+            stop,
+            background: None,
+            observer: None,
+            label,
+            timeout: None,
+        }
+    }
+}

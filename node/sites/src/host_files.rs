@@ -352,7 +352,10 @@ impl HostFiles {
             "proxy" => {
                 is_entry
                     && is_code
-                    && (SOURCES.contains(&extension(name)) || exports_handler(&tree.text(path)?))
+                    && (SOURCES.contains(&extension(name))
+                        || tree
+                            .text(path)
+                            .map(|text| exports_handler(&text) || text.contains("next/server"))?)
             }
             "server" => is_entry && is_code && needs_server(name, &tree.text(path)?),
             "app" | "index" | "main" | "worker" => {

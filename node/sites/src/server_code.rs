@@ -267,10 +267,16 @@ fn runs(path: &str) -> bool {
 /// Returns whether code with a name that scripts for browsers have too is a web server, or a Worker of Cloudflare.
 pub(crate) fn is_server_entry(path: &str, text: &str) -> bool {
     let is_worker = |head: &[Token<'_>]| {
-        matches!(head, [Word("fetch"), Sign('('), Word("request" | "req"), Sign(',' | ':' | ')')])
+        matches!(
+            head,
+            [Word("fetch"), Sign('('), Word("request" | "req"), Sign(',' | ':' | ')'), _]
+                | [Word("fetch"), Sign('('), Word(_), Sign(','), Word("env")]
+        )
     };
     imports_framework(path, text)
-        || (text.contains("export default {") && tokens(text).windows(4).any(is_worker))
+        || ((text.contains("export default {")
+            || text.contains(" as default") && text.contains("async fetch("))
+            && tokens(text).windows(5).any(is_worker))
 }
 
 /// Returns whether a script asks on which platform it runs, as a library for browsers and servers does.

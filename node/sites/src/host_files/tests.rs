@@ -512,3 +512,14 @@ fn settings_stay_private_although_a_script_caches_all_files() {
     let found = find(&[("index.html", "<script>fetch('/vercel.json')</script>"), ("vercel.json", "{}")]);
     assert_eq!(Vec::from_iter(found.private), ["vercel.json"]);
 }
+
+#[test]
+fn a_bundled_worker_and_the_proxy_of_next_are_private() {
+    for (name, text, is_private) in [
+        ("worker.js", "const w={async fetch(r,env){}};export {w as default}", true),
+        ("worker.js", "const w=request=>fetch(request);export {w as default}", false),
+        ("proxy.js", "import {NextResponse} from 'next/server';export function proxy(r){}", true),
+    ] {
+        assert_eq!(find(&[PAGE, (name, text)]).private.contains(name), is_private, "{text}");
+    }
+}

@@ -12,7 +12,8 @@ use crate::server_code::{BUNDLE, exports_handler, is_code, needs_server};
 /// The ends of the names that hold a secret.
 const SECRET_NAMES: [&str; 6] = ["key", "pass", "password", "secret", "token", "authorization"];
 /// The names that hosts call, beside `onRequest…` and the default export.
-const CALLED_NAMES: [&str; 7] = ["handler", "middleware", "get", "post", "put", "patch", "delete"];
+const CALLED_NAMES: [&str; 9] =
+    ["scheduled", "queue", "handler", "middleware", "get", "post", "put", "patch", "delete"];
 
 /// Returns whether one of these files can belong to a function. Blocks the thread.
 pub(crate) fn has_function<'a>(
@@ -24,7 +25,10 @@ pub(crate) fn has_function<'a>(
         let is_derived = matches!(extension(path), "map" | "br" | "gz") && tree.has(original);
         let is_sign = if is_script(path) {
             let text = tree.text(path)?;
-            exports_handler(&text) || needs_server(path, &text) || may_be_function(&text)
+            exports_handler(&text)
+                || needs_server(path, &text)
+                || may_be_function(&text)
+                || may_be_function(&uncomment(&text))
         } else if extension(path) == "json" && has_secret(&tree.text(path)?) {
             true
         } else {
@@ -58,6 +62,8 @@ fn may_be_function(text: &str) -> bool {
         | [Word("function"), Word("handler" | "main"), Sign('('), Word(_) | Sign('{'), ..]
         | [Word("function"), Word("doget" | "dopost"), ..]
         | [Word("addeventlistener"), Sign('('), Text("fetch"), ..]
+        | [Word("async"), Word("fetch"), Sign('('), ..]
+        | [Sign(','), Word("env"), Sign(')' | ','), ..]
         | [Word("context" | "ctx"), Sign('.'), Word("env"), ..] => true,
         [Word("export"), rest @ ..] => rest
             .iter()
@@ -71,6 +77,12 @@ fn may_be_function(text: &str) -> bool {
     };
     (0..tokens.len()).any(is_sign)
         || modules(&tokens).any(|name| !name.starts_with("./") && !name.starts_with('/'))
+}
+
+/// Turns the comments of a script into code. A function that is switched off still has its secrets.
+fn uncomment(text: &str) -> String {
+    let lines: Vec<_> = text.lines().map(|line| line.trim_start().trim_start_matches('/')).collect();
+    lines.join("\n").replace("*/", " ")
 }
 
 /// Returns whether JSON has a secret. A plain `key` is too common in data.

@@ -215,7 +215,8 @@ impl HostFiles {
         for folder in code_folders {
             let may_have_server = surroundings.is_working_folder && code.has_stray_code(folder)?;
             let paths = code.private_paths(folder, may_have_server)?;
-            let has_evidence = may_have_server
+            // An edit can remove the last sign for a moment, and nobody reads a warning then.
+            let has_evidence = surroundings.is_working_folder
                 || self.configured.contains(folder)
                 || surroundings.absent_servers.keys().any(|path| path.starts_with(folder))
                 || (!paths.is_empty() && has_function(tree, tree.below(folder))?);

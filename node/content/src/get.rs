@@ -188,7 +188,14 @@ fn find_existing(store: &dyn BlockSource, root: Cid, destination: &Path) -> Vec<
     while let Some((directory, path)) = waiting.pop().filter(|_| destination.is_dir()) {
         let entries = unixfs::list(&directory, store).unwrap_or_default().into_iter();
         // Only names that the directory has become paths.
-        let entries: HashMap<_, _> = entries.map(|entry| (entry.name, entry.cid)).collect();
+        let entries: HashMap<_, _> = entries
+            .flat_map(|entry| {
+                let renamed = pop_dag::internal::portable_name(std::ffi::OsStr::from_bytes(&name::to_bytes(
+                    &entry.name,
+                )));
+                [(renamed, entry.cid), (entry.name, entry.cid)]
+            })
+            .collect();
         for found in fs::read_dir(path).into_iter().flatten().flatten() {
             match entries.get(&*name::to_text(found.file_name().as_bytes())).zip(found.metadata().ok()) {
                 Some((cid, metadata)) if metadata.is_dir() => waiting.push((*cid, found.path())),

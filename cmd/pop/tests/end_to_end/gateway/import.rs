@@ -72,7 +72,9 @@ fn name_that_is_too_long_for_a_file_is_served_and_other_files_are_written() {
     pop.call(&["get", &format!("{root}/{name}"), "-o", "file"]).unwrap();
     assert_eq!(fs::read(&file).unwrap(), b"blk 7\n");
     let message = pop.call(&["get", &root, "-o", "tree"]).unwrap_err().assert_code(7);
-    assert!(message.contains("tree/nnnnnnnn") && message.contains("2004 bytes"), "{message}");
+    assert!(message.contains("1 renamed, 0 skipped"), "{message}");
+    let written = fs::read_dir(&tree).unwrap().map(|entry| fs::read(entry.unwrap().path()).unwrap());
+    assert_eq!(Vec::from_iter(written), [b"blk 7\n"; 2]);
     assert_eq!(fs::read(tree.join("a.txt")).unwrap(), b"blk 7\n");
 }
 

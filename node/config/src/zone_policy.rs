@@ -73,6 +73,8 @@ pub struct ZonePolicy {
     pub private_repositories: Vec<String>,
     /// Whether a mirror takes a refusal for an outage, unless the origin serves another repository.
     pub stale_if_refused: bool,
+    /// Whether the mirror of a hub serves a stored commit only while the hub does not refuse it.
+    pub revalidate_commits: bool,
     /// How long the client of a mirror waits for the origin if there is a stored answer.
     pub stale_after: Option<HumanDuration>,
     /// What the mirror of a registry does with requests that name no registry.

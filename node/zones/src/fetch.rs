@@ -105,7 +105,7 @@ impl Fetch {
         }
         if let Some(name) = RepositoryName::new(&self.cache, &self.request.zone, self.request.target.as_str())
         {
-            Box::pin(name.learn(&reply, self.stale.is_some())).await;
+            Box::pin(name.learn(&reply, self.stale.as_ref().map(|stale| stale.status))).await;
         }
         let mut validated = None;
         if let Some(stale) = &self.stale {

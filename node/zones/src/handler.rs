@@ -59,7 +59,7 @@ impl Handler {
                     let headers = request.conditions.clone();
                     let reads =
                         MirrorReads { handler: self, mirror, headers: &headers, context: None, login: None };
-                    Box::pin(mirror::hub_outage::send_for_member(&reads, request)).await
+                    Box::pin(mirror::hub_access::send_for_member(&reads, request)).await
                 }
                 None => self.read(request).await,
             },

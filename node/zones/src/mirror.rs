@@ -302,7 +302,7 @@ impl Resource {
         Self { class: Class::File(digest), is_fixed: true }
     }
 
-    const fn moving(class: Class) -> Self {
+    pub(crate) const fn moving(class: Class) -> Self {
         Self { class, is_fixed: false }
     }
 

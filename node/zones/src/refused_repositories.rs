@@ -1,7 +1,9 @@
 //! Remembers the repositories that the origin of a mirror has refused, so that none of their names works again while it fails.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use http::StatusCode;
 use pop_config::MirrorKind;
 
 use crate::cache::Cache;
@@ -18,11 +20,16 @@ const MAX_KNOWN: usize = 65_536;
 /// The number of names of one repository that are followed. They can form a circle.
 const MAX_NAMES: usize = 8;
 
+/// The end of the row for a refused repository that the mirror has served, unlike one that does not exist.
+const WAS_SERVED: &str = "served";
+
 /// A tag, a file of a revision or an index, with its repository.
 pub(crate) struct RepositoryName<'a> {
     cache: &'a Arc<Cache>,
     zone: &'a ActiveZone,
     repository: String,
+    /// The repository as the client writes it.
+    spelling: String,
     is_fixed: bool,
     /// Whether it is a list of a registry, which has other rights than its images.
     is_tag_list: bool,
@@ -40,6 +47,7 @@ impl<'a> RepositoryName<'a> {
             cache,
             zone,
             repository: mirror.repository(target)?,
+            spelling: mirror.kind.repository(mirror.path(target))?,
             is_fixed: resource.is_fixed,
             is_tag_list: zone.policy.is_registry() && resource.class == Class::Index,
             is_private: mirror.is_private(target),
@@ -55,23 +63,44 @@ impl<'a> RepositoryName<'a> {
         })
     }
 
-    /// Learns from the answer to a fetch. The future makes that durable.
-    pub(crate) fn learn(&self, reply: &Reply, was_stored: bool) -> impl Future<Output = ()> + use<> {
+    /// Learns from the answer to a fetch, and the status of the stored one. The future makes that durable.
+    pub(crate) fn learn(
+        &self,
+        reply: &Reply,
+        stored: Option<StatusCode>,
+    ) -> impl Future<Output = ()> + use<> {
         let known = &self.cache.refused;
         // A member has the answer for a commit for ever. A holder knows all refusals, so even its stale answer counts.
         let is_current = (reply.stale_from.is_none() || self.zone.is_remote())
             && !(self.is_fixed && reply.is_from_member());
-        let is_served = reply.status.as_u16() < 400 && is_current && !self.is_tag_list;
+        // A hub checks the access before it looks for the file.
+        let has_access =
+            reply.status.as_u16() < 400 || text(&reply.headers, "x-error-code") == Some("EntryNotFound");
+        let served_row = self.row_start(&self.repository) + WAS_SERVED;
+        let is_served = has_access && is_current && !self.is_tag_list;
         let new_name = text(&reply.headers, RENAMED).filter(|_| is_current);
-        let mut has_changed = (is_served || new_name.is_some()) && self.set_new_name(new_name);
+        let mut has_changed =
+            (is_served || new_name.is_some()) && self.set_new_name(&self.repository, new_name);
+        if is_served && self.is_behind_gate && self.spelling != self.repository {
+            // A purge finds the spellings of a model like its former names.
+            has_changed |= self.set_new_name(&self.spelling, new_name.or(Some(&self.repository)));
+        }
         if let Some(refused @ (Refused::Repository | Refused::Files)) = Refused::of(&reply.headers) {
-            let limit = if was_stored || self.is_private { MAX_KNOWN } else { MAX_ANY };
+            let limit = if stored.is_some() || self.is_private { MAX_KNOWN } else { MAX_ANY };
             let row = self.row(new_name.unwrap_or(&self.repository), refused);
             has_changed |= !self.is_tag_list && known.len() < limit && known.set(row, true);
+            if !self.is_tag_list && (stored == Some(StatusCode::OK) || known.contains(&served_row)) {
+                has_changed |= known.len() < MAX_KNOWN && known.set(served_row, true);
+                self.report_refusal();
+            }
         } else if is_served {
             self.scopes()
                 .flat_map(|refused| self.rows(refused))
                 .for_each(|row| has_changed |= known.set(row, false));
+            if !self.rows(Refused::Files).any(|row| known.contains(&row)) {
+                has_changed |= known.set(served_row, false);
+                self.zone.state.mirror.lock().refused.remove(&self.repository);
+            }
         }
         let cache = Arc::clone(self.cache);
         async move {
@@ -82,6 +111,17 @@ impl<'a> RepositoryName<'a> {
             if has_changed && let Ok(Err(error)) = pool.run(save).await {
                 tracing::warn!(%error, "cannot record which repositories an origin refuses");
             }
+        }
+    }
+
+    /// Tells the log and `doctor` that clients have lost this repository. The refusal of a login has its own finding.
+    pub(crate) fn report_refusal(&self) {
+        if !self.is_private && self.zone.state.mirror.lock().refused.add(self.repository.clone()) {
+            tracing::warn!(
+                zone = self.zone.config.name(),
+                repository = self.repository,
+                "the origin refuses a repository that was public"
+            );
         }
     }
 
@@ -99,10 +139,10 @@ impl<'a> RepositoryName<'a> {
         .map(move |name| self.row(&name, refused))
     }
 
-    /// Notes where the origin redirects the repository, and returns whether that is a change.
-    fn set_new_name(&self, name: Option<&str>) -> bool {
+    /// Notes where the origin redirects a repository, and returns whether that is a change.
+    fn set_new_name(&self, former: &str, name: Option<&str>) -> bool {
         let known = &self.cache.renamed;
-        let start = self.row_start(&self.repository);
+        let start = self.row_start(former);
         let last = known.after(&start);
         if last.as_deref() == name {
             return false;
@@ -118,4 +158,23 @@ impl<'a> RepositoryName<'a> {
     fn row_start(&self, repository: &str) -> String {
         format!("{} {repository} ", self.zone.config.name())
     }
+}
+
+/// Returns a prefix with each former name and other spelling of its repository.
+pub(crate) fn former_prefixes(cache: &Cache, zone: &str, prefix: &str) -> BTreeSet<String> {
+    let folder = format!("{}/", prefix.trim_end_matches(['/', '*']));
+    let former = |row: &String| {
+        let (former, new) = row.split_once(' ')?;
+        let start = folder.to_ascii_lowercase().find(&format!("/{new}/"))? + 1;
+        let rest = Some(&prefix[start + new.len()..]).filter(|rest| rest.starts_with('/')).unwrap_or("/");
+        Some([former, new].map(|name| format!("{}{name}{rest}", &prefix[..start])))
+    };
+    cache
+        .renamed
+        .all_after(&format!("{zone} "))
+        .iter()
+        .filter_map(former)
+        .flatten()
+        .filter(|other| other != prefix)
+        .collect()
 }

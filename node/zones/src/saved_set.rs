@@ -42,6 +42,16 @@ impl SavedSet {
         Some(self.current.lock().range(start.to_owned()..).next()?.strip_prefix(start)?.to_owned())
     }
 
+    /// Returns the rest of each text with a beginning.
+    pub(crate) fn all_after(&self, start: &str) -> Vec<String> {
+        self.current
+            .lock()
+            .range(start.to_owned()..)
+            .map_while(|text| text.strip_prefix(start))
+            .map(str::to_owned)
+            .collect()
+    }
+
     /// Durably writes the changes. Blocks the thread.
     pub(crate) fn save(&self, state: &KeyValueStore) -> Result<(), KeyValueError> {
         let mut saved = self.saved.lock();

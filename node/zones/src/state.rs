@@ -80,6 +80,8 @@ pub(crate) struct MirrorState {
     pub(crate) public: Option<(String, Instant)>,
     /// The last repositories of which a file has failed.
     pub(crate) failed: RecentNames,
+    /// The last repositories for which a hub has not told whether it refuses them.
+    pub(crate) unconfirmed: RecentNames,
     /// When a request that named no registry last came here, only because there is no other mirror.
     pub(crate) unnamed: Option<Instant>,
     /// Whether an index has had a page at the most probable of its URLs.

@@ -11,6 +11,7 @@ mod eviction;
 mod hits;
 mod holders;
 mod http2_origins;
+mod hub_commits;
 mod isolation;
 mod large_files;
 mod log_io;

@@ -64,6 +64,7 @@ impl ServiceZone {
         policy.files = self.files.map(str::to_owned);
         // A public service refuses all repositories only by mistake.
         policy.stale_if_refused = true;
+        policy.revalidate_commits = self.kind == MirrorKind::HuggingFace;
         // A program asks the hub at each start.
         policy.stale_after = "1s".parse().ok().filter(|_| self.kind == MirrorKind::HuggingFace);
         policy.unnamed = (policy.is_registry() && self.name != DOCKER_HUB).then_some(UnnamedRequests::Refuse);

@@ -50,6 +50,9 @@ pub(crate) struct AddArgs {
     /// With --kind: take 401 and 403 for an outage, unless the origin serves another repository
     #[arg(long, requires = "kind", hide_short_help = true)]
     stale_if_refused: bool,
+    /// With --kind huggingface: stop serving the stored commits of a model that becomes gated or private
+    #[arg(long, requires = "kind", hide_short_help = true)]
+    revalidate_commits: bool,
     /// Serve this name too, like example.org or '*.example.org'; can be repeated
     #[arg(long, value_name = "NAME")]
     alias: Vec<String>,
@@ -156,6 +159,7 @@ impl AddArgs {
         policy.protect = self.protect;
         policy.access.extend(self.login.then(|| pop_rpc::AccessEntry::login_below(zone.path())));
         policy.cluster = self.cluster;
+        policy.revalidate_commits = self.revalidate_commits;
         policy.stale_if_refused = self.stale_if_refused;
         self.mirror.apply(&mut policy)?;
         Ok((zone, policy))

@@ -5,7 +5,7 @@ use pop_node::config::{Config, ZonePolicy, ZoneRule};
 /// The warning for a zone that [`excludes_earlier_members`].
 pub(super) const EARLIER_MEMBERS_WARNING: &str = "members of earlier releases do not serve a zone with --buffer, \
     --compress-unstored, --set-header, --remove-header, --protect, --private-repository, --stale-if-refused, \
-    --stale-after, --unnamed or a rule by extension; update all members";
+    --stale-after, --revalidate-commits, --unnamed or a rule by extension; update all members";
 
 /// Returns whether a zone for the cluster publishes an option that members of earlier releases do not know.
 pub(super) fn excludes_earlier_members(policy: &ZonePolicy) -> bool {
@@ -25,6 +25,7 @@ fn has_new_published_option(policy: &ZonePolicy) -> bool {
     policy.buffer
         || policy.stale_after.is_some()
         || policy.stale_if_refused
+        || policy.revalidate_commits
         || policy.unnamed.is_some()
         || !policy.private_repositories.is_empty()
         || policy.protect.is_some()

@@ -12,8 +12,14 @@ use super::{Zone, ZonePolicy, ZonePolicyError, changed_keys, mistake};
 /// its clients verify.
 const OPTIONS: [&str; 7] = ["kind", "files", "fallback_origins", "timeout", "cluster", "aliases", "access"];
 /// The further options that only a mirror has.
-const OWN_OPTIONS: [&str; 5] =
-    ["origin_login_file", "private_repositories", "stale_after", "stale_if_refused", "unnamed"];
+const OWN_OPTIONS: [&str; 6] = [
+    "origin_login_file",
+    "private_repositories",
+    "revalidate_commits",
+    "stale_after",
+    "stale_if_refused",
+    "unnamed",
+];
 /// The name of Docker Hub in images. It is the only registry for which Docker's daemon uses a mirror, and it does not name it.
 pub const DOCKER_HUB: &str = "docker.io";
 
@@ -83,6 +89,9 @@ pub(super) fn check(policy: &ZonePolicy) -> Result<(), ZonePolicyError> {
     }
     if policy.unnamed.is_some() && !policy.is_registry() {
         return Err(mistake("unnamed", "it applies only to a mirror of the kind oci"));
+    }
+    if policy.revalidate_commits && policy.kind != Some(MirrorKind::HuggingFace) {
+        return Err(mistake("revalidate_commits", "it applies only to a mirror of the kind huggingface"));
     }
     if policy.kind.is_none() {
         let has_any = policy.origin_login_file.is_some()

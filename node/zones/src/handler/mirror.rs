@@ -1,9 +1,11 @@
 //! Answers the client of a mirror from the cache: with one response, or with a pointer and the content that it names.
 
+pub(super) mod hub_access;
 mod hub_load;
-pub(super) mod hub_outage;
+mod hub_outage;
 mod last_image;
 pub(crate) mod reads;
+mod stored_model;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -399,13 +401,7 @@ impl MirrorVisit<'_> {
         let (result, trace) = Box::pin(hub_load::send(&self.reads, request)).await;
         self.trace = trace;
         if has_failed(&result) && self.mirror.classify(target).is_some_and(|resource| resource.is_fixed) {
-            self.handler
-                .zone
-                .state
-                .mirror
-                .lock()
-                .failed
-                .add(self.mirror.repository(target).unwrap_or_default());
+            self.reads.on_failed_file(target);
         }
         result
     }

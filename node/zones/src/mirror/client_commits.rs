@@ -15,6 +15,9 @@ const MIN_PAUSE: Duration = Duration::from_secs(30);
 /// The same for the largest files. Each MiB adds a second, in which the client downloads and reads it.
 const MAX_PAUSE: Duration = Duration::from_secs(600);
 
+/// The time after a failure in which the same program may repeat its request.
+const RETRY_TIME: Duration = Duration::from_secs(10);
+
 /// The last answer for each client and branch.
 pub(crate) struct ClientCommits(quick_cache::sync::Cache<(IpAddr, u64), Load>);
 
@@ -23,6 +26,10 @@ pub(crate) struct ClientCommits(quick_cache::sync::Cache<(IpAddr, u64), Load>);
 struct Load {
     last: BranchAnswer,
     end: Instant,
+    /// The hash of the first file, with which a program that starts again begins too.
+    first_file: u64,
+    /// When the last request has failed, unless another has followed.
+    failed: Option<Instant>,
 }
 
 /// An answer for a file of a branch.
@@ -41,19 +48,32 @@ impl ClientCommits {
     }
 
     /// Notes an answer, or returns the commit that the client must get instead.
-    pub(crate) fn check(&self, client: IpAddr, branch: &str, mut answer: BranchAnswer) -> Option<String> {
+    pub(crate) fn check(
+        &self,
+        client: IpAddr,
+        branch: &str,
+        file: &str,
+        mut answer: BranchAnswer,
+    ) -> Option<String> {
         let key = (client, short_hash(branch.as_bytes()));
         let mut end = answer.end_of_load();
-        if let Some(Load { last, end: last_end }) = self.0.get(&key).filter(|load| answer.sent < load.end) {
+        let mut first_file = short_hash(file.as_bytes());
+        let is_restart = |load: &Load| {
+            load.first_file == first_file
+                && load.failed.is_some_and(|failed| answer.sent >= failed + RETRY_TIME)
+        };
+        if let Some(load) = self.0.get(&key).filter(|load| answer.sent < load.end && !is_restart(load)) {
+            let last = load.last;
             if answer.commit != last.commit && answer.confirmed <= last.confirmed {
                 // A client that repeats its request is still in the same load.
                 self.extend(client, branch, answer.sent + MIN_PAUSE);
                 return Some(last.commit);
             }
             answer.confirmed = answer.confirmed.max(last.confirmed);
-            end = end.max(last_end);
+            end = end.max(load.end);
+            first_file = load.first_file;
         }
-        self.0.insert(key, Load { last: answer, end });
+        self.0.insert(key, Load { last: answer, end, first_file, failed: None });
         None
     }
 
@@ -62,7 +82,15 @@ impl ClientCommits {
         let key = (client, short_hash(branch.as_bytes()));
         if let Some(mut load) = self.0.get(&key) {
             load.end = load.end.max(end).min(load.last.sent + MAX_PAUSE);
-            self.0.insert(key, load);
+            self.0.insert(key, Load { failed: None, ..load });
+        }
+    }
+
+    /// Notes that a client could not get a file of its commit.
+    pub(crate) fn on_failure(&self, client: IpAddr, branch: &str, now: Instant) {
+        let key = (client, short_hash(branch.as_bytes()));
+        if let Some(load) = self.0.get(&key) {
+            self.0.insert(key, Load { failed: Some(now), ..load });
         }
     }
 }
@@ -77,6 +105,29 @@ impl BranchAnswer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_program_that_starts_again_after_a_failure_begins_a_new_load() {
+        let start = Instant::now();
+        let client = [10, 0, 0, 1].into();
+        for (has_failed, file, pause, is_new) in [
+            (true, "config", 10, true),
+            (true, "config", 9, false),
+            (true, "w", 20, false),
+            (false, "config", 20, false),
+        ] {
+            let commits = ClientCommits::new();
+            let first =
+                BranchAnswer { commit: "new".into(), confirmed: None, sent: start, size: ByteCount::ZERO };
+            let next =
+                BranchAnswer { commit: "old".into(), sent: start + Duration::from_secs(pause), ..first };
+            commits.check(client, "main", "config", first);
+            if has_failed {
+                commits.on_failure(client, "main", start);
+            }
+            assert_eq!(commits.check(client, "main", file, next).is_none(), is_new, "{file} {pause}");
+        }
+    }
 
     #[test]
     fn only_a_later_answer_of_the_hub_or_a_pause_changes_the_commit() {
@@ -102,7 +153,7 @@ mod tests {
             let answer =
                 BranchAnswer { size, commit: commit.into(), confirmed: confirmed.map(at), sent: at(sent) };
             assert_eq!(
-                commits.check([10, 0, 0, client].into(), "main", answer).as_deref(),
+                commits.check([10, 0, 0, client].into(), "main", "w", answer).as_deref(),
                 instead,
                 "{sent}"
             );

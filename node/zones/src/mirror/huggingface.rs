@@ -12,6 +12,8 @@ pub(crate) const MAX_PLAIN: u64 = 50_000_000_000;
 const XET_HASH: HeaderName = HeaderName::from_static("x-xet-hash");
 /// The start of the query of content. The SHA-256 follows if the hub knows it.
 const CONTENT: &str = "content=";
+/// The end of a pointer that expires although it is in a commit. Each repository begins with this file, and a gate covers it.
+pub(crate) const ACCESS_PROBE: &str = "/.gitattributes?access";
 /// The types of repositories besides models.
 const TYPES: [&str; 3] = ["datasets", "spaces", "kernels"];
 /// The fields of an index with the checksum of a file.
@@ -86,7 +88,7 @@ impl Kind for HuggingFace {
         Some(match parsed.action.as_str() {
             "resolve" => match query.strip_prefix(CONTENT).filter(|_| is_fixed) {
                 Some(digits) => Resource::file(ContentDigest::parse("file", digits)),
-                None => Resource { class: Class::Pointer, is_fixed },
+                None => Resource { class: Class::Pointer, is_fixed: is_fixed && query.is_empty() },
             },
             "tree" => Resource { class: Class::Index, is_fixed },
             "" | "refs" | "revision" | "commits" => Resource::moving(Class::Index),

@@ -1,5 +1,7 @@
 //! The lists of a hub, and the answers that follow from them.
 
+use std::collections::BTreeMap;
+
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -55,6 +57,19 @@ impl TreeItem {
         let parent = self.path.rsplit_once('/').map_or("", |(parent, _)| parent);
         parent == folder || (is_recursive && is_within(parent, folder))
     }
+}
+
+/// Returns the files of each extension that has at least a quarter of the bytes of the largest. A model loads with one of them.
+pub(crate) fn weight_formats(tree: &[TreeItem]) -> Vec<Vec<&TreeItem>> {
+    let mut formats = BTreeMap::<_, Vec<_>>::new();
+    for file in tree.iter().filter(|item| item.file_size().is_some()) {
+        formats.entry(file.path.rsplit(['.', '/']).next()).or_default().push(file);
+    }
+    let size = |files: &Vec<&TreeItem>| {
+        files.iter().filter_map(|file| file.file_size()).fold(0, u64::saturating_add)
+    };
+    let largest = formats.values().map(size).max().unwrap_or(0);
+    formats.into_values().filter(|files| size(files) >= largest / 4).collect()
 }
 
 /// Returns whether a path is another, or lies below it.

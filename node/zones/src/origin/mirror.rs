@@ -160,8 +160,10 @@ impl MirrorRead<'_> {
         }
         if !is_private && status.as_u16() < 400 {
             refusal::on_served(&self.request, name);
-        } else if !is_private && answer.is_refused() && self.known.is_some() {
-            refusal::on_refused(&self.request.zone, name, status, self.refused)?;
+        } else if self.refused == Some(Refused::Everything) && self.known.is_some() {
+            return Err(NoResponse::of_mirror(format!(
+                "the origin answers {status} for what was public, and is not known to serve anything"
+            )));
         }
         Ok(())
     }

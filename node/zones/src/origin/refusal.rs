@@ -2,16 +2,13 @@
 
 use http::{HeaderValue, Method, StatusCode};
 
-use super::exchange::NoResponse;
 use super::follow::{Followed, MirrorRequest};
 use crate::mirror::refused::Refused;
 use crate::mirror::{Mirror, text};
-use crate::zone::ActiveZone;
 
 /// Notes that the origin has served a name of a public repository.
 pub(super) fn on_served(request: &MirrorRequest, repository: String) {
     let mut state = request.zone.state.mirror.lock();
-    state.refused.remove(&repository);
     state.served.retain(|(name, _)| *name != repository);
     state.served.insert(0, (repository, request.url.clone()));
     state.served.truncate(2);
@@ -57,27 +54,6 @@ pub(super) async fn scope(
         return Some(Refused::Everything);
     }
     (!is_single).then_some(Refused::Repository)
-}
-
-/// Reports the refusal of a stored name of a public repository.
-///
-/// # Errors
-/// The zone takes it for an outage.
-pub(super) fn on_refused(
-    zone: &ActiveZone,
-    repository: String,
-    status: StatusCode,
-    scope: Option<Refused>,
-) -> Result<(), NoResponse> {
-    if scope == Some(Refused::Everything) {
-        return Err(NoResponse::of_mirror(format!(
-            "the origin answers {status} for what was public, and is not known to serve anything"
-        )));
-    }
-    if zone.state.mirror.lock().refused.add(repository.clone()) {
-        tracing::warn!(zone = zone.config.name(), repository, %status, "the origin refuses a repository that was public");
-    }
-    Ok(())
 }
 
 async fn serves_another(request: &MirrorRequest, refused: &str) -> bool {

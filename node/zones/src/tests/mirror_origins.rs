@@ -7,14 +7,14 @@ use super::*;
 type Script = Arc<Mutex<Vec<(String, (u16, String, String))>>>;
 
 /// An origin that answers by a script, and else with 503.
-struct Scripted {
-    node: Node,
+pub(super) struct Scripted {
+    pub(super) node: Node,
     script: Script,
-    heads: Arc<Mutex<Vec<String>>>,
+    pub(super) heads: Arc<Mutex<Vec<String>>>,
 }
 
 impl Scripted {
-    async fn start(policy: &str, folder: &str) -> Self {
+    pub(super) async fn start(policy: &str, folder: &str) -> Self {
         let origin = Origin::new().await;
         let node = Node::new(&origin);
         node.zones.set_policies(format!(r#"{{"a.example": {{{policy}}}}}"#).parse().unwrap());
@@ -22,7 +22,7 @@ impl Scripted {
         Self::serve(origin, node)
     }
 
-    fn serve(origin: Origin, node: Node) -> Self {
+    pub(super) fn serve(origin: Origin, node: Node) -> Self {
         let this = Self { node, script: Arc::default(), heads: Arc::default() };
         let script = Arc::clone(&this.script);
         let heads = Arc::clone(&this.heads);
@@ -42,7 +42,7 @@ impl Scripted {
         this
     }
 
-    fn on(&self, text: &str, status: u16, headers: &str, body: &str) {
+    pub(super) fn on(&self, text: &str, status: u16, headers: &str, body: &str) {
         self.script.lock().push((text.to_owned(), (status, headers.to_owned(), body.to_owned())));
     }
 
@@ -60,7 +60,7 @@ impl Scripted {
         manifest
     }
 
-    async fn ask(&self, line: &str) -> Answer {
+    pub(super) async fn ask(&self, line: &str) -> Answer {
         finish(self.node.send(line, OURS, "")).await
     }
 }

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use http::HeaderMap;
 use pop_api_error::{ApiError, Result};
-use pop_config::MirrorKind;
 use pop_config::internal::DOCKER_HUB;
+use pop_config::{MirrorKind, ZonePolicy};
 use pop_rpc::internal::SubjectFinding;
 use pop_rpc::{CheckStatus, ErrorCode, Finding, MirrorWarmParams, MirroredItem, Reporter};
 
@@ -137,15 +137,12 @@ impl Mirrors<'_> {
             }
             let refused: Vec<_> = state.refused.within(FINDING_TIME).collect();
             if !refused.is_empty() {
+                let (working, next_step) = after_refusal(&zone.policy);
                 let message = format!(
-                    "the origin of {name} refuses what was public, so only pins, digests and commits still work: {}",
+                    "the origin of {name} refuses what was public, so only {working} still work: {}",
                     refused.join(", ")
                 );
-                warn(
-                    &name,
-                    message,
-                    "a purge removes those too; --stale-if-refused keeps serving while an origin refuses everything",
-                );
+                warn(&name, message, next_step);
             }
             if is_guessed && state.unnamed.as_ref().is_some_and(is_recent) {
                 let message = format!(
@@ -197,5 +194,22 @@ impl Mirrors<'_> {
             ApiError::new(ErrorCode::NotFound, format!("this node has no mirror for {name}"))
                 .with_hint("begin an image with its registry; `pop mirror list` shows the mirrors, and `pop mirror add` creates one")
         })
+    }
+}
+
+/// Returns what a mirror still serves of a refused repository, and what its owner can do.
+fn after_refusal(policy: &ZonePolicy) -> (&'static str, &'static str) {
+    match policy.kind {
+        _ if policy.revalidate_commits => {
+            ("pins", "give clients a token, or the mirror --origin-login-file and --private-repository")
+        }
+        Some(MirrorKind::HuggingFace) => (
+            "pins and commits",
+            "a purge removes those too; with --revalidate-commits, commits stop by themselves",
+        ),
+        _ => (
+            "pins and digests",
+            "a purge removes those too; --stale-if-refused keeps serving while an origin refuses everything",
+        ),
     }
 }

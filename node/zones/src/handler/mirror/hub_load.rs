@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 use http::{Method, header};
 use pop_units::ByteCount;
 
-use super::hub_outage::{self, unstored};
+use super::hub_access;
 use super::reads::{MirrorReads, Traced, has_failed};
+use super::stored_model::unstored;
 use crate::mirror::client_commits::BranchAnswer;
 use crate::mirror::huggingface::{HubPath, is_commit};
 use crate::mirror::{SIZE, text};
@@ -26,13 +27,14 @@ pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Trace
     let Some((HubPath { repository, revision, file, .. }, client)) = found else { return answer };
     let folder = |revision: &str| reads.target(&format!("{repository}/resolve/{revision}/"));
     let commits = &reads.handler.cache.client_commits;
-    let Some(commit) = describe(&answer).and_then(|answer| commits.check(client, &folder(&revision), answer))
+    let branch = folder(&revision);
+    let Some(commit) = describe(&answer).and_then(|answer| commits.check(client, &branch, &file, answer))
     else {
         return answer;
     };
     let (result, trace) = if let Ok(by_branch) = anonymous.prepare(target.as_str(), Method::GET, &[])
         && reads
-            .cached(&by_branch)
+            .cached_with_any_status(target.as_str())
             .await
             .is_some_and(|entry| text(&entry.headers(), "x-repo-commit") == Some(&commit))
     {
@@ -44,7 +46,10 @@ pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Trace
     };
     let answer = (result.map(unstored), trace);
     if let Some(sent) = describe(&answer) {
-        commits.extend(client, &folder(&revision), sent.end_of_load());
+        commits.extend(client, &branch, sent.end_of_load());
+    } else {
+        commits.on_failure(client, &branch, Instant::now());
+        reads.on_failed_file(target.as_str());
     }
     answer
 }
@@ -52,7 +57,7 @@ pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Trace
 /// Sends a request. If the client's own token meets a failure or a firewall, it gets what is stored for all.
 async fn send_or_use_public(reads: &MirrorReads<'_>, request: ZoneRequest) -> Traced {
     if reads.login.is_none() {
-        return hub_outage::send(reads, request).await;
+        return hub_access::send(reads, request).await;
     }
     let conditions = request.conditions.clone();
     let anonymous = MirrorReads { login: None, headers: &conditions, ..*reads };
@@ -64,7 +69,7 @@ async fn send_or_use_public(reads: &MirrorReads<'_>, request: ZoneRequest) -> Tr
     else {
         return own;
     };
-    let (result, trace) = Box::pin(hub_outage::send(&anonymous, public)).await;
+    let (result, trace) = Box::pin(hub_access::send(&anonymous, public)).await;
     let is_usable = trace.staleness == Staleness::OriginFailed
         || result.as_ref().is_ok_and(|answer| answer.status().is_success());
     if trace.is_stored() && is_usable { (result, trace) } else { own }

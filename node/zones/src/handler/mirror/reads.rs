@@ -13,7 +13,7 @@ use pop_gateway::internal::HandlerContext;
 use crate::entry::Entry;
 use crate::failure::Failure;
 use crate::handler::Handler;
-use crate::mirror::huggingface::HubPath;
+use crate::mirror::huggingface::{ACCESS_PROBE, HubPath};
 use crate::mirror::listing::revision_paths;
 use crate::mirror::refused::Refused;
 use crate::mirror::{Class, Mirror, oci};
@@ -80,9 +80,12 @@ impl MirrorReads<'_> {
         let target = request.target.clone();
         let (result, trace) = Box::pin(self.send_with_pins(request)).await;
         let is_outage = self.login.is_none() && (has_failed(&result) || trace.staleness != Staleness::Fresh);
-        let Some(refused) = is_outage.then(|| self.refusal(target.as_str())).flatten() else {
-            return (result, trace);
-        };
+        is_outage.then(|| self.last_refusal(target.as_str())).flatten().unwrap_or((result, trace))
+    }
+
+    /// Returns the answer in an outage for a target whose repository the origin has last refused.
+    pub(super) fn last_refusal(&self, target: &str) -> Option<Traced> {
+        let refused = self.refusal(target)?;
         let status = if self.handler.zone.policy.is_registry() {
             StatusCode::NOT_FOUND
         } else {
@@ -91,7 +94,7 @@ impl MirrorReads<'_> {
         let why = "the origin fails, and has last refused this repository".to_owned();
         let mut response = Failure::Denied { status, why }.to_response();
         refused.add_to(response.headers_mut());
-        (Ok(response), Trace::forwarded(pop_gateway::internal::ForwardReason::Stale))
+        Some((Ok(response), Trace::forwarded(pop_gateway::internal::ForwardReason::Stale)))
     }
 
     /// Returns the refusal that keeps what is stored from answering for a target in an outage. A public pin outlasts it.
@@ -105,7 +108,10 @@ impl MirrorReads<'_> {
 
     /// Returns the parts of a target whose answer can follow from the lists.
     pub(super) fn hub_path(&self, target: &str) -> Option<HubPath> {
-        if self.handler.zone.policy.kind != Some(MirrorKind::HuggingFace) || self.login.is_some() {
+        if self.handler.zone.policy.kind != Some(MirrorKind::HuggingFace)
+            || self.login.is_some()
+            || target.ends_with(ACCESS_PROBE)
+        {
             return None;
         }
         self.mirror
@@ -121,7 +127,7 @@ impl MirrorReads<'_> {
             .any(|path| self.is_public_pin(&self.target(path)))
     }
 
-    fn is_public_pin(&self, target: &str) -> bool {
+    pub(super) fn is_public_pin(&self, target: &str) -> bool {
         !self.mirror.is_private(target)
             && self.prepare(target, Method::GET, &[]).is_ok_and(|request| self.pinned(&request).is_some())
     }
@@ -164,6 +170,10 @@ impl MirrorReads<'_> {
         (result, trace)
     }
 
+    pub(super) fn on_failed_file(&self, target: &str) {
+        self.handler.zone.state.mirror.lock().failed.add(self.mirror.repository(target).unwrap_or_default());
+    }
+
     /// Returns whether the origin has recently failed to send a file of a repository, or of any.
     pub(super) fn has_failed_file(&self, repository: Option<&str>) -> bool {
         self.handler
@@ -197,10 +207,18 @@ impl MirrorReads<'_> {
 
     /// Returns the successful response for a request that is in this node's cache, however old. Cancel safe.
     pub(crate) async fn cached(&self, request: &ZoneRequest) -> Option<Arc<Entry>> {
+        self.entry(request).await.filter(|entry| entry.status == StatusCode::OK)
+    }
+
+    /// Like [`Self::cached`], but also returns a 404. Cancel safe.
+    pub(super) async fn cached_with_any_status(&self, target: &str) -> Option<Arc<Entry>> {
+        self.entry(&self.prepare(target, Method::GET, &[]).ok()?).await
+    }
+
+    async fn entry(&self, request: &ZoneRequest) -> Option<Arc<Entry>> {
         let Handler { cache, zone } = &**self.handler;
         let _loaded = cache.load(request.key).await;
-        let entry = cache.variants(zone, &request.key).into_iter().find(|entry| entry.matches(request));
-        entry.filter(|entry| entry.status == StatusCode::OK)
+        cache.variants(zone, &request.key).into_iter().find(|entry| entry.matches(request))
     }
 
     /// Returns the spelling under which a package is stored. pip escapes a plus and uv does not, and a bucket tells them apart.

@@ -1,0 +1,109 @@
+//! Which stored commits the mirror of a hub serves after gates, renames and outages.
+
+use pop_gateway::hosts::PurgeScope;
+
+use super::mirror_origins::Scripted;
+use super::mirrors::{COMMIT, OURS, age};
+use super::*;
+use crate::internal::Mirrors;
+
+const GATED: &str = "x-error-code: GatedRepo";
+
+fn publish(hub: &Scripted, commit: &str) {
+    hub.on("/api/", 200, "", &format!(r#"{{"sha": "{commit}"}}"#));
+    hub.on(
+        "/tree/",
+        200,
+        "",
+        r#"[{"path": "c", "type": "file", "size": 1}, {"path": "w", "type": "file", "size": 40}]"#,
+    );
+    hub.on("/resolve/", 200, &format!("x-repo-commit: {commit} | etag: \"{commit}\""), commit);
+    hub.on("/c ", 200, &format!("x-repo-commit: {commit} | etag: \"{commit}\""), "c");
+    hub.on(".gitattributes", 404, "x-error-code: EntryNotFound", "");
+    age(&hub.node);
+}
+
+async fn warm(hub: &Scripted, pin: bool) {
+    let params = serde_json::from_str(&format!(r#"{{"name": "hf://o/n", "pin": {pin}}}"#)).unwrap();
+    Mirrors(&hub.node.zones).warm(&params, &pop_rpc::Reporter::mute()).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_gate_ends_a_revalidated_commit_on_all_members_unless_it_is_pinned() {
+    for (option, pin, expected) in [(true, false, 4), (true, true, 2), (false, false, 2)] {
+        let policy = format!("{{'cluster': true, 'kind': 'huggingface', 'revalidate_commits': {option}}}");
+        let holders::Pair { origin, holder, remote } = holders::Pair::new(&policy).await;
+        let hub = Scripted::serve(origin, holder);
+        let check = async |expected| {
+            age(&hub.node);
+            age(&remote);
+            for node in [&remote, &hub.node] {
+                let answer = finish(node.send(&format!("GET /o/n/resolve/{COMMIT}/w"), OURS, "")).await;
+                assert_eq!(answer.status / 100, expected, "{option} {pin}");
+            }
+        };
+        publish(&hub, COMMIT);
+        warm(&hub, pin).await;
+        check(2).await;
+        let probes = hub.heads.lock().iter().filter(|head| head.contains("/.gitattributes ")).count();
+        assert_eq!(probes, usize::from(expected == 4));
+        hub.on("/resolve/", 401, GATED, "");
+        check(expected).await;
+        hub.ask("GET /api/models/o/n").await;
+        assert_eq!(Mirrors(&hub.node.zones).findings().await.len(), usize::from(expected == 4));
+        hub.on("/", 503, "", "");
+        check(expected).await;
+    }
+}
+
+#[tokio::test]
+async fn a_snapshot_shows_that_a_gate_was_lifted() {
+    let hub = Scripted::start(r#""kind": "huggingface""#, "").await;
+    publish(&hub, COMMIT);
+    warm(&hub, false).await;
+    hub.on("/resolve/", 401, GATED, "");
+    assert_eq!(hub.ask("GET /o/n/resolve/main/w").await.status, 401);
+    publish(&hub, COMMIT);
+    hub.ask(&format!("GET /o/n/resolve/{COMMIT}/w")).await;
+    hub.on("/", 503, "", "");
+    assert_eq!(hub.ask("GET /o/n/resolve/main/w").await.status, 200);
+}
+
+#[tokio::test]
+async fn an_outage_keeps_a_later_commit_whose_weights_are_stored() {
+    let later = COMMIT.replace('0', "f");
+    for (weights, expected) in [("GET", later.as_str()), ("HEAD", COMMIT)] {
+        let hub = Scripted::start(r#""kind": "huggingface""#, "").await;
+        publish(&hub, COMMIT);
+        warm(&hub, false).await;
+        publish(&hub, &later);
+        for line in ["GET /o/n/resolve/main/c".to_owned(), format!("{weights} /o/n/resolve/main/w")] {
+            finish(hub.node.send(&line, "trusted: 1 | via: 1 | x-forwarded-for: 192.0.2.9", "")).await;
+        }
+        hub.on("/", 503, "", "");
+        age(&hub.node);
+        for file in ["c", "w"] {
+            assert_eq!(
+                hub.ask(&format!("GET /o/n/resolve/main/{file}")).await.headers["x-repo-commit"],
+                expected
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_purge_includes_the_former_names_and_spellings_of_a_model() {
+    let hub = Scripted::start(r#""kind": "huggingface""#, "").await;
+    publish(&hub, COMMIT);
+    hub.on("/Old/", 307, &format!("location: /o/n/resolve/{COMMIT}/w"), "");
+    let get = async |name| hub.ask(&format!("GET /{name}/resolve/{COMMIT}/w")).await.status;
+    let names = [("Old", 503), ("O/N", 503), ("o/n", 503), ("o/n2", 200)];
+    for (name, _) in names {
+        assert_eq!(get(name).await, 200);
+    }
+    hub.node.zones.purge("a.example", &PurgeScope::Prefix("/o/N/".into())).await.unwrap();
+    hub.on("/", 503, "", "");
+    for (name, expected) in names {
+        assert_eq!(get(name).await, expected, "{name}");
+    }
+}

@@ -21,10 +21,11 @@ use tokio_util::task::TaskTracker;
 
 use crate::body_guards::BodyGuards;
 use crate::buffer::Buffers;
+use crate::commit_backlog::{BacklogShare, CommitBacklog};
 use crate::compression_memory::CompressionMemory;
 use crate::entries::Entries;
 use crate::entry::Entry;
-use crate::fair_limiter::FairLimiter;
+use crate::fair_limiter::{FairLimiter, FairPermit};
 use crate::fill_space::{FillSpace, RecentFiles};
 use crate::flights::Flights;
 use crate::index_memory::IndexMemory;
@@ -44,6 +45,8 @@ use crate::zone::ActiveZone;
 
 /// The number of parts that wait for their commit. At the limit, fetches wait for the disk.
 pub(crate) const MAX_COMMITS: usize = 512;
+/// Those parts may take a sixteenth of the space.
+const BACKLOG_SHARE: u64 = 16;
 /// How long nothing is stored after the store was full.
 const FULL_PAUSE: Duration = Duration::from_secs(10);
 /// The number of bodies that are stored while they arrive, if the memory suffices. Further ones are only relayed. One zone can
@@ -91,6 +94,7 @@ pub(crate) struct Cache {
     /// When the store was last found to be full.
     full_at: Mutex<Option<Instant>>,
     pub(crate) commits: mpsc::Sender<Commit>,
+    pub(crate) commit_backlog: CommitBacklog,
     /// The refs that hits have read since the store was last told.
     pub(crate) uses: Mutex<HashSet<Cid>>,
     /// A hash of the zones and their policies, or zero until they are set.
@@ -114,6 +118,7 @@ pub(crate) struct Commit {
     pub(crate) is_shared: bool,
     /// Whether another member has it too.
     pub(crate) is_copy: bool,
+    pub(crate) _backlog: BacklogShare,
 }
 
 /// The bytes of a part.
@@ -170,6 +175,7 @@ impl Cache {
             records,
             limits,
             commits,
+            commit_backlog: CommitBacklog::default(),
         })
     }
 
@@ -237,6 +243,22 @@ impl Cache {
     /// Sets the memory for the bodies that are stored while they arrive, in bytes. Those that have begun go on.
     pub(crate) fn set_fill_memory(&self, size: usize) {
         self.fills.set_limit((size / FILL_MEMORY).min(MAX_FILLS));
+    }
+
+    /// Returns whether new bodies wait for the commits of earlier ones.
+    pub(crate) fn has_commit_backlog(&self) -> bool {
+        self.commit_backlog.size() > self.max_commit_backlog()
+    }
+
+    /// Returns the permit to store a body while it arrives, unless there are too many or the disk stays behind. Cancel safe.
+    pub(crate) async fn admit_fill(&self, zone: u64) -> Option<FairPermit> {
+        let wait = self.commit_backlog.wait_for(self.max_commit_backlog());
+        tokio::time::timeout(self.limits.silence / 4, wait).await.ok()?;
+        self.fills.try_acquire(zone)
+    }
+
+    fn max_commit_backlog(&self) -> u64 {
+        self.space.load(Ordering::Relaxed) / BACKLOG_SHARE
     }
 
     /// Returns whether a body would probably not be stored.

@@ -295,7 +295,7 @@ impl Fetch {
         if !is_whole && (validator.is_none() || claimed.is_empty()) {
             return Ok(FetchOutcome::NeedsRefetch(Box::new(reply)));
         }
-        let Some(permit) = self.cache.fills.try_acquire(self.request.zone.id) else {
+        let Some(permit) = Box::pin(self.cache.admit_fill(self.request.zone.id)).await else {
             return Ok(FetchOutcome::Passed(Box::new(reply)));
         };
         let Some(space) = self.cache.reserve(&self.request, size) else {
@@ -355,8 +355,9 @@ impl Fetch {
             let place = self.cache.commits.reserve().await.map_err(|_| Failure::Busy)?;
             entry.parts.state.lock().insert(0..ByteCount::of(&data).get(), PartSource::Memory(data.clone()));
             self.insert(&entry, true);
+            let _backlog = self.cache.commit_backlog.add(ByteCount::of(&data).get());
             let (content, is_shared) = (CommitContent::Memory(data), self.request.may_share(&entry.selector));
-            place.send(Commit { entry: Arc::clone(&entry), start: 0, content, is_shared, is_copy });
+            place.send(Commit { entry: Arc::clone(&entry), start: 0, content, is_shared, is_copy, _backlog });
         }
         Ok(FetchOutcome::Stored(entry))
     }

@@ -209,9 +209,13 @@ impl Filler {
             let (part, later) =
                 rest.split_at(rest.len().min(ByteCount::new((end - self.start) / LEAF).as_usize()));
             let (entry, content) = (Arc::clone(&self.entry), CommitContent::Leaves(part.to_vec()));
-            let commit = Commit { entry, start: self.start, content, is_shared, is_copy: self.is_copy };
+            let size = part.iter().map(|leaf| leaf.size.get()).sum();
+            let _backlog = self.cache.commit_backlog.add(size);
+            let commit =
+                Commit { entry, start: self.start, content, is_shared, is_copy: self.is_copy, _backlog };
             self.cache.commits.send(commit).await.map_err(|_| Failure::Busy)?;
-            (self.start, rest) = (self.start + part.iter().map(|leaf| leaf.size.get()).sum::<u64>(), later);
+            self.start += size;
+            rest = later;
         }
         Ok(())
     }

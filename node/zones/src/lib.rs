@@ -17,6 +17,7 @@ mod burst_queue;
 mod cache;
 mod challenge;
 mod claim;
+mod commit_backlog;
 mod comparison;
 mod compress;
 mod compression_memory;

@@ -358,7 +358,10 @@ impl Zones {
                 Some(first) = commits.recv() => Some(first),
                 () = self.cache.entries.changed.notified() => None,
             };
-            if commits.len() < MAX_COMMITS / 4 && !self.cache.entries.has_backlog() {
+            if commits.len() < MAX_COMMITS / 4
+                && !self.cache.entries.has_backlog()
+                && !self.cache.has_commit_backlog()
+            {
                 sleep(GROUP_DELAY).await;
             }
             let others = std::iter::from_fn(|| commits.try_recv().ok()).take(MAX_COMMITS);

@@ -101,3 +101,19 @@ async fn a_validation_that_outlasts_the_eviction_of_its_body_leads_to_a_miss() {
     assert!(!origin.answer(200, FRESH, "new").await.contains("if-none-match"));
     assert_eq!(finish(request).await.text(), "new");
 }
+
+#[tokio::test]
+async fn a_body_is_relayed_while_too_many_bytes_wait_for_their_commit() {
+    let origin = Origin::new().await;
+    let options = Options { capacity: ByteCount::new(32 << 20), ..Options::default() };
+    let node = Node::with(&origin, Limits { silence: Duration::from_secs(8), ..limits() }, options);
+    let backlog = &node.zones.cache.commit_backlog;
+    let body = "x".repeat(MIB / 2);
+    for (waiting, is_stored) in [(3 << 20, false), (1 << 20, true)] {
+        let _stalled = backlog.add(waiting);
+        let answer = node.fill(&origin, "/x", FRESH, &body).await;
+        assert!(answer.is(200, body.as_bytes()));
+        assert_eq!(answer.cache_status().contains("stored"), is_stored);
+    }
+    eventually(|| node.store.stats().refs == 1 && backlog.size() == 0).await;
+}

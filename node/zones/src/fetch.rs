@@ -112,8 +112,10 @@ impl Fetch {
             if !is_suspect && self.is_replaced_by(stale, &reply) {
                 return Err(Failure::Status(reply.status));
             }
-            if self.request.zone.policy.is_registry() && reply.status == StatusCode::OK {
-                crate::mirror::oci::add_earlier(&mut reply.headers, &stale.headers());
+            if let Some(mirror) =
+                self.request.zone.source.as_mirror().filter(|_| reply.status == StatusCode::OK)
+            {
+                mirror.kind.add_earlier(&mut reply.headers, &stale.headers());
             }
             // The 304 for a client's own conditions says nothing about the entry.
             if reply.status == StatusCode::NOT_MODIFIED && !is_own {

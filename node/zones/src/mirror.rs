@@ -30,7 +30,8 @@ use crate::rules::segments::{self, Ambiguity};
 pub(crate) const TARGET: HeaderName = HeaderName::from_static("pop-target");
 /// The same for the content that it has named before.
 pub(crate) const PREVIOUS: HeaderName = HeaderName::from_static("pop-previous");
-/// The header of a tag's pointer with the digests that it has named before, the newest first.
+/// The header of a tag's pointer with the digests that it has named before, the newest first. The description of a branch
+/// has its commits there.
 pub(crate) const EARLIER: HeaderName = HeaderName::from_static("pop-earlier");
 /// The header of a tag's pointer with the size and the type of its manifest.
 pub(crate) const MANIFEST: HeaderName = HeaderName::from_static("pop-manifest");
@@ -96,6 +97,9 @@ pub(crate) trait Kind: std::fmt::Debug + Sync {
     fn normalize(&self, name: &str) -> String {
         name.to_ascii_lowercase()
     }
+
+    /// Lets a new response for a name remember what the stored one has named.
+    fn add_earlier(&self, _new: &mut HeaderMap, _stored: &HeaderMap) {}
 
     /// Returns whether a path is read with `POST`.
     fn is_posted(&self, _path: &str) -> bool {

@@ -151,7 +151,7 @@ fn without_fragment(scope: &PurgeScope) -> PurgeScope {
 }
 
 /// Returns the prefix for a path or a prefix that ends with `*`, as other CDNs write it.
-fn with_wildcard(scope: &PurgeScope) -> PurgeScope {
+pub(crate) fn with_wildcard(scope: &PurgeScope) -> PurgeScope {
     let text = match scope {
         PurgeScope::Path(path) => without_query(path),
         PurgeScope::Prefix(prefix) => prefix,

@@ -8,7 +8,7 @@ use pop_config::MirrorKind;
 
 use crate::cache::Cache;
 use crate::mirror::huggingface::HubPath;
-use crate::mirror::refused::{RENAMED, Refused};
+use crate::mirror::refused::{RENAMED, Refused, shows_access};
 use crate::mirror::{Class, text};
 use crate::reply::Reply;
 use crate::zone::ActiveZone;
@@ -73,11 +73,8 @@ impl<'a> RepositoryName<'a> {
         // A member has the answer for a commit for ever. A holder knows all refusals, so even its stale answer counts.
         let is_current = (reply.stale_from.is_none() || self.zone.is_remote())
             && !(self.is_fixed && reply.is_from_member());
-        // A hub checks the access before it looks for the file.
-        let has_access =
-            reply.status.as_u16() < 400 || text(&reply.headers, "x-error-code") == Some("EntryNotFound");
         let served_row = self.row_start(&self.repository) + WAS_SERVED;
-        let is_served = has_access && is_current && !self.is_tag_list;
+        let is_served = shows_access(reply.status, &reply.headers) && is_current && !self.is_tag_list;
         let new_name = text(&reply.headers, RENAMED).filter(|_| is_current);
         let mut has_changed =
             (is_served || new_name.is_some()) && self.set_new_name(&self.repository, new_name);
@@ -162,7 +159,7 @@ impl<'a> RepositoryName<'a> {
 
 /// Returns a prefix with each former name and other spelling of its repository.
 pub(crate) fn former_prefixes(cache: &Cache, zone: &str, prefix: &str) -> BTreeSet<String> {
-    let folder = format!("{}/", prefix.trim_end_matches(['/', '*']));
+    let folder = format!("{}/", prefix.trim_end_matches('/'));
     let former = |row: &String| {
         let (former, new) = row.split_once(' ')?;
         let start = folder.to_ascii_lowercase().find(&format!("/{new}/"))? + 1;

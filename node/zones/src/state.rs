@@ -76,6 +76,8 @@ pub(crate) struct MirrorState {
     pub(crate) served: Vec<(String, url::Url)>,
     /// The last stored repositories that it has refused.
     pub(crate) refused: RecentNames,
+    /// When its refusal has last counted as an outage, unless it has served something since.
+    pub(crate) all_refused: Option<Instant>,
     /// The last repository that a hub has called public while it limited anonymous requests.
     pub(crate) public: Option<(String, Instant)>,
     /// The last repositories of which a file has failed.

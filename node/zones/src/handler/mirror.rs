@@ -75,8 +75,7 @@ pub(super) async fn respond(
         }
     });
     let headers = response.headers_mut();
-    for name in [TARGET, PREVIOUS, EARLIER, MANIFEST, SIZE, MISMATCH, REFUSED, RENAMED, hub_outage::FROM_PIN]
-    {
+    for name in [TARGET, PREVIOUS, EARLIER, MANIFEST, SIZE, MISMATCH, REFUSED, RENAMED, hub_outage::FINAL] {
         headers.remove(name);
     }
     protect(headers);

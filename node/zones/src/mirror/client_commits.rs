@@ -14,9 +14,10 @@ const MAX_BRANCHES: usize = 4096;
 const MIN_PAUSE: Duration = Duration::from_secs(30);
 /// The same for the largest files. Each MiB adds a second, in which the client downloads and reads it.
 const MAX_PAUSE: Duration = Duration::from_secs(600);
-
 /// The time after a failure in which the same program may repeat its request.
 const RETRY_TIME: Duration = Duration::from_secs(10);
+/// The time after the first failure in which `huggingface_hub` gives up.
+const GIVE_UP_TIME: Duration = Duration::from_secs(25);
 
 /// The last answer for each client and branch.
 pub(crate) struct ClientCommits(quick_cache::sync::Cache<(IpAddr, u64), Load>);
@@ -30,6 +31,18 @@ struct Load {
     first_file: u64,
     /// When the last request has failed, unless another has followed.
     failed: Option<Instant>,
+    /// When a file without which no program goes on has first failed.
+    broken: Option<Instant>,
+}
+
+/// What a client gets.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Send,
+    /// The same file of this commit.
+    Use(String),
+    /// An error, until the other programs at its address have given up their commit.
+    Wait,
 }
 
 /// An answer for a file of a branch.
@@ -47,34 +60,38 @@ impl ClientCommits {
         Self(quick_cache::sync::Cache::new(MAX_BRANCHES))
     }
 
-    /// Notes an answer, or returns the commit that the client must get instead.
+    /// Notes an answer, unless the client must not get it.
     pub(crate) fn check(
         &self,
         client: IpAddr,
         branch: &str,
         file: &str,
         mut answer: BranchAnswer,
-    ) -> Option<String> {
+    ) -> Verdict {
         let key = (client, short_hash(branch.as_bytes()));
         let mut end = answer.end_of_load();
         let mut first_file = short_hash(file.as_bytes());
         let is_restart = |load: &Load| {
             load.first_file == first_file
-                && load.failed.is_some_and(|failed| answer.sent >= failed + RETRY_TIME)
+                && (load.failed.is_some_and(|time| answer.sent >= time + RETRY_TIME)
+                    || load.broken.is_some_and(|time| answer.sent >= time + GIVE_UP_TIME))
         };
         if let Some(load) = self.0.get(&key).filter(|load| answer.sent < load.end && !is_restart(load)) {
             let last = load.last;
             if answer.commit != last.commit && answer.confirmed <= last.confirmed {
+                if load.broken.is_some() && load.first_file == first_file {
+                    return Verdict::Wait;
+                }
                 // A client that repeats its request is still in the same load.
                 self.extend(client, branch, answer.sent + MIN_PAUSE);
-                return Some(last.commit);
+                return Verdict::Use(last.commit);
             }
             answer.confirmed = answer.confirmed.max(last.confirmed);
             end = end.max(load.end);
             first_file = load.first_file;
         }
-        self.0.insert(key, Load { last: answer, end, first_file, failed: None });
-        None
+        self.0.insert(key, Load { last: answer, end, first_file, failed: None, broken: None });
+        Verdict::Send
     }
 
     /// Moves the end of a load after a replaced answer. A client that keeps trying cannot move it for ever.
@@ -87,10 +104,13 @@ impl ClientCommits {
     }
 
     /// Notes that a client could not get a file of its commit.
-    pub(crate) fn on_failure(&self, client: IpAddr, branch: &str, now: Instant) {
+    pub(crate) fn on_failure(&self, client: IpAddr, branch: &str, now: Instant, is_needed: bool) {
         let key = (client, short_hash(branch.as_bytes()));
         if let Some(load) = self.0.get(&key) {
-            self.0.insert(key, Load { failed: Some(now), ..load });
+            self.0.insert(
+                key,
+                Load { failed: Some(now), broken: load.broken.or(is_needed.then_some(now)), ..load },
+            );
         }
     }
 }
@@ -110,11 +130,15 @@ mod tests {
     fn a_program_that_starts_again_after_a_failure_begins_a_new_load() {
         let start = Instant::now();
         let client = [10, 0, 0, 1].into();
-        for (has_failed, file, pause, is_new) in [
-            (true, "config", 10, true),
-            (true, "config", 9, false),
-            (true, "w", 20, false),
-            (false, "config", 20, false),
+        let kept = || Verdict::Use("new".into());
+        // The seconds at which a file fails, and whether it is needed.
+        for (failures, is_needed, file, pause, expected) in [
+            (&[0][..], false, "config", 10, Verdict::Send),
+            (&[0, 23], false, "config", 25, kept()),
+            (&[0, 23], true, "config", 24, Verdict::Wait),
+            (&[0, 23], true, "config", 25, Verdict::Send),
+            (&[0], true, "w", 25, kept()),
+            (&[], false, "config", 25, kept()),
         ] {
             let commits = ClientCommits::new();
             let first =
@@ -122,10 +146,10 @@ mod tests {
             let next =
                 BranchAnswer { commit: "old".into(), sent: start + Duration::from_secs(pause), ..first };
             commits.check(client, "main", "config", first);
-            if has_failed {
-                commits.on_failure(client, "main", start);
+            for second in failures {
+                commits.on_failure(client, "main", start + Duration::from_secs(*second), is_needed);
             }
-            assert_eq!(commits.check(client, "main", file, next).is_none(), is_new, "{file} {pause}");
+            assert_eq!(commits.check(client, "main", file, next), expected, "{file} {pause}");
         }
     }
 
@@ -153,8 +177,8 @@ mod tests {
             let answer =
                 BranchAnswer { size, commit: commit.into(), confirmed: confirmed.map(at), sent: at(sent) };
             assert_eq!(
-                commits.check([10, 0, 0, client].into(), "main", "w", answer).as_deref(),
-                instead,
+                commits.check([10, 0, 0, client].into(), "main", "w", answer),
+                instead.map_or(Verdict::Send, |commit| Verdict::Use(commit.into())),
                 "{sent}"
             );
         }

@@ -5,7 +5,9 @@
 use http::{HeaderMap, HeaderName, StatusCode, header};
 use serde_json::{Map, Value};
 
-use super::{Class, ContentDigest, Kind, Resource, SIZE, TARGET, is_hex, is_name, text};
+use super::oci::MAX_EARLIER;
+use super::{Class, ContentDigest, EARLIER, Kind, Resource, SIZE, TARGET, is_hex, is_name, text};
+use crate::rules::fields;
 
 /// The size above which the client refuses plain HTTP. Any sign of Xet makes it leave the mirror, so only these files keep it.
 pub(crate) const MAX_PLAIN: u64 = 50_000_000_000;
@@ -38,6 +40,11 @@ impl HubPath {
     /// Returns whether it is a file other than the card and the licence, which even a gated repository shows to everyone.
     pub(crate) fn is_content(&self) -> bool {
         self.action == "resolve" && !["README", "LICEN"].iter().any(|name| self.file.starts_with(name))
+    }
+
+    /// Returns whether the revision can move, and its files belong together. Those of a data set are of use one by one.
+    pub(crate) fn is_branch_of_model(&self) -> bool {
+        !is_commit(&self.revision) && !self.repository.starts_with("datasets/")
     }
 
     pub(crate) fn parse(path: &str) -> Option<Self> {
@@ -104,6 +111,13 @@ impl Kind for HuggingFace {
         HubPath::parse(path).is_some_and(|parsed| parsed.action == "paths-info")
     }
 
+    fn add_earlier(&self, new: &mut HeaderMap, stored: &HeaderMap) {
+        let Some(known) = text(new, EARLIER) else { return };
+        let further = commits(stored).filter(|commit| !known.contains(commit));
+        let all: Vec<_> = commits(new).chain(further).take(MAX_EARLIER).collect();
+        new.insert(EARLIER, fields::value(all.join(" ")));
+    }
+
     fn pointer(&self, path: &str, origin: &HeaderMap, _: Option<&str>) -> Option<Vec<(HeaderName, String)>> {
         let mut segments: Vec<_> = path.split('/').collect();
         let index = revision_index(&segments)?;
@@ -161,6 +175,11 @@ impl Kind for HuggingFace {
 pub(crate) fn api_path(repository: &str) -> String {
     let has_type = repository.split_once('/').is_some_and(|(first, _)| TYPES.contains(&first));
     format!("api/{}{repository}", if has_type { "" } else { "models/" })
+}
+
+/// Returns the commits that the description of a branch has named, the newest first.
+pub(crate) fn commits(description: &HeaderMap) -> impl Iterator<Item = &str> {
+    text(description, EARLIER).unwrap_or_default().split(' ').filter(|commit| is_commit(commit))
 }
 
 /// Names the cause of a 401 that clients would infer from the hub's own URL.

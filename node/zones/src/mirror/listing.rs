@@ -59,6 +59,18 @@ impl TreeItem {
     }
 }
 
+/// Returns the description of a branch with another commit and its files.
+pub(crate) fn describe_commit(description: &[u8], commit: &str, tree: &[TreeItem]) -> Option<Vec<u8>> {
+    let mut fields: Map<String, Value> = serde_json::from_slice(description).ok()?;
+    let files = tree.iter().filter(|item| item.file_size().is_some());
+    fields.insert("sha".to_owned(), commit.into());
+    fields.insert(
+        "siblings".to_owned(),
+        files.map(|file| serde_json::json!({"rfilename": file.path})).collect(),
+    );
+    serde_json::to_vec(&fields).ok()
+}
+
 /// Returns the files of each extension that has at least a quarter of the bytes of the largest. A model loads with one of them.
 pub(crate) fn weight_formats(tree: &[TreeItem]) -> Vec<Vec<&TreeItem>> {
     let mut formats = BTreeMap::<_, Vec<_>>::new();

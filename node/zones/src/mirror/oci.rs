@@ -19,7 +19,7 @@ const MANIFEST_TYPES: [&str; 4] = [
 /// The start of the query of a manifest whose registry may know it only by this tag, as that of ollama does.
 pub(crate) const BY_TAG: &str = "?tag=";
 /// The number of earlier digests of a tag.
-const MAX_EARLIER: usize = 32;
+pub(super) const MAX_EARLIER: usize = 32;
 
 #[derive(Debug)]
 pub(super) struct Oci;
@@ -51,6 +51,10 @@ impl Kind for Oci {
         let named: Vec<_> = MANIFEST_TYPES.into_iter().filter(accepts).collect();
         let is_choosy = *class == Class::Pointer && (1..MANIFEST_TYPES.len()).contains(&named.len());
         Some(fields::value(if is_choosy { named.join(", ") } else { MANIFEST_TYPES.join(", ") + ", */*" }))
+    }
+
+    fn add_earlier(&self, new: &mut HeaderMap, stored: &HeaderMap) {
+        add_earlier(new, stored);
     }
 
     fn pointer(

@@ -65,6 +65,11 @@ impl Kind for Pypi {
                 let value = quoted.strip_prefix(quote)?;
                 Some(value.split_at(value.find(quote)?))
             });
+            let unquoted = || {
+                let value = after.strip_prefix('=').filter(|value| !value.starts_with(['"', '\'']))?;
+                Some(value.split_at(value.find([' ', '\n', '\r', '\t', '>']).unwrap_or(value.len())))
+            };
+            let found = found.or_else(unquoted).filter(|(link, _)| !link.is_empty());
             let (link, after) = found.unwrap_or(("", after));
             edited.push_str(&rest[..rest.len() - link.len() - after.len()]);
             match found.and_then(|_| to_local(&link.replace("\\/", "/"))) {

@@ -1,6 +1,6 @@
 //! What the refusal of one name says about its repository.
 
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 
 use super::text;
 
@@ -36,4 +36,9 @@ impl Refused {
             Self::Everything => "everything",
         }
     }
+}
+
+/// Returns whether an answer shows that a name is not refused. A hub checks the access before it looks for the file.
+pub(crate) fn shows_access(status: StatusCode, response: &HeaderMap) -> bool {
+    status.as_u16() < 400 || text(response, "x-error-code") == Some("EntryNotFound")
 }

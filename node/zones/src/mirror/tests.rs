@@ -85,6 +85,7 @@ fn only_links_to_the_index_and_its_files_become_local() {
         for page in [
             r#"href <a href="@" b="&gt;3"/>é"#,
             "<a href = '@'>",
+            "<a href=@><a href=@ b>",
             r#"{"name":"url","files":[{"url": "@"},{"url":"@"}]}"#,
         ] {
             assert_eq!(edit("pypi", &page.replace('@', link)).unwrap(), page.replace('@', expected));

@@ -20,10 +20,11 @@ use super::follow::{Followed, MirrorRequest};
 use super::mirror_login::LoginChoice;
 use super::verify::verified;
 use super::{OriginClient, refusal};
+use crate::mirror::listing::Revision;
 use crate::mirror::refused::{RENAMED, Refused};
 use crate::mirror::{
-    Class, ContentDigest, MAX_INDEX, MISMATCH, Mirror, TARGET, huggingface, is_encoded, is_json, oci, pypi,
-    text,
+    Class, ContentDigest, EARLIER, MAX_INDEX, MISMATCH, Mirror, TARGET, huggingface, is_encoded, is_json,
+    oci, pypi, text,
 };
 use crate::request::{CDN_LOOP, ZoneRequest};
 use crate::rules::fields;
@@ -55,6 +56,8 @@ struct EditedIndex {
     body: Vec<u8>,
     tag: String,
     is_redacted: bool,
+    /// The commit that it describes.
+    commit: Option<String>,
 }
 
 /// Answers a read of the cache. The origin learns nothing about the client, unless the response is not stored.
@@ -161,6 +164,7 @@ impl MirrorRead<'_> {
         if !is_private && status.as_u16() < 400 {
             refusal::on_served(&self.request, name);
         } else if self.refused == Some(Refused::Everything) && self.known.is_some() {
+            self.request.zone.state.mirror.lock().all_refused = Some(Instant::now());
             return Err(NoResponse::of_mirror(format!(
                 "the origin answers {status} for what was public, and is not known to serve anything"
             )));
@@ -306,10 +310,12 @@ impl MirrorRead<'_> {
                 || format!("\"{}\"", hex::encode(sha256(&body))),
                 |tag| format!("{EDITED}{tag}\""),
             );
-            Some(EditedIndex { body, tag, is_redacted })
+            let is_hub = zone.policy.kind == Some(MirrorKind::HuggingFace);
+            let commit = is_hub.then(|| Revision::parse(&body)).flatten().map(|revision| revision.sha);
+            Some(EditedIndex { body, tag, is_redacted, commit })
         };
         let edited = tokio::task::spawn_blocking(edit).await.ok().flatten();
-        let EditedIndex { body, tag, is_redacted } = edited.ok_or_else(|| {
+        let EditedIndex { body, tag, is_redacted, commit } = edited.ok_or_else(|| {
             NoResponse::of_mirror(format!(
                 "the origin sent an index that is damaged, or larger than {MAX_INDEX}"
             ))
@@ -321,6 +327,9 @@ impl MirrorRead<'_> {
         }
         *response.status_mut() = self.status_for(response.headers());
         let is_new = response.status() == StatusCode::OK;
+        response
+            .headers_mut()
+            .extend(commit.filter(|_| is_new).map(|commit| (EARLIER, fields::value(commit))));
         Ok(with_body(response, if is_new { body } else { Vec::new() }))
     }
 

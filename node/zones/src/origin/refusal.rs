@@ -9,6 +9,7 @@ use crate::mirror::{Mirror, text};
 /// Notes that the origin has served a name of a public repository.
 pub(super) fn on_served(request: &MirrorRequest, repository: String) {
     let mut state = request.zone.state.mirror.lock();
+    state.all_refused = None;
     state.served.retain(|(name, _)| *name != repository);
     state.served.insert(0, (repository, request.url.clone()));
     state.served.truncate(2);
@@ -38,9 +39,15 @@ pub(super) async fn scope(
     let policy = &request.zone.policy;
     let status = answer.response.status();
     let code = text(answer.response.headers(), "x-error-code");
+    // A firewall does not speak like a hub.
+    let is_from_hub = code.is_some() || answer.response.headers().contains_key("x-error-message");
     match code {
         Some("GatedRepo") => return Some(Refused::Files),
         Some("RepoNotFound") if status == StatusCode::NOT_FOUND => return Some(Refused::Repository),
+        None if is_from_hub && matches!(status.as_u16(), 403 | 451) => {
+            let is_file = request.url.path().contains("/resolve/");
+            return Some(if is_file { Refused::Files } else { Refused::Repository });
+        }
         _ if !answer.is_refused() => return None,
         _ => {}
     }
@@ -48,8 +55,6 @@ pub(super) async fn scope(
     let is_single = status == StatusCode::FORBIDDEN
         && code.is_none()
         && ["/resolve/", "/whl/"].iter().any(|part| request.url.path().contains(part));
-    // A firewall does not speak like a hub.
-    let is_from_hub = code.is_some() || answer.response.headers().contains_key("x-error-message");
     if policy.stale_if_refused && !is_private && !is_from_hub && !serves_another(request, repository).await {
         return Some(Refused::Everything);
     }

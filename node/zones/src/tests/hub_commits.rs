@@ -107,3 +107,50 @@ async fn a_purge_includes_the_former_names_and_spellings_of_a_model() {
         assert_eq!(get(name).await, expected, "{name}");
     }
 }
+
+#[tokio::test]
+async fn each_refusal_of_a_commit_outlasts_each_answer_that_is_not_the_hubs() {
+    let file = format!("GET /o/n/resolve/{COMMIT}/w");
+    for (refusal, headers) in [
+        (401, GATED),
+        (401, "x-error-message: no"),
+        (403, "x-error-message: no"),
+        (451, "x-error-message: no"),
+    ] {
+        for other in [401, 403, 404, 407, 429, 503] {
+            let hub = Scripted::start(
+                r#""kind": "huggingface", "revalidate_commits": true, "stale_if_refused": true"#,
+                "",
+            )
+            .await;
+            publish(&hub, COMMIT);
+            assert_eq!(hub.ask(&file).await.status, 200);
+            for (status, headers, expected) in [(refusal, headers, refusal), (other, "", 403)] {
+                hub.on("/", status, headers, "");
+                age(&hub.node);
+                assert_eq!(hub.ask(&file).await.status, expected, "{refusal} {other}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_snapshot_outlasts_looks_at_later_commits_on_all_members() {
+    let holders::Pair { origin, holder, remote } =
+        holders::Pair::new("{'cluster': true, 'kind': 'huggingface'}").await;
+    let hub = Scripted::serve(origin, holder);
+    let description = "GET /api/models/o/n/revision/main";
+    for (commit, file) in [(COMMIT, "w"), (&"e".repeat(40), "c"), (&"f".repeat(40), "c")] {
+        publish(&hub, commit);
+        hub.ask(description).await;
+        hub.ask(&format!("GET /api/models/o/n/tree/{commit}?recursive=true")).await;
+        hub.ask(&format!("GET /o/n/resolve/{commit}/{file}")).await;
+    }
+    hub.on("/", 503, "", "");
+    age(&hub.node);
+    for node in [&hub.node, &remote] {
+        for line in [description, "GET /o/n/resolve/main/w"] {
+            assert!(finish(node.send(line, OURS, "")).await.text().contains(COMMIT), "{line}");
+        }
+    }
+}

@@ -104,9 +104,10 @@ async fn a_refusal_is_an_outage_only_with_the_option_and_for_all_repositories() 
         registry.on(refused, 401, "", "");
         age(&registry.node);
         assert_eq!(registry.ask("GET /v2/a/manifests/t").await.status, expected);
+        let findings = format!("{:?}", crate::internal::Mirrors(&registry.node.zones).findings().await);
         assert_eq!(
-            crate::internal::Mirrors(&registry.node.zones).findings().await.len(),
-            usize::from(expected == 404)
+            ["refuses all requests", "refuses what was public"].map(|text| findings.contains(text)),
+            [expected == 200, expected == 404]
         );
     }
 }

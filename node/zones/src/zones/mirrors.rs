@@ -144,6 +144,11 @@ impl Mirrors<'_> {
                 );
                 warn(&name, message, next_step);
             }
+            if state.all_refused.as_ref().is_some_and(is_recent) {
+                let message =
+                    format!("the origin of {name} refuses all requests, so only what is stored still works");
+                warn(&name, message, "check the firewall and the proxy between this node and the origin");
+            }
             if is_guessed && state.unnamed.as_ref().is_some_and(is_recent) {
                 let message = format!(
                     "pulls that name no registry get the images of {name}, although Docker means Docker Hub by them"

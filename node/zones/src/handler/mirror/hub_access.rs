@@ -6,12 +6,12 @@ use std::time::Duration;
 use http::{Method, Response, StatusCode, header};
 use pop_gateway::hosts::Body;
 
-use super::hub_outage;
-use super::reads::{MirrorReads, Traced, has_failed, stored};
+use super::hub_outage::{self, FINAL};
+use super::reads::{MirrorReads, Traced, stored};
 use super::stored_model::tree_target;
 use crate::mirror::huggingface::{ACCESS_PROBE, HubPath, is_commit};
 use crate::mirror::listing::WHOLE_TREE;
-use crate::mirror::refused::Refused;
+use crate::mirror::refused::{Refused, shows_access};
 use crate::mirror::{Class, Resource};
 use crate::refused_repositories::RepositoryName;
 use crate::request::ZoneRequest;
@@ -46,6 +46,7 @@ pub(crate) async fn send_for_member(reads: &MirrorReads<'_>, request: ZoneReques
     *response.status_mut() = StatusCode::NOT_FOUND;
     let lifetime = Resource::moving(Class::Pointer).cache_control(response.status());
     response.headers_mut().extend([(header::CACHE_CONTROL, lifetime), (header::CONTENT_LENGTH, 0.into())]);
+    response.headers_mut().insert(FINAL, 1.into());
     (Ok(response), stored(Staleness::Fresh))
 }
 
@@ -77,7 +78,7 @@ async fn find_refusal(reads: &MirrorReads<'_>, path: &HubPath) -> Option<Traced>
     Some(answer)
 }
 
-/// Returns the answer to a probe, unless the hub fails or is too slow.
+/// Returns the answer to a probe, if it shows in time whether the hub refuses the repository.
 async fn probe(reads: &MirrorReads<'_>, repository: &str, target: &str) -> Option<Traced> {
     let state = &reads.handler.zone.state.mirror;
     if state.lock().unconfirmed.within(PROBE_PAUSE).any(|name| name == repository) {
@@ -87,7 +88,7 @@ async fn probe(reads: &MirrorReads<'_>, repository: &str, target: &str) -> Optio
     let answer = tokio::select! {
         biased;
         answer = reads.send_to_cache(request) => {
-            Some(answer).filter(|(result, trace)| !has_failed(result) && trace.staleness == Staleness::Fresh)
+            Some(answer).filter(|(result, trace)| result.as_ref().is_ok_and(is_conclusive) && trace.staleness == Staleness::Fresh)
         }
         () = reads.wait_for_origin() => None,
     };
@@ -95,4 +96,10 @@ async fn probe(reads: &MirrorReads<'_>, repository: &str, target: &str) -> Optio
         state.lock().unconfirmed.add(repository.to_owned());
     }
     answer
+}
+
+fn is_conclusive(answer: &Response<Body>) -> bool {
+    shows_access(answer.status(), answer.headers())
+        || answer.headers().contains_key(FINAL)
+        || matches!(Refused::of(answer.headers()), Some(Refused::Repository | Refused::Files))
 }

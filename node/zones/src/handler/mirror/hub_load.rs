@@ -8,30 +8,32 @@ use pop_units::ByteCount;
 use super::hub_access;
 use super::reads::{MirrorReads, Traced, has_failed};
 use super::stored_model::unstored;
-use crate::mirror::client_commits::BranchAnswer;
+use crate::failure::Failure;
+use crate::mirror::client_commits::{BranchAnswer, Verdict};
 use crate::mirror::huggingface::{HubPath, is_commit};
 use crate::mirror::{SIZE, text};
 use crate::request::{CONDITIONS, ZoneRequest};
-use crate::trace::Staleness;
+use crate::trace::{Staleness, Trace};
 
 /// Sends a request, and replaces a stored answer of another commit than the client's.
 pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Traced {
     let target = request.target.clone();
     let anonymous = MirrorReads { login: None, ..*reads };
-    // The files of a data set are of use one by one.
-    let is_of_model = |path: &HubPath| {
-        path.is_content() && !is_commit(&path.revision) && !path.repository.starts_with("datasets/")
-    };
+    let is_of_model = |path: &HubPath| path.is_content() && path.is_branch_of_model();
     let found = anonymous.hub_path(target.as_str()).filter(is_of_model).zip(request.client);
     let answer = Box::pin(send_or_use_public(reads, request)).await;
     let Some((HubPath { repository, revision, file, .. }, client)) = found else { return answer };
     let folder = |revision: &str| reads.target(&format!("{repository}/resolve/{revision}/"));
     let commits = &reads.handler.cache.client_commits;
     let branch = folder(&revision);
-    let Some(commit) = describe(&answer).and_then(|answer| commits.check(client, &branch, &file, answer))
-    else {
-        return answer;
+    let commit = match describe(&answer).map(|answer| commits.check(client, &branch, &file, answer)) {
+        None | Some(Verdict::Send) => return answer,
+        Some(Verdict::Wait) => return (Err(Failure::Silent), Trace::default()),
+        Some(Verdict::Use(commit)) => commit,
     };
+    // A program goes on without a file that the model lacks, and without some of its settings.
+    let is_needed =
+        !file.ends_with(".json") && answer.0.as_ref().is_ok_and(|answer| answer.status().is_success());
     let (result, trace) = if let Ok(by_branch) = anonymous.prepare(target.as_str(), Method::GET, &[])
         && reads
             .cached_with_any_status(target.as_str())
@@ -48,7 +50,7 @@ pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Trace
     if let Some(sent) = describe(&answer) {
         commits.extend(client, &branch, sent.end_of_load());
     } else {
-        commits.on_failure(client, &branch, Instant::now());
+        commits.on_failure(client, &branch, Instant::now(), is_needed);
         reads.on_failed_file(target.as_str());
     }
     answer

@@ -17,7 +17,7 @@ use crate::request::ZoneRequest;
 use crate::trace::Staleness;
 
 /// The header that keeps a member from replacing an answer by one from its own lists.
-pub(super) const FROM_PIN: HeaderName = HeaderName::from_static("pop-from-pin");
+pub(super) const FINAL: HeaderName = HeaderName::from_static("pop-final");
 
 /// Sends a request, and replaces its failure if the mirror knows the answer.
 pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Traced {
@@ -46,10 +46,11 @@ pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Trace
         let headers = result.as_ref().ok().map(Response::headers);
         let is_deleted =
             headers.and_then(|headers| text(headers, "x-error-code")) == Some("RevisionNotFound");
-        let is_from_pin = headers.is_some_and(|headers| headers.contains_key(FROM_PIN));
+        let is_final =
+            headers.is_some_and(|headers| headers.contains_key(FINAL)) && !reads.has_public_pin(&path);
         has_failed(result)
             || headers.and_then(Refused::of) == Some(Refused::Everything)
-            || (trace.staleness == Staleness::OriginFailed && !is_deleted && !is_from_pin)
+            || (trace.staleness == Staleness::OriginFailed && !is_deleted && !is_final)
             || ((is_refused || is_deleted) && reads.has_public_pin(&path))
     });
     // The client's own token can get a current answer.
@@ -70,14 +71,16 @@ pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Trace
     }
 }
 
-/// Answers a member, which derives answers itself, but cannot know that a pin outlasts a refusal.
+/// Answers a member, which derives answers itself, but knows neither the pins of this node nor the files of its holder.
 pub(super) async fn send_for_member(reads: &MirrorReads<'_>, request: ZoneRequest) -> Traced {
-    if reads.hub_path(request.target.as_str()).is_some_and(|path| reads.has_public_pin(&path)) {
+    let zone = &reads.handler.zone;
+    let is_holder = zone.is_for_cluster() && !zone.is_remote();
+    if reads.hub_path(request.target.as_str()).is_some_and(|path| is_holder || reads.has_public_pin(&path)) {
         let (mut result, trace) = send(reads, request).await;
         if let Ok(answer) = &mut result
             && trace.staleness == Staleness::OriginFailed
         {
-            answer.headers_mut().insert(FROM_PIN, HeaderValue::from(1));
+            answer.headers_mut().insert(FINAL, HeaderValue::from(1));
         }
         return (result, trace);
     }
@@ -96,8 +99,8 @@ pub(super) fn fetch_tree_for_old_client(reads: &MirrorReads<'_>, target: &str) {
         let reads =
             MirrorReads { handler: &handler, mirror, headers: &HeaderMap::new(), context: None, login: None };
         let model = StoredModel { reads: &reads, path: &path, is_local: false };
-        if let Some((revision, _)) = model.revision().await {
-            model.pages(&revision.sha, WHOLE_TREE[0]).await;
+        if let Some(described) = model.revision().await {
+            model.pages(&described.revision.sha, WHOLE_TREE[0]).await;
         }
     });
 }

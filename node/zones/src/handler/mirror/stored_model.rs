@@ -7,10 +7,10 @@ use http::{HeaderValue, Method, Response, StatusCode, header};
 use percent_encoding::percent_decode_str;
 use pop_gateway::hosts::Body;
 
-use super::reads::{MAX_DOCUMENT, MirrorReads, next_page};
-use crate::mirror::huggingface::{HubPath, api_path, is_commit};
+use super::reads::{MAX_DOCUMENT, MirrorReads, collect, next_page};
+use crate::mirror::huggingface::{HubPath, api_path, commits, is_commit};
 use crate::mirror::listing::{
-    Revision, TreeItem, WHOLE_TREE, escape, is_within, revision_paths, weight_formats,
+    Revision, TreeItem, WHOLE_TREE, describe_commit, escape, is_within, revision_paths, weight_formats,
 };
 use crate::mirror::{TARGET, text};
 use crate::rules::fields;
@@ -27,16 +27,24 @@ pub(super) struct StoredModel<'a> {
     pub(super) is_local: bool,
 }
 
+/// The description of a revision.
+pub(super) struct Description {
+    pub(super) revision: Revision,
+    response: Response<Bytes>,
+    /// When the hub has last given it.
+    time: SystemTime,
+}
+
 impl StoredModel<'_> {
     pub(super) async fn answer(&self, query: &str) -> Option<Response<Body>> {
         let HubPath { repository, action, revision, file } = self.path;
-        let described = self.revision().await;
+        let described = self.snapshot().await;
         if matches!(action.as_str(), "" | "revision") {
             return described
                 .filter(|_| query.is_empty() || query == "expand=sha")
-                .map(|(_, index)| index.map(Body::from));
+                .map(|described| described.response.map(Body::from));
         }
-        let described = described.map(|(described, _)| described);
+        let described = described.map(|described| described.revision);
         let commit =
             described.as_ref().map(|described| &described.sha).or(is_commit(revision).then_some(revision))?;
         let name = percent_decode_str(file).decode_utf8().ok()?;
@@ -66,15 +74,14 @@ impl StoredModel<'_> {
     /// Returns whether the description of a pinned model names a later commit, whose files the client would not get.
     pub(super) async fn names_unavailable_commit(&self, target: &str) -> bool {
         let reads = self.reads;
-        if !matches!(self.path.action.as_str(), "" | "revision")
-            || reads.headers.contains_key(header::AUTHORIZATION)
-            || !reads.has_public_pin(self.path)
-        {
+        if !matches!(self.path.action.as_str(), "" | "revision") || !reads.has_public_pin(self.path) {
             return false;
         }
         let current =
             reads.read_soon(target, Method::GET).await.and_then(|index| Revision::parse(index.body()));
-        let Some((current, (pinned, _))) = current.zip(self.revision().await) else { return false };
+        let Some((current, Description { revision: pinned, .. })) = current.zip(self.revision().await) else {
+            return false;
+        };
         if current.sha == pinned.sha {
             return false;
         }
@@ -82,20 +89,14 @@ impl StoredModel<'_> {
         let sample = tree
             .iter()
             .filter(|item| item.file_size().is_some())
-            .map(|item| self.in_branch(item))
+            .map(|item| self.file(&self.path.revision, item))
             .find(|target| reads.hub_path(target).is_some_and(|path| path.is_content()));
-        let Some(Ok(request)) = sample.map(|target| reads.prepare(&target, Method::GET, &[])) else {
-            return false;
-        };
-        let is_served = tokio::select! {
-            biased;
-            (result, trace) = reads.send_to_cache(request) => {
-                trace.staleness == Staleness::Fresh
-                    && result.is_ok_and(|answer| matches!(answer.status().as_u16(), 200 | 404))
-            }
-            () = reads.wait_for_origin() => false,
-        };
-        !is_served || reads.has_failed_file(reads.mirror.repository(target).as_deref())
+        let Some(sample) = sample else { return false };
+        if is_served(reads, &sample).await {
+            return reads.has_failed_file(reads.mirror.repository(target).as_deref());
+        }
+        let own = MirrorReads { login: reads.headers.get(header::AUTHORIZATION).cloned(), ..*reads };
+        own.login.is_none() || !is_served(&own, &sample).await
     }
 
     /// Returns whether the cache has a file of a branch from a later commit than the last snapshot, and its weights too.
@@ -109,26 +110,57 @@ impl StoredModel<'_> {
             return false;
         }
         let Some(own) = reads.cached_with_any_status(target).await else { return false };
-        let Some((snapshot, described)) =
-            self.dated_revision().await.map(|(time, (found, _))| (found.sha, time))
-        else {
-            return false;
-        };
+        let Some(snapshot) = self.snapshot().await else { return false };
         let headers = own.headers();
-        let later = text(&headers, "x-repo-commit")
-            .filter(|commit| *commit != snapshot && own.freshness.times.received > described);
+        let later = text(&headers, "x-repo-commit").filter(|commit| {
+            *commit != snapshot.revision.sha && own.freshness.times.received > snapshot.time
+        });
         let Some(later) = later else { return false };
-        for files in weight_formats(&self.whole_tree(&snapshot).await.unwrap_or_default()) {
-            if self.has_all_in_branch(&files, later).await {
-                return true;
-            }
-        }
-        false
+        let tree = self.whole_tree(&snapshot.revision.sha).await.unwrap_or_default();
+        let weights = weight_formats(&tree).concat();
+        !weights.is_empty() && self.has_all(&weights, &self.path.revision, later).await
     }
 
-    async fn has_all_in_branch(&self, files: &[&TreeItem], commit: &str) -> bool {
+    /// Returns the newest commit of the revision that was downloaded with its weights, or else the newest description.
+    async fn snapshot(&self) -> Option<Description> {
+        let newest = self.revision().await?;
+        let known: Vec<_> = commits(newest.response.headers()).collect();
+        if known.len() < 2 || !self.path.is_branch_of_model() || self.reads.has_public_pin(self.path) {
+            return Some(newest);
+        }
+        for commit in known {
+            let Some(tree) = (StoredModel { is_local: true, ..*self }).tree_with_weights(commit).await else {
+                continue;
+            };
+            if commit == newest.revision.sha {
+                break;
+            }
+            let body = describe_commit(newest.response.body(), commit, &tree)?;
+            let revision = Revision::parse(&body)?;
+            return Some(Description {
+                revision,
+                response: collect(json(body)).await.ok()?,
+                time: SystemTime::UNIX_EPOCH,
+            });
+        }
+        Some(newest)
+    }
+
+    /// Returns the tree of a commit if the cache has its weights in one format.
+    async fn tree_with_weights(&self, commit: &str) -> Option<Vec<TreeItem>> {
+        let tree = self.whole_tree(commit).await?;
+        for files in weight_formats(&tree) {
+            if self.has_all(&files, commit, commit).await {
+                return Some(tree);
+            }
+        }
+        None
+    }
+
+    /// Returns whether the cache has these files of a revision, all from one commit.
+    async fn has_all(&self, files: &[&TreeItem], revision: &str, commit: &str) -> bool {
         for file in files {
-            let pointer = self.reads.cached_with_any_status(&self.in_branch(file)).await;
+            let pointer = self.reads.cached_with_any_status(&self.file(revision, file)).await;
             let headers = pointer.map(|pointer| pointer.headers()).unwrap_or_default();
             let Some(content) =
                 text(&headers, TARGET).filter(|_| text(&headers, "x-repo-commit") == Some(commit))
@@ -143,12 +175,7 @@ impl StoredModel<'_> {
     }
 
     /// Returns the newest description of the revision, or of those whose commit was downloaded with its tree.
-    pub(super) async fn revision(&self) -> Option<(Revision, Response<Bytes>)> {
-        Some(self.dated_revision().await?.1)
-    }
-
-    /// Like [`Self::revision`], with the time at which the hub has last given it.
-    async fn dated_revision(&self) -> Option<(SystemTime, (Revision, Response<Bytes>))> {
+    pub(super) async fn revision(&self) -> Option<Description> {
         let wanted = &self.path.revision;
         let mut found = Vec::new();
         for path in revision_paths(&self.path.repository, wanted) {
@@ -165,10 +192,13 @@ impl StoredModel<'_> {
                 && let Some(revision) =
                     Revision::parse(index.body()).filter(|found| !is_commit(wanted) || found.sha == *wanted)
             {
-                found.push(((self.has_tree(&revision.sha).await, time), (revision, index)));
+                found.push((
+                    (self.has_tree(&revision.sha).await, time),
+                    Description { revision, response: index, time },
+                ));
             }
         }
-        found.into_iter().max_by_key(|(rank, _)| *rank).map(|((_, time), described)| (time, described))
+        found.into_iter().max_by_key(|(rank, _)| *rank).map(|(_, described)| described)
     }
 
     async fn has_tree(&self, commit: &str) -> bool {
@@ -186,9 +216,8 @@ impl StoredModel<'_> {
         tree_target(self.reads, &self.path.repository, commit, query)
     }
 
-    /// Returns the target of a file in the requested branch.
-    fn in_branch(&self, item: &TreeItem) -> String {
-        let HubPath { repository, revision, .. } = self.path;
+    fn file(&self, revision: &str, item: &TreeItem) -> String {
+        let repository = &self.path.repository;
         self.reads
             .target(&format!("{repository}/resolve/{revision}/{}", escape(&item.path).replace("%2F", "/")))
     }
@@ -223,6 +252,19 @@ impl StoredModel<'_> {
         } else {
             self.reads.read_soon(target, Method::GET).await
         }
+    }
+}
+
+/// Returns whether the hub answers for a file in time.
+async fn is_served(reads: &MirrorReads<'_>, target: &str) -> bool {
+    let Ok(request) = reads.prepare(target, Method::GET, &[]) else { return false };
+    tokio::select! {
+        biased;
+        (result, trace) = reads.send_to_cache(request) => {
+            trace.staleness == Staleness::Fresh
+                && result.is_ok_and(|answer| matches!(answer.status().as_u16(), 200 | 404))
+        }
+        () = reads.wait_for_origin() => false,
     }
 }
 

@@ -26,7 +26,7 @@ pub(crate) enum MirrorCommand {
         /// Image like nginx:1.27 or registry.example/team/app:1.0, or model like hf://team/model@main
         #[arg(value_name = "IMAGE|MODEL")]
         name: String,
-        /// Keep it on this node until `pop mirror unpin`; this replaces an earlier pin of the name
+        /// Keep it until `pop mirror unpin`; adds to a pin of the same name, and updates it
         #[arg(long)]
         pin: bool,
         /// Platform of the image, like linux/arm64, or all; can be repeated [default: Linux on the node's processor]

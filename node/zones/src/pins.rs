@@ -35,6 +35,8 @@ pub(crate) struct Pins {
 
 struct MirrorPin {
     item: MirroredItem,
+    /// Its platforms, or the patterns for its files.
+    selection: BTreeSet<String>,
     entries: Vec<Arc<Entry>>,
     roots: BTreeSet<Cid>,
 }
@@ -42,6 +44,8 @@ struct MirrorPin {
 #[derive(Serialize, Deserialize)]
 struct SavedPin {
     item: MirroredItem,
+    #[serde(default)]
+    selection: BTreeSet<String>,
     entries: Vec<PinnedEntry>,
 }
 
@@ -86,20 +90,38 @@ impl Pins {
         self.by_name.lock().values().map(describe).collect()
     }
 
+    /// Returns the platforms of a pin, or the patterns for its files.
+    pub(crate) fn selection(&self, name: &str) -> BTreeSet<String> {
+        self.by_name.lock().get(name).map(|pin| pin.selection.clone()).unwrap_or_default()
+    }
+
     /// Durably adds a pin, or replaces the one with its name. After a crash, it can be incomplete.
-    pub(crate) fn add(&self, item: MirroredItem, entries: &[Arc<Entry>]) -> Result<()> {
+    pub(crate) fn add(
+        &self,
+        item: MirroredItem,
+        selection: BTreeSet<String>,
+        entries: &[Arc<Entry>],
+    ) -> Result<()> {
         let mut by_name = self.by_name.lock();
         let others = by_name.values().filter(|pin| pin.item.name != item.name).flat_map(|pin| &pin.entries);
         if others.chain(entries).map(|entry| entry.memory).sum::<usize>() > MAX_MEMORY {
             return Err(too_many_files());
         }
-        self.replace(&mut by_name, item, entries)
+        if by_name.get(&item.name).is_some_and(|pin| !pin.selection.is_subset(&selection)) {
+            let error = ApiError::new(
+                ErrorCode::Refused,
+                format!("other parts of {} were pinned meanwhile", item.name),
+            );
+            return Err(error.with_hint("repeat the command to add these"));
+        }
+        self.replace(&mut by_name, item, selection, entries)
     }
 
     fn replace(
         &self,
         by_name: &mut BTreeMap<String, MirrorPin>,
         item: MirroredItem,
+        selection: BTreeSet<String>,
         entries: &[Arc<Entry>],
     ) -> Result<()> {
         let save = |entry: &Arc<Entry>| {
@@ -109,6 +131,7 @@ impl Pins {
         let entries = entries.iter().map(save).collect::<Option<_>>();
         let saved = SavedPin {
             item,
+            selection,
             entries: entries
                 .ok_or_else(|| ApiError::new(ErrorCode::Storage, "a file was removed meanwhile"))?,
         };
@@ -145,7 +168,8 @@ impl Pins {
             tracing::warn!(name = item.name, "a purge or a change of its mirror has removed files of a pin");
             entries.retain(|entry| !is_dropped(entry) && !entry.is_useless());
             item.complete = false;
-            self.replace(&mut by_name, item, &entries)?;
+            let selection = by_name[&item.name].selection.clone();
+            self.replace(&mut by_name, item, selection, &entries)?;
         }
         Ok(())
     }
@@ -178,7 +202,7 @@ impl Pins {
 impl SavedPin {
     fn restore(self) -> MirrorPin {
         let roots = self.entries.iter().flat_map(|saved| &saved.entry.refs).map(|(_, root)| *root).collect();
-        let mut pin = MirrorPin { item: self.item, entries: Vec::new(), roots };
+        let mut pin = MirrorPin { item: self.item, selection: self.selection, entries: Vec::new(), roots };
         for PinnedEntry { key, entry, small } in self.entries {
             let body = small.map(|data| ObjectBody { digest: sha256(&data), kind: BodyKind::Hidden, data });
             let restored = Entry::restore(key, entry, body.as_slice());

@@ -1,6 +1,6 @@
 //! Stores an image or a model by the requests that its clients would send.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -49,6 +49,8 @@ pub(crate) struct Warming<'a> {
 /// A digest or a commit, and the sizes of its files by their targets.
 struct WarmPlan {
     version: String,
+    /// The platforms or the patterns that have selected them.
+    selection: BTreeSet<String>,
     files: BTreeMap<String, u64>,
 }
 
@@ -70,9 +72,15 @@ impl<'a> Warming<'a> {
         let cache = &self.reads.handler.cache;
         let platforms = params.platforms.as_deref().unwrap_or_default();
         let include = params.include.as_deref().unwrap_or_default();
+        let shared = Arc::clone(cache);
+        let pin_name = (params.pin == Some(true)).then(|| self.reference.to_string());
+        let pinned = cache
+            .pool
+            .run(move || pin_name.map(|name| shared.pins.selection(&name)).unwrap_or_default())
+            .await?;
         let plan = match self.reference.registry {
-            Some(_) if include.is_empty() => self.plan_image(platforms).await?,
-            None if platforms.is_empty() => self.plan_model(include).await?,
+            Some(_) if include.is_empty() => self.plan_image(platforms, pinned).await?,
+            None if platforms.is_empty() => self.plan_model(include, pinned).await?,
             _ => {
                 return Err(ApiError::new(
                     ErrorCode::Usage,
@@ -105,14 +113,14 @@ impl<'a> Warming<'a> {
             let shared = Arc::clone(cache);
             let pin = item.clone();
             let entries = self.entries.lock().clone();
-            cache.pool.run(move || shared.pins.add(pin, &entries)).await??;
+            cache.pool.run(move || shared.pins.add(pin, plan.selection, &entries)).await??;
             // They no longer lie in the space that other files share.
             cache.recent_files.lock().forget_complete();
         }
         Ok(item)
     }
 
-    async fn plan_image(&self, platforms: &[String]) -> Result<WarmPlan> {
+    async fn plan_image(&self, platforms: &[String], mut selection: BTreeSet<String>) -> Result<WarmPlan> {
         let Reference { repository, version, .. } = self.reference;
         let own = [format!(
             "linux/{}",
@@ -122,7 +130,8 @@ impl<'a> Warming<'a> {
         let has = |child: &ContentLink, wanted: &str| {
             wanted == "all" || child.platform().is_none_or(|own| is_within(&own, wanted))
         };
-        let mut plan = WarmPlan { version: String::new(), files: BTreeMap::new() };
+        selection.extend(platforms.iter().cloned());
+        let mut plan = WarmPlan { version: String::new(), selection, files: BTreeMap::new() };
         let mut pending = vec![self.content_of(format!("/v2/{repository}/manifests/{version}")).await?];
         while let Some(target) = pending.pop() {
             let response = self.document(&target).await?;
@@ -150,9 +159,9 @@ impl<'a> Warming<'a> {
                 }
             }
             // Docker pulls attestations with the image.
-            let wanted = children
-                .iter()
-                .filter(|child| child.is_attestation() || platforms.iter().any(|wanted| has(child, wanted)));
+            let wanted = children.iter().filter(|child| {
+                child.is_attestation() || plan.selection.iter().any(|wanted| has(child, wanted))
+            });
             pending.extend(wanted.map(|child| format!("/v2/{repository}/manifests/{}", child.digest)));
             plan.files.extend(
                 manifest.blobs().map(|blob| (format!("/v2/{repository}/blobs/{}", blob.digest), blob.size)),
@@ -161,7 +170,7 @@ impl<'a> Warming<'a> {
         Ok(plan)
     }
 
-    async fn plan_model(&self, include: &[String]) -> Result<WarmPlan> {
+    async fn plan_model(&self, include: &[String], mut selection: BTreeSet<String>) -> Result<WarmPlan> {
         let Reference { repository, version, .. } = self.reference;
         let api = self.reads.target(&api_path(repository));
         let described = self.document(&format!("{api}/revision/{}", escape(version))).await?;
@@ -183,9 +192,9 @@ impl<'a> Warming<'a> {
             items.extend(serde_json::from_slice::<Vec<TreeItem>>(page.body()).map_err(|_| invalid(&target))?);
             next = next_page(page.headers());
         }
+        selection.extend(include.iter().cloned().chain(include.is_empty().then(|| "*".to_owned())));
         items.retain(|item| {
-            item.file_size().is_some()
-                && (include.is_empty() || include.iter().any(|pattern| matches_glob(pattern, &item.path)))
+            item.file_size().is_some() && selection.iter().any(|pattern| matches_glob(pattern, &item.path))
         });
         if let Some(unused) =
             include.iter().find(|pattern| !items.iter().any(|item| matches_glob(pattern, &item.path)))
@@ -209,7 +218,7 @@ impl<'a> Warming<'a> {
                 item.file_size().unwrap_or(0),
             )
         };
-        Ok(WarmPlan { files: items.iter().map(file).collect(), version: commit })
+        Ok(WarmPlan { files: items.iter().map(file).collect(), version: commit, selection })
     }
 
     fn check_space(&self, files: &[(String, u64)]) -> Result<()> {

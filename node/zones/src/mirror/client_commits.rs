@@ -33,6 +33,8 @@ struct Load {
     failed: Option<Instant>,
     /// When a file without which no program goes on has first failed.
     broken: Option<Instant>,
+    /// Until when a program waits for the end of a rate limit. The load cannot end earlier.
+    held_until: Option<Instant>,
 }
 
 /// What a client gets.
@@ -76,7 +78,11 @@ impl ClientCommits {
                 && (load.failed.is_some_and(|time| answer.sent >= time + RETRY_TIME)
                     || load.broken.is_some_and(|time| answer.sent >= time + GIVE_UP_TIME))
         };
-        if let Some(load) = self.0.get(&key).filter(|load| answer.sent < load.end && !is_restart(load)) {
+        let load = self.0.get(&key);
+        let held_until = load.as_ref().and_then(|load| load.held_until).filter(|end| answer.sent < *end);
+        if let Some(load) =
+            load.filter(|load| held_until.is_some() || (answer.sent < load.end && !is_restart(load)))
+        {
             let last = load.last;
             if answer.commit != last.commit && answer.confirmed <= last.confirmed {
                 if load.broken.is_some() && load.first_file == first_file {
@@ -90,7 +96,7 @@ impl ClientCommits {
             end = end.max(load.end);
             first_file = load.first_file;
         }
-        self.0.insert(key, Load { last: answer, end, first_file, failed: None, broken: None });
+        self.0.insert(key, Load { last: answer, end, first_file, failed: None, broken: None, held_until });
         Verdict::Send
     }
 
@@ -100,6 +106,15 @@ impl ClientCommits {
         if let Some(mut load) = self.0.get(&key) {
             load.end = load.end.max(end).min(load.last.sent + MAX_PAUSE);
             self.0.insert(key, Load { failed: None, ..load });
+        }
+    }
+
+    /// Notes that a client was told to repeat its request after a wait.
+    pub(crate) fn hold(&self, client: IpAddr, branch: &str, now: Instant, wait: Duration) {
+        let key = (client, short_hash(branch.as_bytes()));
+        if let Some(load) = self.0.get(&key).filter(|load| Some(now) < load.held_until.max(Some(load.end))) {
+            self.0
+                .insert(key, Load { held_until: load.held_until.max(Some(now + wait + RETRY_TIME)), ..load });
         }
     }
 
@@ -125,6 +140,31 @@ impl BranchAnswer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_load_lasts_while_a_program_waits_for_the_end_of_a_rate_limit() {
+        let start = Instant::now();
+        let client = [10, 0, 0, 1].into();
+        let commits = ClientCommits::new();
+        let check = |file, commit: &str, second| {
+            let sent = start + Duration::from_secs(second);
+            commits.check(
+                client,
+                "main",
+                file,
+                BranchAnswer { commit: commit.into(), confirmed: None, sent, size: ByteCount::ZERO },
+            )
+        };
+        check("config", "new", 0);
+        commits.on_failure(client, "main", start, true);
+        let limit = [("ratelimit".parse().unwrap(), r#""resolvers";r=0;t=700"#.parse().unwrap())]
+            .into_iter()
+            .collect();
+        commits.hold(client, "main", start, crate::mirror::huggingface::wait_after_limit(&limit).unwrap());
+        assert_eq!(check("config", "old", 100), Verdict::Wait);
+        assert_eq!(check("w", "old", 701), Verdict::Use("new".into()));
+        assert_eq!(check("config", "old", 710), Verdict::Send);
+    }
 
     #[test]
     fn a_program_that_starts_again_after_a_failure_begins_a_new_load() {

@@ -2,6 +2,8 @@
 //!
 //! The URL of a file is a pointer. Its content has the same path at a commit, with a query that the origin does not get.
 
+use std::time::Duration;
+
 use http::{HeaderMap, HeaderName, StatusCode, header};
 use serde_json::{Map, Value};
 
@@ -180,6 +182,16 @@ pub(crate) fn api_path(repository: &str) -> String {
 /// Returns the commits that the description of a branch has named, the newest first.
 pub(crate) fn commits(description: &HeaderMap) -> impl Iterator<Item = &str> {
     text(description, EARLIER).unwrap_or_default().split(' ').filter(|commit| is_commit(commit))
+}
+
+/// Returns how long a client waits after 429 before it repeats its request.
+pub(crate) fn wait_after_limit(response: &HeaderMap) -> Option<Duration> {
+    let reset = text(response, "ratelimit")
+        .and_then(|limit| limit.split([';', ',']).find_map(|part| part.trim().strip_prefix("t=")));
+    let seconds = [reset, text(response, header::RETRY_AFTER)]
+        .into_iter()
+        .filter_map(|seconds| seconds?.parse::<u16>().ok());
+    Some(Duration::from_secs(seconds.max()?.into()))
 }
 
 /// Names the cause of a 401 that clients would infer from the hub's own URL.

@@ -103,6 +103,12 @@ pub(super) async fn read(
     if matches!(resource.class, Class::Pointer | Class::Index) && !response.status().is_server_error() {
         zone.state.mirror.lock().on_answer(started.elapsed());
     }
+    if refusal::is_from_intermediary(&zone.policy, &response, known.is_some()) && !request.is_bypass {
+        return Err(NoResponse::of_mirror(format!(
+            "a server in front of the origin answers {}",
+            response.status()
+        )));
+    }
     let is_page =
         text(response.headers(), header::CONTENT_TYPE).is_some_and(|kind| kind.starts_with("text/html"));
     let is_unverified = matches!(resource.class, Class::Index | Class::File(None));

@@ -1,10 +1,11 @@
 //! Tells a repository that has become private from an origin that refuses all of them.
 
-use http::{HeaderValue, Method, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+use pop_config::{MirrorKind, ZonePolicy};
 
 use super::follow::{Followed, MirrorRequest};
 use crate::mirror::refused::Refused;
-use crate::mirror::{Mirror, text};
+use crate::mirror::{Mirror, is_json, text};
 
 /// Notes that the origin has served a name of a public repository.
 pub(super) fn on_served(request: &MirrorRequest, repository: String) {
@@ -39,8 +40,7 @@ pub(super) async fn scope(
     let policy = &request.zone.policy;
     let status = answer.response.status();
     let code = text(answer.response.headers(), "x-error-code");
-    // A firewall does not speak like a hub.
-    let is_from_hub = code.is_some() || answer.response.headers().contains_key("x-error-message");
+    let is_from_hub = is_from_hub(answer.response.headers());
     match code {
         Some("GatedRepo") => return Some(Refused::Files),
         Some("RepoNotFound") if status == StatusCode::NOT_FOUND => return Some(Refused::Repository),
@@ -59,6 +59,27 @@ pub(super) async fn scope(
         return Some(Refused::Everything);
     }
     (!is_single).then_some(Refused::Repository)
+}
+
+/// Returns whether an error is that of a proxy or a load balancer, and so says nothing about the name.
+pub(super) fn is_from_intermediary<B>(policy: &ZonePolicy, response: &Response<B>, is_stored: bool) -> bool {
+    let headers = response.headers();
+    let has_own_format = match policy.kind {
+        Some(MirrorKind::HuggingFace) => is_from_hub(headers),
+        // The refusal of a registry has become 404.
+        Some(MirrorKind::Oci) => is_json(headers) || Refused::of(headers).is_some(),
+        _ => true,
+    };
+    match response.status().as_u16() {
+        407 | 408 | 421 => true,
+        400 | 404 => policy.stale_if_refused && is_stored && !has_own_format,
+        _ => false,
+    }
+}
+
+/// A firewall does not speak like a hub.
+fn is_from_hub(error: &HeaderMap) -> bool {
+    error.contains_key("x-error-code") || error.contains_key("x-error-message")
 }
 
 async fn serves_another(request: &MirrorRequest, refused: &str) -> bool {

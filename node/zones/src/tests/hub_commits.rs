@@ -154,3 +154,37 @@ async fn a_snapshot_outlasts_looks_at_later_commits_on_all_members() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_further_pin_adds_its_files() {
+    let hub = Scripted::start(r#""kind": "huggingface""#, "").await;
+    publish(&hub, COMMIT);
+    for (file, count) in [("c", 1), ("w", 2), ("c", 2)] {
+        let params =
+            serde_json::from_str(&format!(r#"{{"name": "hf://o/n", "pin": true, "include": ["{file}"]}}"#))
+                .unwrap();
+        assert_eq!(
+            Mirrors(&hub.node.zones).warm(&params, &pop_rpc::Reporter::mute()).await.unwrap().files,
+            count
+        );
+    }
+}
+
+#[tokio::test]
+async fn only_an_error_of_the_origin_itself_ends_a_stored_name() {
+    for [kind, path, own_format] in [
+        ["oci", "/v2/a/manifests/t", "content-type: application/json"],
+        ["huggingface", "/api/models/o/n", "x-error-message: no"],
+    ] {
+        let origin = Scripted::start(&format!(r#""kind": "{kind}", "stale_if_refused": true"#), "").await;
+        for (status, headers, expected) in [200, 400, 404, 407, 408, 421]
+            .map(|status| (status, "", 200))
+            .into_iter()
+            .chain([(404, own_format, 404)])
+        {
+            origin.on("/", status, headers, r#"{"schemaVersion": 2}"#);
+            age(&origin.node);
+            assert_eq!(origin.ask(&format!("GET {path}")).await.status, expected, "{kind} {status}");
+        }
+    }
+}

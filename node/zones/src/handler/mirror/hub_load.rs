@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use http::{Method, header};
+use http::{Method, StatusCode, header};
 use pop_units::ByteCount;
 
 use super::hub_access;
@@ -10,7 +10,7 @@ use super::reads::{MirrorReads, Traced, has_failed};
 use super::stored_model::unstored;
 use crate::failure::Failure;
 use crate::mirror::client_commits::{BranchAnswer, Verdict};
-use crate::mirror::huggingface::{HubPath, is_commit};
+use crate::mirror::huggingface::{HubPath, is_commit, wait_after_limit};
 use crate::mirror::{SIZE, text};
 use crate::request::{CONDITIONS, ZoneRequest};
 use crate::trace::{Staleness, Trace};
@@ -26,6 +26,15 @@ pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Trace
     let folder = |revision: &str| reads.target(&format!("{repository}/resolve/{revision}/"));
     let commits = &reads.handler.cache.client_commits;
     let branch = folder(&revision);
+    let hold_if_limited = |(result, _): &Traced| {
+        if let Some(limited) =
+            result.as_ref().ok().filter(|answer| answer.status() == StatusCode::TOO_MANY_REQUESTS)
+            && let Some(wait) = wait_after_limit(limited.headers())
+        {
+            commits.hold(client, &branch, Instant::now(), wait);
+        }
+    };
+    hold_if_limited(&answer);
     let commit = match describe(&answer).map(|answer| commits.check(client, &branch, &file, answer)) {
         None | Some(Verdict::Send) => return answer,
         Some(Verdict::Wait) => return (Err(Failure::Silent), Trace::default()),
@@ -51,6 +60,7 @@ pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Trace
         commits.extend(client, &branch, sent.end_of_load());
     } else {
         commits.on_failure(client, &branch, Instant::now(), is_needed);
+        hold_if_limited(&answer);
         reads.on_failed_file(target.as_str());
     }
     answer

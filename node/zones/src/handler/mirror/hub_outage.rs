@@ -6,7 +6,7 @@
 use std::pin::pin;
 use std::sync::Arc;
 
-use http::{HeaderMap, HeaderName, HeaderValue, Response, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 
 use super::reads::{MirrorReads, Traced, has_failed, stored};
 use super::stored_model::StoredModel;
@@ -44,6 +44,7 @@ pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Trace
             .as_ref()
             .is_ok_and(|answer| reads.mirror.kind.needs_login(answer.status(), answer.headers()));
         let headers = result.as_ref().ok().map(Response::headers);
+        let is_rejected = result.as_ref().is_ok_and(|answer| answer.status() == StatusCode::BAD_REQUEST);
         let is_deleted =
             headers.and_then(|headers| text(headers, "x-error-code")) == Some("RevisionNotFound");
         let is_final =
@@ -51,7 +52,7 @@ pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Trace
         has_failed(result)
             || headers.and_then(Refused::of) == Some(Refused::Everything)
             || (trace.staleness == Staleness::OriginFailed && !is_deleted && !is_final)
-            || ((is_refused || is_deleted) && reads.has_public_pin(&path))
+            || ((is_refused || is_deleted || is_rejected) && reads.has_public_pin(&path))
     });
     // The client's own token can get a current answer.
     let has_other_way = reads.headers.contains_key(header::AUTHORIZATION)

@@ -3,6 +3,7 @@
 //! A read job is a closure that reads blocks on the read pool and fails at the first missing one. It runs again when
 //! more blocks have arrived, so it must be idempotent or continue where it stopped.
 
+mod head_deadline;
 pub(crate) mod request_blocks;
 pub(crate) mod resolve;
 mod retrieval_error;
@@ -16,12 +17,14 @@ use http::StatusCode;
 use pop_dag::{BlockSource, Cid, DagScope, SourceError};
 use pop_serving::internal::Denied;
 use pop_serving::{Retrieval, RetrievalError, RetrievalProgress, RetrievalRequest, SharedBlocks};
+use pop_units::ByteCount;
 use tokio::sync::{OnceCell, watch};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::content::ContentGuard;
 use crate::error::HttpError;
 use crate::metrics::FetchOutcome;
+use crate::reader::head_deadline::HeadDeadline;
 use crate::reader::request_blocks::{AccessError, RequestBlocks};
 use crate::state::GatewayState;
 
@@ -39,8 +42,7 @@ struct ReaderState {
     gateway: Arc<GatewayState>,
     request: RetrievalRequest,
     policy: RetrievalPolicy,
-    /// The deadline for the response head; `None` if it is too far in the future for an [`Instant`].
-    head_deadline: Option<Instant>,
+    head_deadline: HeadDeadline,
     is_head_complete: AtomicBool,
     /// Whether nothing is retrieved until the head is complete.
     needs_stored_head: AtomicBool,
@@ -115,7 +117,7 @@ impl Drop for CancelOnDrop {
 impl ContentReader {
     /// Creates a reader for a request. The time limit for the response head starts now.
     pub(crate) fn new(gateway: Arc<GatewayState>, request: RetrievalRequest, may_retrieve: bool) -> Self {
-        let deadline = Instant::now().checked_add(head_timeout(&gateway));
+        let deadline = HeadDeadline::after(head_timeout(&gateway));
         let policy = if may_retrieve { RetrievalPolicy::Content } else { RetrievalPolicy::Never };
         Self::with_deadline(gateway, request, policy, deadline)
     }
@@ -138,12 +140,12 @@ impl ContentReader {
             cdn_loop: String::new(),
             only_backing_store: true,
         };
-        Self::with_deadline(gateway, request, RetrievalPolicy::Never, None)
+        Self::with_deadline(gateway, request, RetrievalPolicy::Never, HeadDeadline::after(Duration::MAX))
     }
 
     /// Creates a reader for a file of a site, whose missing blocks are retrieved for every client.
     pub(crate) fn for_site(gateway: Arc<GatewayState>, request: RetrievalRequest) -> Self {
-        let deadline = Instant::now().checked_add(head_timeout(&gateway));
+        let deadline = HeadDeadline::after(head_timeout(&gateway));
         Self::with_deadline(gateway, request, RetrievalPolicy::Site, deadline)
     }
 
@@ -152,7 +154,7 @@ impl ContentReader {
         gateway: Arc<GatewayState>,
         request: RetrievalRequest,
         policy: RetrievalPolicy,
-        head_deadline: Option<Instant>,
+        head_deadline: HeadDeadline,
     ) -> Self {
         Self(Arc::new(ReaderState {
             gateway,
@@ -172,13 +174,18 @@ impl ContentReader {
     pub(crate) fn for_path(&self, path: Vec<String>, what: DagScope) -> Self {
         let ReaderState { gateway, request, policy, head_deadline, .. } = &*self.0;
         let request = RetrievalRequest { path, what, bytes: None, ..request.clone() };
-        Self::with_deadline(Arc::clone(gateway), request, *policy, *head_deadline)
+        Self::with_deadline(Arc::clone(gateway), request, *policy, head_deadline.clone())
     }
 
     /// Returns a reader that reads only stored blocks. A missing block causes a 404 error.
     pub(crate) fn stored_only(&self) -> Self {
         let ReaderState { gateway, request, head_deadline, .. } = &*self.0;
-        Self::with_deadline(Arc::clone(gateway), request.clone(), RetrievalPolicy::Never, *head_deadline)
+        Self::with_deadline(
+            Arc::clone(gateway),
+            request.clone(),
+            RetrievalPolicy::Never,
+            head_deadline.clone(),
+        )
     }
 
     /// Removes the deadline for the response head, because it is complete. From now on, only the time until the next
@@ -267,7 +274,8 @@ impl ContentReader {
             // Read before the job runs, so that progress during the job is not missed.
             let retrieval = self.retrieval();
             let mut progress = retrieval.map(|retrieval| retrieval.progress.clone());
-            let result = progress.as_mut().and_then(|progress| progress.borrow_and_update().result.clone());
+            let RetrievalProgress { bytes, result } =
+                progress.as_mut().map(|progress| progress.borrow_and_update().clone()).unwrap_or_default();
             let is_wider = retrieval.is_some_and(|retrieval| retrieval.is_wider);
             let source = match retrieval {
                 Some(retrieval) => Arc::clone(&retrieval.blocks),
@@ -297,7 +305,7 @@ impl ContentReader {
                     self.start_retrieval(&cid, second).await?;
                 }
                 (Some(_), Some(Err(error))) => return Err(self.count_failed_retrieval(error)),
-                (Some(progress), None) => self.wait_for_progress(&cid, progress).await?,
+                (Some(progress), None) => self.wait_for_progress(&cid, progress, bytes).await?,
             }
         }
     }
@@ -365,17 +373,27 @@ impl ContentReader {
         }
     }
 
-    /// Waits until the retrieval of the missing block `cid` has made progress.
+    /// Waits until the retrieval of the missing block `cid` has made progress. It has received `known` bytes so far.
     async fn wait_for_progress(
         &self,
         cid: &Cid,
         mut progress: watch::Receiver<RetrievalProgress>,
+        known: ByteCount,
     ) -> Result<(), HttpError> {
         let (step, left) = (self.progress_timeout(), self.time_left());
         // Checked first, because with frequent progress, `changed` would always be ready before the timeout.
         if !left.is_zero() {
             match timeout(step.min(left), progress.changed()).await {
-                Ok(Ok(())) => return Ok(()),
+                Ok(Ok(())) => {
+                    // Without new bytes, the retrieval reports that it waits behind others that make progress.
+                    if progress.borrow().bytes == known {
+                        let gateway = &self.0.gateway;
+                        self.0
+                            .head_deadline
+                            .restart(head_timeout(gateway), gateway.settings.limits.response_timeout);
+                    }
+                    return Ok(());
+                }
                 // The retrieval's task has ended without a result.
                 Ok(Err(_)) => return Err(self.missing_block_error(cid)),
                 Err(_) => {}
@@ -385,7 +403,7 @@ impl ContentReader {
             let bytes = progress.borrow().bytes.get();
             let tried =
                 format!("{bytes} bytes arrived, but block {cid}, which the response starts with, did not");
-            return Err(self.count_timed_out_retrieval(&tried, head_timeout(&self.0.gateway)));
+            return Err(self.count_timed_out_retrieval(&tried, self.0.head_deadline.allowed()));
         }
         Err(self.count_timed_out_retrieval(&format!("block {cid} did not arrive"), step))
     }
@@ -397,11 +415,10 @@ impl ContentReader {
 
     /// Returns the time until the deadline for the response head; unlimited once the head is complete.
     fn time_left(&self) -> Duration {
-        match self.0.head_deadline {
-            Some(deadline) if !self.0.is_head_complete.load(Ordering::Relaxed) => {
-                deadline.saturating_duration_since(Instant::now())
-            }
-            Some(_) | None => Duration::MAX,
+        if self.0.is_head_complete.load(Ordering::Relaxed) {
+            Duration::MAX
+        } else {
+            self.0.head_deadline.time_left()
         }
     }
 

@@ -26,14 +26,14 @@ use pop_store::{Staging, Store};
 use pop_task::Pool;
 use pop_units::{AttoFil, ByteCount};
 use pop_wire::cluster::RetrievalTerms;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use tracing::Instrument;
 
 use self::blocks::RetrievalBlocks;
 use self::policy::FetchPolicy;
-use self::queue::{RetrievalQueue, RootProgress, StartPermit};
+use self::queue::{RetrievalQueue, RootState, RunPermit, StartPermit};
 use crate::request::{FetchObserver, FetchRequest};
 use crate::retriever::{RetrievalJob, Retriever, SourceChoice, UncommittedRetrieval};
 use crate::staging::Stagings;
@@ -114,7 +114,7 @@ struct RetrievalTask {
     cdn_loop: String,
     blocks: Arc<RetrievalBlocks>,
     progress: Arc<watch::Sender<RetrievalProgress>>,
-    root_progress: RootProgress,
+    root_state: RootState,
     /// Cancelled when no more requests wait for the retrieval, or when the node stops.
     abandoned: CancellationToken,
 }
@@ -137,7 +137,7 @@ pub struct RetrievalManager {
 struct SharedRetrieval {
     blocks: Arc<RetrievalBlocks>,
     progress: watch::Receiver<RetrievalProgress>,
-    root_progress: RootProgress,
+    root_state: RootState,
     _cancel: DropGuard,
 }
 
@@ -213,13 +213,13 @@ impl RetrievalManager {
         let (is_wider, retrieval) = match joined {
             Some(joined) => joined,
             None => {
-                let permit = self.queue.enter()?;
                 let sibling = running
                     .iter()
                     .filter(|(other, _)| other.root == root)
                     .find_map(|(_, other)| other.upgrade());
-                let root_progress = sibling.map(|sibling| sibling.root_progress.clone()).unwrap_or_default();
-                let retrieval = self.spawn(key.clone(), cdn_loop, permit, root_progress);
+                let root_state = sibling.map(|sibling| sibling.root_state.clone()).unwrap_or_default();
+                let permit = self.queue.enter(&root_state)?;
+                let retrieval = self.spawn(key.clone(), cdn_loop, permit, root_state);
                 running.insert(key, Arc::downgrade(&retrieval));
                 (false, retrieval)
             }
@@ -235,7 +235,7 @@ impl RetrievalManager {
         key: RetrievalKey,
         cdn_loop: String,
         permit: StartPermit,
-        root_progress: RootProgress,
+        root_state: RootState,
     ) -> Arc<SharedRetrieval> {
         let blocks = Arc::new(RetrievalBlocks::new(self.store.clone()));
         let (sender, progress) = watch::channel(RetrievalProgress::default());
@@ -247,19 +247,19 @@ impl RetrievalManager {
             cdn_loop,
             blocks: Arc::clone(&blocks),
             progress: Arc::new(sender),
-            root_progress: root_progress.clone(),
+            root_state: root_state.clone(),
             abandoned: cancel.clone(),
         };
         let task = async move {
             let result = tokio::select! {
                 result = manager.run_while_needed(&task, permit) => result,
-                never = task.root_progress.forward(&task.progress, manager.timeout()) => match never {},
+                never = task.root_state.forward(&task.progress, manager.timeout()) => match never {},
             };
             tracing::debug!(path = task.key.path.join("/"), ?result, "retrieval ended");
             task.progress.send_modify(|progress| progress.result = Some(result));
         };
         self.tasks.spawn(task.instrument(span).boxed());
-        Arc::new(SharedRetrieval { blocks, progress, root_progress, _cancel: cancel.drop_guard() })
+        Arc::new(SharedRetrieval { blocks, progress, root_state, _cancel: cancel.drop_guard() })
     }
 
     /// Returns the time for a step. It is a little shorter than that of a request, whose own timeout would not name the cause.
@@ -278,7 +278,7 @@ impl RetrievalManager {
             StartPermit::Running(permit) => permit,
             StartPermit::Queued(_in_queue) => {
                 let turn =
-                    task.abandoned.run_until_cancelled(self.queue.wait(&task.root_progress, self.timeout()));
+                    task.abandoned.run_until_cancelled(self.queue.wait(&task.root_state, self.timeout()));
                 // The notification restarts the timeout of the requests.
                 turn.await.ok_or(RetrievalError::Stopped)?.inspect(|_| task.progress.send_modify(|_| ()))?
             }
@@ -302,7 +302,7 @@ impl RetrievalManager {
     }
 
     /// Fetches the content of a task, including the index page if it is a directory. Releases `permit` when all blocks have arrived.
-    async fn run(&self, task: &RetrievalTask, permit: OwnedSemaphorePermit) -> Result<(), RetrievalError> {
+    async fn run(&self, task: &RetrievalTask, permit: RunPermit) -> Result<(), RetrievalError> {
         let _uncommitted = self.uncommitted.acquire().await.map_err(|_| RetrievalError::Stopped)?;
         let (store, key) = (self.store.clone(), &task.key);
         let root = key.root;
@@ -343,7 +343,7 @@ impl RetrievalManager {
         &self,
         task: &RetrievalTask,
         spent: AttoFil,
-        permit: OwnedSemaphorePermit,
+        permit: RunPermit,
     ) -> Result<(), RetrievalError> {
         let key = &task.key;
         if key.what == DagScope::Entity && !task.abandoned.is_cancelled() && self.has_index_page(task).await?
@@ -425,12 +425,8 @@ impl RetrievalManager {
         let earlier = task.progress.borrow().bytes;
         let (blocks, progress) = (Arc::clone(&task.blocks), Arc::clone(&task.progress));
         blocks.complete.store(false, Ordering::Release);
-        let observer: Arc<dyn FetchObserver> = Arc::new(RetrievalObserver {
-            blocks,
-            progress,
-            root_progress: task.root_progress.clone(),
-            earlier,
-        });
+        let observer: Arc<dyn FetchObserver> =
+            Arc::new(RetrievalObserver { blocks, progress, root_state: task.root_state.clone(), earlier });
         let choice = match (key.only_backing_store, policy.allows_peers()) {
             (true, _) => SourceChoice::BackingStore,
             (false, true) => SourceChoice::All,
@@ -478,7 +474,7 @@ impl Drop for RetrievalManager {
 struct RetrievalObserver {
     blocks: Arc<RetrievalBlocks>,
     progress: Arc<watch::Sender<RetrievalProgress>>,
-    root_progress: RootProgress,
+    root_state: RootState,
     /// The number of bytes that earlier fetches of the same retrieval have received.
     earlier: ByteCount,
 }
@@ -493,11 +489,11 @@ impl FetchObserver for RetrievalObserver {
         if total.is_some_and(|total| received >= total) {
             self.blocks.set_complete();
         }
-        if !received.is_zero() {
-            self.root_progress.report();
-        }
         let sum = self.earlier.saturating_add(received);
         self.progress.send_modify(|progress| progress.bytes = progress.bytes.max(sum));
+        if !received.is_zero() {
+            self.root_state.report();
+        }
     }
 }
 

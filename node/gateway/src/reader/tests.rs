@@ -6,6 +6,7 @@ use pop_dag::{Block, Buf, Codec, MemoryBlocks};
 use pop_serving::ContentOffer;
 use pop_testkit::random_bytes;
 use pop_units::{AttoFil, ByteCount, PricePerByte};
+use tokio::time::Instant;
 
 use super::*;
 use crate::content::Content;
@@ -338,5 +339,23 @@ async fn long_responses_protect_their_content_from_eviction() {
         assert_eq!(Arc::strong_count(&guards) > unprotected, is_protected, "{path} {range:?}");
         axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
         assert_eq!(Arc::strong_count(&guards), unprotected, "{path} {range:?}: after the response");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_behind_other_files_waits_as_long_as_a_response_may_take() {
+    let block = leaf("a");
+    for (bytes, expected) in [
+        (ByteCount::MIB, settings().fetch_timeout * HEAD_STEPS),
+        (ByteCount::ZERO, settings().limits.response_timeout),
+    ] {
+        let reader = reader(&Arc::new(ArrivingContent::new(memory(&[]))), &block, true);
+        let (_sender, mut progress) = watch::channel(RetrievalProgress { bytes, result: None });
+        progress.mark_changed();
+        let start = Instant::now();
+        while reader.wait_for_progress(block.cid(), progress.clone(), ByteCount::ZERO).await.is_ok() {
+            tokio::time::advance(Duration::from_secs(1)).await;
+        }
+        assert_eq!(start.elapsed(), expected);
     }
 }

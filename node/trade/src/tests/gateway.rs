@@ -82,7 +82,7 @@ async fn requests_share_a_retrieval_and_the_last_one_cancels_it() {
 async fn the_number_of_retrievals_is_limited_and_a_shutdown_ends_them() {
     let (_node, retrievals) = gateway_node(&[("gateway_timeout", "1h")]);
     let mut running: Vec<_> =
-        (0..64 + 1024).map(|n| retrievals.start_or_join(wanted(unknown_root(n), &[])).unwrap()).collect();
+        (0..80 + 1024).map(|n| retrievals.start_or_join(wanted(unknown_root(n), &[])).unwrap()).collect();
     assert_eq!(
         retrievals.start_or_join(wanted(unknown_root(9999), &[])).err(),
         Some(RetrievalError::TooMany)
@@ -204,9 +204,9 @@ async fn a_queued_retrieval_runs_when_others_end_and_leaves_the_queue_with_its_r
     let provider = Node::start(Setup::default());
     let (node, retrievals) = gateway_node(&[("gateway_timeout", "1h")]);
     let start = |root| retrievals.start_or_join(wanted(root, &[])).unwrap();
-    let running: Vec<_> = (0..64).map(unknown_root).map(start).collect();
-    drop(start(unknown_root(64)));
-    wait_for_running(&retrievals, 64).await;
+    let running: Vec<_> = (0..80).map(unknown_root).map(start).collect();
+    drop(start(unknown_root(80)));
+    wait_for_running(&retrievals, 80).await;
     let mut queued = start(provider.add_file(1000, 1).0);
     node.join(&provider).await;
     drop(running);

@@ -1,5 +1,7 @@
-//! The transport that falls back to the further addresses of a peer after a delay, and to Noise if the clocks differ.
+//! The transport that falls back to the further addresses of a peer after a delay, to Noise if the clocks differ, and to
+//! another attempt if the peer limits new connections.
 
+use std::error::Error;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -11,18 +13,37 @@ use libp2p::Multiaddr;
 use libp2p::core::transport::{
     Boxed, DialOpts, ListenerId, PortUse, Transport, TransportError, TransportEvent,
 };
+use libp2p::core::upgrade::NegotiationError;
 use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+
+use crate::tls::TlsError;
 
 /// The head start of the first address, as in RFC 8305.
 const HEAD_START: Duration = Duration::from_millis(250);
+/// How long a peer that closes new connections is dialled. After a burst, Kubo accepts one from an address in five seconds.
+const REDIAL_TIME: Duration = Duration::from_secs(6);
+/// The pause between these dials. Kubo does not count those that it rejects.
+const REDIAL_PAUSE: Duration = Duration::from_millis(500);
 
-/// The delay of the next address while a staggered dial is being started. Clones share it.
+/// The terms for the next address while a staggered dial is being started. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct DialStagger(Arc<Mutex<Option<Duration>>>);
+pub(crate) struct DialStagger(Arc<Mutex<Option<DialTerms>>>);
+
+#[derive(Clone, Copy, Default)]
+struct DialTerms {
+    delay: Option<Duration>,
+    may_redial: bool,
+}
+
+/// A reset that has arrived before the result of `connect`.
+#[derive(Debug, thiserror::Error)]
+#[error("the peer has closed the connection")]
+struct EarlyReset(#[source] io::Error);
 
 /// A transport with these fallbacks.
 pub(crate) struct FallbackTransport<O> {
-    inner: Boxed<O>,
+    inner: Arc<Mutex<Boxed<O>>>,
     /// A transport that proposes Noise first, and only dials.
     noise: Arc<Mutex<Boxed<O>>>,
     stagger: DialStagger,
@@ -30,21 +51,23 @@ pub(crate) struct FallbackTransport<O> {
 
 impl DialStagger {
     /// Gives a head start to the first address that `start_dial` passes to the transport. The swarm has no option for that.
-    pub(crate) fn apply<T>(&self, start_dial: impl FnOnce() -> T) -> T {
-        *self.0.lock() = Some(Duration::ZERO);
+    /// With `may_redial`, an address is dialled again if the peer closes the connection at once.
+    pub(crate) fn apply<T>(&self, may_redial: bool, start_dial: impl FnOnce() -> T) -> T {
+        *self.0.lock() = Some(DialTerms { delay: None, may_redial });
         let result = start_dial();
         *self.0.lock() = None;
         result
     }
 
-    fn next_delay(&self) -> Option<Duration> {
-        Some(std::mem::replace(self.0.lock().as_mut()?, HEAD_START)).filter(|delay| !delay.is_zero())
+    fn next_terms(&self) -> DialTerms {
+        let next = |terms: &mut DialTerms| DialTerms { delay: terms.delay.replace(HEAD_START), ..*terms };
+        self.0.lock().as_mut().map(next).unwrap_or_default()
     }
 }
 
 impl<O> FallbackTransport<O> {
     pub(crate) fn new(inner: Boxed<O>, noise: Boxed<O>, stagger: DialStagger) -> Self {
-        Self { inner, noise: Arc::new(Mutex::new(noise)), stagger }
+        Self { inner: Arc::new(Mutex::new(inner)), noise: Arc::new(Mutex::new(noise)), stagger }
     }
 }
 
@@ -55,11 +78,11 @@ impl<O: Send + 'static> Transport for FallbackTransport<O> {
     type Dial = BoxFuture<'static, io::Result<O>>;
 
     fn listen_on(&mut self, id: ListenerId, address: Multiaddr) -> Result<(), TransportError<io::Error>> {
-        self.inner.listen_on(id, address)
+        self.inner.lock().listen_on(id, address)
     }
 
     fn remove_listener(&mut self, id: ListenerId) -> bool {
-        self.inner.remove_listener(id)
+        self.inner.lock().remove_listener(id)
     }
 
     fn dial(
@@ -68,14 +91,27 @@ impl<O: Send + 'static> Transport for FallbackTransport<O> {
         options: DialOpts,
     ) -> Result<Self::Dial, TransportError<io::Error>> {
         // Sends nothing until it is polled.
-        let first = self.inner.dial(address.clone(), options)?;
-        let delay = OptionFuture::from(self.stagger.next_delay().map(tokio::time::sleep));
+        let first = self.inner.lock().dial(address.clone(), options)?;
+        let terms = self.stagger.next_terms();
+        let delay = OptionFuture::from(terms.delay.map(sleep));
+        let inner = Arc::clone(&self.inner);
         let noise = Arc::clone(&self.noise);
+        let options = DialOpts { port_use: PortUse::New, ..options };
         Ok(async move {
             delay.await;
-            match first.await {
-                Err(error) if is_clock_error(&format!("{error:?}")) => {
-                    let second = noise.lock().dial(address, DialOpts { port_use: PortUse::New, ..options });
+            let deadline = Instant::now() + REDIAL_TIME;
+            let mut result = first.await;
+            while terms.may_redial
+                && Instant::now() < deadline
+                && result.as_ref().is_err_and(is_closed_by_peer)
+            {
+                sleep(REDIAL_PAUSE).await;
+                let Ok(next) = inner.lock().dial(address.clone(), options) else { break };
+                result = next.await;
+            }
+            match result {
+                Err(error) if is_invalid_certificate(&error) => {
+                    let second = noise.lock().dial(address, options);
                     OptionFuture::from(second.ok()).await.and_then(Result::ok).ok_or(error)
                 }
                 result => result,
@@ -85,15 +121,44 @@ impl<O: Send + 'static> Transport for FallbackTransport<O> {
     }
 
     fn poll(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<TransportEvent<Self::ListenerUpgrade, io::Error>> {
-        Pin::new(&mut self.inner).poll(context)
+        Pin::new(&mut *self.inner.lock()).poll(context)
     }
 }
 
-/// Returns whether a dial has failed because the peer's certificate is not valid now. Kubo's begins an hour before its start.
-/// Noise proves the same identity without a clock. libp2p does not export the type of the cause.
+/// Makes a reset the source of an error of TCP. The errors of libp2p expose only the sources of those that they contain.
+pub(crate) fn expose_reset(error: io::Error) -> io::Error {
+    if is_reset(&error) { io::Error::new(error.kind(), EarlyReset(error)) } else { error }
+}
+
+fn is_reset(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe)
+}
+
+/// Returns the sources of an error that have this type.
+fn causes<T: Error + 'static>(error: &io::Error) -> impl Iterator<Item = &T> {
+    std::iter::successors(error.source(), |&cause| cause.source()).filter_map(|cause| cause.downcast_ref())
+}
+
+/// Returns whether the peer has accepted a connection, and closed it before the handshake.
+fn is_closed_by_peer(error: &io::Error) -> bool {
+    causes(error).any(is_reset) || causes(error).any(|cause| matches!(cause, &NegotiationError::Failed))
+}
+
+/// Returns whether this node has rejected the peer's certificate. Kubo's begins an hour before its start, so a slow clock is
+/// enough for that. Noise proves the same identity without a clock.
+fn is_invalid_certificate(error: &io::Error) -> bool {
+    causes::<TlsError>(error).any(|cause| {
+        let TlsError::Handshake(error) = cause else { return false };
+        let rejection = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+        matches!(rejection, Some(rustls::Error::InvalidCertificate(_)))
+    })
+}
+
+/// Returns whether the message of a failed dial names a certificate that is not valid now. It serves only for a hint, because
+/// QUIC reports this cause only as text.
 pub fn is_clock_error(reason: &str) -> bool {
     reason.contains("InvalidCertValidity")
 }
@@ -102,20 +167,22 @@ pub fn is_clock_error(reason: &str) -> bool {
 mod tests {
     use libp2p::core::Endpoint;
     use libp2p::core::transport::MemoryTransport;
-    use tokio::time::Instant;
 
     use super::*;
 
     const OPTIONS: DialOpts = DialOpts { role: Endpoint::Dialer, port_use: PortUse::New };
 
+    #[derive(Debug, thiserror::Error)]
+    #[error("handshake")]
+    struct HandshakeFailure(#[source] TlsError);
+
     /// Returns a transport whose first handshakes have this result, and the address at which it listens.
     async fn listening(
-        first: Result<&'static str, &'static str>,
+        first: Result<&'static str, rustls::Error>,
     ) -> (FallbackTransport<&'static str>, Multiaddr) {
         let [mut inner, noise] = [first, Ok("noise")].map(|result| {
-            MemoryTransport::new()
-                .and_then(move |_, _| std::future::ready(result.map_err(io::Error::other)))
-                .boxed()
+            let wrap = |error| HandshakeFailure(io::Error::other(error).into());
+            MemoryTransport::new().and_then(move |_, _| std::future::ready(result.map_err(wrap))).boxed()
         });
         inner.listen_on(ListenerId::next(), "/memory/0".parse().unwrap()).unwrap();
         let address = futures::StreamExt::next(&mut inner).await.unwrap().into_new_address().unwrap();
@@ -131,15 +198,18 @@ mod tests {
         let year = bytes.windows(13).position(|time| time == b"750101000000Z").unwrap();
         bytes[year..year + 2].copy_from_slice(b"49");
         let error = rustls::Error::from(parse(&bytes.into()).map(drop).unwrap_err());
-        assert!(is_clock_error(&error.to_string()) && is_clock_error(&format!("{error:?}")), "{error}");
+        assert!(
+            is_clock_error(&error.to_string()) && matches!(error, rustls::Error::InvalidCertificate(_)),
+            "{error}"
+        );
     }
 
     #[tokio::test]
-    async fn only_a_wrong_clock_leads_to_noise() {
+    async fn only_a_rejected_certificate_leads_to_noise() {
         for (first, expected) in [
             (Ok("tls"), Some("tls")),
-            (Err("InvalidCertValidity"), Some("noise")),
-            (Err("BadSignature"), None),
+            (Err(rustls::CertificateError::NotValidYet.into()), Some("noise")),
+            (Err(rustls::Error::General("InvalidCertValidity".to_owned())), None),
         ] {
             let (mut transport, address) = listening(first).await;
             assert_eq!(transport.dial(address, OPTIONS).unwrap().await.ok(), expected);
@@ -152,7 +222,7 @@ mod tests {
         let stagger = transport.stagger.clone();
         let mut dial = || transport.dial(address.clone(), OPTIONS).unwrap();
         let start = Instant::now();
-        let [first, second] = stagger.apply(|| [dial(), dial()]);
+        let [first, second] = stagger.apply(false, || [dial(), dial()]);
         for (dialling, is_delayed) in [(first, false), (dial(), false), (second, true)] {
             dialling.await.unwrap();
             assert_eq!(start.elapsed() >= HEAD_START, is_delayed);

@@ -20,7 +20,7 @@ use super::buffered_socket::BufferedSocket;
 use super::config::{Encryption, NetConfig};
 use super::dns::DnsTransport;
 use super::error::StartError;
-use super::fallback_transport::{DialStagger, FallbackTransport};
+use super::fallback_transport::{DialStagger, FallbackTransport, expose_reset};
 use super::muxer;
 use super::paced_peers::PacedPeers;
 use super::tls::{TlsError, TlsHandshake};
@@ -94,7 +94,7 @@ fn tcp_transport(
     };
     // Nagle's algorithm would only add latency.
     let transport = tcp::tokio::Transport::new(tcp::Config::default().nodelay(true));
-    transport.and_then(admit).map_err(|error| error.into_inner())
+    transport.and_then(admit).map_err(|error| expose_reset(error.into_inner()))
 }
 
 /// Returns the transport for WebSocket over `inner`.

@@ -13,6 +13,7 @@ use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use super::Driver;
 use super::dial::{DialPurpose, IpfsDial};
 use crate::address::{ip_address, is_public};
+use crate::bootstrap::peer_id_of;
 use crate::error::{DialError, OpenError};
 use crate::event::NetEvent;
 use crate::fallback_transport::DialStagger;
@@ -207,9 +208,12 @@ impl Driver {
         if !self.needs_listen_port(&request.addresses) {
             options = options.allocate_new_port();
         }
+        // Other servers can replace one that rejects the connection.
+        let mut entry_points = self.ipfs.config.iter().flat_map(|config| &config.bootstrap);
+        let may_redial = request.is_provider || entry_points.any(|at| peer_id_of(at) == Some(request.peer));
         let purpose = DialPurpose::Ipfs(IpfsDial { request, since, is_aborted: false });
         // Kubo limits the new connections of an address, and counts those that lose the race.
-        self.ipfs.stagger.clone().apply(|| self.start_dial(options.build(), purpose));
+        self.ipfs.stagger.clone().apply(may_redial, || self.start_dial(options.build(), purpose));
     }
 
     /// Moves an identified peer into the table for its role.

@@ -128,6 +128,12 @@ impl Component for IpfsComponent {
         Ok(())
     }
 
+    async fn close(&self, node: &NodeState) {
+        if let Some(dht) = &node.dht {
+            dht.ask_for_first_servers().await;
+        }
+    }
+
     /// Returns the metrics of the IPFS peers and of Bitswap; none if IPFS is off.
     async fn metrics(&self, node: &NodeState) -> Vec<Sample> {
         let Some(counts) = node.ipfs.as_ref().map(Bitswap::counts) else { return Vec::new() };

@@ -41,6 +41,8 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(60);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
 /// How often the servers are saved if some have answered, and a refresh that has failed is repeated.
 const SAVE_INTERVAL: Duration = Duration::from_secs(300);
+/// How long a stopping node waits for its first servers: a few round trips on an open connection.
+const LAST_REQUEST: Duration = Duration::from_secs(1);
 
 /// A client for the DHT. Clones share its servers and limits.
 #[derive(Clone)]
@@ -70,6 +72,8 @@ pub struct DhtStatus {
     pub requests: BTreeMap<&'static str, u64>,
     /// The result of the last lookup, or success if a server has answered since; `None` before either.
     pub last_lookup: Option<Result<(), LookupError>>,
+    /// When a server has last answered.
+    pub last_answer: Option<std::time::Instant>,
 }
 
 /// The reason why a lookup has failed.
@@ -138,6 +142,21 @@ impl Dht {
         };
         let _: Option<()> = stop.run_until_cancelled(refresh).await;
         self.save(&pool).await;
+    }
+
+    /// Asks an entry point for servers if it has delivered the content so quickly that all lookups were cancelled.
+    /// A node calls it before its network stops. Cancel safe.
+    pub async fn ask_for_first_servers(&self) {
+        let status = self.status();
+        let is_needed = status.lookups > 0 && status.last_lookup.is_none() && status.servers < PARALLEL;
+        let mut entry_points = self.0.net.ipfs_bootstrap().into_iter();
+        if is_needed
+            && let Some(entry) = entry_points.find(|entry| !self.0.net.received_from(entry.id).is_zero())
+        {
+            let request = MessageType::FindNode.with_key(&PeerId::random().to_bytes());
+            // After a failure, the next run begins at the entry points.
+            let _ = timeout(LAST_REQUEST, self.ask(&entry, &[], &request)).await;
+        }
     }
 
     pub(crate) fn net(&self) -> &NetHandle {
@@ -224,8 +243,13 @@ impl Dht {
             result = Err(OpenError::Unsupported { peer: server.id, protocol: IPFS_KAD.to_owned() }.into());
         }
         match &result {
-            Ok(_) => {
+            Ok(response) => {
                 self.0.table.lock().on_answer(server);
+                // A short run may end before any of them has answered.
+                if self.0.net.ipfs_bootstrap().iter().any(|entry| entry.id == server.id) {
+                    response.closer.iter().for_each(|named| self.0.table.lock().on_named(named));
+                }
+                self.0.status.lock().last_answer = Some(Instant::now().into_std());
                 self.0.status.lock().last_lookup = Some(Ok(()));
                 let mut usual = self.0.usual_time.lock();
                 *usual = (*usual * 15 + start.elapsed()) / 16;

@@ -56,6 +56,14 @@ impl ServerTable {
         self.servers.insert(member, KnownServer { peer, network, failures: 0 });
     }
 
+    /// Adds a server that an entry point has named, while too few are known. It counts as failed until it answers.
+    pub(crate) fn on_named(&mut self, server: &IpfsPeer) {
+        if self.servers.len() < REPLICATION / 2 && !self.servers.contains_key(&Position::of_peer(server.id)) {
+            self.on_answer(server);
+            self.on_failure(server.id);
+        }
+    }
+
     pub(crate) fn on_failure(&mut self, server: PeerId) {
         if let Some(known) = self.servers.get_mut(&Position::of_peer(server)) {
             known.failures = known.failures.saturating_add(1);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::{AsyncReadExt, AsyncWriteExt, StreamExt};
+use futures::{AsyncReadExt, AsyncWriteExt, FutureExt, StreamExt};
 use parking_lot::Mutex;
 use pop_dag::unixfs::{Entry, Profile, write_directory};
 use pop_dag::{Block, Cid, Codec, MemoryBlocks};
@@ -32,6 +32,8 @@ struct ServerRecords {
     stored: HashMap<Vec<u8>, DhtMessage>,
     seen: Vec<DhtMessage>,
     is_forgetful: bool,
+    /// The servers that it names for other keys than the stored ones.
+    closer: Vec<WirePeer>,
 }
 
 /// A client with a store, and its only server.
@@ -87,7 +89,8 @@ async fn serve(mut stream: Stream, records: Arc<Mutex<ServerRecords>>) -> Option
             if (request.record.is_some() || !request.providers.is_empty()) && !records.is_forgetful {
                 records.stored.insert(request.key.clone(), request.clone());
             }
-            DhtMessage { kind: request.kind, ..records.stored.get(&request.key).cloned().unwrap_or_default() }
+            let other = DhtMessage { closer: records.closer.clone(), ..DhtMessage::default() };
+            DhtMessage { kind: request.kind, ..records.stored.get(&request.key).cloned().unwrap_or(other) }
         };
         if request.kind != MessageType::AddProvider.code() {
             stream.write_all(&response.encode_length_delimited_to_vec()).await.ok()?;
@@ -290,4 +293,37 @@ async fn at_the_limit_later_files_replace_chunks() {
     assert_listed(true, &chunked);
     let [root, file] = network.add("later", true);
     assert_listed(true, &[chunked[0], root, file]);
+}
+
+#[tokio::test]
+async fn a_run_whose_lookup_was_cancelled_remembers_the_servers_of_its_entry_point() {
+    let TestNetwork { dht, server, folder, .. } = &TestNetwork::start().await;
+    server.lock().closer = vec![WirePeer::new(peer_id(1), &peer(1).addresses)];
+    // Stands for the transfer of the content.
+    let mut stream = dht.net().open_ipfs_stream(&dht.net().ipfs_bootstrap()[0], IPFS_KAD).await.unwrap();
+    crate::exchange::exchange(&mut stream, &[], &MessageType::FindNode.with_key(b"key")).await.unwrap();
+    assert!(dht.refresh().now_or_never().is_none());
+    dht.ask_for_first_servers().await;
+    let stop = CancellationToken::new();
+    stop.cancel();
+    dht.clone().run(Pool::new(), stop).await;
+    assert_eq!(start_client(Vec::new(), folder).status().servers, 1);
+}
+
+#[tokio::test]
+async fn an_entry_point_that_closes_new_connections_is_dialled_again() {
+    let network = TestNetwork::start().await;
+    let entry = network.dht.net().ipfs_bootstrap().remove(0);
+    let target = format!("127.0.0.1:{}", entry.addresses[0].to_string().split('/').nth(4).unwrap());
+    let proxy = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = format!("/ip4/127.0.0.1/tcp/{}/p2p/{}", proxy.local_addr().unwrap().port(), entry.id);
+    let _proxy = AbortOnDropHandle::new(tokio::spawn(async move {
+        drop(proxy.accept().await?);
+        // With unread data, the connection is reset.
+        proxy.accept().await?.0.readable().await?;
+        let (mut client, _) = proxy.accept().await?;
+        tokio::io::copy_bidirectional(&mut client, &mut tokio::net::TcpStream::connect(target).await?).await
+    }));
+    let dht = start_client(vec![address.parse().unwrap()], &network.folder);
+    assert_eq!(dht.closest(b"key").await.map(drop), Ok(()));
 }

@@ -115,6 +115,7 @@ pub(crate) async fn retrieve(bitswap: &Bitswap, attempt: &Attempt) -> Result<(),
             found = run.queries.next(), if !run.queries.is_empty() => run.on_found(found),
             _ = tick.tick() => {
                 run.count_traffic();
+                run.search.silent_finders = bitswap.0.finders.describe_silence(begun);
                 attempt.set_timeout_failure(run.failure(false));
             }
         }

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use futures::StreamExt;
@@ -57,6 +57,11 @@ pub(crate) struct Finders {
 }
 
 impl Finders {
+    /// Returns a message for each finder that has answered nothing since `start`.
+    pub(crate) fn describe_silence(&self, start: Instant) -> Vec<String> {
+        self.all.lock().iter().filter_map(|finder| finder.describe_silence(start)).collect()
+    }
+
     /// Starts or joins a query, and returns all its results. It ends when all its streams are dropped.
     pub(crate) fn ask(
         &self,

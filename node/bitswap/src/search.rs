@@ -10,7 +10,7 @@ use pop_api_error::ApiError;
 use pop_dag::{Cid, identity_data};
 use pop_net::{IpfsPeer, PeerId};
 use pop_retrieval::{FailureKind, SourceFailure};
-use pop_rpc::ErrorCode;
+use pop_rpc::{ErrorCode, EventCause};
 
 use crate::finders::FinderQuery;
 use crate::session::{Evidence, Failure, MAX_PROVIDERS, Session};
@@ -52,6 +52,8 @@ pub(crate) struct ProviderSearch {
     /// The queries so far: at most a few for each peer.
     asked: HashSet<FinderQuery>,
     errors: Vec<String>,
+    /// The messages of the finders that have not answered so far.
+    pub(crate) silent_finders: Vec<String>,
     /// The start, or when data has last arrived.
     pub(crate) progress: Instant,
 }
@@ -66,6 +68,7 @@ impl ProviderSearch {
             peers: Vec::new(),
             asked: HashSet::new(),
             errors: Vec::new(),
+            silent_finders: Vec::new(),
             progress: now,
         }
     }
@@ -195,7 +198,8 @@ impl ProviderSearch {
         parts.extend(others.into_iter().map(|(reason, count)| format!("{count} more {reason}")));
         // Without a provider, the failure of a finder is the cause.
         let at = if providers.is_empty() { 0 } else { parts.len() };
-        parts.splice(at..at, self.errors.iter().cloned());
+        let errors = self.finder_errors(!has_ended && providers.is_empty());
+        parts.splice(at..at, errors.iter().cloned());
         let message = parts.join("; ");
         match providers.first().map(|(_, failure)| *failure) {
             Some(failure) if is_invalid(failure) => {
@@ -226,17 +230,29 @@ impl ProviderSearch {
                     ApiError::new(ErrorCode::TimedOut, message).with_hint(hint),
                 )
             }
-            None if !self.errors.is_empty() && !has_blocks => {
-                let hint = "check the network, and the settings ipfs_bootstrap and index, or without a daemon \
-                            POP_IPFS_BOOTSTRAP and POP_INDEX; every server of the IPFS DHT can be an entry point";
-                SourceFailure::new(
-                    FailureKind::Unavailable,
-                    ApiError::new(ErrorCode::TimedOut, message).with_hint(hint),
-                )
-            }
+            None if self.is_open && !has_blocks => no_provider(message, !errors.is_empty()),
             Some(_) | None => SourceFailure::unavailable(message),
         }
     }
+
+    /// Returns the errors of the finders, and with `includes_silent` also the messages of those that have not answered.
+    fn finder_errors(&self, includes_silent: bool) -> Vec<String> {
+        let is_new = |message: &&String| !self.errors.iter().any(|error| error.starts_with(*message));
+        let silent = self.silent_finders.iter().filter(|_| includes_silent && !self.asked.is_empty());
+        silent.filter(is_new).chain(&self.errors).cloned().collect()
+    }
+}
+
+/// Returns the failure of a search that has found no provider, because its time is over or a finder `has_failed`.
+fn no_provider(message: String, has_failed: bool) -> SourceFailure {
+    let hint = if has_failed {
+        "check the network, and the settings ipfs_bootstrap and index, or without a daemon POP_IPFS_BOOTSTRAP and \
+         POP_INDEX; every server of the IPFS DHT can be an entry point"
+    } else {
+        "try a longer --timeout, or ask an index too, with the setting index or POP_INDEX=public"
+    };
+    let error = ApiError::new(ErrorCode::TimedOut, message).with_hint(hint);
+    SourceFailure::new(FailureKind::Unavailable, error).with_cause(EventCause::Stalled)
 }
 
 /// Returns the hint for providers that cannot be reached.
@@ -246,7 +262,7 @@ fn next_step(reasons: &str, has_relayed: bool) -> &'static str {
     } else if has_relayed {
         "start a node with --ipfs fetch, and forward its port in your router"
     } else {
-        "its providers may be offline; try again later, or ask an index too, with the setting index or POP_INDEX=URL"
+        "its providers may be offline; try again later, or ask an index too, with the setting index or POP_INDEX=public"
     }
 }
 

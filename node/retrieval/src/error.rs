@@ -93,6 +93,11 @@ impl SourceFailure {
         self.tried.as_deref().unwrap_or(&self.api.0.message)
     }
 
+    /// Returns whether the message of this error is one of several in `list`.
+    fn is_part_of(&self, list: &str) -> bool {
+        list != self.api.0.message && list.split("; ").any(|part| part == self.api.0.message)
+    }
+
     /// Returns whether this error says nothing, because the source did not apply.
     pub(crate) fn is_empty(&self) -> bool {
         self.api.0.message.is_empty()
@@ -109,6 +114,10 @@ impl SourceFailure {
         if let Some(refused) = errors.iter().rposition(|error| error.kind == FailureKind::Refused) {
             return errors.swap_remove(refused);
         }
+        // The search in IPFS asks the indexes too, and lists their failures among its own.
+        let listed: Vec<_> = errors.iter().map(|error| (error.kind, error.to_string())).collect();
+        errors
+            .retain(|error| !listed.iter().any(|(kind, list)| *kind == error.kind && error.is_part_of(list)));
         errors.sort_by_key(|error| error.kind == FailureKind::NotFound);
         let message = errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
         let tried = errors.iter().map(Self::tried).collect::<Vec<_>>().join("; ");
@@ -223,6 +232,7 @@ mod tests {
             (vec![], ErrorCode::NotFound, "no source has the content"),
             (vec![missing(""), missing("a"), missing("b")], ErrorCode::NotFound, "a; b"),
             (vec![missing("a"), failing("b"), failing("c")], ErrorCode::TimedOut, "b; c; a"),
+            (vec![failing("a"), failing("a; b")], ErrorCode::TimedOut, "a; b"),
             (vec![failing("a"), refused, missing("b")], ErrorCode::Refused, "too expensive"),
         ] {
             let error = ApiError::from(SourceFailure::combine(errors)).0;

@@ -94,6 +94,11 @@ pub trait ProviderFinder: Send + Sync {
     ) -> Result<(), SourceFailure> {
         Ok(())
     }
+
+    /// Returns the message for a search that times out now, if the service has answered nothing since its start.
+    fn describe_silence(&self, _start: std::time::Instant) -> Option<String> {
+        None
+    }
 }
 
 /// A provider that a [`ProviderFinder`] has found.

@@ -1,6 +1,6 @@
 //! The DHT and the HTTP indexes as finders of IPFS providers.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use futures::future::join_all;
@@ -78,6 +78,13 @@ impl Indexes {
 impl ProviderFinder for DhtFinder {
     fn name(&self) -> String {
         "the IPFS DHT".to_owned()
+    }
+
+    fn describe_silence(&self, start: Instant) -> Option<String> {
+        let status = self.dht.status();
+        let is_silent =
+            status.last_answer < Some(start) && status.last_lookup != Some(Err(LookupError::NoServers));
+        is_silent.then(|| "no entry point or known server of the IPFS DHT answers".to_owned())
     }
 
     async fn find(

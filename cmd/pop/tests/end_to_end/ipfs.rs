@@ -265,3 +265,15 @@ fn all_files_of_a_page_arrive_when_they_are_requested_at_once() {
         }
     });
 }
+
+#[test]
+fn the_error_of_a_short_timeout_begins_with_a_silent_entry_point() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = silent.local_addr().unwrap().port();
+    let entry = format!("/ip4/127.0.0.1/tcp/{port}/p2p/12D3KooWJFNUCt5pQjKwonjCWkqYAybNscG6GW3Yj7238FoxC3XP");
+    let client = Node::start(&["--ipfs", "fetch", "--ipfs-bootstrap", &entry]).unwrap();
+    let root = "QmVQ4ya5P9QSBHekfw7FBvzbYLWS6jmBX3tXW2WNZRHBN6";
+    let error = client.call(&["get", root, "--keep-only", "--timeout", "3s"]).unwrap_err();
+    let message = error.assert_code(5);
+    assert!(message.starts_with("no entry point or known server of the IPFS DHT answers"), "{message}");
+}

@@ -58,6 +58,9 @@ pub(super) fn is_public(entry_points: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::content::standalone::ipfs_settings;
+    use crate::context::Context;
+    use crate::output::Output;
 
     #[test]
     fn a_node_gets_only_the_servers_of_its_network() {
@@ -78,5 +81,13 @@ mod tests {
             fs::write(repo.join(FILE), found).unwrap();
             cache.save(repo).unwrap();
         }
+    }
+
+    #[test]
+    fn the_public_network_includes_no_index_unless_the_user_sets_one() {
+        let context =
+            Context { repo: PathBuf::new(), output: Output { json: false, quiet: true }, verbose: 0 };
+        let index = ipfs_settings(&context).unwrap().into_iter().find(|(key, _)| *key == "index");
+        assert_eq!(index.map(|(_, value)| value), std::env::var("POP_INDEX").ok());
     }
 }

@@ -79,6 +79,8 @@ pub(crate) struct Cache {
     /// The repositories that they redirect, each with its new name.
     pub(crate) renamed: SavedSet,
     pub(crate) client_commits: ClientCommits,
+    /// Their copy for a restart.
+    pub(crate) saved_loads: SavedSet,
     pub(crate) recent_files: Mutex<RecentFiles>,
     pub(crate) flights: Flights,
     pub(crate) upstream: Upstream,
@@ -142,6 +144,7 @@ impl Cache {
         records.advance_clock(saved::last_request(&objects));
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
+        let saved_loads = SavedSet::open(&store.state(), "store/zone-loads")?;
         Ok(Self {
             entries: Entries::new(objects, table_share(limits.entry_memory)),
             popular: PopularSummaries::new(limits.entry_memory - table_share(limits.entry_memory)),
@@ -149,7 +152,12 @@ impl Cache {
             pins: Pins::open(store.clone())?,
             refused: SavedSet::open(&store.state(), "store/zone-refused")?,
             renamed: SavedSet::open(&store.state(), "store/zone-renamed")?,
-            client_commits: ClientCommits::new(),
+            client_commits: ClientCommits::from_rows(
+                &saved_loads.all_after(""),
+                Instant::now(),
+                pop_task::unix_seconds(),
+            ),
+            saved_loads,
             recent_files: Mutex::default(),
             flights: Flights::new(),
             upstream: Upstream::new(limits, records.clone()),

@@ -37,6 +37,10 @@ impl SavedSet {
         if is_included { current.insert(text) } else { current.remove(&text) }
     }
 
+    pub(crate) fn replace(&self, texts: BTreeSet<String>) {
+        *self.current.lock() = texts;
+    }
+
     /// Returns the rest of the first text with a beginning.
     pub(crate) fn after(&self, start: &str) -> Option<String> {
         Some(self.current.lock().range(start.to_owned()..).next()?.strip_prefix(start)?.to_owned())

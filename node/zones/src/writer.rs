@@ -62,7 +62,7 @@ pub(crate) fn save(cache: &Cache) {
     discard_unused(cache);
 }
 
-/// Saves the uses of refs, and frees the files of replaced responses. Blocks the thread.
+/// Saves the uses of refs and the loads of models, and frees the files of replaced responses. Blocks the thread.
 pub(crate) fn flush(cache: &Cache, has_zones: bool) {
     while cache.entries.objects.compact() && !cache.entries.has_backlog() {}
     cache.space.store(cache.store.max_ref_size().get(), Ordering::Relaxed);
@@ -72,8 +72,9 @@ pub(crate) fn flush(cache: &Cache, has_zones: bool) {
     let (uses, now) = (std::mem::take(&mut *cache.uses.lock()), unix_seconds());
     // The store counts one use for each peer. Many clients can share an address, so each second stands for a peer.
     let count = |root| cache.store.count_use(root, ByteCount::ZERO, now, |_| Some(now.to_be_bytes()));
+    cache.saved_loads.replace(cache.client_commits.to_rows(std::time::Instant::now(), now));
     let counted = uses.iter().try_for_each(count).and_then(|()| cache.store.save_uses(now));
-    if let Err(error) = counted
+    if let Err(error) = counted.and_then(|()| Ok(cache.saved_loads.save(&cache.store.state())?))
         && !error.is_full()
     {
         tracing::warn!(error = %error_chain(&error), "cannot save the uses of responses");

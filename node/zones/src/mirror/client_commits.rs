@@ -1,6 +1,7 @@
 //! The commit that each client has last got for a branch. Only a later answer of the hub changes it, so stored answers cannot
 //! give a client that loads a model file by file a mix of commits.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
@@ -18,9 +19,11 @@ const MAX_PAUSE: Duration = Duration::from_secs(600);
 const RETRY_TIME: Duration = Duration::from_secs(10);
 /// The time after the first failure in which `huggingface_hub` gives up.
 const GIVE_UP_TIME: Duration = Duration::from_secs(25);
+/// The seconds to which the saved end of a load is rounded up, so that few requests change it.
+const SAVED_STEP: u64 = 15;
 
 /// The last answer for each client and branch.
-pub(crate) struct ClientCommits(quick_cache::sync::Cache<(IpAddr, u64), Load>);
+pub(crate) struct ClientCommits(quick_cache::sync::Cache<u64, Load>);
 
 /// The requests of a client for a branch, up to a pause.
 #[derive(Clone)]
@@ -58,8 +61,45 @@ pub(crate) struct BranchAnswer {
 }
 
 impl ClientCommits {
-    pub(crate) fn new() -> Self {
+    fn new() -> Self {
         Self(quick_cache::sync::Cache::new(MAX_BRANCHES))
+    }
+
+    /// Continues the loads of [`Self::to_rows`] after a restart. `unix_now` is `now` in seconds since 1970.
+    pub(crate) fn from_rows(rows: &[String], now: Instant, unix_now: u64) -> Self {
+        let parse = |row: &String| {
+            let [key, commit, first_file, end] = row.split(' ').collect::<Vec<_>>().try_into().ok()?;
+            let left = Duration::from_secs(end.parse::<u64>().ok()?.checked_sub(unix_now)?);
+            let end = now + left.min(MAX_PAUSE);
+            let last = BranchAnswer {
+                commit: commit.to_owned(),
+                confirmed: Some(now),
+                sent: now,
+                size: ByteCount::ZERO,
+            };
+            let load = Load {
+                last,
+                end,
+                first_file: first_file.parse().ok()?,
+                failed: None,
+                broken: None,
+                held_until: Some(end),
+            };
+            Some((key.parse().ok()?, load))
+        };
+        let commits = Self::new();
+        rows.iter().filter_map(parse).for_each(|(key, load)| commits.0.insert(key, load));
+        commits
+    }
+
+    /// Returns a text for each load that has not ended.
+    pub(crate) fn to_rows(&self, now: Instant, unix_now: u64) -> BTreeSet<String> {
+        let row = |(key, load): (u64, Load)| {
+            let left = load.held_until.max(Some(load.end))?.checked_duration_since(now)?;
+            let end = unix_now.saturating_add(left.as_secs()).checked_next_multiple_of(SAVED_STEP)?;
+            Some(format!("{key} {} {} {end}", load.last.commit, load.first_file))
+        };
+        self.0.iter().filter_map(row).collect()
     }
 
     /// Notes an answer, unless the client must not get it.
@@ -70,7 +110,7 @@ impl ClientCommits {
         file: &str,
         mut answer: BranchAnswer,
     ) -> Verdict {
-        let key = (client, short_hash(branch.as_bytes()));
+        let key = key(client, branch);
         let mut end = answer.end_of_load();
         let mut first_file = short_hash(file.as_bytes());
         let is_restart = |load: &Load| {
@@ -102,7 +142,7 @@ impl ClientCommits {
 
     /// Moves the end of a load after a replaced answer. A client that keeps trying cannot move it for ever.
     pub(crate) fn extend(&self, client: IpAddr, branch: &str, end: Instant) {
-        let key = (client, short_hash(branch.as_bytes()));
+        let key = key(client, branch);
         if let Some(mut load) = self.0.get(&key) {
             load.end = load.end.max(end).min(load.last.sent + MAX_PAUSE);
             self.0.insert(key, Load { failed: None, ..load });
@@ -111,7 +151,7 @@ impl ClientCommits {
 
     /// Notes that a client was told to repeat its request after a wait.
     pub(crate) fn hold(&self, client: IpAddr, branch: &str, now: Instant, wait: Duration) {
-        let key = (client, short_hash(branch.as_bytes()));
+        let key = key(client, branch);
         if let Some(load) = self.0.get(&key).filter(|load| Some(now) < load.held_until.max(Some(load.end))) {
             self.0
                 .insert(key, Load { held_until: load.held_until.max(Some(now + wait + RETRY_TIME)), ..load });
@@ -120,7 +160,7 @@ impl ClientCommits {
 
     /// Notes that a client could not get a file of its commit.
     pub(crate) fn on_failure(&self, client: IpAddr, branch: &str, now: Instant, is_needed: bool) {
-        let key = (client, short_hash(branch.as_bytes()));
+        let key = key(client, branch);
         if let Some(load) = self.0.get(&key) {
             self.0.insert(
                 key,
@@ -137,9 +177,35 @@ impl BranchAnswer {
     }
 }
 
+fn key(client: IpAddr, branch: &str) -> u64 {
+    short_hash(format!("{client} {branch}").as_bytes())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_load_outlasts_a_short_restart() {
+        let now = Instant::now();
+        let client = [10, 0, 0, 1].into();
+        let answer = |commit: &str| BranchAnswer {
+            commit: commit.into(),
+            confirmed: None,
+            sent: now,
+            size: ByteCount::ZERO,
+        };
+        let commits = ClientCommits::new();
+        commits.check(client, "main", "config", answer("new"));
+        let rows = Vec::from_iter(commits.to_rows(now, 1000));
+        for (start, expected) in [(1029, Verdict::Use("new".into())), (1050, Verdict::Send)] {
+            assert_eq!(
+                ClientCommits::from_rows(&rows, now, start).check(client, "main", "w", answer("old")),
+                expected
+            );
+        }
+        assert!(commits.to_rows(now + MIN_PAUSE * 2, 1060).is_empty());
+    }
 
     #[test]
     fn a_load_lasts_while_a_program_waits_for_the_end_of_a_rate_limit() {

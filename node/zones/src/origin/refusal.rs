@@ -44,7 +44,7 @@ pub(super) async fn scope(
     match code {
         Some("GatedRepo") => return Some(Refused::Files),
         Some("RepoNotFound") if status == StatusCode::NOT_FOUND => return Some(Refused::Repository),
-        None if is_from_hub && matches!(status.as_u16(), 403 | 451) => {
+        None if is_from_hub && matches!(status.as_u16(), 403 | 410 | 451) => {
             let is_file = request.url.path().contains("/resolve/");
             return Some(if is_file { Refused::Files } else { Refused::Repository });
         }

@@ -125,7 +125,7 @@ fn copy_tree(from: &Path, to: &Path, direction: Direction<'_>) -> io::Result<()>
         skip("which is not a file, directory or symlink");
         return Ok(());
     };
-    copy.set_times(FileTimes::new().set_modified(found.modified()?))?;
+    copy.set_times(times_of(&found)?)?;
     match direction {
         Direction::In(repo) => {
             copy.set_permissions(Permissions::from_mode(mode))?;
@@ -133,6 +133,11 @@ fn copy_tree(from: &Path, to: &Path, direction: Direction<'_>) -> io::Result<()>
         }
         Direction::Out => Ok(()),
     }
+}
+
+/// Returns both times of a file, because exfat-fuse ignores a change of only one.
+fn times_of(file: &Metadata) -> io::Result<FileTimes> {
+    Ok(FileTimes::new().set_accessed(file.accessed()?).set_modified(file.modified()?))
 }
 
 /// Copies to a path that may already exist. New files and directories appear there only when they are complete.
@@ -174,7 +179,7 @@ fn merge_directory(from: &Path, to: &Path) -> io::Result<()> {
 fn replace_file(from: &Path, partial: &Path, replaced: &Metadata) -> io::Result<()> {
     let mut copy = OpenOptions::new().write(true).create_new(true).mode(0o600).open(partial)?;
     io::copy(&mut File::open(from)?, &mut copy)?;
-    copy.set_modified(from.metadata()?.modified()?)?;
+    copy.set_times(times_of(&from.metadata()?)?)?;
     let chown = |user| std::os::unix::fs::fchown(&copy, user, Some(replaced.gid()));
     let kept = if chown(Some(replaced.uid())).or_else(|_| chown(None)).is_ok() { 0o777 } else { 0o707 };
     // Not every file system has modes.

@@ -40,6 +40,8 @@ pub mod internal {
     pub use crate::unixfs::deviations::{
         Deviation, DeviationList, Deviations, Obstacle, is_name_refused, portable_name,
     };
+    pub use crate::unixfs::directory::is_valid_file_name;
+    pub use crate::unixfs::read_only::remove_tree;
     pub use crate::unixfs::reuse::{Counterpart, find_entry};
 }
 

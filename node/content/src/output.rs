@@ -1,11 +1,14 @@
 //! Files that `get` and `export` write outside the repository. They have temporary names until they are complete.
 
+use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
 use std::io;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::{OpenOptionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use pop_api_error::{ApiError, Result, file_error};
+use pop_dag::internal::remove_tree;
 use pop_dag::unixfs::{
     Attributes, Destination, MAX_TREE_DEPTH, NewFileAccess, is_partial_name, partial_path,
 };
@@ -113,7 +116,7 @@ pub(crate) fn follow_link(output: &Path) -> PathBuf {
     fs::canonicalize(output).unwrap_or_else(|_| output.to_owned())
 }
 
-/// A record that this process writes to an output: a symlink to it in the repository's `tmp` directory. It is deleted on drop,
+/// A record that this process writes to an output: its path in the repository's `tmp` directory. It is deleted on drop,
 /// so the records that the next start finds lead to the temporary files of a killed process.
 pub struct OutputRecord(PathBuf);
 
@@ -121,7 +124,9 @@ impl OutputRecord {
     /// Creates the record. Ignores errors, because content must be readable from a repository on a full disk.
     pub fn create(tmp: &Path, output: &Path) -> Self {
         let path = tmp.join(format!("{RECORD}{}-{}", std::process::id(), super::random_name()));
-        let _ = symlink(follow_link(output), &path);
+        let output = follow_link(output);
+        // A symlink needs no free block, but FAT has none.
+        let _ = symlink(&output, &path).or_else(|_| fs::write(&path, output.as_os_str().as_bytes()));
         Self(path)
     }
 }
@@ -138,7 +143,10 @@ pub fn remove_interrupted_outputs(tmp: &Path) {
         let name = record.file_name();
         let process =
             name.to_str().and_then(|name| name.strip_prefix(RECORD)?.split('-').next()?.parse().ok());
-        if let (Some(process), Ok(output)) = (process, fs::read_link(record.path())) {
+        let read_file = |_| fs::read(record.path()).map(|bytes| PathBuf::from(OsString::from_vec(bytes)));
+        if let Some(process) = process
+            && let Ok(output) = fs::read_link(record.path()).or_else(read_file)
+        {
             remove_partial_entries(output.parent().unwrap_or(&output), process, 0);
             remove_partial_entries(&output, process, MAX_TREE_DEPTH);
         }
@@ -150,7 +158,7 @@ fn remove_partial_entries(directory: &Path, process: u32, depth: u32) {
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         let (path, is_dir) = (entry.path(), entry.file_type().is_ok_and(|kind| kind.is_dir()));
         if is_partial_name(&entry.file_name(), process) {
-            if let Err(error) = if is_dir { fs::remove_dir_all(&path) } else { fs::remove_file(&path) } {
+            if let Err(error) = if is_dir { remove_tree(&path) } else { fs::remove_file(&path) } {
                 tracing::warn!(path = %path.display(), %error, "cannot delete a part of an interrupted output");
             }
         } else if is_dir && depth > 0 {

@@ -5,7 +5,7 @@ use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 
 use rustix::fd::AsFd;
-use rustix::fs::{Mode, Timespec, Timestamps, UTIME_OMIT};
+use rustix::fs::{Mode, Timespec, Timestamps, UTIME_NOW};
 
 use crate::Cid;
 use crate::codec::unixfs::{Attributes, FsNode, Mtime};
@@ -51,10 +51,10 @@ impl Attributes {
 }
 
 impl Mtime {
-    /// Returns the timestamps for `utimensat`, which leave the access time unchanged.
+    /// Returns the timestamps for `utimensat`. They set the access time too, or exfat-fuse would ignore both.
     pub(super) fn to_timestamps(self) -> Timestamps {
         Timestamps {
-            last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
+            last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_NOW },
             last_modification: Timespec { tv_sec: self.seconds, tv_nsec: self.nanos.into() },
         }
     }

@@ -35,6 +35,9 @@ pub enum Obstacle {
     /// The file exceeds the limit of the file system.
     #[error("it is too large for the file system")]
     TooLarge,
+    /// The user may not write to the directory, or replace the entry.
+    #[error("permission denied")]
+    Denied,
     /// A block is missing.
     #[error("it has not arrived")]
     Missing,
@@ -95,6 +98,9 @@ impl Obstacle {
             ExportError::Link { .. } => Some(Self::Symlink),
             ExportError::Io { source, .. } if source.kind() == io::ErrorKind::FileTooLarge => {
                 Some(Self::TooLarge)
+            }
+            ExportError::Io { source, .. } if source.kind() == io::ErrorKind::PermissionDenied => {
+                Some(Self::Denied)
             }
             ExportError::Io { source, .. } if is_name_error(source) => Some(Self::Name),
             _ => None,

@@ -72,6 +72,6 @@ pub(super) fn sort_entries(entries: &mut [Entry]) -> Result<(), ImportError> {
 }
 
 /// Returns true if `name` is a valid file name, regardless of its length.
-pub(super) fn is_valid_file_name(name: &str) -> bool {
+pub fn is_valid_file_name(name: &str) -> bool {
     !matches!(name, "" | "." | "..") && !name.contains(['/', '\0'])
 }

@@ -276,7 +276,8 @@ impl<'a> TreeExporter<'a> {
         let Err(error) = self.export_entry(cid, writer) else { return Ok(None) };
         self.open.truncate(depth);
         let obstacle = Obstacle::of(&error);
-        self.has_collision |= matches!(obstacle, Some(Obstacle::SameName | Obstacle::OtherKind));
+        self.has_collision |=
+            matches!(obstacle, Some(Obstacle::SameName | Obstacle::OtherKind | Obstacle::Denied));
         if obstacle.is_none() || (self.has_collision && self.has_indirect_symlink) {
             return Err(error);
         }
@@ -332,7 +333,7 @@ impl<'a> TreeExporter<'a> {
         if memory.fold(ByteCount::ZERO, ByteCount::saturating_add) > MAX_OPEN {
             return Err(too_deep);
         }
-        writer.enter_directory(&self.path)?;
+        writer.enter_directory(&self.path, attributes)?;
         self.stats.directories += 1;
         Ok(())
     }

@@ -16,12 +16,13 @@ use std::rc::Rc;
 use bytes::Bytes as Buf;
 use pop_units::{ByteCount, name};
 use rustix::fd::OwnedFd;
-use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, RenameFlags, utimensat};
+use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, RenameFlags, SeekFrom, utimensat};
 use rustix::io::Errno;
 
 use super::ExportError;
 use super::destination::{Destination, partial_path};
-use super::read::load_block;
+use super::read::{kind_and_size, load_block};
+use super::read_only::{DIRECTORY, WritableGuard, remove_tree};
 use super::reader::FileReader;
 use crate::Cid;
 use crate::codec::unixfs::Attributes;
@@ -60,6 +61,7 @@ struct TargetDirectory {
     temporary: Option<TemporaryEntry>,
     /// The names of the entries that the directory had, and that the export has not used yet.
     unused: HashSet<OsString>,
+    _writable: Option<WritableGuard>,
 }
 
 impl<'a> DiskWriter<'a> {
@@ -208,13 +210,17 @@ impl<'a> DiskWriter<'a> {
 
 impl DiskWriter<'_> {
     /// Opens or creates a directory. All further entries are written to it until [`Self::leave_directory`] is called.
-    pub(super) fn enter_directory(&mut self, path: &Path) -> Result<(), ExportError> {
+    pub(super) fn enter_directory(&mut self, path: &Path, stored: Attributes) -> Result<(), ExportError> {
         if self.directories.last().map_or(!self.keeps_root_pending, |parent| !parent.new) {
             self.claim_name(path)?;
             if let Some(fd) = self.open_existing(path)? {
                 let unused = list_names(&fd).map_err(|errno| write_error(path, errno.into()))?;
+                let fd = Rc::new(fd);
+                // Without a stored mode, it is the user who has made the directory read-only.
+                let may_unlock = stored.mode.is_some() && self.destination.deviations.is_some();
                 self.directories.push(TargetDirectory {
-                    fd: Rc::new(fd),
+                    _writable: may_unlock.then(|| WritableGuard::new(&fd)).flatten(),
+                    fd,
                     new: false,
                     temporary: None,
                     unused,
@@ -243,6 +249,7 @@ impl DiskWriter<'_> {
             new: true,
             temporary,
             unused: HashSet::new(),
+            _writable: None,
         });
         Ok(())
     }
@@ -307,7 +314,9 @@ impl DiskWriter<'_> {
             let fd =
                 rustix::fs::openat(parent, name, flags, mode).map_err(|errno| create_error(path, errno))?;
             let mut file = File::from(fd);
-            let size = writer.write_content(&content, path, &mut file);
+            let size = check_size(&content, &file)
+                .map_err(|errno| write_error(path, errno.into()))
+                .and_then(|()| writer.write_content(&content, path, &mut file));
             let Ok(size) = size else {
                 // The export may go on without this file.
                 drop(file);
@@ -358,8 +367,6 @@ impl Write for Comparison<'_> {
 
 /// The types of existing files that may be replaced.
 const REPLACEABLE: &[FileType] = &[FileType::RegularFile, FileType::Symlink];
-
-const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 
 /// Returns the last segment of a path, or `.` for paths without one, such as `/` or `..`, which are existing
 /// directories.
@@ -416,36 +423,18 @@ impl Drop for TemporaryEntry {
             return;
         }
         // Errors are ignored, because the caller already receives the error that caused the removal.
-        if !self.directory {
-            drop(fs::remove_file(&self.path));
-        } else if fs::remove_dir_all(&self.path).is_err() {
-            // Directories inside it may already have a mode that forbids removing their entries.
-            if let Ok(fd) = rustix::fs::open(&self.path, DIRECTORY | OFlags::NOFOLLOW, Mode::empty()) {
-                make_writable(&fd);
-            }
-            drop(fs::remove_dir_all(&self.path));
-        }
+        let _ = if self.directory { remove_tree(&self.path) } else { fs::remove_file(&self.path) };
     }
 }
 
-/// Makes all directories below `directory` writable by the owner. Errors are ignored.
-fn make_writable(directory: &OwnedFd) {
-    let Ok(entries) = Dir::read_from(directory) else { return };
-    for entry in entries.flatten() {
-        let name = entry.file_name();
-        if matches!(name.to_bytes(), b"." | b"..") {
-            continue;
-        }
-        // Opening the directory first could fail because of its mode, and no portable system call changes a mode
-        // without following symlinks. So the type is checked right before the change.
-        let found = rustix::fs::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW);
-        if !found.is_ok_and(|found| FileType::from_raw_mode(found.st_mode) == FileType::Directory) {
-            continue;
-        }
-        let _ = rustix::fs::chmodat(directory, name, Mode::RWXU, AtFlags::empty());
-        if let Ok(below) = rustix::fs::openat(directory, name, DIRECTORY | OFlags::NOFOLLOW, Mode::empty()) {
-            make_writable(&below);
-        }
+/// Fails if content exceeds the limit of the file system for the empty `file`. It needs no leaf, and writes nothing.
+fn check_size(content: &FileBody, file: &File) -> Result<(), Errno> {
+    let FileBody::File(cid, first) = content else { return Ok(()) };
+    let size = kind_and_size(cid, first).map_or(0, |(_, size)| size.get());
+    match rustix::fs::seek(file, SeekFrom::Start(size)) {
+        Ok(_) => rustix::fs::seek(file, SeekFrom::Start(0)).map(drop),
+        Err(Errno::INVAL) => Err(Errno::FBIG),
+        Err(_) => Ok(()),
     }
 }
 

@@ -257,5 +257,11 @@ fn parse_content(text: &str) -> Result<GetParams, Error> {
     }
 }
 
+/// Returns how much a temporary node has received that is no part of the `written` content, or `None` after an error. Cancel safe.
+pub async fn unwritten_size(node: &Node, written: Vec<pop_rpc::CidPath>) -> Option<pop_units::ByteCount> {
+    let (state, _) = node.current().await.ok()?;
+    state.pool.clone().run(move || crate::in_place::unwritten_size(&state, &written)).await.ok()?.ok()
+}
+
 #[cfg(test)]
 mod tests;

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use pop_api_error::{ApiError, Result};
-use pop_dag::Cid;
+use pop_dag::{Cid, unixfs};
 use pop_gateway::admin::Sample;
-use pop_rpc::{CheckStatus, ErrorCode, Finding, Reporter};
+use pop_rpc::{CheckStatus, CidPath, ErrorCode, Finding, Reporter};
 use pop_store::Store;
 use pop_store::internal::{FilesInPlace, InPlace};
 use pop_task::{Cancel, Pool};
@@ -91,16 +91,33 @@ pub(crate) fn begin_download(
 ) -> impl FnOnce(&Store) -> Result<Store> {
     move |store| {
         // An earlier share of the same files has another root, whose leaves need the check too.
-        let mut earlier: HashSet<Cid> = store.refs()?.iter().map(|found| found.root).collect();
-        for idle in store.idle_stagings() {
-            earlier.extend(store.stage(&idle.name)?.roots()?);
-        }
+        let mut earlier = all_roots(store)?;
         earlier.remove(&root);
         for root in [root].into_iter().chain(earlier) {
             InPlace(store).download_into(&folder, &root, &mut report_reads(store, &cancel, &progress))?;
         }
         Ok(store.clone())
     }
+}
+
+/// Returns how much a temporary node has received that is no part of the `written` content. Blocks the thread.
+pub(crate) fn unwritten_size(node: &NodeState, written: &[CidPath]) -> Result<ByteCount> {
+    let folder = node.repo.join(DOWNLOAD_FOLDER);
+    stores(node).try_fold(ByteCount::ZERO, |sum, store| {
+        let resolve = |path: &CidPath| Some(unixfs::resolve(&path.cid, &path.path, &store).ok()?.cid);
+        let written = written.iter().filter_map(resolve).collect();
+        let roots = Vec::from_iter(all_roots(&store)?);
+        Ok(sum.saturating_add(InPlace(&store).unwritten_size(&folder, roots, written)))
+    })
+}
+
+/// Returns the roots of the refs and of interrupted retrievals.
+fn all_roots(store: &Store) -> Result<HashSet<Cid>> {
+    let mut roots: HashSet<Cid> = store.refs()?.iter().map(|found| found.root).collect();
+    for idle in store.idle_stagings() {
+        roots.extend(store.stage(&idle.name)?.roots()?);
+    }
+    Ok(roots)
 }
 
 /// Runs a retrieval, and meanwhile saves which leaves have arrived. The files need no sync, as the next process checks them.

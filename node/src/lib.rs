@@ -75,10 +75,10 @@ pub mod internal {
     pub use crate::hanging_files::check_paths_answer;
     pub use pop_content::output::check_writable;
     pub use pop_dag::internal::{is_name_refused, portable_name};
-    pub use pop_dag::unixfs::{AddOptions, ExcludePatterns, SourceTree};
     pub use pop_limiter::is_public_address;
     pub use pop_sites::internal::DEPLOY_CHECK;
     pub use pop_sites::internal::folder_fingerprint;
+    pub use pop_sites::preview_host;
     pub use pop_upstream::internal::{Visit, Visitor};
     pub use pop_zones::internal::{UnusedRule, ZonesByPath, lost_bypasses, unused_rules};
 
@@ -90,6 +90,7 @@ pub mod internal {
     pub use crate::daemon::next_program::{check_program, set_next_program};
     pub use crate::daemon::process::run_with_sockets;
     pub use crate::daemon::start_files::cancelled_restart;
+    pub use crate::embedded::unwritten_size;
     pub use crate::in_place::DOWNLOAD_FOLDER;
     pub use crate::losses::find_losses;
     pub use crate::lost_settings::record_lost_settings;

@@ -1,6 +1,8 @@
 //! `get`: resolves local content and writes it to files.
 
+use std::cell::LazyCell;
 use std::collections::HashMap;
+use std::ffi::OsStr;
 use std::fs;
 use std::io::{BufWriter, ErrorKind, Write};
 use std::ops::Range;
@@ -9,7 +11,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use pop_api_error::{ApiError, Result, file_error};
-use pop_dag::internal::{Deviation, Deviations, Obstacle};
+use pop_dag::internal::{Deviation, Deviations, Obstacle, portable_name};
 use pop_dag::unixfs::{
     self, Attributes, Destination, EntryKind, ExportError, OutsideSymlinks, Resolved, TreeOptions, TreeStats,
 };
@@ -188,16 +190,14 @@ fn find_existing(store: &dyn BlockSource, root: Cid, destination: &Path) -> Vec<
     while let Some((directory, path)) = waiting.pop().filter(|_| destination.is_dir()) {
         let entries = unixfs::list(&directory, store).unwrap_or_default().into_iter();
         // Only names that the directory has become paths.
-        let entries: HashMap<_, _> = entries
-            .flat_map(|entry| {
-                let renamed = pop_dag::internal::portable_name(std::ffi::OsStr::from_bytes(&name::to_bytes(
-                    &entry.name,
-                )));
-                [(renamed, entry.cid), (entry.name, entry.cid)]
-            })
-            .collect();
+        let entries: HashMap<_, _> = entries.map(|entry| (entry.name, entry.cid)).collect();
+        let rename = |own: &str| portable_name(OsStr::from_bytes(&name::to_bytes(own)));
+        let renamed =
+            LazyCell::new(|| entries.iter().map(|(own, cid)| (rename(own), *cid)).collect::<HashMap<_, _>>());
         for found in fs::read_dir(path).into_iter().flatten().flatten() {
-            match entries.get(&*name::to_text(found.file_name().as_bytes())).zip(found.metadata().ok()) {
+            let name = name::to_text(found.file_name().as_bytes()).into_owned();
+            let cid = entries.get(&name).or_else(|| name.contains('~').then(|| renamed.get(&name))?);
+            match cid.zip(found.metadata().ok()) {
                 Some((cid, metadata)) if metadata.is_dir() => waiting.push((*cid, found.path())),
                 Some((_, metadata)) => existing.push((found.path(), metadata.ino())),
                 None => {}
@@ -297,7 +297,11 @@ pub(crate) fn report_skipped(
         list.renamed,
         list.skipped
     );
-    progress.set_failure_cause(Some(EventCause::Incomplete));
+    progress.set_failure_cause(Some(if list.skipped == 0 {
+        EventCause::Renamed
+    } else {
+        EventCause::Incomplete
+    }));
     Err(ApiError::new(code, message).with_hint(lines.join("\n")))
 }
 

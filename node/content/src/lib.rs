@@ -17,6 +17,7 @@ pub mod ls;
 mod omissions;
 pub mod open_tx;
 pub mod output;
+mod output_check;
 mod output_disk;
 pub mod private;
 pub mod put;
@@ -41,6 +42,7 @@ pub mod internal {
 
     pub use crate::deletion::{abort_retrievals, delete_root};
     pub use crate::omissions::Omissions;
+    pub use crate::output_check::OutputCheck;
     pub use crate::output_disk::{Outline, OutputDisk};
     pub use crate::reuse::reuse_level;
     use crate::secrets::SecretPaths;

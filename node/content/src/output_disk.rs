@@ -1,21 +1,32 @@
-//! Compares the listing of content with the file system of its output, before the transfer.
+//! The space and the abilities of the file system of an output.
 
-use std::fs::{self, File, Permissions};
-use std::io::{ErrorKind, Seek, SeekFrom};
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io::{ErrorKind, Seek, SeekFrom, Write};
+use std::num::Saturating;
+use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 
 use pop_api_error::{ApiError, Result};
 use pop_dag::BlockSource;
-use pop_dag::internal::find_entry;
-use pop_dag::unixfs::{self, Entry, EntryKind, Resolved, partial_path};
+use pop_dag::internal::is_name_refused;
+use pop_dag::unixfs::{self, Attributes, Entry, EntryKind, Mtime, Resolved, partial_path};
 use pop_rpc::{CidPath, ErrorCode, EventCause, Reporter};
+use pop_store::internal::MIN_IN_PLACE;
 use pop_units::ByteCount;
 
 use crate::output::follow_link;
 
 /// The `statfs` types of Btrfs, ZFS and bcachefs. They can compress, so they may take more than their free space.
 const COMPRESSING: [i128; 3] = [0x9123_683e, 0x2fc1_2fc1, 0xca45_1a4e];
+/// The `statfs` types of ext4 and tmpfs, which have a fixed number of inodes. Others report an estimate.
+const FIXED_INODES: [i128; 2] = [0xef53, 0x0102_1994];
+/// The space that the two stores of a temporary node occupy or keep free.
+pub(crate) const NODE_SPACE: u64 = 36 << 20;
+/// The average size of files that is assumed at worst, before they are listed.
+const SMALL_FILE: u64 = 1024;
+/// The length in bytes up to which every common file system takes a name. It is that of eCryptfs.
+const SHORT_NAME: usize = 143;
 /// The size of the largest file on FAT32. No common file system has a lower limit.
 const FAT_LIMIT: u64 = (4 << 30) - 1;
 
@@ -25,18 +36,43 @@ pub struct Outline {
     pub content: Resolved,
     /// The entries of a directory.
     pub entries: Vec<Entry>,
-    has_mode: bool,
+    pub(crate) has_mode: bool,
 }
 
 /// The space and the abilities of the file system of an output.
 pub struct OutputDisk {
-    output: PathBuf,
-    /// `None` if it is unknown how much fits.
-    free: Option<ByteCount>,
+    pub(crate) output: PathBuf,
+    /// An unused path on the file system.
+    unused: PathBuf,
+    /// The free bytes, with those that the download occupies. `None` if it is unknown how much fits.
+    pub(crate) free: Option<u64>,
+    pub(crate) free_inodes: Option<u64>,
+    /// The space that a file of one byte takes.
+    pub(crate) cluster: u64,
     /// The size of the largest possible file.
-    pub max_file: ByteCount,
-    has_hard_links: bool,
-    has_modes: bool,
+    pub(crate) max_file: ByteCount,
+    /// Whether a temporary node keeps its blocks on this disk.
+    pub(crate) has_download: bool,
+    pub(crate) has_hard_links: bool,
+    pub(crate) has_symlinks: bool,
+    pub(crate) has_modes: bool,
+    pub(crate) has_times: bool,
+    pub(crate) ignores_case: bool,
+    refuses_characters: bool,
+}
+
+/// What content needs of a disk at least. Sizes are in bytes.
+#[derive(Default)]
+pub(crate) struct SpaceDemand {
+    /// The blocks that the output lacks.
+    pub(crate) download: Saturating<u64>,
+    /// The files of the content.
+    pub(crate) written: Saturating<u64>,
+    /// The files that are in their places.
+    pub(crate) replaced: Saturating<u64>,
+    /// The largest changed file, which is written beside the old one.
+    pub(crate) largest_file: Saturating<u64>,
+    pub(crate) new_entries: u64,
 }
 
 impl Outline {
@@ -58,65 +94,114 @@ impl Outline {
 }
 
 impl OutputDisk {
-    /// Tries out the file system with an empty file. Returns `None` if it cannot create one. Blocks the thread.
-    pub fn probe(output: &Path) -> Option<Self> {
+    /// Tries out the file system with a small file. Returns `None` if it cannot create one. `download` is the repo of a temporary
+    /// node. Blocks the thread.
+    pub fn probe(output: &Path, download: Option<&Path>) -> Option<Self> {
         let output = follow_link(output);
         let sibling = if output.is_dir() { output.join("entry") } else { output.clone() };
-        let [path, link] = [(); 2].map(|()| partial_path(&sibling));
-        let mut file = File::create_new(&path).ok()?;
-        let has_hard_links = fs::hard_link(&path, &link).and_then(|()| fs::remove_file(&link)).is_ok();
-        let changed = file.set_permissions(Permissions::from_mode(0o640)).and_then(|()| file.metadata());
-        let has_modes = changed.is_ok_and(|found| found.mode() & 0o777 == 0o640);
-        let compresses =
-            rustix::fs::fstatfs(&file).is_ok_and(|disk| COMPRESSING.contains(&disk.f_type.into()));
-        let disk = rustix::fs::fstatvfs(&file).ok().filter(|disk| disk.f_blocks > 0 && !compresses);
-        let free = disk.map(|disk| ByteCount::new(disk.f_bavail.saturating_mul(disk.f_frsize)));
-        let max_file = find_max_offset(&mut file);
-        drop(file);
+        let [path, unused] = [(); 2].map(|()| partial_path(&sibling));
+        let file = File::create_new(&path).ok()?;
+        let disk = Self::probe_file(file, &path, output, unused);
         let _ = fs::remove_file(path);
-        Some(Self { output, free, max_file, has_hard_links, has_modes })
-    }
-
-    /// Checks that content can fit, and notes what it loses. `download` is the size of what has arrived, if the blocks are
-    /// stored on this disk too. Blocks the thread.
-    ///
-    /// # Errors
-    /// The disk lacks space, or the content is a file that is too large.
-    pub fn check(&self, outline: &Outline, download: Option<ByteCount>, progress: &Reporter) -> Result<()> {
-        let size = outline.content.size;
-        let output = self.output.display();
-        if outline.content.kind == EntryKind::File && size > self.max_file {
-            let message =
-                format!("the file has {size}, but the file system of {output} allows {}", self.max_file);
-            return Err(ApiError::new(ErrorCode::BadInput, message).with_hint("choose another disk with -o"));
-        }
-        let is_copied = download.is_some() && !self.has_hard_links;
-        let space_for = |new: ByteCount| {
-            new.saturating_mul(if is_copied { 2 } else { 1 }).saturating_sub(download.unwrap_or_default())
-        };
-        if let Some(free) = self.free.filter(|free| space_for(size) > *free) {
-            let needed = space_for(size.saturating_sub(self.replaced_size(outline)));
-            if needed > free {
-                let why = if is_copied { " (twice the content, for lack of hard links)" } else { "" };
-                let message =
-                    format!("not enough space: {output} needs {needed}{why}, and its disk has {free} free");
-                progress.set_failure_cause(Some(EventCause::DiskFull));
-                return Err(ApiError::new(ErrorCode::Storage, message)
-                    .with_hint("make room, or choose another disk with -o"));
+        let mut disk = disk?;
+        let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
+        if let Some(repo) = download.filter(|repo| device(repo) == sibling.parent().and_then(device)) {
+            disk.has_download = true;
+            for found in walk(repo) {
+                disk.free = disk.free.map(|free| free.saturating_add(allocated(&found)));
+                disk.free_inodes = disk.free_inodes.map(|free| free.saturating_add(1));
             }
         }
-        if outline.has_mode && !self.has_modes {
-            progress
-                .note("write", format!("the file system of {output} does not keep the modes of the files"));
-        }
-        Ok(())
+        Some(disk)
     }
 
-    /// Returns how much of the content may take the place of existing files. A single file is written beside the old one.
-    fn replaced_size(&self, outline: &Outline) -> ByteCount {
-        let existing =
-            |entry: &Entry| Some(tree_size(find_entry(&self.output, &entry.name)?).min(entry.tsize));
-        sum(outline.entries.iter().filter_map(existing))
+    fn probe_file(mut file: File, path: &Path, output: PathBuf, unused: PathBuf) -> Option<Self> {
+        let kind = rustix::fs::fstatfs(&file).ok()?.f_type.into();
+        let disk = rustix::fs::fstatvfs(&file).ok()?;
+        // A full disk shows in the free space.
+        let _ = file.write_all(b"x");
+        let mtime = Mtime { seconds: 1_000_000_000, nanos: 0 };
+        Attributes { mode: Some(0o640), mtime: Some(mtime) }.apply_to(&file);
+        let found = file.metadata().ok()?;
+        let remove = |()| fs::remove_file(&unused);
+        Some(Self {
+            output,
+            free: (disk.f_blocks > 0 && !COMPRESSING.contains(&kind))
+                .then(|| disk.f_bavail.saturating_mul(disk.f_frsize)),
+            free_inodes: (disk.f_files > 0 && FIXED_INODES.contains(&kind)).then_some(disk.f_favail),
+            // Network file systems report the size of their requests as that of a block.
+            cluster: allocated(&found).min(disk.f_frsize).max(1),
+            max_file: find_max_offset(&mut file),
+            has_download: false,
+            has_hard_links: fs::hard_link(path, &unused).and_then(remove).is_ok(),
+            has_symlinks: symlink("x", &unused).and_then(remove).is_ok(),
+            has_modes: found.mode() & 0o777 == 0o640,
+            has_times: found.mtime() == mtime.seconds,
+            ignores_case: path.with_extension("PARTIAL").exists(),
+            refuses_characters: is_name_refused(&unused.with_extension(":?")),
+            unused,
+        })
+    }
+
+    /// Returns whether ordinary entries may be renamed or skipped.
+    pub(crate) const fn restricts_entries(&self) -> bool {
+        self.ignores_case || self.refuses_characters || !self.has_symlinks
+    }
+
+    /// Returns whether a valid file name is too long, or has a forbidden character. Blocks the thread.
+    pub(crate) fn refuses(&self, name: &OsStr) -> bool {
+        let look_up = || self.unused.with_file_name(name).symlink_metadata();
+        let signs = || name.to_string_lossy().replace(|letter: char| letter.is_alphanumeric(), "");
+        (name.len() > SHORT_NAME && look_up().is_err_and(|error| error.kind() == ErrorKind::InvalidFilename))
+            || (self.refuses_characters && is_name_refused(&self.unused.with_extension(signs() + "x")))
+    }
+
+    /// Returns whether content of this size would not fit if all of it were new, and in small files.
+    pub(crate) fn is_tight(&self, size: u64) -> bool {
+        let files = size.div_ceil(SMALL_FILE);
+        let space = files.saturating_mul(self.cluster.max(SMALL_FILE)).saturating_add(size);
+        self.free.is_some_and(|free| space.saturating_add(NODE_SPACE) > free)
+            || self.free_inodes.is_some_and(|free| files > free)
+    }
+
+    /// Returns the space that a file of this size takes.
+    pub(crate) const fn round_up(&self, size: u64) -> u64 {
+        size.div_ceil(self.cluster).saturating_mul(self.cluster)
+    }
+
+    /// Returns the space that a file of this size takes in a download, where small ones share their clusters.
+    pub(crate) const fn download_size(&self, size: u64) -> u64 {
+        if size < MIN_IN_PLACE { size } else { self.round_up(size) }
+    }
+
+    /// Returns the space that the files at and below a path take. Blocks the thread.
+    pub(crate) fn tree_size(&self, path: &Path) -> u64 {
+        walk(path).map(|found| self.round_up(found.len())).fold(0, u64::saturating_add)
+    }
+
+    /// Fails if the disk lacks space or inodes.
+    pub(crate) fn check_space(&self, demand: &SpaceDemand, progress: &Reporter) -> Result<()> {
+        let growth = demand.largest_file.max(demand.written - demand.replaced);
+        let (Saturating(needed), why) = if !self.has_download {
+            (growth, "")
+        } else if self.has_hard_links {
+            (growth.max(demand.download) + Saturating(NODE_SPACE), " with the temporary node")
+        } else {
+            (
+                growth + demand.download + Saturating(NODE_SPACE),
+                " with the temporary node (twice the content, for lack of hard links)",
+            )
+        };
+        let lack = if let Some(free) = self.free.filter(|free| needed > *free) {
+            format!("{}{why}, and its disk has {}", ByteCount::new(needed), ByteCount::new(free))
+        } else if let Some(free) = self.free_inodes.filter(|free| demand.new_entries > *free) {
+            format!("{} inodes, and its disk has {free}", demand.new_entries)
+        } else {
+            return Ok(());
+        };
+        progress.set_failure_cause(Some(EventCause::DiskFull));
+        let message = format!("not enough space: {} needs {lack} free", self.output.display());
+        Err(ApiError::new(ErrorCode::Storage, message).with_hint("make room, or choose another disk with -o"))
     }
 }
 
@@ -135,56 +220,24 @@ fn find_max_offset(file: &mut File) -> ByteCount {
     ByteCount::new(accepted)
 }
 
-/// Returns the size of the files at and below a path. Follows no symlink.
-fn tree_size(path: PathBuf) -> ByteCount {
-    let mut waiting = vec![path];
-    let mut size = ByteCount::ZERO;
-    while let Some(path) = waiting.pop() {
-        let Ok(found) = path.symlink_metadata() else { continue };
-        if found.is_dir() {
+/// Returns the entries at and below a path. Follows no symlink.
+fn walk(path: &Path) -> impl Iterator<Item = fs::Metadata> {
+    let mut waiting = vec![path.to_owned()];
+    let visit = move || {
+        let path = waiting.pop()?;
+        let found = path.symlink_metadata().ok();
+        if found.as_ref().is_some_and(fs::Metadata::is_dir) {
             waiting.extend(fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path()));
         }
-        size = size.saturating_add(ByteCount::new(found.len()));
-    }
-    size
+        Some(found)
+    };
+    std::iter::from_fn(visit).flatten()
+}
+
+fn allocated(file: &fs::Metadata) -> u64 {
+    file.blocks().saturating_mul(512)
 }
 
 fn sum(sizes: impl Iterator<Item = ByteCount>) -> ByteCount {
     sizes.fold(ByteCount::ZERO, ByteCount::saturating_add)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_content_that_cannot_fit_is_refused() {
-        let dir = tempfile::tempdir().unwrap();
-        fs::write(dir.path().join("old"), [0; 50]).unwrap();
-        // The only entry of a directory, the size, what has arrived, whether there are hard links, and the error.
-        for (name, size, download, has_hard_links, expected) in [
-            (Some("new"), 100, None, false, None),
-            (Some("new"), 101, None, true, Some(ErrorCode::Storage)),
-            (Some("old"), 150, None, true, None),
-            (Some("new"), 130, Some(30), true, None),
-            (Some("new"), 51, Some(0), false, Some(ErrorCode::Storage)),
-            (None, 80, None, true, None),
-            (None, 81, None, true, Some(ErrorCode::BadInput)),
-        ] {
-            let size = ByteCount::new(size);
-            let cid = pop_dag::Cid::default();
-            let entries = Vec::from_iter(name.map(|name| Entry { name: name.to_owned(), cid, tsize: size }));
-            let kind = name.map_or(EntryKind::File, |_| EntryKind::Directory);
-            let outline = Outline { content: Resolved { cid, kind, size }, entries, has_mode: false };
-            let probed = OutputDisk::probe(dir.path()).unwrap();
-            let disk = OutputDisk {
-                free: Some(ByteCount::new(100)),
-                max_file: ByteCount::new(80),
-                has_hard_links,
-                ..probed
-            };
-            let checked = disk.check(&outline, download.map(ByteCount::new), &Reporter::mute());
-            assert_eq!(checked.err().map(|error| error.0.code), expected, "{name:?} {size}");
-        }
-    }
 }

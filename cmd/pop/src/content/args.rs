@@ -380,7 +380,7 @@ pub(crate) struct ExportArgs {
 }
 
 /// The arguments of `pop get`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(crate) struct GetArgs {
     /// Content to retrieve: CID, CID/path, /ipns/NAME, ticket, gateway URL, a name that `pop list` shows, or - to read a ticket from standard input. Without a daemon, ipfs://CID and ipns://NAME ask the public IPFS network
     #[arg(value_name = "CID|TICKET")]
@@ -410,7 +410,7 @@ pub(crate) struct GetArgs {
 }
 
 /// Options that choose the needed part of a file and the provider, and limit the cost and the time of a retrieval.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(crate) struct RetrievalArgs {
     /// Retrieve and write only these bytes of a file: FROM-TO (both included), FROM- or -LAST, like 0-499, 1GiB- or -1MiB
     #[arg(long, value_name = "RANGE", allow_hyphen_values = true, value_parser = parse_byte_range, hide_short_help = true)]

@@ -1,23 +1,30 @@
 //! The hidden folder in which a temporary node keeps what has arrived.
 
 use std::fs::{self, DirBuilder};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use pop_rpc::Error;
 use pop_rpc::socket::is_locked;
+use pop_rpc::{CidPath, Error};
 
 use crate::output::Output;
 use crate::{errors, paths};
 
 const PREFIX: &str = ".pop-get-";
+/// The file that lists the content that has been written from a folder which stays for other content.
+const WRITTEN: &str = "written.json";
+/// The free bytes below which a temporary node and its reserves would take most of a disk.
+const MIN_FREE: u64 = 64 << 20;
 
-/// The folder for the blocks of a download, on the file system of its output.
+/// The folder for the blocks of a download, on the file system of its output unless that is almost full.
 pub(super) struct DownloadDir {
     pub(super) path: PathBuf,
     /// Whether no earlier command has used it.
     pub(super) is_new: bool,
+    /// The folder to use instead if the disk of the output has no space for the blocks too.
+    pub(super) substitute: Option<PathBuf>,
 }
 
 impl DownloadDir {
@@ -34,14 +41,23 @@ impl DownloadDir {
             && let Some(marker) = marker
             && let Some(path) = idle.find(|dir| dir.join(marker).exists())
         {
-            return Ok(Self { path, is_new: false });
+            return Ok(Self { path, is_new: false, substitute: None });
         }
+        let key = output.join(marker.unwrap_or(name));
+        match find_substitute(parent, &key).filter(|_| !path.exists()) {
+            Some(other) if is_own(&other) || free_space(parent) < Some(MIN_FREE) => Self::create(other),
+            substitute => Ok(Self { substitute, ..Self::create(path)? }),
+        }
+    }
+
+    /// Creates the folder, unless the user already has it.
+    pub(super) fn create(path: PathBuf) -> Result<Self, Error> {
         match DirBuilder::new().mode(0o700).create(&path) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-                Err(errors::file_error(parent, &error))
+                Err(errors::file_error(path.parent().unwrap_or(&path), &error))
             }
             Err(error) if !is_own(&path) => Err(errors::file_error(&path, &error)),
-            created => Ok(Self { path, is_new: created.is_ok() }),
+            created => Ok(Self { path, is_new: created.is_ok(), substitute: None }),
         }
         .map_err(|error| error.with_hint("choose another path with -o"))
     }
@@ -49,10 +65,51 @@ impl DownloadDir {
     /// Names the folders beside this one that other commands have left.
     pub(super) fn note_others(&self, output: Output) {
         for other in self.path.parent().into_iter().flat_map(find_idle).filter(|other| *other != self.path) {
-            let other = paths::to_display(&other);
-            output.note(&format!("{other} has another unfinished download; delete it to give that up"));
+            note_unfinished(&other, output);
         }
     }
+
+    /// Names this folder, which stays for the content of another command.
+    pub(super) fn note_kept(&self, output: Output) {
+        note_unfinished(&self.path, output);
+    }
+
+    /// Records that `content` is written. Returns all content that has been written from this folder.
+    pub(super) fn add_written(&self, content: Option<CidPath>) -> Vec<CidPath> {
+        let path = self.path.join(WRITTEN);
+        let mut written: Vec<CidPath> =
+            serde_json::from_slice(&fs::read(&path).unwrap_or_default()).unwrap_or_default();
+        written.extend(content.filter(|content| !written.contains(content)));
+        // Without the record, the folder only stays for longer.
+        let _ = serde_json::to_vec(&written).map(|json| fs::write(path, json));
+        written
+    }
+}
+
+/// Returns a short file name for a path.
+pub(super) fn digest(path: &str) -> String {
+    format!("{:016x}", BuildHasherDefault::<DefaultHasher>::default().hash_one(path))
+}
+
+fn note_unfinished(dir: &Path, output: Output) {
+    let dir = paths::to_display(dir);
+    output.note(&format!("{dir} has another unfinished download; delete it to give that up"));
+}
+
+fn free_space(dir: &Path) -> Option<u64> {
+    rustix::fs::statvfs(dir).ok().map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+}
+
+/// Returns the folder for `key` among the temporary files, if it exists or has space for a node and all that fits into `parent`.
+fn find_substitute(parent: &Path, key: &Path) -> Option<PathBuf> {
+    let temporary =
+        std::path::absolute(std::env::var_os("TMPDIR").unwrap_or_else(|| "/var/tmp".into())).ok()?;
+    // Other users can list this folder, so the name hides the CID.
+    let path = temporary.join(format!("{PREFIX}{}", digest(&key.to_string_lossy())));
+    let is_writable = rustix::fs::access(&temporary, rustix::fs::Access::WRITE_OK).is_ok();
+    (is_own(&path)
+        || (is_writable && free_space(&temporary)? >= free_space(parent)?.saturating_add(MIN_FREE)))
+    .then_some(path)
 }
 
 /// Returns the user's download folders in `parent` that no command is using.

@@ -1,18 +1,19 @@
 //! `get` and `cat`: retrieve content and write it to a path or to stdout.
 
 use std::fs;
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io::{self, IsTerminal};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use pop_node::internal::{DOWNLOAD_FOLDER, check_writable, is_spooled};
+use pop_node::internal::{DOWNLOAD_FOLDER, check_writable, is_spooled, unwritten_size};
 use pop_rpc::internal::CONTINUE_HINT;
-use pop_rpc::{Client, Error, ErrorCode, EventCause, GetParams, GetResult, NoParams, Source, Target};
+use pop_rpc::{
+    CidPath, Client, Error, ErrorCode, EventCause, GetParams, GetResult, NoParams, Source, Target,
+};
 use pop_units::{AttoFil, ByteCount, Overflow};
 
 use super::args::{GetArgs, RetrievalArgs};
-use super::download_dir::DownloadDir;
+use super::download_dir::{DownloadDir, digest};
 use super::get_progress::GetProgress;
 use super::output_target::OutputTarget;
 use super::standalone::TemporaryNode;
@@ -65,6 +66,7 @@ pub(super) async fn run(mut args: GetArgs, context: &Context) -> Result<(), Erro
     let name = match &args.target.content {
         _ if args.keep_only || args.depth.is_some() => None,
         Target::Ticket(ticket) => Some(ticket.target().cid.to_string()),
+        // Several paths of a root can be fetched at once.
         Target::Content(content) if uses_ipfs && !content.path.is_empty() => {
             Some(digest(&content.to_string()))
         }
@@ -91,11 +93,6 @@ pub(super) async fn run(mut args: GetArgs, context: &Context) -> Result<(), Erro
             until_interrupted(without_cause(get(args, context))).await.map_err(|error| if is_cid { suggest_ipfs(error) } else { error })
         }
     }
-}
-
-/// Returns a name for the download of an IPFS path, so that several paths of a root can be fetched at once.
-fn digest(path: &str) -> String {
-    format!("{:016x}", BuildHasherDefault::<DefaultHasher>::default().hash_one(path))
 }
 
 /// Adds the way to IPFS to the error for a daemon that does not run.
@@ -133,11 +130,31 @@ async fn get_standalone(
     let temporary = (args.output.as_deref() == Some(Path::new("-"))).then(TempDir::on_disk).transpose()?;
     let marker = output_marker(&args);
     let dir = match &temporary {
-        Some(dir) => DownloadDir { path: dir.path().join("repo"), is_new: true },
+        Some(dir) => DownloadDir { path: dir.path().join("repo"), is_new: true, substitute: None },
         None => DownloadDir::open(args.output.as_deref(), name, marker.as_deref())?,
     };
     dir.note_others(context.output);
-    let DownloadDir { path: repo, is_new } = dir;
+    let mut result = Box::pin(download_in(&dir, args.clone(), settings.clone(), context)).await;
+    let lacks_space = result.as_ref().is_err_and(|failure| failure.cause == Some(EventCause::DiskFull));
+    if let Some(other) = dir.substitute.filter(|_| lacks_space && !dir.path.exists()) {
+        context.output.note(&format!(
+            "the disk lacks space for the download; trying {} for it",
+            paths::to_display(&other)
+        ));
+        result = Box::pin(download_in(&DownloadDir::create(other)?, args, settings, context)).await;
+    }
+    result.map_err(|failure| failure.error)
+}
+
+/// Runs a temporary node in `dir`, and deletes that unless it has content that is not written.
+async fn download_in(
+    dir: &DownloadDir,
+    args: GetArgs,
+    settings: Vec<(&'static str, String)>,
+    context: &Context,
+) -> Result<(), CommandFailure> {
+    let is_stdout = args.output.as_deref() == Some(Path::new("-"));
+    let repo = dir.path.clone();
     let shown = paths::to_display(&repo);
     let context = standalone::context_in(&repo, context);
     let mut node = TemporaryNode::start(&context, settings).await.map_err(|error| {
@@ -148,22 +165,38 @@ async fn get_standalone(
             )
             .with_hint("wait until it has ended");
         }
-        if is_new && fs::remove_dir_all(&repo).is_ok() { error } else { add_kept_hint(error.into(), &shown) }
+        if dir.is_new && fs::remove_dir_all(&repo).is_ok() {
+            error
+        } else {
+            add_kept_hint(error.into(), &shown)
+        }
     })?;
     // Without the marker, only the same content continues here.
-    let _ = marker.map(|marker| fs::write(repo.join(marker), ""));
+    let _ = output_marker(&args).map(|marker| fs::write(repo.join(marker), ""));
+    let content = content_path(&args);
+    let is_whole = args.terms.range.is_none();
     let result = node.run(Box::pin(get(args, &context))).await;
     // The next command finds written files in the output.
-    let is_unwritten = result.as_ref().is_err_and(|failure| failure.cause != Some(EventCause::Incomplete));
-    let is_kept = is_unwritten && temporary.is_none() && has_content(&context).await.unwrap_or(true);
+    let is_unwritten = result
+        .as_ref()
+        .is_err_and(|failure| !matches!(failure.cause, Some(EventCause::Incomplete | EventCause::Renamed)));
+    let is_kept = is_unwritten && !is_stdout && has_content(&context).await.unwrap_or(true);
+    let has_other_content = match content.filter(|_| !is_unwritten && !dir.is_new) {
+        Some(content) => unwritten_size(&node.node, dir.add_written(is_whole.then_some(content)))
+            .await
+            .is_none_or(|size| size > WORTH_KEEPING),
+        None => false,
+    };
     node.stop().await;
     if is_kept {
-        return result.map_err(|failure| add_kept_hint(failure, &shown));
+        return result.map_err(|failure| add_kept_hint(failure, &shown).into());
     }
-    if let Err(error) = fs::remove_dir_all(&repo) {
+    if has_other_content {
+        dir.note_kept(context.output);
+    } else if let Err(error) = fs::remove_dir_all(&repo) {
         context.output.note(&format!("cannot delete {shown}: {error}"));
     }
-    result.map_err(|failure| failure.error)
+    result
 }
 
 /// Adds to the hint of a failure that the folder `kept` has what has arrived.
@@ -183,6 +216,16 @@ async fn has_content(context: &Context) -> Result<bool, Error> {
     let has_files =
         fs::read_dir(context.repo.join(DOWNLOAD_FOLDER)).is_ok_and(|files| files.flatten().any(is_unwritten));
     Ok(has_files || store.used.saturating_add(store.private) > WORTH_KEEPING)
+}
+
+/// Returns the content, unless it has a name. The download of a name has no other content.
+fn content_path(args: &GetArgs) -> Option<CidPath> {
+    let content = match &args.target.content {
+        Target::Ticket(ticket) => ticket.target(),
+        Target::Content(content) => content,
+        Target::Name(_) => return None,
+    };
+    Some(CidPath { cid: content.cid, path: [&content.path[..], &args.target.below].concat() })
 }
 
 /// Returns the name of a file by which another ticket for the same name and output finds the download.

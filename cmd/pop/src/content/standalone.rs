@@ -63,16 +63,13 @@ pub(super) fn ipfs_settings(context: &Context) -> Result<Vec<(&'static str, Stri
             .with_hint("unset POP_IPFS, or start a node with `pop start`"));
     }
     let entry = value("ipfs_bootstrap").unwrap_or(("ipfs_bootstrap", "public".to_owned()));
-    let (network, index) = match value("index") {
-        index if !is_public(&entry.1) => ("the IPFS network of POP_IPFS_BOOTSTRAP, whose nodes", index),
-        Some(index) => ("the public IPFS network, whose nodes", Some(index)),
-        None => (
-            "the public IPFS network, whose nodes and index cid.contact",
-            Some(("index", "public".to_owned())),
-        ),
+    let network = if is_public(&entry.1) {
+        "the public IPFS network"
+    } else {
+        "the IPFS network of POP_IPFS_BOOTSTRAP"
     };
-    context.output.note(&format!("asking {network} see your IP address and what you ask for"));
-    let others = index.into_iter().chain(value("name_resolvers"));
+    context.output.note(&format!("asking {network}, whose nodes see your IP address and what you ask for"));
+    let others = ["index", "name_resolvers"].into_iter().filter_map(value);
     Ok([("ipfs", "fetch".to_owned()), entry].into_iter().chain(others).collect())
 }
 
@@ -105,7 +102,7 @@ pub(super) fn suggest(mut error: Error, command: &str) -> Error {
 
 /// A node in this process, and the signals that end its command.
 pub(super) struct TemporaryNode {
-    node: Node,
+    pub(super) node: Node,
     signals: Signals,
     dir: PathBuf,
     /// `None` unless the node asks the IPFS network.
@@ -160,6 +157,10 @@ impl TemporaryNode {
             return failure;
         }
         let dir = crate::paths::to_display(&self.dir);
+        if dir.contains(".pop-get-") && !is_disk_full(&self.dir) {
+            // The folder of the download may be on another disk.
+            return failure.with_hint("make room on the disk of the output, or choose another disk with -o");
+        }
         let way = if dir.contains(".pop-get-") { "-o" } else { "TMPDIR" };
         failure.with_hint(format!("make room on the disk of {dir}, or choose another disk with {way}"))
     }

@@ -112,6 +112,31 @@ impl InPlace<'_> {
         Ok(found)
     }
 
+    /// Returns the size of the blocks below `roots` that are not below `written`. Of those in place, only the ones in `folder` count.
+    pub fn unwritten_size(&self, folder: &Path, roots: Vec<Cid>, written: Vec<Cid>) -> ByteCount {
+        let inner = &*self.0.inner;
+        let mut seen = HashSet::new();
+        let mut visit = |mut waiting: Vec<Cid>| {
+            let mut size = ByteCount::ZERO;
+            while let Some(cid) = waiting.pop() {
+                let key = block_key(&cid);
+                let Some(entry) = inner.index.get(&key).filter(|_| seen.insert(key.clone())) else {
+                    continue;
+                };
+                if entry.is_in_place() {
+                    let place = inner.places(&key).find(|place| place.path().starts_with(folder));
+                    size = size.saturating_add(ByteCount::new(place.map_or(0, |place| place.size)));
+                } else if let Ok(Some(data)) = inner.read_cid(&cid, |_, _| true) {
+                    size = size.saturating_add(ByteCount::of(&data));
+                    waiting.extend(pop_dag::links(&cid, &data).unwrap_or_default());
+                }
+            }
+            size
+        };
+        visit(written);
+        visit(roots)
+    }
+
     /// Makes the store write the leaves of all files that it gets to files in `folder`, which an export can take. What an earlier
     /// process has written for `root` is checked, while `on_read` returns true. It is for a store that is deleted after the export.
     ///

@@ -1,6 +1,6 @@
 //! The search for the blocks of a retrieval that are stored already.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use pop_dag::codec::pb;
 use pop_dag::{Cid, Codec, MAX_BLOCK, Scope, Walk, is_leaf};
@@ -13,18 +13,20 @@ use super::error::FetchError;
 /// Returns the missing blocks in a scope, and adds the stored ones to the staging area. Blocks the thread.
 pub(crate) fn find_missing(staging: &Staging, root: Cid, scope: &Scope) -> Result<MissingBlocks, FetchError> {
     let mut survey = LocalBlockScan::new(Walk::new(root, scope)?);
-    complete_scan(staging, &mut survey, BlockHolders::Retrieved)?;
+    complete_scan(staging, &mut survey, BlockHolders::Retrieved, &HashSet::new())?;
     Ok(survey.finish()?)
 }
 
-/// Continues a scan to the end of its scope. Blocks the thread.
+/// Continues a scan to the end of its scope. The `skipped` blocks count as missing, so that a sparse deal leaves out all below
+/// them. Blocks the thread.
 pub(super) fn complete_scan(
     staging: &Staging,
     survey: &mut LocalBlockScan,
     holders: BlockHolders,
+    skipped: &HashSet<Cid>,
 ) -> Result<(), FetchError> {
     loop {
-        adopt_local_blocks(staging, survey, holders)?;
+        adopt_local_blocks(staging, survey, holders, skipped)?;
         if survey.want().is_none() {
             return Ok(());
         }
@@ -38,8 +40,11 @@ pub(super) fn adopt_local_blocks(
     staging: &Staging,
     survey: &mut LocalBlockScan,
     holders: BlockHolders,
+    skipped: &HashSet<Cid>,
 ) -> Result<(), FetchError> {
-    while adopt_next_block(staging, survey, holders)? {}
+    while survey.want().is_some_and(|cid| !skipped.contains(cid))
+        && adopt_next_block(staging, survey, holders)?
+    {}
     Ok(())
 }
 

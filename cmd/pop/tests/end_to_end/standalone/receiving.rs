@@ -1,5 +1,7 @@
 //! What `get` does with a target that has a part of the content, or cannot take all of it.
 
+mod targets;
+
 use std::path::{Path, PathBuf};
 
 use super::*;
@@ -60,7 +62,7 @@ fn one_changed_file_of_a_thousand_costs_at_most_a_hundredth_more() {
 
 #[test]
 fn the_other_files_arrive_if_one_has_changed_at_the_sender() {
-    for (flag, expected) in [("--private", 5), ("--preserve", 4)] {
+    for flag in ["--private", "--preserve"] {
         let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
         for (name, seed) in [("t/a", 1), ("t/in/b", 2), ("t/in/c", 3), ("t/z", 4)] {
             write(&sender, name, random_bytes(3 * MIB, seed));
@@ -69,7 +71,7 @@ fn the_other_files_arrive_if_one_has_changed_at_the_sender() {
         let ticket = first.ticket();
         write(&sender, "t/in/b", random_bytes(3 * MIB, 5));
         let (code, errors) = outcome(&mut pop(&receiver, &["get", &ticket]));
-        assert!(code == expected && errors.contains("skipped \"in/b\""), "{flag} {code}: {errors}");
+        assert!(code == 5 && errors.contains("skipped \"in/b\""), "{flag} {code}: {errors}");
         assert!(files(&receiver) == ["t"] && !receiver.file("t/in/b").exists());
         assert!(receive(&sender, &receiver, flag) < 3 * MIB + 4096);
     }
@@ -152,21 +154,30 @@ fn a_terminal_is_asked_before_a_folder_replaces_files() {
     }
 }
 
-/// An exFAT file system of 128 MiB, which is unmounted on drop.
-struct ExFat(PathBuf);
+/// A file system that is unmounted on drop.
+struct Mount(PathBuf);
 
-impl ExFat {
-    fn mount(path: &Path) -> Self {
+impl Mount {
+    /// Mounts an image of 128 MiB that the command `format` has prepared.
+    fn image(path: &Path, format: &[&str], kind: &str) -> Self {
         let image = path.with_extension("img");
         File::create(&image).unwrap().set_len(128 << 20).unwrap();
+        run(Command::new(format[0]).args(&format[1..]).arg(&image));
+        Self::new(path, kind, "loop", &image)
+    }
+
+    fn exfat(path: &Path) -> Self {
+        Self::image(path, &["mkfs.exfat"], "exfat-fuse")
+    }
+
+    fn new(path: &Path, kind: &str, options: &str, source: &Path) -> Self {
         fs::create_dir(path).unwrap();
-        run(Command::new("mkfs.exfat").arg(&image));
-        run(Command::new("mount").args(["-t", "exfat-fuse", "-o", "loop"]).arg(image).arg(path));
+        run(Command::new("mount").args(["-t", kind, "-o", options]).arg(source).arg(path));
         Self(path.to_owned())
     }
 }
 
-impl Drop for ExFat {
+impl Drop for Mount {
     fn drop(&mut self) {
         let _ = Command::new("umount").arg("-l").arg(&self.0).status();
     }
@@ -176,7 +187,7 @@ impl Drop for ExFat {
 #[ignore = "needs root, exfatprogs and exfat-fuse"]
 fn exfat_gets_every_file_once_whatever_its_name() {
     let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
-    let stick = ExFat::mount(&receiver.file("stick"));
+    let stick = Mount::exfat(&receiver.file("stick"));
     let letters = || "aAéÉ:?*\"<>|\\\t. ".chars();
     let mut names: Vec<_> =
         letters().flat_map(|one| letters().map(move |two| format!("t/d{one}/f{two}"))).collect();
@@ -192,6 +203,7 @@ fn exfat_gets_every_file_once_whatever_its_name() {
             code == 7 && errors.contains("176 renamed, 1 skipped") && errors.contains("\"link\""),
             "{errors}"
         );
+        assert!(errors.contains("will rename \"d:\""), "{errors}");
         let mut found: Vec<_> = list(receiver.file(output))
             .flat_map(list)
             .map(|file| fs::read_to_string(file).unwrap())
@@ -212,11 +224,22 @@ fn exfat_that_is_too_small_costs_only_the_listing() {
     write(&sender, "t/in/film", random_bytes(130 * MIB, 1));
     let share = share(&sender, "--private");
     for receiver in [Node::new(&[]).unwrap(), Node::start(&[]).unwrap()] {
-        let stick = ExFat::mount(&receiver.file("stick"));
+        let stick = Mount::exfat(&receiver.file("stick"));
         let mut get =
             Running::start(&mut pop(&receiver, &["--json", "get", &share.ticket(), "-o", "stick/t"]));
         assert_eq!(get.wait(), Some(8));
         assert!(get.text().contains("not enough space") && transferred(&get.text()) < 1024, "{}", get.text());
         assert_eq!(fs::read_dir(&stick.0).unwrap().count(), 0);
     }
+}
+
+#[test]
+#[ignore = "needs root, exfatprogs and exfat-fuse"]
+fn exfat_that_only_renames_ends_a_share_for_one_download() {
+    let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
+    let _stick = Mount::exfat(&receiver.file("stick"));
+    write(&sender, "t/a:b", "text");
+    let mut share = share(&sender, "--once");
+    assert_eq!(outcome(&mut pop(&receiver, &["get", &share.ticket(), "-o", "stick/t"])).0, 7);
+    assert_eq!(share.wait(), Some(0));
 }

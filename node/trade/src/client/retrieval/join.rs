@@ -153,11 +153,17 @@ impl<'a> Surveyor<'a> {
         }
     }
 
+    /// Returns the blocks that a sparse retrieval leaves out.
+    fn skipped(&self) -> HashSet<Cid> {
+        self.context.sparse.iter().flat_map(|sparse| &sparse.request.skip).copied().collect()
+    }
+
     /// Adds local blocks to the staging area, up to the first missing one.
     async fn take_over(&self, mut survey: LocalBlockScan) -> Result<LocalBlockScan, FetchError> {
         let staging = self.context.staging.clone();
+        let skipped = self.skipped();
         let taken = self.context.state.shared.pool.run(move || {
-            local_blocks::adopt_local_blocks(&staging, &mut survey, BlockHolders::Retrieved)?;
+            local_blocks::adopt_local_blocks(&staging, &mut survey, BlockHolders::Retrieved, &skipped)?;
             Ok::<_, FetchError>(survey)
         });
         let survey = taken.await??;
@@ -211,8 +217,10 @@ impl<'a> Surveyor<'a> {
         // A peer is offering the content, so having its blocks reveals nothing. Uncommitted blocks of the operator can
         // be used too.
         let staging = self.context.staging.clone();
-        let complete =
-            move || local_blocks::complete_scan(&staging, &mut survey, BlockHolders::Any).map(|()| survey);
+        let skipped = self.skipped();
+        let complete = move || {
+            local_blocks::complete_scan(&staging, &mut survey, BlockHolders::Any, &skipped).map(|()| survey)
+        };
         self.context.state.shared.pool.run(complete).await?
     }
 }

@@ -207,7 +207,11 @@ impl PutJob {
             set_refusal(staging, Some(limit));
             return Err(error);
         }
-        let mut on_chunk = report_chunks(progress, "read", self.pipes.is_empty().then_some(survey.size));
+        let total = self.pipes.is_empty().then_some(survey.size);
+        if let Some(path) = survey.executable.take() {
+            progress.report_cause("read", total.map(ByteCount::get), pop_rpc::EventCause::ModeDropped, path);
+        }
+        let mut on_chunk = report_chunks(progress, "read", total);
         staging_writer::write_with_sink(staging, cancel, |sink| {
             if self.is_in_place {
                 sink.keep_in_place();

@@ -1,6 +1,7 @@
 //! A look at the files of a `put` or `add` before they are read: their size, and what their owner should know about them.
 
 use std::fs::{self, Metadata};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use pop_api_error::{ApiError, Cancelled, Result};
@@ -64,6 +65,8 @@ pub(super) struct Survey {
     pub(super) size: ByteCount,
     /// The number of files, directories and symlinks.
     pub(super) entries: u64,
+    /// The first executable file whose mode is not added.
+    pub(super) executable: Option<String>,
     left_out: Warnings,
     sensitive: Warnings,
     links: Warnings,
@@ -127,6 +130,9 @@ impl Survey {
                     return false;
                 }
                 self.count(found);
+                if !options.preserve && !self.is_site && is_executable(path, found) {
+                    self.executable.get_or_insert_with(|| shown.to_string());
+                }
                 if self.is_site && !(found.is_file() || found.is_dir() || found.is_symlink()) {
                     self.left_out.push(format!("left out {shown}, which is not a regular file"));
                 }
@@ -211,6 +217,11 @@ pub fn is_secret_name(name: &str) -> bool {
     [".netlify", ".vercel", ".wrangler"].contains(&name)
         || name.starts_with(".dev.vars")
         || (name.starts_with('.') && is_sensitive(Path::new(name)))
+}
+
+/// Returns whether an entry is an executable file. The samples of hooks do not count, because every checkout has them.
+fn is_executable(path: &Path, found: &Metadata) -> bool {
+    found.is_file() && found.mode() & 0o100 != 0 && !path.iter().any(|name| name == ".git")
 }
 
 /// Returns whether the name of an entry suggests that it contains secrets.

@@ -31,6 +31,10 @@ pub enum EventCause {
     Replaced,
     /// The output is written, but entries were renamed or skipped. The hint names them.
     Incomplete,
+    /// All entries of a directory are written, but some were renamed. The hint names them.
+    Renamed,
+    /// An executable file is added without its mode. The subject is the path of the first one. The report has no note.
+    ModeDropped,
     /// Any other cause, also one that only a later version knows.
     #[serde(other)]
     Other,

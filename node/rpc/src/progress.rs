@@ -123,6 +123,14 @@ impl Reporter {
         self.push_note(stage, note.into(), cause, None);
     }
 
+    /// Reports an event at the start of a stage without a message, so only clients that know the cause show it. That is only for
+    /// the crates of this workspace.
+    #[doc(hidden)]
+    pub fn report_cause(&self, stage: &str, total: Option<u64>, cause: EventCause, subject: String) {
+        let event = Progress { stage: stage.to_owned(), total, ..Progress::default() };
+        self.push_explained(Explained { event, cause: Some(cause), subject: Some(subject) });
+    }
+
     /// Like [`Reporter::note_with_cause`], with the name of what the cause concerns.
     pub fn note_with_subject(
         &self,
@@ -189,6 +197,7 @@ impl Reporter {
         let supersedes = waiting.back().is_some_and(|last| {
             waiting.len() >= MAX_QUEUED
                 || (last.event.note.is_none()
+                    && last.cause.is_none()
                     && report.event.note.is_none()
                     && last.event.stage == report.event.stage)
         });

@@ -1,13 +1,11 @@
 //! `add` and `share`: add a path and commit it in one step; `share` also creates a ticket.
 
-mod attributes;
-
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use pop_rpc::{
-    AddParams, AddResult, CidPath, Client, Error, ErrorCode, Extended, ShareParams, SharePrivateParams,
-    ShareResult, Target,
+    AddParams, AddResult, CidPath, Client, Error, ErrorCode, EventCause, Extended, ShareParams,
+    SharePrivateParams, ShareResult, Target,
 };
 use pop_units::name;
 use serde::Serialize;
@@ -18,12 +16,13 @@ use super::readers::Readers;
 use super::receivers::{self, Receivers};
 use super::standalone::TemporaryNode;
 use super::{resolve, standalone};
-use crate::client::{connect, finish_with_cause};
+use crate::client::connect;
 use crate::context::Context;
 use crate::failure::{CommandFailure, without_cause};
 use crate::interrupt::until_interrupted;
 use crate::paths::command_for;
 use crate::pipe::InputStream;
+use crate::progress::ProgressDisplay;
 use crate::start::TempDir;
 use crate::{errors, output};
 
@@ -41,13 +40,14 @@ struct Shared {
     warnings: Vec<String>,
 }
 
-/// Adds files and directories as a new root, and replicates it unless it is private.
+/// Adds files and directories as a new root, and replicates it unless it is private. Also returns the first executable file
+/// that has lost its mode.
 pub(super) async fn add_content(
     request: PutRequest,
     is_private: bool,
     replication: &ReplicationArgs,
     context: &Context,
-) -> Result<AddResult, CommandFailure> {
+) -> Result<(AddResult, Option<String>), CommandFailure> {
     let PutRequest { params, pipes, client, is_in_place, .. } = &request;
     let params = AddParams::new(params.clone(), is_private, replication.params(2));
     pipes
@@ -58,7 +58,16 @@ pub(super) async fn add_content(
             } else {
                 client.add_with(params, options).await?
             };
-            finish_with_cause(adding, context.output).await
+            let mut display = ProgressDisplay::new(context.output);
+            let mut executable = None;
+            let added = adding.finish_explained(|report| {
+                if report.cause == Some(EventCause::ModeDropped) {
+                    executable = report.subject;
+                } else {
+                    display.update(report.event);
+                }
+            });
+            Ok((added.await?, executable))
         })
         .await
 }
@@ -159,14 +168,17 @@ async fn share(
                 name: args.name.clone().or(put.name),
                 ..put
             };
-            let paths = put.paths.clone();
+            let has_files = put.paths.iter().any(|path| InputStream::from_path(path).is_none());
             let request = PutRequest::new(put, args.standalone || args.in_place, context).await?;
             // The receiver of the ticket fetches the content from this node, so no copies are needed. A path of private
             // content becomes public only after it was added as private.
-            let added =
+            let (added, executable) =
                 add_content(request, is_private || args.public, &ReplicationArgs::no_copies(), context)
                     .await?;
-            attributes::note_dropped(paths, args, context).await;
+            // A browser gets neither modes nor times in any case.
+            if has_files && !args.preserve && !args.link {
+                print_dropped(executable.as_deref(), context);
+            }
             let keys = added.entries.into_iter().map(|entry| entry.key).filter(|_| only.is_some()).collect();
             (CidPath { cid: added.committed.dispatched.root.0, path: keys }, added.committed.warnings)
         }
@@ -186,6 +198,13 @@ async fn share(
     print_ticket(&shared, args, context);
     // Without the ticket, there is no receiver to wait for.
     Ok(receivers.filter(|_| output::stdout_error().is_none()))
+}
+
+/// Prints that the receiver gets neither modes nor times.
+fn print_dropped(executable: Option<&str>, context: &Context) {
+    let effect = executable.map(|path| format!(", so {} will not be executable", output::printable(path)));
+    let effect = effect.unwrap_or_default();
+    context.output.note(&format!("note: file modes and times are not sent{effect}; --preserve sends them"));
 }
 
 /// Prints who can read a share.

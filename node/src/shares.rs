@@ -70,14 +70,21 @@ pub fn is_spooled(output: &Path) -> bool {
     output.starts_with("tmp")
 }
 
-/// Tells the node that has made a ticket that all of its content has arrived, if that node is connected. Cancel safe.
+/// Tells the node that has made a ticket that all of its content has arrived. For public content, only if that node is
+/// connected. Cancel safe.
 pub(crate) async fn confirm(node: &NodeState, got: &GetParams) {
     let send = async {
         let is_whole =
             got.bytes.is_none() && got.depth.is_none() && !got.output.as_deref().is_some_and(is_spooled);
         let ticket = got.ticket.as_ref().filter(|ticket| is_whole && *ticket.target() == got.cid)?;
         let peer = PeerId::from_bytes(ticket.peer()).ok()?;
-        node.net.peers().await.ok()?.iter().find(|known| known.peer == peer)?;
+        if ticket.is_private() {
+            // Stored content has needed no connection, but its sender may wait for one download.
+            let addresses = ticket.addresses().filter_map(|address| address.to_vec().try_into().ok());
+            node.net.connect(peer, addresses.collect()).await.ok()?;
+        } else {
+            node.net.peers().await.ok()?.iter().find(|known| known.peer == peer)?;
+        }
         let mut stream = node.net.open_stream(peer, DOWNLOADED).await.ok()?;
         stream.write_all(&got.cid.cid.to_bytes()).await.ok()?;
         stream.close().await.ok()?;

@@ -19,9 +19,17 @@ pub mod offer;
 pub mod query;
 mod signature;
 pub mod small;
+mod sparse;
 pub mod summary;
 mod text;
 pub mod transfer;
+
+#[doc(hidden)]
+pub mod internal {
+    //! Items for the other crates of pop, which can change in any release.
+
+    pub use crate::sparse::{Gap, SPARSE, SparseRequest};
+}
 
 pub use crate::error::WireError;
 pub use crate::frame::{BlockHeader, Frame, FrameDecoder, decode, encode};

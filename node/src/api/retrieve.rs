@@ -19,12 +19,12 @@ use pop_exchange::offer::OfferStrategy;
 use pop_limiter::TrafficCapReached;
 use pop_net::{Multiaddr, PeerId};
 use pop_retrieval::{
-    DEFAULT_PROVIDERS, FetchObserver, FetchRequest, PrivateRetrieval, Purchase, RetrievalJob, Retrieved,
-    SourceChoice, SourceKind,
+    DEFAULT_PROVIDERS, FetchObserver, FetchRequest, Fetched, PrivateRetrieval, Purchase, RetrievalJob,
+    Retrieved, SourceChoice, SourceKind,
 };
 use pop_rpc::{
-    ErrorCode, Extended, GetParams, GetResult, OutputOptions, ProviderShare, Reporter, Source, Ticket,
-    TicketAccess,
+    ErrorCode, EventCause, Extended, GetParams, GetResult, OutputOptions, ProviderShare, Reporter, Source,
+    Ticket, TicketAccess,
 };
 use pop_store::internal::{InPlace, Objects};
 use pop_store::{Staging, Store};
@@ -66,16 +66,19 @@ pub(super) async fn get(
     call: Extended<GetParams, OutputOptions>,
     progress: Reporter,
 ) -> Result<GetResult> {
-    let result = Box::pin(try_get(node, call.clone(), progress.clone())).await;
+    let mut result = Box::pin(try_get(node, call.clone(), progress.clone())).await;
     // A reused file of the output has changed meanwhile. A second attempt retrieves its blocks.
     let has_lost_blocks = result.as_ref().is_err_and(|error| error.0.code == ErrorCode::Storage)
         && in_place::download_folder(&node.repo).is_some()
         && in_place::stores(node).any(|store| InPlace(&store).take_change().is_some());
-    if !has_lost_blocks {
-        return result;
+    if has_lost_blocks {
+        progress.set_failure_cause(None);
+        result = Box::pin(try_get(node, call.clone(), progress.clone())).await;
     }
-    progress.set_failure_cause(None);
-    Box::pin(try_get(node, call, progress)).await
+    if result.is_ok() || progress.failure_cause() == Some(EventCause::Renamed) {
+        crate::shares::confirm(node, &call.params).await;
+    }
+    result
 }
 
 /// Makes one attempt of [`get`].
@@ -138,7 +141,6 @@ async fn try_get(
     })
     .await?;
     (got.cid, got.size, got.left_out) = (cid.into(), size, left_out);
-    crate::shares::confirm(node, &params).await;
     Ok(got)
 }
 
@@ -396,10 +398,20 @@ fn to_api_result(params: &GetParams, retrieved: Retrieved) -> GetResult {
         _ => (Source::Gateway, name.clone(), name.filter(|name| name.starts_with("http")).map(|_| "http")),
     };
     GetResult {
-        size: fetched.size,
         source,
         provider,
         transport: transport.map(str::to_owned),
+        ..result_from_peers(params, fetched)
+    }
+}
+
+/// Converts the result of deals to the API type.
+fn result_from_peers(params: &GetParams, fetched: Fetched) -> GetResult {
+    GetResult {
+        size: fetched.size,
+        source: Source::Network,
+        provider: fetched.provider.map(|peer| peer.to_string()),
+        transport: fetched.transport.map(|kind| kind.as_str().to_owned()),
         providers: fetched.purchases.into_iter().map(provider_share).collect(),
         offers: fetched.offers,
         spent_atto: fetched.spent,

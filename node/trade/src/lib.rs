@@ -15,6 +15,7 @@ mod restart;
 mod router;
 mod routing;
 mod shared;
+mod sparse;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -37,6 +38,7 @@ use pop_task::{Pool, error_chain, unix_seconds};
 use pop_units::{AttoFil, ByteCount};
 use pop_wallet::{Wallet, WalletError};
 use pop_wire::cluster::MemberStats;
+use pop_wire::internal::SPARSE;
 use pop_wire::{
     CLUSTER, DISPATCH, INTERLEDGER, JOIN, MEMBER_BULK, MEMBER_HTTP, OFFER, RECORDS, SIGNED_RECORDS, SMALL,
     SUMMARY, TRANSFER, query_topic,
@@ -79,6 +81,7 @@ pub mod internal {
     pub use crate::cluster::roster::{Roster, RosterEntry};
     pub use crate::restart::{EndlessResponse, member_requests};
     pub use crate::shared::MemberRequests;
+    pub use crate::sparse::{SparseFetched, fetch_sparse};
 }
 
 /// The interval at which expired retrievals are discarded. They expire after days.
@@ -113,6 +116,7 @@ pub fn topics(regions: &[impl AsRef<str>]) -> Vec<String> {
 pub fn protocols() -> Vec<String> {
     [
         TRANSFER,
+        SPARSE,
         OFFER,
         SMALL,
         DISPATCH,

@@ -9,6 +9,7 @@ pub(crate) mod debts;
 pub(crate) mod earlier_payments;
 pub(crate) mod offers;
 mod small;
+mod sparse;
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -20,6 +21,7 @@ use parking_lot::Mutex;
 use pop_exchange::replicate::PullTokens;
 use pop_limiter::RateLimiter;
 use pop_net::PeerId;
+use pop_wire::internal::SPARSE;
 use pop_wire::{SMALL, TRANSFER};
 
 use self::aborted::DealAborted;
@@ -89,7 +91,9 @@ impl ProviderState {
 
     /// Registers the protocols for deals and for small content.
     pub(crate) fn register(self: &Arc<Self>, router: &mut Router) {
-        router.serve(InboundProtocol::new(TRANSFER, TRANSFERS), self, deal::serve_deal);
+        let deals = InboundProtocol::new(TRANSFER, TRANSFERS);
+        router.serve(deals.with_id(SPARSE), self, sparse::serve);
+        router.serve(deals, self, deal::serve_deal);
         router.serve(InboundProtocol::new(SMALL, SMALL_REQUESTS).with_rate(SMALL_RATE), self, small::serve);
     }
 

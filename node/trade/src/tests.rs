@@ -63,6 +63,7 @@ mod replication;
 mod routing;
 mod several;
 mod small;
+mod sparse;
 
 /// Generous, because these tests may run alongside a compiler.
 const DEADLINE: Duration = Duration::from_secs(180);

@@ -45,8 +45,9 @@ impl Counterpart {
         if found.is_dir() { self.entries(data) } else { self.parts(data, found.len()) }.unwrap_or_default()
     }
 
-    /// Returns the block if it is a leaf that the file has, and the metadata of the file. Blocks the thread.
-    pub fn read_leaf(&self) -> Option<(Block, Metadata)> {
+    /// Returns the block if it is a leaf that the file has, and the metadata of the file. `stated` are the attributes of the block
+    /// according to its provider; without them, those of the file are tried. Blocks the thread.
+    pub fn read_leaf(&self, stated: Option<Attributes>) -> Option<(Block, Metadata)> {
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let file = File::from(rustix::fs::open(&*self.path, flags, Mode::empty()).ok()?);
         let found = file.metadata().ok().filter(Metadata::is_file)?;
@@ -64,6 +65,8 @@ impl Counterpart {
         };
         let block = if self.part.is_some() {
             [UnixFsKind::File, UnixFsKind::Raw].into_iter().find_map(|kind| verify(kind, Attributes::NONE))
+        } else if let Some(stated) = stated {
+            verify(UnixFsKind::File, stated)
         } else {
             let own = Attributes::from_metadata(&found);
             let usual = USUAL_MODES.map(|mode| Attributes { mode: Some(mode), ..own });

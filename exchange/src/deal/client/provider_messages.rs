@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use pop_dag::Cid;
 use pop_units::ByteCount;
 use pop_wire::transfer::{AdvanceTerms, ProviderMessage};
 use pop_wire::{ByteBuf, DealId};
@@ -34,6 +35,22 @@ impl Client {
             ProviderMessage::End { blocks, sent } => self.on_end(blocks, sent),
             ProviderMessage::Receipt { .. } => self.on_receipt(),
         }
+    }
+
+    /// Skips the next block of a sparse deal with everything below it, and returns its CID. That is only for the crates of this
+    /// workspace.
+    ///
+    /// # Errors
+    /// No block is expected, or it is on the path of the scope.
+    #[doc(hidden)]
+    pub fn on_gap(&mut self, now: Instant) -> Result<Cid, TransferError> {
+        self.expect_state(&[ClientState::Flowing], "gap")?;
+        let cid = *self.walk.want().ok_or(TransferError::Unwanted { seq: self.blocks })?;
+        self.walk
+            .skip_missing()
+            .map_err(|source| TransferError::Traversal { cid, source: Box::new(source) })?;
+        self.last_progress = now;
+        Ok(cid)
     }
 
     /// Starts the transfer after the provider has accepted the deal. If it is not free, returns the step in which the

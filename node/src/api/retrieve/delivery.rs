@@ -1,21 +1,26 @@
 //! The retrieval for an output, in steps: the listing, the comparison with the output, and then what can be delivered.
 
+mod sparse;
+mod target_check;
+
+use std::collections::HashMap;
+
 use futures::future::join_all;
 use pop_api_error::{ApiError, Result};
 use pop_content::CancellableStore;
 use pop_content::early_output::OutputJob;
 use pop_content::get::stored_size;
-use pop_content::internal::{Outline, OutputDisk, reuse_level};
+use pop_content::internal::{Outline, reuse_level};
 use pop_dag::internal::Counterpart;
-use pop_dag::unixfs::{EntryKind, MAX_TREE_DEPTH};
+use pop_dag::unixfs::MAX_TREE_DEPTH;
 use pop_dag::{Cid, DagScope, Scope, is_leaf};
 use pop_retrieval::staging::stage;
 use pop_rpc::{CidPath, ErrorCode, EventCause, GetParams, GetResult, Reporter, Ticket};
-use pop_store::internal::InPlace;
 use pop_store::{Ref, Store};
 use pop_task::{Cancel, unix_seconds};
 use pop_units::{ByteCount, PricePerByte};
 
+use self::sparse::Leaves;
 use super::{blocking_for, result_from_store, retrieve};
 use crate::node::NodeState;
 
@@ -34,8 +39,8 @@ pub(super) struct Delivery<'a> {
     cancel: &'a Cancel,
     /// The result of the steps so far, all of which are free.
     got: GetResult,
-    /// The files that the file system of the output cannot take.
-    too_large: Vec<CidPath>,
+    /// The entries that the output cannot take.
+    skipped: Vec<CidPath>,
 }
 
 impl<'a> Delivery<'a> {
@@ -45,33 +50,25 @@ impl<'a> Delivery<'a> {
         job: &'a OutputJob,
         cancel: &'a Cancel,
     ) -> Self {
-        Self { node, params, job, cancel, got: result_from_store(params), too_large: Vec::new() }
+        Self { node, params, job, cancel, got: result_from_store(params), skipped: Vec::new() }
     }
 
-    /// Compares the listing with the output, if it is stored. Cancel safe.
-    pub(super) async fn check_stored(&self) -> Result<()> {
-        let job = self.job.clone();
-        let check = move |store: &Store| {
-            let Some(outline) = Outline::read(store, &job.target) else { return Ok(()) };
-            OutputDisk::probe(&job.path).map_or(Ok(()), |disk| disk.check(&outline, None, &job.progress))
-        };
-        blocking_for(self.node, self.params, check).await
-    }
-
-    /// Retrieves the content for a temporary node, whose store is on the disk of the output. Cancel safe.
+    /// Retrieves the content for a temporary node. Cancel safe.
     pub(super) async fn download(mut self) -> Result<GetResult> {
         let job = self.job;
         // Without a named peer, each step would search the network again.
         if self.params.ticket.is_none() && self.params.peer.is_none() {
-            self.check_download(self.read_outline(&job.target).await?).await?;
+            self.check_output(self.read_outline(&job.target).await?, false).await?;
         } else if let Some(outline) = self.fetch_outline(&job.target).await? {
             let cid = outline.content.cid;
-            self.check_download(Some(outline)).await?;
-            if !self.too_large.is_empty() {
+            self.check_output(Some(outline), true).await?;
+            self.reuse(cid).await?;
+            if !self.skipped.is_empty() {
+                self.fetch_sparse(Leaves::Whole, None).await?;
+                // Another entry may have the same content as a skipped one.
                 self.fetch_entries().await?;
                 return Ok(self.got);
             }
-            self.reuse(cid).await?;
         }
         let rest = Box::pin(retrieve(self.node, self.params, DagScope::All, &job.progress, None)).await?;
         self.add(rest);
@@ -87,7 +84,7 @@ impl<'a> Delivery<'a> {
         let is_changed = cause == Some(EventCause::FileChanged);
         let is_temporary = crate::in_place::download_folder(&self.node.repo).is_some();
         // A daemon may only have cached a part of a share that has ended.
-        if self.fetch_entries().await.is_ok_and(|count| count > 0)
+        if self.fetch_intact().await.unwrap_or(false)
             && (is_changed || is_temporary || self.got.provider.is_some())
         {
             job.progress.set_failure_cause(None);
@@ -111,37 +108,6 @@ impl<'a> Delivery<'a> {
         error
     }
 
-    /// Finds the files that are too large for the output, and checks that the others can fit.
-    async fn check_download(&mut self, outline: Option<Outline>) -> Result<()> {
-        let output = self.job.path.clone();
-        let disk = self.node.pool.run(move || OutputDisk::probe(&output)).await?;
-        let Some((mut outline, disk)) = outline.zip(disk) else { return Ok(()) };
-        let large_entries = |parent: &CidPath, outline: &Outline| -> Vec<CidPath> {
-            let large = outline.entries.iter().filter(|entry| entry.tsize > disk.max_file);
-            large.take(MAX_LISTINGS).map(|entry| join(parent, &entry.name)).collect()
-        };
-        let mut waiting = large_entries(&self.params.cid, &outline);
-        for _ in 0..MAX_LISTINGS {
-            let Some(path) = waiting.pop().filter(|_| self.params.ticket.is_some()) else { break };
-            let Some(found) = self.fetch_outline(&path).await? else { continue };
-            waiting.extend(large_entries(&path, &found));
-            waiting.truncate(MAX_LISTINGS);
-            if found.content.kind == EntryKind::File && found.content.size > disk.max_file {
-                let note = format!(
-                    "skipping {:?}: the file system allows {} for a file",
-                    path.path.join("/"),
-                    disk.max_file
-                );
-                self.job.progress.note("write", note);
-                outline.content.size = outline.content.size.saturating_sub(found.content.size);
-                self.too_large.push(path);
-            }
-        }
-        let progress = self.job.progress.clone();
-        let check = move |store: &Store| disk.check(&outline, Some(InPlace(store).size()), &progress);
-        blocking_for(self.node, self.params, check).await
-    }
-
     /// Retrieves the DAG of `cid` level by level, as long as the output may have leaves of the next one.
     async fn reuse(&mut self, cid: Cid) -> Result<()> {
         let job = self.job;
@@ -152,22 +118,34 @@ impl<'a> Delivery<'a> {
         let open = move |store: &Store| Ok(stage(store, "fetch:output", root)?);
         let staging = blocking_for(self.node, self.params, open).await?;
         let mut level = vec![Counterpart { cid, path: path.into(), part: None }];
+        let mut attributes = HashMap::new();
         for depth in 1..=MAX_TREE_DEPTH {
             let staging = staging.clone();
             let cancel = self.cancel.clone();
             let progress = job.progress.clone();
-            level = self.node.pool.run(move || reuse_level(&staging, &level, &cancel, &progress)).await??;
+            level = self
+                .node
+                .pool
+                .run(move || reuse_level(&staging, &level, &attributes, &cancel, &progress))
+                .await??;
             if level.is_empty() {
                 break;
             }
-            let got = self.fetch(&job.target, DagScope::All, Some(depth), &job.progress).await?;
-            self.add(got);
+            let found = self.fetch_sparse(Leaves::Attributes, Some(depth)).await?;
+            if found.is_none() {
+                if !self.skipped.is_empty() {
+                    break;
+                }
+                let got = self.fetch(&job.target, DagScope::All, Some(depth), &job.progress).await?;
+                self.add(got);
+            }
+            attributes = found.unwrap_or_default();
         }
         Ok(())
     }
 
-    /// Retrieves a directory entry by entry, without the files that are too large or have changed at the provider. A deal
-    /// cannot leave out a file. Returns the number of complete entries.
+    /// Retrieves a directory entry by entry, without the entries that are skipped or have changed at the provider. That is slow,
+    /// but needs no sparse deal. Returns the number of complete entries.
     async fn fetch_entries(&mut self) -> Result<usize> {
         let root = self.params.cid.cid;
         blocking_for(self.node, self.params, move |store| commit_arrived(store, root)).await?;
@@ -176,6 +154,9 @@ impl<'a> Delivery<'a> {
         let mut waiting = vec![self.params.cid.clone()];
         for _ in 0..MAX_LISTINGS {
             let Some(parent) = waiting.pop() else { break };
+            if self.skipped.contains(&parent) {
+                continue;
+            }
             let outline =
                 unless_changed(self.fetch_outline(&parent).await, self.params, &self.job.progress)?.flatten();
             let entries = outline.map(|outline| outline.entries).unwrap_or_default();
@@ -192,7 +173,7 @@ impl<'a> Delivery<'a> {
                             self.add(got);
                             count += 1;
                         }
-                        None if failures >= MAX_FAILURES + self.too_large.len() => return Ok(count),
+                        None if failures >= MAX_FAILURES + self.skipped.len() => return Ok(count),
                         None if is_leaf(&entry.cid) || waiting.len() >= MAX_LISTINGS => {}
                         None => waiting.push(join(&parent, &entry.name)),
                     }
@@ -210,7 +191,7 @@ impl<'a> Delivery<'a> {
 
     /// Retrieves an entry. Returns `None` if it is or has a file that cannot be delivered.
     async fn fetch_entry(&self, entry: CidPath, cid: Cid) -> Result<Option<GetResult>> {
-        if self.too_large.iter().any(|file| file.path.starts_with(&entry.path)) {
+        if self.skipped.iter().any(|file| file.path.starts_with(&entry.path)) {
             return Ok(None);
         }
         // By its path, each entry would be searched in its directory again.
@@ -281,8 +262,8 @@ impl<'a> Delivery<'a> {
     }
 }
 
-/// Returns whether a retrieval may have failed for a file that has changed at the provider. If that file has a stored mode, the
-/// provider reads it for the offer, and then makes none.
+/// Returns whether a retrieval may have failed for a file that has changed at the provider. If that file has a stored mode, an
+/// older provider reads it for the offer, and then makes none.
 pub(super) fn may_be_changed(error: &ApiError, params: &GetParams, progress: &Reporter) -> bool {
     progress.failure_cause() == Some(EventCause::FileChanged)
         || (error.0.code == ErrorCode::NotFound && params.ticket.as_ref().is_some_and(Ticket::is_private))

@@ -23,7 +23,7 @@ use pop_wire::{Frame, Reason, limit};
 use tokio::time::{interval_at, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::params::{DealPayment, PurchaseParams};
+pub(crate) use self::params::{DealPayment, PurchaseParams, SparseDeals};
 use super::ClientState;
 use super::block_pipeline::{BlockPipeline, ReceivedBlock, StagedBatch, wait_and_clear};
 use crate::payments::{DealError, Delivery, PaymentError, Payments};
@@ -84,6 +84,7 @@ pub(crate) async fn run_client(
         observer,
         label,
         timeout,
+        sparse,
     } = purchase;
     // Few deals at a time have a large credit window.
     let is_large = background.is_none() && terms.size > LARGE_WINDOW;
@@ -114,6 +115,7 @@ pub(crate) async fn run_client(
         paid_for: ByteCount::ZERO,
         totals: DealTotals { transport: label.transport, ..DealTotals::default() },
         is_closed: false,
+        sparse,
         stop,
         progress,
         active: state.shared.active_deals.begin(label, Instant::now()),
@@ -162,11 +164,13 @@ struct ClientDeal<'a> {
     stop: CancellationToken,
     progress: &'a mut (dyn FnMut(&Client) + Send),
     active: ActiveDeal,
+    sparse: Option<Arc<SparseDeals>>,
 }
 
 impl ClientDeal<'_> {
     /// Opens the deal, and receives blocks and pays for them until the deal is complete.
     async fn run(&mut self, open: &ClientMessage) -> Result<(), DealError> {
+        self.sparse.iter().try_for_each(|sparse| self.writer.queue(&sparse.request))?;
         self.writer.send(open).await?;
         let mut check = interval_at((Instant::now() + PROGRESS_CHECK).into(), PROGRESS_CHECK);
         while !self.client.is_done() {
@@ -219,6 +223,12 @@ impl ClientDeal<'_> {
                 Err(fault) => return Err(fault.into()),
             },
             Some(control @ Frame::Control(_)) => {
+                if let Some(sparse) = &self.sparse
+                    && let Ok(gap) = decode_message(&control)
+                {
+                    sparse.record(self.client.on_gap(now)?, gap);
+                    return Ok(());
+                }
                 let message: ProviderMessage = decode_message(&control).map_err(TransferError::from)?;
                 message.check().map_err(TransferError::from)?;
                 // The payment that is under way lets the provider send the blocks that complete a batch.

@@ -33,6 +33,7 @@ use self::levels::Levels;
 use self::retry::Retry;
 use self::small::FirstAnswer;
 use super::ClientState;
+use super::deal::SparseDeals;
 use super::error::FetchError;
 use super::offer_search::OfferSearch;
 
@@ -75,6 +76,21 @@ pub(crate) async fn buy(
         tracing::debug!(%root, ?routing, ?transfer, vouchers, "content retrieved");
     }
     (totals, result)
+}
+
+/// Stages the missing blocks that the provider does not leave out.
+pub(crate) async fn buy_sparse(
+    state: &Arc<ClientState>,
+    staged: &StagedRetrieval,
+    request: FetchRequest,
+    sparse: Arc<SparseDeals>,
+) -> Result<Fetched, FetchError> {
+    let context =
+        RetrievalContext { sparse: Some(sparse), ..RetrievalContext::new(state, request, staged, &|| ()) };
+    let mut retrieval = RunningRetrieval::new(context);
+    let result = retrieval.fetch_missing(staged).await;
+    result.inspect_err(|error| staged.progress.set_failure_cause(Some(error.event_cause())))?;
+    Ok(retrieval.buyer.totals.into_fetched())
 }
 
 /// The state of a retrieval that is running.
@@ -182,12 +198,23 @@ impl<'a> RunningRetrieval<'a> {
                 Box::pin(self.try_several_offers(signed, survey, offers, lock)).await?,
             ));
         }
-        let is_level = self.levels.should_buy_level(&survey, &signed.offer, lock);
+        let RetrievalContext { request, sparse, .. } = &self.buyer.context;
+        let is_sparse = sparse.is_some();
+        let is_level = !is_sparse && self.levels.should_buy_level(&survey, &signed.offer, request, lock);
         let missing = if is_level { survey.finish_without_descendants()? } else { survey.finish()? };
         if missing.walk.want().is_none() {
             return Ok(ControlFlow::Break(missing.walk.target().copied()));
         }
-        Ok(ControlFlow::Continue(self.try_offer_alone(signed, missing, offers, lock).await))
+        let before = self.buyer.totals.bought.bytes;
+        Ok(match self.try_offer_alone(signed, missing, offers, lock).await {
+            // The gaps alone fill the list of missing blocks, so the next deal would be the same.
+            AttemptOutcome::Part
+                if is_sparse && self.buyer.totals.bought.bytes == before && !lock.is_yielding() =>
+            {
+                ControlFlow::Break(None)
+            }
+            outcome => ControlFlow::Continue(outcome),
+        })
     }
 
     /// Returns the reason why no offer was of use.

@@ -29,7 +29,7 @@ pub(super) async fn serve_deal(cache: Arc<SharedCache>, peer: RemotePeer, stream
             let terms = retrieve.as_deref().and_then(|terms| allowed_terms(cache.relation(&peer.id), terms));
             return serve_member(&cache, &peer, &open, terms.as_ref(), &mut reader, &mut writer).await;
         }
-        run_deal(&cache.provider, &peer, &open, legacy_start, &mut reader, &mut writer).await
+        run_deal(&cache.provider, &peer, &open, legacy_start, None, &mut reader, &mut writer).await
     };
     let result = served.await;
     close_deal(result, &peer, reader, writer).await;

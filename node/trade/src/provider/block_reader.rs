@@ -2,14 +2,17 @@
 
 use std::any::Any;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes as Buf;
-use pop_dag::{BlockSource, Cid, Walk};
+use pop_dag::unixfs::{Attributes, FileNode, read_attributes};
+use pop_dag::{BlockSource, Cid, SourceError, Walk};
 use pop_exchange::deal::survey;
 use pop_serving::{Retrieval, RetrievalError, RetrievalProgress, SharedBlocks};
 use pop_task::error_chain;
 use pop_units::ByteCount;
 use pop_wire::BlockHeader;
+use pop_wire::internal::{Gap, SparseRequest};
 use pop_wire::transfer::{DealRequest, RefusalCode};
 use tokio::sync::watch;
 
@@ -21,6 +24,14 @@ use crate::shared::Shared;
 const BATCH: ByteCount = ByteCount::new(2 << 20);
 /// Maximum number of blocks to read ahead, regardless of their size.
 const BATCH_BLOCKS: usize = 4096;
+/// What a gap counts for in a batch. It may have taken the read of a whole block.
+const GAP_WEIGHT: ByteCount = ByteCount::new(64 << 10);
+
+/// What a deal sends for a block.
+pub(super) enum Outgoing {
+    Block(BlockHeader, Buf),
+    Gap { gap: Gap, read_time: Duration },
+}
 
 /// Content that this node sends to a client while it is still retrieving it.
 pub(crate) struct ArrivingContent {
@@ -69,31 +80,41 @@ pub(crate) async fn walk_missing(shared: &Shared, blocks: &SharedBlocks, open: &
         let not_here = |e: &dyn std::error::Error| DealAborted::new(RefusalCode::NotHere, e);
         let mut walk = Walk::new(root, &scope).map_err(|e| not_here(&e))?;
         let first = walk.want().copied();
-        survey::replay(&mut walk, &held, |cid| read_stored_block(&*blocks, cid))?;
+        survey::replay(&mut walk, &held, |cid| match blocks.block(cid) {
+            // A block in a file has no links, and the client has its bytes.
+            Err(error) if is_file_changed(&error) => Ok(Buf::new()),
+            read => read.map_err(|error| read_error(cid, &error))?.ok_or_else(|| missing_block(cid)),
+        })?;
         // Report a missing root before the deal is accepted.
         if let Some(cid) = first {
-            read_stored_block(&*blocks, &cid)?;
+            blocks
+                .block(&cid)
+                .map_err(|error| read_error(&cid, &error))?
+                .ok_or_else(|| missing_block(&cid))?;
         }
         Ok(walk)
     });
     walked.await?
 }
 
-/// Reads a stored block for a client and verifies its checksum. Blocks the thread.
-fn read_block(blocks: &dyn BlockSource, cid: &Cid) -> Result<Option<Buf>> {
-    blocks.block(cid).map_err(|error| {
-        if let Some(changed @ pop_store::Error::FileChanged { path, what, .. }) = error.0.downcast_ref() {
-            tracing::warn!(path = %path.display(), what, "cannot send a file that was added in place");
-            return DealAborted::new(RefusalCode::NotHere, changed);
-        }
-        tracing::error!(%cid, error = %error_chain(&error), "cannot read a block; `pop gc --verify` finds all damaged blocks");
-        DealAborted::new(RefusalCode::Internal, "a block cannot be read")
-    })
+/// Logs why a block cannot be read, and returns the error for the client.
+fn read_error(cid: &Cid, error: &SourceError) -> DealAborted {
+    if let Some(changed @ pop_store::Error::FileChanged { path, what, .. }) = error.0.downcast_ref() {
+        tracing::warn!(path = %path.display(), what, "cannot send a file that was added in place");
+        return DealAborted::new(RefusalCode::NotHere, changed);
+    }
+    tracing::error!(%cid, error = %error_chain(error), "cannot read a block; `pop gc --verify` finds all damaged blocks");
+    DealAborted::new(RefusalCode::Internal, "a block cannot be read")
 }
 
-/// Like [`read_block`], but fails if the block is missing.
-fn read_stored_block(blocks: &dyn BlockSource, cid: &Cid) -> Result<Buf> {
-    read_block(blocks, cid)?.ok_or_else(|| missing_block(cid))
+fn is_file_changed(error: &SourceError) -> bool {
+    matches!(error.0.downcast_ref(), Some(pop_store::Error::FileChanged { .. }))
+}
+
+/// Returns the gap for a block that is a whole file with attributes.
+fn file_gap(cid: &Cid, data: &Buf) -> Option<Gap> {
+    let attributes = Some(read_attributes(cid, data)).filter(|found| *found != Attributes::NONE)?;
+    (FileNode::decode(cid, data, None).ok()?.child_count() == 0).then(|| Gap::for_file(attributes))
 }
 
 /// Returns the error for a deal that needs a block that is not stored.
@@ -108,11 +129,21 @@ pub(crate) struct BlockReader {
     seq: u64,
     /// Set if the content is still being retrieved.
     arriving: Option<ArrivingContent>,
+    /// Set for a sparse deal. Its skipped blocks are sorted.
+    sparse: Option<SparseRequest>,
 }
 
 impl BlockReader {
     pub(crate) fn new(blocks: SharedBlocks, walk: Walk, arriving: Option<ArrivingContent>) -> Self {
-        Self { blocks, walk, seq: 0, arriving }
+        Self { blocks, walk, seq: 0, arriving, sparse: None }
+    }
+
+    /// Lets the reader leave out blocks, if the deal is sparse.
+    pub(super) fn with_gaps(self, mut sparse: Option<SparseRequest>) -> Self {
+        if let Some(sparse) = &mut sparse {
+            sparse.skip.sort_unstable();
+        }
+        Self { sparse, ..self }
     }
 
     /// Sets the sequence number of the next block.
@@ -131,12 +162,23 @@ impl BlockReader {
     }
 
     /// Reads the next batch, which is empty at the end, and while the next block has not arrived. Blocks the thread.
-    pub(super) fn read_batch(mut self) -> Result<(Self, Vec<(BlockHeader, Buf)>)> {
+    pub(super) fn read_batch(mut self) -> Result<(Self, Vec<Outgoing>)> {
         let (mut batch, mut size) = (Vec::new(), ByteCount::ZERO);
         // Checked before the blocks are read, so that none that arrives in between is missed.
         let is_running = self.arriving.as_mut().map_or(Ok(false), ArrivingContent::is_running);
-        while let Some(cid) = self.walk.want().copied() {
-            let Some(data) = read_block(&*self.blocks, &cid)? else {
+        while let Some(cid) = self.walk.want().copied().filter(|_| size < BATCH && batch.len() < BATCH_BLOCKS)
+        {
+            let begun = Instant::now();
+            let read = self.blocks.block(&cid);
+            // The blocks of the path cannot be left out.
+            if let Some(gap) = self.find_gap(&cid, &read)
+                && self.walk.skip_missing().is_ok()
+            {
+                batch.push(Outgoing::Gap { gap, read_time: begun.elapsed() });
+                size = size.saturating_add(GAP_WEIGHT);
+                continue;
+            }
+            let Some(data) = read.map_err(|error| read_error(&cid, &error))? else {
                 if is_running? {
                     break;
                 }
@@ -147,12 +189,19 @@ impl BlockReader {
             let len = u32::try_from(data.len())
                 .map_err(|_| DealAborted::new(RefusalCode::Internal, "a block is too large"))?;
             size = size.saturating_add(ByteCount::of(&data));
-            batch.push((BlockHeader::new(&cid, len, self.seq), data));
+            batch.push(Outgoing::Block(BlockHeader::new(&cid, len, self.seq), data));
             self.seq = self.seq.saturating_add(1);
-            if size >= BATCH || batch.len() >= BATCH_BLOCKS {
-                break;
-            }
         }
         Ok((self, batch))
+    }
+
+    /// Returns what a sparse deal sends instead of a block.
+    fn find_gap(&self, cid: &Cid, read: &Result<Option<Buf>, SourceError>) -> Option<Gap> {
+        let sparse = self.sparse.as_ref()?;
+        match read {
+            _ if sparse.skip.binary_search(cid).is_ok() => Some(Gap::Skipped),
+            Err(error) => is_file_changed(error).then_some(Gap::Skipped),
+            Ok(data) => file_gap(cid, data.as_ref().filter(|_| sparse.attributes_only)?),
+        }
     }
 }

@@ -6,8 +6,6 @@ mod client_messages;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes as Buf;
-
 use parking_lot::Mutex;
 use pop_dag::Cid;
 use pop_exchange::deal::provider::{ClosingStep, SendStep};
@@ -19,15 +17,16 @@ use pop_store::{CompletedTransfer, Store};
 use pop_task::{error_chain, unix_seconds};
 use pop_units::{AttoFil, ByteCount};
 use pop_wallet::SaleDetails;
+use pop_wire::internal::SparseRequest;
 use pop_wire::legacy::{LegacyAccept, LegacyOpen};
 use pop_wire::transfer::{ClientMessage, DealRequest, Grant, ProviderMessage, RefusalCode, Wanted};
-use pop_wire::{BlockHeader, Reason, limit};
+use pop_wire::{Reason, limit};
 use tokio::sync::Notify;
 use tokio::time::{sleep, sleep_until};
 
 use super::aborted::DealAborted;
 use super::admission::{AdmittedDeal, admit};
-use super::block_reader::{ArrivingContent, BlockReader, walk_missing};
+use super::block_reader::{ArrivingContent, BlockReader, Outgoing, walk_missing};
 use super::deal_pool::DealPermit;
 use super::debts::DebtGuard;
 use super::earlier_payments::wait_for_debt_payment;
@@ -54,7 +53,7 @@ pub(crate) async fn serve_deal(state: Arc<ProviderState>, peer: RemotePeer, stre
     let (mut reader, mut writer) = split_stream(stream);
     let served = async {
         let (open, legacy_start) = read_request(&state, &mut reader).await?;
-        run_deal(&state, &peer, &open, legacy_start, &mut reader, &mut writer).await
+        run_deal(&state, &peer, &open, legacy_start, None, &mut reader, &mut writer).await
     };
     let result = served.await;
     close_deal(result, &peer, reader, writer).await;
@@ -90,6 +89,7 @@ pub(crate) async fn run_deal(
     peer: &RemotePeer,
     open: &DealRequest,
     legacy_start: Option<u64>,
+    sparse: Option<SparseRequest>,
     reader: &mut Reader,
     writer: &mut Writer,
 ) -> Result<ActiveDeal> {
@@ -132,7 +132,7 @@ pub(crate) async fn run_deal(
     let active = state.shared.active_deals.begin(label, Instant::now());
     let served = ServedDeal::new(state, &debt, channel, permit, &active, provider);
     let blocks = BlockReader::new(blocks, walk, None).starting_at(legacy_start.unwrap_or_default());
-    let sending = served.run(reader, served.send(writer, blocks));
+    let sending = served.run(reader, served.send(writer, blocks.with_gaps(sparse)));
     let result = served.run_with_payments(sending, advance.map(|(payments, _)| payments)).await;
     let provider = served.into_provider();
     if !provider.paid().is_zero() {
@@ -316,8 +316,21 @@ impl<'a> ServedDeal<'a> {
     }
 
     /// Sends a batch of blocks. Returns false if the client needs no more blocks.
-    async fn send_batch(&self, writer: &mut Writer, batch: Vec<(BlockHeader, Buf)>) -> Result<bool> {
-        for (header, data) in batch {
+    async fn send_batch(&self, writer: &mut Writer, batch: Vec<Outgoing>) -> Result<bool> {
+        let mut has_gaps = false;
+        for next in batch {
+            let (header, data) = match next {
+                Outgoing::Block(header, data) => (header, data),
+                Outgoing::Gap { gap, read_time } => {
+                    self.provider.lock().on_blocks_awaited(read_time, Instant::now());
+                    if !self.wait_to_send(writer, ByteCount::ZERO).await? {
+                        return Ok(false);
+                    }
+                    writer.queue(&gap)?;
+                    has_gaps = true;
+                    continue;
+                }
+            };
             let size = ByteCount::of(&data);
             if !self.wait_to_send(writer, size).await? {
                 return Ok(false);
@@ -330,6 +343,10 @@ impl<'a> ServedDeal<'a> {
                 self.active.add(size, now);
             }
             self.provider.lock().on_sent(size, Instant::now());
+        }
+        // Gaps alone would not fill the buffer before the client's timeout.
+        if has_gaps {
+            self.write(writer.flush()).await?;
         }
         Ok(true)
     }

@@ -162,9 +162,18 @@ pub(super) fn measure(store: &Store, mut walk: Walk) -> Option<ByteCount> {
         let size = if is_leaf(&cid) && walk.on_leaf_skipped().is_ok() {
             store.size(&cid).ok().flatten()?
         } else {
-            let data = store.get(&cid).ok().flatten()?;
-            walk.on_block(&data).ok()?;
-            ByteCount::of(&data)
+            match store.get(&cid) {
+                // A block in a file has no links. The deal tells the client about the change.
+                Err(pop_store::Error::FileChanged { .. }) => {
+                    walk.on_block(&[]).ok()?;
+                    store.size(&cid).ok().flatten()?
+                }
+                read => {
+                    let data = read.ok().flatten()?;
+                    walk.on_block(&data).ok()?;
+                    ByteCount::of(&data)
+                }
+            }
         };
         sum = sum.saturating_add(size);
     }

@@ -2,6 +2,99 @@
 
 use super::*;
 
+/// Writes the folder `t` with files of `size` bytes in four subfolders. Returns their paths in the order of a transfer.
+fn write_folder(user: &Node, count: usize, size: usize) -> Vec<String> {
+    let names: Vec<_> = (0..count).map(|index| format!("t/{}/{index:03}", index * 4 / count)).collect();
+    for (name, content) in names.iter().zip(random_bytes(count * size, 1).chunks(size)) {
+        fs::create_dir_all(user.file(name).parent().unwrap()).unwrap();
+        fs::write(user.file(name), content).unwrap();
+    }
+    names
+}
+
+fn share_folder(sender: &Node, flags: &[&str]) -> Running {
+    Running::start(pop(sender, &["share", "--standalone", "t"]).args(flags))
+}
+
+/// Shares and receives the folder `t`, and returns the size of the transferred blocks.
+fn send_folder(sender: &Node, receiver: &Node, flags: &[&str]) -> u64 {
+    let share = share_folder(sender, flags);
+    let output = pop(receiver, &["--json", "get", &share.ticket(), "-o", "t"]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert_same_folders(sender, receiver);
+    serde_json::from_slice::<Value>(&output.stdout).unwrap()["providers"][0]["size"].as_u64().unwrap()
+}
+
+fn assert_same_folders(sender: &Node, receiver: &Node) {
+    let output =
+        Command::new("diff").arg("-rq").args([sender.file("t"), receiver.file("t")]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+fn the_intact_files_arrive_however_many_are_gone_before_them() {
+    for flags in [&[][..], &["--preserve"], &["--public", "--preserve"]] {
+        let sender = Node::new(&[]).unwrap();
+        let names = write_folder(&sender, 200, 5000);
+        let share = share_folder(&sender, flags);
+        let ticket = share.ticket();
+        names[..140].iter().for_each(|name| fs::remove_file(sender.file(name)).unwrap());
+        for receiver in [Node::new(&[]).unwrap(), Node::start(&[]).unwrap()] {
+            let (code, errors) = outcome(&mut pop(&receiver, &["get", &ticket]));
+            assert!(code == 5 && errors.contains("140 skipped"), "{flags:?} {code}: {errors}");
+            assert_same_folders(&sender, &receiver);
+        }
+    }
+}
+
+#[test]
+fn a_moved_folder_writes_nothing() {
+    let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
+    write_folder(&sender, 200, 5000);
+    let share = share_folder(&sender, &[]);
+    let ticket = share.ticket();
+    fs::rename(sender.file("t"), sender.file("moved")).unwrap();
+    let (code, errors) = outcome(&mut pop(&receiver, &["get", &ticket]));
+    assert!(code == 5 && errors.contains("was moved or deleted"), "{code}: {errors}");
+    assert!(files(&receiver).is_empty());
+}
+
+#[test]
+fn a_file_that_only_the_receiver_still_has_is_not_missed() {
+    let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
+    let names = write_folder(&sender, 8, 5000);
+    send_folder(&sender, &receiver, &["--preserve"]);
+    let share = share_folder(&sender, &["--preserve"]);
+    let ticket = share.ticket();
+    fs::remove_file(sender.file(&names[0])).unwrap();
+    fs::remove_file(receiver.file(&names[7])).unwrap();
+    let (code, errors) = outcome(&mut pop(&receiver, &["get", &ticket, "-o", "t"]));
+    assert!(code == 0 && names.iter().all(|name| receiver.file(name).exists()), "{code}: {errors}");
+}
+
+#[test]
+fn files_with_other_times_are_reused_and_get_those_of_the_sender() {
+    let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
+    let names = write_folder(&sender, 20, 50_000);
+    send_folder(&sender, &receiver, &[]);
+    fs::write(sender.file(&names[3]), random_bytes(50_000, 2)).unwrap();
+    let again = send_folder(&sender, &receiver, &["--preserve"]);
+    assert!((50_000..53_000).contains(&again), "{again}");
+    let time = |user: &Node| user.file(&names[9]).metadata().unwrap().modified().unwrap();
+    assert_eq!(time(&receiver), time(&sender));
+}
+
+#[test]
+fn a_daemon_fetches_only_the_changed_file_and_its_listings() {
+    let sender = Node::new(&[]).unwrap();
+    let receiver = Node::start(&[]).unwrap();
+    let names = write_folder(&sender, 100, 4000);
+    send_folder(&sender, &receiver, &[]);
+    fs::write(sender.file(&names[60]), random_bytes(4000, 2)).unwrap();
+    let again = send_folder(&sender, &receiver, &[]);
+    assert!((4000..6000).contains(&again), "{again}");
+}
+
 #[test]
 fn a_checkout_arrives_clean_or_the_sender_learns_why_not() {
     let user = Node::new(&[]).unwrap();
@@ -41,4 +134,15 @@ fn a_frozen_sender_is_given_up_after_the_timeout() {
     assert_eq!(get.wait(), Some(5));
     let text = get.text();
     assert!(text.contains("no response for") && !text.contains("for 20 s"), "{text}");
+}
+
+#[test]
+fn a_daemon_that_has_the_content_ends_a_share_for_one_download() {
+    let sender = Node::new(&[]).unwrap();
+    let receiver = Node::start(&[]).unwrap();
+    write_folder(&sender, 4, 5000);
+    send_folder(&sender, &receiver, &[]);
+    let mut share = share_folder(&sender, &["--once"]);
+    assert_eq!(outcome(&mut pop(&receiver, &["get", &share.ticket(), "-o", "again"])).0, 0);
+    assert_eq!(share.wait(), Some(0));
 }

@@ -1,21 +1,28 @@
 //! What a client brings to a deal.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pop_dag::Scope;
+use parking_lot::Mutex;
+use pop_dag::unixfs::Attributes;
+use pop_dag::{Cid, Scope};
 use pop_exchange::deal::MissingBlocks;
 use pop_exchange::deal::client::DealTerms;
 use pop_retrieval::FetchObserver;
 use pop_store::Staging;
 use pop_units::{AttoFil, ByteCount, PricePerByte};
 use pop_wallet::LaneReservation;
+use pop_wire::internal::{Gap, SparseRequest};
 use pop_wire::transfer::{DealPayer, Grant};
 use pop_wire::{DealId, limit};
 use tokio_util::sync::CancellationToken;
 
 use crate::payments::{ForwardedPayer, OwnDebt, SpendingReservation};
 use crate::shared::{Background, DealLabel};
+
+/// The number of files whose attributes a sparse retrieval keeps. Those of further ones are dropped.
+const MAX_ATTRIBUTES: usize = 1 << 18;
 
 /// What this node needs for a deal in which it is the client: the offer, the missing blocks and the payment.
 pub(crate) struct PurchaseParams {
@@ -34,6 +41,14 @@ pub(crate) struct PurchaseParams {
     pub(crate) label: DealLabel,
     /// Set if the deal ends after a shorter silence than usual.
     pub(crate) timeout: Option<Duration>,
+    /// Set if the provider may leave out blocks.
+    pub(crate) sparse: Option<Arc<SparseDeals>>,
+}
+
+/// The request for the sparse deals of a retrieval, and the attributes of the files that they have left out.
+pub(crate) struct SparseDeals {
+    pub(crate) request: SparseRequest,
+    pub(crate) attributes: Mutex<HashMap<Cid, Attributes>>,
 }
 
 /// The means with which a deal is paid. A free deal has none.
@@ -49,6 +64,15 @@ pub(crate) struct DealPayment {
     pub(crate) debt: Option<OwnDebt>,
     /// The part of the daily spending limit that is reserved for the deal.
     pub(crate) spending: Option<Arc<SpendingReservation>>,
+}
+
+impl SparseDeals {
+    pub(super) fn record(&self, cid: Cid, gap: Gap) {
+        let mut known = self.attributes.lock();
+        if let Some(attributes) = gap.attributes().filter(|_| known.len() < MAX_ATTRIBUTES) {
+            known.insert(cid, attributes);
+        }
+    }
 }
 
 impl PurchaseParams {
@@ -84,6 +108,7 @@ impl PurchaseParams {
             observer: None,
             label,
             timeout: None,
+            sparse: None,
         }
     }
 }

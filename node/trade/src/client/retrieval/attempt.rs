@@ -10,6 +10,7 @@ use pop_net::{PeerId, Stream};
 use pop_rpc::{EventCause, Progress};
 use pop_task::error_chain;
 use pop_units::{AttoFil, ByteCount};
+use pop_wire::internal::SPARSE;
 use pop_wire::offer::{Offer, SignedOffer};
 use pop_wire::transfer::{RefusalCode, Wanted};
 use pop_wire::{DealId, TRANSFER};
@@ -22,7 +23,6 @@ use super::join::ScopeLock;
 use super::payment::PaymentPlan;
 use super::retry::{Retries, Retry};
 use super::totals::RetrievalTotals;
-use crate::client::ClientState;
 use crate::client::deal::{DealTotals, PurchaseParams, run_client};
 use crate::client::error::deal_cause;
 use crate::payments::{DealError, SpendingReservation};
@@ -188,7 +188,7 @@ impl<'a> Buyer<'a> {
         let (deal, budget) =
             (DealId::new(rand::random()), self.budget().remaining(plan.owed())?.saturating_sub(plan.owed()));
         // This comes before money is deposited, because a payment channel to an unreachable provider would be useless.
-        let mut stream = open_stream(state, offer.provider, size).await?;
+        let mut stream = open_stream(context, offer.provider, size).await?;
         let _priority = state.shared.net.prioritize(offer.provider);
         let reserve = async {
             let (begun, covers_unpaid) = (Instant::now(), self.retries.covers_unpaid);
@@ -197,7 +197,7 @@ impl<'a> Buyer<'a> {
             spending.release_unused_fees();
             context.report_progress(stored, None);
             if begun.elapsed() > STREAM_LIFETIME {
-                stream = open_stream(state, offer.provider, size).await?;
+                stream = open_stream(context, offer.provider, size).await?;
             }
             Ok(reserved)
         };
@@ -215,6 +215,7 @@ impl<'a> Buyer<'a> {
             missing,
             stop,
             background: None,
+            sparse: context.sparse.clone(),
             // A provider that is paid can wait for the chain.
             timeout: offer.price.is_free().then_some(context.request.timeout),
             observer: context.observer.clone(),
@@ -245,7 +246,12 @@ impl<'a> Buyer<'a> {
 }
 
 /// Opens a substream to a provider for a deal of this size.
-async fn open_stream(state: &ClientState, provider: PeerId, size: ByteCount) -> Result<Stream, DealError> {
-    let stream = state.shared.net.open_transfer(provider, TRANSFER, size).await;
+async fn open_stream(
+    context: &RetrievalContext<'_>,
+    provider: PeerId,
+    size: ByteCount,
+) -> Result<Stream, DealError> {
+    let protocol = if context.sparse.is_some() { SPARSE } else { TRANSFER };
+    let stream = context.state.shared.net.open_transfer(provider, protocol, size).await;
     stream.map_err(|e| DealError::Unreachable(e.to_string()))
 }

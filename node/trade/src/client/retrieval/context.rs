@@ -14,6 +14,7 @@ use pop_units::ByteCount;
 use pop_wire::AccessKey;
 
 use crate::client::ClientState;
+use crate::client::deal::SparseDeals;
 use crate::client::error::FetchError;
 use crate::client::offer_search::OfferRequest;
 use crate::payments::DealError;
@@ -34,6 +35,8 @@ pub(super) struct RetrievalContext<'a> {
     pub(super) observer: Option<Arc<dyn FetchObserver>>,
     /// Called for each offer that is used, and whenever bytes arrive.
     pub(super) on_data: &'a (dyn Fn() + Sync),
+    /// Set if the provider may leave out blocks.
+    pub(super) sparse: Option<Arc<SparseDeals>>,
 }
 
 impl<'a> RetrievalContext<'a> {
@@ -50,6 +53,7 @@ impl<'a> RetrievalContext<'a> {
             store,
             staging,
             on_data,
+            sparse: None,
             progress: staged.progress.clone(),
             observer: staged.observer.clone(),
         }

@@ -1,6 +1,8 @@
 //! The decision to buy a DAG level by level, so that blocks that are stored or being bought are not sent.
 
+use pop_dag::DagScope;
 use pop_exchange::deal::LocalBlockScan;
+use pop_retrieval::FetchRequest;
 use pop_units::ByteCount;
 use pop_wire::offer::Offer;
 
@@ -15,6 +17,10 @@ const SMALL_LEVEL: usize = 16;
 /// Free content below this size is fetched in one deal, because an additional round trip would take longer than it
 /// saves.
 const FREE: ByteCount = ByteCount::MIB.saturating_mul(4);
+/// The same for the rest of a tree from a named peer, as after the listing of a ticket. It is often a new version of stored content.
+const FREE_FROM_NAMED: ByteCount = ByteCount::new(128 << 10);
+/// The same if most of that tree is stored: a few times the messages of a deal.
+const FREE_IF_RELATED: ByteCount = ByteCount::new(8 << 10);
 
 /// What a retrieval knows from the levels of the DAG that it has bought separately.
 #[derive(Default)]
@@ -38,10 +44,19 @@ impl Levels {
         &mut self,
         survey: &LocalBlockScan,
         offer: &Offer,
+        request: &FetchRequest,
         lock: &ScopeLock,
     ) -> bool {
         let (stored_blocks, stored_bytes) = (survey.found_blocks(), survey.found_bytes());
-        let is_worthwhile = !offer.price.is_free() || offer.size.saturating_sub(stored_bytes) >= FREE;
+        let rest = offer.size.saturating_sub(stored_bytes);
+        let min_size = if request.what != DagScope::All || request.peers.is_empty() || stored_blocks == 0 {
+            FREE
+        } else if stored_bytes > rest {
+            FREE_IF_RELATED
+        } else {
+            FREE_FROM_NAMED
+        };
+        let is_worthwhile = !offer.price.is_free() || rest >= min_size;
         if !is_worthwhile || !survey.has_missing_branches() || self.count >= LEVELS {
             return false;
         }

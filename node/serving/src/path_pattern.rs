@@ -240,14 +240,18 @@ pub(crate) fn expand(template: &str, placeholders: &[(&str, String)]) -> Option<
 /// Like [`expand`] for a URL. In the values of its query, `&` and `+` are escaped, because they have no meaning in a path.
 pub(crate) fn expand_url(template: &str, placeholders: &[(&str, String)]) -> Option<String> {
     let (url, fragment) = template.split_at(template.find('#').unwrap_or(template.len()));
-    let Some((_, values)) = url.split_once('?').and_then(|(_, query)| query.split_once('=')) else {
+    // The router of an application can have a query in the fragment.
+    let text = [expand_with_query(url, placeholders)?, expand_with_query(fragment, placeholders)?].concat();
+    (text.len() <= MAX_EXPANDED.max(template.len())).then_some(text)
+}
+
+fn expand_with_query(template: &str, placeholders: &[(&str, String)]) -> Option<String> {
+    let Some((_, values)) = template.split_once('?').and_then(|(_, query)| query.split_once('=')) else {
         return expand(template, placeholders);
     };
     let escape = |value: &str| value.replace('&', "%26").replace('+', "%2B");
     let escaped: Vec<_> = placeholders.iter().map(|(name, value)| (*name, escape(value))).collect();
-    let start = expand(url.strip_suffix(values)?, placeholders)?;
-    let text = [start, expand(values, &escaped)?, expand(fragment, placeholders)?].concat();
-    (text.len() <= MAX_EXPANDED.max(template.len())).then_some(text)
+    Some([expand(template.strip_suffix(values)?, placeholders)?, expand(values, &escaped)?].concat())
 }
 
 /// Returns the decoded bytes of a path with their offsets, without repeated slashes. `%2F` becomes NUL.

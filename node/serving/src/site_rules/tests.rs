@@ -56,6 +56,7 @@ fn the_first_matching_rule_gives_the_target() {
             "/t/c++&d%26",
             "301 /s/c++&d%26?q=c%2B%2B%26d%26&a=b+c#c++&d%26",
         ),
+        ("/t/* /#/:splat?q=:splat", "/t/a&b+", "301 /#/a&b+?q=a%26b%2B"),
         ("/t/:tag /s?a=1&q=:tag", "/t/r&b", "301 /s?a=1&q=r%26b"),
         ("/t/* /s?:splat", "/t/a=1&b=2", "301 /s?a=1&b=2"),
         ("/s q=:q /t/:q?q=:q", "/s?q=a+b%2B", "301 /t/a%20b%2B?q=a%20b%2B"),

@@ -2,7 +2,7 @@
 //!
 //! To hide a server must not publish its data and its helpers. So it counts although it is not deployed.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -10,26 +10,48 @@ use std::path::Path;
 use pop_api_error::Result;
 use pop_serving::internal::decode_rules;
 
-use crate::browser_code::is_installed;
-use crate::file_tree::FileTree;
-use crate::server_code::{BUNDLE, exports_handler, is_code, needs_server};
+use crate::browser_code::{VITE_FOLDER, is_installed};
+use crate::file_tree::{FileTree, split};
+use crate::host_settings::NamedCode;
+use crate::server_signs::{
+    BUNDLE, exports_handler, is_among_functions, is_code, is_entry_point, needs_server,
+};
 use crate::working_folder::{is_server, server_folder};
 
 /// The number of entries that are looked at. It bounds the time and the memory of a deploy.
 const MAX_ENTRIES: usize = 2000;
 
-/// The beginnings of such files by their paths. A path with a slash at its end is that of a closed folder.
-pub(crate) type AbsentCode = BTreeMap<String, String>;
+/// What an import has left out, as far as it matters for the other files.
+#[derive(Debug, Default)]
+pub(crate) struct AbsentFiles {
+    /// The beginnings of server code by their paths. A path with a slash at its end is that of a closed folder.
+    pub(crate) servers: BTreeMap<String, String>,
+    /// The paths of the folders named [`VITE_FOLDER`].
+    pub(crate) vite_folders: BTreeSet<String>,
+}
+
+impl AbsentFiles {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.servers.is_empty() && self.vite_folders.is_empty()
+    }
+}
 
 /// Finds the server code in `directory` that is not in `tree`. In `code_folders`, all closed code and closed folders count. Blocks the thread.
-pub(crate) fn find(directory: &Path, tree: &FileTree<'_>, code_folders: &[&str]) -> AbsentCode {
-    let mut servers = AbsentCode::new();
+pub(crate) fn find(
+    directory: &Path,
+    tree: &FileTree<'_>,
+    code_folders: &[&str],
+    named: &NamedCode,
+) -> AbsentFiles {
+    let mut servers = BTreeMap::new();
+    let mut vite_folders = BTreeSet::new();
     let mut pending = VecDeque::from([String::new()]);
     let mut budget = MAX_ENTRIES;
     while let Some(folder) = pending.pop_front() {
         for entry in std::fs::read_dir(directory.join(&folder)).into_iter().flatten().flatten().take(budget) {
             budget = budget.saturating_sub(1);
             let name = entry.file_name().to_string_lossy().into_owned();
+            vite_folders.extend((name == VITE_FOLDER).then(|| format!("{folder}{name}")));
             let Some(found) =
                 entry.metadata().ok().filter(|_| !name.starts_with('.') && !is_installed(&name))
             else {
@@ -41,43 +63,63 @@ pub(crate) fn find(directory: &Path, tree: &FileTree<'_>, code_folders: &[&str])
             if found.is_dir() {
                 let is_deployed = tree.below(&path).next().is_some();
                 servers.extend((is_closed && !is_deployed).then(|| (path.clone(), String::new())));
-                pending.extend(
-                    (is_deployed || is_for_functions || server_folder(&path).is_some()).then_some(path),
-                );
+                pending.extend((is_deployed || can_have_server(&path, named)).then_some(path));
             } else if found.is_file() && is_code(&path) && !tree.has(&path) {
                 let text = read_start(&entry.path());
-                if is_closed || text.as_ref().is_none_or(|text| shows_server(&path, &text.to_lowercase())) {
+                if is_closed
+                    || text.as_ref().is_none_or(|text| shows_server(&path, &text.to_lowercase(), named))
+                {
                     servers.insert(path, text.unwrap_or_default());
                 }
             }
         }
     }
-    servers
+    AbsentFiles { servers, vite_folders }
 }
 
-/// Finds the functions among the files of an archive that its patterns exclude. Blocks the thread.
-pub(crate) fn find_ignored(tree: &FileTree<'_>, is_ignored: impl Fn(&str) -> bool) -> Result<AbsentCode> {
-    let is_candidate =
-        |path: &&str| is_code(path) && is_among_functions(path) && !is_installed(path) && is_ignored(path);
-    let mut servers = AbsentCode::new();
+/// Finds the server code among the files of an archive that its patterns exclude. Blocks the thread.
+pub(crate) fn find_ignored(
+    tree: &FileTree<'_>,
+    is_ignored: impl Fn(&str) -> bool,
+) -> Result<BTreeMap<String, String>> {
+    let named = NamedCode::read(|name| tree.text(name))?;
+    let is_candidate = |path: &&str| {
+        is_code(path) && can_have_server(split(path).0, &named) && !is_installed(path) && is_ignored(path)
+    };
+    let mut servers = BTreeMap::new();
     for path in tree.below("").filter(is_candidate).take(MAX_ENTRIES) {
         let text = decode_rules(&tree.first_bytes(path, u64::try_from(BUNDLE).unwrap_or_default())?);
-        if shows_server(path, &text.to_lowercase()) {
+        if shows_server(path, &text.to_lowercase(), &named) {
             servers.insert(path.to_owned(), text);
         }
     }
     Ok(servers)
 }
 
-fn is_among_functions(path: &str) -> bool {
-    path.split('/').any(|name| matches!(name, "api" | "functions" | "edge-functions"))
+/// Returns whether a folder is searched although none of its files is deployed.
+fn can_have_server(folder: &str, named: &NamedCode) -> bool {
+    matches!(folder, "" | "src/")
+        || folder.ends_with("netlify/")
+        // The sources of an application for browsers often have a client there.
+        || (is_among_functions(folder) && !folder.starts_with("src/"))
+        || server_folder(folder).is_some()
+        || named.overlaps(folder)
 }
 
-fn shows_server(path: &str, text: &str) -> bool {
+fn shows_server(path: &str, text: &str, named: &NamedCode) -> bool {
+    let (folder, name) = split(path);
+    let is_entry =
+        matches!(folder, "" | "src/") && matches!(is_entry_point(name, || Ok(text.to_owned())), Ok(true));
+    // All code there would be private if it were deployed.
+    if is_entry || named.overlaps(path) || (path.contains("netlify/") && is_among_functions(path)) {
+        return true;
+    }
     let is_at_home = is_among_functions(path) || server_folder(path).is_some();
-    let has_export = is_among_functions(path)
-        && ["export default", "module.exports"].iter().any(|sign| text.contains(sign));
-    has_export || is_server(path, text) || (is_at_home && (needs_server(path, text) || exports_handler(text)))
+    let is_function = is_among_functions(path)
+        && ["export default", "export *", "module.exports"].iter().any(|sign| text.contains(sign));
+    is_function
+        || is_server(path, text)
+        || (is_at_home && (needs_server(path, text) || exports_handler(text)))
 }
 
 fn read_start(path: &Path) -> Option<String> {

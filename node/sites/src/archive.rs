@@ -18,7 +18,8 @@ use tar::EntryType;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
-use crate::absent_code::{self, AbsentCode};
+use crate::absent_code::{self, AbsentFiles};
+use crate::browser_code::VITE_FOLDER;
 use crate::file_tree::{FileTree, Listing, folders, split};
 use crate::host_files::{IGNORE_FILES, ignore_warning};
 use crate::summary::first_warnings;
@@ -120,7 +121,7 @@ impl Unpacked {
     pub(crate) fn into_tree(
         self,
         blocks: &dyn BlockSource,
-    ) -> Result<(FileTree<'_>, Vec<String>, AbsentCode)> {
+    ) -> Result<(FileTree<'_>, Vec<String>, AbsentFiles)> {
         let (mut tree, mut patterns) = (FileTree::new(blocks, self.listing), HashMap::new());
         for path in tree.below("").filter(|path| split(path).1 == ".popignore") {
             let text =
@@ -161,7 +162,10 @@ impl Unpacked {
             "special files",
         ));
         let is_ignored = |path: &str| find_left_out(path).is_some_and(|(_, is_hidden)| !is_hidden);
-        let ignored = absent_code::find_ignored(&tree, is_ignored)?;
+        let ignored = AbsentFiles {
+            servers: absent_code::find_ignored(&tree, is_ignored)?,
+            vite_folders: hidden.into_iter().filter(|path| split(path).1 == VITE_FOLDER).collect(),
+        };
         tree.retain(|path| find_left_out(path).is_none());
         tree.listing.links.retain(|path, _| find_left_out(path).is_none());
         Ok((tree, warnings, ignored))

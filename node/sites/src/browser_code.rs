@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use percent_encoding::percent_decode_str;
 use pop_api_error::Result;
 
-use crate::file_tree::{FileTree, extension, folders, is_within, join, split};
+use crate::file_tree::{FileTree, below, extension, folders, is_within, join, split};
+use crate::html_tags::tags;
 use crate::links::{self, FileLink, UNKNOWN, Usage};
 use crate::script_urls::{self, ScriptUrl};
 
@@ -13,6 +14,8 @@ use crate::script_urls::{self, ScriptUrl};
 pub(crate) const SCRIPTS: [&str; 3] = ["js", "mjs", "cjs"];
 /// The folders from which servers send files as they are.
 pub(crate) const STATIC_FOLDERS: [&str; 2] = ["public", "static"];
+/// The only hidden folder that an import leaves out in silence, although it can have files for browsers.
+pub(crate) const VITE_FOLDER: &str = ".vite";
 /// The number of pages, and that of scripts, which are read. It bounds the time of a deploy.
 const MAX_FILES: usize = 2000;
 /// The number of computed URLs that count. Each file is compared with all of them.
@@ -25,8 +28,18 @@ pub(crate) struct BrowserCode<'a> {
     loaded: BTreeMap<&'a str, bool>,
     /// The files with a URL, by their paths in lower case.
     used: BTreeMap<String, Usage>,
-    /// The starts and the ends of the paths that scripts compute.
-    computed: BTreeSet<(String, String)>,
+    /// The paths that scripts compute.
+    computed: BTreeSet<ComputedPath>,
+    /// The first folders named [`VITE_FOLDER`] that are used but not deployed, in lower case.
+    missed: BTreeSet<String>,
+}
+
+/// The known parts of a path that a script computes.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct ComputedPath {
+    start: String,
+    end: String,
+    usage: Usage,
 }
 
 /// What a URL can lead to.
@@ -56,15 +69,16 @@ impl<'a> BrowserCode<'a> {
         for at in 0..queue.len().saturating_add(MAX_FILES) {
             let Some(&path) = queue.get(at) else { break };
             let text = tree.text(path)?;
-            let urls = if is_document(path) {
+            let (links, urls) = if is_document(path) {
                 markdown_folders.extend(text.contains("$docsify").then(|| split(path).0.to_owned()));
-                code.add_links(&site, path, links::of_page(&text));
-                script_urls::of_page(&text)
+                code.add_python(&site, path, &text)?;
+                (links::of_page(&text), script_urls::of_page(&text))
             } else {
-                code.add_links(&site, path, links::of_script(&text));
-                script_urls::of_script(&text)
+                (links::of_script(&text), script_urls::of_script(&text))
             };
-            for url in urls {
+            let imports =
+                links.iter().filter(|link| link.usage == Usage::Imported && link.url.starts_with(['.', '/']));
+            for url in urls.into_iter().chain(imports.map(|link| ScriptUrl::Module(&link.url))) {
                 let targets = targets(&site, path, url, is_strict);
                 for file in
                     targets.iter().filter_map(|target| site.files.get(target).copied()).filter(can_be_loaded)
@@ -75,6 +89,7 @@ impl<'a> BrowserCode<'a> {
                     *code.loaded.entry(file).or_default() |= matches!(url, ScriptUrl::Module(_));
                 }
             }
+            code.add_links(&site, path, links);
         }
         let rules = tree.text("_redirects")?;
         let rule_targets = pop_text::lines(&rules)
@@ -111,9 +126,41 @@ impl<'a> BrowserCode<'a> {
     }
 
     /// Returns whether a script computes URLs with the folder and the extension of a file.
-    pub(crate) fn may_compute(&self, path: &str) -> bool {
+    pub(crate) fn may_compute(&self, path: &str, least: Usage) -> bool {
         let path = path.to_lowercase();
-        self.computed.iter().any(|(start, end)| path.starts_with(start) && path.ends_with(end))
+        self.computed
+            .iter()
+            .any(|own| own.usage >= least && path.starts_with(&own.start) && path.ends_with(&own.end))
+    }
+
+    /// Returns whether an import with a computed URL can load a file.
+    pub(crate) fn may_import(&self, path: &str) -> bool {
+        is_script(path) && self.may_compute(path, Usage::Imported)
+    }
+
+    pub(crate) fn misses(&self, folder: &str) -> bool {
+        self.missed.contains(&folder.to_lowercase())
+    }
+
+    /// Adds the Python that PyScript runs in the page at `path`: that of its elements, and that which their settings list.
+    fn add_python(&mut self, site: &LinkedSite<'a>, path: &str, page: &str) -> Result<()> {
+        let find = |url: &str| {
+            let targets = targets(site, path, ScriptUrl::Entry(url), true);
+            targets.iter().find_map(|target| site.files.get(target).copied())
+        };
+        let mut settings = None;
+        for tag in
+            tags(page).filter(|tag| tag.name == "script" && matches!(tag.value("type"), Some("py" | "mpy")))
+        {
+            self.loaded.extend(tag.value("src").and_then(find).map(|file| (file, false)));
+            settings = settings.or(tag.value("config"));
+        }
+        let Some(settings) = settings else { return Ok(()) };
+        let settings = find(settings).map_or_else(|| Ok(settings.to_owned()), |file| site.tree.text(file))?;
+        let listed = pop_text::lines(&settings).flat_map(|line| line.content().split(['"', '\'']));
+        self.loaded
+            .extend(listed.filter(|url| extension(url) == "py").filter_map(find).map(|file| (file, false)));
+        Ok(())
     }
 
     /// Adds the links of the file at `path`.
@@ -121,11 +168,23 @@ impl<'a> BrowserCode<'a> {
         for FileLink { url, usage } in links {
             let Some(url) = site.own_path(&url) else { continue };
             for target in resolve(site.tree, path, url, is_document(path) || extension(path) == "css") {
+                if let Some((parent, _)) = target.split_once(VITE_FOLDER)
+                    && self.missed.len() < MAX_COMPUTED
+                {
+                    let folder = format!("{parent}{VITE_FOLDER}");
+                    let is_missed = target.starts_with(&format!("{folder}/"))
+                        && below(&site.files, &folder).next().is_none();
+                    self.missed.extend(is_missed.then_some(folder));
+                }
                 if let Some(((start, _), (_, end))) =
                     target.split_once(UNKNOWN).zip(target.rsplit_once(UNKNOWN))
                 {
                     if start.contains('/') && end.contains('.') && self.computed.len() < MAX_COMPUTED {
-                        self.computed.insert((start.to_owned(), end.to_owned()));
+                        self.computed.insert(ComputedPath {
+                            start: start.to_owned(),
+                            end: end.to_owned(),
+                            usage,
+                        });
                     }
                 } else if site.files.contains_key(&target) {
                     self.used.entry(target).and_modify(|known| *known = usage.max(*known)).or_insert(usage);

@@ -288,7 +288,7 @@ impl Sites {
                         );
                         let (tree, warnings, ignored) =
                             archive::unpack(input, limit, temp_dir, sink)?.into_tree(staging)?;
-                        preparation.surroundings.absent_servers = ignored;
+                        preparation.surroundings.absent = ignored;
                         (tree, None, warnings)
                     }
                 };

@@ -10,35 +10,21 @@ use std::path::Path;
 use pop_api_error::Result;
 use pop_content::site::is_secret_name;
 use pop_serving::internal::{NEVER_SERVED, decode_rules};
-use serde_json::Value;
 
-use crate::absent_code::{self, AbsentCode};
-use crate::browser_code::{SCRIPTS, is_script};
-use crate::file_tree::{FileTree, MAX_READ, extension, folders, is_within, join, original_name, split};
-use crate::function_signs::has_function;
-use crate::protections::{
-    asks_for_login, assignments, header_protection, netlify_protection, redirect_protection,
-};
+use crate::absent_code::{self, AbsentFiles};
+use crate::browser_code::VITE_FOLDER;
+use crate::file_tree::{FileTree, MAX_READ, extension, folders, is_within, original_name, split};
+use crate::host_settings::{NamedCode, SETTINGS, is_settings};
+use crate::protections::{asks_for_login, header_protection, netlify_protection, redirect_protection};
 use crate::publish_list::{self, PUBLISH_FILE};
-use crate::server_code::{SOURCES, SiteCode, exports_handler, is_code, is_server_entry, needs_server};
+use crate::server_code::SiteCode;
+use crate::server_signs::{exports_fetch, is_code, is_entry_point};
 use crate::summary::{MAX_NAMED, summarize};
 use crate::working_folder::Suspects;
 
 /// The files that show that their folder is the top of a project, wherever it is.
 const MARKERS: [&str; 6] =
     ["_headers", "_redirects", "_routes.json", "netlify.toml", "wrangler.toml", "wrangler.jsonc"];
-/// The settings at the top of a project. They can have variables, and the tokens of proxy rules.
-const SETTINGS: [&str; 9] = [
-    "_routes.json",
-    "netlify.toml",
-    "now.json",
-    "vercel.json",
-    "vercel.toml",
-    "vercel.ts",
-    "wrangler.json",
-    "wrangler.jsonc",
-    "wrangler.toml",
-];
 /// The hidden files that name what Cloudflare and Vercel do not upload.
 pub(crate) const IGNORE_FILES: [&str; 3] = [".assetsignore", ".nowignore", ".vercelignore"];
 /// The folders for functions at Vercel, Cloudflare Pages and Netlify. Documentation has the same names.
@@ -60,7 +46,7 @@ pub(crate) struct Surroundings {
     pub(crate) names: Vec<String>,
     /// The texts of the settings at the top in lower case, by their names. They name server code even if they are not deployed.
     pub(crate) settings: BTreeMap<String, String>,
-    pub(crate) absent_servers: AbsentCode,
+    pub(crate) absent: AbsentFiles,
 }
 
 impl Surroundings {
@@ -82,12 +68,10 @@ impl Surroundings {
             std::fs::File::open(path).ok()?.take(MAX_READ.get()).read_to_end(&mut bytes).ok()?;
             Some((name.to_owned(), decode_rules(&bytes).to_lowercase()))
         };
-        Self {
-            is_working_folder,
-            names: self.names,
-            settings: SETTINGS.into_iter().filter_map(read).collect(),
-            absent_servers: absent_code::find(directory, tree, &CODE_FOLDERS),
-        }
+        let settings: BTreeMap<_, _> = SETTINGS.into_iter().filter_map(read).collect();
+        let named = NamedCode::read(|name| Ok(settings.get(name).cloned().unwrap_or_default()));
+        let absent = absent_code::find(directory, tree, &CODE_FOLDERS, &named.unwrap_or_default());
+        Self { is_working_folder, names: self.names, settings, absent }
     }
 }
 
@@ -102,10 +86,12 @@ pub(crate) struct HostFiles {
     guessed: BTreeSet<String>,
     /// The files of a working folder that are public, although they look like a part of a server.
     pub(crate) doubtful: BTreeSet<String>,
-    /// The paths that are public, because only their names are those of functions.
-    pub(crate) unproven: BTreeSet<String>,
-    /// The folders for functions of the projects that have settings for another host.
-    configured: BTreeSet<String>,
+    /// The paths in which nothing shows a server, so that only their names make them private.
+    unproven: BTreeSet<String>,
+    /// The code that settings name. No use by a page makes it public.
+    declared: BTreeSet<String>,
+    /// The hidden folders of tools that pages use.
+    missed: Vec<String>,
     /// The warnings about the file that publishes such paths.
     pub(crate) unused_lines: Vec<String>,
 }
@@ -124,21 +110,22 @@ impl HostFiles {
                 || (tops.contains(parent)
                     && !tree.has(&format!("{parent}index.html"))
                     && !CHUNK_FOLDERS.iter().any(|end| folder.ends_with(end)))
-                || is_project(tree, folder);
+                || is_project(tree, folder)?;
             if is_top {
                 tops.insert(folder);
                 code_folders.extend(found.add_project(tree, folder, &surroundings.settings)?);
             }
         }
+        found.declared.clone_from(&found.private);
         for path in tree.below("") {
             found.add_file(tree, path, &tops)?;
         }
         let suspects = surroundings
             .is_working_folder
-            .then(|| Suspects::find(tree, &surroundings.absent_servers))
+            .then(|| Suspects::find(tree, &surroundings.absent.servers))
             .transpose()?;
         let suspects = suspects.filter(|suspects| !suspects.is_empty() || !found.private.is_empty());
-        let has_absent = !surroundings.absent_servers.is_empty();
+        let has_absent = !surroundings.absent.is_empty();
         if !code_folders.is_empty() || !found.private.is_empty() || suspects.is_some() || has_absent {
             found.add_code(tree, &code_folders, surroundings, suspects.as_ref())?;
         }
@@ -156,10 +143,13 @@ impl HostFiles {
     /// Returns a warning for each of the first paths that are left out, and one that names further ones.
     pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
         let left_out = self.private.iter().take(MAX_NAMED).map(|path| {
+            let step = format!("If it is for browsers, list it in a file named {PUBLISH_FILE} at the top of the site");
             if is_secret(path) {
                 format!("left out {path}, which can have secrets, although a pattern includes it")
-            } else if is_settings(split(path).1) {
+            } else if is_settings(split(path).1) && NEVER_SERVED.contains(&path.as_str()) {
                 format!("left out {path}, which has settings for another host; they do not apply here")
+            } else if is_settings(split(path).1) {
+                format!("left out {path}, which has the name of settings for another host; they do not apply here. {step}")
             } else if NEVER_SERVED.contains(&path.trim_end_matches('/')) {
                 format!("left out {path}, which is server code for another host; it does not run here")
             } else if is_within(path, &self.guessed) {
@@ -167,11 +157,10 @@ impl HostFiles {
                     "left out {path}, which looks like a part of a server. To publish it, list it in a file named \
                      {PUBLISH_FILE} at the top of the site"
                 )
+            } else if is_within(path, &self.unproven) {
+                format!("left out {path}, only because other hosts keep server code under that name. {step}")
             } else {
-                format!(
-                    "left out {path}, which is server code for another host; it does not run here. If it is for browsers, \
-                     list it in a file named {PUBLISH_FILE} at the top of the site"
-                )
+                format!("left out {path}, which is server code for another host; it does not run here. {step}")
             }
         });
         let more = self.private.len().checked_sub(MAX_NAMED).filter(|more| *more > 0).map(|more| {
@@ -187,15 +176,17 @@ impl HostFiles {
             let paths = summarize(self.doubtful.iter().cloned());
             format!("these files are public, but look like parts of a server: {paths}; list them in .popignore, or in {PUBLISH_FILE} if that is meant")
         });
-        self.unused_lines.iter().take(MAX_NAMED).cloned().chain(left_out).chain(more).chain(doubtful)
-    }
-
-    /// Returns the warning for the paths that another host would keep private by their names.
-    pub(crate) fn unproven_warning(&self) -> Option<String> {
-        (!self.unproven.is_empty()).then(|| {
-            let paths = summarize(self.unproven.iter().cloned());
-            format!("published {paths}, where other hosts look for functions, because nothing there shows a server; list private files in .popignore, or public ones in {PUBLISH_FILE} to end this warning")
-        })
+        let missed = self.missed.iter().map(|folder| {
+            format!("left out the hidden directory {folder}, although a page uses it; the line !{VITE_FOLDER} in .popignore publishes it")
+        });
+        self.unused_lines
+            .iter()
+            .take(MAX_NAMED)
+            .cloned()
+            .chain(left_out)
+            .chain(more)
+            .chain(doubtful)
+            .chain(missed)
     }
 
     /// Adds the server code in the folders for functions, and what it imports. Takes out what is for browsers.
@@ -207,22 +198,26 @@ impl HostFiles {
         suspects: Option<&Suspects<'_>>,
     ) -> Result<()> {
         let code = SiteCode::read(tree, &surroundings.names, surroundings.is_working_folder)?;
+        let missed = surroundings.absent.vite_folders.iter().filter(|folder| code.misses(folder));
+        self.missed = missed.take(MAX_NAMED).cloned().collect();
         for path in std::mem::take(&mut self.private) {
-            if !code.is_for_browsers(&path)? {
+            if self.declared.contains(&path) || !code.is_for_browsers(&path)? {
+                if split(&path).1.starts_with("middleware.") && !code.shows_server(original_name(&path))? {
+                    self.unproven.insert(path.clone());
+                }
                 self.private.insert(path);
             }
         }
         for folder in code_folders {
-            let may_have_server = surroundings.is_working_folder && code.has_stray_code(folder)?;
+            let has_absent = surroundings.absent.servers.keys().any(|path| path.starts_with(folder));
+            let may_have_server =
+                has_absent || (surroundings.is_working_folder && code.has_stray_code(folder)?);
             let paths = code.private_paths(folder, may_have_server)?;
-            // An edit can remove the last sign for a moment, and nobody reads a warning then.
-            let has_evidence = surroundings.is_working_folder
-                || self.configured.contains(folder)
-                || surroundings.absent_servers.keys().any(|path| path.starts_with(folder))
-                || (!paths.is_empty() && has_function(tree, tree.below(folder))?);
-            if has_evidence { self.private.extend(paths) } else { self.unproven.extend(paths) }
+            if !paths.is_empty() && !has_absent && code.find_server(tree.below(folder))?.is_none() {
+                self.unproven.insert(folder.clone());
+            }
+            self.private.extend(paths);
         }
-        publish_list::apply(tree, &code, &mut self.unproven)?;
         let mut known_servers = Vec::new();
         for path in
             tree.below("").filter(|path| suspects.is_some() && is_within(path, &self.private)).take(MAX_ASKED)
@@ -250,7 +245,7 @@ impl HostFiles {
         {
             servers.extend(code.shows_server(path)?.then(|| path.to_owned()));
         }
-        let mut imported = code.imported_by(&servers, &surroundings.absent_servers)?.into_iter().collect();
+        let mut imported = code.imported_by(&servers, &surroundings.absent.servers)?.into_iter().collect();
         publish_list::apply(tree, &code, &mut imported)?;
         self.private.extend(imported);
         let is_copy =
@@ -258,7 +253,6 @@ impl HostFiles {
         let mut copies = tree.below("").filter(is_copy).map(str::to_owned).collect();
         publish_list::apply(tree, &code, &mut copies)?;
         self.private.extend(copies);
-        self.unproven.retain(|path| !is_within(path, &self.private));
         self.doubtful = doubtful.into_iter().filter(|path| !is_within(path, &self.private)).collect();
         Ok(())
     }
@@ -274,32 +268,16 @@ impl HostFiles {
             let path = format!("{top}{name}");
             settings.get(&path).map_or_else(|| tree.text(&path), |text| Ok(text.clone()))
         };
-        let mut named = Vec::new();
-        let netlify = text("netlify.toml")?;
-        for key in ["functions", "edge_functions", "directory"] {
-            for name in assignments(&netlify, key).filter_map(quoted) {
-                let bases = assignments(&netlify, "base").filter_map(quoted).chain([""]);
-                named.extend(bases.map(|base| format!("{base}/{name}")));
-            }
-        }
-        for name in ["wrangler.toml", "wrangler.json", "wrangler.jsonc"] {
-            for main in assignments(&text(name)?, "main").filter_map(quoted) {
-                named.extend([main.to_owned(), split(main).0.to_owned()]);
-            }
-        }
-        let vercel: Value = serde_json::from_str(&text("vercel.json")?).unwrap_or_default();
-        let is_function = |build: &&Value| build["use"].as_str().is_some_and(|name| !name.contains("static"));
-        let builds = vercel["builds"].as_array().into_iter().flatten().filter(is_function);
-        for pattern in builds.clone().filter_map(|build| build["src"].as_str()?.strip_prefix('*')) {
+        let named = NamedCode::read(text)?;
+        for pattern in &named.patterns {
             let is_named = |path: &&str| {
                 pattern.ends_with(&format!(".{}", extension(path)))
                     && (pattern.contains('/') || split(path).0 == top)
             };
             self.private.extend(tree.below(top).filter(is_named).map(str::to_owned));
         }
-        named.extend(builds.filter_map(|build| build["src"].as_str()?.split('*').next().map(str::to_owned)));
         let mut code: BTreeSet<String> = CODE_FOLDERS.iter().map(|name| format!("{top}{name}")).collect();
-        for name in named.iter().map(|name| join("", name)).filter(|name| !name.is_empty()) {
+        for name in &named.paths {
             // The settings were read in lower case.
             let (file, folder) =
                 (format!("{top}{name}").to_lowercase(), format!("{top}{name}/").to_lowercase());
@@ -310,13 +288,7 @@ impl HostFiles {
         }
         let worker = format!("{top}_worker.js/");
         self.private.extend(tree.below(&worker).next().map(|_| worker.clone()));
-        code.retain(|folder| tree.below(folder).any(|path| is_code(path) && !path.ends_with(".d.ts")));
-        let has_settings = SETTINGS
-            .iter()
-            .map(|name| format!("{top}{name}"))
-            .any(|path| tree.has(&path) || settings.contains_key(&path));
-        self.configured
-            .extend(code.iter().filter(|folder| has_settings || folder.contains("netlify/")).cloned());
+        code.retain(|folder| tree.below(folder).any(is_code));
         Ok(code)
     }
 
@@ -324,8 +296,7 @@ impl HostFiles {
     fn add_file(&mut self, tree: &FileTree<'_>, path: &str, tops: &BTreeSet<&str>) -> Result<()> {
         let (folder, name) = split(path);
         let name = if extension(name) == "map" { name } else { original_name(name) };
-        let (stem, is_page) =
-            (name.split('.').next().unwrap_or(name), matches!(extension(name), "html" | "md"));
+        let is_page = matches!(extension(name), "html" | "md");
         let rule: Option<fn(&str) -> Option<&'static str>> = match name {
             "netlify.toml" => Some(netlify_protection),
             _ if name.starts_with("_headers") && !is_page => Some(header_protection),
@@ -340,31 +311,9 @@ impl HostFiles {
             }
         }
         let is_top = tops.contains(folder);
-        let is_entry = is_top || folder.strip_suffix("src/").is_some_and(|top| tops.contains(top));
-        // Maps and compressed copies have the same content.
-        let is_code =
-            name.split('.').nth(1).is_some_and(|end| SCRIPTS.contains(&end) || SOURCES.contains(&end));
-        let is_private = match stem {
-            "_worker" => is_top && (is_code || name == "_worker.bundle"),
-            "middleware" => {
-                is_entry && is_code && (!is_script(original_name(path)) || has_function(tree, [path])?)
-            }
-            // Next.js has this name for middleware too, but so have scripts for browsers.
-            "proxy" => {
-                is_entry
-                    && is_code
-                    && (SOURCES.contains(&extension(name))
-                        || tree
-                            .text(path)
-                            .map(|text| exports_handler(&text) || text.contains("next/server"))?)
-            }
-            "server" => is_entry && is_code && needs_server(name, &tree.text(path)?),
-            "app" | "index" | "main" | "worker" => {
-                is_entry && is_code && is_server_entry(name, &tree.text(path)?)
-            }
-            _ => is_top && is_settings(name),
-        };
-        if is_private {
+        let is_in_sources = folder.strip_suffix("src/").is_some_and(|top| tops.contains(top));
+        let can_be_entry = is_top || (is_in_sources && !name.starts_with("_worker."));
+        if (is_top && is_settings(name)) || (can_be_entry && is_entry_point(name, || tree.text(path))?) {
             self.private.insert(path.to_owned());
         }
         Ok(())
@@ -393,29 +342,20 @@ pub(crate) fn ignore_warning(name: &str) -> String {
 }
 
 /// Returns whether files show that a folder is the top of a project, wherever it is.
-fn is_project(tree: &FileTree<'_>, folder: &str) -> bool {
+fn is_project(tree: &FileTree<'_>, folder: &str) -> Result<bool> {
     let has = |name: &str| tree.has(&format!("{folder}{name}"));
     let has_code = |name: &str| tree.below(&format!("{folder}{name}")).any(is_code);
-    MARKERS.iter().any(|name| has(name))
+    Ok(MARKERS.iter().any(|name| has(name))
         // A blog can have a tag with this name.
         || (has("vercel.json") && has_code("api/"))
         || ["netlify/functions/", "netlify/edge-functions/"].into_iter().any(has_code)
-}
-
-/// Returns whether a name is one of [`SETTINGS`], of a copy, or of Wrangler's settings for one environment.
-fn is_settings(name: &str) -> bool {
-    let name = original_name(name);
-    SETTINGS.contains(&name) || (name.starts_with("wrangler.") && matches!(extension(name), "toml" | "jsonc"))
+        // A worker for browsers can have this name too.
+        || exports_fetch(&tree.text(&format!("{folder}_worker.js"))?))
 }
 
 /// Returns whether the last name of a file or folder is one like `.env`.
 fn is_secret(path: &str) -> bool {
     is_secret_name(split(path.trim_end_matches('/')).1)
-}
-
-/// Returns the content of the string with which a text starts.
-fn quoted(text: &str) -> Option<&str> {
-    text.strip_prefix(['"', '\''])?.split(['"', '\'']).next()
 }
 
 #[cfg(test)]

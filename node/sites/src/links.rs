@@ -27,6 +27,8 @@ pub(crate) enum Usage {
     /// A visitor can follow it.
     Linked,
     Fetched,
+    /// It is the argument of `import()`.
+    Imported,
 }
 
 /// A URL without its query and its fragment.

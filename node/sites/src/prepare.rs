@@ -92,8 +92,7 @@ impl Preparation {
         if self.options.strict == Some(true) && !warnings.is_empty() {
             return Err(invalid(format!("a strict deploy allows no warning: {}", warnings.join("; "))));
         }
-        // These are only guesses, so they fail no strict deploy.
-        warnings.extend(found.unproven_warning());
+        // This is only a guess, so it fails no strict deploy.
         if !self.surroundings.is_working_folder
             && let Some(path) = tree.below("").find(|path| has_php_name(path))
             && is_server(path, &tree.text(path)?)

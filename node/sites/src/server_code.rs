@@ -1,4 +1,4 @@
-//! What shows that code is for a server, and which files belong to such code.
+//! The files of a site that belong to server code, and those beside it that browsers need.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,30 +6,20 @@ use pop_api_error::Result;
 
 use crate::browser_code::{BrowserCode, SCRIPTS, is_installed, is_page, is_script};
 use crate::file_tree::{FileTree, extension, folders, is_within, join, original_name, split};
-use crate::imported_modules::{imports_package, modules, possible_modules, python_modules};
+use crate::host_settings::is_plain_json;
+use crate::imported_modules::{possible_modules, python_modules};
 use crate::links::Usage;
-use crate::script_tokens::Token::{self, Sign, Word};
+use crate::script_tokens::Token::Word;
 use crate::script_tokens::tokens;
+use crate::server_signs::{
+    SOURCES, exports_handler, imports_framework, is_among_functions, is_code, is_example,
+    is_imported_handler, is_server_entry, knows_browsers, listens_like_worker, may_be_handler, needs_server,
+    runs, takes_requests,
+};
 
-/// The extensions of code that only servers run.
-pub(crate) const SOURCES: [&str; 10] = ["ts", "mts", "cts", "jsx", "tsx", "go", "py", "rb", "rs", "php"];
-/// Those of them that are no dialect of JavaScript.
-const OTHER_LANGUAGES: [&str; 5] = ["go", "py", "rb", "rs", "php"];
 /// The extensions of the styles, pictures and fonts of pages.
 pub(crate) const ASSETS: [&str; 13] =
     ["css", "avif", "gif", "ico", "jpeg", "jpg", "png", "svg", "webp", "otf", "ttf", "woff", "woff2"];
-/// The packages of a server that Vercel runs without settings.
-const FRAMEWORKS: [&str; 6] = ["express", "fastify", "hono", "koa", "flask", "fastapi"];
-/// The starts of the names of further modules that only servers have.
-const SERVER_MODULES: [&str; 4] = ["node:", "firebase-functions", "@netlify/", "@vercel/node"];
-/// The words of a handler in the other languages.
-const HANDLER_TYPES: [&str; 2] = ["basehttprequesthandler", "http.responsewriter"];
-/// The words of an export that show a handler of requests.
-const SERVER_NAMES: [&str; 2] = ["handler", "req"];
-/// Further ones, which the module of a browser for an API can have too.
-const REQUEST_NAMES: [&str; 6] = ["request", "get", "post", "put", "patch", "delete"];
-/// The length from which a script is taken for a bundle, whose libraries have unused code for servers.
-pub(crate) const BUNDLE: usize = 64 << 10;
 /// The number of files whose imports are followed, which bounds the time of a deploy.
 const MAX_FOLLOWED: usize = 2000;
 
@@ -52,6 +42,11 @@ impl<'a> SiteCode<'a> {
         self.browser.loads(path)
     }
 
+    /// Returns whether a page uses a file in one of Vite's hidden folders that the site lacks.
+    pub(crate) fn misses(&self, folder: &str) -> bool {
+        self.browser.misses(folder)
+    }
+
     /// Returns the files that no page and no loaded script names.
     pub(crate) fn unnamed<'b>(&self, mut files: BTreeSet<&'b str>) -> BTreeSet<&'b str> {
         files.retain(|path| !self.browser.uses(path, self.least_usage) && !self.browser.imports(path));
@@ -68,26 +63,37 @@ impl<'a> SiteCode<'a> {
             .take(MAX_FOLLOWED)
         {
             let text = self.tree.text(path)?;
-            let may_be_handler =
-                text.trim().is_empty() || ["default", "exports"].iter().any(|word| text.contains(word));
-            if OTHER_LANGUAGES.contains(&extension(path)) || (is_script(path) && may_be_handler) {
+            let can_serve = if self.browser.may_import(path) { takes_requests } else { may_be_handler };
+            if can_serve(path, &text) {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    /// Returns whether a file that is private by its name is for browsers after all, because a page loads it.
+    /// Returns whether a file that is private by its name is for browsers after all, because a page uses it.
     pub(crate) fn is_for_browsers(&self, path: &str) -> Result<bool> {
-        let path = [".map", ".br", ".gz"].iter().find_map(|end| path.strip_suffix(end)).unwrap_or(path);
-        if !self.browser.loads(path) {
-            return Ok(false);
-        }
+        let path = without_encoding(path);
         match split(path).1.split('.').next() {
+            Some("now") => {
+                Ok(self.browser.uses(path, Usage::Linked) && is_plain_json(&self.tree.text(path)?))
+            }
+            // A service worker listens for the same event as a Worker of Cloudflare.
+            Some("worker") if is_script(path) && self.browser.uses(path, Usage::Mentioned) => {
+                let text = self.tree.text(path)?;
+                Ok(listens_like_worker(&text) && !is_server_entry(path, &text))
+            }
+            _ if !self.browser.loads(path) => Ok(false),
             // Routers and stores for browsers have middleware too.
             Some("middleware") => Ok(!self.shows_server(path)?),
             Some("proxy") => Ok(!self.shows_server(path)? && !needs_server(path, &self.tree.text(path)?)),
-            Some("app" | "index" | "main") => Ok(knows_browsers(&self.tree.text(path)?)),
+            Some("app" | "index" | "main") => {
+                let text = self.tree.text(path)?;
+                // The client of an API can have a method `fetch` too.
+                let is_client =
+                    self.browser.imports(path) && !exports_handler(&text) && !needs_server(path, &text);
+                Ok(is_client || knows_browsers(&text))
+            }
             _ => Ok(false),
         }
     }
@@ -99,7 +105,7 @@ impl<'a> SiteCode<'a> {
         }
         let text = self.tree.text(path)?;
         let is_handler = if self.browser.imports(path) {
-            exports_name(&text, &SERVER_NAMES)
+            is_imported_handler(path, &text)
         } else {
             exports_handler(&text)
         };
@@ -127,23 +133,22 @@ impl<'a> SiteCode<'a> {
     pub(crate) fn private_paths(&self, folder: &str, may_have_server: bool) -> Result<Vec<String>> {
         let files = || self.tree.below(folder);
         // No documentation has this name.
-        let has_pages = !folder.contains("netlify/") && files().any(is_page);
+        let has_pages =
+            !folder.contains("netlify/") && files().any(|path| is_page(path) && extension(path) == "html");
         let mut loaded = self.loaded_scripts(folder)?;
         // To load a handler is of no use to a browser, so it does not show that any script is for one.
         let loads_server = self.find_server(loaded.iter().copied())?.is_some();
         if loads_server {
             loaded.clear();
         }
+        loaded.extend(self.computed_modules(folder, may_have_server || loads_server)?);
         let others = || files().filter(|path| !loaded.contains(path));
-        let is_source = |path: &str| SOURCES.contains(&extension(path)) && runs(path);
-        let is_bare = !has_pages && loaded.is_empty();
-        let has_server = is_bare
-            || loads_server
-            || (!has_pages && may_have_server)
-            || self.find_server(others())?.is_some();
-        let mut private: BTreeSet<_> = if has_server {
+        let is_open = has_pages || self.is_named_by_index(folder, &loaded)?;
+        let has_server =
+            loads_server || (!has_pages && may_have_server) || self.find_server(others())?.is_some();
+        let mut private: BTreeSet<_> = if has_server || !is_open {
             // Those of a working folder can be uploads.
-            let shows_assets = has_pages || (!is_bare && self.least_usage == Usage::Mentioned);
+            let shows_assets = has_pages || (is_open && self.least_usage == Usage::Mentioned);
             // A server can import or read all other files.
             let is_shown = |path: &str| {
                 (has_pages && is_page(path)) || (shows_assets && ASSETS.contains(&extension(path)))
@@ -153,17 +158,17 @@ impl<'a> SiteCode<'a> {
                 others().filter(|path| !is_shown(path)).partition(|path| is_code(original_name(path)));
             code.into_iter().chain(self.unnamed(data)).collect()
         } else {
-            others().filter(|path| is_source(path)).collect()
+            self.unused_code(folder, &loaded, has_pages)?
         };
-        // Beside a server, a computed URL could be that of any of its files.
-        let is_computed = private.iter().any(|path| self.browser.may_compute(path));
-        if is_bare
-            && is_computed
-            && !may_have_server
-            && !self.has_stray_code(folder)?
-            && self.find_server(files())?.is_none()
-        {
-            private.retain(|path| !self.browser.may_compute(path));
+        if !has_server {
+            private.retain(|path| !loaded.contains(without_encoding(path)));
+            // Beside a server, a computed URL could be that of any of its files.
+            let is_computed = |path: &str| {
+                !SOURCES.contains(&extension(path)) && self.browser.may_compute(path, Usage::Mentioned)
+            };
+            if private.iter().any(|path| is_computed(path)) && !self.has_stray_code(folder)? {
+                private.retain(|path| !is_computed(path));
+            }
         }
         if private.len() == files().count() {
             return Ok(vec![folder.to_owned()]);
@@ -171,7 +176,7 @@ impl<'a> SiteCode<'a> {
         Ok(private.into_iter().map(str::to_owned).collect())
     }
 
-    /// Returns the code and the JSON that private or `absent` code imports from elsewhere, at any depth, unless browsers use them too.
+    /// Returns the code, JSON and templates that private or `absent` code imports from elsewhere, at any depth, unless browsers use them too.
     pub(crate) fn imported_by(
         &self,
         private: &BTreeSet<String>,
@@ -201,6 +206,64 @@ impl<'a> SiteCode<'a> {
         // To name a file that a server imports does not show that it is for browsers too.
         found.retain(|path| is_code(path) || !self.browser.uses(path, Usage::Linked));
         Ok(found.into_iter().map(str::to_owned).collect())
+    }
+
+    /// Returns whether the `index.html` of a project names one of the loaded scripts in its folder for functions.
+    fn is_named_by_index(&self, folder: &str, loaded: &BTreeSet<&str>) -> Result<bool> {
+        let top = folders(folder)
+            .filter(|top| self.tree.has(&format!("{top}index.html")))
+            .last()
+            .unwrap_or_default();
+        let page = self.tree.text(&format!("{top}index.html"))?;
+        let mut urls = loaded.iter().filter(|path| is_script(path)).filter_map(|path| path.strip_prefix(top));
+        Ok(urls.any(|url| page.contains(&url.to_lowercase())))
+    }
+
+    /// Returns the private code of a folder that is for browsers, and in which nothing shows a server.
+    fn unused_code<'b>(
+        &'b self,
+        folder: &'b str,
+        loaded: &BTreeSet<&str>,
+        has_pages: bool,
+    ) -> Result<BTreeSet<&'b str>> {
+        let mut may_have_helpers = false;
+        for path in loaded {
+            may_have_helpers = may_have_helpers || exports_handler(&self.tree.text(path)?);
+        }
+        let mut unused = BTreeSet::new();
+        for path in
+            self.tree.below(folder).filter(|path| is_code(path) && runs(path) && !loaded.contains(path))
+        {
+            let is_offered = has_pages
+                && self.browser.uses(path, Usage::Linked)
+                && !self.browser.uses(path, Usage::Fetched);
+            let is_private = if is_script(path) {
+                may_have_helpers
+            } else {
+                !(is_offered && is_example(path, &self.tree.text(path)?))
+            };
+            unused.extend(is_private.then_some(path));
+        }
+        Ok(unused)
+    }
+
+    /// Returns the scripts of a folder that an import with a computed URL can load, unless one of them can be a server.
+    pub(crate) fn computed_modules<'b>(
+        &'b self,
+        folder: &'b str,
+        may_have_server: bool,
+    ) -> Result<BTreeSet<&'b str>> {
+        let (modules, others): (BTreeSet<_>, BTreeSet<_>) =
+            self.tree.below(folder).partition(|path| self.browser.may_import(path));
+        if modules.is_empty() || may_have_server || self.find_server(others)?.is_some() {
+            return Ok(BTreeSet::new());
+        }
+        for path in modules.iter().filter(|path| !self.browser.loads(path)) {
+            if takes_requests(path, &self.tree.text(path)?) {
+                return Ok(BTreeSet::new());
+            }
+        }
+        Ok(modules)
     }
 
     /// Returns the files of the site that the code at `path` imports.
@@ -251,101 +314,16 @@ impl<'a> SiteCode<'a> {
             .into_iter()
             .chain(others)
             .filter_map(|path| self.tree.listing.files.get_key_value(&path));
-        files.next().map(|(path, _)| path.as_str()).filter(|path| is_code(path) || extension(path) == "json")
+        // A Worker can import the pages of the site in order to send them.
+        let is_template = |path: &str| is_among_functions(path) && !ASSETS.contains(&extension(path));
+        files
+            .next()
+            .map(|(path, _)| path.as_str())
+            .filter(|path| is_code(path) || extension(path) == "json" || is_template(path))
     }
 }
 
-pub(crate) fn is_code(path: &str) -> bool {
-    is_script(path) || SOURCES.contains(&extension(path))
-}
-
-/// Returns whether a host would run a file. Vercel runs no source below a name with an underscore, where Sphinx has its downloads.
-fn runs(path: &str) -> bool {
-    is_script(path) || !(path.contains("/_") || path.ends_with(".d.ts"))
-}
-
-/// Returns whether code with a name that scripts for browsers have too is a web server, or a Worker of Cloudflare.
-pub(crate) fn is_server_entry(path: &str, text: &str) -> bool {
-    let is_worker = |head: &[Token<'_>]| {
-        matches!(
-            head,
-            [Word("fetch"), Sign('('), Word("request" | "req"), Sign(',' | ':' | ')'), _]
-                | [Word("fetch"), Sign('('), Word(_), Sign(','), Word("env")]
-        )
-    };
-    imports_framework(path, text)
-        || ((text.contains("export default {")
-            || text.contains(" as default") && text.contains("async fetch("))
-            && tokens(text).windows(5).any(is_worker))
-}
-
-/// Returns whether a script asks on which platform it runs, as a library for browsers and servers does.
-pub(crate) fn knows_browsers(text: &str) -> bool {
-    let asks = |pair: &[Token<'_>]| {
-        matches!(
-            pair,
-            [
-                Word("typeof"),
-                Word("window" | "document" | "navigator" | "self" | "process" | "require" | "importscripts")
-            ]
-        )
-    };
-    tokens(text).windows(2).any(asks)
-}
-
-/// Returns whether code imports the package of a web server.
-pub(crate) fn imports_framework(path: &str, text: &str) -> bool {
-    imports_package(path, text, &FRAMEWORKS)
-}
-
-/// Returns whether code uses something that browsers do not have.
-pub(crate) fn needs_server(path: &str, text: &str) -> bool {
-    if imports_framework(path, text) {
-        return true;
-    }
-    if OTHER_LANGUAGES.contains(&extension(path)) {
-        return HANDLER_TYPES.iter().any(|name| text.contains(name));
-    }
-    let tokens = if text.len() < BUNDLE { tokens(text) } else { Vec::new() };
-    // Code that asks whether it runs on a server runs in browsers too.
-    let is_guarded = tokens.windows(2).any(|pair| pair == [Word("typeof"), Word("process")]);
-    let is_feature = |at: usize| match tokens.get(at..).unwrap_or_default() {
-        // Libraries for browsers have this one.
-        [Word("process"), Sign('.'), Word("env"), Sign('.'), Word("node_env"), ..] => false,
-        [Word("process"), ..] if is_guarded => false,
-        [Word("process" | "bun" | "deno" | "netlify"), Sign('.'), Word("env" | "serve"), ..]
-        | [Sign('('), Word("req"), Sign(','), Word("res"), ..] => true,
-        _ => false,
-    };
-    (0..tokens.len()).any(is_feature)
-        || modules(&tokens).any(|name| SERVER_MODULES.iter().any(|start| name.starts_with(start)))
-}
-
-/// Returns whether a script exports a function that the hosts call for a request.
-pub(crate) fn exports_handler(text: &str) -> bool {
-    let defaults =
-        ["export default async", "export default function", "export default (", "export default {"];
-    export_heads(text).any(|head| defaults.iter().any(|start| head.starts_with(start)))
-        || exports_name(text, &SERVER_NAMES)
-        || exports_name(text, &REQUEST_NAMES)
-}
-
-/// Returns whether an export of a script or one of its parameters has one of these names, or a name of Cloudflare's handlers.
-fn exports_name(text: &str, names: &[&str]) -> bool {
-    let mut words =
-        export_heads(text).flat_map(|head| head.split(|letter: char| !letter.is_ascii_alphanumeric()));
-    words.any(|word| word.starts_with("onrequest") || names.contains(&word))
-}
-
-/// Returns the exports of a script, each up to the end of its parameters.
-fn export_heads(text: &str) -> impl Iterator<Item = &str> {
-    let is_export =
-        |statement: &&str| statement.starts_with("export") || statement.starts_with("module.exports");
-    // Libraries for browsers indent their exports.
-    let statements =
-        text.lines().filter(|line| !line.starts_with([' ', '\t'])).flat_map(|line| line.split(';'));
-    statements
-        .map(str::trim)
-        .filter(is_export)
-        .map(|export| export.split_once(')').map_or(export, |(head, _)| head))
+/// Returns the path of the file of which a file is the source map or a compressed copy, or its own.
+fn without_encoding(path: &str) -> &str {
+    [".map", ".br", ".gz"].iter().find_map(|end| path.strip_suffix(end)).unwrap_or(path)
 }

@@ -11,9 +11,8 @@ use pop_serving::internal::decode_rules;
 use crate::browser_code::{STATIC_FOLDERS, is_installed, is_page};
 use crate::file_tree::{FileTree, MAX_READ, extension, folders, original_name, split};
 use crate::imported_modules::imports_package;
-use crate::server_code::{
-    ASSETS, BUNDLE, SiteCode, imports_framework, is_code, knows_browsers, needs_server,
-};
+use crate::server_code::{ASSETS, SiteCode};
+use crate::server_signs::{BUNDLE, imports_framework, is_code, knows_browsers, needs_server};
 
 /// The first words of the names of folders for a server, like `backend` or `api.bak`.
 const SERVER_FOLDERS: [&str; 4] = ["api", "backend", "functions", "server"];
@@ -187,7 +186,8 @@ impl<'a> Suspects<'a> {
         let servers = || unloaded().chain(self.absent.keys().map(String::as_str));
         let mut private: BTreeSet<_> = unloaded().map(str::to_owned).collect();
         for folder in self.folders.iter().filter(|folder| tree.below(folder).next().is_some()) {
-            let others = tree.below(folder).filter(|path| !code.is_loaded(path));
+            let modules = code.computed_modules(folder, false)?;
+            let others = tree.below(folder).filter(|path| !code.is_loaded(path) && !modules.contains(path));
             if servers().any(|path| path.starts_with(folder)) || code.find_server(others)?.is_some() {
                 private.extend(code.private_paths(folder, true)?);
             }

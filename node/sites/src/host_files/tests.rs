@@ -446,40 +446,31 @@ fn a_line_without_effect_gets_a_warning_and_a_directory_publishes_no_handler() {
 }
 
 #[test]
-fn a_folder_for_functions_is_private_only_with_evidence() {
-    for (name, text, is_private) in [
-        ("api/a.js", "export async function users() { return fetch('users.json') }", false),
-        ("api/a.js", "export default class Client {\n  get(path) {}\n}", false),
-        ("api/a.js", "if (typeof module == 'object') module.exports = Client", false),
-        ("api/a.js", "// the default handler, with a password", false),
-        ("api/a.js", "// const API_KEY = 'hunter2'", true),
-        ("api/a.js", "export function scheduled() {}", true),
-        ("api/a.js", "export class Room { constructor(state, env) {} }", true),
-        ("api/v1/client.js.map", "{}", false),
-        ("api/a.js", FUNCTION, true),
-        ("api/a.js", "export {\n  run as onRequestPost\n}", true),
-        ("api/a.js", "  export const GET = run", true),
-        ("api/a.js", "export * from '../lib/a.js'", true),
-        ("api/a.js", "module.exports = run", true),
-        ("api/a.js", "import Stripe from 'stripe'", true),
-        ("api/a.js", "export const API_KEY = 'hunter2'", true),
-        ("api/a.js", "connect('postgres://anna:hunter2@db/a')", true),
-        ("api/a.js.bak", FUNCTION, true),
-        ("api/a.json", r#"{"key": "a"}"#, false),
-        ("api/a.json", r#"{"private_key": "hunter2"}"#, true),
-        ("api/a.js", "require('../backend/app').listen(3000)", true),
-        ("api/a.js", "import '../backend/start.js'", true),
-        ("api/a.js", "function handler(event) {}", true),
-        ("api/a.js", "function doPost(e) {}", true),
-        ("api/a.js", "pay('sk_live_1')", true),
-        ("api/a.rb", "", true),
-        ("api/package.json", "{}", true),
-        ("vercel.json", "{}", true),
+fn a_file_with_an_ambiguous_name_is_public_only_if_a_page_uses_it_and_its_content_fits() {
+    let listener = "addEventListener('fetch', answer)";
+    for (script, name, text, is_private) in [
+        ("fetch('now.json')", "now.json", r#"{"name": "a", "song": "b"}"#, false),
+        ("fetch('now.json')", "now.json", r#"{"env": {}}"#, true),
+        ("fetch('now.json')", "now.json", r#"{"env": "#, true),
+        ("", "now.json", r#"{"song": "b"}"#, true),
+        ("register('/worker.js')", "worker.js", listener, false),
+        ("", "worker.js", listener, true),
+        ("import './index.js'", "index.js", "class A{async fetch(request){}}\nexport {A as default}", false),
     ] {
-        let found = find(&[PAGE, ("api/v1/users.json", ""), ("api/v1/client.js", "start()"), (name, text)]);
-        assert_eq!(found.private.contains("api/"), is_private, "{name}: {text}");
-        assert_eq!(found.private.is_empty(), !is_private, "{name}: {text}");
+        let page = format!("<script>{script}</script>");
+        let site = [("index.html", page.as_str()), (name, text), (PUBLISH_FILE, name)];
+        let found = find(&site[..2]);
+        assert_eq!(found.private.contains(name), is_private, "{script} {text}");
+        assert_eq!(found.warnings().any(|text| text.contains(PUBLISH_FILE)), is_private);
+        assert_eq!(find(&site).private, BTreeSet::new());
     }
+}
+
+#[test]
+fn the_template_of_a_function_is_private_but_not_a_page_that_it_sends() {
+    let function = "import './mail.html'; import '../index.html'; export const onRequest = run";
+    let found = find(&[PAGE, ("functions/a.js", function), ("functions/mail.html", "")]);
+    assert_eq!(Vec::from_iter(found.private), ["functions/a.js", "functions/mail.html"]);
 }
 
 #[test]
@@ -493,13 +484,12 @@ fn the_chunks_of_a_framework_are_no_project() {
 }
 
 #[test]
-fn a_file_is_not_private_by_its_name_alone() {
+fn middleware_that_a_page_imports_is_public() {
     let found = find(&[
         ("index.html", "<script type=module>import './proxy.js'; import './middleware.js'</script>"),
         ("proxy.js", "export default function (target) {}"),
         ("middleware.js", FUNCTION),
         ("middleware.js.map", "{}"),
-        ("src/middleware.js", "show(response, password)"),
     ]);
     assert!(found.private.is_empty() && found.protections.is_empty(), "{found:?}");
 }
@@ -521,8 +511,39 @@ fn a_bundled_worker_and_the_proxy_of_next_are_private() {
     for (name, text, is_private) in [
         ("worker.js", "const w={async fetch(r,env){}};export {w as default}", true),
         ("worker.js", "const w=request=>fetch(request);export {w as default}", false),
+        ("worker.js", "export default { scheduled(event, env) {} }", true),
+        ("worker.js", "self.addEventListener('fetch', answer)", false),
+        ("worker.js", "export default{async fetch(e,t){}}", true),
+        ("worker.js", "addEventListener('fetch', e => caches.match(e))", false),
+        ("index.ts", "export default { scheduled(event: Event, env: Env) {} }", true),
+        ("app/_worker.js", "export default {fetch() {}}", true),
+        ("app/_worker.js", "onmessage = event => {fetch(event.data)}", false),
         ("proxy.js", "import {NextResponse} from 'next/server';export function proxy(r){}", true),
     ] {
         assert_eq!(find(&[PAGE, (name, text)]).private.contains(name), is_private, "{text}");
     }
+}
+
+#[test]
+fn a_generated_precache_list_publishes_no_data_of_a_function() {
+    for (entry, private) in [
+        ("url: 'api/a.json', revision: '1'", "api/"),
+        ("'revision': null, 'url': 'api/a.json'", "api/"),
+        ("'api/a.json': '0123456789abcdef0123456789abcdef'", "api/"),
+        ("url: 'api/a.json'", "api/a.js"),
+    ] {
+        let page = format!("<script>load({{{entry}}})</script>");
+        let found = find(&[("index.html", &page), ("api/a.js", FUNCTION), ("api/a.json", "")]);
+        assert_eq!(Vec::from_iter(found.private), [private], "{entry}");
+    }
+}
+
+#[test]
+fn a_worker_that_settings_name_is_private_although_a_page_names_it() {
+    let found = find(&[
+        ("index.html", "<form action=worker.js>"),
+        ("worker.js", "addEventListener('fetch', answer)"),
+        ("wrangler.toml", "main = 'worker.js'"),
+    ]);
+    assert_eq!(Vec::from_iter(found.private), ["worker.js", "wrangler.toml"]);
 }

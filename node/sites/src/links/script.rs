@@ -35,9 +35,9 @@ pub(super) fn strings(script: &str) -> Vec<(String, Usage)> {
             Some(Text(text) | Head(text) | Tail(text)) if text.contains('<') => {
                 found.push((format!("{}{UNKNOWN}", unescape(text)), Usage::Mentioned));
             }
-            Some(Text(_) | Head(_) | Word(_)) if !is_later_part => {
+            Some(Text(_) | Head(_) | Word(_) | Sign('[')) if !is_later_part => {
                 let (value, after) = evaluate(rest, &constants);
-                if !value.starts_with(UNKNOWN) {
+                if !value.starts_with(UNKNOWN) && !is_precache_entry(before, after) {
                     found.extend(usage(before, after, &wrappers).map(|usage| (value, usage)));
                 }
             }
@@ -54,6 +54,14 @@ fn positions<'a, 'b>(tokens: &'b [Token<'a>]) -> impl Iterator<Item = (&'b [Toke
         .map(|(before, rest)| (before, rest.get(..MAX_TOKENS).unwrap_or(rest)))
 }
 
+/// Returns whether the string between these tokens is in the precache list of Workbox or Flutter. A tool lists all files there,
+/// also those of a server.
+fn is_precache_entry(before: &[Token<'_>], after: &[Token<'_>]) -> bool {
+    matches!(before, [.., Word("revision") | Text("revision"), Sign(':'), _, Sign(','), _, Sign(':')])
+        || matches!(after, [Sign(','), Word("revision") | Text("revision"), Sign(':'), ..])
+        || matches!(after, [Sign(':'), Text(md5), ..] if md5.len() == 32 && hex::decode(md5).is_ok())
+}
+
 /// Returns what happens to the string between these tokens, or `None` if it is relative to an unknown URL.
 fn usage(before: &[Token<'_>], after: &[Token<'_>], wrappers: &BTreeSet<&str>) -> Option<Usage> {
     Some(match before {
@@ -62,6 +70,7 @@ fn usage(before: &[Token<'_>], after: &[Token<'_>], wrappers: &BTreeSet<&str>) -
             | [Sign(','), Word("import" | "location" | "window" | "document" | "self"), ..] => Usage::Fetched,
             _ => return None,
         },
+        [.., Word("import"), Sign('(')] => Usage::Imported,
         [.., Word("open"), Sign('('), Text("get"), Sign(',')]
         | [.., Word("url" | "src" | "ajax"), Sign(':')]
         | [.., Sign('.'), Word("src"), Sign('=')] => Usage::Fetched,
@@ -164,6 +173,19 @@ fn value_of(operand: &[Token<'_>], constants: &Constants<'_>) -> String {
         [.., Word("location"), Sign('.'), Word("origin")] => Some(String::new()),
         [Head(head), Sign('{'), inner @ .., Tail(tail)] => {
             Some([unescape(head), value_of(inner, constants), unescape(tail)].concat())
+        }
+        [
+            Sign('['),
+            items @ ..,
+            Sign(']'),
+            Sign('.'),
+            Word("join"),
+            Sign('('),
+            Text(separator),
+            Sign(')'),
+        ] => {
+            let items = items.split(|token| *token == Sign(',')).map(|item| value_of(item, constants));
+            Some(items.collect::<Vec<_>>().join(separator))
         }
         _ => None,
     };

@@ -158,11 +158,13 @@ fn a_rule_that_leads_to_a_page_replaces_the_index() {
 }
 
 #[test]
-fn a_folder_with_only_the_name_of_functions_is_named_but_passes_a_strict_deploy() {
-    for (list, count) in [("", 1), ("api/", 0)] {
-        let files = [PAGE, ("api/client.js", "start()"), ("_publish", list)];
-        let site = prepare(&files, |options| options.strict = Some(true)).unwrap();
-        assert_eq!(site.paths, "_publish api/client.js index.html");
-        assert_eq!(site.warnings.len(), count, "{:?}", site.warnings);
-    }
+fn a_folder_with_only_the_name_of_functions_is_left_out_until_it_is_listed() {
+    let script = ("api/client.js", "start()");
+    let site = prepare(&[PAGE, script], |_| {}).unwrap();
+    assert_eq!(site.paths, "index.html");
+    assert!(
+        matches!(&site.warnings[..], [one] if one.contains("api/, only because") && one.contains("_publish"))
+    );
+    let site = prepare(&[PAGE, script, ("_publish", "api/")], |options| options.strict = Some(true)).unwrap();
+    assert_eq!(site.paths, "_publish api/client.js index.html");
 }

@@ -124,7 +124,6 @@ fn neither_a_library_for_all_platforms_nor_a_linked_example_is_a_server() {
         ("api/client.js", ""),
         ("api/unused.js", "export const a = 1"),
         ("api/1.json", ""),
-        ("functions/types.d.ts", ""),
         ("functions/1.json", ""),
     ]);
     assert_eq!(found, ["", ""]);
@@ -300,4 +299,54 @@ fn a_server_keeps_its_data_in_the_usual_folders_and_all_copies() {
     let mut files: Vec<_> = kept.iter().chain(&others).map(|path| (*path, "")).collect();
     files.push(("src/run.js", "require('koa'); read('../data/users.json')"));
     assert_eq!(private(&files)[0], format!("{} src/run.js", kept.join(" ")));
+}
+
+#[test]
+fn deploys_and_working_folders_publish_only_what_browsers_need_of_a_folder_for_functions() {
+    let module = ("api/a.js", "export default function (x) {}");
+    let computed = "<script>import(`./api/${name}.js`)</script>";
+    let python = ("api/a.py", "import json");
+    let cases: &[(&str, &[_], &str)] = &[
+        ("", &[("api/a.js", "start()"), ("middleware.js", "start()")], "api/ middleware.js"),
+        ("", &[("api/a.js", "// const key = 1"), ("api/mail.htm", "")], "api/"),
+        ("", &[("api/a.d.ts", "")], "api/"),
+        ("<script src=api/a.js></script>", &[module, ("api/b.js", "b()")], "api/"),
+        (
+            "<script src=api/a.js></script>",
+            &[("api/a.js", "a()"), ("api/a.js.map", ""), ("api/b.js", "b()"), ("api/c.png", "")],
+            "api/1.json api/b.js api/c.png",
+        ),
+        (
+            "<script>import(['', 'api', 'a.js'].join('/'))</script>",
+            &[("api/a.js", "fetch(new URL('1.json', import.meta.url))")],
+            "",
+        ),
+        (
+            "<script>import './api/a.js'</script>",
+            &[("api/a.js", "export function handler(e) { document.title = e }")],
+            "api/1.json",
+        ),
+        (
+            "<script>import './api/a.js'</script>",
+            &[("api/a.js", "export function handler(req) { document.save() }")],
+            "api/",
+        ),
+        (computed, &[("api/a.js", "import pay from 'stripe'; export default pay")], "api/"),
+        ("<script>fetch(`api/${id}.json`)</script>", &[("api/a.py", "import smtplib")], "api/"),
+        ("<a href=api/a.py>", &[("api/a.py", "#!python"), ("api/index.html", "")], "api/a.py"),
+        (computed, &[module], "api/1.json"),
+        (computed, &[module, ("api/b.js", "export function GET() {}")], "api/"),
+        ("<script>fetch(`./api/${name}.js`)</script>", &[module], "api/"),
+        ("<script>fetch(`api/${id}.json`)</script>", &[python], "api/a.py"),
+        ("<script>fetch(`api/${id}.json`)</script>", &[("api/a.py", "app = make()")], "api/"),
+        ("<a href=api/a.py>", &[python], "api/"),
+        ("<a href=api/a.py>", &[python, ("api/index.html", "")], ""),
+        ("<a href=api/a.py>", &[("api/a.py", "app = make()"), ("api/index.html", "")], "api/a.py"),
+        ("<script type=py config=py.toml></script>", &[python, ("py.toml", "'api/a.py' = ''")], "api/1.json"),
+        ("<script type=py config=py.toml></script>", &[python, ("py.toml", "# 'api/a.py' = ''")], "api/"),
+    ];
+    for (page, files, expected) in cases {
+        let site = [("index.html", ""), ("page.html", *page), ("api/1.json", "")];
+        assert_eq!(private(&[&site, *files].concat()), [*expected; 2], "{page} {files:?}");
+    }
 }

@@ -102,3 +102,36 @@ fn the_hidden_files_of_generators_fail_no_strict_deploy() {
     node.call(&["site", "deploy", SITE, "dist", "--strict"]).unwrap();
     assert_eq!(get(&node, "/.buildinfo").head.status, 404);
 }
+
+#[test]
+fn what_ignored_server_code_imports_stays_private() {
+    let node = start_with_token(&[]);
+    for (pattern, path, code) in [
+        ("netlify/", "netlify/functions/a.js", "require('../../users.json')"),
+        ("middleware.js", "middleware.js", "import './users.json'"),
+        ("src/", "src/middleware.ts", "import '../users.json'"),
+        ("_worker.js", "_worker.js/index.js", "import a from '../users.json'; export default a"),
+        ("edge/", "edge/src/a.js", "import '../../users.json'"),
+        ("api/", "api/a.js", "import a from '../users.json'; export default a"),
+    ] {
+        let settings = ("wrangler.toml", "main = 'edge/src/a.js'");
+        build(&node, 1, &[(".popignore", pattern), (path, code), ("users.json", "[]"), settings]);
+        for deployed in [post(&node).json().unwrap(), node.call(&["site", "deploy", SITE, "dist"]).unwrap()] {
+            assert!(deployed["warnings"].to_string().contains("left out users.json"), "{path}: {deployed}");
+        }
+    }
+    assert_eq!(get(&node, "/users.json").head.status, 404);
+}
+
+#[test]
+fn the_hidden_folder_of_vite_is_named_if_a_page_uses_it() {
+    let node = start_with_token(&[]);
+    let page = ("a.html", "<script src=.vite/deps/vue.js></script>");
+    for (patterns, status) in [("", 404), ("!.vite", 200)] {
+        build(&node, 1, &[page, (".vite/deps/vue.js", "start()"), (".popignore", patterns)]);
+        for deployed in [post(&node).json().unwrap(), node.call(&["site", "deploy", SITE, "dist"]).unwrap()] {
+            assert_eq!(deployed["warnings"].to_string().contains("!.vite"), status == 404, "{deployed}");
+        }
+        assert_eq!(get(&node, "/.vite/deps/vue.js").head.status, status);
+    }
+}

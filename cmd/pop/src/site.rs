@@ -7,9 +7,9 @@ use std::path::Path;
 use clap::{Args, Subcommand};
 use pop_rpc::internal::{NO_GATEWAY, delivery_warnings, unconfirmed_warning};
 use pop_rpc::{
-    Client, Error, Extended, NoParams, SiteAccess, SiteAdoptParams, SiteAliasParams, SiteChange, SiteDetails,
-    SiteEntry, SiteFileParams, SiteFileRemoval, SiteParams, SitePromoteParams, SiteRollbackOptions,
-    SiteRollbackParams, SiteVersionName, SiteVersionParams,
+    Client, Error, ErrorCode, Extended, NoParams, SiteAccess, SiteAdoptParams, SiteAliasParams, SiteChange,
+    SiteDetails, SiteEntry, SiteFileParams, SiteFileRemoval, SiteParams, SitePromoteParams,
+    SiteRollbackOptions, SiteRollbackParams, SiteVersionName, SiteVersionParams,
 };
 
 use self::deploy::DeployArgs;
@@ -59,6 +59,9 @@ pub(crate) enum SiteCommand {
         /// Remove only this file, from all versions and previews
         #[arg(long, value_name = "PATH", conflicts_with = "version")]
         file: Option<String>,
+        /// Remove only the preview that was deployed with this name
+        #[arg(long, value_name = "NAME", conflicts_with_all = ["version", "file"])]
+        preview: Option<String>,
     },
     /// Take over the sites that lost nodes have left in the backing store
     Adopt {
@@ -138,12 +141,16 @@ pub(crate) async fn run(command: SiteCommand, context: &Context) -> Result<(), E
             let removal = client.site_rm_file(SiteFileParams::new(site, file)).await?;
             show_file_removal(&finish(removal, output).await?, output);
         }
-        SiteCommand::Rm { site, version: Some(version), file: None } => {
+        SiteCommand::Rm { site, version: Some(version), file: None, .. } => {
             let change = client.site_rm_version(SiteVersionParams::new(site, version)).await?;
             output.show(&change, |change| format!("removed version {version} of {}", change.current.site));
             show_warnings(&change, output);
         }
-        SiteCommand::Rm { site, version: None, file: None } => {
+        SiteCommand::Rm { site, version: None, file: None, preview } => {
+            let site = match preview {
+                Some(name) => find_preview(&client, &site, &name).await?,
+                None => site,
+            };
             let removed = client.site_rm(SiteParams { site }).await?;
             output.show(&removed, |removed| format!("removed {}", removed.site));
             warn_of_missing(&removed.missing, output);
@@ -162,6 +169,17 @@ pub(crate) async fn deploy_folder(
     context: &Context,
 ) -> Result<SiteChange, Error> {
     DeployArgs::new(site.to_owned(), folder.to_owned(), has_login).deploy(client, context).await
+}
+
+/// Returns the host name of a preview. Fails for a site that only has the name of one.
+async fn find_preview(client: &Client, site: &str, name: &str) -> Result<String, Error> {
+    let host = pop_node::internal::preview_host(site, name).map_err(|error| error.0)?;
+    let entries = client.site_list_with(NoParams {}).await?;
+    if entries.iter().any(|entry| entry.params.site == host && entry.options.preview_of.is_some()) {
+        return Ok(host);
+    }
+    Err(Error::new(ErrorCode::NotFound, format!("there is no preview {host}"))
+        .with_hint("`pop site list` shows the previews"))
 }
 
 /// Prints the result of a deploy, with the state of its certificate and the end of a preview.

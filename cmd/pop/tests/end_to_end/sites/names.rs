@@ -205,3 +205,18 @@ fn a_zone_that_hides_a_folder_is_named_by_zone_add_doctor_and_a_deploy() {
     deploy_strictly().unwrap();
     assert!(!printed(&["doctor"]).contains("hides"));
 }
+
+#[test]
+fn a_preview_is_removed_by_the_name_of_its_branch_but_a_site_is_not() {
+    let node = Node::start(&GATEWAY).unwrap();
+    build(&node, 1, &[]);
+    node.call(&["site", "deploy", SITE, "dist"]).unwrap();
+    node.call(&["site", "deploy", &format!("own.preview.{SITE}"), "dist"]).unwrap();
+    node.call(&["site", "deploy", SITE, "dist", "--preview", "fix/menu"]).unwrap();
+    let remove = |name: &str| node.call(&["site", "rm", SITE, "--preview", name]);
+    assert_eq!(remove("fix/menu").unwrap()["site"], format!("fix-menu-9be1a121.preview.{SITE}"));
+    for (name, code) in [("fix/menu", 4), ("own", 4), ("", 2)] {
+        remove(name).unwrap_err().assert_code(code);
+    }
+    assert_eq!(served(&node), 1);
+}

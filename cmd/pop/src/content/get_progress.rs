@@ -105,16 +105,12 @@ impl GetProgress {
                 self.is_explained &= self.received.replace(report.done) >= Some(report.done);
                 return Some(report);
             }
+            // The sender is still there, whatever the search for other sources reports.
+            ("transfer" | "route", Some(EventCause::FileChanged)) => self.is_explained = true,
             // The result has these reasons.
             (
                 "transfer" | "route",
-                Some(
-                    EventCause::Refused
-                    | EventCause::FileChanged
-                    | EventCause::Storage
-                    | EventCause::Capacity
-                    | EventCause::DiskFull,
-                ),
+                Some(EventCause::Refused | EventCause::Storage | EventCause::Capacity | EventCause::DiskFull),
             ) => {}
             ("transfer" | "route", Some(cause))
                 if self.received.is_some() && cause != EventCause::Payment =>
@@ -146,6 +142,16 @@ mod tests {
             received: Some(1),
             is_explained: false,
             files: None,
+        }
+    }
+
+    #[test]
+    fn a_sender_with_a_changed_file_is_not_called_gone() {
+        let mut progress = receiving();
+        for cause in [EventCause::FileChanged, EventCause::Other] {
+            let note = Some("text".to_owned());
+            let report = Progress { stage: "route".to_owned(), note, ..Progress::default() };
+            assert!(progress.filter(Explained::new(report, Some(cause))).is_none(), "{cause:?}");
         }
     }
 

@@ -277,10 +277,12 @@ impl RetrievalManager {
         let permit = match permit {
             StartPermit::Running(permit) => permit,
             StartPermit::Queued(_in_queue) => {
-                let turn =
-                    task.abandoned.run_until_cancelled(self.queue.wait(&task.root_state, self.timeout()));
-                // The notification restarts the timeout of the requests.
-                turn.await.ok_or(RetrievalError::Stopped)?.inspect(|_| task.progress.send_modify(|_| ()))?
+                let turn = task.abandoned.run_until_cancelled(self.queue.wait(
+                    &task.root_state,
+                    &task.progress,
+                    self.timeout(),
+                ));
+                turn.await.ok_or(RetrievalError::Stopped)??
             }
         };
         let mut run = std::pin::pin!(self.run(task, permit));

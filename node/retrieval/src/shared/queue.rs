@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use pop_serving::{RetrievalError, RetrievalProgress};
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The number of concurrent retrievals that any root can take. Each may keep a batch of blocks in memory and a deal open.
 const SHARED: usize = 62;
@@ -17,12 +17,16 @@ const RESERVED: usize = 18;
 const RESERVED_PER_ROOT: usize = 2;
 /// Maximum number of retrievals that wait for their turn: twice the requests that one address may have open by default.
 const MAX_QUEUED: usize = 1024;
+/// The number of steps after which a queue that does not move counts as stuck. A frozen provider can hold a turn for two.
+const STUCK_STEPS: u32 = 3;
 
 /// The permits for running and for waiting retrievals.
 pub(super) struct RetrievalQueue {
     shared: Arc<Semaphore>,
     reserved: Arc<Semaphore>,
     queued: Arc<Semaphore>,
+    /// A signal that a retrieval has got its turn after a wait.
+    moves: watch::Sender<()>,
 }
 
 /// The permit with which a retrieval begins.
@@ -52,6 +56,7 @@ impl RetrievalQueue {
             shared: Arc::new(Semaphore::new(SHARED)),
             reserved: Arc::new(Semaphore::new(RESERVED)),
             queued: Arc::new(Semaphore::new(MAX_QUEUED)),
+            moves: watch::Sender::default(),
         }
     }
 
@@ -82,17 +87,29 @@ impl RetrievalQueue {
         }
     }
 
-    /// Waits until a queued retrieval may run. Fails after a period of `limit` in which nothing of its root has arrived.
-    pub(super) async fn wait(&self, root: &RootState, limit: Duration) -> Result<RunPermit, RetrievalError> {
+    /// Waits until a queued retrieval may run, and meanwhile restarts the timeout `limit` of its requests. Fails if neither the
+    /// queue moves nor anything of its root arrives.
+    pub(super) async fn wait(
+        &self,
+        root: &RootState,
+        requests: &watch::Sender<RetrievalProgress>,
+        limit: Duration,
+    ) -> Result<RunPermit, RetrievalError> {
         let mut turn = std::pin::pin!(self.acquire(root));
-        loop {
-            let arrivals = root.arrivals.subscribe();
-            match timeout(limit, &mut turn).await {
-                Ok(permit) => return permit.map_err(|_| RetrievalError::Stopped),
-                Err(_) if arrivals.has_changed().unwrap_or(false) => {}
-                Err(_) => return Err(RetrievalError::TooMany),
+        let mut last_progress = Instant::now();
+        while last_progress.elapsed() < limit.saturating_mul(STUCK_STEPS) {
+            let signals = [&root.arrivals, &self.moves].map(watch::Sender::subscribe);
+            let result = timeout(limit / 2, &mut turn).await;
+            requests.send_modify(|_| ());
+            if let Ok(permit) = result {
+                self.moves.send_replace(());
+                return permit.map_err(|_| RetrievalError::Stopped);
+            }
+            if signals.iter().any(|signal| signal.has_changed().unwrap_or(false)) {
+                last_progress = Instant::now();
             }
         }
+        Err(RetrievalError::TooMany)
     }
 }
 
@@ -131,23 +148,25 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_retrieval_and_its_requests_wait_only_while_blocks_of_its_root_arrive() {
+    async fn a_retrieval_and_its_requests_wait_only_while_the_queue_moves_or_blocks_of_its_root_arrive() {
         let limit = Duration::from_secs(30);
         let queue = RetrievalQueue::new();
-        let _running: Vec<_> =
+        let mut running: Vec<_> =
             (0..SHARED + RESERVED).map(|_| queue.enter(&RootState::default()).unwrap()).collect();
         let root = RootState::default();
         let (sender, mut request) = watch::channel(RetrievalProgress::default());
-        let mut waiting =
-            futures::future::select(root.forward(&sender, limit).boxed(), queue.wait(&root, limit).boxed());
-        assert!((&mut waiting).now_or_never().is_none());
-        for has_arrived in [true, true, false] {
-            if has_arrived {
-                root.report();
-            }
-            assert_eq!(timeout(limit + limit / 10, &mut waiting).await.is_err(), has_arrived);
-            assert_eq!(request.borrow_and_update().has_changed(), has_arrived);
+        let other = RootState::default();
+        let [mut ahead, mut waiting] = [&other, &root].map(|root| queue.wait(root, &sender, limit).boxed());
+        assert!((&mut ahead).now_or_never().is_none());
+        assert!(timeout(limit * 2, &mut waiting).await.is_err());
+        running.pop();
+        let _turn = ahead.await.unwrap();
+        for _ in 0..2 {
+            assert!(timeout(limit * 2, &mut waiting).await.is_err());
+            assert!(request.borrow_and_update().has_changed());
+            root.report();
         }
+        assert!(matches!(timeout(limit * 4, waiting).await, Ok(Err(RetrievalError::TooMany))));
     }
 
     #[tokio::test(start_paused = true)]
@@ -174,7 +193,9 @@ mod tests {
             .map(|page| page.iter().filter(|one| matches!(one, StartPermit::Running(_))).count());
         assert_eq!(running, [64, 2, 2, 2]);
         pages[3].clear();
-        let [frozen, healthy] = [0, 3].map(|index| queue.wait(&roots[index], Duration::from_secs(30)));
+        let requests = watch::Sender::default();
+        let [frozen, healthy] =
+            [0, 3].map(|index| queue.wait(&roots[index], &requests, Duration::from_secs(30)));
         let (frozen, healthy) = futures::future::join(frozen, healthy).await;
         assert!(frozen.is_err() && healthy.is_ok());
     }

@@ -8,13 +8,15 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use pop_api_error::Result;
+use pop_content::site::hidden_warning;
 use pop_serving::internal::decode_rules;
 
-use crate::browser_code::{VITE_FOLDER, is_installed};
+use crate::browser_code::is_installed;
 use crate::file_tree::{FileTree, split};
 use crate::host_settings::NamedCode;
 use crate::server_signs::{
-    BUNDLE, exports_handler, is_among_functions, is_code, is_entry_point, needs_server,
+    BUNDLE, exports_handler, has_callable_export, is_among_functions, is_code, is_entry_point,
+    is_imported_handler, is_store_middleware, needs_server,
 };
 use crate::working_folder::{is_server, server_folder};
 
@@ -26,13 +28,13 @@ const MAX_ENTRIES: usize = 2000;
 pub(crate) struct AbsentFiles {
     /// The beginnings of server code by their paths. A path with a slash at its end is that of a closed folder.
     pub(crate) servers: BTreeMap<String, String>,
-    /// The paths of the folders named [`VITE_FOLDER`].
-    pub(crate) vite_folders: BTreeSet<String>,
+    /// The paths of the hidden files and folders of tools, of which an import does not warn.
+    pub(crate) tool_files: BTreeSet<String>,
 }
 
 impl AbsentFiles {
     pub(crate) fn is_empty(&self) -> bool {
-        self.servers.is_empty() && self.vite_folders.is_empty()
+        self.servers.is_empty() && self.tool_files.is_empty()
     }
 }
 
@@ -44,14 +46,18 @@ pub(crate) fn find(
     named: &NamedCode,
 ) -> AbsentFiles {
     let mut servers = BTreeMap::new();
-    let mut vite_folders = BTreeSet::new();
+    let mut tool_files = BTreeSet::new();
     let mut pending = VecDeque::from([String::new()]);
     let mut budget = MAX_ENTRIES;
     while let Some(folder) = pending.pop_front() {
         for entry in std::fs::read_dir(directory.join(&folder)).into_iter().flatten().flatten().take(budget) {
             budget = budget.saturating_sub(1);
             let name = entry.file_name().to_string_lossy().into_owned();
-            vite_folders.extend((name == VITE_FOLDER).then(|| format!("{folder}{name}")));
+            if name.starts_with('.') && is_for_tools(&name) {
+                let path = format!("{folder}{name}");
+                let is_deployed = tree.has(&path) || tree.below(&format!("{path}/")).next().is_some();
+                tool_files.extend((!is_deployed).then_some(path));
+            }
             let Some(found) =
                 entry.metadata().ok().filter(|_| !name.starts_with('.') && !is_installed(&name))
             else {
@@ -74,7 +80,7 @@ pub(crate) fn find(
             }
         }
     }
-    AbsentFiles { servers, vite_folders }
+    AbsentFiles { servers, tool_files }
 }
 
 /// Finds the server code among the files of an archive that its patterns exclude. Blocks the thread.
@@ -96,6 +102,11 @@ pub(crate) fn find_ignored(
     Ok(servers)
 }
 
+/// Returns whether an import leaves a hidden entry out without a warning.
+pub(crate) fn is_for_tools(path: &str) -> bool {
+    hidden_warning(Path::new(path)).is_none()
+}
+
 /// Returns whether a folder is searched although none of its files is deployed.
 fn can_have_server(folder: &str, named: &NamedCode) -> bool {
     matches!(folder, "" | "src/")
@@ -108,15 +119,19 @@ fn can_have_server(folder: &str, named: &NamedCode) -> bool {
 
 fn shows_server(path: &str, text: &str, named: &NamedCode) -> bool {
     let (folder, name) = split(path);
-    let is_entry =
-        matches!(folder, "" | "src/") && matches!(is_entry_point(name, || Ok(text.to_owned())), Ok(true));
+    let is_entry = matches!(folder, "" | "src/")
+        && matches!(is_entry_point(name, || Ok(text.to_owned())), Ok(true))
+        && !(name.starts_with("middleware.") && is_store_middleware(path, text));
     // All code there would be private if it were deployed.
     if is_entry || named.overlaps(path) || (path.contains("netlify/") && is_among_functions(path)) {
         return true;
     }
+    // The sources of an application for browsers often have a client there.
+    if path.starts_with("src/api/") {
+        return is_server(path, text) || needs_server(path, text) || is_imported_handler(path, text);
+    }
     let is_at_home = is_among_functions(path) || server_folder(path).is_some();
-    let is_function = is_among_functions(path)
-        && ["export default", "export *", "module.exports"].iter().any(|sign| text.contains(sign));
+    let is_function = is_among_functions(path) && has_callable_export(text);
     is_function
         || is_server(path, text)
         || (is_at_home && (needs_server(path, text) || exports_handler(text)))

@@ -19,7 +19,6 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 use crate::absent_code::{self, AbsentFiles};
-use crate::browser_code::VITE_FOLDER;
 use crate::file_tree::{FileTree, Listing, folders, split};
 use crate::host_files::{IGNORE_FILES, ignore_warning};
 use crate::summary::first_warnings;
@@ -164,7 +163,7 @@ impl Unpacked {
         let is_ignored = |path: &str| find_left_out(path).is_some_and(|(_, is_hidden)| !is_hidden);
         let ignored = AbsentFiles {
             servers: absent_code::find_ignored(&tree, is_ignored)?,
-            vite_folders: hidden.into_iter().filter(|path| split(path).1 == VITE_FOLDER).collect(),
+            tool_files: hidden.into_iter().filter(|path| absent_code::is_for_tools(path)).collect(),
         };
         tree.retain(|path| find_left_out(path).is_none());
         tree.listing.links.retain(|path, _| find_left_out(path).is_none());

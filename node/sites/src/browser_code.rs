@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use percent_encoding::percent_decode_str;
 use pop_api_error::Result;
 
-use crate::file_tree::{FileTree, below, extension, folders, is_within, join, split};
+use crate::file_tree::{FileTree, extension, folders, is_within, join, split};
 use crate::html_tags::tags;
 use crate::links::{self, FileLink, UNKNOWN, Usage};
 use crate::script_urls::{self, ScriptUrl};
@@ -14,8 +14,11 @@ use crate::script_urls::{self, ScriptUrl};
 pub(crate) const SCRIPTS: [&str; 3] = ["js", "mjs", "cjs"];
 /// The folders from which servers send files as they are.
 pub(crate) const STATIC_FOLDERS: [&str; 2] = ["public", "static"];
-/// The only hidden folder that an import leaves out in silence, although it can have files for browsers.
-pub(crate) const VITE_FOLDER: &str = ".vite";
+/// The extensions of the styles, pictures and fonts of pages.
+pub(crate) const ASSETS: [&str; 13] =
+    ["css", "avif", "gif", "ico", "jpeg", "jpg", "png", "svg", "webp", "otf", "ttf", "woff", "woff2"];
+/// The hidden folder with the manifest of Vite, which scripts fetch below a computed base.
+const VITE_FOLDER: &str = ".vite";
 /// The number of pages, and that of scripts, which are read. It bounds the time of a deploy.
 const MAX_FILES: usize = 2000;
 /// The number of computed URLs that count. Each file is compared with all of them.
@@ -28,9 +31,13 @@ pub(crate) struct BrowserCode<'a> {
     loaded: BTreeMap<&'a str, bool>,
     /// The files with a URL, by their paths in lower case.
     used: BTreeMap<String, Usage>,
+    /// Those of them that are named outside of the lists for a cache.
+    requested: BTreeSet<String>,
+    /// Whether a script calls `import()`.
+    has_dynamic_import: bool,
     /// The paths that scripts compute.
     computed: BTreeSet<ComputedPath>,
-    /// The first folders named [`VITE_FOLDER`] that are used but not deployed, in lower case.
+    /// The first hidden files and folders that are used, in lower case.
     missed: BTreeSet<String>,
 }
 
@@ -39,7 +46,31 @@ pub(crate) struct BrowserCode<'a> {
 struct ComputedPath {
     start: String,
     end: String,
+    /// Whether only one part is unknown. It is then taken for a name without a slash.
+    has_one_gap: bool,
     usage: Usage,
+}
+
+impl ComputedPath {
+    fn parse(path: &str, usage: Usage) -> Option<Self> {
+        let (start, rest) = path.split_once(UNKNOWN)?;
+        let end = rest.rsplit(UNKNOWN).next()?;
+        let is_subfolder = end.is_empty() && usage == Usage::Fetched && start.matches('/').count() > 1;
+        (is_subfolder || (start.contains('/') && end.contains('.'))).then(|| Self {
+            start: start.to_owned(),
+            end: end.to_owned(),
+            has_one_gap: rest == end,
+            usage,
+        })
+    }
+
+    /// Returns whether it can be this path. Without a known extension, it can only be one of [`ASSETS`].
+    fn matches(&self, path: &str) -> bool {
+        let path = path.to_lowercase();
+        let gap = path.strip_prefix(&self.start).and_then(|rest| rest.strip_suffix(&self.end));
+        gap.is_some_and(|gap| !(self.has_one_gap && gap.contains('/')))
+            && (!self.end.is_empty() || ASSETS.contains(&extension(&path)))
+    }
 }
 
 /// What a URL can lead to.
@@ -89,7 +120,17 @@ impl<'a> BrowserCode<'a> {
                     *code.loaded.entry(file).or_default() |= matches!(url, ScriptUrl::Module(_));
                 }
             }
-            code.add_links(&site, path, links);
+            code.has_dynamic_import |= text.contains("import(");
+            if ['"', '\'', '}'].iter().any(|start| text.contains(&format!("{start}/{VITE_FOLDER}/"))) {
+                code.missed.insert(VITE_FOLDER.to_owned());
+            }
+            // The list for a cache is often in a variable.
+            let fills_cache = [".addall(", "precacheandroute("].iter().any(|call| text.contains(call));
+            let (listed, others) = links.into_iter().partition(|link| {
+                link.usage == Usage::Cached || (fills_cache && link.usage == Usage::Mentioned)
+            });
+            code.add_uses(&site, path, listed);
+            code.add_links(&site, path, others);
         }
         let rules = tree.text("_redirects")?;
         let rule_targets = pop_text::lines(&rules)
@@ -127,10 +168,31 @@ impl<'a> BrowserCode<'a> {
 
     /// Returns whether a script computes URLs with the folder and the extension of a file.
     pub(crate) fn may_compute(&self, path: &str, least: Usage) -> bool {
-        let path = path.to_lowercase();
-        self.computed
-            .iter()
-            .any(|own| own.usage >= least && path.starts_with(&own.start) && path.ends_with(&own.end))
+        self.computed.iter().any(|own| own.usage >= least && own.matches(path))
+    }
+
+    /// Returns the files that are the only ones to which a computed URL of a fetch can lead.
+    pub(crate) fn sole_matches<'b>(&self, tree: &'b FileTree<'_>) -> BTreeSet<&'b str> {
+        let sole = |own: &ComputedPath| {
+            let mut files = tree.below("").filter(|path| own.matches(path));
+            let first = files.next()?;
+            files.next().is_none().then_some(first)
+        };
+        self.computed.iter().filter(|own| own.usage >= Usage::Fetched).filter_map(sole).collect()
+    }
+
+    /// Returns whether only a list for a cache names a file. Such a list often has all files of a project.
+    pub(crate) fn only_caches(&self, path: &str) -> bool {
+        self.uses(path, Usage::Mentioned)
+            && !self.loads(path)
+            && !self.requested.contains(&path.to_lowercase())
+    }
+
+    /// Returns whether a string has the URL of a script, which can reach `import()` through a variable.
+    pub(crate) fn may_import_indirectly(&self, path: &str) -> bool {
+        self.has_dynamic_import
+            && self.requested.contains(&path.to_lowercase())
+            && !self.uses(path, Usage::Linked)
     }
 
     /// Returns whether an import with a computed URL can load a file.
@@ -138,8 +200,8 @@ impl<'a> BrowserCode<'a> {
         is_script(path) && self.may_compute(path, Usage::Imported)
     }
 
-    pub(crate) fn misses(&self, folder: &str) -> bool {
-        self.missed.contains(&folder.to_lowercase())
+    pub(crate) fn misses(&self, path: &str) -> bool {
+        self.missed.contains(&path.to_lowercase())
     }
 
     /// Adds the Python that PyScript runs in the page at `path`: that of its elements, and that which their settings list.
@@ -165,32 +227,33 @@ impl<'a> BrowserCode<'a> {
 
     /// Adds the links of the file at `path`.
     fn add_links(&mut self, site: &LinkedSite<'_>, path: &str, links: Vec<FileLink>) {
+        let files = self.add_uses(site, path, links);
+        self.requested.extend(files);
+    }
+
+    /// Records how the file at `path` uses its links, and returns their files in lower case.
+    fn add_uses(&mut self, site: &LinkedSite<'_>, path: &str, links: Vec<FileLink>) -> Vec<String> {
+        let mut files = Vec::new();
         for FileLink { url, usage } in links {
             let Some(url) = site.own_path(&url) else { continue };
             for target in resolve(site.tree, path, url, is_document(path) || extension(path) == "css") {
-                if let Some((parent, _)) = target.split_once(VITE_FOLDER)
-                    && self.missed.len() < MAX_COMPUTED
-                {
-                    let folder = format!("{parent}{VITE_FOLDER}");
-                    let is_missed = target.starts_with(&format!("{folder}/"))
-                        && below(&site.files, &folder).next().is_none();
-                    self.missed.extend(is_missed.then_some(folder));
+                // A name like `.gitignore` alone is no URL.
+                let hidden = folders(&target)
+                    .map(|folder| folder.trim_end_matches('/'))
+                    .chain((usage >= Usage::Linked).then_some(target.as_str()))
+                    .find(|part| split(part).1.starts_with('.'));
+                if self.missed.len() < MAX_COMPUTED {
+                    self.missed.extend(hidden.map(str::to_owned));
                 }
-                if let Some(((start, _), (_, end))) =
-                    target.split_once(UNKNOWN).zip(target.rsplit_once(UNKNOWN))
-                {
-                    if start.contains('/') && end.contains('.') && self.computed.len() < MAX_COMPUTED {
-                        self.computed.insert(ComputedPath {
-                            start: start.to_owned(),
-                            end: end.to_owned(),
-                            usage,
-                        });
-                    }
-                } else if site.files.contains_key(&target) {
+                if site.files.contains_key(&target) {
+                    files.push(target.clone());
                     self.used.entry(target).and_modify(|known| *known = usage.max(*known)).or_insert(usage);
+                } else if self.computed.len() < MAX_COMPUTED {
+                    self.computed.extend(ComputedPath::parse(&target, usage));
                 }
             }
         }
+        files
     }
 }
 

@@ -12,13 +12,12 @@ use pop_content::site::is_secret_name;
 use pop_serving::internal::{NEVER_SERVED, decode_rules};
 
 use crate::absent_code::{self, AbsentFiles};
-use crate::browser_code::VITE_FOLDER;
 use crate::file_tree::{FileTree, MAX_READ, extension, folders, is_within, original_name, split};
 use crate::host_settings::{NamedCode, SETTINGS, is_settings};
 use crate::protections::{asks_for_login, header_protection, netlify_protection, redirect_protection};
 use crate::publish_list::{self, PUBLISH_FILE};
 use crate::server_code::SiteCode;
-use crate::server_signs::{exports_fetch, is_code, is_entry_point};
+use crate::server_signs::{SHELL_SCRIPTS, exports_fetch, is_code, is_entry_point, runs};
 use crate::summary::{MAX_NAMED, summarize};
 use crate::working_folder::Suspects;
 
@@ -90,7 +89,7 @@ pub(crate) struct HostFiles {
     unproven: BTreeSet<String>,
     /// The code that settings name. No use by a page makes it public.
     declared: BTreeSet<String>,
-    /// The hidden folders of tools that pages use.
+    /// The hidden files and folders of tools that pages use.
     missed: Vec<String>,
     /// The warnings about the file that publishes such paths.
     pub(crate) unused_lines: Vec<String>,
@@ -176,8 +175,9 @@ impl HostFiles {
             let paths = summarize(self.doubtful.iter().cloned());
             format!("these files are public, but look like parts of a server: {paths}; list them in .popignore, or in {PUBLISH_FILE} if that is meant")
         });
-        let missed = self.missed.iter().map(|folder| {
-            format!("left out the hidden directory {folder}, although a page uses it; the line !{VITE_FOLDER} in .popignore publishes it")
+        let missed = self.missed.iter().map(|path| {
+            let name = split(path).1;
+            format!("left out {path}, which is hidden, although a page uses it; the line !{name} in .popignore publishes it")
         });
         self.unused_lines
             .iter()
@@ -198,7 +198,7 @@ impl HostFiles {
         suspects: Option<&Suspects<'_>>,
     ) -> Result<()> {
         let code = SiteCode::read(tree, &surroundings.names, surroundings.is_working_folder)?;
-        let missed = surroundings.absent.vite_folders.iter().filter(|folder| code.misses(folder));
+        let missed = surroundings.absent.tool_files.iter().filter(|path| code.misses(path));
         self.missed = missed.take(MAX_NAMED).cloned().collect();
         for path in std::mem::take(&mut self.private) {
             if self.declared.contains(&path) || !code.is_for_browsers(&path)? {
@@ -313,7 +313,14 @@ impl HostFiles {
         let is_top = tops.contains(folder);
         let is_in_sources = folder.strip_suffix("src/").is_some_and(|top| tops.contains(top));
         let can_be_entry = is_top || (is_in_sources && !name.starts_with("_worker."));
-        if (is_top && is_settings(name)) || (can_be_entry && is_entry_point(name, || tree.text(path))?) {
+        let is_shell_function = SHELL_SCRIPTS.contains(&extension(name))
+            && runs(path)
+            && folders(path).filter_map(|folder| folder.strip_suffix("api/")).any(|top| tops.contains(top))
+            && tree.first_bytes(path, 2)? == b"#!";
+        if is_shell_function
+            || (is_top && is_settings(name))
+            || (can_be_entry && is_entry_point(name, || tree.text(path))?)
+        {
             self.private.insert(path.to_owned());
         }
         Ok(())

@@ -26,6 +26,8 @@ pub(crate) enum Usage {
     Mentioned,
     /// A visitor can follow it.
     Linked,
+    /// It is in the argument of `addAll()`.
+    Cached,
     Fetched,
     /// It is the argument of `import()`.
     Imported,

@@ -4,22 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pop_api_error::Result;
 
-use crate::browser_code::{BrowserCode, SCRIPTS, is_installed, is_page, is_script};
+use crate::browser_code::{ASSETS, BrowserCode, SCRIPTS, is_installed, is_page, is_script};
 use crate::file_tree::{FileTree, extension, folders, is_within, join, original_name, split};
 use crate::host_settings::is_plain_json;
 use crate::imported_modules::{possible_modules, python_modules};
 use crate::links::Usage;
 use crate::script_tokens::Token::Word;
 use crate::script_tokens::tokens;
+use crate::script_urls::imports;
 use crate::server_signs::{
-    SOURCES, exports_handler, imports_framework, is_among_functions, is_code, is_example,
-    is_imported_handler, is_server_entry, knows_browsers, listens_like_worker, may_be_handler, needs_server,
-    runs, takes_requests,
+    SHELL_SCRIPTS, SOURCES, exports_handler, imports_by_name, imports_framework, is_among_functions, is_code,
+    is_example, is_imported_handler, is_server_entry, knows_browsers, listens_like_worker, may_be_handler,
+    needs_server, runs, takes_requests,
 };
 
-/// The extensions of the styles, pictures and fonts of pages.
-pub(crate) const ASSETS: [&str; 13] =
-    ["css", "avif", "gif", "ico", "jpeg", "jpg", "png", "svg", "webp", "otf", "ttf", "woff", "woff2"];
 /// The number of files whose imports are followed, which bounds the time of a deploy.
 const MAX_FOLLOWED: usize = 2000;
 
@@ -42,9 +40,9 @@ impl<'a> SiteCode<'a> {
         self.browser.loads(path)
     }
 
-    /// Returns whether a page uses a file in one of Vite's hidden folders that the site lacks.
-    pub(crate) fn misses(&self, folder: &str) -> bool {
-        self.browser.misses(folder)
+    /// Returns whether a page uses a hidden file, or a file in a hidden folder.
+    pub(crate) fn misses(&self, path: &str) -> bool {
+        self.browser.misses(path)
     }
 
     /// Returns the files that no page and no loaded script names.
@@ -75,6 +73,9 @@ impl<'a> SiteCode<'a> {
     pub(crate) fn is_for_browsers(&self, path: &str) -> Result<bool> {
         let path = without_encoding(path);
         match split(path).1.split('.').next() {
+            _ if SHELL_SCRIPTS.contains(&extension(path)) && is_among_functions(path) => {
+                Ok(self.browser.uses(path, Usage::Linked) && !self.browser.only_caches(path))
+            }
             Some("now") => {
                 Ok(self.browser.uses(path, Usage::Linked) && is_plain_json(&self.tree.text(path)?))
             }
@@ -132,6 +133,11 @@ impl<'a> SiteCode<'a> {
     /// `may_have_server` tells whether it can have a server although none of its files shows one.
     pub(crate) fn private_paths(&self, folder: &str, may_have_server: bool) -> Result<Vec<String>> {
         let files = || self.tree.below(folder);
+        // Static data can come with its types.
+        let is_offered_type = |path: &str| path.ends_with(".d.ts") && self.is_offered(path);
+        if !may_have_server && files().filter(|path| is_code(original_name(path))).all(is_offered_type) {
+            return Ok(Vec::new());
+        }
         // No documentation has this name.
         let has_pages =
             !folder.contains("netlify/") && files().any(|path| is_page(path) && extension(path) == "html");
@@ -162,13 +168,17 @@ impl<'a> SiteCode<'a> {
         };
         if !has_server {
             private.retain(|path| !loaded.contains(without_encoding(path)));
-            // Beside a server, a computed URL could be that of any of its files.
-            let is_computed = |path: &str| {
-                !SOURCES.contains(&extension(path)) && self.browser.may_compute(path, Usage::Mentioned)
-            };
-            if private.iter().any(|path| is_computed(path)) && !self.has_stray_code(folder)? {
-                private.retain(|path| !is_computed(path));
+        }
+        if !private.is_empty() && !has_server && !self.has_stray_code(folder)? {
+            // Beside a server, a computed URL could be that of any of its files, and a page a template.
+            let has_index = self.is_offered(&format!("{folder}index.htm"));
+            for path in private.clone() {
+                if (has_index && is_page(path)) || is_offered_type(path) || self.is_computed(path)? {
+                    private.remove(path);
+                }
             }
+        } else if !private.is_empty() && !is_open {
+            private.extend(files().filter(|path| self.browser.only_caches(path)));
         }
         if private.len() == files().count() {
             return Ok(vec![folder.to_owned()]);
@@ -205,7 +215,27 @@ impl<'a> SiteCode<'a> {
         }
         // To name a file that a server imports does not show that it is for browsers too.
         found.retain(|path| is_code(path) || !self.browser.uses(path, Usage::Linked));
+        if !found.is_empty() {
+            let fetched = self.browser.sole_matches(self.tree);
+            found.retain(|path| is_code(path) || is_among_functions(path) || !fetched.contains(path));
+        }
         Ok(found.into_iter().map(str::to_owned).collect())
+    }
+
+    /// Returns whether visitors can follow a link to a file, and no script asks for it.
+    fn is_offered(&self, path: &str) -> bool {
+        self.browser.uses(path, Usage::Linked) && !self.browser.uses(path, Usage::Cached)
+    }
+
+    /// Returns whether a computed URL can lead to a file that is of use to a browser. Imports are left to [`Self::computed_modules`].
+    fn is_computed(&self, path: &str) -> Result<bool> {
+        if SOURCES.contains(&extension(path))
+            || self.browser.may_import(path)
+            || !self.browser.may_compute(path, Usage::Mentioned)
+        {
+            return Ok(false);
+        }
+        Ok(!is_script(path) || !imports_by_name(&self.tree.text(path)?))
     }
 
     /// Returns whether the `index.html` of a project names one of the loaded scripts in its folder for functions.
@@ -234,27 +264,37 @@ impl<'a> SiteCode<'a> {
         for path in
             self.tree.below(folder).filter(|path| is_code(path) && runs(path) && !loaded.contains(path))
         {
-            let is_offered = has_pages
-                && self.browser.uses(path, Usage::Linked)
-                && !self.browser.uses(path, Usage::Fetched);
-            let is_private = if is_script(path) {
-                may_have_helpers
+            let is_private = if !is_script(path) {
+                !(has_pages && self.is_offered(path) && is_example(path, &self.tree.text(path)?))
+            } else if may_have_helpers && self.browser.may_import_indirectly(path) {
+                let text = self.tree.text(path)?;
+                takes_requests(path, &text) || may_be_handler(path, &text)
             } else {
-                !(is_offered && is_example(path, &self.tree.text(path)?))
+                may_have_helpers
             };
             unused.extend(is_private.then_some(path));
         }
         Ok(unused)
     }
 
-    /// Returns the scripts of a folder that an import with a computed URL can load, unless one of them can be a server.
+    /// Returns the scripts of a folder that an import with a computed URL can load and their imports, unless one of them can be a server.
     pub(crate) fn computed_modules<'b>(
         &'b self,
         folder: &'b str,
         may_have_server: bool,
     ) -> Result<BTreeSet<&'b str>> {
-        let (modules, others): (BTreeSet<_>, BTreeSet<_>) =
+        let (mut modules, mut others): (BTreeSet<_>, BTreeSet<_>) =
             self.tree.below(folder).partition(|path| self.browser.may_import(path));
+        let mut queue: Vec<_> = modules.iter().copied().collect();
+        for _ in 0..MAX_FOLLOWED {
+            let Some(path) = queue.pop() else { break };
+            let text = String::from_utf8_lossy(&self.tree.bytes(path)?).into_owned();
+            for name in imports(&tokens(&text)).filter(|name| name.starts_with('.') && is_script(name)) {
+                let file = others.take(join(split(path).0, name).as_str());
+                modules.extend(file);
+                queue.extend(file);
+            }
+        }
         if modules.is_empty() || may_have_server || self.find_server(others)?.is_some() {
             return Ok(BTreeSet::new());
         }

@@ -12,6 +12,8 @@ use crate::script_tokens::tokens;
 pub(crate) const SOURCES: [&str; 10] = ["ts", "mts", "cts", "jsx", "tsx", "go", "py", "rb", "rs", "php"];
 /// Those of them that are no dialect of JavaScript.
 const OTHER_LANGUAGES: [&str; 5] = ["go", "py", "rb", "rs", "php"];
+/// The extensions of other scripts, which are code if they begin with `#!`.
+pub(crate) const SHELL_SCRIPTS: [&str; 6] = ["", "bash", "cgi", "fcgi", "pl", "sh"];
 /// The packages of a server that Vercel runs without settings.
 const FRAMEWORKS: [&str; 6] = ["express", "fastify", "hono", "koa", "flask", "fastapi"];
 /// The starts of the names of further modules that only servers have.
@@ -22,6 +24,8 @@ const HANDLER_TYPES: [&str; 2] = ["basehttprequesthandler", "http.responsewriter
 const SERVER_NAMES: [&str; 2] = ["handler", "req"];
 /// Further ones, which the module of a browser for an API can have too.
 const REQUEST_NAMES: [&str; 6] = ["request", "get", "post", "put", "patch", "delete"];
+/// The further words of an export that a host calls.
+const ENTRY_NAMES: [&str; 5] = ["default", "exports", "handler", "middleware", "proxy"];
 /// The length from which a script is taken for a bundle, whose libraries have unused code for servers.
 pub(crate) const BUNDLE: usize = 64 << 10;
 /// The modules of Python that reach no other service.
@@ -57,12 +61,42 @@ pub(crate) fn is_entry_point(name: &str, text: impl FnOnce() -> Result<String>) 
         // Next.js has this name for middleware too, but so have scripts for browsers.
         "proxy" if SOURCES.contains(&extension(name)) => Ok(true),
         "proxy" => text().map(|text| exports_handler(&text) || text.contains("next/server")),
-        "server" => text().map(|text| needs_server(name, &text)),
+        "server" => text().map(|text| needs_server(name, &text) || creates_server(name, &text)),
         "worker" => text()
             .map(|text| is_server_entry(name, &text) || exports_fetch(&text) || listens_like_worker(&text)),
         "app" | "index" | "main" => text().map(|text| is_server_entry(name, &text)),
         _ => Ok(false),
     }
+}
+
+/// Returns whether a script creates a web server with a module of Node.js.
+fn creates_server(path: &str, text: &str) -> bool {
+    imports_package(path, text, &["http", "http2", "https"])
+        && tokens(text)
+            .windows(2)
+            .any(|call| matches!(call, [Word("createserver" | "createsecureserver"), Sign('(')]))
+}
+
+/// Returns whether a script has middleware in the form of Redux, `store => next => action =>`, and nothing of a server.
+pub(crate) fn is_store_middleware(path: &str, text: &str) -> bool {
+    let mut tokens = tokens(text);
+    tokens.retain(|token| !matches!(token, Sign('(' | ')' | '=') | Word("async")));
+    tokens.windows(5).any(|chain| matches!(chain, [Sign('>'), Word(_), Sign('>'), Word(_), Sign('>')]))
+        && !tokens.iter().any(|token| matches!(token, Word("req" | "request") | Text("next/server")))
+        && !needs_server(path, text)
+}
+
+/// Returns whether a script has a main export that can answer a request. A plain class cannot, nor a function without parameters and result.
+pub(crate) fn has_callable_export(text: &str) -> bool {
+    let tokens = tokens(text);
+    let has_result = tokens.contains(&Word("return"));
+    let is_inert = |head: &[Token<'_>]| match head {
+        [Word("export"), Word("default"), Word("class"), Word(_), Sign('{')] => !exports_fetch(text),
+        [Word("exports"), Sign('='), Word("function"), Sign('('), Sign(')')] => !has_result,
+        _ => false,
+    };
+    ["export default", "export *", "module.exports"].iter().any(|sign| text.contains(sign))
+        && !tokens.windows(5).any(is_inert)
 }
 
 /// Returns whether a script listens for `fetch`, and has nothing else of a service worker.
@@ -107,26 +141,40 @@ pub(crate) fn is_example(path: &str, text: &str) -> bool {
             .filter_map(|name| name.split('.').next())
             .all(|name| PLAIN_MODULES.contains(&name))
         && !text.trim().is_empty()
-        && !text.split(|letter: char| !letter.is_ascii_alphanumeric()).any(|word| ENTRY_WORDS.contains(&word))
+        && !words(text).any(|word| ENTRY_WORDS.contains(&word))
 }
 
 /// Returns whether a module that a page imports is a handler of requests all the same. One that uses the page handles events.
 pub(crate) fn is_imported_handler(path: &str, text: &str) -> bool {
     let uses_page =
-        || tokens(text).windows(2).any(|pair| matches!(pair, [Word("document" | "window"), Sign('.')]));
-    exports_name(text, &["req"])
-        || (exports_name(text, &SERVER_NAMES) && (!uses_page() || needs_server(path, text)))
+        tokens(text).windows(2).any(|pair| matches!(pair, [Word("document" | "window"), Sign('.')]));
+    let shows_handler = |head: &str| {
+        let has = |names: &[&str]| words(head).any(|word| names.contains(&word));
+        // The handler of a `Proxy` is an object.
+        let is_trap = head.replace(' ', "").contains("handler={") && !head.contains("fetch");
+        (has(&["req", "request"]) && has(&["res", "response"]))
+            || (has(&["req"]) && (has(&ENTRY_NAMES) || has(&REQUEST_NAMES)))
+            || (has(&["handler"]) && !is_trap && !uses_page)
+    };
+    export_heads(text).any(shows_handler)
+        || exports_name(text, &[])
+        || (exports_name(text, &SERVER_NAMES) && needs_server(path, text))
 }
 
 /// Returns whether a module shows a server by more than a default export.
 pub(crate) fn takes_requests(path: &str, text: &str) -> bool {
     is_imported_handler(path, text)
+        || exports_name(text, &["req"])
         || exports_name(text, &REQUEST_NAMES)
         || needs_server(path, text)
         || exports_fetch(text)
         || text.contains("response")
-        // A browser finds no package by its name.
-        || modules(&tokens(text)).any(|name| !name.starts_with(['.', '/']))
+        || imports_by_name(text)
+}
+
+/// Returns whether a script imports a package by its name, by which a browser finds none.
+pub(crate) fn imports_by_name(text: &str) -> bool {
+    modules(&tokens(text)).any(|name| !name.starts_with(['.', '/']))
 }
 
 /// Returns whether code with a name that scripts for browsers have too is a web server, or a Worker of Cloudflare.
@@ -204,9 +252,11 @@ pub(crate) fn exports_handler(text: &str) -> bool {
 
 /// Returns whether an export of a script or one of its parameters has one of these names, or a name of Cloudflare's handlers.
 fn exports_name(text: &str, names: &[&str]) -> bool {
-    let mut words =
-        export_heads(text).flat_map(|head| head.split(|letter: char| !letter.is_ascii_alphanumeric()));
-    words.any(|word| word.starts_with("onrequest") || names.contains(&word))
+    export_heads(text).flat_map(words).any(|word| word.starts_with("onrequest") || names.contains(&word))
+}
+
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|letter: char| !letter.is_ascii_alphanumeric())
 }
 
 /// Returns the exports of a script, each up to the end of its parameters.

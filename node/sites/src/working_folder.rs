@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use pop_api_error::Result;
 use pop_serving::internal::decode_rules;
 
-use crate::browser_code::{STATIC_FOLDERS, is_installed, is_page};
+use crate::browser_code::{ASSETS, STATIC_FOLDERS, is_installed, is_page};
 use crate::file_tree::{FileTree, MAX_READ, extension, folders, original_name, split};
 use crate::imported_modules::imports_package;
-use crate::server_code::{ASSETS, SiteCode};
+use crate::server_code::SiteCode;
 use crate::server_signs::{BUNDLE, imports_framework, is_code, knows_browsers, needs_server};
 
 /// The first words of the names of folders for a server, like `backend` or `api.bak`.

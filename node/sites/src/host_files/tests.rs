@@ -547,3 +547,58 @@ fn a_worker_that_settings_name_is_private_although_a_page_names_it() {
     ]);
     assert_eq!(Vec::from_iter(found.private), ["worker.js", "wrangler.toml"]);
 }
+
+#[test]
+fn one_word_does_not_make_an_imported_module_a_handler() {
+    for (text, is_private) in [
+        ("export function send(req) {}", false),
+        ("export const handler = { get(target, key) {} }", false),
+        ("export function send(req) { process.env.KEY }", true),
+        ("export function POST(req) {}", true),
+        ("export default function handler(request, response) { document.data() }", true),
+    ] {
+        let found = find(&[("index.html", "<script>import './api/a.js'</script>"), ("api/a.js", text)]);
+        assert_eq!(found.private.contains("api/"), is_private, "{text}");
+    }
+}
+
+#[test]
+fn a_module_in_a_table_of_lazy_imports_is_public() {
+    let found = find(&[
+        ("index.html", "<script>import './api/a.js'; const all = {b: './api/b.js'}; import(all.b)</script>"),
+        ("api/a.js", "export function get(url) {}"),
+        ("api/b.js", "export const b = 1"),
+        ("api/c.js", "export const c = 1"),
+    ]);
+    assert_eq!(Vec::from_iter(found.private), ["api/c.js"]);
+}
+
+#[test]
+fn a_computed_url_publishes_the_import_of_a_function_only_if_it_fits_no_other_file() {
+    let site = [
+        ("index.html", "<script>fetch(`data/${name}.json`)</script>"),
+        ("api/a.js", "import '../data/a.json'"),
+        ("data/a.json", ""),
+        ("data/b.json", ""),
+    ];
+    assert_eq!(Vec::from_iter(find(&site[..3]).private), ["api/"]);
+    assert_eq!(Vec::from_iter(find(&site).private), ["api/", "data/a.json"]);
+}
+
+#[test]
+fn a_hidden_file_of_a_tool_is_named_if_a_page_uses_it() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::create_dir(directory.path().join(".vite")).unwrap();
+    std::fs::write(directory.path().join(".gitignore"), "").unwrap();
+    for (page, expected) in [
+        ("<a href=.gitignore>", ".gitignore"),
+        ("<script>fetch(base + '/.vite/manifest.json')</script>", ".vite"),
+        ("<script>show('.gitignore')</script> Delete .vite/deps", ""),
+    ] {
+        let mut blocks = MemoryBlocks::new();
+        let root = write(&mut blocks, &[("index.html", page)]).cid;
+        let tree = FileTree::read(&blocks, root).unwrap();
+        let surroundings = Surroundings::default().with_directory(directory.path(), &tree, false);
+        assert_eq!(HostFiles::find(&tree, &surroundings).unwrap().missed.join(" "), expected, "{page}");
+    }
+}

@@ -9,8 +9,8 @@ use crate::script_tokens::tokens;
 /// The libraries whose functions take URLs.
 const CLIENTS: [&str; 7] = ["$", "$http", "axios", "d3", "jquery", "papa", "particlesjs"];
 /// The functions that do so, whatever they belong to.
-const FETCHERS: [&str; 9] =
-    ["addall", "defer", "fetch", "fetchjson", "getjson", "import", "loadjson", "loadtable", "request"];
+const FETCHERS: [&str; 8] =
+    ["defer", "fetch", "fetchjson", "getjson", "import", "loadjson", "loadtable", "request"];
 /// The number of tokens of one expression that are read. It keeps the time linear.
 const MAX_TOKENS: usize = 64;
 /// The length in bytes above which a variable is no part of a URL.
@@ -74,6 +74,7 @@ fn usage(before: &[Token<'_>], after: &[Token<'_>], wrappers: &BTreeSet<&str>) -
         [.., Word("open"), Sign('('), Text("get"), Sign(',')]
         | [.., Word("url" | "src" | "ajax"), Sign(':')]
         | [.., Sign('.'), Word("src"), Sign('=')] => Usage::Fetched,
+        _ if matches!(callee(before), Some([.., Word("addall")])) => Usage::Cached,
         _ if callee(before).is_some_and(|callee| fetches(callee, wrappers)) => Usage::Fetched,
         [.., Word("href" | "location"), Sign('=' | ':')]
         | [.., Word("window"), Sign('.'), Word("open"), Sign('(')] => Usage::Linked,
@@ -171,6 +172,9 @@ fn value_of(operand: &[Token<'_>], constants: &Constants<'_>) -> String {
         [Text(text)] => Some(unescape(text)),
         [Word(name)] => constants.get(name).cloned().flatten(),
         [.., Word("location"), Sign('.'), Word("origin")] => Some(String::new()),
+        [Head(head), Sign('{'), inner @ .., Tail(tail)] if inner.contains(&Sign('{')) => {
+            Some(format!("{}{UNKNOWN}{UNKNOWN}{}", unescape(head), unescape(tail)))
+        }
         [Head(head), Sign('{'), inner @ .., Tail(tail)] => {
             Some([unescape(head), value_of(inner, constants), unescape(tail)].concat())
         }

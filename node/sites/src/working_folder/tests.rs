@@ -161,6 +161,17 @@ fn code_that_is_closed_or_ignored_keeps_the_data_beside_it_private() {
         ("api/pay.js", "", 0o600, loading, "api/keys.json config.json"),
         ("api/pay.js", "process.env.KEY", 0o644, "", "api/ config.json"),
         ("server.js", "require('express'); require('./Keys')", 0o644, loading, "Keys.js config.json"),
+        ("api/client.ts", "export default class Client {}", 0o644, loading, ""),
+        (
+            "api/pay.ts",
+            "export default class Pay extends Entry {}",
+            0o644,
+            loading,
+            "api/keys.json config.json",
+        ),
+        ("api/build.js", "module.exports = function () {}", 0o644, loading, ""),
+        ("middleware.js", "export const log = store => next => action => next(action)", 0o644, loading, ""),
+        ("middleware.js", "export default auth", 0o644, loading, "config.json"),
         ("draft.js", "", 0o600, loading, ""),
     ] {
         let directory = tempfile::tempdir().unwrap();
@@ -305,7 +316,6 @@ fn a_server_keeps_its_data_in_the_usual_folders_and_all_copies() {
 fn deploys_and_working_folders_publish_only_what_browsers_need_of_a_folder_for_functions() {
     let module = ("api/a.js", "export default function (x) {}");
     let computed = "<script>import(`./api/${name}.js`)</script>";
-    let python = ("api/a.py", "import json");
     let cases: &[(&str, &[_], &str)] = &[
         ("", &[("api/a.js", "start()"), ("middleware.js", "start()")], "api/ middleware.js"),
         ("", &[("api/a.js", "// const key = 1"), ("api/mail.htm", "")], "api/"),
@@ -334,7 +344,45 @@ fn deploys_and_working_folders_publish_only_what_browsers_need_of_a_folder_for_f
         (computed, &[("api/a.js", "import pay from 'stripe'; export default pay")], "api/"),
         ("<script>fetch(`api/${id}.json`)</script>", &[("api/a.py", "import smtplib")], "api/"),
         ("<a href=api/a.py>", &[("api/a.py", "#!python"), ("api/index.html", "")], "api/a.py"),
+    ];
+    assert_private(cases);
+}
+
+#[test]
+fn a_computed_url_a_cache_or_a_link_publishes_nothing_of_a_server() {
+    let module = ("api/a.js", "export default function (x) {}");
+    let computed = "<script>import(`./api/${name}.js`)</script>";
+    let python = ("api/a.py", "import json");
+    let cases: &[(&str, &[_], &str)] = &[
         (computed, &[module], "api/1.json"),
+        (computed, &[("api/a.js", "import './lib/B.mjs'"), ("api/lib/B.mjs", "b()")], "api/1.json"),
+        (computed, &[("api/a.js", "import './b.mjs'"), ("api/b.mjs", "import 'stripe'")], "api/"),
+        ("<script>cache.addAll(['api/1.json'])</script>", &[module], "api/"),
+        ("<script>const all = ['api/1.json']; cache.addAll(all)</script>", &[module], "api/"),
+        ("<script>cache.addAll(['api/1.json']); fetch('api/1.json')</script>", &[module], "api/a.js"),
+        ("<script>cache.addAll(['api/1.json'])</script>", &[python], "api/a.py"),
+        (
+            "<script>fetch(`api/${id}.json`)</script>",
+            &[python, ("api/b/2.json", "")],
+            "api/a.py api/b/2.json",
+        ),
+        ("<script>fetch(`api/${kind}/${id}.json`)</script>", &[python, ("api/b/2.json", "")], "api/a.py"),
+        ("<script>fetch(`api/${name}.js`)</script>", &[("api/a.js", "require('mysql')")], "api/"),
+        ("<a href=api/a.d.ts>", &[("api/a.d.ts", "")], ""),
+        ("<a href=api/a.d.ts>", &[("api/a.d.ts", ""), module], "api/"),
+        (
+            "<a href=api/index.htm>",
+            &[("api/index.htm", ""), ("api/b.htm", ""), python],
+            "api/1.json api/a.py",
+        ),
+        (
+            "<script src=api/a.js></script>",
+            &[("api/a.js", "i.src = 'api/b/' + name"), ("api/b/c.png", ""), ("api/b/d.txt", "")],
+            "api/1.json api/b/d.txt",
+        ),
+        ("", &[("api/a.sh", "#!/bin/sh"), ("api/users", "[]")], "api/a.sh"),
+        ("<a href=api/a.sh>", &[("api/a.sh", "#!/bin/sh")], ""),
+        ("", &[("server.js", "require('http').createServer(answer)")], "server.js"),
         (computed, &[module, ("api/b.js", "export function GET() {}")], "api/"),
         ("<script>fetch(`./api/${name}.js`)</script>", &[module], "api/"),
         ("<script>fetch(`api/${id}.json`)</script>", &[python], "api/a.py"),
@@ -345,6 +393,13 @@ fn deploys_and_working_folders_publish_only_what_browsers_need_of_a_folder_for_f
         ("<script type=py config=py.toml></script>", &[python, ("py.toml", "'api/a.py' = ''")], "api/1.json"),
         ("<script type=py config=py.toml></script>", &[python, ("py.toml", "# 'api/a.py' = ''")], "api/"),
     ];
+    assert_private(cases);
+}
+
+/// The text of a page, further files, and the private paths.
+type Case<'a> = (&'a str, &'a [(&'a str, &'a str)], &'a str);
+
+fn assert_private(cases: &[Case<'_>]) {
     for (page, files, expected) in cases {
         let site = [("index.html", ""), ("page.html", *page), ("api/1.json", "")];
         assert_eq!(private(&[&site, *files].concat()), [*expected; 2], "{page} {files:?}");

@@ -89,6 +89,7 @@ pub mod internal {
     pub use crate::state::{Section, StateReport, accepts_rows};
     pub use crate::store::damage::pin_as_damaged;
     pub use crate::store::disk_space::{SharedDisk, max_size_on_disk};
+    pub use crate::store::evict::evict_incomplete;
     pub use crate::store::eviction_guard::is_protected;
     pub use crate::store::health::{
         check_block, check_health, state_report, unreadable_blocks, unreadable_roots,

@@ -8,6 +8,7 @@
 mod blocks;
 mod policy;
 mod queue;
+mod room;
 
 use std::collections::HashMap;
 use std::num::NonZeroU32;
@@ -22,6 +23,7 @@ use pop_dag::walk::ByteRange;
 use pop_dag::{Cid, DagScope};
 use pop_limiter::RateLimiter;
 use pop_serving::{Retrieval, RetrievalError, RetrievalProgress, RetrievalRequest, SharedBlocks};
+use pop_store::internal::set_refusal;
 use pop_store::{Staging, Store};
 use pop_task::Pool;
 use pop_units::{AttoFil, ByteCount};
@@ -34,6 +36,7 @@ use tracing::Instrument;
 use self::blocks::RetrievalBlocks;
 use self::policy::FetchPolicy;
 use self::queue::{RetrievalQueue, RootState, RunPermit, StartPermit};
+use self::room::RootSpace;
 use crate::request::{FetchObserver, FetchRequest};
 use crate::retriever::{RetrievalJob, Retriever, SourceChoice, UncommittedRetrieval};
 use crate::staging::Stagings;
@@ -126,6 +129,7 @@ pub struct RetrievalManager {
     pool: Pool,
     config: watch::Receiver<Config>,
     queue: RetrievalQueue,
+    space: RootSpace,
     uncommitted: Semaphore,
     commit_rate: RateLimiter<()>,
     running: Mutex<HashMap<RetrievalKey, Weak<SharedRetrieval>>>,
@@ -154,6 +158,7 @@ impl RetrievalManager {
         let Stagings { store, pool, .. } = retriever.stagings().clone();
         Self {
             retriever,
+            space: RootSpace::new(store.clone(), pool.clone()),
             store,
             pool,
             config,
@@ -306,12 +311,8 @@ impl RetrievalManager {
     /// Fetches the content of a task, including the index page if it is a directory. Releases `permit` when all blocks have arrived.
     async fn run(&self, task: &RetrievalTask, permit: RunPermit) -> Result<(), RetrievalError> {
         let _uncommitted = self.uncommitted.acquire().await.map_err(|_| RetrievalError::Stopped)?;
-        let (store, key) = (self.store.clone(), &task.key);
-        let root = key.root;
-        let eviction_guard =
-            self.pool.run(move || store.protect(&root)).await.map_err(|_| RetrievalError::Stopped)?;
-        // Cannot fail, because it is only set here.
-        let _ = task.blocks.eviction_guard.set(eviction_guard);
+        let key = &task.key;
+        self.space.protect(key.root, &task.blocks).await?;
         let received = match self.receive_part(task, key, key.what, AttoFil::ZERO).await {
             Err(not_found @ RetrievalError::NotFound { .. }) => {
                 return Err(self.explain_not_found(task, not_found).await);
@@ -414,6 +415,27 @@ impl RetrievalManager {
             .member_terms
             .as_ref()
             .map_or_else(|| FetchPolicy::from_config(&self.config.borrow()), FetchPolicy::for_member);
+        let error = match self.receive_once(task, key, what, spent, &policy).await {
+            Err(error @ RetrievalError::StoreFull { .. }) if task.blocks.lacks_space() => error,
+            received => return received,
+        };
+        // A failed fetch does not report what it has paid, so a second one could exceed the spending limit.
+        if !self.space.make_room(key.root, &task.blocks).await? || !policy.max_price.is_free() {
+            return Err(error);
+        }
+        self.space.protect(key.root, &task.blocks).await?;
+        self.receive_once(task, key, what, spent, &policy).await
+    }
+
+    /// Like [`Self::receive_part`], but fails if the other parts of the root have filled the store.
+    async fn receive_once(
+        &self,
+        task: &RetrievalTask,
+        key: &RetrievalKey,
+        what: DagScope,
+        spent: AttoFil,
+        policy: &FetchPolicy,
+    ) -> Result<UncommittedRetrieval<'_>, RetrievalError> {
         let request = FetchRequest {
             path: key.path.clone(),
             what,
@@ -483,6 +505,8 @@ struct RetrievalObserver {
 
 impl FetchObserver for RetrievalObserver {
     fn on_staging(&self, staging: &Staging) {
+        // A staging area that is continued may have found the store full before.
+        set_refusal(staging, None);
         let mut stagings = self.blocks.stagings.lock().unwrap_or_else(PoisonError::into_inner);
         stagings.push(staging.clone());
     }

@@ -5,7 +5,7 @@
 use pop_dag::Cid;
 use pop_evict::{Policy, RefId};
 
-use super::StoreInner;
+use super::{Store, StoreInner};
 use crate::cache;
 use crate::error::Error;
 use crate::refs::{self, Ref, RefMeta};
@@ -19,6 +19,23 @@ pub(crate) const MAX_EXCESS_MEMBERS: usize = if cfg!(test) { 1000 } else { 1 << 
 const REF_COST: u64 = 1 << 10;
 /// The number of cached refs that a store of any capacity can have.
 const MIN_REFS: u64 = 4096;
+
+/// Evicts an incomplete ref, unless it is pinned or protected. Returns whether it was evicted. Blocks the thread.
+///
+/// # Errors
+/// The store is closed, or an I/O error occurs.
+pub fn evict_incomplete(store: &Store, root: &Cid) -> Result<bool, Error> {
+    let inner = &store.inner;
+    let _eviction = inner.eviction.lock();
+    let select = |victims: &mut Vec<RefMeta>| {
+        if !inner.protected_ids().contains(&refs::ref_id(root)) {
+            victims
+                .extend(refs::load_meta(&inner.state, root)?.filter(|meta| !meta.pinned && !meta.complete));
+        }
+        Ok(())
+    };
+    inner.evict_selected(select, true)
+}
 
 impl StoreInner {
     /// Evicts what the size of the segments does not limit: very small refs, and incomplete refs that share their blocks, whose

@@ -1,3 +1,5 @@
+mod large_root;
+
 use std::collections::HashMap;
 
 use async_trait::async_trait;

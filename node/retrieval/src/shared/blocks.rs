@@ -2,10 +2,11 @@
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use pop_dag::{BlockSource, Buf, Cid, SourceError};
+use pop_store::internal::refusal;
 use pop_store::{EvictionGuard, Staging, Store};
 use tokio::sync::Notify;
 
@@ -15,7 +16,7 @@ pub(super) struct RetrievalBlocks {
     /// The staging areas of the retrieval's fetches. They can still be read after their commit.
     pub(super) stagings: Mutex<Vec<Staging>>,
     /// Protects the retrieved content from eviction while it is being read.
-    pub(super) eviction_guard: OnceLock<EvictionGuard>,
+    eviction_guard: Mutex<Option<EvictionGuard>>,
     /// Whether all blocks of the current fetch have been received.
     pub(super) complete: AtomicBool,
     completed: Notify,
@@ -26,10 +27,26 @@ impl RetrievalBlocks {
         Self {
             store,
             stagings: Mutex::default(),
-            eviction_guard: OnceLock::new(),
+            eviction_guard: Mutex::default(),
             complete: AtomicBool::new(false),
             completed: Notify::new(),
         }
+    }
+
+    /// Keeps the guard of the root for as long as the blocks can be read.
+    pub(super) fn set_guard(&self, guard: EvictionGuard) {
+        *self.eviction_guard.lock().unwrap_or_else(PoisonError::into_inner) = Some(guard);
+    }
+
+    /// Drops the guard and the staging areas, which both protect the root.
+    pub(super) fn release(&self) {
+        self.stagings.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        *self.eviction_guard.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
+    /// Returns whether the latest fetch has found the store full.
+    pub(super) fn lacks_space(&self) -> bool {
+        self.stagings().last().and_then(refusal).is_some()
     }
 
     /// Returns whether all blocks of the current fetch have been received.

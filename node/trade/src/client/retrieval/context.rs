@@ -9,6 +9,7 @@ use pop_exchange::deal::{MissingBlocks, survey};
 use pop_retrieval::staging::StagedRetrieval;
 use pop_retrieval::{FetchObserver, FetchRequest};
 use pop_rpc::Reporter;
+use pop_store::internal::set_refusal;
 use pop_store::{Reservation, Staging, Store};
 use pop_units::ByteCount;
 use pop_wire::AccessKey;
@@ -100,7 +101,11 @@ impl<'a> RetrievalContext<'a> {
     pub(super) async fn reserve_space(&self, size: ByteCount) -> Result<Reservation, DealError> {
         let (store, staging, root) = (self.store.clone(), self.staging.clone(), self.request.root);
         let reserved = self.state.shared.pool.run(move || {
-            let space = store.reserve_in_steps(&root, size, RESERVE_STEP)?;
+            let space = store.reserve_in_steps(&root, size, RESERVE_STEP).inspect_err(|error| {
+                if let pop_store::Error::Full { limit, .. } = error {
+                    set_refusal(&staging, Some(*limit));
+                }
+            })?;
             staging.use_reservation(&space);
             Ok(space)
         });

@@ -1,0 +1,114 @@
+//! Retrievals for the gateway below a root that is larger than the store.
+
+use pop_config::Config;
+use pop_dag::DagScope;
+use pop_serving::{RetrievalError, RetrievalRequest};
+use pop_units::ByteCount;
+
+use super::*;
+use crate::shared::RetrievalManager;
+
+const FILES: u8 = 60;
+
+fn content(file: u8) -> Vec<u8> {
+    vec![file; 100_000]
+}
+
+struct Collection {
+    root: Cid,
+    store: Store,
+    retrievals: Arc<RetrievalManager>,
+    _folder: tempfile::TempDir,
+}
+
+impl Collection {
+    fn new(fetch: &str) -> Self {
+        let [files, folder] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        (0..FILES)
+            .for_each(|file| std::fs::write(files.path().join(file.to_string()), content(file)).unwrap());
+        let mut blocks = Blocks::default();
+        let root = unixfs::add_path(files.path(), &ChunkingOptions::default(), &mut blocks, &mut |_| ())
+            .unwrap()
+            .cid;
+        let options = Options { capacity: ByteCount::new(2 << 20), ..Options::default() };
+        let store = Store::open(folder.path(), options).unwrap();
+        let source: Arc<dyn ContentSource> =
+            Arc::new(Fake("a", SourceKind::Upstream, Behaviour::Has(blocks), Log::default()));
+        let retriever = Retriever::new(Stagings::new(&store, &Pool::new())).with_sources([source]);
+        let flags = [("gateway_fetch", fetch.to_owned()), ("max_price", "2 FIL/GiB".to_owned())];
+        let config = Config::load(files.path(), &flags).unwrap();
+        let retrievals = Arc::new(RetrievalManager::new(retriever, tokio::sync::watch::channel(config).1));
+        Self { root, store, retrievals, _folder: folder }
+    }
+
+    /// Retrieves a file and checks its bytes. Returns false if the store is full.
+    async fn get(&self, file: u8) -> bool {
+        let path = vec![file.to_string()];
+        let wanted = RetrievalRequest {
+            root: self.root,
+            path: path.clone(),
+            what: DagScope::Entity,
+            bytes: None,
+            cdn_loop: String::new(),
+            only_backing_store: false,
+        };
+        let mut retrieval = self.retrievals.start_or_join(wanted).unwrap();
+        let result =
+            retrieval.progress.wait_for(|progress| progress.result.is_some()).await.unwrap().result.clone();
+        if matches!(result, Some(Err(RetrievalError::StoreFull { .. }))) {
+            return false;
+        }
+        assert_eq!(result, Some(Ok(())));
+        let cid = unixfs::resolve(&self.root, &path, &*retrieval.blocks).unwrap().cid;
+        let mut bytes = Vec::new();
+        unixfs::write_file(&cid, &*retrieval.blocks, &mut bytes, &mut |_| ()).unwrap();
+        assert_eq!(bytes, content(file));
+        true
+    }
+
+    /// Returns the first file that does not fit.
+    async fn fill(&self) -> Option<u8> {
+        for file in 0..FILES {
+            if !self.get(file).await {
+                return Some(file);
+            }
+        }
+        None
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_files_arrive_also_if_their_retrievals_overlap() {
+    use futures::StreamExt;
+    for at_once in [1, 4] {
+        let collection = Collection::new("free");
+        let gets = futures::stream::iter(0..FILES).map(|file| collection.get(file));
+        assert_eq!(gets.buffer_unordered(at_once).collect::<Vec<_>>().await, vec![true; FILES.into()]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_root_that_is_pinned_or_in_use_stays() {
+    for is_pinned in [false, true] {
+        let collection = Collection::new("free");
+        let Collection { root, store, .. } = &collection;
+        assert!(collection.get(0).await);
+        store
+            .stage("pin")
+            .unwrap()
+            .commit(pop_store::Ref { pinned: is_pinned, ..pop_store::Ref::new(*root) })
+            .unwrap();
+        let guard = (!is_pinned).then(|| store.protect(root));
+        let refused = collection.fill().await.unwrap();
+        assert_eq!(store.ref_meta(root).unwrap().unwrap().names, u64::from(refused));
+        drop(guard);
+        assert_eq!(collection.get(refused).await, !is_pinned);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retrieval_that_may_have_paid_only_makes_room_for_the_next_one() {
+    let collection = Collection::new("paid");
+    let refused = collection.fill().await.unwrap();
+    assert!(collection.get(refused).await);
+}

@@ -22,6 +22,8 @@ use crate::working_folder::{is_server, server_folder};
 
 /// The number of entries that are looked at. It bounds the time and the memory of a deploy.
 const MAX_ENTRIES: usize = 2000;
+/// The number of entries that are looked at in a folder of which nothing is deployed.
+const MAX_TOOL_FILES: usize = 16;
 
 /// What an import has left out, as far as it matters for the other files.
 #[derive(Debug, Default)]
@@ -69,6 +71,9 @@ pub(crate) fn find(
             if found.is_dir() {
                 let is_deployed = tree.below(&path).next().is_some();
                 servers.extend((is_closed && !is_deployed).then(|| (path.clone(), String::new())));
+                if !is_deployed {
+                    tool_files.extend(tool_names(&entry.path()).map(|name| format!("{path}{name}")));
+                }
                 pending.extend((is_deployed || can_have_server(&path, named)).then_some(path));
             } else if found.is_file() && is_code(&path) && !tree.has(&path) {
                 let text = read_start(&entry.path());
@@ -100,6 +105,12 @@ pub(crate) fn find_ignored(
         }
     }
     Ok(servers)
+}
+
+/// Returns the names of the hidden files of tools in a folder that has little else.
+fn tool_names(folder: &Path) -> impl Iterator<Item = String> {
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten().take(MAX_TOOL_FILES);
+    entries.filter_map(|entry| entry.file_name().into_string().ok()).filter(|name| is_for_tools(name))
 }
 
 /// Returns whether an import leaves a hidden entry out without a warning.

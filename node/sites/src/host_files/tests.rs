@@ -590,7 +590,10 @@ fn a_hidden_file_of_a_tool_is_named_if_a_page_uses_it() {
     let directory = tempfile::tempdir().unwrap();
     std::fs::create_dir(directory.path().join(".vite")).unwrap();
     std::fs::write(directory.path().join(".gitignore"), "").unwrap();
+    std::fs::create_dir(directory.path().join("empty")).unwrap();
+    std::fs::write(directory.path().join("empty/.gitignore"), "").unwrap();
     for (page, expected) in [
+        ("<a href=empty/.gitignore>", "empty/.gitignore"),
         ("<a href=.gitignore>", ".gitignore"),
         ("<script>fetch(base + '/.vite/manifest.json')</script>", ".vite"),
         ("<script>show('.gitignore')</script> Delete .vite/deps", ""),

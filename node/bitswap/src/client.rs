@@ -232,7 +232,8 @@ impl Retrieval<'_> {
             (0..index).for_each(|earlier| self.flush(earlier));
             let (wants, receiver) = mpsc::channel(QUEUE);
             let (id, net) = (peer.id, &self.bitswap.0.net);
-            self.bitswap.0.subscribers.lock().add(id, index, &self.events);
+            let clock = self.bitswap.0.subscribers.lock().add(id, index, &self.events);
+            self.session.share_clock(index, clock);
             self.bitswap.spawn(send_wants(Outbound::new(net, peer), receiver, index, self.events.clone()));
             let traffic = net.received_from(id);
             self.providers.push(ProviderLink {

@@ -12,6 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 
 use crate::Bitswap;
+use crate::fair_queue::RoundClock;
 use crate::message::{MAX_MESSAGE, Message, MessageError, Payload, Presence};
 use crate::outbound::{PIECE, PIECE_TIMEOUT};
 
@@ -62,13 +63,20 @@ pub(crate) struct Subscribers {
 struct ProviderRoutes {
     routes: Vec<(usize, EventSender)>,
     memory: Arc<Semaphore>,
+    clock: RoundClock,
 }
 
 impl Subscribers {
-    /// Sends the answers of a peer to a retrieval, in which it has the number `index`.
-    pub(crate) fn add(&mut self, peer: PeerId, index: usize, events: &EventSender) {
-        let new = || ProviderRoutes { routes: Vec::new(), memory: Arc::new(Semaphore::new(MESSAGE_MEMORY)) };
-        self.providers.entry(peer).or_insert_with(new).routes.push((index, events.clone()));
+    /// Sends the answers of a peer to a retrieval, in which it has the number `index`. Returns the clock of the peer.
+    pub(crate) fn add(&mut self, peer: PeerId, index: usize, events: &EventSender) -> RoundClock {
+        let new = || ProviderRoutes {
+            routes: Vec::new(),
+            memory: Arc::new(Semaphore::new(MESSAGE_MEMORY)),
+            clock: RoundClock::default(),
+        };
+        let known = self.providers.entry(peer).or_insert_with(new);
+        known.routes.push((index, events.clone()));
+        known.clock.clone()
     }
 
     /// Returns the number of retrievals that use a peer.

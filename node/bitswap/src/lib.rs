@@ -5,6 +5,7 @@
 
 mod ancestors;
 mod client;
+mod fair_queue;
 mod finders;
 mod inbound;
 mod message;

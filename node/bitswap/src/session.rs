@@ -6,10 +6,11 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
-use pop_dag::{Cid, Multihash, is_leaf};
+use pop_dag::{Cid, Multihash};
 use pop_net::DialError;
 use pop_units::ByteCount;
 
+use crate::fair_queue::{FairQueue, Round, RoundClock};
 use crate::message::{MessageError, Presence, Want, WantKind};
 
 /// Maximum number of providers of a session, including those that have failed.
@@ -104,6 +105,7 @@ struct Provider {
     heard: Instant,
     /// The wants that have not been sent yet.
     outbox: Vec<Want>,
+    queue: FairQueue,
 }
 
 /// A block that the retrieval needs.
@@ -112,6 +114,8 @@ struct NeededBlock {
     cid: Cid,
     /// The provider that is asked for it, and since when.
     asked: Option<(usize, Instant)>,
+    /// The round of its want at that provider.
+    round: Round,
     /// The providers that lack it.
     lacking: Vec<usize>,
     was_moved: bool,
@@ -130,9 +134,9 @@ pub(crate) struct Session {
 }
 
 impl Provider {
-    /// Queues a want. Blocks with links come first, so that the number of round trips grows only with the depth.
-    fn send(&mut self, cid: Cid, kind: WantKind) {
-        let priority = if is_leaf(&cid) { 1 } else { 2 };
+    /// Queues a want.
+    fn send(&mut self, cid: Cid, kind: WantKind, round: Round) {
+        let priority = round.priority();
         self.outbox.push(Want { cid, kind, priority, needs_answer: kind != WantKind::Cancel });
     }
 
@@ -140,7 +144,7 @@ impl Provider {
     fn cancel(&mut self, cid: Cid) {
         // The answer for the root is still needed, to know whether the provider is of use.
         if self.state != ProviderState::Probing {
-            self.send(cid, WantKind::Cancel);
+            self.send(cid, WantKind::Cancel, Round::FIRST);
         }
         (self.open, self.excused) = (self.open.saturating_sub(1), self.excused.saturating_add(1));
     }
@@ -163,7 +167,13 @@ impl Session {
             if *self.positions.entry(*cid.hash()).or_insert(position) == position {
                 self.needed.insert(
                     position,
-                    NeededBlock { cid, asked: None, lacking: Vec::new(), was_moved: false },
+                    NeededBlock {
+                        cid,
+                        asked: None,
+                        round: Round::FIRST,
+                        lacking: Vec::new(),
+                        was_moved: false,
+                    },
                 );
             }
         }
@@ -194,8 +204,14 @@ impl Session {
             users: 1,
             heard: now,
             outbox: Vec::new(),
+            queue: FairQueue::default(),
         });
         self.providers.len() - 1
+    }
+
+    /// Makes the wants for a new provider take turns with those of the other retrievals that have `clock`.
+    pub(crate) fn share_clock(&mut self, index: usize, clock: RoundClock) {
+        self.providers[index].queue = FairQueue::new(clock);
     }
 
     /// Asks a connected provider for the root: for the block if no other one is asked for it.
@@ -205,7 +221,7 @@ impl Session {
         match self.positions.get(self.root.hash()).filter(|at| self.needed[*at].asked.is_none()) {
             Some(position) => self.ask(index, *position, now),
             None if provider.evidence == Evidence::Recent => provider.state = ProviderState::Active,
-            None => provider.send(self.root, WantKind::Have),
+            None => provider.send(self.root, WantKind::Have, Round::FIRST),
         }
     }
 
@@ -238,7 +254,10 @@ impl Session {
         (provider.progress, provider.traffic, provider.has_sent_unwanted) = (now, ByteCount::ZERO, false);
         provider.window = (WINDOW.get() / size.get().max(1)).min(provider.window + 4).min(MAX_OPEN);
         match needed.asked {
-            Some((asked, _)) if asked == index => provider.open -= 1,
+            Some((asked, _)) if asked == index => {
+                provider.open -= 1;
+                provider.queue.on_block(needed.round);
+            }
             Some((asked, _)) => self.providers[asked].cancel(needed.cid),
             None => {}
         }
@@ -399,9 +418,11 @@ impl Session {
         let provider = &mut self.providers[index];
         if provider.open == 0 {
             provider.progress = now;
+            provider.queue.restart();
         }
         provider.open += 1;
-        provider.send(needed.cid, WantKind::Block);
+        needed.round = provider.queue.next_round(&needed.cid);
+        provider.send(needed.cid, WantKind::Block, needed.round);
     }
 
     /// Sends the wants of a silent provider again, or gives it up.
@@ -418,7 +439,7 @@ impl Session {
             (provider.resent, provider.excused) = (now, provider.excused.saturating_add(provider.open));
             let open =
                 self.needed.values().filter(|needed| needed.asked.is_some_and(|(asked, _)| asked == index));
-            open.for_each(|needed| provider.send(needed.cid, WantKind::Block));
+            open.for_each(|needed| provider.send(needed.cid, WantKind::Block, needed.round));
         }
     }
 }

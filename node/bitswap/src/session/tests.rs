@@ -5,6 +5,7 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
 
 use super::*;
+use crate::wantlist::Wantlist;
 
 /// Returns the CID of a block. Number 0 is the root.
 fn cid(number: u16) -> Cid {
@@ -152,6 +153,53 @@ fn a_wrong_block_ends_a_provider_at_once_unless_another_session_may_want_it() {
     assert_eq!([run.0.failure(0), run.0.failure(1)], [Some(&Failure::WrongBlock), None]);
     run.wants(20);
     assert_eq!(run.0.failure(1), Some(&Failure::WrongBlock));
+}
+
+#[test]
+fn small_files_and_a_large_one_take_turns_at_a_provider() {
+    let clock = RoundClock::default();
+    let start = |blocks: std::ops::Range<u16>| {
+        let mut run = Run::confirmed(1, 1, 0);
+        run.0.share_clock(0, clock.clone());
+        run.0.add_needed(blocks.map(cid));
+        run
+    };
+    let mut runs = vec![start(1..500)];
+    let mut provider = Wantlist::default();
+    let mut sent = Vec::new();
+    for step in 0..106 {
+        if step >= 100 {
+            runs.push(start(step + 900..step + 901));
+        }
+        for run in &mut runs {
+            provider.update(&run.wants(0)[0], false);
+        }
+        let next = provider.first(1)[0];
+        provider.answer([(next, Some(ByteCount::MIB))]);
+        for run in &mut runs {
+            run.0.on_block(0, Some((next.hash(), ByteCount::MIB)), false, run.1);
+        }
+        sent.push(next);
+    }
+    assert_eq!(sent[100..], [101, 1000, 102, 1001, 1002, 103].map(cid));
+}
+
+#[test]
+fn a_block_with_links_does_not_queue_behind_leaves() {
+    let mut run = Run::confirmed(1, 1, 3);
+    run.0.add_needed([*Block::of(Codec::DagPb, Vec::new().into()).cid()]);
+    let wants = run.wants(0).remove(0);
+    let delays: Vec<u32> = wants.iter().map(|want| wants[0].priority - want.priority).collect();
+    assert_eq!(delays, [0, 1, 2, 0]);
+}
+
+#[test]
+fn lacking_blocks_do_not_lower_the_priority_of_later_wants() {
+    let mut run = Run::confirmed(1, 1, 1);
+    let first = run.wants(0)[0][0].priority;
+    run.presence(0, 1, false);
+    run.0.add_needed([cid(2)]);
+    assert_eq!(run.wants(0)[0][0].priority, first);
 }
 
 proptest! {

@@ -6,6 +6,7 @@
 //! continue from there. A retrieval that has already received all its blocks still pays for them and commits them.
 
 mod blocks;
+mod observer;
 mod policy;
 mod queue;
 mod room;
@@ -23,10 +24,9 @@ use pop_dag::walk::ByteRange;
 use pop_dag::{Cid, DagScope};
 use pop_limiter::RateLimiter;
 use pop_serving::{Retrieval, RetrievalError, RetrievalProgress, RetrievalRequest, SharedBlocks};
-use pop_store::internal::set_refusal;
-use pop_store::{Staging, Store};
+use pop_store::Store;
 use pop_task::Pool;
-use pop_units::{AttoFil, ByteCount};
+use pop_units::AttoFil;
 use pop_wire::cluster::RetrievalTerms;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -34,6 +34,7 @@ use tokio_util::task::TaskTracker;
 use tracing::Instrument;
 
 use self::blocks::RetrievalBlocks;
+use self::observer::RetrievalObserver;
 use self::policy::FetchPolicy;
 use self::queue::{RetrievalQueue, RootState, RunPermit, StartPermit};
 use self::room::RootSpace;
@@ -491,35 +492,6 @@ impl RetrievalManager {
 impl Drop for RetrievalManager {
     fn drop(&mut self) {
         self.stop.cancel();
-    }
-}
-
-/// An observer that reports the progress of a retrieval to the HTTP requests that wait for it.
-struct RetrievalObserver {
-    blocks: Arc<RetrievalBlocks>,
-    progress: Arc<watch::Sender<RetrievalProgress>>,
-    root_state: RootState,
-    /// The number of bytes that earlier fetches of the same retrieval have received.
-    earlier: ByteCount,
-}
-
-impl FetchObserver for RetrievalObserver {
-    fn on_staging(&self, staging: &Staging) {
-        // A staging area that is continued may have found the store full before.
-        set_refusal(staging, None);
-        let mut stagings = self.blocks.stagings.lock().unwrap_or_else(PoisonError::into_inner);
-        stagings.push(staging.clone());
-    }
-
-    fn on_progress(&self, received: ByteCount, total: Option<ByteCount>) {
-        if total.is_some_and(|total| received >= total) {
-            self.blocks.set_complete();
-        }
-        let sum = self.earlier.saturating_add(received);
-        self.progress.send_modify(|progress| progress.bytes = progress.bytes.max(sum));
-        if !received.is_zero() {
-            self.root_state.report();
-        }
     }
 }
 

@@ -97,6 +97,11 @@ impl Download {
         let path = self.path(root);
         path.metadata().ok().filter(|found| found.nlink() == 1)?;
         let file = File::options().write(true).open(&path).ok()?;
+        // The user may have appended to it while it had a second name.
+        let size = FileNode::decode(root, &store.get(root).ok()??, None).ok()?.size().get();
+        if file.metadata().ok()?.len() > size {
+            file.set_len(size).ok()?;
+        }
         let mut waiting = vec![(*root, 0, None)];
         while let Some((cid, offset, size)) = waiting.pop() {
             let is_here = |place: &FilePlace| {
@@ -104,7 +109,9 @@ impl Download {
                     && size.is_none_or(|size| size == place.size)
                     && place.has_frame() != is_leaf(&cid)
             };
-            if !store.inner.places(&block_key(&cid)).any(|place| is_here(&place)) {
+            // Of several places, the check at the start has proven only one.
+            let places: Vec<_> = store.inner.places(&block_key(&cid)).take(2).collect();
+            if !matches!(&places[..], [only] if is_here(only)) {
                 let node = FileNode::decode(&cid, &store.get(&cid).ok()??, size.map(ByteCount::new)).ok()?;
                 file.write_all_at(node.inline_data(), offset).ok()?;
                 waiting.extend(children(&node).map(|(cid, start, size)| (cid, offset + start, Some(size))));

@@ -4,12 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use http::StatusCode;
-use pop_config::MirrorKind;
+use pop_api_error::ApiError;
+use pop_config::{MirrorKind, Zone};
+use pop_gateway::hosts::PurgeScope;
 
 use crate::cache::Cache;
 use crate::mirror::huggingface::HubPath;
 use crate::mirror::refused::{RENAMED, Refused, shows_access};
 use crate::mirror::{Class, text};
+use crate::purge;
 use crate::reply::Reply;
 use crate::zone::ActiveZone;
 
@@ -157,8 +160,24 @@ impl<'a> RepositoryName<'a> {
     }
 }
 
+/// Repeats the purge of a prefix for the other names of its repository.
+pub(crate) async fn purge_former_names(
+    cache: &Cache,
+    zone: &Zone,
+    scope: &PurgeScope,
+) -> Result<(), ApiError> {
+    let PurgeScope::Prefix(prefix) = purge::with_wildcard(scope) else { return Ok(()) };
+    for prefix in former_prefixes(cache, zone.name(), &prefix)
+        .into_iter()
+        .filter(|prefix| prefix.starts_with(zone.path()))
+    {
+        purge::record(&cache.records, zone, &PurgeScope::Prefix(prefix)).await?;
+    }
+    Ok(())
+}
+
 /// Returns a prefix with each former name and other spelling of its repository.
-pub(crate) fn former_prefixes(cache: &Cache, zone: &str, prefix: &str) -> BTreeSet<String> {
+fn former_prefixes(cache: &Cache, zone: &str, prefix: &str) -> BTreeSet<String> {
     let folder = format!("{}/", prefix.trim_end_matches('/'));
     let former = |row: &String| {
         let (former, new) = row.split_once(' ')?;

@@ -239,12 +239,7 @@ impl Zones {
         let is_registry = self.find(|active| active.config == *zone && active.policy.is_registry()).is_some();
         let scope = if is_registry { &registries::without_name(scope, zone.name()) } else { scope };
         purge::record(&self.cache.records, zone, scope).await?;
-        if let PurgeScope::Prefix(prefix) = &purge::with_wildcard(scope) {
-            let former = crate::refused_repositories::former_prefixes(&self.cache, zone.name(), prefix);
-            for prefix in former.into_iter().filter(|prefix| prefix.starts_with(zone.path())) {
-                purge::record(&self.cache.records, zone, &PurgeScope::Prefix(prefix)).await?;
-            }
-        }
+        crate::refused_repositories::purge_former_names(&self.cache, zone, scope).await?;
         let (mut purge, Confirmations { confirmed, missing }) =
             (ZonePurge::default(), self.cache.records.replicated().await);
         (purge.zone, purge.confirmed, purge.missing) = (zone.name().to_owned(), confirmed, missing);

@@ -73,8 +73,10 @@ pub use self::ticket_reach::is_local_ticket;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::hanging_files::check_paths_answer;
-    pub use pop_content::output::check_writable;
-    pub use pop_dag::internal::{is_name_refused, portable_name};
+    pub use pop_content::internal::{
+        OutputDisk, check_receivable, is_own_read_only_folder, report_deviations,
+    };
+    pub use pop_dag::internal::{Deviation, Deviations, Obstacle, is_name_refused, portable_name};
     pub use pop_limiter::is_public_address;
     pub use pop_sites::internal::DEPLOY_CHECK;
     pub use pop_sites::internal::folder_fingerprint;

@@ -3,15 +3,18 @@
 //! A daemon that runs as another user or in a container shares only the repo with its callers. So input is copied to
 //! `<repo>/tmp` first, and output is copied from there.
 
-use std::collections::HashSet;
+mod entries;
+
 use std::fs::{self, DirBuilder, File, FileTimes, Metadata, OpenOptions, Permissions};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use pop_node::internal::{Deviations, portable_name};
 use pop_rpc::{Client, Error, ErrorCode};
 
+use self::entries::copy_entries;
 use crate::client::daemon_sees_files;
 use crate::exchange_dir::{ExchangeDir, grant_daemon_access};
 use crate::{blocking, errors, output};
@@ -74,14 +77,26 @@ impl SharedDir {
         Ok(self.dir.for_daemon.join(target.file_name().unwrap_or_default()))
     }
 
+    /// Returns the daemon's path of its output for `target`, if it has written a directory.
+    pub(crate) fn written_directory(&self, target: &Path) -> Option<PathBuf> {
+        let name = target.file_name()?;
+        self.dir.path.join(name).is_dir().then(|| self.dir.for_daemon.join(name))
+    }
+
     /// Copies the daemon's output to `target`. A file replaces an existing file; directories are merged.
-    /// Returns the files in a directory that it has replaced.
-    pub(crate) async fn copy_out(&self, target: &Path) -> Result<Vec<PathBuf>, Error> {
+    /// Returns the files in a directory that it has replaced, and the entries that it has renamed or skipped.
+    pub(crate) async fn copy_out(&self, target: &Path) -> Result<(Vec<PathBuf>, Deviations), Error> {
         let from = self.dir.path.join(target.file_name().unwrap_or_default());
         let to = target.to_owned();
         let merge = move || {
-            let replaced = common_files(&from, &to);
-            merge_tree(&from, &to).map(|()| replaced)
+            let mut replaced = common_files(&from, &to);
+            let deviations = Deviations::default();
+            merge_tree(&from, &to, &deviations)?;
+            for deviation in &mut deviations.list().first {
+                deviation.path = to.join(deviation.path.strip_prefix(&from).unwrap_or(&deviation.path));
+                replaced.retain(|path| deviation.new_name.is_some() || *path != deviation.path);
+            }
+            Ok((replaced, deviations))
         };
         blocking::run_blocking(merge).await.map_err(|error| errors::file_error(target, &error))
     }
@@ -93,7 +108,7 @@ enum Direction<'a> {
     /// To the daemon of this repo. Modes are kept.
     In(&'a Path),
     /// From the daemon. The umask of this process applies.
-    Out,
+    Out(&'a Deviations),
 }
 
 /// Copies a file, symlink or directory to an unused path.
@@ -110,15 +125,21 @@ fn copy_tree(from: &Path, to: &Path, direction: Direction<'_>) -> io::Result<()>
         return Ok(());
     } else if kind.is_dir() {
         DirBuilder::new().mode(mode).create(to)?;
-        for entry in fs::read_dir(from)? {
-            let name = entry?.file_name();
-            copy_tree(&from.join(&name), &to.join(&name), direction)?;
+        if let Direction::Out(deviations) = direction {
+            copy_entries(from, to, deviations, &|from, to| copy_tree(from, to, direction))?;
+        } else {
+            for entry in fs::read_dir(from)? {
+                let name = entry?.file_name();
+                copy_tree(&from.join(&name), &to.join(&name), direction)?;
+            }
         }
         File::open(to)?
     } else if kind.is_file() {
         // Fails for a name that the file system does not tell apart from an earlier one.
         let mut copy = OpenOptions::new().write(true).create_new(true).mode(mode).open(to)?;
-        io::copy(&mut File::open(from)?, &mut copy)?;
+        File::open(from)
+            .and_then(|mut file| io::copy(&mut file, &mut copy))
+            .inspect_err(|_| remove_entry(to))?;
         copy
     } else {
         // Opening a pipe could block forever.
@@ -131,7 +152,7 @@ fn copy_tree(from: &Path, to: &Path, direction: Direction<'_>) -> io::Result<()>
             copy.set_permissions(Permissions::from_mode(mode))?;
             grant_daemon_access(repo, to)
         }
-        Direction::Out => Ok(()),
+        Direction::Out(_) => Ok(()),
     }
 }
 
@@ -141,10 +162,12 @@ fn times_of(file: &Metadata) -> io::Result<FileTimes> {
 }
 
 /// Copies to a path that may already exist. New files and directories appear there only when they are complete.
-fn merge_tree(from: &Path, to: &Path) -> io::Result<()> {
+fn merge_tree(from: &Path, to: &Path, deviations: &Deviations) -> io::Result<()> {
     let source = from.symlink_metadata()?;
     match (source.is_dir(), to.symlink_metadata()) {
-        (true, Ok(existing)) if existing.is_dir() => merge_directory(from, to),
+        (true, Ok(existing)) if existing.is_dir() => {
+            copy_entries(from, to, deviations, &|from, to| merge_tree(from, to, deviations))
+        }
         (is_dir, Ok(existing)) if is_dir || existing.is_dir() => Err(io::ErrorKind::AlreadyExists.into()),
         (_, existing) => {
             let partial = unused_partial_path(to);
@@ -152,27 +175,11 @@ fn merge_tree(from: &Path, to: &Path) -> io::Result<()> {
                 Ok(existing) if existing.is_file() && source.is_file() => {
                     replace_file(from, &partial, &existing)
                 }
-                Ok(_) | Err(_) => copy_tree(from, &partial, Direction::Out),
+                Ok(_) | Err(_) => copy_tree(from, &partial, Direction::Out(deviations)),
             };
             copied.and_then(|()| fs::rename(&partial, to)).inspect_err(|_| remove_entry(&partial))
         }
     }
-}
-
-/// Copies the entries of a directory into an existing one. Fails if that has one of them under another spelling.
-fn merge_directory(from: &Path, to: &Path) -> io::Result<()> {
-    let names =
-        |dir| fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<HashSet<_>>>();
-    let existing = names(to)?;
-    for name in names(from)? {
-        let target = to.join(&name);
-        if !existing.contains(&name) && target.symlink_metadata().is_ok() {
-            let message = format!("{name:?} would replace an entry with another spelling of its name");
-            return Err(io::Error::new(io::ErrorKind::AlreadyExists, message));
-        }
-        merge_tree(&from.join(&name), &target)?;
-    }
-    Ok(())
 }
 
 /// Copies a file to `partial`, with the group and the mode of the file that it will replace.
@@ -204,7 +211,9 @@ fn remove_entry(path: &Path) {
 /// Returns the files and symlinks below the directory `to` that `from` has too.
 fn common_files(from: &Path, to: &Path) -> Vec<PathBuf> {
     let below = |entry: fs::DirEntry| {
-        let path = to.join(entry.file_name());
+        let renamed =
+            Some(to.join(portable_name(&entry.file_name()))).filter(|path| path.symlink_metadata().is_ok());
+        let path = renamed.unwrap_or_else(|| to.join(entry.file_name()));
         match path.symlink_metadata() {
             Ok(found) if found.is_dir() => common_files(&entry.path(), &path),
             found => Vec::from_iter(found.map(|_| path)),
@@ -229,13 +238,13 @@ mod tests {
         fs::write(to.join("a/old"), "old").unwrap();
         fs::set_permissions(to.join("a/old"), Permissions::from_mode(0o600)).unwrap();
         fs::write(to.join("a/kept"), "kept").unwrap();
-        merge_tree(&from, &to).unwrap();
+        merge_tree(&from, &to, &Deviations::default()).unwrap();
         let read = |name: &str| fs::read_to_string(to.join(name)).unwrap();
         assert_eq!([read("a/b/new"), read("a/old"), read("a/kept")], ["new", "newer", "kept"]);
         assert_eq!(to.join("a/old").metadata().unwrap().mode() & 0o777, 0o600);
         assert_eq!(fs::read_link(to.join("link")).unwrap(), Path::new("a/old"));
         assert_eq!(fs::read_dir(&to).unwrap().count(), 2, "no partial file is left");
-        let refused = merge_tree(&from.join("link"), &to.join("a")).unwrap_err();
+        let refused = merge_tree(&from.join("link"), &to.join("a"), &Deviations::default()).unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::AlreadyExists);
     }
 }

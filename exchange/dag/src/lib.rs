@@ -38,7 +38,7 @@ pub mod internal {
     //! Items for the other crates of pop, which can change in any release.
 
     pub use crate::unixfs::deviations::{
-        Deviation, DeviationList, Deviations, Obstacle, is_name_refused, portable_name,
+        Deviation, DeviationList, Deviations, Obstacle, fold_case, is_name_refused, portable_name,
     };
     pub use crate::unixfs::directory::is_valid_file_name;
     pub use crate::unixfs::read_only::remove_tree;

@@ -1,17 +1,12 @@
 //! `get`: resolves local content and writes it to files.
 
-use std::cell::LazyCell;
-use std::collections::HashMap;
-use std::ffi::OsStr;
 use std::fs;
 use std::io::{BufWriter, ErrorKind, Write};
 use std::ops::Range;
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use pop_api_error::{ApiError, Result, file_error};
-use pop_dag::internal::{Deviation, Deviations, Obstacle, portable_name};
+use pop_dag::internal::Deviations;
 use pop_dag::unixfs::{
     self, Attributes, Destination, EntryKind, ExportError, OutsideSymlinks, Resolved, TreeOptions, TreeStats,
 };
@@ -21,17 +16,13 @@ use pop_rpc::{CidPath, ErrorCode, EventCause, Reporter};
 use pop_store::Store;
 use pop_store::internal::InPlace;
 use pop_task::unix_seconds;
-use pop_units::{ByteCount, name};
+use pop_units::ByteCount;
 
 use super::output::PendingFile;
+use super::output_notes::{find_existing, report_deviations, report_replaced};
 
 /// The size of the write buffer in bytes. Leaves of the usual sizes are at least as large, and are written without a copy.
 const BUFFER: usize = 256 << 10;
-
-/// The number of characters of a long path that an error shows.
-const PATH_START: usize = 200;
-/// The number of replaced files that are named. They must fit into the queue of reports.
-const MAX_NAMED: usize = 40;
 
 /// Returns whether all content of `target` is stored on this node, without reading leaves. Blocks the thread.
 ///
@@ -153,7 +144,7 @@ pub fn write_to_disk(
     let explain = |error: &ApiError| explain_output_error(error, progress);
     match resolved.kind {
         EntryKind::Directory | EntryKind::Symlink => {
-            let existing = find_existing(store, resolved.cid, destination.path());
+            let existing = find_existing(store, resolved.cid, destination.path(), progress);
             let deviations = Deviations::default();
             let tree = deviations.allow(destination).write_tree(
                 &resolved.cid,
@@ -182,42 +173,6 @@ pub fn write_to_disk(
         }
     }
     Ok(0)
-}
-
-/// Returns the files and symlinks that writing a directory would replace, with their inodes.
-fn find_existing(store: &dyn BlockSource, root: Cid, destination: &Path) -> Vec<(PathBuf, u64)> {
-    let (mut waiting, mut existing) = (vec![(root, destination.to_owned())], Vec::new());
-    while let Some((directory, path)) = waiting.pop().filter(|_| destination.is_dir()) {
-        let entries = unixfs::list(&directory, store).unwrap_or_default().into_iter();
-        // Only names that the directory has become paths.
-        let entries: HashMap<_, _> = entries.map(|entry| (entry.name, entry.cid)).collect();
-        let rename = |own: &str| portable_name(OsStr::from_bytes(&name::to_bytes(own)));
-        let renamed =
-            LazyCell::new(|| entries.iter().map(|(own, cid)| (rename(own), *cid)).collect::<HashMap<_, _>>());
-        for found in fs::read_dir(path).into_iter().flatten().flatten() {
-            let name = name::to_text(found.file_name().as_bytes()).into_owned();
-            let cid = entries.get(&name).or_else(|| name.contains('~').then(|| renamed.get(&name))?);
-            match cid.zip(found.metadata().ok()) {
-                Some((cid, metadata)) if metadata.is_dir() => waiting.push((*cid, found.path())),
-                Some((_, metadata)) => existing.push((found.path(), metadata.ino())),
-                None => {}
-            }
-        }
-    }
-    existing
-}
-
-/// Names those of the files that are others now.
-fn report_replaced(mut files: Vec<(PathBuf, u64)>, progress: &Reporter) {
-    files.retain(|(path, inode)| path.symlink_metadata().is_ok_and(|now| now.ino() != *inode));
-    files.sort();
-    for (path, _) in files.iter().take(MAX_NAMED) {
-        let path = path.display().to_string();
-        progress.note_with_subject("write", format!("replaced {path}"), EventCause::Replaced, path);
-    }
-    if files.len() > MAX_NAMED {
-        progress.note("write", format!("replaced {} more files", files.len() - MAX_NAMED));
-    }
 }
 
 /// Returns the options with which `get` writes directories.
@@ -282,40 +237,7 @@ pub(crate) fn report_skipped(
         progress.note("write", note);
     }
     progress.report("files", tree.files, Some(tree.files));
-    let list = deviations.list();
-    if list.first.is_empty() {
-        return Ok(tree.left_out);
-    }
-    let mut lines: Vec<_> = list.first.iter().map(|deviation| describe(deviation, output)).collect();
-    let more = list.renamed + list.skipped - lines.len();
-    lines.extend((more > 0).then(|| format!("and {more} more")));
-    let has_conflict = list.first.iter().any(|deviation| deviation.obstacle == Obstacle::OtherKind);
-    let code = if has_conflict { ErrorCode::Usage } else { ErrorCode::BadInput };
-    let message = format!(
-        "{} is written, with exceptions: {} renamed, {} skipped",
-        output.display(),
-        list.renamed,
-        list.skipped
-    );
-    progress.set_failure_cause(Some(if list.skipped == 0 {
-        EventCause::Renamed
-    } else {
-        EventCause::Incomplete
-    }));
-    Err(ApiError::new(code, message).with_hint(lines.join("\n")))
-}
-
-/// Returns the line that names a renamed or skipped entry of `output`.
-fn describe(deviation: &Deviation, output: &Path) -> String {
-    let Deviation { path, obstacle, new_name } = deviation;
-    let mut path = path.strip_prefix(output).unwrap_or(path).display().to_string();
-    if let Some((end, _)) = path.char_indices().nth(PATH_START) {
-        path.replace_range(end.., "…");
-    }
-    match new_name {
-        Some(name) => format!("renamed {path:?} to {name:?}: {obstacle}"),
-        None => format!("skipped {path:?}: {obstacle}"),
-    }
+    report_deviations(deviations, output, progress).map(|()| tree.left_out)
 }
 
 #[cfg(test)]
@@ -358,16 +280,5 @@ mod tests {
         let notes: String =
             std::iter::from_fn(|| progress.try_next()).filter_map(|report| report.note).collect();
         assert!(notes.contains("outside") && notes.contains("../../etc/passwd"), "{notes}");
-    }
-
-    #[test]
-    fn the_note_about_a_replaced_file_has_its_path_as_subject() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        let earlier_inode = file.path().metadata().unwrap().ino() + 1;
-        let progress = Reporter::with_queue();
-        report_replaced(vec![(file.path().to_owned(), earlier_inode)], &progress);
-        let note = progress.try_next_explained().unwrap();
-        assert_eq!(note.cause, Some(EventCause::Replaced));
-        assert_eq!(note.subject.as_deref(), file.path().to_str());
     }
 }

@@ -3,7 +3,7 @@
 //! No deal has only directories, so the caller retrieves them one by one, as far as that is worth it. The estimate of the space
 //! assumes the best for all others, and the export finds their obstacles.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, Metadata};
 use std::num::Saturating;
@@ -12,7 +12,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use pop_api_error::{ApiError, Result};
-use pop_dag::internal::{Counterpart, Obstacle, is_valid_file_name, portable_name};
+use pop_dag::internal::{Counterpart, Obstacle, fold_case, is_valid_file_name, portable_name};
 use pop_dag::unixfs::{self, EntryKind, MAX_FILE_DEPTH, MAX_TREE_DEPTH};
 use pop_dag::{BlockSource, Cid, is_leaf};
 use pop_rpc::{CidPath, ErrorCode, Reporter};
@@ -29,7 +29,7 @@ const MAX_NOTES: usize = 10;
 const LEAF: u64 = (1 << 20) + 1024;
 /// The number of listings that are retrieved for the smallest content.
 const MIN_LISTINGS: u64 = 16;
-/// The number of listings that are retrieved for the largest content.
+/// The number of listings that are retrieved for the largest content, and if space may be short.
 const MAX_LISTINGS: u64 = 1024;
 /// The size of content that takes longer to transfer than one more listing.
 const BYTES_PER_LISTING: u64 = 8 << 20;
@@ -101,15 +101,20 @@ impl OutputCheck {
             is_denied: false,
             was_requested: true,
         };
+        let is_tight = disk.is_tight(size.get());
         Ok(Self {
             has_mode: outline.has_mode,
-            is_tight: disk.is_tight(size.get()),
+            is_tight,
             disk,
             target,
             progress,
             next: vec![root],
             wanted: BTreeSet::new(),
-            listings_left: MAX_LISTINGS.min(MIN_LISTINGS + size.get() / BYTES_PER_LISTING),
+            listings_left: if is_tight {
+                MAX_LISTINGS
+            } else {
+                MAX_LISTINGS.min(MIN_LISTINGS + size.get() / BYTES_PER_LISTING)
+            },
             entries: 0,
             notes: 0,
             files: HashSet::new(),
@@ -200,18 +205,23 @@ impl OutputCheck {
         let is_denied = path.is_some_and(|path| is_denied(path, self.has_mode));
         let found = path.into_iter().flat_map(fs::read_dir).flatten().flatten();
         let found: HashSet<_> = found.map(|entry| entry.file_name()).collect();
-        let fold = |name: &OsStr| name.to_string_lossy().to_lowercase();
-        let mut folded: HashSet<_> =
-            found.iter().filter(|_| self.disk.ignores_case).map(|name| fold(name)).collect();
+        let mut spellings: HashMap<_, _> =
+            found.iter().filter(|_| self.disk.ignores_case).map(|name| (fold_case(name), name)).collect();
+        let mut folded: HashSet<_> = spellings.keys().cloned().collect();
+        let own: HashSet<_> = entries.iter().map(|entry| OsStr::new(&entry.name)).collect();
+        spellings.retain(|_, name| !own.contains(name.as_os_str()));
         for entry in entries.into_iter().filter(|entry| is_valid_file_name(&entry.name)) {
             let mut name = OsStr::from_bytes(&name::to_bytes(&entry.name)).to_owned();
             let names = [&directory.names[..], &[entry.name]].concat();
             let obstacle = if found.contains(&name) {
                 None
+            } else if let Some(other) = spellings.remove(&fold_case(&name)) {
+                name.clone_from(other);
+                None
             } else if self.disk.refuses(&name) {
                 Some(Obstacle::Name)
             } else {
-                (self.disk.ignores_case && !folded.insert(fold(&name))).then_some(Obstacle::SameName)
+                (self.disk.ignores_case && !folded.insert(fold_case(&name))).then_some(Obstacle::SameName)
             };
             if let Some(obstacle) = obstacle {
                 self.note("rename", &names, obstacle);

@@ -98,7 +98,11 @@ impl OutputDisk {
     /// node. Blocks the thread.
     pub fn probe(output: &Path, download: Option<&Path>) -> Option<Self> {
         let output = follow_link(output);
-        let sibling = if output.is_dir() { output.join("entry") } else { output.clone() };
+        let sibling = if output.is_dir() && !crate::read_only_output::is_own_read_only_folder(&output) {
+            output.join("entry")
+        } else {
+            output.clone()
+        };
         let [path, unused] = [(); 2].map(|()| partial_path(&sibling));
         let file = File::create_new(&path).ok()?;
         let disk = Self::probe_file(file, &path, output, unused);
@@ -179,6 +183,21 @@ impl OutputDisk {
         walk(path).map(|found| self.round_up(found.len())).fold(0, u64::saturating_add)
     }
 
+    /// Checks the space by the top entries alone, for a caller without the blocks. Blocks the thread.
+    ///
+    /// # Errors
+    /// The content cannot fit.
+    pub fn check_listing(&self, listed: &pop_rpc::LsResult) -> Result<()> {
+        let mut demand = SpaceDemand { written: Saturating(listed.size.get()), ..SpaceDemand::default() };
+        for entry in &listed.entries {
+            demand.written += self.round_up(entry.size.get());
+            if let Some(existing) = pop_dag::internal::find_entry(&self.output, &entry.name) {
+                demand.replaced += self.tree_size(&existing);
+            }
+        }
+        self.check_space(&demand, &Reporter::mute())
+    }
+
     /// Fails if the disk lacks space or inodes.
     pub(crate) fn check_space(&self, demand: &SpaceDemand, progress: &Reporter) -> Result<()> {
         let growth = demand.largest_file.max(demand.written - demand.replaced);
@@ -200,8 +219,14 @@ impl OutputDisk {
             return Ok(());
         };
         progress.set_failure_cause(Some(EventCause::DiskFull));
+        let other_way = if self.has_download && self.free >= Some(growth.0) {
+            "; or set TMPDIR to a larger disk for the download"
+        } else {
+            ""
+        };
         let message = format!("not enough space: {} needs {lack} free", self.output.display());
-        Err(ApiError::new(ErrorCode::Storage, message).with_hint("make room, or choose another disk with -o"))
+        Err(ApiError::new(ErrorCode::Storage, message)
+            .with_hint(format!("make room, or choose another disk with -o{other_way}")))
     }
 }
 

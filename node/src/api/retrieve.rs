@@ -11,7 +11,7 @@ use futures::future::OptionFuture;
 use futures::stream::BoxStream;
 use pop_api_error::{ApiError, Result};
 use pop_content::early_output::{ArrivingBlocks, OutputJob};
-use pop_content::output::{check_path_unused, check_writable};
+use pop_content::output::check_path_unused;
 use pop_content::{CancellableStore, get as getting};
 use pop_dag::walk::{ByteRange, ParseByteRangeError};
 use pop_dag::{Block, Buf, Codec, DagScope, MemoryBlocks, Scope, unixfs};
@@ -170,7 +170,7 @@ async fn retrieve_for(
         job.write_during(retrieval, blocks, &node.pool).await
     };
     match result {
-        Err(error) if is_direct && may_be_changed(&error, params, &job.progress) => {
+        Err(error) if job.bytes.is_none() && may_be_changed(&error, params, &job.progress) => {
             Err(Box::pin(delivery().deliver_intact(error)).await)
         }
         result => result,
@@ -188,7 +188,7 @@ async fn checked_output(node: &NodeState, params: &GetParams) -> Result<Option<P
         check_path_unused(&output)?;
     }
     let check = move || {
-        check_writable(&output)?;
+        pop_content::internal::check_receivable(&output)?;
         in_place::check_output(stores, &output).map(|()| Some(output))
     };
     node.pool.run(check).await?

@@ -32,7 +32,10 @@ impl DownloadDir {
     pub(super) fn open(output: Option<&Path>, name: &str, marker: Option<&str>) -> Result<Self, Error> {
         let is_chosen = output.and_then(Path::file_name).is_some();
         let output = paths::to_absolute(output.unwrap_or(Path::new(".")))?;
-        let parent = output.parent().filter(|_| !output.is_dir()).unwrap_or(&output);
+        let parent = output
+            .parent()
+            .filter(|_| !output.is_dir() || pop_node::internal::is_own_read_only_folder(&output))
+            .unwrap_or(&output);
         let path = parent.join(format!("{PREFIX}{name}"));
         // The earlier command may have created the output, beside its folder.
         let mut idle =

@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use pop_node::internal::{DOWNLOAD_FOLDER, check_writable, is_spooled, unwritten_size};
+use pop_node::internal::{DOWNLOAD_FOLDER, check_receivable, is_spooled, unwritten_size};
 use pop_rpc::internal::CONTINUE_HINT;
 use pop_rpc::{
     CidPath, Client, Error, ErrorCode, EventCause, GetParams, GetResult, NoParams, Source, Target,
@@ -267,7 +267,7 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), CommandFailure> {
         let must_fit = args.output.is_some() && (is_folder || (has_ticket && target.path().is_file()));
         // With the first block, the node can compare the size with the free space.
         if must_fit || (has_ticket && !target.is_stdout() && params.bytes.is_none()) {
-            check_writable(target.path()).map_err(Error::from)?;
+            check_receivable(target.path()).map_err(Error::from)?;
             first = Some(get_first_block(&client, &mut params, &mut progress).await?);
         }
         if must_fit {
@@ -280,10 +280,21 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), CommandFailure> {
             replaced = (is_folder && target.path().is_file()).then(|| paths::to_display(target.path()));
         }
         params.output = Some(target.path_for_daemon(&client, context)?);
+        if params.bytes.is_none()
+            && first.as_ref().is_some_and(|first| first.spent_atto.is_zero())
+            && let Some(disk) = target.unchecked_disk()
+            && let Ok(listed) = ls::list(&client, &params, &mut progress).await
+        {
+            disk.check_listing(&listed).map_err(Error::from)?;
+        }
     }
     let options = target.as_ref().map(OutputTarget::options).unwrap_or_default();
     let renamed = target.as_ref().and_then(OutputTarget::renaming_error);
-    let got = progress.finish(client.get_with(params.clone(), options).await?).await?;
+    let (got, target) = match (progress.finish(client.get_with(params.clone(), options).await?).await, target)
+    {
+        (Err(failure), Some(target)) => return Err(target.copy_incomplete(failure, context.output).await),
+        (result, target) => (result?, target),
+    };
     let files = progress.into_file_count();
     let got = add_results(first, got).map_err(|error| Error::of(ErrorCode::Internal, &error))?;
     let got = GetResult { path: target.as_ref().map(|target| target.path().to_owned()), ..got };
@@ -296,13 +307,17 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), CommandFailure> {
     if let Some(error) = renamed {
         return Err(CommandFailure { cause: Some(EventCause::Incomplete), ..error.into() });
     }
-    context.output.show(&got, |got| match &got.path {
+    show_result(&got, has_ticket, files, context);
+    Ok(())
+}
+
+fn show_result(got: &GetResult, has_ticket: bool, files: Option<u64>, context: &Context) {
+    context.output.show(got, |got| match &got.path {
         Some(path) if has_ticket && got.spent_atto.is_zero() && context.verbose == 0 => {
             text::format_received(got, path, files)
         }
         _ => text::format_get(got, files),
     });
-    Ok(())
 }
 
 /// Returns the target in the current directory, which may exist only with `force`.

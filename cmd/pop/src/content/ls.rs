@@ -56,10 +56,18 @@ pub(super) async fn list_directory(
     params: &GetParams,
     progress: &mut GetProgress,
 ) -> Result<Option<Vec<DirectoryEntry>>, CommandFailure> {
-    let GetParams { cid, ticket, peer, providers, timeout, .. } = params.clone();
-    let listed =
-        progress.finish(client.ls(LsParams { cid, ticket, peer, providers, timeout }).await?).await?;
+    let listed = list(client, params, progress).await?;
     Ok((listed.kind == Kind::Directory).then_some(listed.entries))
+}
+
+/// Returns what `ls` shows for the content of a `get`.
+pub(super) async fn list(
+    client: &Client,
+    params: &GetParams,
+    progress: &mut GetProgress,
+) -> Result<LsResult, CommandFailure> {
+    let GetParams { cid, ticket, peer, providers, timeout, .. } = params.clone();
+    progress.finish(client.ls(LsParams { cid, ticket, peer, providers, timeout }).await?).await
 }
 
 /// Formats a directory as a table of its entries, or other content as one line.

@@ -2,12 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use pop_node::internal::{is_name_refused, portable_name};
+use pop_node::internal::{OutputDisk, is_name_refused, portable_name, report_deviations};
 use pop_rpc::{Client, DirectoryEntry, Error, ErrorCode, OutputOptions};
 use rustix::fs::Mode;
 use rustix::process::umask;
 
 use crate::context::Context;
+use crate::failure::CommandFailure;
 use crate::paths::{self, to_absolute};
 use crate::shared_dir::SharedDir;
 use crate::spool::OutputFile;
@@ -171,6 +172,27 @@ impl OutputTarget {
         self.shared_dir.as_ref().map_or(Ok(self.path.clone()), |dir| dir.output_path(&self.path))
     }
 
+    /// Returns the disk of the target if the daemon cannot check that itself.
+    pub(super) fn unchecked_disk(&self) -> Option<OutputDisk> {
+        self.shared_dir.as_ref().and_then(|_| OutputDisk::probe(&self.path, None))
+    }
+
+    /// Copies a directory that the daemon has written with exceptions, and returns the failure that names them.
+    pub(super) async fn copy_incomplete(
+        self,
+        mut failure: CommandFailure,
+        output: crate::output::Output,
+    ) -> CommandFailure {
+        let Some(written) = self.shared_dir.as_ref().and_then(|dir| dir.written_directory(&self.path)) else {
+            return failure;
+        };
+        let message = &mut failure.error.message;
+        *message = message.replace(&*written.to_string_lossy(), &self.path.to_string_lossy());
+        let Err(error) = self.copy_output(output).await else { return failure };
+        let hints: Vec<_> = [error.hint.clone(), failure.error.hint].into_iter().flatten().collect();
+        error.with_hint(hints.join("\n")).into()
+    }
+
     /// Returns the options with which the daemon writes to [`Self::path_for_daemon`].
     pub(super) fn options(&self) -> OutputOptions {
         // The umask can only be read by changing it.
@@ -191,9 +213,11 @@ impl OutputTarget {
             return Ok(true);
         }
         if let Some(shared_dir) = self.shared_dir {
-            for replaced in shared_dir.copy_out(&self.path).await? {
-                output.note(&format!("replaced {}", paths::to_display(&replaced)));
+            let (replaced, deviations) = shared_dir.copy_out(&self.path).await?;
+            for path in replaced {
+                output.note(&format!("replaced {}", paths::to_display(&path)));
             }
+            report_deviations(&deviations, &self.path, &pop_rpc::Reporter::mute())?;
         }
         Ok(false)
     }

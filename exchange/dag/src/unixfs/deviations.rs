@@ -75,7 +75,8 @@ impl Deviations {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn push(&self, deviation: Deviation) {
+    /// Notes an entry.
+    pub fn push(&self, deviation: Deviation) {
         let mut list = self.list();
         if deviation.new_name.is_some() {
             list.renamed += 1;
@@ -96,14 +97,17 @@ impl Obstacle {
             ExportError::Exists { .. } => Some(Self::OtherKind),
             ExportError::Missing { .. } => Some(Self::Missing),
             ExportError::Link { .. } => Some(Self::Symlink),
-            ExportError::Io { source, .. } if source.kind() == io::ErrorKind::FileTooLarge => {
-                Some(Self::TooLarge)
-            }
-            ExportError::Io { source, .. } if source.kind() == io::ErrorKind::PermissionDenied => {
-                Some(Self::Denied)
-            }
-            ExportError::Io { source, .. } if is_name_error(source) => Some(Self::Name),
+            ExportError::Io { source, .. } => Self::of_io(source),
             _ => None,
+        }
+    }
+
+    /// Returns the obstacle if an error of the file system concerns only the entry that was to be written.
+    pub fn of_io(error: &io::Error) -> Option<Self> {
+        match error.kind() {
+            io::ErrorKind::FileTooLarge => Some(Self::TooLarge),
+            io::ErrorKind::PermissionDenied => Some(Self::Denied),
+            _ => is_name_error(error).then_some(Self::Name),
         }
     }
 }
@@ -116,7 +120,15 @@ pub fn portable_name(name: &OsStr) -> String {
     let text = text.trim_end_matches(['.', ' ']);
     let dot = text.rfind('.').filter(|dot| *dot > 0 && text.len() - dot <= MAX_EXTENSION);
     let (stem, extension) = text.split_at(dot.unwrap_or(text.len()));
+    // Windows reserves the names of devices, like `aux` and `com1`, before the first dot.
+    let stem =
+        if matches!(stem.find('.'), Some(3 | 4)) { stem.replacen('.', "_", 1) } else { stem.to_owned() };
     format!("{}~{hash}{extension}", &stem[..stem.floor_char_boundary(MAX_STEM)])
+}
+
+/// Returns the text that is equal for the names that differ only in case.
+pub fn fold_case(name: &OsStr) -> String {
+    name.to_string_lossy().to_lowercase()
 }
 
 /// Returns whether the file system refuses a character of the last name of `path`. Blocks the thread.
@@ -154,6 +166,7 @@ mod tests {
         for (name, start, end) in [
             ("10:15?.png", "10_15_", ".png"),
             (".a|b", ".a_b", ""),
+            ("aux.d.ts", "aux_d", ".ts"),
             ("end. ", "end", ""),
             (&format!("a{}.txt", "é".repeat(200)), &format!("a{}", "é".repeat(49)), ".txt"),
         ] {

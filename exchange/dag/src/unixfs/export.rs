@@ -255,6 +255,11 @@ impl<'a> TreeExporter<'a> {
     /// Writes an entry of a directory. If deviations are allowed, an obstacle leads to another name, or the entry is skipped.
     fn export_or_deviate(&mut self, cid: &Cid, writer: &mut DiskWriter<'_>) -> Result<(), ExportError> {
         let Some(deviations) = self.deviations else { return self.export_entry(cid, writer) };
+        if let Some(parent) = self.open.last() {
+            let find =
+                |other: &OsStr| super::lookup(&parent.cid, &name::to_text(other.as_bytes()), self.source);
+            writer.adopt_spelling(&self.path, |other| !matches!(find(other), Ok(None)));
+        }
         let Some(obstacle) = self.try_entry(cid, writer)? else { return Ok(()) };
         let mut deviation = Deviation { path: self.path.clone(), obstacle, new_name: None };
         if matches!(obstacle, Obstacle::Name | Obstacle::SameName) {

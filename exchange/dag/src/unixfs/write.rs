@@ -4,7 +4,7 @@
 //! content nor concurrent changes can redirect a write. New entries are created under a temporary name and renamed when
 //! they are complete.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -21,6 +21,7 @@ use rustix::io::Errno;
 
 use super::ExportError;
 use super::destination::{Destination, partial_path};
+use super::deviations::fold_case;
 use super::read::{kind_and_size, load_block};
 use super::read_only::{DIRECTORY, WritableGuard, remove_tree};
 use super::reader::FileReader;
@@ -61,6 +62,8 @@ struct TargetDirectory {
     temporary: Option<TemporaryEntry>,
     /// The names of the entries that the directory had, and that the export has not used yet.
     unused: HashSet<OsString>,
+    /// Those names by their lower case, once that is needed.
+    spellings: Option<HashMap<String, OsString>>,
     _writable: Option<WritableGuard>,
 }
 
@@ -147,6 +150,23 @@ impl<'a> DiskWriter<'a> {
         Err(ExportError::SameName { path: path.to_owned() })
     }
 
+    /// Lets `path` replace the existing entry that differs from it only in case, unless the content `has` that name too.
+    pub(super) fn adopt_spelling(&mut self, path: &Path, has: impl FnOnce(&OsStr) -> bool) {
+        let Some(parent) = self.directories.last_mut().filter(|parent| !parent.new) else { return };
+        let name = file_name(path);
+        if parent.unused.contains(name)
+            || rustix::fs::statat(&parent.fd, name, AtFlags::SYMLINK_NOFOLLOW).is_err()
+        {
+            return;
+        }
+        let spellings = parent.spellings.get_or_insert_with(|| {
+            parent.unused.iter().map(|name| (fold_case(name), name.clone())).collect()
+        });
+        if spellings.get(&fold_case(name)).is_some_and(|other| !has(other) && parent.unused.remove(other)) {
+            parent.unused.insert(name.to_owned());
+        }
+    }
+
     /// Returns an error if `path` exists on disk and is not one of the file types in `replaces`.
     fn check_replaceable(
         &self,
@@ -224,6 +244,7 @@ impl DiskWriter<'_> {
                     new: false,
                     temporary: None,
                     unused,
+                    spellings: None,
                 });
                 return Ok(());
             }
@@ -249,6 +270,7 @@ impl DiskWriter<'_> {
             new: true,
             temporary,
             unused: HashSet::new(),
+            spellings: None,
             _writable: None,
         });
         Ok(())

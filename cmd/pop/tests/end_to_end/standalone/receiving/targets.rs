@@ -12,6 +12,15 @@ fn get(receiver: &Node, ticket: &str, output: &str) -> (i32, String) {
     (get.wait().unwrap(), get.text())
 }
 
+/// Runs pop through another program, and returns its exit code and its errors.
+fn run_wrapped(wrapper: &[&str], user: &Node, args: &[&str]) -> (i32, String) {
+    let inner = pop(user, args);
+    let mut command = Command::new(wrapper[0]);
+    command.args(&wrapper[1..]).arg(inner.get_program()).args(inner.get_args());
+    command.env_clear().envs(inner.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    outcome(command.current_dir(user.file("")))
+}
+
 #[test]
 fn an_interrupted_download_outlasts_gets_of_other_content() {
     let [sender, stranger, receiver] = [(); 3].map(|()| Node::new(&[]).unwrap());
@@ -53,13 +62,13 @@ fn a_read_only_folder_is_updated_only_if_its_mode_is_shared() {
         for (user, content) in [(&sender, "newer"), (&receiver, "old")] {
             ["t/in/a", "t/z"].iter().for_each(|name| write(user, name, content));
             fs::set_permissions(user.file("t/in"), Permissions::from_mode(0o555)).unwrap();
+            if expected == 0 {
+                fs::set_permissions(user.file("t"), Permissions::from_mode(0o555)).unwrap();
+            }
         }
         let share = share(&sender, flag);
-        let inner = pop(&receiver, &["get", "--force", &share.ticket()]);
-        let mut get = Command::new("setpriv");
-        get.args(["--bounding-set=-all", "--inh-caps=-all"]).arg(inner.get_program()).args(inner.get_args());
-        get.env_clear().envs(inner.get_envs().filter_map(|(name, value)| Some((name, value?))));
-        let (code, errors) = outcome(get.current_dir(receiver.file("")));
+        let wrapper = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"];
+        let (code, errors) = run_wrapped(&wrapper, &receiver, &["get", "--force", &share.ticket()]);
         assert_eq!(code, expected, "{errors}");
         assert_eq!(
             ["t/in/a", "t/z"].map(|name| fs::read_to_string(receiver.file(name)).unwrap()),
@@ -172,4 +181,71 @@ fn exfat_takes_more_than_half_of_its_size() {
     assert_eq!(code, 0, "{text}");
     run(Command::new("diff").arg("-rq").arg(sender.file("t")).arg(&stick.0));
     assert_eq!(files(&receiver), ["stick", "stick.img"]);
+}
+
+#[test]
+#[ignore = "needs root, exfatprogs and exfat-fuse"]
+fn exfat_updates_and_names_an_entry_whose_case_has_changed() {
+    let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
+    let _stick = Mount::exfat(&receiver.file("stick"));
+    write(&receiver, "stick/t/Photos/A", "old");
+    write(&sender, "t/photos/a", "newer");
+    let share = share(&sender, "--private");
+    let (code, errors) = outcome(&mut pop(&receiver, &["get", &share.ticket(), "-o", "stick/t"]));
+    assert!(code == 0 && errors.contains("replaced") && !errors.contains("rename"), "{errors}");
+    assert_eq!(fs::read_to_string(receiver.file("stick/t/photos/a")).unwrap(), "newer");
+}
+
+#[test]
+fn an_edit_of_a_delivered_file_does_not_come_back_from_the_download() {
+    let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
+    let mut film = random_bytes(12 * MIB, 1);
+    write(&sender, "t/z", &film);
+    let files = [("t/a", 9000), ("t/b", 2 * MIB), ("t/c", 3 * MIB)];
+    for ((name, size), seed) in files.into_iter().zip(2..) {
+        write(&sender, name, random_bytes(size, seed));
+    }
+    let first = share(&sender, "--private");
+    let ticket = first.ticket();
+    film[11 * MIB] ^= 1;
+    write(&sender, "t/z", &film);
+    assert_eq!(outcome(&mut pop(&receiver, &["get", &ticket, "-o", "t"])).0, 5);
+    // Two files grow, and one changes inside.
+    for (name, _) in files {
+        let file = fs::File::options().write(true).open(receiver.file(name)).unwrap();
+        std::os::unix::fs::FileExt::write_all_at(&file, b"note", 2 << 20).unwrap();
+    }
+    fs::remove_dir_all(receiver.file("t")).unwrap();
+    assert!(receive(&sender, &receiver, "--private") < 12 * MIB);
+}
+
+#[test]
+fn a_merge_names_a_folder_that_is_too_open_but_no_identical_symlink() {
+    let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
+    for (user, mode) in [(&sender, 0o700), (&receiver, 0o755)] {
+        write(user, "t/keys/a", "secret");
+        std::os::unix::fs::symlink("keys", user.file("t/link")).unwrap();
+        fs::set_permissions(user.file("t/keys"), Permissions::from_mode(mode)).unwrap();
+    }
+    let share = share(&sender, "--preserve");
+    let (code, errors) = outcome(&mut pop(&receiver, &["get", &share.ticket(), "-o", "t"]));
+    assert!(code == 0 && errors.contains("keys keeps its mode") && !errors.contains("replaced"), "{errors}");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_daemon_in_a_container_delivers_what_it_can_after_a_check_of_the_space() {
+    let sender = Node::new(&[]).unwrap();
+    let receiver = Node::start(&[]).unwrap();
+    let _small = Mount::new(&receiver.file("small"), "tmpfs", "size=2m", Path::new("tmpfs"));
+    write(&sender, "t/a", "intact");
+    write(&sender, "t/b", random_bytes(3 * MIB, 1));
+    let share = share(&sender, "--private");
+    let ticket = share.ticket();
+    write(&sender, "t/b", random_bytes(3 * MIB, 2));
+    for (output, expected, text) in [("small/t", 8, "not enough space"), ("t", 5, "skipped \"b\"")] {
+        let (code, errors) = run_wrapped(&["unshare", "--mount"], &receiver, &["get", &ticket, "-o", output]);
+        assert!(code == expected && errors.contains(text), "{code}: {errors}");
+    }
+    assert_eq!(fs::read_to_string(receiver.file("t/a")).unwrap(), "intact");
 }

@@ -187,8 +187,9 @@ async fn checked_output(node: &NodeState, params: &GetParams) -> Result<Option<P
     if !params.replace {
         check_path_unused(&output)?;
     }
+    let ticket = params.ticket.clone();
     let check = move || {
-        pop_content::internal::check_receivable(&output)?;
+        pop_content::internal::check_receivable(&output, ticket.as_ref())?;
         in_place::check_output(stores, &output).map(|()| Some(output))
     };
     node.pool.run(check).await?

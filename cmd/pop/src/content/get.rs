@@ -267,7 +267,7 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), CommandFailure> {
         let must_fit = args.output.is_some() && (is_folder || (has_ticket && target.path().is_file()));
         // With the first block, the node can compare the size with the free space.
         if must_fit || (has_ticket && !target.is_stdout() && params.bytes.is_none()) {
-            check_receivable(target.path()).map_err(Error::from)?;
+            check_receivable(target.path(), params.ticket.as_ref()).map_err(Error::from)?;
             first = Some(get_first_block(&client, &mut params, &mut progress).await?);
         }
         if must_fit {

@@ -25,6 +25,7 @@ use crate::commit_backlog::{BacklogShare, CommitBacklog};
 use crate::compression_memory::CompressionMemory;
 use crate::entries::Entries;
 use crate::entry::Entry;
+use crate::entry_memory::EntryMemory;
 use crate::fair_limiter::{FairLimiter, FairPermit};
 use crate::fill_space::{FillSpace, RecentFiles};
 use crate::flights::Flights;
@@ -72,6 +73,7 @@ pub(crate) struct Cache {
     pub(crate) limits: Limits,
     pub(crate) entries: Entries,
     pub(crate) popular: PopularSummaries,
+    entry_memory: Mutex<EntryMemory>,
     pub(crate) guards: BodyGuards,
     pub(crate) pins: Pins,
     /// The repositories that the origins of mirrors have refused.
@@ -145,9 +147,11 @@ impl Cache {
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
         let saved_loads = SavedSet::open(&store.state(), "store/zone-loads")?;
+        let entry_memory = EntryMemory(limits.entry_memory);
         Ok(Self {
-            entries: Entries::new(objects, table_share(limits.entry_memory)),
-            popular: PopularSummaries::new(limits.entry_memory - table_share(limits.entry_memory)),
+            entries: Entries::new(objects, entry_memory.min_table()),
+            popular: PopularSummaries::new(entry_memory.max_popular()),
+            entry_memory: Mutex::new(entry_memory),
             guards: BodyGuards::default(),
             pins: Pins::open(store.clone())?,
             refused: SavedSet::open(&store.state(), "store/zone-refused")?,
@@ -244,8 +248,15 @@ impl Cache {
 
     /// Sets the memory for entries and for the summaries of popular keys, in bytes.
     pub(crate) fn set_entry_memory(&self, size: usize) {
-        self.entries.set_max_memory(table_share(size));
-        self.popular.set_memory(size - table_share(size));
+        *self.entry_memory.lock() = EntryMemory(size);
+        self.popular.set_memory(EntryMemory(size).max_popular());
+        self.resize_entry_table();
+    }
+
+    /// Adjusts the table of entries to the space of the store, and to the memory that the summaries take.
+    pub(crate) fn resize_entry_table(&self) {
+        let memory = self.entry_memory.lock();
+        self.entries.set_max_memory(memory.table(self.popular.memory(), self.space.load(Ordering::Relaxed)));
     }
 
     /// Sets the memory for the bodies that are stored while they arrive, in bytes. Those that have begun go on.
@@ -328,9 +339,4 @@ impl Cache {
         // Boxed, because each layer would copy the whole future.
         self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(Box::pin(task)));
     }
-}
-
-/// Returns the part of the memory for entries that their table gets. With less than 1 MiB, fetches wait for the disk one by one.
-fn table_share(memory: usize) -> usize {
-    (memory / 4).max(1 << 20).min(memory)
 }

@@ -28,6 +28,7 @@ mod download;
 mod endless;
 mod entries;
 mod entry;
+mod entry_memory;
 mod explain;
 mod failed_pages;
 mod failover;

@@ -47,6 +47,11 @@ impl PopularSummaries {
         self.by_key.set_capacity(to_weight(memory));
     }
 
+    /// Returns the memory in use, in bytes.
+    pub(crate) fn memory(&self) -> usize {
+        self.by_key.weight().try_into().unwrap_or(usize::MAX)
+    }
+
     pub(crate) fn get(&self, key: &Key) -> Option<Arc<PopularSummary>> {
         self.by_key.get(key)
     }

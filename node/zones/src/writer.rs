@@ -66,6 +66,7 @@ pub(crate) fn save(cache: &Cache) {
 pub(crate) fn flush(cache: &Cache, has_zones: bool) {
     while cache.entries.objects.compact() && !cache.entries.has_backlog() {}
     cache.space.store(cache.store.max_ref_size().get(), Ordering::Relaxed);
+    cache.resize_entry_table();
     if has_zones && !cache.store.has_disk_space() {
         cache.on_full();
     }

@@ -13,6 +13,7 @@ use pop_serving::internal::decode_rules;
 
 use crate::browser_code::is_installed;
 use crate::file_tree::{FileTree, split};
+use crate::git_ignored::GIT_IGNORE;
 use crate::host_settings::NamedCode;
 use crate::server_signs::{
     BUNDLE, exports_handler, has_callable_export, is_among_functions, is_code, is_entry_point,
@@ -32,6 +33,8 @@ pub(crate) struct AbsentFiles {
     pub(crate) servers: BTreeMap<String, String>,
     /// The paths of the hidden files and folders of tools, of which an import does not warn.
     pub(crate) tool_files: BTreeSet<String>,
+    /// The text of the `.gitignore` at the top.
+    pub(crate) git_ignore: String,
 }
 
 impl AbsentFiles {
@@ -85,7 +88,10 @@ pub(crate) fn find(
             }
         }
     }
-    AbsentFiles { servers, tool_files }
+    // A pipe would block.
+    let git_ignore =
+        Some(directory.join(GIT_IGNORE)).filter(|path| path.is_file()).and_then(|path| read_start(&path));
+    AbsentFiles { servers, tool_files, git_ignore: git_ignore.unwrap_or_default() }
 }
 
 /// Finds the server code among the files of an archive that its patterns exclude. Blocks the thread.

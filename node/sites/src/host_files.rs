@@ -20,6 +20,7 @@ use crate::server_code::SiteCode;
 use crate::server_signs::{SHELL_SCRIPTS, exports_fetch, is_code, is_entry_point, runs};
 use crate::summary::{MAX_NAMED, summarize};
 use crate::working_folder::Suspects;
+use crate::{git_ignored, server_folders};
 
 /// The files that show that their folder is the top of a project, wherever it is.
 const MARKERS: [&str; 6] =
@@ -89,6 +90,8 @@ pub(crate) struct HostFiles {
     unproven: BTreeSet<String>,
     /// The code that settings name. No use by a page makes it public.
     declared: BTreeSet<String>,
+    /// The public data that git ignores, and that no page uses.
+    git_ignored: BTreeSet<String>,
     /// The hidden files and folders of tools that pages use.
     missed: Vec<String>,
     /// The warnings about the file that publishes such paths.
@@ -124,9 +127,17 @@ impl HostFiles {
             .then(|| Suspects::find(tree, &surroundings.absent.servers))
             .transpose()?;
         let suspects = suspects.filter(|suspects| !suspects.is_empty() || !found.private.is_empty());
-        let has_absent = !surroundings.absent.is_empty();
-        if !code_folders.is_empty() || !found.private.is_empty() || suspects.is_some() || has_absent {
-            found.add_code(tree, &code_folders, surroundings, suspects.as_ref())?;
+        let mut scripts = server_folders::find(tree, |folder| tops.contains(folder))?;
+        let has_signs = !surroundings.absent.is_empty() || !scripts.is_empty();
+        if !code_folders.is_empty() || !found.private.is_empty() || suspects.is_some() || has_signs {
+            let code = SiteCode::read(tree, &surroundings.names, surroundings.is_working_folder)?;
+            scripts.retain(|script| !code.may_use(script.path));
+            code_folders.extend(scripts.iter().map(|script| script.folder.to_owned()));
+            found.add_code(tree, &code, &code_folders, surroundings, suspects.as_ref())?;
+            found.unproven.retain(|folder| !scripts.iter().any(|script| script.folder == folder));
+            found.git_ignored = git_ignored::find(tree, &surroundings.absent.git_ignore);
+            found.git_ignored.retain(|path| !code.may_use(path) && !is_within(path, &found.private));
+            publish_list::apply(tree, &code, &mut found.git_ignored)?;
         }
         for path in tree.below("") {
             found.private.extend(folders(path).chain([path]).find(|part| is_secret(part)).map(str::to_owned));
@@ -175,6 +186,10 @@ impl HostFiles {
             let paths = summarize(self.doubtful.iter().cloned());
             format!("these files are public, but look like parts of a server: {paths}; list them in .popignore, or in {PUBLISH_FILE} if that is meant")
         });
+        let git_ignored = (!self.git_ignored.is_empty()).then(|| {
+            let paths = summarize(self.git_ignored.iter().cloned());
+            format!("these files are public, although .gitignore lists them: {paths}; list them in .popignore, or in {PUBLISH_FILE} if that is meant")
+        });
         let missed = self.missed.iter().map(|path| {
             let name = split(path).1;
             format!("left out {path}, which is hidden, although a page uses it; the line !{name} in .popignore publishes it")
@@ -186,6 +201,7 @@ impl HostFiles {
             .chain(left_out)
             .chain(more)
             .chain(doubtful)
+            .chain(git_ignored)
             .chain(missed)
     }
 
@@ -193,11 +209,11 @@ impl HostFiles {
     fn add_code(
         &mut self,
         tree: &FileTree<'_>,
+        code: &SiteCode<'_>,
         code_folders: &BTreeSet<String>,
         surroundings: &Surroundings,
         suspects: Option<&Suspects<'_>>,
     ) -> Result<()> {
-        let code = SiteCode::read(tree, &surroundings.names, surroundings.is_working_folder)?;
         let missed = surroundings.absent.tool_files.iter().filter(|path| code.misses(path));
         self.missed = missed.take(MAX_NAMED).cloned().collect();
         for path in std::mem::take(&mut self.private) {
@@ -225,11 +241,11 @@ impl HostFiles {
             known_servers.extend(code.shows_server(path)?.then_some(path));
         }
         let verdict = suspects
-            .map(|suspects| suspects.judge(tree, &code, &known_servers))
+            .map(|suspects| suspects.judge(tree, code, &known_servers))
             .transpose()?
             .unwrap_or_default();
         let mut doubtful = verdict.doubtful.into_iter().collect();
-        publish_list::apply(tree, &code, &mut doubtful)?;
+        publish_list::apply(tree, code, &mut doubtful)?;
         // In their order, a folder comes before its files.
         for path in verdict.private {
             if !is_within(&path, &self.private) {
@@ -237,23 +253,41 @@ impl HostFiles {
                 self.private.insert(path);
             }
         }
+        self.apply_publish_list(tree, code, surroundings)?;
+        self.doubtful = doubtful.into_iter().filter(|path| !is_within(path, &self.private)).collect();
+        Ok(())
+    }
+
+    /// Takes out what the owner publishes, and adds the imports and the copies of the rest.
+    fn apply_publish_list(
+        &mut self,
+        tree: &FileTree<'_>,
+        code: &SiteCode<'_>,
+        surroundings: &Surroundings,
+    ) -> Result<()> {
         let before = self.private.clone();
-        self.unused_lines = publish_list::apply(tree, &code, &mut self.private)?;
+        self.unused_lines = publish_list::apply(tree, code, &mut self.private)?;
         // To publish the code of a server does not publish its keys.
         let mut servers = self.private.clone();
         for path in tree.below("").filter(|path| is_within(path, &before) && !is_within(path, &self.private))
         {
             servers.extend(code.shows_server(path)?.then(|| path.to_owned()));
         }
-        let mut imported = code.imported_by(&servers, &surroundings.absent.servers)?.into_iter().collect();
-        publish_list::apply(tree, &code, &mut imported)?;
+        let mut imported = BTreeSet::new();
+        if before != self.private {
+            for path in code.imported_by(&before, &BTreeMap::new())? {
+                imported.extend(code.shows_server(&path)?.then_some(path));
+            }
+        }
+        servers.extend(imported.iter().cloned());
+        imported.extend(code.imported_by(&servers, &surroundings.absent.servers)?);
+        publish_list::apply(tree, code, &mut imported)?;
         self.private.extend(imported);
         let is_copy =
             |path: &&str| !is_within(path, &self.private) && self.private.contains(&source_of(path));
         let mut copies = tree.below("").filter(is_copy).map(str::to_owned).collect();
-        publish_list::apply(tree, &code, &mut copies)?;
+        publish_list::apply(tree, code, &mut copies)?;
         self.private.extend(copies);
-        self.doubtful = doubtful.into_iter().filter(|path| !is_within(path, &self.private)).collect();
         Ok(())
     }
 
@@ -316,8 +350,15 @@ impl HostFiles {
         let is_shell_function = SHELL_SCRIPTS.contains(&extension(name))
             && runs(path)
             && folders(path).filter_map(|folder| folder.strip_suffix("api/")).any(|top| tops.contains(top))
-            && tree.first_bytes(path, 2)? == b"#!";
+            && (tree.first_bytes(path, 2)? == b"#!"
+                || (extension(name) == "sh" && tree.text(path)?.contains("handler()")));
+        // Netlify's build packs each function, and lists them.
+        let is_packed_function = extension(path) == "zip"
+            && (folder.ends_with("netlify/functions/")
+                || (folder.ends_with("functions/")
+                    && tree.text(&format!("{folder}manifest.json"))?.contains("\"mainfile\"")));
         if is_shell_function
+            || is_packed_function
             || (is_top && is_settings(name))
             || (can_be_entry && is_entry_point(name, || tree.text(path))?)
         {
@@ -355,6 +396,7 @@ fn is_project(tree: &FileTree<'_>, folder: &str) -> Result<bool> {
     Ok(MARKERS.iter().any(|name| has(name))
         // A blog can have a tag with this name.
         || (has("vercel.json") && has_code("api/"))
+        || (has("index.html") && tree.text(&format!("{folder}vercel.json"))?.contains("\"env\":"))
         || ["netlify/functions/", "netlify/edge-functions/"].into_iter().any(has_code)
         // A worker for browsers can have this name too.
         || exports_fetch(&tree.text(&format!("{folder}_worker.js"))?))

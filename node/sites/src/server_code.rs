@@ -51,6 +51,14 @@ impl<'a> SiteCode<'a> {
         files
     }
 
+    /// Returns whether a page loads or names a file, or may compute its URL.
+    pub(crate) fn may_use(&self, path: &str) -> bool {
+        self.browser.loads(path)
+            || self.browser.may_import(path)
+            || self.browser.uses(path, Usage::Mentioned)
+            || self.browser.may_compute(path, Usage::Mentioned)
+    }
+
     /// Returns whether a folder has code that nothing loads, and that can be a handler which is not recognized, or which an editor is
     /// just writing.
     pub(crate) fn has_stray_code(&self, folder: &str) -> Result<bool> {
@@ -135,9 +143,6 @@ impl<'a> SiteCode<'a> {
         let files = || self.tree.below(folder);
         // Static data can come with its types.
         let is_offered_type = |path: &str| path.ends_with(".d.ts") && self.is_offered(path);
-        if !may_have_server && files().filter(|path| is_code(original_name(path))).all(is_offered_type) {
-            return Ok(Vec::new());
-        }
         // No documentation has this name.
         let has_pages =
             !folder.contains("netlify/") && files().any(|path| is_page(path) && extension(path) == "html");

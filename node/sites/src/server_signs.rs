@@ -70,7 +70,7 @@ pub(crate) fn is_entry_point(name: &str, text: impl FnOnce() -> Result<String>) 
 }
 
 /// Returns whether a script creates a web server with a module of Node.js.
-fn creates_server(path: &str, text: &str) -> bool {
+pub(crate) fn creates_server(path: &str, text: &str) -> bool {
     imports_package(path, text, &["http", "http2", "https"])
         && tokens(text)
             .windows(2)

@@ -258,6 +258,13 @@ pub(crate) fn is_server(path: &str, text: &str) -> bool {
     }
 }
 
+/// Returns whether a file has the name of settings, data or a database.
+pub(crate) fn may_be_server_data(name: &str) -> bool {
+    SERVER_DATA.contains(&extension(name))
+        || SERVER_TYPES.contains(&extension(name))
+        || SETTINGS_SCRIPTS.contains(&name)
+}
+
 fn signs_of(path: &str) -> Option<&'static [&'static str]> {
     SERVER_SIGNS.iter().find(|(end, _)| *end == extension(path)).map(|(_, signs)| *signs)
 }

@@ -19,7 +19,7 @@ pub(crate) fn write(blocks: &mut MemoryBlocks, files: &[(&str, &str)]) -> Import
     tree.write_root(&Profile::default(), blocks).unwrap()
 }
 
-fn find(files: &[(&str, &str)]) -> HostFiles {
+pub(crate) fn find(files: &[(&str, &str)]) -> HostFiles {
     let mut blocks = MemoryBlocks::new();
     let root = write(&mut blocks, files).cid;
     HostFiles::find(&FileTree::read(&blocks, root).unwrap(), &Surroundings::default()).unwrap()

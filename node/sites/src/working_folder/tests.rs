@@ -368,7 +368,7 @@ fn a_computed_url_a_cache_or_a_link_publishes_nothing_of_a_server() {
         ),
         ("<script>fetch(`api/${kind}/${id}.json`)</script>", &[python, ("api/b/2.json", "")], "api/a.py"),
         ("<script>fetch(`api/${name}.js`)</script>", &[("api/a.js", "require('mysql')")], "api/"),
-        ("<a href=api/a.d.ts>", &[("api/a.d.ts", "")], ""),
+        ("<a href=api/a.d.ts>", &[("api/a.d.ts", "")], "api/1.json"),
         ("<a href=api/a.d.ts>", &[("api/a.d.ts", ""), module], "api/"),
         (
             "<a href=api/index.htm>",

@@ -1,0 +1,95 @@
+//! The folders for servers that count only by their code: the output of frameworks, and the functions of an application inside a site.
+
+use pop_api_error::Result;
+
+use crate::browser_code::{is_installed, is_page, is_script};
+use crate::file_tree::{FileTree, extension, folders, original_name, split};
+use crate::server_signs::{
+    creates_server, imports_framework, is_imported_handler, knows_browsers, needs_server,
+};
+
+const NAMES: [&str; 3] = ["api", "functions", "server"];
+/// The number of files that are read. It bounds the time of a deploy.
+const MAX_FILES: usize = 500;
+
+/// A script or a copy of it that runs only on a server.
+pub(crate) struct ServerScript<'a> {
+    pub(crate) path: &'a str,
+    pub(crate) folder: &'a str,
+}
+
+/// Returns such scripts in folders with one of the [`NAMES`]. Beside a page, they are examples. Blocks the thread.
+pub(crate) fn find<'a>(
+    tree: &'a FileTree<'_>,
+    is_top: impl Fn(&str) -> bool,
+) -> Result<Vec<ServerScript<'a>>> {
+    let is_candidate = |folder: &&str| {
+        let (parent, name) = split(folder.trim_end_matches('/'));
+        NAMES.contains(&name)
+            && (is_top(parent) || parent.ends_with("_next/") || tree.has(&format!("{parent}index.html")))
+    };
+    let is_module = |name: &str| is_script(name) || extension(name) == "ts";
+    let scripts = tree
+        .below("")
+        .filter(|path| is_module(original_name(path)) && !path.ends_with(".d.ts") && !is_installed(path));
+    let candidates =
+        scripts.filter_map(|path| Some(ServerScript { path, folder: folders(path).find(is_candidate)? }));
+    let mut found = Vec::new();
+    for script in candidates.take(MAX_FILES) {
+        let has_page = tree
+            .below(script.folder)
+            .take(MAX_FILES)
+            .any(|path| is_page(path) && split(path).0 == script.folder);
+        if !has_page && is_server(original_name(script.path), &tree.text(script.path)?, script.folder) {
+            found.push(script);
+        }
+    }
+    Ok(found)
+}
+
+fn is_server(name: &str, text: &str, folder: &str) -> bool {
+    let has_sign = creates_server(name, text)
+        || imports_framework(name, text)
+        || is_imported_handler(name, text)
+        || (folder.ends_with("server/") && needs_server(name, text));
+    has_sign && !knows_browsers(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::host_files::tests::find;
+
+    #[test]
+    fn code_that_shows_a_server_is_private_unless_it_is_an_example() {
+        let handler = "export default function handler(req, res) {}";
+        let server = ("server/entry.mjs", "import http from 'node:http'; http.createServer()");
+        let app = ("app/index.html", "");
+        let cases: &[(&str, &[_], &str)] = &[
+            ("", &[server, ("server/chunks/keys.mjs", "")], "server/"),
+            ("<a href=server/entry.mjs>", &[server], ""),
+            ("", &[server, ("server/index.html", "")], ""),
+            ("", &[("server/list.js", "export const servers = []")], ""),
+            ("", &[("_next/server/pages/api/a.js", handler)], "_next/server/"),
+            ("", &[app, ("app/api/a.js", handler)], "app/api/"),
+            ("", &[app, ("app/api/a.js", "export default function load() {}")], ""),
+            ("", &[app, ("app/vercel.json", r#"{"env": {}}"#)], "app/vercel.json"),
+            ("", &[("api/a.js.bak", handler), ("api/a.js.map", "")], "api/"),
+            ("", &[("api/a.sh", "handler() { date; }")], "api/a.sh"),
+            (
+                "",
+                &[("functions/a.zip", ""), ("functions/manifest.json", r#"{"mainFile": ""}"#)],
+                "functions/a.zip",
+            ),
+            ("", &[("functions/a.zip", "")], ""),
+            (
+                "",
+                &[("_publish", "api"), ("api/a.js", "import '../b.js'"), ("b.js", "import 'express'")],
+                "b.js",
+            ),
+        ];
+        for (page, files, expected) in cases {
+            let found = find(&[&[("index.html", *page)], *files].concat());
+            assert_eq!(Vec::from_iter(found.private).join(" "), *expected, "{page} {files:?}");
+        }
+    }
+}

@@ -112,7 +112,7 @@ pub(crate) fn unwritten_size(node: &NodeState, written: &[CidPath]) -> Result<By
 }
 
 /// Returns the roots of the refs and of interrupted retrievals.
-fn all_roots(store: &Store) -> Result<HashSet<Cid>> {
+pub(crate) fn all_roots(store: &Store) -> Result<HashSet<Cid>> {
     let mut roots: HashSet<Cid> = store.refs()?.iter().map(|found| found.root).collect();
     for idle in store.idle_stagings() {
         roots.extend(store.stage(&idle.name)?.roots()?);

@@ -15,6 +15,9 @@ pub struct SparseRequest {
     pub skip: Vec<Cid>,
     /// Whether files in one block with a mode or a time are left out. The client may have their bytes.
     pub attributes_only: bool,
+    /// Whether all leaves are left out, so that only directories, symlinks and the inner nodes of files are sent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub listing_only: bool,
 }
 
 /// The provider's message in the place of the next block and everything below it.
@@ -56,6 +59,8 @@ mod tests {
     #[test]
     fn the_bytes_of_sparse_deals_are_fixed() {
         assert_eq!(body(&SparseRequest::default()), b"\xa2\x64skip\x80\x6fattributes_only\xf4");
+        let listing = SparseRequest { listing_only: true, ..SparseRequest::default() };
+        assert_eq!(body(&listing), b"\xa3\x64skip\x80\x6clisting_only\xf5\x6fattributes_only\xf4");
         assert_eq!(body(&Gap::Skipped), b"\x67skipped");
         let file = Gap::File(Some(0o644), Some((-1, 2)));
         assert_eq!(body(&file), b"\xa1\x64file\x82\x19\x01\xa4\x82\x20\x02");

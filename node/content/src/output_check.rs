@@ -1,7 +1,7 @@
 //! Compares the listing of content with its output, before the transfer.
 //!
-//! No deal has only directories, so the caller retrieves them one by one, as far as that is worth it. The estimate of the space
-//! assumes the best for all others, and the export finds their obstacles.
+//! The caller retrieves the directories all at once, or one by one as far as that is worth it. The estimate of the space assumes
+//! the best for all others, and the export finds their obstacles.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ffi::{OsStr, OsString};
@@ -52,6 +52,8 @@ pub struct OutputCheck {
     notes: usize,
     /// The files so far, each of which is retrieved only once.
     files: HashSet<Cid>,
+    /// The space for the entries that are not listed, in bytes.
+    unlisted: Saturating<u64>,
     demand: SpaceDemand,
     skipped: Vec<CidPath>,
 }
@@ -118,6 +120,7 @@ impl OutputCheck {
             entries: 0,
             notes: 0,
             files: HashSet::new(),
+            unlisted: Saturating(0),
             demand: SpaceDemand::default(),
             skipped: Vec::new(),
         })
@@ -145,6 +148,16 @@ impl OutputCheck {
         self.next.iter().map(|entry| self.path_of(entry)).collect()
     }
 
+    /// Returns whether several rounds of outlines are wanted, for a disk on which each entry can matter.
+    pub fn wants_whole_listing(&self) -> bool {
+        !self.wanted.is_empty() && (self.is_tight || self.disk.restricts_entries())
+    }
+
+    /// Makes the next call of [`Self::advance`] compare all entries that wait for their outlines.
+    pub fn on_whole_listing(&mut self) {
+        self.next.extend(std::mem::take(&mut self.wanted));
+    }
+
     /// Returns the entries that the export will skip, except those that cost less to retrieve than to leave out.
     ///
     /// # Errors
@@ -157,6 +170,7 @@ impl OutputCheck {
             self.progress
                 .note("write", format!("will rename or skip {} more entries", self.notes - MAX_NOTES));
         }
+        self.demand.outdated = self.disk.arrived_except(&self.files) - self.unlisted;
         self.disk.check_space(&self.demand, &self.progress)?;
         Ok(self.skipped)
     }
@@ -281,6 +295,7 @@ impl OutputCheck {
     /// Counts the space for an entry of which only the size is known.
     fn count_unknown(&mut self, entry: &ListedEntry) {
         let old = |path: &PathBuf| if self.is_tight { self.disk.tree_size(path) } else { entry.size };
+        self.unlisted += self.disk.round_up(entry.size);
         let growth = entry.size.saturating_sub(entry.existing.as_ref().map_or(0, old));
         if self.files.insert(entry.cid) {
             self.demand.download += self.disk.download_size(growth);

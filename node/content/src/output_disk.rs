@@ -1,5 +1,6 @@
 //! The space and the abilities of the file system of an output.
 
+use std::collections::{HashMap, HashSet};
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{ErrorKind, Seek, SeekFrom, Write};
@@ -8,9 +9,9 @@ use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 
 use pop_api_error::{ApiError, Result};
-use pop_dag::BlockSource;
 use pop_dag::internal::is_name_refused;
 use pop_dag::unixfs::{self, Attributes, Entry, EntryKind, Mtime, Resolved, partial_path};
+use pop_dag::{BlockSource, Cid};
 use pop_rpc::{CidPath, ErrorCode, EventCause, Reporter};
 use pop_store::internal::MIN_IN_PLACE;
 use pop_units::ByteCount;
@@ -23,6 +24,8 @@ const COMPRESSING: [i128; 3] = [0x9123_683e, 0x2fc1_2fc1, 0xca45_1a4e];
 const FIXED_INODES: [i128; 2] = [0xef53, 0x0102_1994];
 /// The space that the two stores of a temporary node occupy or keep free.
 pub(crate) const NODE_SPACE: u64 = 36 << 20;
+/// The part of it that they occupy. The output can take the rest once the download is complete.
+const NODE_FILES: u64 = 8 << 20;
 /// The average size of files that is assumed at worst, before they are listed.
 const SMALL_FILE: u64 = 1024;
 /// The length in bytes up to which every common file system takes a name. It is that of eCryptfs.
@@ -53,6 +56,8 @@ pub struct OutputDisk {
     pub(crate) max_file: ByteCount,
     /// Whether a temporary node keeps its blocks on this disk.
     pub(crate) has_download: bool,
+    /// The bytes that the unfinished files of that node occupy, by their CIDs in version 1.
+    pub(crate) arrived: HashMap<Cid, u64>,
     pub(crate) has_hard_links: bool,
     pub(crate) has_symlinks: bool,
     pub(crate) has_modes: bool,
@@ -72,6 +77,8 @@ pub(crate) struct SpaceDemand {
     pub(crate) replaced: Saturating<u64>,
     /// The largest changed file, which is written beside the old one.
     pub(crate) largest_file: Saturating<u64>,
+    /// The unfinished files of earlier content, whose bytes must be copied to be reused.
+    pub(crate) outdated: Saturating<u64>,
     pub(crate) new_entries: u64,
 }
 
@@ -111,7 +118,9 @@ impl OutputDisk {
         let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
         if let Some(repo) = download.filter(|repo| device(repo) == sibling.parent().and_then(device)) {
             disk.has_download = true;
-            for found in walk(repo) {
+            for (path, found) in walk(repo) {
+                let cid = path.file_name().and_then(|name| name.to_str()?.parse::<Cid>().ok());
+                disk.arrived.extend(cid.map(|cid| (cid, allocated(&found))));
                 disk.free = disk.free.map(|free| free.saturating_add(allocated(&found)));
                 disk.free_inodes = disk.free_inodes.map(|free| free.saturating_add(1));
             }
@@ -137,6 +146,7 @@ impl OutputDisk {
             cluster: allocated(&found).min(disk.f_frsize).max(1),
             max_file: find_max_offset(&mut file),
             has_download: false,
+            arrived: HashMap::new(),
             has_hard_links: fs::hard_link(path, &unused).and_then(remove).is_ok(),
             has_symlinks: symlink("x", &unused).and_then(remove).is_ok(),
             has_modes: found.mode() & 0o777 == 0o640,
@@ -180,7 +190,13 @@ impl OutputDisk {
 
     /// Returns the space that the files at and below a path take. Blocks the thread.
     pub(crate) fn tree_size(&self, path: &Path) -> u64 {
-        walk(path).map(|found| self.round_up(found.len())).fold(0, u64::saturating_add)
+        walk(path).map(|(_, found)| self.round_up(found.len())).fold(0, u64::saturating_add)
+    }
+
+    /// Returns the space that the unfinished files take, without those of `files`.
+    pub(crate) fn arrived_except(&self, files: &HashSet<Cid>) -> Saturating<u64> {
+        let own = files.iter().filter_map(|cid| self.arrived.get(&cid.into_v1().ok()?));
+        Saturating(self.arrived.values().sum::<u64>()) - Saturating(own.sum::<u64>())
     }
 
     /// Checks the space by the top entries alone, for a caller without the blocks. Blocks the thread.
@@ -204,10 +220,15 @@ impl OutputDisk {
         let (Saturating(needed), why) = if !self.has_download {
             (growth, "")
         } else if self.has_hard_links {
-            (growth.max(demand.download) + Saturating(NODE_SPACE), " with the temporary node")
+            (
+                growth.max(demand.download) + demand.outdated + Saturating(NODE_SPACE),
+                " with the temporary node",
+            )
         } else {
             (
-                growth + demand.download + Saturating(NODE_SPACE),
+                demand.download
+                    + demand.outdated
+                    + (growth + Saturating(NODE_FILES)).max(Saturating(NODE_SPACE)),
                 " with the temporary node (twice the content, for lack of hard links)",
             )
         };
@@ -219,12 +240,17 @@ impl OutputDisk {
             return Ok(());
         };
         progress.set_failure_cause(Some(EventCause::DiskFull));
+        let outdated = if demand.outdated.0 > 0 && self.free >= needed.checked_sub(demand.outdated.0) {
+            "; it fits if you delete the unfinished download, which has an earlier version"
+        } else {
+            ""
+        };
         let other_way = if self.has_download && self.free >= Some(growth.0) {
             "; or set TMPDIR to a larger disk for the download"
         } else {
             ""
         };
-        let message = format!("not enough space: {} needs {lack} free", self.output.display());
+        let message = format!("not enough space: {} needs {lack} free{outdated}", self.output.display());
         Err(ApiError::new(ErrorCode::Storage, message)
             .with_hint(format!("make room, or choose another disk with -o{other_way}")))
     }
@@ -246,15 +272,15 @@ fn find_max_offset(file: &mut File) -> ByteCount {
 }
 
 /// Returns the entries at and below a path. Follows no symlink.
-fn walk(path: &Path) -> impl Iterator<Item = fs::Metadata> {
+fn walk(path: &Path) -> impl Iterator<Item = (PathBuf, fs::Metadata)> {
     let mut waiting = vec![path.to_owned()];
     let visit = move || {
         let path = waiting.pop()?;
         let found = path.symlink_metadata().ok();
         if found.as_ref().is_some_and(fs::Metadata::is_dir) {
-            waiting.extend(fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path()));
+            waiting.extend(fs::read_dir(&path).into_iter().flatten().flatten().map(|entry| entry.path()));
         }
-        Some(found)
+        Some(found.map(|found| (path, found)))
     };
     std::iter::from_fn(visit).flatten()
 }

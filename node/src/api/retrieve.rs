@@ -1,6 +1,7 @@
 //! `get`: from the parameters of a call to a job for the retriever, and from its result to a file or a stream.
 
 mod delivery;
+mod own_parts;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -74,6 +75,11 @@ pub(super) async fn get(
     if has_lost_blocks {
         progress.set_failure_cause(None);
         result = Box::pin(try_get(node, call.clone(), progress.clone())).await;
+    }
+    if progress.failure_cause() == Some(EventCause::Capacity)
+        && let Err(error) = result
+    {
+        result = own_parts::evict_and_retry(node, call.clone(), &progress, error).await;
     }
     if result.is_ok() || progress.failure_cause() == Some(EventCause::Renamed) {
         crate::shares::confirm(node, &call.params).await;

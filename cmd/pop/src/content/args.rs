@@ -405,8 +405,13 @@ pub(crate) struct GetArgs {
     /// for only the missing blocks
     #[arg(long, value_name = "N", conflicts_with_all = ["output", "force", "range"], hide_short_help = true)]
     pub(crate) depth: Option<u32>,
+    /// End with exit code 7 also if symlinks out of the tree are skipped
+    #[arg(long, conflicts_with_all = ["keep_only", "depth"], hide_short_help = true)]
+    pub(crate) strict: bool,
     #[command(flatten)]
     pub(crate) terms: RetrievalArgs,
+    #[arg(skip)]
+    pub(super) merge_answer: super::output_target::MergeAnswer,
 }
 
 /// Options that choose the needed part of a file and the provider, and limit the cost and the time of a retrieval.

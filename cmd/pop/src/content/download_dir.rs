@@ -89,6 +89,11 @@ impl DownloadDir {
     }
 }
 
+/// Returns whether a folder has the name of a download.
+pub(super) fn is_download(dir: &Path) -> bool {
+    dir.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(PREFIX.as_bytes()))
+}
+
 /// Returns a short file name for a path.
 pub(super) fn digest(path: &str) -> String {
     format!("{:016x}", BuildHasherDefault::<DefaultHasher>::default().hash_one(path))
@@ -118,8 +123,7 @@ fn find_substitute(parent: &Path, key: &Path) -> Option<PathBuf> {
 /// Returns the user's download folders in `parent` that no command is using.
 fn find_idle(parent: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let entries = fs::read_dir(parent).into_iter().flatten().flatten();
-    let hidden = entries.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(PREFIX.as_bytes()));
-    hidden.map(|entry| entry.path()).filter(|dir| is_own(dir) && !is_locked(dir))
+    entries.map(|entry| entry.path()).filter(|dir| is_download(dir) && is_own(dir) && !is_locked(dir))
 }
 
 /// Returns whether a folder is the user's. In a directory like /tmp, another user could have created it to read the content.

@@ -17,7 +17,7 @@ pub(super) async fn run(args: ExportArgs, context: &Context) -> Result<(), Error
     let chosen = output.as_deref().map(|path| OutputTarget::new(path, context)).transpose()?;
     let client = connect(&context.repo).await?;
     let is_ipns = target.as_ipns_path().is_some();
-    let (cid, ticket) = resolve::resolve_to_read(&client, target, context.output).await?;
+    let (cid, ticket) = resolve::resolve_to_read(&client, target, None, context.output).await?;
     let path: PathBuf = output.unwrap_or_else(|| {
         format!("{}.car", file_name::safe_file_name(&cid, is_ipns || ticket.is_some())).into()
     });

@@ -15,7 +15,7 @@ use pop_units::{AttoFil, ByteCount, Overflow};
 use super::args::{GetArgs, RetrievalArgs};
 use super::download_dir::{DownloadDir, digest};
 use super::get_progress::GetProgress;
-use super::output_target::OutputTarget;
+use super::output_target::{MergeAnswer, OutputTarget};
 use super::standalone::TemporaryNode;
 use super::{file_name, ls, resolve, standalone, text};
 use crate::client::connect;
@@ -46,7 +46,9 @@ pub(super) async fn get_to_stdout(
         ipfs: false,
         keep_only: false,
         depth: None,
+        strict: false,
         terms,
+        merge_answer: MergeAnswer::default(),
     };
     if standalone || args.target.has_ipfs_scheme || matches!(args.target.content, Target::Ticket(_)) {
         run(args, context).await
@@ -233,8 +235,7 @@ fn output_marker(args: &GetArgs) -> Option<String> {
     let Target::Ticket(ticket) = &args.target.content else { return None };
     let path = [&ticket.target().path[..], &args.target.below].concat().join("/");
     let output = args.output.as_deref().unwrap_or(Path::new(&path)).file_name().unwrap_or_default();
-    (!path.is_empty() || !output.is_empty())
-        .then(|| format!("output-{}", digest(&format!("{}/{path}", output.display()))))
+    Some(format!("output-{}", digest(&format!("{}/{path}", output.display()))))
 }
 
 /// Retrieves content with the node of the repo, and writes it.
@@ -244,7 +245,8 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), CommandFailure> {
     let client = connect(&context.repo).await?;
     // The owner of the name can choose the name of the file, as the author of a ticket can.
     let is_ipns = args.target.content.as_ipns_path().is_some();
-    let (mut cid, ticket) = resolve::resolve_to_read(&client, args.target.content, context.output).await?;
+    let (mut cid, ticket) =
+        resolve::resolve_to_read(&client, args.target.content, args.terms.timeout, context.output).await?;
     cid.path.extend(args.target.below);
     let name = file_name::safe_file_name(&cid, is_ipns || ticket.is_some());
     let mut target = match chosen {
@@ -275,7 +277,7 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), CommandFailure> {
             target.fit(entries.is_some(), &name)?;
             if let Some(entries) = entries.filter(|_| !args.force && questions::can_ask(context.output)) {
                 progress.end_line();
-                target.confirm_merge(&entries, &name).await?;
+                target.confirm_merge(&entries, &name, &args.merge_answer).await?;
             }
             replaced = (is_folder && target.path().is_file()).then(|| paths::to_display(target.path()));
         }
@@ -304,11 +306,18 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), CommandFailure> {
         return Ok(());
     }
     replaced.inspect(|path| context.output.note(&format!("replaced {path}")));
-    if let Some(error) = renamed {
+    if let Some(error) = renamed.or_else(|| symlink_error(&got).filter(|_| args.strict)) {
         return Err(CommandFailure { cause: Some(EventCause::Incomplete), ..error.into() });
     }
     show_result(&got, has_ticket, files, context);
     Ok(())
+}
+
+/// Returns the error of `--strict`, if symlinks out of the tree were skipped.
+fn symlink_error(got: &GetResult) -> Option<Error> {
+    let message = format!("skipped symlinks that lead outside of the tree: {}", got.left_out);
+    (got.left_out > 0)
+        .then(|| Error::new(ErrorCode::BadInput, message).with_hint("everything else is written"))
 }
 
 fn show_result(got: &GetResult, has_ticket: bool, files: Option<u64>, context: &Context) {

@@ -28,7 +28,8 @@ pub(super) async fn run(
         || (asks_network && standalone::replaces_daemon(context).await);
     let list = async |context: &Context| {
         let client = connect(&context.repo).await?;
-        let (mut cid, ticket) = resolve::resolve_to_read(&client, target.content, context.output).await?;
+        let (mut cid, ticket) =
+            resolve::resolve_to_read(&client, target.content, timeout, context.output).await?;
         cid.path.extend(target.below);
         let mut params = LsParams { ticket, peer, providers, ..LsParams::new(cid) };
         if let Some(timeout) = timeout {

@@ -1,6 +1,7 @@
 //! The output of `get` and `export`: a path or stdout.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use pop_node::internal::{OutputDisk, is_name_refused, portable_name, report_deviations};
 use pop_rpc::{Client, DirectoryEntry, Error, ErrorCode, OutputOptions};
@@ -12,6 +13,9 @@ use crate::failure::CommandFailure;
 use crate::paths::{self, to_absolute};
 use crate::shared_dir::SharedDir;
 use crate::spool::OutputFile;
+
+/// The answer to the question before a merge. All attempts of a command share it.
+pub(super) type MergeAnswer = Arc<tokio::sync::OnceCell<String>>;
 
 /// Where a command writes content: to a path, or to stdout.
 pub(super) struct OutputTarget {
@@ -80,6 +84,7 @@ impl OutputTarget {
         &mut self,
         entries: &[DirectoryEntry],
         name: &str,
+        answer: &MergeAnswer,
     ) -> Result<(), Error> {
         let exists = |name: &str| self.path.join(name).symlink_metadata().is_ok();
         let common: Vec<_> = entries
@@ -103,8 +108,8 @@ impl OutputTarget {
         let check = |text: &str| {
             ["s", "r", "c"].contains(&text).then_some(()).ok_or_else(|| "answer s, r or c".to_owned())
         };
-        let answer =
-            crate::blocking::run_blocking(move || crate::questions::prompt(&question, "s", check)).await;
+        let ask = || crate::blocking::run_blocking(move || crate::questions::prompt(&question, "s", check));
+        let answer = answer.get_or_try_init(ask).await;
         match answer.map_err(|error| Error::of(ErrorCode::Internal, &error))?.as_str() {
             "s" => {
                 self.push(&subfolder);

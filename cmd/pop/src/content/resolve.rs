@@ -6,6 +6,7 @@ use std::str::FromStr;
 use pop_rpc::{
     CidPath, CidText, Client, Error, ErrorCode, FindParams, FindResult, NameResolveParams, Target, Ticket,
 };
+use pop_units::HumanDuration;
 
 use crate::client::finish;
 use crate::output::Output;
@@ -48,6 +49,7 @@ impl FromStr for TypedTarget {
 pub(super) async fn resolve_to_read(
     client: &Client,
     target: Target,
+    timeout: Option<HumanDuration>,
     output: Output,
 ) -> Result<(CidPath, Option<Ticket>), Error> {
     if let Target::Content(CidPath { cid, .. }) = &target
@@ -58,7 +60,14 @@ pub(super) async fn resolve_to_read(
     let Some(path) = target.as_ipns_path() else { return resolve_content(client, target).await };
     let mut params = NameResolveParams::default();
     params.name = path.to_owned();
-    let resolved = finish(client.name_resolve(params).await?, output).await?;
+    let resolution = finish(client.name_resolve(params).await?, output);
+    let resolved = match timeout {
+        Some(timeout) => tokio::time::timeout(timeout.as_duration(), resolution).await.map_err(|_| {
+            Error::new(ErrorCode::TimedOut, format!("cannot resolve {path} within {timeout}"))
+                .with_hint("raise --timeout")
+        })??,
+        None => resolution.await?,
+    };
     Ok((resolved.path.parse().map_err(|error| Error::of(ErrorCode::BadInput, &error))?, None))
 }
 

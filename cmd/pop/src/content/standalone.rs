@@ -157,11 +157,12 @@ impl TemporaryNode {
             return failure;
         }
         let dir = crate::paths::to_display(&self.dir);
-        if dir.contains(".pop-get-") && !is_disk_full(&self.dir) {
+        let is_download = super::download_dir::is_download(&self.dir);
+        if is_download && !is_disk_full(&self.dir) {
             // The folder of the download may be on another disk.
             return failure.with_hint("make room on the disk of the output, or choose another disk with -o");
         }
-        let way = if dir.contains(".pop-get-") { "-o" } else { "TMPDIR" };
+        let way = if is_download { "-o" } else { "TMPDIR" };
         failure.with_hint(format!("make room on the disk of {dir}, or choose another disk with {way}"))
     }
 

@@ -42,11 +42,11 @@ fn only_content_that_cannot_fit_is_refused() {
         (&[][..], 1, false, false, 10_000),
         (&[], 4096, false, true, 16_384),
         (&[], 1, true, true, NODE_SPACE + 10_000),
-        (&[], 1, true, false, NODE_SPACE + 20_000),
+        (&[], 1, true, false, NODE_SPACE + 10_000),
         (&new[..1], 1, false, true, 5000),
         (&new[..1], 1, true, true, NODE_SPACE + 5000),
         (&changed, 1, true, true, NODE_SPACE + 10_000),
-        (&changed, 1, true, false, NODE_SPACE + 15_000),
+        (&changed, 1, true, false, NODE_SPACE + 10_000),
     ] {
         let fits = [needed - 1, needed].map(|free| {
             check(&new, old, |disk| {
@@ -81,4 +81,32 @@ fn skipped_entries_are_named_and_need_no_space() {
         starts,
         ["will rename \"a\"", "will skip \"large\"", "will skip \"in/file\"", "will skip \"dir\""]
     );
+}
+
+#[test]
+fn without_hard_links_the_copy_takes_the_reserve_of_the_node() {
+    let fits = [(68 << 20) - 1, 68 << 20].map(|free| {
+        let change = |disk: &mut OutputDisk| {
+            disk.free = Some(free);
+            disk.has_download = true;
+            disk.has_hard_links = false;
+        };
+        check(&[("a", 30 << 20, 1)], &[], change).is_ok()
+    });
+    assert_eq!(fits, [false, true]);
+}
+
+#[test]
+fn the_unfinished_file_of_an_earlier_version_keeps_its_space() {
+    let hints = [1, 2].map(|byte| {
+        let arrived = *pop_dag::Block::of(pop_dag::Codec::Raw, vec![byte; 8192].into()).cid();
+        let change = |disk: &mut OutputDisk| {
+            disk.free = Some(NODE_SPACE + 8192);
+            disk.cluster = 1;
+            disk.has_download = true;
+            disk.arrived.insert(arrived, 4096);
+        };
+        check(&[("a", 8192, 1)], &[], change).err().map(|error| error.0.message.contains("earlier version"))
+    });
+    assert_eq!(hints, [None, Some(true)]);
 }

@@ -1,5 +1,6 @@
 //! The retrieval for an output, in steps: the listing, the comparison with the output, and then what can be delivered.
 
+mod earlier_share;
 mod sparse;
 mod target_check;
 
@@ -63,6 +64,7 @@ impl<'a> Delivery<'a> {
             let cid = outline.content.cid;
             self.check_output(Some(outline), true).await?;
             self.reuse(cid).await?;
+            self.reuse_earlier_shares(cid).await?;
             if !self.skipped.is_empty() {
                 self.fetch_sparse(Leaves::Whole, None).await?;
                 // Another entry may have the same content as a skipped one.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes as Buf;
 use pop_dag::unixfs::{Attributes, FileNode, read_attributes};
-use pop_dag::{BlockSource, Cid, SourceError, Walk};
+use pop_dag::{BlockSource, Cid, SourceError, Walk, is_leaf};
 use pop_exchange::deal::survey;
 use pop_serving::{Retrieval, RetrievalError, RetrievalProgress, SharedBlocks};
 use pop_task::error_chain;
@@ -111,10 +111,14 @@ fn is_file_changed(error: &SourceError) -> bool {
     matches!(error.0.downcast_ref(), Some(pop_store::Error::FileChanged { .. }))
 }
 
-/// Returns the gap for a block that is a whole file with attributes.
-fn file_gap(cid: &Cid, data: &Buf) -> Option<Gap> {
-    let attributes = Some(read_attributes(cid, data)).filter(|found| *found != Attributes::NONE)?;
-    (FileNode::decode(cid, data, None).ok()?.child_count() == 0).then(|| Gap::for_file(attributes))
+/// Returns the gap for a block with the bytes of a file, if the client does not want them.
+fn leaf_gap(cid: &Cid, data: &Buf, sparse: &SparseRequest) -> Option<Gap> {
+    FileNode::decode(cid, data, None).ok().filter(|node| node.child_count() == 0)?;
+    let attributes = read_attributes(cid, data);
+    if sparse.attributes_only && attributes != Attributes::NONE {
+        return Some(Gap::for_file(attributes));
+    }
+    sparse.listing_only.then_some(Gap::Skipped)
 }
 
 /// Returns the error for a deal that needs a block that is not stored.
@@ -169,8 +173,12 @@ impl BlockReader {
         while let Some(cid) = self.walk.want().copied().filter(|_| size < BATCH && batch.len() < BATCH_BLOCKS)
         {
             let begun = Instant::now();
-            let read = self.blocks.block(&cid);
             // The blocks of the path cannot be left out.
+            if self.is_skipped(&cid) && self.walk.skip_missing().is_ok() {
+                batch.push(Outgoing::Gap { gap: Gap::Skipped, read_time: begun.elapsed() });
+                continue;
+            }
+            let read = self.blocks.block(&cid);
             if let Some(gap) = self.find_gap(&cid, &read)
                 && self.walk.skip_missing().is_ok()
             {
@@ -195,13 +203,19 @@ impl BlockReader {
         Ok((self, batch))
     }
 
+    /// Returns whether a sparse deal leaves out a block without reading it.
+    fn is_skipped(&self, cid: &Cid) -> bool {
+        self.sparse.as_ref().is_some_and(|sparse| {
+            (sparse.listing_only && is_leaf(cid)) || sparse.skip.binary_search(cid).is_ok()
+        })
+    }
+
     /// Returns what a sparse deal sends instead of a block.
     fn find_gap(&self, cid: &Cid, read: &Result<Option<Buf>, SourceError>) -> Option<Gap> {
         let sparse = self.sparse.as_ref()?;
         match read {
-            _ if sparse.skip.binary_search(cid).is_ok() => Some(Gap::Skipped),
             Err(error) => is_file_changed(error).then_some(Gap::Skipped),
-            Ok(data) => file_gap(cid, data.as_ref().filter(|_| sparse.attributes_only)?),
+            Ok(data) => leaf_gap(cid, data.as_ref()?, sparse),
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::sparse::fetch_sparse;
 
 /// Returns the number of bytes that a sparse retrieval has received.
 async fn receive(client: &Node, provider: &Node, root: Cid, skip: Vec<Cid>) -> Option<u64> {
-    let sparse = SparseRequest { skip, attributes_only: false };
+    let sparse = SparseRequest { skip, ..SparseRequest::default() };
     let fetch = fetch_sparse(&client.trade, provider.id(), request(root), sparse, Reporter::mute());
     within(Box::pin(fetch)).await.unwrap().map(|got| got.fetched.purchases[0].size.get())
 }

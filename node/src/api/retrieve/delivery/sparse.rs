@@ -15,11 +15,14 @@ use pop_wire::internal::SparseRequest;
 use super::Delivery;
 use crate::api::retrieve::{blocking_for, build_fetch_request, private_access, result_from_peers};
 
-/// What the sender sends of a file that is in one block with its mode and time.
+/// What the sender sends of the leaves.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Leaves {
     Whole,
+    /// Of a file that is in one block with its mode and time, only these.
     Attributes,
+    /// Those attributes, and no leaf.
+    Listing,
 }
 
 impl Delivery<'_> {
@@ -47,13 +50,19 @@ impl Delivery<'_> {
         let find =
             move |store: &Store| Ok(skipped.iter().filter_map(|path| find_link(store, path)).collect());
         let skip = blocking_for(self.node, self.params, find).await?;
-        let sparse = SparseRequest { skip, attributes_only: leaves == Leaves::Attributes };
+        let sparse = SparseRequest {
+            skip,
+            attributes_only: leaves != Leaves::Whole,
+            listing_only: leaves == Leaves::Listing,
+        };
+        let progress =
+            if sparse.listing_only { self.job.progress.notes_only() } else { self.job.progress.clone() };
         let mut request = build_fetch_request(self.node, self.params, DagScope::All)?;
         request.depth = depth;
         if let Some(ticket) = &self.params.ticket {
             request.private = private_access(self.node, ticket).await?;
         }
-        let fetch = fetch_sparse(&self.node.trade, peer, request, sparse, self.job.progress.clone());
+        let fetch = fetch_sparse(&self.node.trade, peer, request, sparse, progress);
         let Some(got) = Box::pin(fetch).await? else { return Ok(None) };
         if got.fetched.provider.is_some() {
             self.add(result_from_peers(self.params, got.fetched));

@@ -7,7 +7,7 @@ use pop_content::internal::{Outline, OutputCheck, OutputDisk};
 use pop_rpc::{CidPath, ErrorCode, Ticket};
 use pop_store::Store;
 
-use super::{Delivery, PARALLEL, may_be_changed};
+use super::{Delivery, Leaves, PARALLEL, may_be_changed};
 use crate::api::retrieve::blocking_for;
 
 impl Delivery<'_> {
@@ -30,6 +30,7 @@ impl Delivery<'_> {
             Some(OutputCheck::new(disk, job.target, &outline, job.progress))
         };
         let Some(mut check) = self.node.pool.run(begin).await?.transpose()? else { return Ok(()) };
+        let mut may_list_all = true;
         loop {
             let cancel = self.cancel.clone();
             let count = if may_fetch { PARALLEL } else { 0 };
@@ -41,7 +42,15 @@ impl Delivery<'_> {
             if wanted.is_empty() {
                 break;
             }
-            may_fetch = self.fetch_outlines(&wanted).await?;
+            if check.wants_whole_listing()
+                && std::mem::take(&mut may_list_all)
+                && self.fetch_sparse(Leaves::Listing, None).await?.is_some()
+            {
+                check.on_whole_listing();
+                may_fetch = false;
+            } else {
+                may_fetch = self.fetch_outlines(&wanted).await?;
+            }
         }
         self.skipped = self.node.pool.run(move || check.finish()).await??;
         Ok(())

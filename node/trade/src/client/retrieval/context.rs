@@ -99,6 +99,9 @@ impl<'a> RetrievalContext<'a> {
     /// Reserves disk space for the missing blocks. The size in the offer may be wrong, so before blocks arrive, only up
     /// to [`RESERVE_STEP`] of other content is evicted.
     pub(super) async fn reserve_space(&self, size: ByteCount) -> Result<Reservation, DealError> {
+        // The offer for a listing has the size of all files.
+        let is_listing = self.sparse.as_ref().is_some_and(|sparse| sparse.request.listing_only);
+        let size = if is_listing { size.min(ByteCount::MIB) } else { size };
         let (store, staging, root) = (self.store.clone(), self.staging.clone(), self.request.root);
         let reserved = self.state.shared.pool.run(move || {
             let space = store.reserve_in_steps(&root, size, RESERVE_STEP).inspect_err(|error| {

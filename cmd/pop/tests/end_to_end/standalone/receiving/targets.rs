@@ -133,7 +133,7 @@ fn a_file_above_the_limit_of_the_file_system_is_not_fetched() {
 #[ignore = "needs root, exfatprogs and exfat-fuse"]
 fn exfat_with_large_clusters_refuses_many_small_files_after_the_listing() {
     let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
-    (0..300).for_each(|seed| write(&sender, &format!("t/in/{seed}"), random_bytes(5000, seed)));
+    (0..300).for_each(|seed| write(&sender, &format!("t/in/{}/{seed}", seed % 30), random_bytes(5000, seed)));
     let _stick = Mount::image(&receiver.file("stick"), &["mkfs.exfat", "-c", "512K"], "exfat-fuse");
     let share = share(&sender, "--private");
     let (code, text) = get(&receiver, &share.ticket(), "stick/t");
@@ -248,4 +248,42 @@ fn a_daemon_in_a_container_delivers_what_it_can_after_a_check_of_the_space() {
         assert!(code == expected && errors.contains(text), "{code}: {errors}");
     }
     assert_eq!(fs::read_to_string(receiver.file("t/a")).unwrap(), "intact");
+}
+
+#[test]
+fn an_interrupted_get_continues_with_a_share_that_has_modes() {
+    let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
+    write(&sender, "t/in/film", random_bytes(24 * MIB, 1));
+    let slow = Running::start(pop(&sender, &["share", "--standalone", "t"]).env("POP_UP_LIMIT", "2MiB/s"));
+    let mut first = Running::start(&mut pop(&receiver, &["--json", "get", &slow.ticket()]));
+    first.line(|line| transferred(line) > 6 << 20);
+    assert_eq!(first.end("-INT"), Some(130));
+    let share = share(&sender, "--preserve");
+    let got = receiver.call(&["get", &share.ticket()]).unwrap();
+    assert!(got["providers"][0]["size"].as_u64().unwrap() < 20 << 20, "{got}");
+    run(Command::new("diff").arg("-rq").arg(sender.file("t")).arg(receiver.file("t")));
+}
+
+#[test]
+fn a_skipped_symlink_out_of_the_tree_fails_only_a_strict_get() {
+    let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
+    write(&sender, "t/a", "text");
+    std::os::unix::fs::symlink("../outside", sender.file("t/link")).unwrap();
+    let share = share(&sender, "--private");
+    let codes =
+        ["--strict", "--force"].map(|flag| outcome(&mut pop(&receiver, &["get", flag, &share.ticket()])).0);
+    assert_eq!(codes, [7, 0]);
+    assert_eq!(files(&receiver), ["t"]);
+}
+
+#[test]
+fn a_daemon_gets_each_file_of_a_root_that_is_larger_than_its_store() {
+    let sender = Node::new(&[]).unwrap();
+    let receiver = Node::start(&["--capacity", "16MiB"]).unwrap();
+    (0..8).for_each(|seed| write(&sender, &format!("t/{seed}"), random_bytes(3 * MIB, seed)));
+    let share = share(&sender, "--private");
+    for seed in 0..8 {
+        receiver.call(&["get", &format!("{}/{seed}", share.ticket()), "-o", "file"]).unwrap();
+        assert!(fs::read(receiver.file("file")).unwrap() == random_bytes(3 * MIB, seed));
+    }
 }

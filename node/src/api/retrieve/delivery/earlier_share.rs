@@ -1,0 +1,77 @@
+//! The step of a delivery that reuses the unfinished files of a share with other leaves, as with and without stored modes.
+
+use std::collections::HashMap;
+use std::path::Path;
+
+use pop_api_error::Result;
+use pop_content::internal::reuse_level;
+use pop_dag::Cid;
+use pop_dag::internal::Counterpart;
+use pop_dag::unixfs::{self, MAX_FILE_DEPTH};
+use pop_retrieval::staging::stage;
+use pop_rpc::CidPath;
+use pop_store::Store;
+
+use super::{Delivery, Leaves, commit_arrived};
+use crate::api::retrieve::blocking_for;
+use crate::in_place;
+
+/// The number of entries that are compared. Further ones are retrieved.
+const MAX_ENTRIES: usize = 1 << 18;
+
+impl Delivery<'_> {
+    /// Stages the leaves of `content` whose bytes have arrived under the same paths. Cancel safe.
+    pub(super) async fn reuse_earlier_shares(&mut self, content: Cid) -> Result<()> {
+        let Some(folder) = in_place::download_folder(&self.node.repo) else { return Ok(()) };
+        let target = self.job.target.clone();
+        let earlier =
+            blocking_for(self.node, self.params, move |store| find_earlier(store, &target, content)).await?;
+        if earlier.is_empty() {
+            return Ok(());
+        }
+        let Some(attributes) = self.fetch_sparse(Leaves::Listing, None).await? else { return Ok(()) };
+        let job = self.job.clone();
+        let cancel = self.cancel.clone();
+        let reuse = move |store: &Store| {
+            let staging = stage(store, "fetch:output", job.target.cid)?;
+            let mut level = find_files(store, &folder, &earlier, content);
+            for _ in 0..MAX_FILE_DEPTH {
+                level = reuse_level(&staging, &level, &attributes, &cancel, &job.progress)?;
+            }
+            Ok(())
+        };
+        blocking_for(self.node, self.params, reuse).await
+    }
+}
+
+/// Commits and returns the earlier versions of `content` that differ from it in having modes. The others have the same leaves. Blocks the thread.
+fn find_earlier(store: &Store, target: &CidPath, content: Cid) -> Result<Vec<Cid>> {
+    let has_mode = |cid: &Cid| Some(unixfs::read_attributes(cid, &store.get(cid).ok()??).mode.is_some());
+    let mut earlier = Vec::new();
+    for root in in_place::all_roots(store)? {
+        if let Ok(found) = unixfs::resolve(&root, &target.path, store)
+            && has_mode(&found.cid) != has_mode(&content)
+        {
+            commit_arrived(store, root)?;
+            earlier.push(found.cid);
+        }
+    }
+    Ok(earlier)
+}
+
+/// Returns the files of `content`, each with the file in `folder` that an earlier version has at its path. Blocks the thread.
+fn find_files(store: &Store, folder: &Path, earlier: &[Cid], content: Cid) -> Vec<Counterpart> {
+    let list = |cid| unixfs::list(&cid, store).unwrap_or_default().into_iter();
+    let mut waiting = Vec::from_iter(earlier.iter().map(|old| [*old, content]));
+    let mut files = Vec::new();
+    for _ in 0..MAX_ENTRIES {
+        let Some([old, new]) = waiting.pop() else { break };
+        if let Ok(path) = folder.join(old.to_string()).canonicalize() {
+            files.push(Counterpart { cid: new, path: path.into(), part: None });
+        } else if waiting.len() < MAX_ENTRIES {
+            let known: HashMap<_, _> = list(old).map(|entry| (entry.name, entry.cid)).collect();
+            waiting.extend(list(new).filter_map(|entry| Some([*known.get(&entry.name)?, entry.cid])));
+        }
+    }
+    files
+}

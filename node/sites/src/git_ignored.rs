@@ -1,33 +1,52 @@
 //! The settings and data that a `.gitignore` keeps out of the repository. That often means that they have secrets.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use pop_dag::unixfs::ExcludePatterns;
 
 use crate::browser_code::{is_installed, is_page};
-use crate::file_tree::{FileTree, split};
+use crate::file_tree::{FileTree, folders, split};
 use crate::working_folder::may_be_server_data;
 
 pub(crate) const GIT_IGNORE: &str = ".gitignore";
+/// The parts of names that count whatever the type of the file.
+const SECRET_WORDS: [&str; 5] = [".tfstate", ".tfvars", "credential", "password", "secret"];
 
-/// Returns those files, for the text of the `.gitignore` at the top. Patterns of directories do not count, nor a file that ignores
-/// pages, because both stand for the output of a build.
+/// Returns those files, for the text of the `.gitignore` at the top. What it ignores together with pages is the output of a build.
 pub(crate) fn find(tree: &FileTree<'_>, text: &str) -> BTreeSet<String> {
     let Ok(patterns) = ExcludePatterns::from_file(Path::new(GIT_IGNORE), text) else {
         return BTreeSet::new();
     };
-    let is_ignored = |path: &&str| {
-        let path = Path::new(path);
-        ExcludePatterns::check_for_site([(&patterns, path)].into_iter(), path, false) == Some(false)
+    let is_ignored = |part: &&str| {
+        let path = Path::new(part.trim_end_matches('/'));
+        ExcludePatterns::check_for_site([(&patterns, path)].into_iter(), path, part.ends_with('/'))
+            == Some(false)
     };
-    let ignored: Vec<_> =
-        tree.below("").filter(|path| !text.is_empty() && !is_installed(path)).filter(is_ignored).collect();
-    if ignored.iter().any(|path| is_page(path)) {
+    let mut ignored = BTreeMap::<_, Vec<_>>::new();
+    for path in tree.below("").filter(|path| !text.is_empty() && !is_installed(path)) {
+        folders(path)
+            .skip(1)
+            .chain([path])
+            .find(is_ignored)
+            .into_iter()
+            .for_each(|part| ignored.entry(part).or_default().push(path));
+    }
+    if ignored.keys().any(|part| is_page(part)) {
         return BTreeSet::new();
     }
-    let is_data = |path: &&str| may_be_server_data(split(path).1) && !path.contains("-lock.");
-    ignored.into_iter().filter(is_data).map(str::to_owned).collect()
+    let is_data = |path: &&str| {
+        let name = split(path).1;
+        (may_be_server_data(name) || SECRET_WORDS.iter().any(|word| name.contains(word)))
+            && !name.contains("-lock.")
+    };
+    ignored
+        .into_values()
+        .filter(|paths| !paths.iter().any(|path| is_page(path)))
+        .flatten()
+        .filter(is_data)
+        .map(str::to_owned)
+        .collect()
 }
 
 #[cfg(test)]
@@ -48,7 +67,7 @@ mod tests {
         let root = crate::host_files::tests::write(&mut blocks, &files).cid;
         let tree = FileTree::read(&blocks, root).unwrap();
         for (patterns, count) in
-            [("*.json", 1), ("\u{feff}keys.json\r\n", 1), ("*", 0), ("in/", 0), ("used.json", 0)]
+            [("*.json", 1), ("\u{feff}keys.json\r\n", 1), ("*", 0), ("in/", 1), ("used.json", 0)]
         {
             std::fs::write(directory.path().join(GIT_IGNORE), patterns).unwrap();
             let surroundings = Surroundings::default().with_directory(directory.path(), &tree, false);

@@ -131,10 +131,10 @@ impl HostFiles {
         let has_signs = !surroundings.absent.is_empty() || !scripts.is_empty();
         if !code_folders.is_empty() || !found.private.is_empty() || suspects.is_some() || has_signs {
             let code = SiteCode::read(tree, &surroundings.names, surroundings.is_working_folder)?;
-            scripts.retain(|script| !code.may_use(script.path));
+            scripts.retain(|script| !code.is_shown(script.path));
             code_folders.extend(scripts.iter().map(|script| script.folder.to_owned()));
-            found.add_code(tree, &code, &code_folders, surroundings, suspects.as_ref())?;
-            found.unproven.retain(|folder| !scripts.iter().any(|script| script.folder == folder));
+            let proven = scripts.iter().map(|script| script.folder).collect();
+            found.add_code(tree, &code, &code_folders, &proven, surroundings, suspects.as_ref())?;
             found.git_ignored = git_ignored::find(tree, &surroundings.absent.git_ignore);
             found.git_ignored.retain(|path| !code.may_use(path) && !is_within(path, &found.private));
             publish_list::apply(tree, &code, &mut found.git_ignored)?;
@@ -211,6 +211,7 @@ impl HostFiles {
         tree: &FileTree<'_>,
         code: &SiteCode<'_>,
         code_folders: &BTreeSet<String>,
+        proven: &BTreeSet<&str>,
         surroundings: &Surroundings,
         suspects: Option<&Suspects<'_>>,
     ) -> Result<()> {
@@ -225,11 +226,12 @@ impl HostFiles {
             }
         }
         for folder in code_folders {
-            let has_absent = surroundings.absent.servers.keys().any(|path| path.starts_with(folder));
+            let has_server = proven.contains(folder.as_str())
+                || surroundings.absent.servers.keys().any(|path| path.starts_with(folder));
             let may_have_server =
-                has_absent || (surroundings.is_working_folder && code.has_stray_code(folder)?);
+                has_server || (surroundings.is_working_folder && code.has_stray_code(folder)?);
             let paths = code.private_paths(folder, may_have_server)?;
-            if !paths.is_empty() && !has_absent && code.find_server(tree.below(folder))?.is_none() {
+            if !paths.is_empty() && !has_server && code.find_server(tree.below(folder))?.is_none() {
                 self.unproven.insert(folder.clone());
             }
             self.private.extend(paths);
@@ -316,7 +318,11 @@ impl HostFiles {
             let (file, folder) =
                 (format!("{top}{name}").to_lowercase(), format!("{top}{name}/").to_lowercase());
             for path in tree.below(top) {
-                self.private.extend((path.to_lowercase() == file).then(|| path.to_owned()));
+                self.private.extend(
+                    (path.to_lowercase() == file
+                        || (extension(path) == "zip" && split(path).0.to_lowercase() == folder))
+                        .then(|| path.to_owned()),
+                );
                 code.extend(folders(path).find(|own| own.to_lowercase() == folder).map(str::to_owned));
             }
         }

@@ -59,6 +59,14 @@ impl<'a> SiteCode<'a> {
             || self.browser.may_compute(path, Usage::Mentioned)
     }
 
+    /// Returns whether code for a server is meant for visitors all the same: a page offers it, or imports it. The URL of a function
+    /// can be that of its file, so a link to one does not count.
+    pub(crate) fn is_shown(&self, path: &str) -> bool {
+        self.browser.imports(path)
+            || self.browser.may_import(path)
+            || (self.is_offered(path) && !is_among_functions(path))
+    }
+
     /// Returns whether a folder has code that nothing loads, and that can be a handler which is not recognized, or which an editor is
     /// just writing.
     pub(crate) fn has_stray_code(&self, folder: &str) -> Result<bool> {

@@ -2,12 +2,16 @@
 
 use pop_api_error::Result;
 
-use crate::browser_code::{is_installed, is_page, is_script};
-use crate::file_tree::{FileTree, extension, folders, original_name, split};
+use crate::browser_code::is_installed;
+use crate::file_tree::{FileTree, folders, original_name, split};
 use crate::server_signs::{
-    creates_server, imports_framework, is_imported_handler, knows_browsers, needs_server,
+    creates_server, exports_fetch, imports_framework, is_code, is_imported_handler, knows_browsers,
+    needs_server, runs,
 };
+use crate::working_folder;
 
+/// The calls of Nitro and the export of SvelteKit that only their servers have.
+const FRAMEWORK_SIGNS: [&str; 3] = ["defineeventhandler(", "createnitroapp(", "set_private_env"];
 const NAMES: [&str; 3] = ["api", "functions", "server"];
 /// The number of files that are read. It bounds the time of a deploy.
 const MAX_FILES: usize = 500;
@@ -18,7 +22,7 @@ pub(crate) struct ServerScript<'a> {
     pub(crate) folder: &'a str,
 }
 
-/// Returns such scripts in folders with one of the [`NAMES`]. Beside a page, they are examples. Blocks the thread.
+/// Returns such scripts in folders with one of the [`NAMES`]. Beside an `index.html`, they are examples. Blocks the thread.
 pub(crate) fn find<'a>(
     tree: &'a FileTree<'_>,
     is_top: impl Fn(&str) -> bool,
@@ -28,18 +32,13 @@ pub(crate) fn find<'a>(
         NAMES.contains(&name)
             && (is_top(parent) || parent.ends_with("_next/") || tree.has(&format!("{parent}index.html")))
     };
-    let is_module = |name: &str| is_script(name) || extension(name) == "ts";
-    let scripts = tree
-        .below("")
-        .filter(|path| is_module(original_name(path)) && !path.ends_with(".d.ts") && !is_installed(path));
+    let scripts =
+        tree.below("").filter(|path| is_code(original_name(path)) && runs(path) && !is_installed(path));
     let candidates =
         scripts.filter_map(|path| Some(ServerScript { path, folder: folders(path).find(is_candidate)? }));
     let mut found = Vec::new();
     for script in candidates.take(MAX_FILES) {
-        let has_page = tree
-            .below(script.folder)
-            .take(MAX_FILES)
-            .any(|path| is_page(path) && split(path).0 == script.folder);
+        let has_page = tree.has(&format!("{}index.html", script.folder));
         if !has_page && is_server(original_name(script.path), &tree.text(script.path)?, script.folder) {
             found.push(script);
         }
@@ -51,8 +50,10 @@ fn is_server(name: &str, text: &str, folder: &str) -> bool {
     let has_sign = creates_server(name, text)
         || imports_framework(name, text)
         || is_imported_handler(name, text)
-        || (folder.ends_with("server/") && needs_server(name, text));
-    has_sign && !knows_browsers(text)
+        || working_folder::is_server(name, text)
+        || (folder.ends_with("server/") && (needs_server(name, text) || exports_fetch(text)));
+    (has_sign && !knows_browsers(text))
+        || (folder.ends_with("server/") && FRAMEWORK_SIGNS.iter().any(|sign| text.contains(sign)))
 }
 
 #[cfg(test)]
@@ -81,6 +82,13 @@ mod tests {
                 "functions/a.zip",
             ),
             ("", &[("functions/a.zip", "")], ""),
+            ("", &[("netlify.toml", "functions = 'run'"), ("run/a.zip", "")], "netlify.toml run/a.zip"),
+            ("", &[("server/app.py", "import flask"), ("server/users.json", "")], "server/"),
+            ("", &[("server/api/a.ts", "export default defineEventHandler(run)")], "server/"),
+            ("", &[server, ("server/test.html", "")], "server/entry.mjs"),
+            ("<script>log('server/entry.mjs')</script>", &[server], "server/"),
+            ("<script>fetch('app/api/a.js')</script>", &[app, ("app/api/a.js", handler)], "app/api/"),
+            ("<form action=app/api/a.js>", &[app, ("app/api/a.js", handler)], "app/api/"),
             (
                 "",
                 &[("_publish", "api"), ("api/a.js", "import '../b.js'"), ("b.js", "import 'express'")],

@@ -112,7 +112,8 @@ impl OutputCheck {
             progress,
             next: vec![root],
             wanted: BTreeSet::new(),
-            listings_left: if is_tight {
+            // With modes, an outline can be a whole small file.
+            listings_left: if is_tight && !outline.has_mode {
                 MAX_LISTINGS
             } else {
                 MAX_LISTINGS.min(MIN_LISTINGS + size.get() / BYTES_PER_LISTING)
@@ -268,7 +269,7 @@ impl OutputCheck {
             }
             Some(_) => is_large || is_suspect,
             None => {
-                (is_large || !self.has_mode)
+                (is_large || !self.has_mode || self.is_tight)
                     && (is_suspect || entry.is_denied || self.disk.restricts_entries())
             }
         }

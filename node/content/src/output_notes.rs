@@ -92,6 +92,7 @@ pub(crate) fn report_replaced(mut files: Vec<(PathBuf, EntryIdentity)>, progress
 
 /// Returns the stored mode of a directory if the existing one lets more users in.
 fn stricter_mode(store: &dyn BlockSource, directory: &Cid, path: &Path) -> Option<u32> {
+    unixfs::resolve(directory, &[], store).ok().filter(|found| found.kind == unixfs::EntryKind::Directory)?;
     let stored = unixfs::read_attributes(directory, &store.block(directory).ok()??).mode? & 0o777;
     (path.metadata().ok()?.mode() & !stored & 0o055 != 0).then_some(stored)
 }
@@ -100,7 +101,7 @@ fn stricter_mode(store: &dyn BlockSource, directory: &Cid, path: &Path) -> Optio
 ///
 /// # Errors
 /// There are any.
-pub fn report_deviations(deviations: &Deviations, output: &Path, progress: &Reporter) -> Result<()> {
+pub(crate) fn report_deviations(deviations: &Deviations, output: &Path, progress: &Reporter) -> Result<()> {
     let list = deviations.list();
     if list.first.is_empty() {
         return Ok(());

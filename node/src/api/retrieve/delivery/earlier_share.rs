@@ -29,12 +29,18 @@ impl Delivery<'_> {
         if earlier.is_empty() {
             return Ok(());
         }
-        let Some(attributes) = self.fetch_sparse(Leaves::Listing, None).await? else { return Ok(()) };
+        let Some(mut attributes) = self.fetch_sparse(Leaves::Listing, None).await? else { return Ok(()) };
         let job = self.job.clone();
         let cancel = self.cancel.clone();
         let reuse = move |store: &Store| {
             let staging = stage(store, "fetch:output", job.target.cid)?;
             let mut level = find_files(store, &folder, &earlier, content);
+            attributes.extend(
+                level
+                    .iter()
+                    .filter(|file| pop_dag::is_leaf(&file.cid))
+                    .map(|file| (file.cid, unixfs::Attributes::NONE)),
+            );
             for _ in 0..MAX_FILE_DEPTH {
                 level = reuse_level(&staging, &level, &attributes, &cancel, &job.progress)?;
             }

@@ -79,7 +79,7 @@ pub mod internal {
     pub use pop_dag::internal::{Deviation, Deviations, Obstacle, is_name_refused, portable_name};
     pub use pop_limiter::is_public_address;
     pub use pop_sites::internal::DEPLOY_CHECK;
-    pub use pop_sites::internal::folder_fingerprint;
+    pub use pop_sites::internal::{folder_fingerprint, is_archive};
     pub use pop_sites::preview_host;
     pub use pop_upstream::internal::{Visit, Visitor};
     pub use pop_zones::internal::{UnusedRule, ZonesByPath, lost_bypasses, unused_rules};

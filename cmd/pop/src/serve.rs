@@ -1,6 +1,7 @@
 //! `serve`: puts a folder or an application on the web with one command. It is a short way to `site deploy` and
 //! `zone add --app`, with the settings and the node that they need.
 
+mod check;
 mod config_file;
 mod foreground;
 mod names;
@@ -37,11 +38,12 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The arguments of `pop serve`.
 #[derive(Debug, Args)]
 #[command(override_usage = "pop serve [OPTIONS] [NAME] <TARGET>\n       pop serve [OPTIONS] <NAME>")]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct ServeArgs {
     /// Host name, like www.example.org, which gets HTTPS. Without a name, TARGET is served to this network until Ctrl-C
     #[arg(value_name = "NAME")]
     first: String,
-    /// Folder, or application: a port, HOST:PORT, unix:PATH or a URL. With a name alone, the node serves the names of its
+    /// Folder, archive, or application: a port, HOST:PORT, unix:PATH or a URL. With a name alone, the node serves the names of its
     /// cluster
     #[arg(value_name = "TARGET")]
     second: Option<String>,
@@ -57,6 +59,12 @@ pub(crate) struct ServeArgs {
     /// Admit only the users from `pop access user add`; needs a name and a target
     #[arg(long)]
     login: bool,
+    /// Add the name to the running node, and end without checking it
+    #[arg(long, requires = "second", hide_short_help = true)]
+    no_check: bool,
+    /// Change no setting: follow the DNS record and the certificate of a name of the running node until it is live
+    #[arg(long, conflicts_with_all = ["second", "port", "join", "login", "no_check"])]
+    check: bool,
     /// Run as the process that `pop restart` has started
     #[arg(long, hide = true)]
     restarted: bool,
@@ -65,7 +73,7 @@ pub(crate) struct ServeArgs {
 impl ServeArgs {
     /// Returns whether the command uses the repo, instead of a temporary one.
     pub(crate) fn uses_repo(&self) -> bool {
-        self.restarted || matches!(self.to_request(), Ok(Request::Named(_)))
+        self.restarted || self.check || matches!(self.to_request(), Ok(Request::Named(_)))
     }
 
     fn to_request(&self) -> Result<Request, Error> {
@@ -104,6 +112,9 @@ async fn serve(args: ServeArgs, context: &Context) -> Result<(), Error> {
         // Publishing again would undo what other commands have changed since the first start.
         return foreground::run(Job::Resume, context).await;
     }
+    if args.check {
+        return until_interrupted(check::follow(&args.first, context)).await;
+    }
     let mut request = args.to_request()?;
     if let Request::Unnamed { target: Target::Application(origin), .. }
     | Request::Named(Named { target: Some(Target::Application(origin)), .. }) = &mut request
@@ -117,6 +128,9 @@ async fn serve(args: ServeArgs, context: &Context) -> Result<(), Error> {
         }
         Request::Named(named) => named,
     };
+    if args.no_check {
+        return until_interrupted(check::add_unchecked(&named, context)).await;
+    }
     if let Some(client) = find_node(&context.repo).await? {
         return until_interrupted(add_to_node(&client, &named, context)).await;
     }
@@ -142,7 +156,7 @@ async fn add_to_node(client: &Client, named: &Named, context: &Context) -> Resul
     if let Some(problem) = &outcome.problem {
         let error = Error::new(ErrorCode::Refused, report::not_live(&endpoint, problem));
         let step = &problem.next_step;
-        report::note_audience(&endpoint, &outcome, context);
+        report::note_audience(&endpoint, true, context);
         return Err(
             error.with_hint(format!("{step}; the name stays set up, and this command checks it again"))
         );

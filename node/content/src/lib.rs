@@ -43,7 +43,7 @@ pub mod internal {
     //! Items for the other crates of pop, which can change in any release.
 
     pub use crate::deletion::{abort_retrievals, delete_root};
-    pub use crate::omissions::Omissions;
+    pub use crate::omissions::{Omissions, has_private_key};
     pub use crate::output_check::OutputCheck;
     pub use crate::output_disk::{Outline, OutputDisk};
     pub use crate::output_notes::report_deviations;
@@ -52,6 +52,7 @@ pub mod internal {
     use crate::secrets::SecretPaths;
     pub use crate::space::open_private_beside;
     pub use crate::store_marker::StoreMarker;
+    pub use crate::survey::is_sensitive;
 
     /// Makes an import leave out further files.
     pub const fn with_omissions(mut secrets: SecretPaths, omissions: Omissions) -> SecretPaths {

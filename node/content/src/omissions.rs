@@ -99,28 +99,28 @@ fn may_have_rules(path: &Path) -> bool {
 }
 
 fn is_private_key(path: &Path) -> bool {
+    let read = |count| {
+        let mut bytes = Vec::new();
+        File::open(path)?.take(count).read_to_end(&mut bytes).map(|_| bytes)
+    };
+    has_private_key(path, read).unwrap_or(false)
+}
+
+/// Returns whether a file has a private key in PEM. `read` returns a number of its first bytes.
+///
+/// # Errors
+/// `read` fails.
+pub fn has_private_key<E>(path: &Path, read: impl Fn(u64) -> Result<Vec<u8>, E>) -> Result<bool, E> {
     let extension =
         path.extension().and_then(|extension| extension.to_str()).unwrap_or_default().trim_end_matches('~');
     let begins_key =
         |line: &str| line.contains("-----BEGIN ") && line.trim_end().ends_with("PRIVATE KEY-----");
     let has_key_extension = KEY_EXTENSIONS.iter().any(|known| extension.eq_ignore_ascii_case(known));
-    let read = || {
-        let mut file = File::open(path)?.take(FIRST_READ);
-        let mut bytes = Vec::new();
-        file.read_to_end(&mut bytes)?;
-        if has_key_extension
-            || String::from_utf8_lossy(&bytes)
-                .trim_start_matches(['\u{feff}', ' ', '\r', '\n'])
-                .starts_with("-----BEGIN ")
-        {
-            file.set_limit(MAX_SEARCHED);
-            file.read_to_end(&mut bytes)?;
-        } else {
-            bytes.clear();
-        }
-        std::io::Result::Ok(bytes)
-    };
-    read().is_ok_and(|bytes| String::from_utf8_lossy(&bytes).lines().any(begins_key))
+    let is_candidate = has_key_extension
+        || String::from_utf8_lossy(&read(FIRST_READ)?)
+            .trim_start_matches(['\u{feff}', ' ', '\r', '\n'])
+            .starts_with("-----BEGIN ");
+    Ok(is_candidate && String::from_utf8_lossy(&read(FIRST_READ + MAX_SEARCHED)?).lines().any(begins_key))
 }
 
 fn change_time(found: &Metadata) -> Option<SystemTime> {

@@ -225,7 +225,7 @@ fn is_executable(path: &Path, found: &Metadata) -> bool {
 }
 
 /// Returns whether the name of an entry suggests that it contains secrets.
-fn is_sensitive(path: &Path) -> bool {
+pub fn is_sensitive(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy().to_ascii_lowercase();
     let (stem, extension) = name.rsplit_once('.').unwrap_or_default();
     SENSITIVE_NAMES.contains(&&*name)

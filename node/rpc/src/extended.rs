@@ -127,6 +127,9 @@ pub struct SiteDeployOptions {
     /// Whether private keys and the parts of a server are left out, and files that other users cannot read in a directory that is open to them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skip_private_files: Option<bool>,
+    /// Whether a folder that has all files of an archive becomes the top of the site. By default, it does for a path.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub strip_folder: Option<bool>,
 }
 
 /// Further options of a rollback.

@@ -44,6 +44,7 @@ mod diagnosis;
 mod dispatch;
 mod error;
 mod extended;
+mod name_progress;
 mod openrpc;
 mod params;
 mod path;
@@ -67,6 +68,7 @@ mod warnings;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::diagnosis::SubjectFinding;
+    pub use crate::name_progress::NameProgress;
     #[cfg(feature = "server")]
     pub use crate::running_calls::{RunningCall, RunningCalls};
     #[cfg(feature = "server")]
@@ -74,8 +76,8 @@ pub mod internal {
     pub use crate::starting::{Starting, is_starting};
     pub use crate::ticket::join::JoinTicket;
     pub use crate::warnings::{
-        CONTINUE_HINT, NO_GATEWAY, delivery_warnings, unconfirmed_purge_warning, unconfirmed_warning,
-        wildcard_warning,
+        CONTINUE_HINT, INCOMPLETE_PATHS, NO_GATEWAY, delivery_warnings, unconfirmed_purge_warning,
+        unconfirmed_warning, unreported_warning, wildcard_warning,
     };
 }
 

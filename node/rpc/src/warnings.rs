@@ -44,6 +44,18 @@ pub fn wildcard_warning(path: &str) -> Option<&'static str> {
     has_inner_star.then_some("only a final * is a wildcard; any other matches only itself")
 }
 
+/// The note on top paths that are incomplete.
+pub const INCOMPLETE_PATHS: &str =
+    "there were too many different paths to count each, so the lists can lack some";
+
+/// Returns the warning for sums that lack what some members have served.
+pub fn unreported_warning(websites: &crate::Websites) -> Option<String> {
+    let members = websites.unreported.as_ref()?.join(", ");
+    Some(format!(
+        "zones without `--cluster` are not reported by {members}, so the sums lack their requests there"
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -101,7 +101,12 @@ pub(crate) fn find_ignored(
 ) -> Result<BTreeMap<String, String>> {
     let named = NamedCode::read(|name| tree.text(name))?;
     let is_candidate = |path: &&str| {
-        is_code(path) && can_have_server(split(path).0, &named) && !is_installed(path) && is_ignored(path)
+        let folder = split(path).0;
+        let is_deployed = || tree.below(folder).take(MAX_TOOL_FILES).any(|path| !is_ignored(path));
+        is_code(path)
+            && !is_installed(path)
+            && is_ignored(path)
+            && (can_have_server(folder, &named) || is_deployed())
     };
     let mut servers = BTreeMap::new();
     for path in tree.below("").filter(is_candidate).take(MAX_ENTRIES) {

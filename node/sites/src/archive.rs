@@ -1,7 +1,7 @@
-//! Reads the files of a deploy over HTTP from a tar, tar.gz or zip archive. No name reaches a file system.
+//! Reads the files of a deploy from a tar, tar.gz or zip archive. No name reaches a file system.
 
 use std::cell::Cell;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use crate::absent_code::{self, AbsentFiles};
 use crate::file_tree::{FileTree, Listing, folders, split};
 use crate::host_files::{IGNORE_FILES, ignore_warning};
+use crate::host_settings::SETTINGS;
 use crate::summary::first_warnings;
 
 /// The size of a header, and of each of the two empty blocks at the end of an archive.
@@ -116,6 +117,32 @@ pub(crate) fn unpack(
 }
 
 impl Unpacked {
+    /// Makes a folder the top, if it has all entries except those that macOS adds.
+    pub(crate) fn strip_folder(&mut self) {
+        let is_added =
+            |path: &&String| ["__MACOSX/", "._", ".DS_Store"].iter().any(|start| path.starts_with(start));
+        let paths = self.listing.files.keys().chain(self.listing.links.keys()).filter(|path| !is_added(path));
+        let mut tops = paths.map(|path| folders(path).nth(1));
+        let first = tops.next().flatten().filter(|top| !top.starts_with('.'));
+        let Some(top) = first.filter(|_| tops.all(|top| top == first)).map(str::to_owned) else { return };
+        let strip = |path: &String| path.strip_prefix(&top).map(str::to_owned);
+        let Listing { files, links, .. } = &mut self.listing;
+        *files = files.iter().filter_map(|(path, file)| Some((strip(path)?, *file))).collect();
+        *links = links.iter().filter_map(|(path, target)| Some((strip(path)?, target.clone()))).collect();
+        self.special = self.special.iter().filter_map(strip).collect();
+        self.unread = self.unread.iter().filter_map(strip).collect();
+    }
+
+    /// Returns the texts of the settings of other hosts at the top, by their names. Blocks the thread.
+    pub(crate) fn settings(&self, blocks: &dyn BlockSource) -> Result<BTreeMap<String, String>> {
+        let mut listing = Listing::default();
+        listing.files.extend(
+            SETTINGS.iter().filter_map(|name| Some(((*name).to_owned(), *self.listing.files.get(*name)?))),
+        );
+        let tree = FileTree::new(blocks, listing);
+        tree.below("").map(|name| Ok((name.to_owned(), tree.text(name)?))).collect()
+    }
+
     /// Returns the files without the hidden ones and those of `.popignore`, the warnings, and the ignored functions. Blocks the thread.
     pub(crate) fn into_tree(
         self,

@@ -286,9 +286,8 @@ impl Sites {
                             BodyReader { body, stop, runtime, piece: Buf::new() },
                             &mut RoomSink { room: &mut room, staging },
                         );
-                        let (tree, warnings, ignored) =
-                            archive::unpack(input, limit, temp_dir, sink)?.into_tree(staging)?;
-                        preparation.surroundings.absent = ignored;
+                        let unpacked = archive::unpack(input, limit, temp_dir, sink)?;
+                        let (tree, warnings) = preparation.read_archive(unpacked, staging)?;
                         (tree, None, warnings)
                     }
                 };

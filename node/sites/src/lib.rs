@@ -15,6 +15,7 @@ mod aliases;
 mod announced;
 mod announcement;
 mod archive;
+mod archive_file;
 mod browser_code;
 mod bundle;
 mod confirmation;
@@ -75,6 +76,7 @@ pub mod internal {
     pub use crate::access::{
         change_access, is_private, is_restricted, is_site, set_outdated_members, site_guards,
     };
+    pub use crate::archive_file::{is_archive, open_archive};
     pub use crate::denied_variants::variant_search;
     pub use crate::deploy::deploy_beside_zones;
     pub use crate::file_removal::remove_file;
@@ -89,7 +91,7 @@ pub mod internal {
     pub use crate::restriction::has_public_versions;
     pub use crate::rollback::rollback_keeping_access;
     pub use crate::routes::{SiteRoute, is_from_member, served_names, site_route, subscribe_served};
-    pub use crate::sites::{site_access, site_counters, site_history};
+    pub use crate::sites::{site_access, site_counters, site_history, site_roots};
     pub use crate::zone_paths::{ZonePath, hidden_folders};
 }
 

@@ -7,6 +7,8 @@ use pop_dag::BlockSink;
 use pop_rpc::{ErrorCode, SiteDeployOptions};
 use pop_serving::internal::decode_rules;
 
+use crate::archive::Unpacked;
+use crate::archive_file::leave_out_keys;
 use crate::file_tree::{FileTree, is_within};
 use crate::host_files::{HostFiles, Surroundings};
 use crate::netlify::{self, NetlifyRules};
@@ -27,6 +29,25 @@ pub(crate) struct Preparation {
 }
 
 impl Preparation {
+    /// Returns the files of an archive with the warnings so far, and learns its surroundings. Blocks the thread.
+    pub(crate) fn read_archive<'a>(
+        &mut self,
+        mut unpacked: Unpacked,
+        blocks: &'a dyn pop_dag::BlockSource,
+    ) -> Result<(FileTree<'a>, Vec<String>)> {
+        if self.options.strip_folder == Some(true) {
+            unpacked.strip_folder();
+        }
+        self.surroundings.settings = unpacked.settings(blocks)?;
+        let (mut tree, mut warnings, absent) = unpacked.into_tree(blocks)?;
+        self.surroundings.absent = absent;
+        self.surroundings.is_working_folder = self.options.skip_private_files == Some(true);
+        if self.surroundings.is_working_folder {
+            warnings.extend(leave_out_keys(&mut tree)?);
+        }
+        Ok((tree, warnings))
+    }
+
     /// Changes the files, and adds to the warnings about them. Returns the paths of the private files. Blocks the thread.
     pub(crate) fn run(
         &self,
@@ -116,7 +137,7 @@ impl Preparation {
         let Some(folder) = folders.min_by_key(|folder| folder.len()).filter(is_all) else {
             return Some("there is no index.html, so the site has no page at /".to_owned());
         };
-        if !self.is_archive {
+        if !self.is_archive || self.options.strip_folder == Some(true) {
             return Some(format!("index.html is in a subdirectory; deploy that to serve it at / ({folder})"));
         }
         let is_plain = folder.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-._".contains(&byte));

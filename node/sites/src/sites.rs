@@ -469,6 +469,12 @@ pub fn site_counters(sites: &Sites) -> BTreeMap<String, Arc<HostCounters>> {
     names.into_iter().filter_map(of).map(|(counters, site)| (site, counters)).collect()
 }
 
+/// Returns the roots that the versions of all sites need.
+pub fn site_roots(sites: &Sites) -> Vec<Cid> {
+    let bundles = sites.names().into_iter().flat_map(|site| sites.load(&site).kept());
+    bundles.flat_map(|bundle| [bundle.cid.0, bundle.root.0]).collect()
+}
+
 /// Converts the error of a write to the records.
 pub(crate) fn record_error(error: RecordError) -> ApiError {
     if matches!(error, RecordError::NotAllowed) {

@@ -10,7 +10,7 @@ use pop_rpc::{
     SiteRollbackOptions, SiteRollbackParams,
 };
 use pop_sites::DeploySource;
-use pop_sites::internal::{deploy_beside_zones, rollback_keeping_access, site_history};
+use pop_sites::internal::{deploy_beside_zones, open_archive, rollback_keeping_access, site_history};
 
 use crate::cluster::dns;
 use crate::node::NodeState;
@@ -115,15 +115,20 @@ impl NodeState {
 /// Makes a directory the current version of a site.
 pub(super) async fn deploy(
     node: &NodeState,
-    Extended { params, options }: Extended<SiteDeployParams, SiteDeployOptions>,
+    Extended { params, mut options }: Extended<SiteDeployParams, SiteDeployOptions>,
     progress: Reporter,
 ) -> Result<SiteChange> {
     let omissions =
         Omissions { private_files: options.skip_private_files == Some(true), ..Omissions::default() };
-    let source = DeploySource::Directory(
-        node.resolve_path(&params.path)?,
-        with_omissions(node.secret_paths(), omissions),
-    );
+    let path = node.resolve_path(&params.path)?;
+    let capacity = node.settings.borrow().capacity;
+    let source = match open_archive(&path, capacity).await? {
+        Some(archive) => {
+            options.strip_folder.get_or_insert(true);
+            DeploySource::Archive(archive)
+        }
+        None => DeploySource::Directory(path, with_omissions(node.secret_paths(), omissions)),
+    };
     node.deploy_site(&params.site, source, params.no_fallback, options, progress).await
 }
 

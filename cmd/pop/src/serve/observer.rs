@@ -5,13 +5,16 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::{Duration, Instant};
 
 use pop_node::internal::{Visit, Visitor};
-use pop_rpc::{CertificateParams, CertificateState, Client, Error, ErrorCode, NoParams, RequestsParams};
+use pop_rpc::internal::NameProgress;
+use pop_rpc::{
+    CertificateEntry, CertificateParams, CertificateState, Client, Error, ErrorCode, NoParams, RequestsParams,
+};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
 
 use super::publish::{Endpoint, member_addresses};
 use super::request::Target;
-use super::verdict::{Answer, Cause, Certificate, Content, Facts, Problem, judge};
+use super::verdict::{Answer, Cause, Certificate, Content, Facts, Problem, judge, records};
 use crate::client::POLL_INTERVAL;
 use crate::output::{Output, unix_seconds};
 
@@ -116,7 +119,44 @@ impl<'a> Observer<'a> {
         sleep((self.began.elapsed() / 20).clamp(POLL_INTERVAL, MAX_PAUSE)).await;
     }
 
+    /// Checks once, and returns the state of each step.
+    pub(super) async fn progress(&mut self) -> Result<NameProgress, Error> {
+        let facts = self.observe_and_order().await?;
+        let problem = judge(&facts);
+        let is_elsewhere = problem.as_ref().is_some_and(|problem| problem.cause == Cause::LeadsElsewhere);
+        let is_valid =
+            |entry: &CertificateEntry| entry.name == self.host && entry.state == CertificateState::Valid;
+        let has_certificate = matches!(facts.answer, Answer::Own { .. })
+            || self.client.certificate_list(NoParams {}).await?.iter().any(is_valid);
+        let dns_name = self
+            .client
+            .cluster_with(NoParams {})
+            .await?
+            .options
+            .dns_name
+            .filter(|_| self.host.matches('.').count() > 1);
+        let alias = dns_name.map(|name| format!("the record \"{} CNAME {name}.\"", self.host));
+        Ok(NameProgress {
+            url: self.endpoint.url.to_string(),
+            records: (!self.is_local).then(|| alias.unwrap_or_else(|| records(&facts))),
+            resolves: !facts.resolved.is_empty() && !is_elsewhere,
+            certificate: (self.endpoint.url.scheme() == "https").then_some(has_certificate),
+            live: problem.is_none(),
+            problem: problem.as_ref().map(|problem| problem.message.clone()),
+            next_step: problem
+                .filter(|problem| problem.cause != Cause::Ordering)
+                .map(|problem| problem.next_step),
+        })
+    }
+
     async fn check(&mut self) -> Result<Outcome, Error> {
+        let facts = self.observe_and_order().await?;
+        let status = if let Answer::Own { status, .. } = facts.answer { Some(status) } else { None };
+        Ok(Outcome { problem: judge(&facts), status })
+    }
+
+    /// Orders the certificate again if the cause of a failed order may be gone.
+    async fn observe_and_order(&mut self) -> Result<Facts, Error> {
         let mut facts = self.observe().await?;
         match judge(&facts).map(|problem| problem.cause) {
             Some(Cause::Ordering | Cause::NoCertificate) if self.may_order_again => {
@@ -128,8 +168,7 @@ impl<'a> Observer<'a> {
             Some(Cause::NoRecord | Cause::LeadsElsewhere | Cause::PortClosed) => self.may_order_again = true,
             Some(_) | None => {}
         }
-        let status = if let Answer::Own { status, .. } = facts.answer { Some(status) } else { None };
-        Ok(Outcome { problem: judge(&facts), status })
+        Ok(facts)
     }
 
     async fn observe(&self) -> Result<Facts, Error> {
@@ -146,6 +185,10 @@ impl<'a> Observer<'a> {
         let has_server = !endpoint.is_through_cluster || members.is_some();
         let own = endpoint.addresses.iter().copied().filter(|_| !endpoint.is_through_cluster);
         let content = match &endpoint.target {
+            // For an archive or a stored site, only the response tells.
+            Some(Target::Folder(folder)) if !folder.is_dir() => Content::Folder {
+                has_index: !matches!(answer, Answer::Own { status: 404, is_from_content: true }),
+            },
             Some(Target::Folder(folder)) => Content::Folder { has_index: folder.join("index.html").exists() },
             Some(Target::Application(origin)) => Content::Application { origin: origin.clone() },
             None => Content::Nothing,

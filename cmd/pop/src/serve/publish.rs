@@ -116,6 +116,36 @@ pub(super) async fn temporary_endpoint(client: &Client, target: &Target) -> Resu
     })
 }
 
+/// Returns the endpoint of a name that the node has already.
+pub(super) async fn find_endpoint(client: &Client, named: &Named) -> Result<Endpoint, Error> {
+    let current = client.config_show(NoParams {}).await?;
+    let listeners = Listeners::of(client).await?;
+    let own = listeners.https.filter(|_| !named.is_local()).or(listeners.http);
+    let is_through_cluster = is_through_cluster(client, named, &current).await?;
+    let name = &named.name;
+    let url = match own {
+        _ if is_through_cluster => format!("https://{name}/"),
+        Some(own) => {
+            format!("{}://{name}:{}/", own.scheme(), own.port_or_known_default().unwrap_or_default())
+        }
+        None => {
+            return Err(
+                Error::new(ErrorCode::Refused, "this node has no gateway").with_hint("set gateway_listen")
+            );
+        }
+    };
+    Ok(Endpoint {
+        url: Url::parse(&url).map_err(|error| Error::of(ErrorCode::Usage, &error))?,
+        network_url: None,
+        target: named.target.clone(),
+        is_through_cluster,
+        addresses: listeners.addresses,
+        roots: Some(settings::text(&current, "acme_roots_file"))
+            .filter(|path| !path.is_empty())
+            .map(PathBuf::from),
+    })
+}
+
 /// Joins the cluster, adds the missing settings, and publishes the target under the name.
 pub(super) async fn add_name(
     client: &Client,

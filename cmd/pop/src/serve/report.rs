@@ -23,11 +23,11 @@ pub(super) fn show(endpoint: &Endpoint, outcome: &Outcome, context: &Context) {
             None => verdict,
         }
     });
-    note_audience(endpoint, outcome, context);
+    note_audience(endpoint, outcome.problem.is_some(), context);
 }
 
 /// Says who can read the target. A name that is not live can still be reached by the node's address.
-pub(super) fn note_audience(endpoint: &Endpoint, outcome: &Outcome, context: &Context) {
+pub(super) fn note_audience(endpoint: &Endpoint, has_problem: bool, context: &Context) {
     let is_public = endpoint.url.scheme() == "https";
     let host = endpoint.url.host_str().unwrap_or_default();
     let is_restricted = context
@@ -45,7 +45,7 @@ pub(super) fn note_audience(endpoint: &Endpoint, outcome: &Outcome, context: &Co
             "everyone can reach the application; pop adds no login without --login"
         }
         Some(Target::Application(_) | Target::Folder(_)) => return,
-        None if outcome.problem.is_some() => "if the name is mistyped, run `pop config remove domains NAME`",
+        None if has_problem => "if the name is mistyped, run `pop config remove domains NAME`",
         None => "to let another machine publish through this server, run `pop cluster invite`",
     };
     context.output.note(&commands_with_repo(note, &context.repo));

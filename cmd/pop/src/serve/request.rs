@@ -104,6 +104,10 @@ pub(super) fn parse(
         |name, target| Request::Named(Named { name, target, port: None, join: None, has_login: false });
     let Some(second) = second else {
         let error = match parse_target(first, kind_of) {
+            Ok(Target::Folder(path)) if kind_of(&path) == PathKind::File => usage(
+                format!("{first} is not a folder"),
+                "unpack the archive, or write a host name before it",
+            ),
             Ok(target) => return Ok(Request::Unnamed { target, port: None }),
             Err(error) => error,
         };
@@ -136,7 +140,7 @@ pub(super) fn parse(
 }
 
 /// Reads a host name, which may be written as a URL.
-fn parse_name(text: &str) -> Result<String, Error> {
+pub(super) fn parse_name(text: &str) -> Result<String, Error> {
     let lower = text.to_lowercase();
     let bare = lower.strip_prefix("https://").or_else(|| lower.strip_prefix("http://")).unwrap_or(&lower);
     let bare = bare.trim_end_matches('/').trim_end_matches('.');
@@ -168,7 +172,7 @@ fn parse_name(text: &str) -> Result<String, Error> {
 fn parse_target(text: &str, kind_of: fn(&Path) -> PathKind) -> Result<Target, Error> {
     let path = Path::new(text);
     let kind = kind_of(path);
-    if kind == PathKind::Folder {
+    if kind == PathKind::Folder || (kind == PathKind::File && pop_node::internal::is_archive(path)) {
         return Ok(Target::Folder(path.to_owned()));
     }
     let origin = match text.strip_prefix("unix:") {

@@ -224,7 +224,7 @@ fn has_other_address(facts: &Facts) -> bool {
 }
 
 /// Describes the DNS records that the name needs.
-fn records(facts: &Facts) -> String {
+pub(super) fn records(facts: &Facts) -> String {
     let name = &facts.name;
     let public =
         |is_ipv4: bool| facts.expected.iter().find(|ip| is_public_address(**ip) && ip.is_ipv4() == is_ipv4);

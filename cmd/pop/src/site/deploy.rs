@@ -24,7 +24,7 @@ const MAX_NETLIFY_TOML: u64 = 2 << 20;
 pub(crate) struct DeployArgs {
     /// Host name of the site, like www.example.org
     site: String,
-    /// Directory with the files; hidden files are skipped, except .well-known
+    /// Directory with the files, or a tar or zip archive of it; hidden files are skipped, except .well-known
     directory: PathBuf,
     /// Publish the files at NAME.preview.SITE instead, hidden from search engines
     #[arg(long, value_name = "NAME")]
@@ -41,6 +41,9 @@ pub(crate) struct DeployArgs {
     /// Skip incomplete redirect and header rules instead of failing
     #[arg(long, conflicts_with = "strict")]
     skip_invalid: bool,
+    /// Leave out private keys and the parts of a server, as `pop serve` does
+    #[arg(long, hide_short_help = true)]
+    skip_private_files: bool,
     /// Stop serving the files of the previous version at once, not after a day
     #[arg(long)]
     no_fallback: bool,
@@ -75,7 +78,7 @@ impl DeployArgs {
         (options.strict, options.skip_invalid) =
             (self.strict.then_some(true), self.skip_invalid.then_some(true));
         options.skip_certificate = self.is_for_serve.then_some(true);
-        options.skip_private_files = self.is_for_serve.then_some(true);
+        options.skip_private_files = (self.is_for_serve || self.skip_private_files).then_some(true);
         options.login = self.login.then_some(true);
         options.signed = (signed || no_signed).then_some(signed);
         if signed {

@@ -52,6 +52,9 @@ params! {
         /// The member `next` of the previous page, which must have the same order.
         #[serde(default)]
         pub cursor: Option<String>,
+        /// Whether the roots of the versions of sites are left out.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub without_sites: Option<bool>,
     }
 
     /// The order of roots. The highest value comes first.

@@ -38,11 +38,15 @@ params! {
         ..default()
         /// The member `next` of the previous result. Without it, the result has no requests.
         pub after: Option<u64>,
-        /// Only requests for this host name.
+        /// Only requests for this host name, or for an alias of it.
         pub host: Option<String>,
         /// Only responses with this status, like `404`, or of this class, like `5xx`.
         pub status: Option<String>,
         /// Only responses with this result: `hit`, `miss` or `none`.
         pub cache: Option<String>,
+        /// Only requests whose path, query or client address contains this text.
+        pub search: Option<String>,
+        /// Only this many of the latest requests that match.
+        pub limit: Option<u16>,
     }
 }

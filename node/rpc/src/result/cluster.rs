@@ -79,6 +79,8 @@ results! {
         pub removed: Option<bool>,
         /// The number of tickets of this node that can still be used. Absent without any.
         pub invitations: Option<u64>,
+        /// The name for which the members answer DNS queries.
+        pub dns_name: Option<String>,
     }
 
     /// A member of a cluster with its name and place.
@@ -100,6 +102,10 @@ results! {
         pub role: Option<crate::ClusterRole>,
         /// The first name in its setting `domains`.
         pub domain: Option<String>,
+        /// True if it is a name server.
+        pub name_server: Option<bool>,
+        /// Whether a name server has it among its living addresses. Absent without `dns_name`, or if no name server has reported.
+        pub in_dns: Option<bool>,
     }
 
     /// A ticket with which one node can join the cluster.

@@ -33,6 +33,8 @@ results! {
         ..default()
         /// The paths of the named site or zone.
         pub top: Option<TopPaths>,
+        /// The members with a gateway that do not report the zones with `partial`, because these are not for the cluster.
+        pub unreported: Option<Vec<String>>,
     }
 
     /// The requests of one step.
@@ -58,6 +60,8 @@ results! {
         pub problem: Option<String>,
         /// For a site, who can read it.
         pub access: Option<crate::SiteAccess>,
+        /// True if the counts lack the members in `unreported`.
+        pub partial: Option<bool>,
     }
 
     /// The requests at the members of one place.
@@ -137,6 +141,8 @@ results! {
         /// The causes of the misses of a zone, the most frequent first.
         pub causes: Vec<MissCause>,
         ..default()
+        /// True if a list may lack a path, because there were too many different ones.
+        pub incomplete: Option<bool>,
     }
 
     /// A path with the number of its requests.
@@ -146,6 +152,8 @@ results! {
         /// The number of requests.
         pub count: u64,
         ..new()
+        /// The highest number that is possible. Absent if the count is exact.
+        pub at_most: Option<u64>,
     }
 
     /// A cause of misses.
@@ -209,6 +217,12 @@ results! {
         ..default()
         /// Why the response is incomplete.
         pub aborted: Option<String>,
+        /// The ID of the request.
+        pub id: Option<String>,
+        /// The `Cache-Status` that this node has added.
+        pub cache_status: Option<String>,
+        /// What has refused it: `access`, `budget` or `limit`.
+        pub refused: Option<String>,
     }
 }
 

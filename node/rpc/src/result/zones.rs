@@ -95,6 +95,12 @@ results! {
         /// Its rules in their order, each as its path and its options.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub rules: Vec<String>,
+        /// Its further host names.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub aliases: Vec<String>,
+        /// For each origin in their order, whether its last request or check has succeeded. Null before the first.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub origin_health: Vec<Option<bool>>,
     }
 
     /// The result of a purge.

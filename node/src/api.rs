@@ -417,7 +417,10 @@ impl Api for NodeState {
 
     /// Returns a page of the stored roots.
     async fn list_page(&self, params: pop_rpc::ListPageParams) -> Result<pop_rpc::RootPage> {
-        Ok(self.recorder.list_page(params).await?)
+        let hidden =
+            (params.without_sites == Some(true)).then(|| pop_sites::internal::site_roots(&self.sites));
+        Ok(pop_history::internal::list_page_without(&self.recorder, params, hidden.unwrap_or_default())
+            .await?)
     }
 
     /// Returns a link that logs in to the dashboard.

@@ -87,6 +87,10 @@ pub(crate) async fn websites(node: &NodeState, params: WebsitesParams) -> Result
     }
     let find_rule = |zone: &str, path: &str| pop_zones::internal::find_rule(&node.zones, zone, path);
     report.fill(&mut result, &websites, has_paths.then_some(&find_rule));
+    let own: BTreeSet<_> = websites.iter().filter(|own| !own.is_for_cluster).map(|own| &own.name).collect();
+    for entry in &mut result.websites {
+        entry.partial = (result.unreported.is_some() && own.contains(&entry.name)).then_some(true);
+    }
     for entry in result.websites.iter_mut().filter(|entry| entry.kind == "site") {
         entry.access = pop_sites::internal::site_access(&node.sites, &entry.name);
     }
@@ -174,8 +178,17 @@ async fn sum(
     };
     let (answers, mut own, mut sum) =
         (join_all(members.iter().map(ask)).await, Some(own), WebsiteReport::default());
+    let own_count = websites.iter().filter(|website| !website.is_for_cluster).count();
     for (member, answer) in members.iter().zip(answers) {
+        let is_partial = own_count > 0
+            && !member.is_own
+            && !member.relation.has_seed
+            && member.profile.http_port.is_some();
+        if is_partial && is_wanted(member) {
+            result.unreported.get_or_insert_default().push(member.profile.name.clone());
+        }
         match if member.is_own { own.take() } else { answer }.map(WebsiteReport::for_sum) {
+            Some(_) if is_partial && own_count == websites.len() => {}
             Some(report) => {
                 places.entry(place(member)).or_default().add_counts(&report.total());
                 if is_wanted(member) {

@@ -48,6 +48,8 @@ pub(crate) async fn run(args: WebsitesArgs, context: &Context) -> Result<(), Err
             context.output,
         );
     }
+    pop_rpc::internal::unreported_warning(&websites)
+        .inspect(|warning| print_warning(warning, context.output));
     if !websites.missing.is_empty() {
         print_warning(
             &format!("the sums lack the members that have not answered: {}", websites.missing.join(", ")),
@@ -124,11 +126,15 @@ fn details(total: &RequestCounts, top: &TopPaths) -> Vec<String> {
     let mut parts = vec![fields(&rows)];
     let since = format_time(top.from_s, HistoryStep::Day);
     for (name, paths) in [("requests", &top.requests), ("misses", &top.misses), ("errors", &top.errors)] {
-        let row = |path: &PathCount| vec![path.count.to_string(), to_printable(&path.path)];
+        let row = |path: &PathCount| {
+            let limit = path.at_most.map(|most| format!(" to {most}")).unwrap_or_default();
+            vec![format!("{}{limit}", path.count), to_printable(&path.path)]
+        };
         parts.extend(
             (!paths.is_empty()).then(|| table(&[name, &format!("since {since}")], paths.iter().map(row))),
         );
     }
+    parts.extend(top.incomplete.map(|_| pop_rpc::internal::INCOMPLETE_PATHS.to_owned()));
     let advice = top.causes.iter().map(|cause| {
         cause.command.iter().fold(cause.advice.clone(), |text, command| format!("{text}:\n  {command}"))
     });

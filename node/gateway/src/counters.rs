@@ -6,6 +6,7 @@ mod failures;
 mod frequent;
 mod miss_cause;
 mod served_clients;
+mod text_counter;
 mod wait;
 
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ pub use self::failures::{FailedResponse, FailureKind, Outcomes, RefusedAtLimit};
 pub use self::frequent::{Frequent, FrequentText};
 pub use self::miss_cause::MissCause;
 use self::served_clients::{ServedClients, is_isolated};
+use self::text_counter::TextCounter;
 pub(crate) use self::wait::{Wait, watch_head};
 use crate::per_thread::PerThread;
 
@@ -54,18 +56,18 @@ pub enum Declined {
 }
 
 /// The most frequent texts of a site or a zone.
-#[derive(Clone, Debug, Default)]
-pub struct TopLists {
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
+pub struct TopLists<List = Frequent> {
     /// The paths of all requests.
-    pub requests: Frequent,
+    pub requests: List,
     /// The paths of misses that were no hits at another member either.
-    pub misses: Frequent,
+    pub misses: List,
     /// The statuses from 400, each with its path.
-    pub errors: Frequent,
+    pub errors: List,
     /// The causes of misses.
-    pub causes: Frequent,
+    pub causes: List,
     /// The same, each with the path for a rule.
-    pub rules: Frequent,
+    pub rules: List,
 }
 
 /// The counters of a site or a zone since the start.
@@ -89,7 +91,7 @@ struct Tally {
     declined: u64,
     last_failure: Option<Instant>,
     served: ServedClients,
-    top: TopLists,
+    top: TopLists<TextCounter>,
     comparisons: Comparisons,
 }
 
@@ -116,7 +118,23 @@ impl TopLists {
 
     /// Adds the counts of other lists.
     pub fn merge(&mut self, mut other: Self) {
-        self.all().into_iter().zip(other.all()).for_each(|(own, other)| own.merge(other));
+        self.all().into_iter().zip(other.all()).for_each(|(own, other)| own.merge(std::mem::take(other)));
+    }
+
+    /// Shortens and sorts each list.
+    pub fn truncate(&mut self, length: usize) {
+        self.all().into_iter().for_each(|list| list.truncate(length));
+    }
+}
+
+/// Returns the texts of the counters.
+fn to_lists(counters: &TopLists<TextCounter>) -> TopLists {
+    TopLists {
+        requests: counters.requests.to_list(),
+        misses: counters.misses.to_list(),
+        errors: counters.errors.to_list(),
+        causes: counters.causes.to_list(),
+        rules: counters.rules.to_list(),
     }
 }
 
@@ -142,16 +160,16 @@ impl Tally {
             400..500 => &mut total.status_4xx,
             500.. => &mut total.status_5xx,
         } += 1;
-        top.requests.add(path, 1);
+        top.requests.add(path);
         total.misses += u64::from(result.is_miss());
         if matches!(result, CacheResult::Miss | CacheResult::MemberMiss) {
-            top.misses.add(path, 1);
+            top.misses.add(path);
             if status.as_u16() < 400 {
                 outcomes.add_fetched(path);
             }
         }
         if status.as_u16() >= 400 {
-            top.errors.add(&format!("{} {path}", status.as_str()), 1);
+            top.errors.add(&format!("{} {path}", status.as_str()));
         }
     }
 }
@@ -237,8 +255,8 @@ impl HostCounters {
     pub fn count_cause(&self, cause: MissCause, path: &str) {
         let rule = [cause.name(), " ", path].concat();
         let top = &mut self.lock().top;
-        top.causes.add(cause.name(), 1);
-        top.rules.add(&rule, 1);
+        top.causes.add(cause.name());
+        top.rules.add(&rule);
     }
 
     /// Records that a response below the path for a rule is meant for a single visitor.
@@ -279,12 +297,13 @@ impl HostCounters {
 
     /// Returns a copy of the lists.
     pub fn top(&self) -> TopLists {
-        self.complete_tally().top.clone()
+        to_lists(&self.complete_tally().top)
     }
 
     /// Returns the lists, and begins new ones.
     pub fn take_top(&self) -> TopLists {
-        std::mem::take(&mut self.complete_tally().top)
+        let taken = std::mem::take(&mut self.complete_tally().top);
+        to_lists(&taken)
     }
 
     fn in_batch(&self, count: impl FnOnce(&mut CountBatch)) {

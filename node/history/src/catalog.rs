@@ -4,7 +4,7 @@
 //! only the refs that have changed, and pass over that memory once.
 
 use std::cmp::Reverse;
-use std::collections::{BinaryHeap, HashMap};
+use std::collections::{BinaryHeap, HashMap, HashSet};
 
 use pop_api_error::{ApiError, Result};
 use pop_content::listing::ref_entry;
@@ -53,7 +53,7 @@ struct Position<'a> {
 }
 
 impl Catalog {
-    /// Returns a page of the roots of the stores, without the revenue of removed ones. Blocks the thread.
+    /// Returns a page of the roots of the stores, without the `hidden` ones and the revenue of removed ones. Blocks the thread.
     ///
     /// # Errors
     /// The limit or the cursor is invalid, or a store cannot be read.
@@ -62,6 +62,7 @@ impl Catalog {
         public: &Store,
         private: Option<&Store>,
         params: &ListPageParams,
+        hidden: &[Cid],
     ) -> Result<RootPage> {
         let limit = params.limit.unwrap_or(DEFAULT_LIMIT);
         if !(1..=MAX_LIMIT).contains(&limit) {
@@ -79,6 +80,7 @@ impl Catalog {
         let of_bodies = Summaries(Some(
             bodies.iter().map(|(root, body)| (root.clone(), RootSummary::of_body(body))).collect(),
         ));
+        let hidden: HashSet<_> = hidden.iter().map(|root| to_v1(root).to_string()).collect();
         let mut page = RootPage::default();
         let search = params.search.as_deref().unwrap_or_default().trim().to_lowercase();
         // One more than the limit tells whether there is a next page.
@@ -86,7 +88,9 @@ impl Catalog {
         for (summaries, is_private) in self.0.iter().chain([&of_bodies]).zip([false, true, false]) {
             for (root, summary) in summaries.0.iter().flatten() {
                 revenue = revenue.saturating_add(summary.revenue);
-                if !(search.is_empty() || root.starts_with(&search) || summary.names.contains(&search)) {
+                if !(search.is_empty() || root.starts_with(&search) || summary.names.contains(&search))
+                    || hidden.contains(&**root)
+                {
                     continue;
                 }
                 page.total += 1;

@@ -12,7 +12,7 @@ mod websites;
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::recorder::{record_websites, website_report};
+    pub use crate::recorder::{list_page_without, record_websites, website_report};
     pub use crate::websites::{Website, WebsiteReport};
 }
 

@@ -196,12 +196,16 @@ impl Recorder {
     /// # Errors
     /// The limit or the cursor is invalid, or the store or the ledger cannot be read.
     pub async fn list_page(&self, params: ListPageParams) -> Result<RootPage> {
+        self.read_page(params, Vec::new()).await
+    }
+
+    async fn read_page(&self, params: ListPageParams, hidden: Vec<pop_dag::Cid>) -> Result<RootPage> {
         let state = Arc::clone(&self.0);
         let read = move || {
             let mut slot = state.catalog.lock();
             let catalog = slot.take().map(|(catalog, _)| catalog).unwrap_or_default();
             let (catalog, _) = slot.insert((catalog, Instant::now()));
-            let mut page = catalog.page(&state.parts.store, state.parts.private.store(), &params)?;
+            let mut page = catalog.page(&state.parts.store, state.parts.private.store(), &params, &hidden)?;
             let unnamed =
                 page.roots.iter().filter(|root| !root.pinned && !root.private && root.keys.is_empty());
             page.zone_bodies = state.parts.zones.find_bodies(unnamed.map(|root| root.root.0).collect());
@@ -364,4 +368,16 @@ impl RecorderState {
             self.events.add(NodeEventKind::Eviction, message, unix_seconds());
         }
     }
+}
+
+/// Like [`Recorder::list_page`], without some roots. Cancel safe.
+///
+/// # Errors
+/// As that method.
+pub async fn list_page_without(
+    recorder: &Recorder,
+    params: ListPageParams,
+    hidden: Vec<pop_dag::Cid>,
+) -> Result<RootPage> {
+    recorder.read_page(params, hidden).await
 }

@@ -1,6 +1,7 @@
 //! The statistics of sites and zones over time. Only the rows that are not saved yet are in memory.
 
 mod advice;
+mod path_rows;
 mod report;
 mod row_files;
 
@@ -10,13 +11,12 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use pop_gateway::internal::{HostCounters, TopLists};
+use pop_gateway::internal::HostCounters;
 use pop_rpc::{History, RequestCounts};
 
+use self::path_rows::{PAST_TEXTS, TODAY_TEXTS, add_lists, parse_top};
 pub use self::report::WebsiteReport;
-use self::row_files::{
-    Retention, RowFiles, entries, put_bytes, put_entry, put_number, take_bytes, take_number,
-};
+use self::row_files::{Retention, RowFiles, entries, put_entry, put_number, take_number};
 use crate::timeline::{FINE_STEP, RecordedAt};
 
 const DAY: u64 = 86_400;
@@ -115,9 +115,15 @@ impl WebsiteHistory {
         for (shard, files) in &mut self.paths {
             let own = keyed.iter().filter(|(key, _)| key % PATH_SHARDS == *shard);
             let lists = own.map(|(key, counters)| (*key, counters.take_top()));
-            let lists: HashMap<_, _> = lists.filter(|(_, top)| !top.requests.texts().is_empty()).collect();
+            let lists: HashMap<_, _> = lists
+                .filter(|(_, top)| !top.requests.texts.is_empty() || top.requests.unlisted > 0)
+                .collect();
             if !lists.is_empty() {
-                files.update(files.start_of(since), |stored| add_lists(stored, lists))?;
+                let today = files.start_of(since);
+                if let Some(past) = files.newest().filter(|start| *start < today) {
+                    files.update(past, |stored| add_lists(stored, HashMap::new(), PAST_TEXTS))?;
+                }
+                files.update(today, |stored| add_lists(stored, lists, TODAY_TEXTS))?;
             }
         }
         Ok(())
@@ -190,18 +196,6 @@ impl WebsiteHistory {
     }
 }
 
-/// Returns a row of paths with the lists of some sites and zones added.
-fn add_lists(stored: &[u8], mut lists: HashMap<u64, TopLists>) -> Vec<u8> {
-    let mut row = Vec::with_capacity(stored.len());
-    for (key, value) in entries(stored) {
-        let mut top = parse_top(value);
-        top.merge(lists.remove(&key).unwrap_or_default());
-        put_top(&mut row, key, top);
-    }
-    lists.into_iter().for_each(|(key, top)| put_top(&mut row, key, top));
-    row
-}
-
 /// Returns the sum of two rows of counts.
 fn sum_rows(one: &[u8], other: &[u8]) -> Vec<u8> {
     let (mut sums, mut row) = (BTreeMap::<_, RequestCounts>::new(), Vec::new());
@@ -222,28 +216,6 @@ fn put_counts(row: &mut Vec<u8>, key: u64, counts: &RequestCounts) {
 
 fn parse_counts(mut value: &[u8]) -> RequestCounts {
     RequestCounts::from_all_numbers(std::array::from_fn(|_| take_number(&mut value).unwrap_or(0)))
-}
-
-fn put_top(row: &mut Vec<u8>, key: u64, mut top: TopLists) {
-    let mut value = Vec::new();
-    for (number, list) in (0..).zip(top.all()) {
-        for text in list.texts() {
-            [number, text.count].into_iter().for_each(|number| put_number(&mut value, number));
-            put_bytes(&mut value, text.text.as_bytes());
-        }
-    }
-    put_entry(row, key, &value);
-}
-
-fn parse_top(mut value: &[u8]) -> TopLists {
-    let mut top = TopLists::default();
-    let mut next = || Some((take_number(&mut value)?, take_number(&mut value)?, take_bytes(&mut value)?));
-    while let Some((number, count, text)) = next() {
-        if let Some((_, list)) = (0..).zip(top.all()).find(|(own, _)| *own == number) {
-            list.add(&String::from_utf8_lossy(text), count);
-        }
-    }
-    top
 }
 
 #[cfg(test)]

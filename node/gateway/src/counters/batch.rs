@@ -6,7 +6,7 @@ use std::ops::Range;
 use http::StatusCode;
 use pop_rpc::RequestCounts;
 
-use super::frequent::MAX_LENGTH;
+use super::text_counter::MAX_LENGTH;
 use super::{CacheResult, Tally};
 
 /// The number of hits for which the tally is locked once.
@@ -64,7 +64,7 @@ mod tests {
             }
         };
         std::thread::scope(|scope| (0..5).for_each(|_| drop(scope.spawn(count))));
-        assert_eq!(counters.top().requests.texts()[0].count, 505);
+        assert_eq!(counters.top().requests.texts[0].count, 505);
         assert_eq!(counters.take_change().saved.get(), 1010);
         assert_eq!(counters.total().hits, 505);
     }

@@ -41,7 +41,7 @@ fn pages_contain_each_public_and_private_root_once() {
     let (mut catalog, mut params, mut roots) =
         (Catalog::default(), params(RootOrder::Used, "", 7), Vec::new());
     for is_last in [false, false, false, true] {
-        let page = catalog.page(&public, Some(&private), &params).unwrap();
+        let page = catalog.page(&public, Some(&private), &params, &[]).unwrap();
         assert_eq!((page.total, page.roots.len(), page.next.is_none()), (28, 7, is_last));
         params.cursor = page.next;
         roots.extend(page.roots);
@@ -56,7 +56,7 @@ fn pages_follow_the_changes_of_the_store() {
     let (_dir, store) = open();
     let (roots, mut catalog) = (add(&store, 0..10), Catalog::default());
     let mut first = |order, search: &str| {
-        let page = catalog.page(&store, None, &params(order, search, 1)).unwrap();
+        let page = catalog.page(&store, None, &params(order, search, 1), &[]).unwrap();
         (page.roots.first().map(|entry| entry.root.0), page.total, page.stored_revenue_atto.get())
     };
     assert_eq!(first(RootOrder::Used, ""), (Some(roots[9]), 10, 0));
@@ -78,13 +78,17 @@ fn invalid_limits_and_cursors_are_refused() {
     let (_dir, store) = open();
     add(&store, 0..2);
     let mut catalog = Catalog::default();
-    let of_sizes = catalog.page(&store, None, &params(RootOrder::Size, "", 1)).unwrap().next.unwrap();
+    let of_sizes = catalog.page(&store, None, &params(RootOrder::Size, "", 1), &[]).unwrap().next.unwrap();
     for (limit, cursor) in
         [(0, None), (1001, None), (1, Some("")), (1, Some("used.x.y.0")), (1, Some(&of_sizes))]
     {
         let mut params = params(RootOrder::Used, "", limit);
         params.cursor = cursor.map(str::to_owned);
-        assert_eq!(catalog.page(&store, None, &params).unwrap_err().0.code, ErrorCode::Usage, "{params:?}");
+        assert_eq!(
+            catalog.page(&store, None, &params, &[]).unwrap_err().0.code,
+            ErrorCode::Usage,
+            "{params:?}"
+        );
     }
 }
 
@@ -100,7 +104,7 @@ fn measure_pages_of_100_000_roots() {
         [(RootOrder::Used, ""), (RootOrder::Used, ""), (RootOrder::Revenue, ""), (RootOrder::Size, "le-77")]
     {
         let began = Instant::now();
-        let page = catalog.page(&store, None, &params(order, search, 50)).unwrap();
+        let page = catalog.page(&store, None, &params(order, search, 50), &[]).unwrap();
         eprintln!("{order:?} {search:?}: {} roots in {:?}", page.total, began.elapsed());
         assert_eq!(page.roots.len(), 50);
     }

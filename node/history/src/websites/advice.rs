@@ -31,7 +31,7 @@ pub(super) fn explain(
     comparisons: &BTreeMap<String, Comparison>,
     find_rule: FindRule<'_>,
 ) -> Vec<pop_rpc::MissCause> {
-    let all = top.causes.texts().iter().map(|cause| u128::from(cause.count)).sum::<u128>();
+    let all = top.causes.texts.iter().map(|cause| u128::from(cause.count)).sum::<u128>();
     let mut proposed = Vec::new();
     let explain = |counted: &FrequentText| {
         let kind = MissCause::parse(&counted.text)?;
@@ -44,8 +44,7 @@ pub(super) fn explain(
             counted.count,
             format!("{percent} % of the misses {advice}"),
         );
-        let paths =
-            top.rules.texts().iter().filter_map(|rule| rule.text.strip_prefix(name)?.strip_prefix(' '));
+        let paths = top.rules.texts.iter().filter_map(|rule| rule.text.strip_prefix(name)?.strip_prefix(' '));
         let comparison = |path: &str| comparisons.get(path).copied().unwrap_or_default();
         // Of equal paths, the first is taken: the most frequent one.
         let path = paths
@@ -74,13 +73,13 @@ pub(super) fn explain(
         }
         Some(cause)
     };
-    top.causes.texts().iter().filter_map(explain).collect()
+    top.causes.texts.iter().filter_map(explain).collect()
 }
 
 /// Returns the paths of the misses that a rule could cache.
 pub(super) fn cacheable_paths(top: &TopLists) -> impl Iterator<Item = &str> {
     let has_rule = |name: &str| MissCause::parse(name).and_then(rule_options).is_some();
-    let rules = top.rules.texts().iter().filter_map(|rule| rule.text.split_once(' '));
+    let rules = top.rules.texts.iter().filter_map(|rule| rule.text.split_once(' '));
     rules.filter(move |(cause, _)| has_rule(cause)).map(|(_, path)| path)
 }
 

@@ -3,10 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use pop_gateway::internal::{Comparison, Frequent, TopLists};
+use pop_gateway::internal::{Comparison, Frequent, FrequentText, TopLists};
 use pop_rpc::{PathCount, RequestCounts, TopPaths, WebsiteEntry, WebsiteRow, Websites};
 use serde::{Deserialize, Serialize};
 
+use super::path_rows::{MIN_TEXTS, PAST_TEXTS};
 use super::{Website, advice};
 
 /// The number of paths in each list of a result.
@@ -26,6 +27,8 @@ pub struct WebsiteReport {
     pub(super) paths_from_s: u64,
     /// The texts and counts of the [`TopLists`], in their order.
     pub(super) top: Vec<Vec<(String, u64)>>,
+    /// Longer lists with their errors, which members of earlier releases neither send nor read.
+    pub(super) lists: Option<TopLists>,
     /// What the responses have shown, by the path for a rule.
     pub(super) comparisons: BTreeMap<String, Comparison>,
 }
@@ -88,15 +91,9 @@ impl WebsiteReport {
         result.websites.sort_by_cached_key(|entry| (Reverse(entry.counts.requests), entry.name.clone()));
         result.top = websites.first().zip(find_rule).map(|(website, find_rule)| {
             let (top, mut paths) = (self.top(), TopPaths::default());
-            let shown = |list: &Frequent| {
-                list.texts()
-                    .iter()
-                    .take(SHOWN_PATHS)
-                    .map(|text| PathCount::new(text.text.clone(), text.count))
-                    .collect()
-            };
-            [paths.requests, paths.misses, paths.errors] =
-                [&top.requests, &top.misses, &top.errors].map(shown);
+            let lists = [&top.requests, &top.misses, &top.errors];
+            [paths.requests, paths.misses, paths.errors] = lists.map(shown_paths);
+            paths.incomplete = lists.into_iter().any(may_lack_path).then_some(true);
             paths.from_s = self.paths_from_s;
             paths.causes = advice::explain(&website.name, &top, &self.comparisons, find_rule);
             paths
@@ -104,9 +101,12 @@ impl WebsiteReport {
     }
 
     pub(super) fn set_top(&mut self, mut top: TopLists) {
-        let texts =
-            |list: &mut Frequent| list.texts().iter().map(|text| (text.text.clone(), text.count)).collect();
+        top.truncate(PAST_TEXTS);
+        let texts = |list: &mut Frequent| {
+            list.texts.iter().take(MIN_TEXTS).map(|own| (own.text.clone(), own.count)).collect()
+        };
         self.top = top.all().map(texts).into();
+        self.lists = Some(top);
     }
 
     /// Returns the comparisons, with the paths that have misses but were not compared, as at a member of an earlier release.
@@ -120,11 +120,31 @@ impl WebsiteReport {
 
     /// Returns the lists, with the most frequent texts first.
     fn top(&self) -> TopLists {
-        let (mut top, mut sorted) = (TopLists::default(), TopLists::default());
-        for (list, texts) in top.all().into_iter().zip(&self.top) {
-            texts.iter().for_each(|(text, count)| list.add(text, *count));
+        let mut top = self.lists.clone().unwrap_or_default();
+        for (list, texts) in top.all().into_iter().zip(&self.top).filter(|_| self.lists.is_none()) {
+            list.texts.extend(texts.iter().cloned().map(|(text, count)| FrequentText {
+                text,
+                count,
+                error: 0,
+            }));
         }
-        sorted.merge(top);
-        sorted
+        top.truncate(PAST_TEXTS);
+        top
     }
+}
+
+/// Returns the first paths of a list, without those whose counts may be mostly error.
+fn shown_paths(list: &Frequent) -> Vec<PathCount> {
+    let to_count = |own: &FrequentText| {
+        let mut path = PathCount::new(own.text.clone(), own.count);
+        path.at_most = (own.error > 0).then(|| own.at_most());
+        path
+    };
+    list.texts.iter().filter(|own| own.error < own.count).take(SHOWN_PATHS).map(to_count).collect()
+}
+
+/// Returns whether a path that is not shown can have had more requests than the last one that is.
+fn may_lack_path(list: &Frequent) -> bool {
+    let least = shown_paths(list).get(SHOWN_PATHS - 1).map_or(0, |last| last.count);
+    list.unlisted > least || list.texts.iter().any(|own| own.error >= own.count && own.at_most() > least)
 }

@@ -70,6 +70,11 @@ impl RowFiles {
         self.files.iter().map(|file| file.start_s).min().filter(|_| has_dropped)
     }
 
+    /// Returns the start of the row that was created last.
+    pub(super) fn newest(&self) -> Option<u64> {
+        self.files.back().map(|file| file.start_s)
+    }
+
     /// Returns the rows that start in a period. A damaged one is empty.
     pub(super) fn read(&self, period: Range<u64>) -> impl Iterator<Item = (u64, Vec<u8>)> {
         self.files.iter().filter(move |file| period.contains(&file.start_s)).map(|file| {

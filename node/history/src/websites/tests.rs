@@ -194,3 +194,40 @@ fn advice_proposes_no_rule_for_responses_that_differ_or_are_unknown_at_any_membe
         }
     }
 }
+
+#[test]
+fn the_true_top_ten_are_found_among_rare_paths_at_any_pace() {
+    let weights: Vec<f64> = (1..=500).map(|rank| f64::from(rank).powf(-0.8)).collect();
+    let scale = 8500.0 / weights.iter().sum::<f64>();
+    let counts: Vec<_> = weights
+        .iter()
+        .map(|weight| (1..).take_while(|count| f64::from(*count) <= weight * scale + 0.5).count())
+        .collect();
+    let pages = counts.iter().enumerate().flat_map(|(page, count)| vec![format!("/page/{page}"); *count]);
+    let mut paths: Vec<_> =
+        pages.chain((0..1500).map(|number| format!("/missing/{number}"))).enumerate().collect();
+    paths.sort_by_cached_key(|(at, _)| pop_dag::hash::sha256(&at.to_be_bytes()));
+    for (per_save, pause) in [(20_000, 300), (40, 300), (100, DAY / 4)] {
+        let folder = tempfile::tempdir().unwrap();
+        let site =
+            [Website { name: "a".to_owned(), kind: "site", is_for_cluster: true, counters: Arc::default() }];
+        let mut history = WebsiteHistory::open(folder.path(), START);
+        for (batch, number) in paths.chunks(per_save).zip(1..) {
+            batch.iter().for_each(|(_, path)| {
+                site[0].counters.count_response(200.try_into().unwrap(), CacheResult::Hit, path)
+            });
+            history.save(&site, START + number * pause).unwrap();
+        }
+        let top = result(&history, &site[0], HistoryStep::Day, START..START + 30 * DAY).top.unwrap().requests;
+        assert_eq!(top.len(), 10);
+        for (page, found) in top.iter().enumerate() {
+            let count = u64::try_from(counts[page]).unwrap();
+            assert_eq!(found.path, format!("/page/{page}"), "{per_save}");
+            assert!(
+                (count * 9 / 10..=count).contains(&found.count)
+                    && found.at_most.unwrap_or(found.count) >= count,
+                "{found:?}"
+            );
+        }
+    }
+}

@@ -59,6 +59,7 @@ pub(super) async fn cluster(node: &NodeState) -> Result<ClusterStatus> {
 /// Like [`cluster`], with the names and places of all known members.
 pub(super) async fn cluster_with(node: &NodeState) -> Result<Extended<ClusterStatus, ClusterDetails>> {
     crate::problems::note_connected(node);
+    let (status, answered) = tokio::join!(cluster(node), crate::cluster::dns::answered_members(node));
     let named = |RosterEntry { peer, profile, role, is_own, is_reachable, .. }| {
         let mut member = NamedMember::new(
             profile.name,
@@ -68,6 +69,8 @@ pub(super) async fn cluster_with(node: &NodeState) -> Result<Extended<ClusterSta
         );
         member.location = profile.location;
         member.domain = profile.domain;
+        member.name_server = profile.has_dns.then_some(true);
+        member.in_dns = answered.as_ref().map(|peers| peers.contains(&member.peer_id));
         member.role = Some(match role {
             MemberRole::All => ClusterRole::All,
             MemberRole::Serve => ClusterRole::Serve,
@@ -79,7 +82,8 @@ pub(super) async fn cluster_with(node: &NodeState) -> Result<Extended<ClusterSta
     options.roster = node.trade.cluster().map(|_| node.roster.members().into_iter().map(named).collect());
     options.removed = node.roster.is_removed().then_some(true);
     options.invitations = node.roster.open_invitations().await?.try_into().ok().filter(|count| *count > 0);
-    Ok(Extended { params: cluster(node).await?, options })
+    options.dns_name = crate::cluster::dns::delegated_name(&node.records);
+    Ok(Extended { params: status?, options })
 }
 
 /// Makes a ticket with which one node can join.

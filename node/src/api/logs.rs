@@ -30,6 +30,10 @@ pub(super) async fn requests(node: &NodeState, params: RequestsParams) -> Result
     let metrics = node.recorder.gateway().filter(|_| node.gateway.get().is_some()).ok_or_else(|| {
         ApiError::new(ErrorCode::Refused, "this node has no gateway").with_hint("set gateway_listen")
     })?;
+    let aliases = |host: &String| {
+        [node.sites.aliases_of(host), pop_zones::internal::zone_aliases(&node.zones, host)].concat()
+    };
+    let hosts: Vec<_> = host.iter().flat_map(aliases).chain(host.clone()).collect();
     let is_wanted = |request: &LoggedRequest| {
         let is_host = |host: &String| {
             [request.host.as_str(), request.host.rsplit_once(':').unwrap_or_default().0].iter().any(|own| {
@@ -37,11 +41,17 @@ pub(super) async fn requests(node: &NodeState, params: RequestsParams) -> Result
                     || matches_wildcard(host, &own.to_ascii_lowercase())
             })
         };
-        host.as_ref().is_none_or(is_host)
+        (hosts.is_empty() || hosts.iter().any(is_host))
+            && params
+                .search
+                .as_ref()
+                .is_none_or(|text| request.path.contains(text) || request.from.contains(text))
             && status
                 .as_ref()
                 .is_none_or(|status| request.status.to_string().starts_with(status.trim_end_matches('x')))
             && cache.as_ref().is_none_or(|cache| *cache == request.cache)
     };
-    Ok(metrics.follow_requests(params.after, is_wanted))
+    let mut lines = metrics.follow_requests(params.after, is_wanted);
+    lines.requests.drain(..lines.requests.len().saturating_sub(params.limit.map_or(usize::MAX, usize::from)));
+    Ok(lines)
 }

@@ -1,5 +1,6 @@
 //! The name for which the members answer DNS queries: its record, this node's name server, and who is in the answers.
 
+mod answered;
 mod cut_off;
 mod sockets;
 
@@ -17,6 +18,7 @@ use pop_rpc::{ClusterDns, ClusterDnsParams, ErrorCode};
 use pop_trade::internal::{RosterEntry, record_error};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
+pub(crate) use self::answered::answered_members;
 use super::public_addresses::PublicAddresses;
 use crate::daemon_error::DaemonError;
 use crate::node::NodeState;
@@ -48,6 +50,7 @@ pub(super) async fn start(node: &NodeState, tasks: &mut Tasks) -> Result<(), Dae
     tasks.spawn("name server", sockets.serve(tasks.workers.clone()));
     tasks.spawn_endless("health checks", follow_members(node.clone(), Arc::clone(&server)));
     node.dns.server.get_or_init(|| server);
+    answered::serve(node);
     Ok(())
 }
 

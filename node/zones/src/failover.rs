@@ -21,6 +21,8 @@ struct Standing {
     is_out: bool,
     /// Whether any check has ended.
     is_checked: bool,
+    /// Whether any request has ended.
+    is_tried: bool,
     /// The number of its requests whose responses have not ended.
     outstanding: usize,
 }
@@ -91,6 +93,7 @@ impl Failover {
     pub(crate) fn record(&mut self, index: usize, has_answered: bool, now: Instant) {
         if let Some(origin) = self.origins.get_mut(index) {
             origin.failed = (!has_answered).then_some(now);
+            origin.is_tried = true;
         }
     }
 
@@ -106,6 +109,14 @@ impl Failover {
     /// Returns whether an origin has failed that comes before this one.
     pub(crate) fn has_failed_before(&self, index: usize) -> bool {
         self.origins.iter().take(index).any(|origin| origin.failed.is_some())
+    }
+
+    /// Returns for each origin whether it is healthy, if anything has shown that.
+    pub(crate) fn health(&self) -> Vec<Option<bool>> {
+        self.origins
+            .iter()
+            .map(|origin| (origin.is_tried || origin.is_checked).then_some(origin.is_healthy()))
+            .collect()
     }
 
     pub(crate) fn are_all_healthy(&self) -> bool {

@@ -111,8 +111,8 @@ pub mod internal {
     };
     pub use crate::zones::registries::{is_for_registry, registries_route};
     pub use crate::zones::{
-        alias_target, find_rule, remote_holders, set_eviction_guards, unmatched_rules, zone_claims,
-        zone_counters,
+        alias_target, find_rule, remote_holders, set_eviction_guards, unmatched_rules, zone_aliases,
+        zone_claims, zone_counters,
     };
 }
 

@@ -319,6 +319,8 @@ impl ActiveZone {
         entry.share = self.config.is_shared();
         entry.origin = self.origins.first().cloned().unwrap_or_default();
         entry.fallback_origins = self.origins.iter().skip(1).cloned().collect();
+        entry.aliases.clone_from(&self.policy.aliases);
+        entry.origin_health = self.state.failover.lock().health();
         entry.options = self.policy.summary();
         entry.rules = self.policy.rules.iter().map(|rule| format!("{} {rule}", rule.path)).collect();
 

@@ -89,6 +89,8 @@ impl LogEntry {
             [&self.method, &self.host.unwrap_or_default(), &self.target].map(|text| cut(text));
         (request.status, request.cache, request.bytes) = (self.status, result.label().to_owned(), self.sent);
         (request.duration_s, request.aborted) = (to_seconds(self.duration), self.aborted);
+        request.id = Some(cut(&self.id));
+        request.cache_status = self.cache;
         request
     }
 

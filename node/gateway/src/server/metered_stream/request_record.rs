@@ -15,7 +15,7 @@ use pop_units::ByteCount;
 use super::link_secret::without_secret;
 use crate::access::revocation::Revocation;
 use crate::cache_status::own_cache_status;
-use crate::counters::{CacheResult, FailedResponse, HostCounters, RefusedAtLimit, Wait};
+use crate::counters::{CacheResult, Declined, FailedResponse, HostCounters, RefusedAtLimit, Wait};
 use crate::extensions::{HealthCheck, ServedRoot};
 use crate::headers::is_endless;
 use crate::metrics::{AbortReason, GatewayMetrics};
@@ -68,6 +68,8 @@ pub(in crate::server) struct RequestRecord {
     /// The events after which the end of the body is no failure.
     revocation: Option<Revocation>,
     is_health_check: bool,
+    /// What has refused the request. Only known with a log entry.
+    refused: Option<&'static str>,
     served_root: Option<Cid>,
     /// `None` without an access log and a reader that follows the requests.
     log_entry: Option<Box<LogEntry>>,
@@ -109,6 +111,7 @@ impl RequestRecord {
             body_failure: None,
             revocation: None,
             is_health_check: false,
+            refused: None,
             served_root: None,
             log_entry,
             is_reported: false,
@@ -178,7 +181,7 @@ impl RequestRecord {
         }
         let target = self.target.take();
         if let Some(counters) = self.counters.as_ref().filter(|_| !response.status().is_success())
-            && let Some(cause) = response.extensions().get::<crate::counters::Declined>()
+            && let Some(cause) = response.extensions().get::<Declined>()
         {
             counters.count_declined(response.status(), *cause);
         } else if let Some(counters) = &self.counters {
@@ -206,6 +209,12 @@ impl RequestRecord {
         if let Some(entry) = &mut self.log_entry {
             entry.first_byte = Some(elapsed);
             entry.cache = own_cache_status(response).map(header_text);
+            self.refused =
+                match response.extensions().get::<Declined>().filter(|_| !response.status().is_success()) {
+                    Some(Declined::Access) => Some("access"),
+                    Some(Declined::Budget) => Some("budget"),
+                    None => response.extensions().get::<RefusedAtLimit>().map(|_| "limit"),
+                };
         }
     }
 
@@ -276,7 +285,9 @@ impl RequestRecord {
         }
         let followed = self.reporter.metrics.followed();
         if followed.is_followed() && !self.is_health_check {
-            followed.push(entry.into_followed(self.result), Instant::now());
+            let mut request = entry.into_followed(self.result);
+            request.refused = self.refused.map(str::to_owned);
+            followed.push(request, Instant::now());
         }
     }
 }

@@ -77,6 +77,7 @@ pub mod internal {
         OutputDisk, check_receivable, is_own_read_only_folder, report_deviations,
     };
     pub use pop_dag::internal::{Deviation, Deviations, Obstacle, is_name_refused, portable_name};
+    pub use pop_dashboard::internal::set_console_program;
     pub use pop_limiter::is_public_address;
     pub use pop_sites::internal::DEPLOY_CHECK;
     pub use pop_sites::internal::{folder_fingerprint, is_archive};

@@ -15,6 +15,9 @@ pub(crate) struct DashboardArgs {
     /// Print a link for a read-only login
     #[arg(long)]
     read_only: bool,
+    /// Log in for a day with the right to add and change sites, zones, users and members, and to see requests
+    #[arg(long, conflicts_with_all = ["read_only", "logout"])]
+    admin: bool,
     /// End the logins of all browsers
     #[arg(long, conflicts_with = "read_only")]
     logout: bool,
@@ -29,7 +32,9 @@ pub(crate) async fn run(args: &DashboardArgs, context: &Context) -> Result<(), E
         });
         return Ok(());
     }
-    let link = client.dashboard(DashboardParams::new(args.read_only)).await?;
+    let mut params = DashboardParams::new(args.read_only);
+    params.admin = args.admin.then_some(true);
+    let link = client.dashboard(params).await?;
     output.show(&link, |link| link.url.clone());
     // A read-only link is for another browser, and opening it would use it up.
     if args.read_only || !open_browser(&link.url, output) {

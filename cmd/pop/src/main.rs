@@ -75,6 +75,7 @@ fn main() {
     }
     pop_node::internal::log_sled_panics();
     pop_node::internal::set_page_release(allocator::release_pages);
+    pop_node::internal::set_console_program(std::env::current_exe().ok());
     let code = cli::run();
     // A command has reported its own failure to write.
     let _ = std::io::Write::flush(&mut std::io::stdout());

@@ -36,6 +36,9 @@ calls! {
     zone_explain(pop_rpc::ZoneExplainParams) -> pop_rpc::ZoneExplanation;
     site_history_with(SiteParams) -> Vec<Extended<SiteEntry, pop_rpc::SiteDetails>>;
     zone_list(NoParams) -> Vec<ZoneEntry>;
+    site_list_with(NoParams) -> Vec<Extended<SiteEntry, pop_rpc::SiteDetails>>;
+    access_list(pop_rpc::AccessListParams) -> pop_rpc::AccessList;
+    requests(pop_rpc::RequestsParams) -> pop_rpc::RequestLines;
     certificate_list(NoParams) -> Vec<pop_rpc::CertificateEntry>;
     transfers(TransfersParams, Reporter::mute()) -> Vec<Transfer>;
     peers(NoParams) -> Vec<PeerEntry>;

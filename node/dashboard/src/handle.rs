@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use futures::FutureExt;
@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::binder::{Binder, NewSocket};
 use crate::calls::Calls;
+use crate::console::{self, Console};
 use crate::login_file::{LoginFile, lock};
 use crate::logins::{Access, CODE_LIFETIME};
 use crate::server::Server;
@@ -24,6 +25,7 @@ use crate::source::NodeSource;
 /// A handle to the dashboard of a node. It has no listener until a setting, a link or an earlier login needs one.
 #[derive(Debug)]
 pub struct Dashboard {
+    repo: PathBuf,
     file: Arc<LoginFile>,
     hosts: Vec<String>,
     binder: Arc<dyn Binder>,
@@ -52,13 +54,19 @@ impl Dashboard {
     /// Returns a link that logs in once, within a minute.
     ///
     /// # Errors
-    /// No listener can be opened.
+    /// No listener can be opened, or the link is for an admin and the node is inside another program.
     pub fn link(&self, params: &DashboardParams) -> Result<DashboardLink> {
         let mut address = self.listen(None)?;
         if address.ip().is_unspecified() {
             address.set_ip(Ipv4Addr::LOCALHOST.into());
         }
-        let access = if params.read_only { Access::ReadOnly } else { Access::Full };
+        let access = if params.read_only {
+            Access::ReadOnly
+        } else if params.admin == Some(true) {
+            console::program().map(|_| Access::Admin)?
+        } else {
+            Access::Full
+        };
         let mut link = DashboardLink::default();
         link.url =
             format!("http://{address}/#code={}", self.file.logins().create_code(access, unix_seconds()));
@@ -85,8 +93,12 @@ impl Dashboard {
 
     /// The part of [`Self::run`] that is compiled in this crate, and not in that of the caller.
     fn run_boxed(&self, calls: Box<dyn Calls>, stop: CancellationToken) -> BoxFuture<'static, ()> {
-        let server =
-            Server { file: self.file.clone(), hosts: self.hosts.clone(), source: NodeSource::new(calls) };
+        let server = Server {
+            file: self.file.clone(),
+            hosts: self.hosts.clone(),
+            source: NodeSource::new(calls),
+            console: Console::new(&self.repo, stop.clone()),
+        };
         let receiver = lock(&self.receiver).take();
         let task = async move {
             if let Some(mut receiver) = receiver
@@ -136,6 +148,7 @@ impl Dashboard {
 pub fn open_with_binder(repo: &Path, config: &Config, binder: Arc<dyn Binder>) -> Result<Dashboard> {
     let (sender, receiver) = mpsc::channel(1);
     let dashboard = Dashboard {
+        repo: repo.to_owned(),
         file: Arc::new(LoginFile::read(repo)),
         hosts: config.dashboard_hosts.clone(),
         binder,

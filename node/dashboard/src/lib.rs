@@ -2,14 +2,18 @@
 //!
 //! The pages are functions from results of the control API to HTML, so scripts can get every number that they show.
 //! [`Dashboard`] serves them on a listener of its own, and only to browsers that have logged in.
+//! The forms of an admin run the command that they show, so both have the same checks and messages.
 
+mod actions;
 mod binder;
 mod calls;
+mod console;
 mod handle;
 mod login_file;
 mod logins;
 mod origin;
 mod pages;
+mod query;
 mod server;
 mod source;
 #[cfg(test)]
@@ -22,5 +26,6 @@ pub use self::handle::Dashboard;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::binder::Binder;
+    pub use crate::console::set_console_program;
     pub use crate::handle::open_with_binder;
 }

@@ -11,6 +11,8 @@ use sha2::{Digest, Sha256};
 pub(crate) const CODE_LIFETIME: Duration = Duration::from_secs(60);
 /// How long a browser stays logged in.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(30 * 86_400);
+/// The same for an admin, who can point a zone into the network of the node.
+const ADMIN_LIFETIME: Duration = Duration::from_secs(86_400);
 /// Maximum number of codes, and of tokens. A further one replaces the oldest.
 const MAX_GRANTS: usize = 64;
 
@@ -22,6 +24,8 @@ pub(crate) enum Access {
     ReadOnly,
     /// Also pinning, unpinning, removing, rolling back and purging.
     Full,
+    /// Also the forms, the setup of hosts, and the requests of visitors.
+    Admin,
 }
 
 /// The logins of a node. Codes are not stored.
@@ -51,7 +55,8 @@ impl Logins {
     /// Uses up a code, and returns a token with the same access.
     pub(crate) fn redeem(&mut self, code: &str, now: u64) -> Option<String> {
         let code = self.codes.remove(position(&self.codes, code, now)?);
-        Some(grant(&mut self.tokens, code.access, now, TOKEN_LIFETIME))
+        let lifetime = if code.access == Access::Admin { ADMIN_LIFETIME } else { TOKEN_LIFETIME };
+        Some(grant(&mut self.tokens, code.access, now, lifetime))
     }
 
     /// Returns what a token allows, if it is valid.
@@ -124,6 +129,14 @@ mod tests {
         let logins: Logins = serde_json::from_str(&stored).unwrap();
         assert_eq!(logins.access(&token, 30 * 86_400 - 1), Some(Access::ReadOnly));
         assert_eq!(logins.access(&token, 30 * 86_400), None);
+    }
+
+    #[test]
+    fn the_token_of_an_admin_lasts_a_day() {
+        let mut logins = Logins::default();
+        let code = logins.create_code(Access::Admin, 0);
+        let token = logins.redeem(&code, 0).unwrap();
+        assert_eq!([86_399, 86_400].map(|now| logins.access(&token, now)), [Some(Access::Admin), None]);
     }
 
     #[test]

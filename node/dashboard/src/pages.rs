@@ -3,10 +3,16 @@
 mod certificates;
 mod chart;
 mod content;
+mod explanation;
+mod form;
+mod job;
+mod map;
 mod money;
 mod network;
 mod overview;
 mod parts;
+mod requests;
+mod setup;
 mod website;
 mod websites;
 
@@ -14,17 +20,25 @@ use maud::{Markup, html};
 use pop_rpc::Pong;
 
 pub(crate) use self::content::ContentPage;
+pub(crate) use self::explanation::cache_now;
+pub(crate) use self::form::{admin_needed, first_forms, form_page};
 pub(crate) use self::money::MoneyPage;
 pub(crate) use self::network::NetworkPage;
 pub(crate) use self::overview::OverviewPage;
+pub(crate) use self::requests::request_page;
+pub(crate) use self::setup::HostSetup;
 pub(crate) use self::website::{WebsiteDetails, WebsitePage};
+use crate::console::ConsoleState;
+use crate::console::forms::{Effect, Form};
 use crate::logins::Access;
+use crate::query::url;
 use crate::view::{Action, PAGES, PERIODS, Page, View};
 
 /// What all pages know: the request, and the identity of the node.
 pub(crate) struct PageContext {
     view: View,
     access: Access,
+    console: ConsoleState,
     /// The time in seconds since 1970.
     now: u64,
     node: NodeIdentity,
@@ -42,7 +56,13 @@ struct NodeIdentity {
 }
 
 impl PageContext {
-    pub(crate) fn new(view: View, access: Access, now: u64, pong: Option<Pong>) -> Self {
+    pub(crate) fn new(
+        view: View,
+        access: Access,
+        console: ConsoleState,
+        now: u64,
+        pong: Option<Pong>,
+    ) -> Self {
         let node = match pong {
             Some(Pong::Own { peer_id, version, addresses, gateway, price, chain_id, .. }) => {
                 let has_play_money = chain_id.is_some_and(|chain| chain.starts_with("local:"));
@@ -50,13 +70,42 @@ impl PageContext {
             }
             Some(Pong::Peer { .. }) | None => NodeIdentity::default(),
         };
-        Self { view, access, now, node }
+        Self { view, access, console, now, node }
+    }
+
+    pub(crate) fn is_admin(&self) -> bool {
+        self.access == Access::Admin
+    }
+
+    fn may_use(&self, form: &Form) -> bool {
+        self.is_admin() && !(form.effect == Effect::Setup && self.console.has_fixed_setup)
+    }
+
+    fn is_free(&self) -> bool {
+        self.node
+            .price
+            .as_ref()
+            .is_none_or(|price| price.parse().is_ok_and(|price: pop_units::PricePerByte| price.is_free()))
+    }
+
+    /// Returns the link to a form with some values, if this login can use it. The last value is its subject.
+    fn form_link(&self, label: &str, form: &Form, values: &[(&str, &str)]) -> Markup {
+        let name = values
+            .last()
+            .filter(|_| label != form.title)
+            .map(|(_, subject)| format!("{label} {}", parts::text(subject)));
+        html! { @if self.may_use(form) { a.button href=(url("", &[&[("form", form.key)], values].concat())) aria-label=[name] { (label) } } }
+    }
+
+    /// The same with its title, for a host.
+    fn host_link(&self, form: &Form, host: &str) -> Markup {
+        self.form_link(form.title, form, &[("host", host)])
     }
 
     /// Returns the button for an action on `subject`, unless the login is read-only. The page asks `question` first.
     fn button(&self, verb: &str, subject: &str, action: &Action, question: Option<String>) -> Markup {
         html! {
-            @if self.access == Access::Full {
+            @if self.access != Access::ReadOnly {
                 button type="button" data-action=(action.link()) data-confirm=[question] aria-label={ (verb) " " (subject) } {
                     (verb)
                 }
@@ -87,22 +136,29 @@ pub(crate) fn layout(context: &PageContext, panels: &Markup) -> Markup {
     let PageContext { view, node, access, .. } = context;
     // Pages that list roots cost more, and their rows should not move under the pointer.
     let refresh_ms = match view.page.value {
+        _ if context.console.job.as_ref().is_some_and(|job| job.state.is_active()) => 500,
+        Page::Requests => 1000,
         Page::Overview | Page::Network => 2000,
-        Page::Content | Page::Money => 10_000,
+        Page::Content | Page::Money | Page::Add => 10_000,
     };
+    let form = view.form.as_deref().and_then(Form::find);
     let start = View { period: view.period, scope: view.scope.clone(), ..View::parse("") };
-    let title = view.site.as_deref().map_or_else(|| view.page.label.to_owned(), parts::text);
+    let title = view
+        .site
+        .as_deref()
+        .map_or_else(|| form.map_or(view.page.label, |form| form.title).to_owned(), parts::text);
     html! {
         header.top {
             span.brand { img src="icon.svg" alt="" width="26" height="26"; "pop" }
             nav aria-label="Pages" {
-                @for page in PAGES {
-                    @let current = (page == view.page).then_some("page");
+                @for page in PAGES.into_iter().filter(|page| context.is_admin() || !page.value.needs_admin()) {
+                    @let current = (page == view.page && form.is_none()).then_some("page");
                     a href=(start.link(|view| view.page = page)) aria-current=[current] { (page.label) }
                 }
             }
             span.session {
                 @if *access == Access::ReadOnly { span.tag { "read-only" } }
+                @if context.is_admin() { span.tag { "admin" } }
                 button type="button" data-action="logout" { "Log out" }
             }
         }

@@ -6,36 +6,43 @@ use std::time::Duration;
 
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
+use hyper::body::Incoming;
 use pop_http_server::internal::{Server as HttpServer, bearer_token};
 use pop_rpc::{Error, ErrorCode};
 use pop_task::unix_seconds;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
+use crate::actions::Outcome;
+use crate::console::{Console, ConsoleState, FormCommand};
 use crate::login_file::LoginFile;
 use crate::logins::Access;
 use crate::origin::{has_known_host, has_own_origin};
-use crate::source::{NodeSource, Outcome};
+use crate::query::field;
+use crate::source::NodeSource;
 use crate::view::{Action, View};
 
 /// Maximum number of connections. Further ones wait in the queue of the listener.
 const MAX_CONNECTIONS: usize = 128;
 /// How long a client may take to send its request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a connection may last. It carries one request, and a rollback waits for the members of the cluster.
-const CONNECTION_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long a connection may last. It carries one request, which can be an upload over a slow link.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(3600);
 
 const HTML: &str = "text/html; charset=utf-8";
 const TEXT: &str = "text/plain; charset=utf-8";
 /// The header with the number of warnings in the outcome of an action. The page does not hide such an outcome.
 const WARNINGS: HeaderName = HeaderName::from_static("pop-warnings");
 /// The files that need no login: path, type and content.
-const FILES: [(&str, &str, &str); 4] = [
+const FILES: [(&str, &str, &str); 5] = [
     ("/", HTML, include_str!("assets/frame.html")),
     ("/style.css", "text/css; charset=utf-8", include_str!("assets/style.css")),
     ("/dashboard.js", "text/javascript; charset=utf-8", include_str!("assets/dashboard.js")),
+    ("/files.js", "text/javascript; charset=utf-8", include_str!("assets/files.js")),
     ("/icon.svg", "image/svg+xml", include_str!("assets/icon.svg")),
 ];
+/// The paths that only an admin may use.
+const ADMIN_PATHS: [&str; 4] = ["/command", "/check", "/run", "/why"];
 /// The headers of all responses.
 const HEADERS: [(&str, &str); 6] = [
     ("cache-control", "no-store"),
@@ -56,6 +63,7 @@ pub(crate) struct Server {
     pub(crate) file: Arc<LoginFile>,
     pub(crate) hosts: Vec<String>,
     pub(crate) source: NodeSource,
+    pub(crate) console: Console,
 }
 
 impl Server {
@@ -67,16 +75,18 @@ impl Server {
             .without_keep_alive();
         let server = Arc::new(self);
         let preparing = Arc::clone(&server);
-        let service = hyper::service::service_fn(move |request: Request<hyper::body::Incoming>| {
-            let (server, head) = (server.clone(), request.into_parts().0);
-            async move { Ok::<_, Infallible>(server.respond(&head).await) }
+        let service = hyper::service::service_fn(move |request: Request<Incoming>| {
+            let server = Arc::clone(&server);
+            let (head, body) = request.into_parts();
+            async move { Ok::<_, Infallible>(server.respond(&head, body).await) }
         });
         let _ =
             tokio::join!(stop.run_until_cancelled(preparing.source.prepare()), http.serve(listener, service));
+        preparing.console.close().await;
     }
 
-    /// Answers a request. No request has a body.
-    pub(crate) async fn respond(&self, request: &Parts) -> Response<String> {
+    /// Answers a request. Only the body of an admin's upload is read.
+    async fn respond(&self, request: &Parts, body: Incoming) -> Response<String> {
         let (path, query) = (request.uri.path(), request.uri.query().unwrap_or_default());
         let is_change = request.method == Method::POST;
         if !has_known_host(&request.headers, &self.hosts) {
@@ -108,10 +118,20 @@ impl Server {
             return unauthorized("not logged in");
         };
         let result = match (is_change, path) {
-            (false, "/view") => {
-                let page = self.source.page(&View::parse(query), access, now).await;
-                return response(StatusCode::OK, HTML, page.into_string());
+            (false, "/view") => Ok(self.view(&View::parse(query), access, secret).await),
+            _ if ADMIN_PATHS.contains(&path) && access != Access::Admin => {
+                Err(Error::new(ErrorCode::Refused, "this needs a login from `pop dashboard --admin`"))
             }
+            (false, "/command") => {
+                FormCommand::draft(query).map(|command| text(StatusCode::OK, &command.line))
+            }
+            (false, "/check") => self.check_form(query).await,
+            (false, "/why") => Ok(response(
+                StatusCode::OK,
+                HTML,
+                self.source.why(field(query, "url").unwrap_or_default()).await.into_string(),
+            )),
+            (true, "/run") => self.run_form(query, body, secret).await,
             (false, _) => Err(Error::new(ErrorCode::NotFound, "no such page")),
             (true, "/logout") => {
                 self.file.logins().end(secret, now);
@@ -123,6 +143,33 @@ impl Server {
             (true, _) => async { self.source.perform(Action::parse(path, query)?).await }.await.map(success),
         };
         result.unwrap_or_else(failure)
+    }
+
+    async fn view(&self, view: &View, access: Access, login: &str) -> Response<String> {
+        let console = if access == Access::Admin {
+            self.console.state(view.job.as_deref(), login).await
+        } else {
+            ConsoleState::default()
+        };
+        response(
+            StatusCode::OK,
+            HTML,
+            self.source.page(view, access, console, unix_seconds()).await.into_string(),
+        )
+    }
+
+    /// Tells whether a form would start. A browser does not show a refusal that comes during its upload.
+    async fn check_form(&self, query: &str) -> Result<Response<String>, Error> {
+        let size = field(query, "size").and_then(|size| size.parse().ok()).unwrap_or(0);
+        self.console.check(&FormCommand::parse(query)?, size).await.map(|()| text(StatusCode::OK, ""))
+    }
+
+    /// Starts the command of a form, and answers with the ID of its job.
+    async fn run_form(&self, query: &str, body: Incoming, login: &str) -> Result<Response<String>, Error> {
+        self.console
+            .start(FormCommand::parse(query)?, body, login)
+            .await
+            .map(|job| text(StatusCode::OK, &job))
     }
 
     /// Exchanges a code for a token.

@@ -1,27 +1,28 @@
-//! The calls of the control API for each page and action.
+//! The calls of the control API for each page.
 
 use std::time::Duration;
 
 use futures::TryFutureExt;
 use futures::future::BoxFuture;
 use maud::Markup;
-use pop_rpc::internal::{delivery_warnings, unconfirmed_purge_warning, wildcard_warning};
 use pop_rpc::{
-    CheckStatus, ClusterDetails, ClusterStatus, Diagnosis, DiagnosisDetails, Error, ErrorCode, Extended,
-    History, HistoryParams, IncomeParams, ListPageParams, NoParams, PingParams, PurgeTarget, ReplicasParams,
-    ReplicatedRoot, Result, RootOrder, RootPage, RootParams, SiteParams, SiteRollbackOptions,
-    SiteRollbackParams, TransfersParams, Websites, WebsitesParams, ZoneEntry, ZoneExplainParams,
-    ZonePurgeParams,
+    AccessListParams, CheckStatus, ClusterDetails, ClusterStatus, Diagnosis, DiagnosisDetails, Error,
+    ErrorCode, Extended, History, HistoryParams, IncomeParams, ListPageParams, NoParams, PingParams,
+    ReplicasParams, ReplicatedRoot, RequestLines, RequestsParams, Result, RootOrder, RootPage, SiteParams,
+    TransfersParams, WebsiteEntry, Websites, WebsitesParams, ZoneEntry, ZoneExplainParams,
 };
 use pop_units::HumanDuration;
 use tokio::join;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use crate::actions::{self, Outcome};
 use crate::calls::Calls;
+use crate::console::ConsoleState;
 use crate::logins::Access;
 use crate::pages::{
-    self, ContentPage, MoneyPage, NetworkPage, OverviewPage, PageContext, WebsiteDetails, WebsitePage,
+    self, ContentPage, HostSetup, MoneyPage, NetworkPage, OverviewPage, PageContext, WebsiteDetails,
+    WebsitePage,
 };
 use crate::view::{Action, Page, Scope, View};
 
@@ -32,18 +33,14 @@ const DOCTOR_AGE: Duration = Duration::from_secs(60);
 /// How long other expensive results are reused.
 const NETWORK_AGE: Duration = Duration::from_secs(10);
 
+const SHOWN_REQUESTS: u16 = 100;
+
 /// The node whose pages are shown.
 pub(crate) struct NodeSource {
     calls: Box<dyn Calls>,
     doctor: Reused<Extended<Diagnosis, DiagnosisDetails>>,
     replicas: Reused<Vec<ReplicatedRoot>>,
     cluster: Reused<Extended<ClusterStatus, ClusterDetails>>,
-}
-
-/// What an action has done, with the warnings that the same command prints.
-pub(crate) struct Outcome {
-    pub(crate) message: String,
-    pub(crate) warnings: Vec<String>,
 }
 
 /// The last result of a call, with its time.
@@ -61,16 +58,32 @@ impl NodeSource {
     }
 
     /// Collects the results for a view, and renders it.
-    pub(crate) async fn page(&self, view: &View, access: Access, now: u64) -> Markup {
+    pub(crate) async fn page(&self, view: &View, access: Access, console: ConsoleState, now: u64) -> Markup {
+        if console.job.is_some() {
+            // Its command can have changed the findings.
+            self.doctor.forget();
+        }
+        let pong = limit(self.calls.ping(PingParams::default())).await.ok();
+        let context = PageContext::new(view.clone(), access, console, now, pong);
+        let panels = if (view.form.is_some() || view.page.value.needs_admin()) && access != Access::Admin {
+            pages::admin_needed()
+        } else if view.form.is_some() {
+            pages::form_page(&context)
+        } else if let Some(name) = &view.site {
+            self.website_page(name, view, &context, now).await
+        } else {
+            self.main_page(view, &context, now).await
+        };
+        pages::layout(&context, &panels)
+    }
+
+    async fn main_page(&self, view: &View, context: &PageContext, now: u64) -> Markup {
         let api = &*self.calls;
-        let context =
-            PageContext::new(view.clone(), access, now, limit(api.ping(PingParams::default())).await.ok());
         let statistics = || limit(api.statistics(NoParams {}));
         let doctor = || self.diagnosis(now).map_ok(|diagnosis| diagnosis.params);
-        if let Some(name) = &view.site {
-            return pages::layout(&context, &self.website_page(name, view, &context, now).await);
-        }
-        let panels = match view.page.value {
+        match view.page.value {
+            Page::Add => pages::first_forms("Add", context),
+            Page::Requests => pages::request_page(&self.requests(view).await, context),
             Page::Overview => {
                 let (diagnosis, statistics, history, websites, events, store) = join!(
                     doctor(),
@@ -80,7 +93,7 @@ impl NodeSource {
                     limit(api.events(NoParams {})),
                     limit(api.store(NoParams {})),
                 );
-                OverviewPage { diagnosis, statistics, history, websites, events, store }.render(&context)
+                OverviewPage { diagnosis, statistics, history, websites, events, store }.render(context)
             }
             Page::Content => {
                 let (roots, store, websites, certificates) = join!(
@@ -89,7 +102,7 @@ impl NodeSource {
                     self.websites(view),
                     limit(api.certificate_list(NoParams {})),
                 );
-                ContentPage { roots, store, websites, certificates }.render(&context)
+                ContentPage { roots, store, websites, certificates }.render(context)
             }
             Page::Network => {
                 let (diagnosis, statistics, transfers, peers, replicas, cluster, websites) = join!(
@@ -102,7 +115,7 @@ impl NodeSource {
                     self.websites(view),
                 );
                 NetworkPage { diagnosis, statistics, transfers, peers, replicas, cluster, websites }
-                    .render(&context)
+                    .render(context)
             }
             Page::Money => {
                 let (statistics, history, days, roots) = join!(
@@ -111,46 +124,47 @@ impl NodeSource {
                     limit(api.pay_income(IncomeParams::default())),
                     self.roots(RootOrder::Revenue, 10, None),
                 );
-                MoneyPage { statistics, history, days, roots }.render(&context)
+                MoneyPage { statistics, history, days, roots }.render(context)
             }
-        };
-        pages::layout(&context, &panels)
+        }
     }
 
-    /// Performs an action.
     pub(crate) async fn perform(&self, action: Action) -> Result<Outcome> {
-        let (api, mut warnings) = (&*self.calls, Vec::new());
-        let message = match action {
-            Action::Pin(root) => api.pin(RootParams { root }).await.map(|_| "pinned".to_owned())?,
-            Action::Unpin(root) => api.unpin(RootParams { root }).await.map(|_| "unpinned".to_owned())?,
-            Action::Remove(root) => format!("removed; {} freed", api.rm(RootParams { root }).await?.freed),
-            Action::Rollback { site, version } => {
-                let params = SiteRollbackParams { site, version: Some(version), no_fallback: false };
-                let mut options = SiteRollbackOptions::default();
-                options.keep_access = Some(true);
-                let change = api.site_rollback_with(Extended { params, options }).await?;
-                warnings = [change.warnings.clone(), delivery_warnings(&change)].concat();
-                format!("the site {} has the files of version {version}", change.current.site)
-            }
-            Action::Purge { zone } => {
-                let purge = api.zone_purge(ZonePurgeParams { zone, what: PurgeTarget::All }).await?;
-                warnings.extend(unconfirmed_purge_warning(&purge));
-                format!("purged {}", purge.zone)
-            }
-            Action::PurgePath { zone, path } => {
-                let purge =
-                    api.zone_purge(ZonePurgeParams { zone, what: PurgeTarget::Path(path.clone()) }).await?;
-                let wildcard = wildcard_warning(&path);
-                warnings.extend(wildcard.map(str::to_owned));
-                warnings.extend(unconfirmed_purge_warning(&purge));
-                if wildcard.is_some() {
-                    format!("the paths of {} that {path} would match as a pattern stay cached", purge.zone)
-                } else {
-                    format!("purged {path} of {}", purge.zone)
-                }
+        actions::perform(&*self.calls, action).await
+    }
+
+    /// Returns what the cache of a zone has for a URL; nothing if no zone has it.
+    pub(crate) async fn why(&self, url: String) -> Markup {
+        match limit(self.calls.zone_explain(ZoneExplainParams { url })).await {
+            Err(error) if error.code == ErrorCode::NotFound => Markup::default(),
+            result => pages::cache_now(&result),
+        }
+    }
+
+    /// Returns the latest requests that match the filter of a view.
+    async fn requests(&self, view: &View) -> Result<RequestLines> {
+        let mut params = RequestsParams::default();
+        params.after = Some(0);
+        params.limit = Some(SHOWN_REQUESTS);
+        params.search.clone_from(&view.search);
+        [params.host, params.status, params.cache] =
+            ["host", "status", "cache"].map(|name| view.values.get(name).cloned());
+        limit(self.calls.requests(params)).await
+    }
+
+    /// Collects what only an admin sees of a host.
+    async fn setup(&self, entry: &WebsiteEntry) -> HostSetup {
+        let mut params = AccessListParams::default();
+        params.host = entry.name.split('/').next().map(str::to_owned);
+        let sites = async {
+            if entry.kind == "site" {
+                limit(self.calls.site_list_with(NoParams {})).await
+            } else {
+                Ok(Vec::new())
             }
         };
-        Ok(Outcome { message, warnings })
+        let (access, sites) = join!(limit(self.calls.access_list(params)), sites);
+        HostSetup { access, sites }
     }
 
     /// Collects the results for the page of a site or a zone, and renders its panels.
@@ -188,7 +202,8 @@ impl NodeSource {
                 explanation,
             )
         };
-        WebsitePage { websites, diagnosis, certificates, details }.render(&entry, context)
+        let setup = if context.is_admin() { Some(self.setup(&entry).await) } else { None };
+        WebsitePage { websites, diagnosis, certificates, details, setup }.render(&entry, context)
     }
 
     /// Returns the result of `doctor`. It is renewed sooner while there are problems, or after a warning.
@@ -232,6 +247,7 @@ impl NodeSource {
         (params.order, params.limit) = (order, Some(count));
         if let Some(view) = view {
             (params.search, params.cursor) = (view.search.clone(), view.cursor.clone());
+            params.without_sites = Some(true);
         }
         limit(self.calls.list_page(params)).await
     }
@@ -240,6 +256,13 @@ impl NodeSource {
 impl<T: Clone> Reused<T> {
     fn new() -> Self {
         Self(Mutex::new(None))
+    }
+
+    /// Drops the last result, unless a call is renewing it.
+    fn forget(&self) {
+        if let Ok(mut last) = self.0.try_lock() {
+            *last = None;
+        }
     }
 
     /// Returns the last result if it is younger than its `age`, and else runs `call`. Concurrent requests share one call.

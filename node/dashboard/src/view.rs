@@ -1,8 +1,14 @@
 //! What a request asks for: a view of a page, or an action. Both are written to URLs and read from them here.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use pop_rpc::{CidText, Error, ErrorCode, Result, RootOrder};
+
+use crate::query::{field, url};
+
+/// The values that a URL can have for a form, or for the filter of requests.
+const VALUES: [&str; 5] = ["host", "path", "name", "status", "cache"];
 
 /// One of several alternatives that a URL can name. The first one of a table is the default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,23 +24,28 @@ pub(crate) enum Page {
     Content,
     Network,
     Money,
+    Requests,
+    Add,
 }
 
-pub(crate) const PAGES: [Choice<Page>; 4] = [
+pub(crate) const PAGES: [Choice<Page>; 6] = [
     Choice { key: "overview", label: "Overview", value: Page::Overview },
+    Choice { key: "live", label: "Requests", value: Page::Requests },
     Choice { key: "content", label: "Content", value: Page::Content },
     Choice { key: "network", label: "Network", value: Page::Network },
     Choice { key: "money", label: "Money", value: Page::Money },
+    Choice { key: "add", label: "Add", value: Page::Add },
 ];
-pub(crate) const PERIODS: [Choice<Duration>; 4] = [
+pub(crate) const PERIODS: [Choice<Duration>; 5] = [
     Choice { key: "Hour", label: "last hour", value: Duration::from_secs(3600) },
     Choice { key: "Day", label: "last 24 hours", value: Duration::from_secs(86_400) },
+    Choice { key: "Week", label: "last 7 days", value: Duration::from_secs(7 * 86_400) },
     Choice { key: "Month", label: "last 30 days", value: Duration::from_secs(30 * 86_400) },
     Choice { key: "Year", label: "last 365 days", value: Duration::from_secs(365 * 86_400) },
 ];
 pub(crate) const ORDERS: [Choice<RootOrder>; 5] = [
-    Choice { key: "served", label: "Most served", value: RootOrder::Served },
     Choice { key: "used", label: "Last used", value: RootOrder::Used },
+    Choice { key: "served", label: "Most served", value: RootOrder::Served },
     Choice { key: "added", label: "Newest", value: RootOrder::Added },
     Choice { key: "size", label: "Largest", value: RootOrder::Size },
     Choice { key: "revenue", label: "Revenue", value: RootOrder::Revenue },
@@ -53,6 +64,11 @@ pub(crate) struct View {
     pub(crate) scope: Scope,
     /// The URL of that zone which is explained.
     pub(crate) url: Option<String>,
+    /// The form that is shown instead of `page`.
+    pub(crate) form: Option<String>,
+    /// The job that it has started.
+    pub(crate) job: Option<String>,
+    pub(crate) values: BTreeMap<&'static str, String>,
 }
 
 /// The members whose requests are summed.
@@ -72,6 +88,12 @@ pub(crate) enum Action {
     Rollback { site: String, version: u64 },
     Purge { zone: String },
     PurgePath { zone: String, path: String },
+}
+
+impl Page {
+    pub(crate) const fn needs_admin(self) -> bool {
+        matches!(self, Self::Requests | Self::Add)
+    }
 }
 
 impl Scope {
@@ -102,6 +124,9 @@ impl View {
                 key.strip_prefix("in-").map_or(Scope::Node, |place| Scope::Place(place.to_owned()))
             }),
             url: field(query, "url"),
+            form: field(query, "form"),
+            job: field(query, "job"),
+            values: VALUES.into_iter().filter_map(|name| Some((name, field(query, name)?))).collect(),
         }
     }
 
@@ -119,8 +144,18 @@ impl View {
             ("site", view.site.as_deref()),
             ("scope", scope.as_deref()),
             ("url", view.url.as_deref()),
+            ("form", view.form.as_deref()),
+            ("job", view.job.as_deref()),
         ];
-        url("", &fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect::<Vec<_>>())
+        let values = view.values.iter().map(|(name, value)| (*name, value.as_str()));
+        url(
+            "",
+            &fields
+                .into_iter()
+                .filter_map(|(name, value)| Some((name, value?)))
+                .chain(values)
+                .collect::<Vec<_>>(),
+        )
     }
 }
 
@@ -157,14 +192,4 @@ impl Action {
             Self::PurgePath { zone, path } => url("purge-path", &[("zone", zone), ("path", path)]),
         }
     }
-}
-
-/// Returns a field of a query, unless it is blank.
-fn field(query: &str, name: &str) -> Option<String> {
-    let (_, value) = form_urlencoded::parse(query.as_bytes()).find(|(key, _)| key == name)?;
-    Some(value.trim().to_owned()).filter(|value| !value.is_empty())
-}
-
-fn url(path: &str, fields: &[(&str, &str)]) -> String {
-    format!("{path}?{}", form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish())
 }

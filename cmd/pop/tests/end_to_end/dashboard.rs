@@ -1,5 +1,7 @@
 //! The dashboard of real nodes: its links, its numbers, and a session in a browser.
 
+mod console;
+
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::{Command, Stdio};

@@ -1,5 +1,7 @@
 // Logs in, keeps the page current, and sends its actions. The node renders all HTML.
 
+import { fromDrop, fromFiles } from "./files.js";
+
 /** The key of the token in the storage. A proxy may serve several nodes under one origin. */
 const TOKEN = `pop-token:${location.pathname}`;
 /** The time between two requests while the node does not answer, in milliseconds. */
@@ -15,6 +17,10 @@ const timers = { refresh: 0, notice: 0 };
 let loading = new AbortController();
 /** When the page was last received. */
 let updated = Date.now();
+/** @type {WeakMap<Element, Blob>} The upload of each form. */
+const uploads = new WeakMap();
+/** Whether a form is being sent. */
+let isSending = false;
 
 /** @param {string} id */
 function element(id) {
@@ -34,7 +40,8 @@ async function send(url, options, secret = localStorage.getItem(TOKEN)) {
 
 /** @param {string} message */
 function sentence(message) {
-  return message && `${message.charAt(0).toUpperCase()}${message.slice(1)}.`;
+  // A host name or a CID keeps its case.
+  return message && `${message.replace(/^[a-z](?![^ ]*[\d.])/, (letter) => letter.toUpperCase())}.`;
 }
 
 /**
@@ -67,6 +74,7 @@ function update(old, fresh) {
     old.nodeValue = fresh.nodeValue;
     return;
   }
+  if (old.matches("[data-scripted], [data-live]:has([open], .why:hover, :focus-visible)")) return;
   const before = old.getAttribute("value");
   for (const name of old.getAttributeNames()) {
     if (name !== "open" && !fresh.hasAttribute(name)) old.removeAttribute(name);
@@ -90,6 +98,7 @@ function localize(page) {
     const local = (/** @type {string} */ _, /** @type {string} */ seconds) => (seconds ? medium : short).format(time);
     label.textContent = (label.textContent ?? "").replace(/^\d\d:\d\d(:\d\d)? UTC/, local);
   }
+  for (const label of page.querySelectorAll("time")) label.textContent = medium.format(new Date(label.dateTime));
 }
 
 /** @param {string} html */
@@ -98,10 +107,16 @@ function show(html) {
   template.innerHTML = html;
   localize(template.content);
   const focused = document.activeElement;
+  const earlierForm = currentForm();
   patch(view, template.content);
   // An element that was moved has lost the focus.
   if (focused instanceof HTMLElement && focused !== document.activeElement) {
     (focused.isConnected ? focused : view.querySelector("main"))?.focus({ preventScroll: true });
+  }
+  const form = currentForm();
+  if (form && form !== earlierForm) {
+    [...form.querySelectorAll("input")].find((input) => input.required && !input.value)?.focus();
+    void showCommand();
   }
   element("login").hidden = html !== "";
   document.title = view.querySelector("main")?.dataset.title ?? "Log in · pop";
@@ -120,7 +135,12 @@ function showProblem(problem) {
   view.classList.toggle("stale", problem !== "");
 }
 
-/** Loads the page, and does so again as long as the tab is visible. */
+/** Returns whether the page is kept current. The node records requests only while it is asked for them. */
+function isWatched() {
+  return !document.hidden || view.querySelector("[data-live]") !== null;
+}
+
+/** Loads the page, and does so again as long as it is watched. */
 async function refresh() {
   clearTimeout(timers.refresh);
   loading.abort();
@@ -142,7 +162,7 @@ async function refresh() {
     if (signal.aborted) return;
     showProblem("The node does not answer.");
   }
-  if (!document.hidden) timers.refresh = setTimeout(refresh, pause);
+  if (isWatched()) timers.refresh = setTimeout(refresh, pause);
 }
 
 /** Exchanges the code in the address for a token, if there is one, and loads the page. */
@@ -200,15 +220,139 @@ async function act(button, action = button.dataset.action ?? "") {
 
 /** @param {string} search */
 async function go(search) {
-  const page = () => ["page", "site"].map((name) => new URLSearchParams(location.search).get(name)).join();
+  const page = () => ["page", "site", "form", "job"].map((name) => new URLSearchParams(location.search).get(name)).join();
   const before = page();
   history.pushState(null, "", search);
+  for (const row of view.querySelectorAll("[data-live] [open]")) row.removeAttribute("open");
   notify("");
   await refresh();
   if (page() !== before) scrollTo(0, 0);
 }
 
+/** @returns {HTMLFormElement | null} */
+function currentForm() {
+  return view.querySelector("form[data-run]");
+}
+
+/** @param {HTMLFormElement} form */
+function queryOf(form) {
+  return `?${new URLSearchParams([...new FormData(form)].map(([name, value]) => [name, String(value)]))}`;
+}
+
+/** Shows the command for the values that the form has now. */
+async function showCommand() {
+  const form = currentForm();
+  if (!form) return;
+  const query = queryOf(form);
+  const answer = await send(`command${query}`, {}).catch(() => null);
+  if (answer?.ok && form.isConnected && query === queryOf(form)) element("command").textContent = answer.text;
+}
+
+/** @param {() => import("./files.js").Upload | Promise<import("./files.js").Upload>} read */
+async function choose(read) {
+  const form = currentForm();
+  const name = form?.elements.namedItem("folder");
+  if (!form || !(name instanceof HTMLInputElement)) return;
+  const label = element("chosen");
+  name.value = "";
+  label.textContent = "Reading…";
+  try {
+    const upload = await read();
+    uploads.set(form, upload.body);
+    name.value = upload.name;
+    label.textContent = upload.summary;
+  } catch (error) {
+    label.textContent = `Cannot use these files: ${error instanceof Error ? error.message : error}`;
+  }
+  await showCommand();
+}
+
+/**
+ * Posts a body, and shows the progress, which `fetch` cannot report.
+ * @param {string} url
+ * @param {Blob | undefined} body
+ * @returns {Promise<{ ok: boolean, text: string }>}
+ */
+function post(url, body) {
+  return new Promise((resolve, reject) => {
+    const request = new XMLHttpRequest();
+    request.open("POST", url);
+    request.setRequestHeader("Authorization", `Bearer ${localStorage.getItem(TOKEN)}`);
+    request.upload.onprogress = ({ loaded, total }) => notify(`Uploading… ${Math.floor((100 * loaded) / total)} %`);
+    request.onload = () => {
+      const isOwn = request.getResponseHeader("content-type")?.startsWith("text/plain");
+      resolve({ ok: request.status === 200, text: isOwn ? request.responseText : `a proxy has answered with status ${request.status}` });
+    };
+    request.onerror = reject;
+    request.send(body);
+  });
+}
+
+/**
+ * Starts the command of a form, and shows its job.
+ * @param {HTMLFormElement} form
+ */
+async function run(form) {
+  if (isSending) return;
+  isSending = true;
+  const query = queryOf(form);
+  const body = uploads.get(form);
+  const place = new URLSearchParams(location.search);
+  try {
+    const checked = await send(`check${query}&size=${body?.size ?? 0}`, {});
+    const { ok, text } = checked.ok ? await post(`run${query}`, body) : checked;
+    if (!ok) return notify(sentence(text), "bad");
+    place.set("job", text);
+    await go(`?${place}`);
+  } catch {
+    const cause = body ? "If the files have changed since you chose them, choose them again." : "";
+    notify(`The node has not answered, so the outcome is unknown. ${cause}`, "bad");
+  } finally {
+    isSending = false;
+  }
+}
+
+/**
+ * Loads the rest of a row that was opened.
+ * @param {Event} event
+ */
+async function showMore({ target }) {
+  if (!(target instanceof HTMLDetailsElement && target.open && target.dataset.more)) return;
+  const answer = await send(target.dataset.more, {}).catch(() => null);
+  if (answer?.ok && target.lastElementChild) target.lastElementChild.innerHTML = answer.text;
+}
+
+/** @param {string} text */
+async function copy(text) {
+  try {
+    await navigator.clipboard.writeText(text);
+    notify("Copied.");
+  } catch {
+    notify("The browser does not allow that. Select the text instead.", "warn");
+  }
+}
+
+view.addEventListener("toggle", showMore, true);
+view.addEventListener("input", showCommand);
+view.addEventListener("change", ({ target }) => {
+  if (!(target instanceof HTMLInputElement && target.files)) return;
+  const files = [...target.files];
+  // Otherwise the same folder could not be chosen again.
+  target.value = "";
+  void choose(() => fromFiles(files));
+});
+addEventListener("dragover", (event) => document.getElementById("drop") && event.preventDefault());
+addEventListener("drop", (event) => {
+  const dropped = event.dataTransfer;
+  if (!dropped?.types.includes("Files")) return;
+  event.preventDefault();
+  void choose(() => fromDrop(dropped));
+});
+addEventListener("beforeunload", (event) => isSending && event.preventDefault());
 view.addEventListener("click", (event) => {
+  const data = event.target instanceof HTMLButtonElement ? event.target.dataset : {};
+  if ("back" in data) history.back();
+  if (data.copy) void copy(data.copy);
   const target = event.target instanceof Element ? event.target.closest("a[href^='?'], [data-action]") : null;
   if (target instanceof HTMLButtonElement) void act(target);
   if (target instanceof HTMLAnchorElement && !(event.ctrlKey || event.metaKey || event.shiftKey)) {
@@ -219,11 +363,11 @@ view.addEventListener("click", (event) => {
 view.addEventListener("submit", (event) => {
   event.preventDefault();
   const form = /** @type {HTMLFormElement} */ (event.target);
-  const query = `?${new URLSearchParams([...new FormData(form)].map(([name, value]) => [name, String(value)]))}`;
-  void (form.dataset.post ? act(form, form.dataset.post + query) : go(query));
+  if (form === currentForm()) void run(form);
+  else void (form.dataset.post ? act(form, form.dataset.post + queryOf(form)) : go(queryOf(form)));
 });
 // This event also follows a new link that is pasted into an open tab.
 addEventListener("popstate", start);
 addEventListener("storage", refresh);
-document.addEventListener("visibilitychange", () => (document.hidden ? clearTimeout(timers.refresh) : refresh()));
+document.addEventListener("visibilitychange", () => (isWatched() ? refresh() : clearTimeout(timers.refresh)));
 void start();

@@ -8,6 +8,7 @@ use pop_units::ByteCount;
 use time::OffsetDateTime;
 use time::macros::format_description;
 
+use super::PageContext;
 use super::parts::{count, duration, latency, rounded};
 
 /// The height of a chart and the width of a column, in the units of the drawing.
@@ -72,10 +73,16 @@ pub(super) const EARNINGS: Chart<HistoryRow> = Chart::amounts(&[("earned", "mone
     let amounts: Option<Vec<_>> = rows.iter().map(|row| Some(row.earned_atto?.get())).collect();
     Some(vec![sum(amounts?.into_iter())])
 });
-pub(super) const REQUESTS: Chart<WebsiteRow> =
-    Chart::amounts(&[("hits", "first"), ("others", "second")], Unit::Count, |rows| {
-        values(rows, |all| [all.hits, all.requests.saturating_sub(all.hits)])
-    });
+pub(super) const REQUESTS: Chart<WebsiteRow> = Chart::amounts(
+    &[("hits", "first"), ("others", "second"), ("server errors", "failure")],
+    Unit::Count,
+    |rows| {
+        values(rows, |all| {
+            let rest = all.requests.saturating_sub(all.status_5xx);
+            [all.hits.min(rest), rest.saturating_sub(all.hits), all.status_5xx]
+        })
+    },
+);
 pub(super) const SERVED: Chart<WebsiteRow> =
     Chart::amounts(&[("saved", "first"), ("others", "second")], Unit::Bytes, |rows| {
         values(rows, |all| [all.saved.get(), all.served.saturating_sub(all.saved).get()])
@@ -157,7 +164,8 @@ impl<R> Chart<R> {
     fn columns(&self, period: &Period<'_, R>) -> (Vec<Column>, u64) {
         let &Period { from_s, to_s, rows, start, .. } = period;
         let step_s = period.step_s.max(1);
-        let steps = (to_s.saturating_sub(rows.first().map_or(from_s, start)) / step_s).max(MIN_STEPS);
+        let steps = (to_s.saturating_sub(rows.first().map_or(from_s, start)) / step_s)
+            .max(MIN_STEPS.min(to_s.saturating_sub(from_s) / step_s));
         let multiple = if step_s == DAY { 7 } else { 1 };
         let merged =
             if steps > MAX_COLUMNS + 1 { steps.div_ceil(multiple * MAX_COLUMNS) * multiple } else { 1 };
@@ -266,6 +274,18 @@ impl<'a> From<&'a Websites> for Period<'a, WebsiteRow> {
             rows,
             start: |row| row.start_s,
         }
+    }
+}
+
+/// Returns the name of the chosen period, and says if its records begin later, as its chart does.
+pub(super) fn period_label<'a, R: 'a>(period: impl Into<Period<'a, R>>, context: &PageContext) -> String {
+    let Period { rows, start, step_s, .. } = period.into();
+    let chosen = context.view.period;
+    match rows.first().map(|row| context.now.saturating_sub(start(row))) {
+        Some(age) if age + 2 * step_s < chosen.value.as_secs() => {
+            format!("records of the last {}", duration(age.max(1)))
+        }
+        Some(_) | None => chosen.label.to_owned(),
     }
 }
 

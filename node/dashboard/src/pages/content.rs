@@ -1,18 +1,15 @@
 //! The content page: sites and zones, roots, certificates, and the comparison of eviction policies.
 
 use maud::{Markup, html};
-use pop_rpc::{CertificateEntry, RefEntry, Result, RootPage, StoreStatistics, Websites, ZoneBody};
+use pop_rpc::{CertificateEntry, RefEntry, Result, RootOrder, RootPage, StoreStatistics, Websites, ZoneBody};
 
 use super::certificates::certificate_panel;
 use super::parts::{
-    age, amount, card, count, external_link, panel, percent, root_name, short_id, size, table, text,
-    unavailable,
+    age, amount, card, count, external_link, percent, root_name, short_id, size, table, text, unavailable,
 };
 use super::{PageContext, websites};
 use crate::view::{Action, ORDERS};
 
-/// The entry that only the root of a version of a site has. Its other entry has the name of the site.
-const SITE_VARIANTS: &str = ".pop-variants";
 /// The number of sampled uses from which a policy is recommended.
 const MIN_SAMPLE: u64 = 200;
 /// The gain in hit ratio from which a policy is recommended.
@@ -30,10 +27,10 @@ impl ContentPage {
     pub(crate) fn render(&self, context: &PageContext) -> Markup {
         let usage = self.store.as_ref().map(|store| format!("{} of {} used", store.used, store.capacity));
         html! {
-            @if let Ok(all) = &self.websites { (websites::list(all, context)) }
+            @if let Ok(all) = &self.websites { (websites::gaps(all)) (websites::list(all, context)) }
             (card("Stored content", &usage.unwrap_or_default(), &self.root_list(context)))
             (certificate_panel(&self.certificates, context.now))
-            (panel("Eviction policies", "hit ratio on a sample, since the start", &self.store, policies))
+            @if let Ok(store) = &self.store { (policies(store)) }
         }
     }
 
@@ -42,8 +39,12 @@ impl ContentPage {
         let empty = match (&view.search, &view.cursor) {
             (Some(_), _) => "no name or root matches this search",
             (None, Some(_)) => "there is no more content",
-            (None, None) => "nothing is stored yet. `pop add ./photos` adds a directory",
+            (None, None) => "nothing is stored apart from sites. `pop add ./photos` adds a directory",
         };
+        let roots = || self.roots.iter().flat_map(|page| &page.roots);
+        let has_revenue =
+            !context.is_free() || self.roots.as_ref().is_ok_and(|page| !page.stored_revenue_atto.is_zero());
+        let is_shown = [true, true, roots().any(|root| !root.served.is_zero()), has_revenue, true, true];
         let revenue = if context.node.has_play_money { "#Revenue (play money)" } else { "#Revenue" };
         html! {
             div.toolbar {
@@ -53,7 +54,7 @@ impl ContentPage {
                     input #search type="search" name="search" value=[&view.search] aria-label="Name or root" placeholder="Site, zone, name or root";
                     button { "Search" }
                 }
-                nav.choices aria-label="Order" { @for order in ORDERS {
+                nav.choices aria-label="Order" { @for order in ORDERS.into_iter().filter(|order| has_revenue || order.value != RootOrder::Revenue) {
                     @let current = (order == view.order).then_some("true");
                     a href=(view.link(|view| (view.order, view.cursor) = (order, None))) aria-current=[current] { (order.label) }
                 } }
@@ -61,8 +62,8 @@ impl ContentPage {
             @match &self.roots {
                 Ok(page) => {
                     @let body = |root: &RefEntry| page.zone_bodies.iter().find(|body| body.root == root.root);
-                    @let rows = page.roots.iter().map(|root| (format!("root-{}", root.root), root_row(root, body(root), context)));
-                    (table(&["Name", "#Size", "#Served", revenue, "#Last used", ""], rows.collect(), empty))
+                    @let rows = page.roots.iter().map(|root| (format!("root-{}", root.root), select(root_row(root, body(root), context), is_shown)));
+                    (table(&select(vec!["Name", "#Size", "#Served", revenue, "#Last used", ""], is_shown), rows.collect(), empty))
                 }
                 Err(error) => { (unavailable(error)) }
             }
@@ -78,14 +79,12 @@ impl ContentPage {
     }
 }
 
+/// Returns the cells of the columns that are shown.
+fn select<T>(cells: Vec<T>, is_shown: [bool; 6]) -> Vec<T> {
+    cells.into_iter().zip(is_shown).filter_map(|(cell, is_shown)| is_shown.then_some(cell)).collect()
+}
+
 fn root_row(root: &RefEntry, body: Option<&ZoneBody>, context: &PageContext) -> Vec<Markup> {
-    let site = match root.keys.as_slice() {
-        [first, second] if root.pinned => [(first, second), (second, first)]
-            .into_iter()
-            .find(|(key, _)| *key == SITE_VARIANTS)
-            .map(|(_, site)| site),
-        _ => None,
-    };
     let name = body.map_or_else(|| root_name(root), |body| text(&format!("{} {}", body.zone, body.path)));
     let url = context
         .node
@@ -116,8 +115,7 @@ fn root_row(root: &RefEntry, body: Option<&ZoneBody>, context: &PageContext) -> 
     };
     vec![
         html! {
-            @if let Some(site) = site { a.name href=(websites::link(site, context)) { "A version of " bdi { (text(site)) } } }
-            @else { (external_link(&name, url.as_deref())) }
+            (external_link(&name, url.as_deref()))
             div.detail {
                 (short_id(&root.root.to_string()))
                 @if root.pinned { span.tag.good { "pinned" } }
@@ -126,38 +124,35 @@ fn root_row(root: &RefEntry, body: Option<&ZoneBody>, context: &PageContext) -> 
             }
         },
         size(root.size),
-        html! { @if root.served.is_zero() && (site.is_some() || body.is_some()) { "–" } @else { (size(root.served)) } },
+        html! { @if root.served.is_zero() && body.is_some() { "–" } @else { (size(root.served)) } },
         amount(root.revenue_atto),
         html! { (age(root.last_used_s, context.now)) },
-        html! { @if site.is_none() {
+        html! {
             @if root.pinned { (context.button("Unpin", &name, &Action::Unpin(root.root), None)) }
-            @else { (context.button("Pin", &name, &Action::Pin(root.root), None)) }
+            @else if root.complete && body.is_none() { (context.button("Pin", &name, &Action::Pin(root.root), None)) }
             (removal)
-        } },
+        },
     ]
 }
 
-/// Returns the hit ratios that the policies have, or would have had, as bars, and the advice that follows.
+/// Returns the hit ratios of the policies as bars, if another one would have been clearly better.
 fn policies(store: &StoreStatistics) -> Markup {
     let best = store.shadows.iter().max_by(|one, other| one.hit_ratio.total_cmp(&other.hit_ratio));
     let better = best.filter(|best| best.hit_ratio >= store.sampled.hit_ratio + MIN_GAIN);
     let shadows = store.shadows.iter().map(|shadow| (format!("{} (simulated)", shadow.policy), shadow));
-    html! {
-        @if store.sampled.requests == 0 { p.none { "The node compares policies as soon as content is requested." } } @else {
-            div.policies {
-                @for (name, policy) in [(format!("{} (in use)", store.policy), &store.sampled)].into_iter().chain(shadows) {
-                    span { (name) }
-                    progress aria-label=(name) value=(policy.hit_ratio) {}
-                    span { (percent(Some(policy.hit_ratio))) }
-                    span.soft { (percent(Some(policy.byte_hit_ratio))) " of bytes" }
-                }
+    let Some(better) = better.filter(|_| store.sampled.requests >= MIN_SAMPLE) else {
+        return Markup::default();
+    };
+    let body = html! {
+        div.policies {
+            @for (name, policy) in [(format!("{} (in use)", store.policy), &store.sampled)].into_iter().chain(shadows) {
+                span { (name) }
+                progress aria-label=(name) value=(policy.hit_ratio) {}
+                span { (percent(Some(policy.hit_ratio))) }
+                span.soft { (percent(Some(policy.byte_hit_ratio))) " of bytes" }
             }
-            p.foot { span {
-                @if store.sampled.requests < MIN_SAMPLE { "The sample is too small for advice: " (store.sampled.requests) " of " (MIN_SAMPLE) " uses." }
-                @else if let Some(better) = better {
-                    (better.policy) " would have had more hits. To switch: " code { "pop config set eviction " (better.policy) }
-                } @else { "No other policy would have had clearly more hits." }
-            } }
         }
-    }
+        p.foot { span { (better.policy) " would have had more hits. To switch: " code { "pop config set eviction " (better.policy) } } }
+    };
+    card("Eviction policies", "hit ratio on a sample, since the start", &body)
 }

@@ -8,6 +8,7 @@ use pop_rpc::{
     Result, Statistics, Transfer, TransferDirection, Websites,
 };
 
+use super::map::{member_name, network_map};
 use super::parts::{
     MAX_ROWS, age, amount, bar, card, count, duration, figure, more, panel, percent, short_id, size, table,
     text, unavailable,
@@ -47,10 +48,11 @@ impl NetworkPage {
             .unwrap_or_default();
         let has_peers = !self.peers.as_ref().is_ok_and(Vec::is_empty);
         html! {
+            @if let Ok(cluster) = &self.cluster { (network_map(&cluster.options, context)) }
             @if !self.cluster.as_ref().is_ok_and(|cluster| cluster.params.members.is_empty()) {
                 (panel("Cluster", "since the start of each node", &self.cluster, |cluster| cluster_table(&cluster.params, roster, context.now)))
             }
-            @if let Ok(all) = &self.websites { (websites::places(all, context)) }
+            @if let Ok(all) = &self.websites { (websites::gaps(all)) (websites::places(all, context)) }
             (card("Connection", "now", &reach))
             @if has_peers || !self.transfers.as_ref().is_ok_and(Vec::is_empty) {
                 (panel("Transfers", "now", &self.transfers, |transfers| transfer_table(transfers, context)))
@@ -128,11 +130,6 @@ fn cluster_table(cluster: &ClusterStatus, roster: &[NamedMember], now: u64) -> M
         }
         (table(&["Member", "Place", "#Requests", "#Hits", "#Sent", "#Disk"], members.iter().enumerate().map(row).collect(), ""))
     }
-}
-
-/// Returns the name of a member. That of a member with the seed is its ordinal.
-fn member_name(member: &NamedMember) -> Markup {
-    html! { bdi.name { @if member.name.parse::<u32>().is_ok() { "Node " } (text(&member.name)) } }
 }
 
 /// Returns the peers with the most traffic.

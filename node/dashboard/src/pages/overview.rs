@@ -5,8 +5,10 @@ use pop_rpc::{
     CheckStatus, Diagnosis, History, NodeEvent, NodeEventKind, Result, Statistics, StoreStatistics, Websites,
 };
 
+use super::form::first_forms;
 use super::parts::{
-    age, amount, bar, card, count, duration, figure, panel, percent, sentence, size, unavailable, verdict,
+    MAX_ROWS, age, amount, bar, card, count, duration, figure, panel, percent, sentence, size, text,
+    unavailable, verdict,
 };
 use super::{PageContext, chart, websites};
 
@@ -14,11 +16,14 @@ use super::{PageContext, chart, websites};
 const MAX_EVENTS: usize = 8;
 /// What to try with a new node: purpose and command.
 const FIRST_STEPS: [(&str, &str); 4] = [
-    ("Publish a website", "pop site deploy www.example.org ./dist"),
-    ("Cache another server", "pop zone add cdn.example.org --origin URL"),
+    ("Publish a website", "pop serve www.example.org ./dist"),
+    ("Add sites and applications on this page", "pop dashboard --admin"),
     ("Send files to another machine", "pop share ./photos"),
     ("See a busy node", "pop demo --dashboard"),
 ];
+
+/// The checks that do not matter while a node has no job.
+const PEER_CHECKS: [&str; 2] = ["peers", "ports"];
 
 /// The results that the overview shows.
 pub(crate) struct OverviewPage {
@@ -33,17 +38,19 @@ pub(crate) struct OverviewPage {
 impl OverviewPage {
     pub(crate) fn render(&self, context: &PageContext) -> Markup {
         let all = self.websites.as_ref().ok().filter(|all| !all.websites.is_empty());
-        let is_unused = all.is_none()
+        let is_unused = self.websites.is_ok()
+            && all.is_none()
             && self.store.as_ref().is_ok_and(|store| store.refs == 0 && store.private.is_zero());
         let steps = html! {
             ul.steps { @for (purpose, command) in FIRST_STEPS { li { (purpose) code.command { (command) } } } }
         };
         html! {
-            (self.health())
-            @if is_unused { (card("What to try first", "this node stores nothing yet", &steps)) }
+            (self.health(is_unused))
+            @if is_unused && context.is_admin() { (first_forms("What to try first", context)) }
+            @else if is_unused { (card("What to try first", "this node stores nothing yet", &steps)) }
             @if let Some(all) = all {
                 (websites::toolbar(&html! { h2 { "Websites" } }, all, context))
-                div.columns #website-charts { (websites::charts(all, context.view.period.label)) }
+                div.columns #website-charts { (websites::charts(all, &chart::period_label(all, context))) }
                 (websites::list(all, context))
                 div.toolbar #node { h2 { "This node" } }
             } @else {
@@ -56,30 +63,45 @@ impl OverviewPage {
     }
 
     /// Returns the worst finding in one sentence with its next step, and the other problems below it.
-    fn health(&self) -> Markup {
+    fn health(&self, is_unused: bool) -> Markup {
         let findings = self.diagnosis.iter().flat_map(|diagnosis| &diagnosis.findings);
         let mut problems: Vec<_> = findings.filter(|finding| finding.status != CheckStatus::Ok).collect();
+        problems.retain(|finding| !(is_unused && PEER_CHECKS.contains(&finding.check.as_str())));
         problems.sort_by_key(|finding| finding.status != CheckStatus::Error);
         let class = |status| if status == CheckStatus::Error { "bad" } else { "warn" };
-        let state = problems
-            .first()
-            .map_or(if self.diagnosis.is_ok() { "good" } else { "warn" }, |worst| class(worst.status));
+        let failing: Vec<_> = self
+            .websites
+            .iter()
+            .flat_map(|all| &all.websites)
+            .filter(|entry| websites::fails_visitors(entry))
+            .collect();
+        let state = match problems.first() {
+            _ if !failing.is_empty() => "bad",
+            Some(worst) => class(worst.status),
+            None if self.diagnosis.is_err() => "warn",
+            None if is_unused => "idle",
+            None => "good",
+        };
         html! {
             section.card.health.(state) #health aria-label="Health" {
                 div {
+                    @if let Some((first, others)) = failing.split_first() {
+                        p.verdict { "Visitors of " (text(&first.name)) @if !others.is_empty() { " and " (others.len()) " more" } " get errors." }
+                    }
                     @if let Some((worst, others)) = problems.split_first() {
                         (verdict(worst))
                         @if !others.is_empty() {
                             details {
                                 summary { (others.len()) " more from " code { "pop doctor" } }
-                                ul { @for other in others { li {
+                                ul { @for other in others.iter().take(MAX_ROWS) { li {
                                     strong class=(class(other.status)) { (sentence(&other.message)) }
                                     @if let Some(step) = &other.next_step { " " (sentence(step)) }
                                 } } }
                             }
                         }
-                    } @else {
+                    } @else if failing.is_empty() {
                         @match &self.diagnosis {
+                            Ok(_) if is_unused => { p.verdict { "Your node runs, and has no job yet." } p { "Choose one below." } }
                             Ok(diagnosis) => { p.verdict { "Your node works." } p { (diagnosis.reach) } }
                             Err(error) => { p.verdict { "The health of the node is not known." } (unavailable(error)) }
                         }
@@ -98,15 +120,19 @@ impl OverviewPage {
 
     /// Returns the panels with charts, without those for jobs that the node does not do.
     fn charts(&self, context: &PageContext) -> Markup {
-        let (period, now) = (context.view.period.label, self.statistics.as_ref().ok());
-        let is_free =
-            context.node.price.as_ref().is_none_or(|price| {
-                price.parse().is_ok_and(|price: pop_units::PricePerByte| price.is_free())
-            });
-        let earns =
-            !is_free || now.and_then(|now| now.money).is_some_and(|money| !money.earned_atto.is_zero());
-        let has_cache = context.node.gateway.is_some()
-            || !self.history.as_ref().is_ok_and(|history| history.total.gateway.requests == 0);
+        let label = self.history.as_ref().map(|history| chart::period_label(history, context));
+        let period = label.as_deref().unwrap_or(context.view.period.label);
+        let now = self.statistics.as_ref().ok();
+        let earns = !context.is_free()
+            || now.and_then(|now| now.money).is_some_and(|money| !money.earned_atto.is_zero());
+        // Unless most hits are for CIDs, the panel would repeat the figures of the websites.
+        let has_cache = match (&self.history, &self.websites) {
+            (Ok(history), Ok(all)) if !all.websites.is_empty() => {
+                history.total.gateway.hits / 2 > all.total.hits
+            }
+            (Ok(history), _) => history.total.gateway.requests > 0 || context.node.gateway.is_some(),
+            (Err(_), _) => true,
+        };
         html! {
             (panel("Traffic", period, &self.history, |history| html! {
                 dl.figures { (figure("Sent", &size(history.total.sent))) (figure("Received", &size(history.total.received))) }

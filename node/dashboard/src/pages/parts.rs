@@ -135,9 +135,17 @@ pub(super) fn sentence(message: &str) -> Markup {
         path if path.starts_with('/') => word.replace(path, "(path)"),
         _ => word.to_owned(),
     };
-    let mut message =
-        text(&message.split(' ').map(hide).collect::<Vec<_>>().join(" ").replace(" ((URL))", ""));
-    if let Some(first) = message.get_mut(..1) {
+    full_sentence(&text(&message.split(' ').map(hide).collect::<Vec<_>>().join(" ").replace(" ((URL))", "")))
+}
+
+/// Like [`sentence`], for an admin, who sees all of it. A first word that is a name keeps its case.
+pub(super) fn full_sentence(message: &str) -> Markup {
+    let mut message = to_printable(message);
+    let is_name = message
+        .split(' ')
+        .next()
+        .is_some_and(|word| word.contains(|letter: char| letter == '.' || letter.is_ascii_digit()));
+    if let Some(first) = message.get_mut(..1).filter(|_| !is_name) {
         first.make_ascii_uppercase();
     }
     html! {

@@ -4,16 +4,19 @@ use std::collections::BTreeSet;
 
 use maud::{Markup, html};
 use pop_rpc::{
-    CertificateEntry, Diagnosis, DiagnosisDetails, Extended, Finding, MissCause, PathCount, Result,
-    SiteAccess, SiteDetails, SiteEntry, TopPaths, WebsiteEntry, Websites, ZoneEntry, ZoneExplanation,
+    CertificateEntry, CheckStatus, Diagnosis, DiagnosisDetails, Extended, Finding, MissCause, PathCount,
+    Result, SiteAccess, SiteDetails, SiteEntry, TopPaths, WebsiteEntry, Websites, ZoneEntry, ZoneExplanation,
 };
 
 use super::certificates::certificate_panel;
+use super::explanation::stored_responses;
 use super::parts::{
-    age, card, duration, external_link, figure, latency, number, panel, sentence, short_id, size, table,
-    text, unavailable, verdict,
+    age, card, external_link, figure, latency, number, panel, sentence, short_id, size, table, text,
+    unavailable, verdict,
 };
+use super::setup::HostSetup;
 use super::{PageContext, chart, websites};
+use crate::console::forms;
 use crate::logins::Access;
 use crate::view::{Action, Scope};
 
@@ -26,6 +29,8 @@ pub(crate) struct WebsitePage {
     pub(crate) diagnosis: Result<Extended<Diagnosis, DiagnosisDetails>>,
     pub(crate) certificates: Result<Vec<CertificateEntry>>,
     pub(crate) details: WebsiteDetails,
+    /// Only for an admin.
+    pub(crate) setup: Option<HostSetup>,
 }
 
 /// What only a site or only a zone has.
@@ -43,8 +48,9 @@ impl WebsitePage {
     }
 
     pub(crate) fn render(&self, entry: &WebsiteEntry, context: &PageContext) -> Markup {
-        let (period, all, host) =
-            (context.view.period.label, &self.websites, entry.name.split('/').next().unwrap_or_default());
+        let all = &self.websites;
+        let period = &chart::period_label(all, context);
+        let host = entry.name.split('/').next().unwrap_or_default();
         let url = match &self.details {
             WebsiteDetails::Site(versions) => {
                 versions.iter().flatten().find_map(|version| version.params.url.as_deref())
@@ -53,14 +59,25 @@ impl WebsitePage {
         };
         let heading =
             html! { h2.title { (external_link(&text(&entry.name), url)) " " (websites::tags(entry)) } };
+        let zone = match &self.details {
+            WebsiteDetails::Site(_) => None,
+            WebsiteDetails::Zone(zone, _) => Some(&**zone),
+        };
+        let aliases = self.setup.as_ref().map(|setup| setup.aliases(host, zone)).unwrap_or_default();
         let own = |entries: &Vec<CertificateEntry>| {
-            entries.iter().filter(|entry| entry.name == host).cloned().collect()
+            entries
+                .iter()
+                .filter(|entry| entry.name == host || aliases.contains(&entry.name))
+                .cloned()
+                .collect()
         };
         html! {
             (websites::toolbar(&heading, all, context))
             @for finding in self.advice(&[host, entry.name.as_str()]) {
-                section.card.health.warn { div { (verdict(finding)) } }
+                @let is_red = finding.status == CheckStatus::Error || websites::fails_visitors(entry);
+                section.card.health.warn[!is_red].bad[is_red] { div { (verdict(finding)) } }
             }
+            @if let Some(setup) = &self.setup { (setup.render(entry, zone, context)) }
             div.columns #charts { (websites::charts(all, period)) (self.more_charts(period)) }
             @if let Some(top) = &all.top { (paths(top)) }
             (websites::places(all, context))
@@ -69,12 +86,13 @@ impl WebsitePage {
                 WebsiteDetails::Zone(zone, explanation) => {
                     div.columns #tools {
                         (card("Why is this URL not a hit", "at this node", &explain(explanation.as_deref(), context)))
-                        (panel("Rules", "the first that matches applies", &**zone, |zone| rules(zone, entry)))
-                        @if context.access == Access::Full { (card("Purge", "at all members", &purge(entry, context))) }
+                        (panel("Rules", "the first that matches applies", &**zone, |zone| rules(zone, context)))
+                        @if context.access != Access::ReadOnly { (card("Purge", "at all members", &purge(entry, context))) }
                     }
                 }
             }
             (certificate_panel(&self.certificates.as_ref().map(own).map_err(Clone::clone), context.now))
+            @if self.setup.is_none() { p.soft { "A login from " code { "pop dashboard --admin" } " also shows its origins, access and aliases, and can change them." } }
         }
     }
 
@@ -119,9 +137,10 @@ fn paths(top: &TopPaths) -> Markup {
     let since = format!("since {}", chart::format_time(top.from_s, u64::MAX));
     let list = |paths: &[PathCount]| {
         html! {
-            @if let Some(first) = paths.first() { ul.paths { @for PathCount { path, count, .. } in paths { li {
-                bdi title=(text(path)) { (text(path)) } (number(*count)) progress aria-label=(text(path)) value=(count) max=(first.count) {}
-            } } } } @else { p.none { "None." } }
+            @if let Some(first) = paths.first() { ul.paths { @for PathCount { path, count, at_most, .. } in paths { li {
+                bdi title=(text(path)) { (text(path)) } span { (number(*count)) @if let Some(most) = at_most { span.soft { " to " (number(*most)) } } }
+                progress aria-label=(text(path)) value=(count) max=(first.count) {}
+            } } } } @else { p.none { @if top.incomplete.is_some() { "No path stands out." } @else { "None." } } }
         }
     };
     let causes = html! { ul.advice { @for MissCause { advice, command, .. } in top.causes.iter().take(MAX_CAUSES) { li {
@@ -134,6 +153,7 @@ fn paths(top: &TopPaths) -> Markup {
             @if !top.misses.is_empty() { (card("Top misses", &since, &list(&top.misses))) }
             (card("Top errors", &since, &list(&top.errors)))
         }
+        @if top.incomplete.is_some() { p.soft #incomplete { (sentence(pop_rpc::internal::INCOMPLETE_PATHS)) } }
     }
 }
 
@@ -152,23 +172,22 @@ fn explain(explanation: Option<&Result<ZoneExplanation>>, context: &PageContext)
         @match explanation {
             None => { p.soft { "Request the URL first. The node remembers for two minutes why it has not stored a response." } }
             Some(Err(error)) => { (unavailable(error)) }
-            Some(Ok(found)) => {
-                @if let Some(reason) = &found.reason { p { strong.warn { "Not stored. " } (sentence(reason)) } }
-                @for stored in &found.stored { p {
-                    @if stored.fresh_for_s > 0 { strong.good { "A hit" } " for " (duration(stored.fresh_for_s)) ". " }
-                    @else { strong.warn { "Stale," } " so the next request asks the origin. " }
-                    "Status " (stored.status) ", " (size(stored.size)) "; " (text(&stored.variant.join(", ")))
-                } }
-                @if let Some(rule) = &found.rule { p.soft { "Rule: " code { (text(rule)) } } }
-            }
+            Some(Ok(found)) => { (stored_responses(found)) }
         }
     }
 }
 
-fn rules(zone: &ZoneEntry, entry: &WebsiteEntry) -> Markup {
+fn rules(zone: &ZoneEntry, context: &PageContext) -> Markup {
+    let is_own = zone.holders.is_empty();
     html! {
-        @for rule in &zone.rules { code.command { (text(rule)) } }
-        @if zone.rules.is_empty() { p.none { "No rules: the zone follows the headers of its origin. " code { "pop zone rule add " (text(&entry.name)) } " adds one." } }
+        @if zone.rules.is_empty() { p.none { "No rules: the zone follows the headers of its origin." } } @else {
+            ul.rows { @for rule in &zone.rules { li {
+                code { (pop_units::name::to_printable(rule)) }
+                @let path = rule.split(' ').next().unwrap_or_default();
+                @if is_own { (context.form_link("Remove", &forms::REMOVE_RULE, &[("host", &zone.label), ("path", path)])) }
+            } } }
+        }
+        @if is_own { p.buttons { (context.host_link(&forms::RULE, &zone.label)) } }
     }
 }
 
@@ -206,7 +225,7 @@ fn version_table(versions: &[Extended<SiteEntry, SiteDetails>], context: &PageCo
             short_id(&entry.root.to_string()),
             size(entry.size),
             html! { (age(entry.time_s, context.now)) },
-            html! { @if current.is_some_and(|current| current.root != entry.root) {
+            html! { @if !entry.stored { span.soft { "not stored" } } @else if current.is_some_and(|current| current.root != entry.root) {
                 (context.button("Roll back", &format!("to version {version}"), &action, Some(question)))
             } },
         ];

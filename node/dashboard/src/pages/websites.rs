@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use pop_rpc::{RequestCounts, SiteAccess, WebsiteEntry, Websites};
 
-use super::parts::{MAX_ROWS, card, figure, more, number, percent, size, table, text};
+use super::parts::{MAX_ROWS, card, figure, more, number, percent, sentence, size, table, text};
 use super::{PageContext, chart};
 use crate::view::{Scope, View};
 
@@ -30,10 +30,27 @@ pub(super) fn toolbar(heading: &Markup, websites: &Websites, context: &PageConte
             }
             (context.periods())
         }
+        (gaps(websites))
+    }
+}
+
+/// Returns what the numbers lack.
+pub(super) fn gaps(websites: &Websites) -> Markup {
+    html! {
         @if websites.damaged { p.warn #damaged { "These numbers are too low, because a part of the statistics is damaged." } }
         @if !websites.missing.is_empty() {
             p.warn #missing { "These numbers lack the members that have not answered: " (text(&websites.missing.join(", "))) }
         }
+        @if let Some(warning) = pop_rpc::internal::unreported_warning(websites) { p.soft #unreported { (sentence(&warning)) } }
+    }
+}
+
+/// Returns whether the visitors of a website get errors now.
+pub(super) fn fails_visitors(entry: &WebsiteEntry) -> bool {
+    match entry.problem.as_deref() {
+        Some("responses") => true,
+        Some("origin" | "site") => entry.counts.status_5xx > 0,
+        Some(_) | None => false,
     }
 }
 
@@ -96,6 +113,7 @@ pub(super) fn tags(entry: &WebsiteEntry) -> Markup {
     html! {
         span.tag { (text(&entry.kind)) }
         @if entry.access.is_some() { " " (access_tag(entry.access)) }
+        @if entry.partial.is_some() { " " span.tag { "not from all members" } }
         @if let Some(problem) = &entry.problem { " " span.tag.bad { @match problem.as_str() {
             "origin" => "origin fails",
             "responses" => "responses fail",

@@ -6,6 +6,7 @@ use pop_rpc::HistoryStep;
 use serde_json::{Value, json};
 
 use super::fixture::{Fixture, NOW, ROOT, history, websites};
+use crate::console::ConsoleState;
 use crate::logins::Access;
 use crate::source::NodeSource;
 use crate::view::{Action, ORDERS, PERIODS, View};
@@ -13,7 +14,10 @@ use crate::view::{Action, ORDERS, PERIODS, View};
 const QUERIES: [&str; 4] = ["page=overview", "page=content", "page=network", "page=money"];
 
 async fn render(node: &Fixture, query: &str) -> String {
-    NodeSource::new(Box::new(node.clone())).page(&View::parse(query), Access::Full, NOW).await.into_string()
+    NodeSource::new(Box::new(node.clone()))
+        .page(&View::parse(query), Access::Full, ConsoleState::default(), NOW)
+        .await
+        .into_string()
 }
 
 /// Returns a busy node in which one method has another result.
@@ -68,14 +72,24 @@ async fn the_websites_come_first_and_a_node_that_sells_nothing_has_no_earnings()
 }
 
 #[tokio::test]
-async fn the_root_of_a_site_has_its_name_and_no_buttons() {
+async fn a_version_that_is_not_stored_has_no_rollback() {
     let mut node = Fixture::busy("a.example");
-    node.results["list_page"]["roots"][0]["keys"] = json!([".pop-variants", "a.example"]);
-    let page = render(&node, "page=content").await;
-    assert!(
-        page.contains("A version of <bdi>a.example") && !page.contains(&format!("root={ROOT}")),
-        "{page}"
-    );
+    assert!(render(&node, "site=a.example").await.contains("Roll back"));
+    node.results["site_history"][1]["stored"] = false.into();
+    assert!(!render(&node, "site=a.example").await.contains("Roll back"));
+}
+
+#[tokio::test]
+async fn a_node_without_a_job_is_neutral_and_failing_visitors_are_red() {
+    let mut node = Fixture::busy("a.example");
+    node.results["doctor"]["findings"] =
+        json!([{ "check": "origin", "status": "warning", "message": "down" }]);
+    node.results["websites"]["websites"][0]["problem"] = "origin".into();
+    assert!(render(&node, "").await.contains("card health bad"));
+    node.results["doctor"]["findings"] = json!([{ "check": "peers", "status": "error", "message": "none" }]);
+    node.results["websites"]["websites"] = json!([]);
+    node.results["store"]["refs"] = 0.into();
+    assert!(render(&node, "").await.contains("card health idle"));
 }
 
 #[tokio::test]
@@ -195,7 +209,7 @@ async fn the_checks_run_once_a_minute_and_sooner_after_a_warning() {
     // The event of the fixture is five minutes before `NOW`.
     for (pause, now, expected) in [(0, NOW, 1), (59, NOW, 1), (1, NOW, 2), (10, NOW - 290, 3)] {
         tokio::time::advance(Duration::from_secs(pause)).await;
-        source.page(&View::parse(""), Access::Full, now).await;
+        source.page(&View::parse(""), Access::Full, ConsoleState::default(), now).await;
         assert_eq!(node.calls.lock().unwrap().iter().filter(|method| **method == "doctor").count(), expected);
     }
 }

@@ -16,7 +16,10 @@ const HOSTS: u32 = 1000;
 const PATHS: u32 = 48;
 /// The kinds of rows, each with its step in seconds and the number that is kept.
 const ROWS: [(&str, u64, u64); 3] = [("minute", 60, 180), ("hour", 3600, 72), ("day", 86_400, 731)];
-const PAGES: [&str; 6] = [
+const PAGES: [&str; 9] = [
+    "page=live",
+    "page=money",
+    "form=site",
     "period=Hour",
     "period=Year",
     "site=7.test",
@@ -39,7 +42,7 @@ pub(super) fn measure(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
     let idle = node.resident_memory()?;
     crawl(&node, 2, PATHS)?;
     let crawled = node.peak_memory()?;
-    let link = node.call(&["dashboard"])?["url"].as_str().context("no link")?.replace("http://", "");
+    let link = node.call(&["dashboard", "--admin"])?["url"].as_str().context("no link")?.replace("http://", "");
     let (address, code) = link.split_once("/#code=").context("invalid link")?;
     let token = call_dashboard(address, "POST /login", code)?;
     let time = |page: &str| {
@@ -70,7 +73,7 @@ pub(super) fn measure(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
         memory("the same with pages of the dashboard and a stop", peak),
         MeasurementRow::new(
             "1,000 zones after two years: the slowest page",
-            RowLimit::AtMost(50.0),
+            RowLimit::AtMost(100.0),
             "ms",
             slowest,
         )

@@ -1,28 +1,15 @@
 // Uses the dashboard in Chromium. Arguments: the binary, and the repos of a running seller and its buyer.
 
 import assert from "node:assert/strict";
-import { execFile, execFileSync, spawn } from "node:child_process";
+import { spawn } from "node:child_process";
 import { mkdirSync, writeFileSync } from "node:fs";
-import { createRequire } from "node:module";
-import { promisify } from "node:util";
+import { audit, pop, pressWithKeyboard, runSteps } from "./session.mjs";
 
-assert(process.env.POP_BROWSER_MODULES, "POP_BROWSER_MODULES must name the folder with node_modules");
-const require = createRequire(`${process.env.POP_BROWSER_MODULES}/`);
-const { chromium } = require("playwright-core");
-const axe = require("axe-core");
-
-const [binary, seller, buyer] = process.argv.slice(2);
-const TIMEOUT = 60000;
+const [binary, , buyer] = process.argv.slice(2);
 const PAGES = ["Overview", "Content", "Network", "Money"];
 const MARKUP = `<img src=x onerror="document.title='run'">.txt`;
 const SITE = "www.example.org";
 const ZONE = "cdn.example.org";
-
-/** Runs a command on the seller, and returns its result. */
-async function pop(...args) {
-  const { stdout } = await promisify(execFile)(binary, ["--repo", seller, "--json", ...args], { timeout: TIMEOUT });
-  return JSON.parse(stdout);
-}
 
 async function add(name) {
   return (await pop("add", name, "--cache-rf", "0")).root;
@@ -37,25 +24,6 @@ async function deploy(text) {
 async function open(page, name) {
   await page.getByRole("navigation", { name: "Pages" }).getByRole("link", { name }).click();
   await page.locator(`main#${name.toLowerCase()}`).waitFor();
-}
-
-/** Fails if the page is wider than the window, or has a serious problem of accessibility. */
-async function audit(page, what) {
-  assert(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${what} is too wide`);
-  if (await page.evaluate(() => !window.axe)) await page.evaluate(axe.source);
-  const { violations } = await page.evaluate(() => window.axe.run({ resultTypes: ["violations"], preload: false }));
-  const serious = violations.filter(({ impact }) => impact === "serious" || impact === "critical");
-  assert.deepEqual(serious.flatMap(({ id, nodes }) => nodes.map(({ html }) => `${id}: ${html}`)), [], what);
-}
-
-/** Presses Tab until an element has the focus, and then Enter. */
-async function pressWithKeyboard(page, target) {
-  await target.waitFor();
-  for (let presses = 0; !(await target.evaluate((element) => element === document.activeElement)); presses++) {
-    assert(presses < 60, `the keyboard does not reach ${target}`);
-    await page.keyboard.press("Tab");
-  }
-  await page.keyboard.press("Enter");
 }
 
 async function logIn(page) {
@@ -174,24 +142,4 @@ async function logOut(page, usedLink) {
   await page.getByText("This link has been used or has expired.").waitFor();
 }
 
-const executablePath = execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim();
-const browser = await chromium.launch({ executablePath, chromiumSandbox: process.getuid() !== 0, timeout: TIMEOUT });
-const page = await browser.newPage({ viewport: { width: 1280, height: 800 }, timezoneId: "Asia/Kathmandu" });
-try {
-  page.setDefaultTimeout(TIMEOUT);
-  const problems = [];
-  page.on("pageerror", (error) => problems.push(error.message));
-  page.on("console", (message) => /Content.Security.Policy/.test(message.text()) && problems.push(message.text()));
-  page.on("request", (request) => new URL(request.url()).hostname !== "127.0.0.1" && problems.push(request.url()));
-  const link = await logIn(page);
-  for (const step of [pinAndRemove, rollBack, explainAndPurge, watchTransfer, auditAllPages, restart, logOut]) {
-    console.log(step.name);
-    await step(page, link);
-  }
-  assert.deepEqual(problems, []);
-} catch (error) {
-  console.error(await page.locator("body").innerText());
-  throw error;
-} finally {
-  await browser.close();
-}
+await runSteps(logIn, pinAndRemove, rollBack, explainAndPurge, watchTransfer, auditAllPages, restart, logOut);

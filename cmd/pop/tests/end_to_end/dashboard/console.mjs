@@ -1,0 +1,206 @@
+// Does each job of an admin by clicking, and checks it with curl. The third argument is the repo of a second node.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { mkdirSync, writeFileSync } from "node:fs";
+import { createServer } from "node:http";
+import { dirname, resolve } from "node:path";
+import { audit, execute, pop, pressWithKeyboard, runSteps } from "./session.mjs";
+
+const SITE = "www.localhost";
+const APP = "app.localhost";
+const LONG_NAME = `${"größe/".repeat(30)}a b.txt`;
+/** The URLs of the forms that were sent. */
+const posts = [];
+
+const origin = createServer((request, response) => response.end(`origin ${request.url} ${request.headers["remote-user"]}`));
+await once(origin.listen(0, "127.0.0.1").unref(), "listening");
+
+function write(files) {
+  for (const [path, text] of Object.entries(files)) {
+    mkdirSync(dirname(path), { recursive: true });
+    writeFileSync(path, text);
+  }
+}
+
+/** Returns the head and the body of a response of the gateway. */
+async function curl(host, path, ...args) {
+  const { port } = new URL((await pop("ping")).gateway);
+  return execute("curl", "-si", "--noproxy", "*", "-H", `Host: ${host}`, ...args, `http://127.0.0.1:${port}${path}`);
+}
+
+async function follow(page, ...names) {
+  for (const name of names) await page.getByRole("link", { name, exact: typeof name === "string" }).first().click();
+}
+
+/** Types into fields by their names, sends the form, and waits for the end of its job. */
+async function submit(page, values = {}, state = "done") {
+  const form = page.locator("form[data-run]:visible");
+  for (const [name, value] of Object.entries(values)) await form.locator(`[name=${name}]`).fill(value);
+  await form.locator("button.primary").click();
+  await page.locator("#job-state").getByText(state).waitFor();
+}
+
+async function auditSizes(page, what) {
+  for (const [width, colorScheme] of [[360, "dark"], [1280, "light"]]) {
+    await page.setViewportSize({ width, height: 800 });
+    await page.emulateMedia({ colorScheme });
+    await audit(page, `${what} at ${width} pixels`);
+  }
+}
+
+/** Returns the number of clicks with the mouse since the last call. */
+function takeClicks(page) {
+  return page.evaluate(() => window.clicks.splice(0).length);
+}
+
+async function logIn(page) {
+  page.on("request", (request) => request.url().includes("/run?") && posts.push(request.url()));
+  await page.goto((await pop("dashboard", "--admin")).url);
+  await page.locator("#health.idle").waitFor();
+  await auditSizes(page, "the empty node");
+  await page.evaluate(() => {
+    window.clicks = [];
+    addEventListener("pointerdown", (event) => window.clicks.push(event));
+  });
+}
+
+async function publishFolder(page) {
+  const secrets = { "one/.env": "", "one/a.pem": "-----BEGIN PRIVATE KEY-----\n", "one/backend/a.js": "require('mysql')" };
+  write({ "one/index.html": "first", [`one/${LONG_NAME}`]: "long", "one/.<img src=x>": "", ...secrets });
+  await follow(page, /Publish a folder/);
+  await page.locator("[name=host]:focus").fill(SITE);
+  const [chooser] = await Promise.all([page.waitForEvent("filechooser"), page.getByText("Choose a folder").click()]);
+  await chooser.setFiles("one");
+  await page.getByText(`pop serve ${SITE} ./one`).waitFor();
+  await auditSizes(page, "the form");
+  await submit(page);
+  assert.equal(await takeClicks(page), 3);
+  assert.match(await curl(SITE, "/"), /first$/);
+  assert.match(await curl(SITE, encodeURI(`/${LONG_NAME}`)), /long$/);
+  for (const path of Object.keys(secrets)) assert.match(await curl(SITE, path.slice(3)), /^HTTP\S+ 404/);
+  assert.match(await page.locator("#notes").innerText(), /left out \.<img src=x>.*a\.pem, which is a private key/s);
+  await auditSizes(page, "the job");
+}
+
+async function dropAndPromote(page) {
+  write({ "two/index.html": "second", ...Object.fromEntries(Array.from({ length: 250 }, (_, at) => [`two/in/${at}.txt`, `${at}`])) });
+  await follow(page, "Go to its page", "Upload a version");
+  const { x, y } = await page.locator("#chosen").boundingBox();
+  const tools = await page.context().newCDPSession(page);
+  const data = { items: [], files: [resolve("two")], dragOperationsMask: 1 };
+  for (const type of ["dragEnter", "dragOver", "drop"]) await tools.send("Input.dispatchDragEvent", { type, x, y, data });
+  await page.getByText("two: 251 files").waitFor();
+  await submit(page, { preview: "draft" });
+  assert.match(await curl(SITE, "/"), /first$/);
+  await follow(page, "Go to its page");
+  await page.locator("#setup").waitFor();
+  await auditSizes(page, "the site");
+  await follow(page, "Promote draft");
+  await submit(page);
+  assert.match(await curl(SITE, "/in/249.txt"), /249$/);
+}
+
+async function uploadArchive(page) {
+  write({ "three/index.html": "third", "broken.zip": "no archive" });
+  await execute("tar", "czf", "three.tgz", "three");
+  await follow(page, "Go to its page", "Upload a version");
+  for (const [file, state, text] of [["broken.zip", "failed", /second$/], ["three.tgz", "done", /third$/]]) {
+    await page.getByLabel("Choose an archive").setInputFiles(file);
+    await submit(page, {}, state);
+    assert.match(await curl(SITE, "/"), text);
+  }
+  await follow(page, "Go to its page", "Add an alias");
+  await submit(page, { name: "alias.localhost" });
+  assert.match(await curl("alias.localhost", "/"), /location: \S*www.localhost/i);
+}
+
+async function addApplication(page) {
+  await follow(page, "Add");
+  await takeClicks(page);
+  await follow(page, /Add an application/);
+  await submit(page, { host: APP, origin: `${origin.address().port}` });
+  await follow(page, "Add a user");
+  await submit(page, { name: "laptop" });
+  assert.equal(await takeClicks(page), 4);
+  await page.getByRole("img", { name: "QR code of the link" }).waitFor();
+  await auditSizes(page, "the user");
+  const header = /^header +(.*)/m.exec(await page.locator("#result").innerText())[1];
+  assert.match(await curl(APP, "/"), /^HTTP\S+ 401/);
+  assert.match(await curl(APP, "/", "-H", header), /origin \/ laptop$/);
+  await follow(page, "Go to its page", "Remove laptop");
+  await submit(page);
+  assert.match(await curl(APP, "/", "-H", header), /^HTTP\S+ 401/);
+}
+
+async function changeRulesAndAccess(page) {
+  await follow(page, "Go to its page");
+  await pressWithKeyboard(page, page.getByRole("link", { name: "Restrict paths" }));
+  await page.getByLabel("Exempt the paths").check();
+  await submit(page, { path: "/open/*" });
+  await follow(page, "Go to its page", "Set a rule");
+  await submit(page, { path: "/open/*", ttl: "soon" }, "failed");
+  assert.match(await page.locator("#notes").innerText(), /error: .*soon/);
+  await submit(page, { ttl: "", "set-header": "X-Note: <img src=x>" });
+  assert.match(await curl(APP, "/open/a"), /x-note: <img src=x>.*origin \/open\/a/is);
+  await follow(page, "Go to its page");
+  await page.locator("#origins").getByText("has answered").waitFor();
+  assert.equal(await page.locator("#view main img").count(), 0);
+  await auditSizes(page, "the application");
+  await page.locator("#rules").getByRole("link", { name: "Remove" }).click();
+  await submit(page);
+  assert.doesNotMatch(await curl(APP, "/open/a"), /x-note/i);
+}
+
+async function watchRequests(page) {
+  await follow(page, "Requests");
+  await page.locator("#request-list").waitFor();
+  await curl(APP, '/closed"onclick="&lt;b');
+  await curl("alias.localhost", "/moved");
+  await pressWithKeyboard(page, page.locator("summary", { hasText: '/closed"onclick="&lt;b' }));
+  await page.locator("[open]").getByText("The path needs a login").waitFor();
+  await page.getByText("The cache now").waitFor();
+  await auditSizes(page, "the requests");
+  await page.getByLabel("Host").fill(SITE);
+  await page.keyboard.press("Enter");
+  await page.locator("summary", { hasText: "/closed" }).waitFor({ state: "detached" });
+  assert.match(await page.locator("summary", { hasText: "/moved" }).innerText(), /127\.0\.0\.1/);
+}
+
+async function addMirror(page) {
+  await follow(page, "Add", /Add a mirror/);
+  await page.getByLabel("Service").selectOption("pypi");
+  await submit(page, { origin: `http://127.0.0.1:${origin.address().port}` });
+  assert.match(await curl("localhost", "/pypi/simple/a/"), /origin \/simple\/a\//);
+}
+
+async function removeAndInvite(page) {
+  for (const host of [SITE, APP]) {
+    await follow(page, "Overview", host, `Remove ${host}`);
+    await submit(page);
+    assert.match(await curl(host, "/open/a"), /^HTTP\S+ 404/);
+  }
+  await follow(page, "Network", "Invite a member");
+  await submit(page);
+  const ticket = await page.locator("#result").innerText();
+  await execute(process.argv[2], "--repo", process.argv[4], "cluster", "join", ticket, "--name", "second");
+  await follow(page, "Network");
+  await page.locator(".member", { hasText: "second" }).getByText("only serves").waitFor();
+  await auditSizes(page, "the map");
+}
+
+async function repeatWithoutRights(page) {
+  const post = (url, token, from) => fetch(url, { method: "POST", headers: { Authorization: `Bearer ${token}`, Origin: from } });
+  const link = new URL((await pop("dashboard")).url);
+  const ordinary = await (await post(`${link.origin}/login`, link.hash.slice("#code=".length), link.origin)).text();
+  const admin = await page.evaluate(() => localStorage.getItem("pop-token:/"));
+  assert(posts.length > 10);
+  for (const url of posts) {
+    const answers = [await post(url, ordinary, link.origin), await post(url, admin, "http://other.example"), await post(url, "", link.origin)];
+    assert.deepEqual(answers.map(({ status }) => status), [403, 403, 401], url);
+  }
+  assert.deepEqual(await pop("site", "list"), []);
+}
+
+await runSteps(logIn, publishFolder, dropAndPromote, uploadArchive, addApplication, changeRulesAndAccess, watchRequests, addMirror, removeAndInvite, repeatWithoutRights);
+origin.closeAllConnections();

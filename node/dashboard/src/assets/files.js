@@ -1,0 +1,91 @@
+// Turns a chosen or dropped folder into a tar archive. The browser reads the files only while it sends them.
+
+/** @typedef {{ name: string, body: Blob, summary: string }} Upload */
+/** @typedef {[path: string, file: Blob]} Entry */
+
+const BLOCK = 512;
+const ARCHIVE = /\.(zip|tar|tgz|tar\.gz)$/i;
+const encoder = new TextEncoder();
+
+/**
+ * Returns a header in the GNU format, with its content and the padding.
+ * @param {"0" | "L"} kind A file, or the name of the next one.
+ * @param {Blob | Uint8Array<ArrayBuffer>} content
+ */
+function record(kind, content) {
+  const size = content instanceof Blob ? content.size : content.length;
+  const header = new Uint8Array(BLOCK);
+  const put = (/** @type {number} */ offset, /** @type {string} */ text) => header.set(encoder.encode(text), offset);
+  put(0, "file");
+  put(100, "0000644");
+  put(124, size.toString(8).padStart(12, "0"));
+  put(148, `        ${kind}`);
+  put(257, "ustar  ");
+  put(148, `${header.reduce((sum, byte) => sum + byte).toString(8).padStart(6, "0")}\0`);
+  return [header, content, new Uint8Array((BLOCK - (size % BLOCK)) % BLOCK)];
+}
+
+/** @param {number} size */
+function formatSize(size) {
+  return size < 2 ** 20 ? `${Math.ceil(size / 2 ** 10)} KiB` : `${(size / 2 ** 20).toFixed(1)} MiB`;
+}
+
+/**
+ * Packs the files below one folder, which the node takes for the top. Of `.git`, one name is enough for its warning.
+ * @param {string} name
+ * @param {Entry[]} entries
+ * @returns {Upload}
+ */
+function pack(name, entries) {
+  const files = entries.filter(([path]) => !/(^|\/)\.git\/(?!HEAD$)/.test(path));
+  if (files.length === 0) throw new Error("the folder has no files");
+  const parts = files.flatMap(([path, file]) => [...record("L", encoder.encode(`site/${path}\0`)), ...record("0", file)]);
+  const size = formatSize(files.reduce((sum, [, file]) => sum + file.size, 0));
+  const summary = `${name}: ${files.length} ${files.length === 1 ? "file" : "files"}, ${size}`;
+  return { name, body: new Blob([...parts, new Uint8Array(2 * BLOCK)]), summary };
+}
+
+/**
+ * Returns the upload for the files of an input: those of a folder, an archive, or loose ones.
+ * @param {File[]} files
+ * @returns {Upload}
+ */
+export function fromFiles(files) {
+  const folder = files[0]?.webkitRelativePath.split("/")[0];
+  if (folder) return pack(folder, files.map((file) => [file.webkitRelativePath.slice(folder.length + 1), file]));
+  if (files.length !== 1 || !ARCHIVE.test(files[0].name)) return pack("files", files.map((file) => [file.name, file]));
+  return { name: files[0].name, body: files[0], summary: `${files[0].name}: ${formatSize(files[0].size)}` };
+}
+
+/**
+ * Adds the files at and below an entry.
+ * @param {FileSystemEntry} entry
+ * @param {string} path
+ * @param {Entry[]} found
+ */
+async function walk(entry, path, found) {
+  if (entry.isFile) {
+    found.push([path, await new Promise((resolve, reject) => /** @type {FileSystemFileEntry} */ (entry).file(resolve, reject))]);
+    return;
+  }
+  const reader = /** @type {FileSystemDirectoryEntry} */ (entry).createReader();
+  /** @returns {Promise<FileSystemEntry[]>} */
+  const next = () => new Promise((resolve, reject) => reader.readEntries(resolve, reject));
+  // Each call returns only a part of a large folder.
+  for (let batch = await next(); batch.length > 0; batch = await next()) {
+    await Promise.all(batch.map((child) => walk(child, path ? `${path}/${child.name}` : child.name, found)));
+  }
+}
+
+/**
+ * @param {DataTransfer} dropped
+ * @returns {Promise<Upload>}
+ */
+export async function fromDrop(dropped) {
+  const entries = [...dropped.items].flatMap((item) => item.webkitGetAsEntry() ?? []);
+  if (entries.every((entry) => entry.isFile)) return fromFiles([...dropped.files]);
+  /** @type {Entry[]} */
+  const found = [];
+  for (const entry of entries) await walk(entry, entries.length === 1 ? "" : entry.name, found);
+  return pack(entries.length === 1 ? entries[0].name : "files", found);
+}

@@ -1,0 +1,89 @@
+//! The forms of an admin, each with the command that does the same.
+
+use maud::{Markup, html};
+
+use super::PageContext;
+use super::job::job_panel;
+use super::parts::card;
+use crate::console::JobState;
+use crate::console::forms::{self, Field, FieldKind, Form};
+
+pub(crate) fn admin_needed() -> Markup {
+    let body = html! { p { "Run this command where the node runs. Its login lasts for a day." code.command { "pop dashboard --admin" } } };
+    card("This page needs an admin", "", &body)
+}
+
+/// Returns the panel with the forms that begin a job.
+pub(crate) fn first_forms(title: &str, context: &PageContext) -> Markup {
+    let deploy = context.console.has_fixed_setup.then_some(&forms::DEPLOY);
+    let body = html! {
+        (fixed_setup_note(context))
+        ul.tiles { @for form in deploy.into_iter().chain(forms::FIRST).filter(|form| context.may_use(form)) {
+            li { a href={ "?form=" (form.key) } { strong { (form.title) } span.soft { (form.summary) } } }
+        } }
+    };
+    card(title, "", &body)
+}
+
+pub(super) fn fixed_setup_note(context: &PageContext) -> Markup {
+    html! { @if context.console.has_fixed_setup {
+        p.soft #fixed-setup {
+            span.tag { "read-only" } " This node has its setup from the file of " code { "--config" } ". Edit that file, and run "
+            code { "pop reload" } "."
+        }
+    } }
+}
+
+/// Returns the form of the view with its job. The form is only hidden meanwhile, so that it keeps its values for a failure.
+pub(crate) fn form_page(context: &PageContext) -> Markup {
+    let Some(form) = context.view.form.as_deref().and_then(Form::find).filter(|form| context.may_use(form))
+    else {
+        return first_forms("This form is not available", context);
+    };
+    let job = context.console.job.as_ref();
+    let is_hidden = job.is_some_and(|job| job.state != JobState::Failed);
+    html! {
+        @if let Some(job) = job { (job_panel(job, context)) } @else if context.view.job.is_some() {
+            p.sheet.warn #forgotten { "The node no longer has the outcome of this command. The overview shows what exists now." }
+        }
+        form.card.sheet id={ "form-" (form.key) } data-run hidden[is_hidden] {
+            div { h2.title { (form.title) } p.soft { (form.summary) } }
+            input type="hidden" name="form" value=(form.key);
+            div.fields { @for field in form.fields { (input(field, context.view.values.get(field.name))) } }
+            @if form.command == forms::CHECK.command && *form != forms::CHECK {
+                p.soft {
+                    "A public name opens the ports 80 and 443. To try it on this machine, use a name like " code { "test.localhost" } ". "
+                    "If the name exists, this replaces what it serves."
+                }
+            }
+            div { span.soft { "The same in a terminal" } code.command #command data-scripted { "pop " (form.command) } }
+            p.buttons { button.primary.danger[form.command.ends_with(" rm")] { (form.title) } button type="button" data-back { "Cancel" } }
+        }
+    }
+}
+
+fn input(field: &Field, value: Option<&String>) -> Markup {
+    let Field { name, label, example, kind } = field;
+    html! { @match kind {
+        FieldKind::Argument | FieldKind::Address | FieldKind::Value | FieldKind::List => {
+            @let is_required = matches!(kind, FieldKind::Argument | FieldKind::Address);
+            label {
+                span { (label) @if !is_required { span.soft { " optional" } } }
+                input name=(name) value=[value] placeholder=(example) required[is_required] autocomplete="off" autocapitalize="off" spellcheck="false";
+            }
+        }
+        FieldKind::OneOf(values) => { label { span { (label) } select name=(name) { @for value in *values { option { (value) } } } } }
+        FieldKind::Flag { is_default } => { label.check { input type="checkbox" name=(name) checked[*is_default]; (label) } }
+        FieldKind::Upload => {
+            div.drop #drop data-scripted role="group" aria-label=(label) {
+                input type="hidden" name=(name);
+                p #chosen role="status" { "Drop a folder, or a zip or tar archive, here" }
+                p.buttons {
+                    label.button { "Choose a folder" input.unseen type="file" webkitdirectory; }
+                    label.button { "Choose an archive" input.unseen type="file" accept=".zip,.tar,.gz,.tgz"; }
+                }
+            }
+        }
+        FieldKind::Fixed => {}
+    } }
+}

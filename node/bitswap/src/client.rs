@@ -232,8 +232,8 @@ impl Retrieval<'_> {
             (0..index).for_each(|earlier| self.flush(earlier));
             let (wants, receiver) = mpsc::channel(QUEUE);
             let (id, net) = (peer.id, &self.bitswap.0.net);
-            let clock = self.bitswap.0.subscribers.lock().add(id, index, &self.events);
-            self.session.share_clock(index, clock);
+            let queue = self.bitswap.0.subscribers.lock().add(id, index, &self.events);
+            self.session.share_queue(index, queue);
             self.bitswap.spawn(send_wants(Outbound::new(net, peer), receiver, index, self.events.clone()));
             let traffic = net.received_from(id);
             self.providers.push(ProviderLink {

@@ -12,7 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 
 use crate::Bitswap;
-use crate::fair_queue::RoundClock;
+use crate::fair_queue::ProviderQueue;
 use crate::message::{MAX_MESSAGE, Message, MessageError, Payload, Presence};
 use crate::outbound::{PIECE, PIECE_TIMEOUT};
 
@@ -63,20 +63,20 @@ pub(crate) struct Subscribers {
 struct ProviderRoutes {
     routes: Vec<(usize, EventSender)>,
     memory: Arc<Semaphore>,
-    clock: RoundClock,
+    queue: ProviderQueue,
 }
 
 impl Subscribers {
-    /// Sends the answers of a peer to a retrieval, in which it has the number `index`. Returns the clock of the peer.
-    pub(crate) fn add(&mut self, peer: PeerId, index: usize, events: &EventSender) -> RoundClock {
+    /// Sends the answers of a peer to a retrieval, in which it has the number `index`. Returns the queue of the peer.
+    pub(crate) fn add(&mut self, peer: PeerId, index: usize, events: &EventSender) -> ProviderQueue {
         let new = || ProviderRoutes {
             routes: Vec::new(),
             memory: Arc::new(Semaphore::new(MESSAGE_MEMORY)),
-            clock: RoundClock::default(),
+            queue: ProviderQueue::default(),
         };
         let known = self.providers.entry(peer).or_insert_with(new);
         known.routes.push((index, events.clone()));
-        known.clock.clone()
+        known.queue.clone()
     }
 
     /// Returns the number of retrievals that use a peer.

@@ -10,7 +10,7 @@ use pop_dag::{Cid, Multihash};
 use pop_net::DialError;
 use pop_units::ByteCount;
 
-use crate::fair_queue::{FairQueue, Round, RoundClock};
+use crate::fair_queue::{FairQueue, ProviderQueue, Round};
 use crate::message::{MessageError, Presence, Want, WantKind};
 
 /// Maximum number of providers of a session, including those that have failed.
@@ -136,14 +136,17 @@ pub(crate) struct Session {
 impl Provider {
     /// Queues a want.
     fn send(&mut self, cid: Cid, kind: WantKind, round: Round) {
+        if kind != WantKind::Cancel {
+            self.queue.insert(cid, round);
+        }
         let priority = round.priority();
         self.outbox.push(Want { cid, kind, priority, needs_answer: kind != WantKind::Cancel });
     }
 
-    /// Takes back a want, whose block may already be on its way.
+    /// Takes back a want, whose block may already be on its way. The provider keeps it if another retrieval shares it.
     fn cancel(&mut self, cid: Cid) {
         // The answer for the root is still needed, to know whether the provider is of use.
-        if self.state != ProviderState::Probing {
+        if self.state != ProviderState::Probing && self.queue.remove(&cid) {
             self.send(cid, WantKind::Cancel, Round::FIRST);
         }
         (self.open, self.excused) = (self.open.saturating_sub(1), self.excused.saturating_add(1));
@@ -209,9 +212,9 @@ impl Session {
         self.providers.len() - 1
     }
 
-    /// Makes the wants for a new provider take turns with those of the other retrievals that have `clock`.
-    pub(crate) fn share_clock(&mut self, index: usize, clock: RoundClock) {
-        self.providers[index].queue = FairQueue::new(clock);
+    /// Makes the wants for a new provider take turns with those of the other retrievals that have `queue`.
+    pub(crate) fn share_queue(&mut self, index: usize, queue: ProviderQueue) {
+        self.providers[index].queue = FairQueue::new(queue);
     }
 
     /// Asks a connected provider for the root: for the block if no other one is asked for it.
@@ -256,7 +259,7 @@ impl Session {
         match needed.asked {
             Some((asked, _)) if asked == index => {
                 provider.open -= 1;
-                provider.queue.on_block(needed.round);
+                provider.queue.on_block(&needed.cid);
             }
             Some((asked, _)) => self.providers[asked].cancel(needed.cid),
             None => {}
@@ -277,6 +280,7 @@ impl Session {
             Some(needed) if !has => {
                 needed.asked = None;
                 needed.lacking.push(index);
+                self.providers[index].queue.remove(&needed.cid);
                 self.providers[index].open -= 1;
                 self.providers[index].progress = now;
             }
@@ -321,6 +325,8 @@ impl Session {
                 provider.cancel(needed.cid);
             }
         }
+        // The provider may not have answered for the root yet.
+        provider.queue.remove(&self.root);
     }
 
     /// Returns why a provider was given up.
@@ -405,6 +411,9 @@ impl Session {
         let provider = &mut self.providers[index];
         if provider.state == ProviderState::Probing {
             (provider.state, provider.progress) = (ProviderState::Active, now);
+            if provider.open == 0 {
+                provider.queue.remove(&self.root);
+            }
         }
     }
 

@@ -41,8 +41,10 @@ impl Wantlist {
         }
         let mut fits = true;
         for want in wants {
-            let known = self.positions.get(&want.cid).map(|(kind, ..)| *kind);
-            if want.kind != WantKind::Cancel && known.is_some_and(|kind| kind >= want.kind) {
+            // As in kubo, a repeated want can raise its priority.
+            let known = self.positions.get(&want.cid).map(|(kind, priority, _)| (*kind, priority.0));
+            if want.kind != WantKind::Cancel && known.is_some_and(|known| known >= (want.kind, want.priority))
+            {
                 continue;
             }
             self.remove(&want.cid);
@@ -114,6 +116,14 @@ mod tests {
         assert_eq!(list.first(9), [1, 4, 3].map(cid));
         list.update(&[want(5, Have, 1)], true);
         assert_eq!(list.first(9), [cid(5)]);
+    }
+
+    #[test]
+    fn a_repeated_want_keeps_the_higher_priority() {
+        let mut list = Wantlist::default();
+        list.update(&[want(1, Block, 5), want(2, Block, 4), want(3, Block, 3)], false);
+        list.update(&[want(1, Block, 1), want(3, Block, 9)], false);
+        assert_eq!(list.first(9), [3, 1, 2].map(cid));
     }
 
     #[test]

@@ -38,6 +38,20 @@ impl Run {
         run
     }
 
+    /// Creates a session that needs `blocks` from a provider that other sessions use too.
+    fn sharing(queue: &ProviderQueue, blocks: std::ops::Range<u16>) -> Self {
+        let mut run = Self::confirmed(1, 1, 0);
+        run.0.share_queue(0, queue.clone());
+        run.0.add_needed(blocks.map(cid));
+        run
+    }
+
+    /// Ends the retrieval from the only provider, and returns the last wants as text.
+    fn end(&mut self) -> String {
+        self.0.fail(0, Failure::Lacks);
+        self.text(0)
+    }
+
     fn block(&mut self, index: usize, number: u16, size: u64) -> bool {
         self.0.on_block(index, Some((cid(number).hash(), ByteCount::new(size))), true, self.1)
     }
@@ -157,19 +171,13 @@ fn a_wrong_block_ends_a_provider_at_once_unless_another_session_may_want_it() {
 
 #[test]
 fn small_files_and_a_large_one_take_turns_at_a_provider() {
-    let clock = RoundClock::default();
-    let start = |blocks: std::ops::Range<u16>| {
-        let mut run = Run::confirmed(1, 1, 0);
-        run.0.share_clock(0, clock.clone());
-        run.0.add_needed(blocks.map(cid));
-        run
-    };
-    let mut runs = vec![start(1..500)];
+    let queue = ProviderQueue::default();
+    let mut runs = vec![Run::sharing(&queue, 1..500)];
     let mut provider = Wantlist::default();
     let mut sent = Vec::new();
     for step in 0..106 {
         if step >= 100 {
-            runs.push(start(step + 900..step + 901));
+            runs.push(Run::sharing(&queue, step + 900..step + 901));
         }
         for run in &mut runs {
             provider.update(&run.wants(0)[0], false);
@@ -182,6 +190,60 @@ fn small_files_and_a_large_one_take_turns_at_a_provider() {
         sent.push(next);
     }
     assert_eq!(sent[100..], [101, 1000, 102, 1001, 1002, 103].map(cid));
+}
+
+#[test]
+fn after_a_jump_in_a_file_the_provider_continues_at_the_new_position() {
+    let queue = ProviderQueue::default();
+    let mut before = Run::sharing(&queue, 1..9);
+    let mut after = Run::sharing(&queue, 7..12);
+    let mut provider = Wantlist::default();
+    provider.update(&before.wants(0)[0], false);
+    provider.update(&after.wants(0)[0], false);
+    before.0.fail(0, Failure::Lacks);
+    provider.update(&before.wants(0)[0], false);
+    assert_eq!(provider.first(99), [7, 8, 9, 10, 11].map(cid));
+    assert_eq!(after.end(), "Cancel7 Cancel8 Cancel9 Cancel10 Cancel11");
+}
+
+#[test]
+fn answered_wants_do_not_prevent_the_cancels_of_another_retrieval() {
+    let queue = ProviderQueue::default();
+    let mut first = Run::sharing(&queue, 1..4);
+    assert_eq!([first.text(0), first.text(5)], ["Block1 Block2 Block3"; 2]);
+    first.block(0, 1, 100);
+    first.presence(0, 2, false);
+    let mut second = Run::sharing(&queue, 1..4);
+    second.wants(0);
+    assert_eq!([second.end(), first.end()], ["Cancel1 Cancel2", "Cancel3"]);
+}
+
+#[test]
+fn the_root_is_not_cancelled_while_another_retrieval_waits_for_its_presence() {
+    for (answer, expected) in [(None, ""), (Some(true), "Cancel0"), (Some(false), "Cancel0")] {
+        let queue = ProviderQueue::default();
+        let mut probing = Run(Session::new(cid(0), 1), Instant::now());
+        probing.0.add_provider(Evidence::Guess, probing.1);
+        probing.0.share_queue(0, queue.clone());
+        probing.0.on_connected(0, probing.1);
+        let mut other = Run::sharing(&queue, 0..1);
+        assert_eq!([probing.text(0), other.text(0)], ["Have0", "Block0"]);
+        if let Some(has) = answer {
+            probing.presence(0, 0, has);
+        }
+        assert_eq!(other.end(), expected);
+    }
+}
+
+#[test]
+fn a_block_that_arrives_early_for_another_retrieval_does_not_delay_new_ones() {
+    let queue = ProviderQueue::default();
+    let mut behind = Run::sharing(&queue, 1..30);
+    let mut ahead = Run::sharing(&queue, 20..30);
+    let second = behind.wants(0)[0][1].priority;
+    ahead.wants(0);
+    assert!(ahead.block(0, 20, 100) && behind.block(0, 20, 100));
+    assert_eq!(Run::sharing(&queue, 50..51).wants(0)[0][0].priority, second);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Files outside of the store: those that were added in place, and the download of a temporary node.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -23,6 +23,10 @@ pub const DOWNLOAD_FOLDER: &str = ".unfinished-files";
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of files or roots that a message names.
 const MAX_NAMED: usize = 5;
+/// The number of entries that are compared with an earlier version. Further ones count as other content.
+const MAX_COMPARED: usize = 1 << 18;
+/// The number of bytes that a mode and a time add to a file of one block at most.
+const ATTRIBUTES_SIZE: u64 = 64;
 const NEXT_STEP: &str = "put them back, or add them again with `pop add --in-place` and, if the root differs, remove the old one with `pop rm`";
 
 /// The component for files that were added in place.
@@ -104,11 +108,43 @@ pub(crate) fn begin_download(
 pub(crate) fn unwritten_size(node: &NodeState, written: &[CidPath]) -> Result<ByteCount> {
     let folder = node.repo.join(DOWNLOAD_FOLDER);
     stores(node).try_fold(ByteCount::ZERO, |sum, store| {
-        let resolve = |path: &CidPath| Some(unixfs::resolve(&path.cid, &path.path, &store).ok()?.cid);
-        let written = written.iter().filter_map(resolve).collect();
         let roots = Vec::from_iter(all_roots(&store)?);
-        Ok(sum.saturating_add(InPlace(&store).unwritten_size(&folder, roots, written)))
+        let mut done = Vec::new();
+        for target in written {
+            let resolve = |root: &Cid| Some(unixfs::resolve(root, &target.path, &store).ok()?.cid);
+            let Some(new) = resolve(&target.cid) else { continue };
+            done.push(new);
+            done.extend(roots.iter().filter_map(resolve).flat_map(|old| find_superseded(&store, old, new)));
+        }
+        Ok(sum.saturating_add(InPlace(&store).unwritten_size(&folder, roots, done)))
     })
+}
+
+/// Returns the files of `old` that `new` has with the same path and size, if only one of the two has modes. Their blocks differ
+/// even for the same bytes. Blocks the thread.
+fn find_superseded(store: &Store, old: Cid, new: Cid) -> Vec<Cid> {
+    let has_mode = |cid: &Cid| Some(unixfs::read_attributes(cid, &store.get(cid).ok()??).mode.is_some());
+    let list = |cid: Cid| if pop_dag::is_leaf(&cid) { None } else { unixfs::list(&cid, store).ok() };
+    let size = |cid: Cid| Some(unixfs::resolve(&cid, &[], store).ok()?.size);
+    let mut waiting = Vec::from_iter((has_mode(&old) != has_mode(&new)).then_some((old, new, false)));
+    let mut files = Vec::new();
+    for _ in 0..MAX_COMPARED {
+        let Some((old, new, is_listed_alike)) = waiting.pop() else { break };
+        let Some(entries) = list(old) else {
+            files.extend(
+                (is_listed_alike || size(old).is_some_and(|own| Some(own) == size(new))).then_some(old),
+            );
+            continue;
+        };
+        let known: HashMap<_, _> = entries.iter().map(|entry| (&entry.name, entry)).collect();
+        let pair = |entry: unixfs::Entry| {
+            let earlier = known.get(&entry.name)?;
+            Some((earlier.cid, entry.cid, earlier.tsize.get().abs_diff(entry.tsize.get()) <= ATTRIBUTES_SIZE))
+        };
+        let room = MAX_COMPARED - waiting.len();
+        waiting.extend(list(new).into_iter().flatten().filter_map(pair).take(room));
+    }
+    files
 }
 
 /// Returns the roots of the refs and of interrupted retrievals.

@@ -74,9 +74,9 @@ pub use self::ticket_reach::is_local_ticket;
 pub mod internal {
     pub use crate::hanging_files::check_paths_answer;
     pub use pop_content::internal::{
-        OutputDisk, check_receivable, is_own_read_only_folder, report_deviations,
+        CallerOutput, OutputDisk, SPOOL_ARCHIVE, SPOOL_REQUEST, check_receivable, is_own_read_only_folder,
     };
-    pub use pop_dag::internal::{Deviation, Deviations, Obstacle, is_name_refused, portable_name};
+    pub use pop_dag::internal::{is_name_refused, portable_name, remove_tree};
     pub use pop_dashboard::internal::set_console_program;
     pub use pop_limiter::is_public_address;
     pub use pop_sites::internal::DEPLOY_CHECK;

@@ -98,6 +98,18 @@ pub fn export(
     cancel: &Cancel,
     progress: &Reporter,
 ) -> Result<ExportResult> {
+    // Protects the content from eviction during the export.
+    let _guard = store.protect(&options.target.cid);
+    write_archive(store, options, cancel, progress)
+}
+
+/// Like [`export`], from any source.
+pub(crate) fn write_archive(
+    source: &dyn pop_dag::BlockSource,
+    options: ExportOptions,
+    cancel: &Cancel,
+    progress: &Reporter,
+) -> Result<ExportResult> {
     let ExportOptions { target, what, output, umask, version, partial } = options;
     let (root, output) = (target.cid, output.as_path());
     let scope = Scope::new(target.path, what);
@@ -117,13 +129,10 @@ pub fn export(
         progress.report("write", done.get(), None);
         Ok(())
     };
-    // Protects the content from eviction during the export.
-    let _guard = store.protect(&root);
     let mut missing = MissingBlocks::default();
     let mut on_missing = |cid: &Cid| missing.add_missing(*cid);
     let on_missing = if partial { OnMissing::Skip(&mut on_missing) } else { OnMissing::Fail };
-    let totals =
-        writer.write_dag(ExportSource { root, scope: &scope, source: store }, on_missing, &mut on_block);
+    let totals = writer.write_dag(ExportSource { root, scope: &scope, source }, on_missing, &mut on_block);
     let totals = totals.map_err(|error| match error {
         CarExportError::Walk(walk) => export_error(walk),
         CarExportError::Write(io) => unwritten(io),

@@ -22,6 +22,7 @@ use tokio::sync::Semaphore;
 
 pub use self::blocks::ArrivingBlocks;
 use self::blocks::{AbandonOnDrop, WaitingSource};
+use crate::block_spool::{SPOOL_ARCHIVE, SPOOL_REQUEST, spool_blocks};
 use crate::get::{prepare_file, report_skipped, tree_options, write_to_disk};
 use crate::output::{OutputRecord, check_path_unused, follow_link};
 
@@ -61,6 +62,10 @@ impl OutputJob {
     /// # Errors
     /// The destination exists and must not be replaced, or as for [`write_to_disk`].
     pub fn write(&self, store: &dyn BlockSource) -> Result<u64> {
+        if self.wants_blocks() {
+            let archive = self.path.with_file_name(SPOOL_ARCHIVE);
+            return spool_blocks(store, self.target.clone(), archive, &self.progress).map(|()| 0);
+        }
         // The path may have been created during the retrieval.
         if !self.replace {
             check_path_unused(&self.path)?;
@@ -116,7 +121,7 @@ impl OutputJob {
     /// Writes a file or a new directory from arriving blocks. Returns `None` if the destination is unchanged. Blocks the thread.
     fn write_early(&self, blocks: &ArrivingBlocks, min_free: ByteCount) -> Option<Result<u64>> {
         let found = DestinationState::read(&self.path);
-        if found.exists && !self.replace {
+        if (found.exists && !self.replace) || self.wants_blocks() {
             return None;
         }
         let source = WaitingSource::new(blocks, found.followed.parent()?, min_free);
@@ -162,6 +167,11 @@ impl OutputJob {
             }
             EntryKind::Directory | EntryKind::Raw | EntryKind::Symlink | EntryKind::Value => None,
         }
+    }
+
+    /// Returns whether the caller writes the content itself.
+    fn wants_blocks(&self) -> bool {
+        self.path.starts_with(&self.tmp) && self.path.ends_with(SPOOL_REQUEST)
     }
 
     fn destination(&self) -> Destination<'_> {

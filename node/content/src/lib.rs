@@ -4,6 +4,8 @@
 
 pub mod add;
 pub mod archive;
+mod block_spool;
+mod caller_output;
 pub mod commit;
 mod deletion;
 pub mod early_output;
@@ -42,11 +44,12 @@ use pop_task::Cancel;
 pub mod internal {
     //! Items for the other crates of pop, which can change in any release.
 
+    pub use crate::block_spool::{SPOOL_ARCHIVE, SPOOL_REQUEST};
+    pub use crate::caller_output::CallerOutput;
     pub use crate::deletion::{abort_retrievals, delete_root};
-    pub use crate::omissions::{Omissions, has_private_key};
+    pub use crate::omissions::{Omissions, has_private_key, may_have_rules};
     pub use crate::output_check::OutputCheck;
     pub use crate::output_disk::{Outline, OutputDisk};
-    pub use crate::output_notes::report_deviations;
     pub use crate::read_only_output::{check_receivable, is_own_read_only_folder};
     pub use crate::reuse::reuse_level;
     use crate::secrets::SecretPaths;

@@ -147,10 +147,15 @@ pub fn remove_interrupted_outputs(tmp: &Path) {
         if let Some(process) = process
             && let Ok(output) = fs::read_link(record.path()).or_else(read_file)
         {
-            remove_partial_entries(output.parent().unwrap_or(&output), process, 0);
-            remove_partial_entries(&output, process, MAX_TREE_DEPTH);
+            remove_partial_output(&output, process);
         }
     }
+}
+
+/// Deletes the temporary entries of a process next to and in an output.
+pub(crate) fn remove_partial_output(output: &Path, process: u32) {
+    remove_partial_entries(output.parent().unwrap_or(output), process, 0);
+    remove_partial_entries(output, process, MAX_TREE_DEPTH);
 }
 
 /// Deletes the temporary entries of a process in a directory, and in `depth` levels below it. Follows no symlink.

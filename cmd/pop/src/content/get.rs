@@ -281,7 +281,7 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), CommandFailure> {
             }
             replaced = (is_folder && target.path().is_file()).then(|| paths::to_display(target.path()));
         }
-        params.output = Some(target.path_for_daemon(&client, context)?);
+        params.output = Some(target.path_for_daemon(&client, params.ticket.as_ref(), context)?);
         if params.bytes.is_none()
             && first.as_ref().is_some_and(|first| first.spent_atto.is_zero())
             && let Some(disk) = target.unchecked_disk()
@@ -290,18 +290,13 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), CommandFailure> {
             disk.check_listing(&listed).map_err(Error::from)?;
         }
     }
-    let options = target.as_ref().map(OutputTarget::options).unwrap_or_default();
     let renamed = target.as_ref().and_then(OutputTarget::renaming_error);
-    let (got, target) = match (progress.finish(client.get_with(params.clone(), options).await?).await, target)
-    {
-        (Err(failure), Some(target)) => return Err(target.copy_incomplete(failure, context.output).await),
-        (result, target) => (result?, target),
-    };
+    let got = retrieve(target.as_mut(), &client, &params, &mut progress).await?;
     let files = progress.into_file_count();
     let got = add_results(first, got).map_err(|error| Error::of(ErrorCode::Internal, &error))?;
     let got = GetResult { path: target.as_ref().map(|target| target.path().to_owned()), ..got };
     if let Some(target) = target
-        && deliver(target, &client, params, context).await?
+        && deliver(target, &client, params).await?
     {
         return Ok(());
     }
@@ -354,20 +349,35 @@ async fn check_is_file(
     ))
 }
 
-/// Copies the output to a target that the daemon could not write, and returns whether that is stdout.
-async fn deliver(
-    target: OutputTarget,
+/// Retrieves the content, and writes it if there is a target.
+async fn retrieve(
+    target: Option<&mut OutputTarget>,
     client: &Client,
-    params: GetParams,
-    context: &Context,
-) -> Result<bool, Error> {
-    let is_stdout = target.copy_output(context.output).await?;
+    params: &GetParams,
+    progress: &mut GetProgress,
+) -> Result<GetResult, CommandFailure> {
+    let Some(target) = target else { return progress.finish(client.get(params.clone()).await?).await };
+    let result = target.get(client, params.clone(), progress).await;
+    if result.as_ref().is_err_and(|failure| failure.cause == Some(EventCause::Renamed)) {
+        confirm(client, params.clone()).await;
+    }
+    result
+}
+
+/// Copies the output to a target that the daemon could not write, and returns whether that is stdout.
+async fn deliver(target: OutputTarget, client: &Client, params: GetParams) -> Result<bool, Error> {
+    let is_stdout = target.copy_output().await?;
+    confirm(client, params).await;
+    Ok(is_stdout)
+}
+
+/// Confirms a download that this process has written.
+async fn confirm(client: &Client, params: GetParams) {
     if params.ticket.is_some() && params.output.as_deref().is_some_and(is_spooled) {
         // This call finds the content stored, and only tells the sender that it has arrived.
         let params = GetParams { output: None, max_spend: Some(AttoFil::ZERO), ..params };
         let _ = async { client.get(params).await?.finish(drop).await }.await;
     }
-    Ok(is_stdout)
 }
 
 fn set_terms(params: &mut GetParams, terms: RetrievalArgs) {

@@ -50,12 +50,26 @@ impl GetProgress {
 
     /// Waits for the result, and displays the progress.
     pub(super) async fn finish<T>(&mut self, watch: Watch<T>) -> Result<T, CommandFailure> {
-        watch
-            .finish_explained(|report| {
-                self.filter(report).into_iter().for_each(|shown| self.display.update(shown))
-            })
-            .await
-            .map_err(|error| self.explain(error))
+        watch.finish_explained(|report| self.show(report)).await.map_err(|error| self.explain(error))
+    }
+
+    /// Like [`Self::finish`], for an output in the repo. Notes about that output are dropped, and the error is unchanged.
+    pub(super) async fn finish_spooling<T>(&mut self, watch: Watch<T>) -> Result<T, Explained<Error>> {
+        let show = |mut report: Explained<Progress>| {
+            if report.event.stage == "write" {
+                if report.event.note.is_some() {
+                    return;
+                }
+                report.event.stage = "read".to_owned();
+            }
+            self.show(report);
+        };
+        watch.finish_explained(show).await
+    }
+
+    /// Displays a report, if the user needs it.
+    pub(super) fn show(&mut self, report: Explained<Progress>) {
+        self.filter(report).into_iter().for_each(|shown| self.display.update(shown));
     }
 
     /// Ends the current line of the display, so that a question can follow.
@@ -68,7 +82,8 @@ impl GetProgress {
         self.files
     }
 
-    fn explain(&self, sent: Explained<Error>) -> CommandFailure {
+    /// Adapts an error to what the reports have shown.
+    pub(super) fn explain(&self, sent: Explained<Error>) -> CommandFailure {
         let failure = CommandFailure::from(released::explain_error(sent));
         let code = failure.error.code;
         let cause = failure.cause;

@@ -1,13 +1,17 @@
 //! The output of `get` and `export`: a path or stdout.
 
+mod indirect;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use pop_node::internal::{OutputDisk, is_name_refused, portable_name, report_deviations};
-use pop_rpc::{Client, DirectoryEntry, Error, ErrorCode, OutputOptions};
+use pop_node::internal::{OutputDisk, check_receivable, is_name_refused, portable_name};
+use pop_rpc::{Client, DirectoryEntry, Error, ErrorCode, GetParams, GetResult, OutputOptions, Ticket};
 use rustix::fs::Mode;
 use rustix::process::umask;
 
+use self::indirect::IndirectOutput;
+use super::get_progress::GetProgress;
 use crate::context::Context;
 use crate::failure::CommandFailure;
 use crate::paths::{self, to_absolute};
@@ -22,8 +26,8 @@ pub(super) struct OutputTarget {
     path: PathBuf,
     /// The temporary file for content that is then copied to stdout.
     spool: Option<OutputFile>,
-    /// The directory for the daemon's output if it cannot write to `path` itself.
-    shared_dir: Option<SharedDir>,
+    /// The writer of this process, if the daemon cannot write to `path` itself.
+    indirect: Option<IndirectOutput>,
     /// The name of the content, if the file system has refused it.
     refused_name: Option<String>,
 }
@@ -43,12 +47,12 @@ impl OutputTarget {
             return Err(Error::new(ErrorCode::Usage, message).with_hint(hint));
         }
         let spool = OutputFile::new(&context.repo)?;
-        Ok(Self { path: spool.path_for_daemon(), spool: Some(spool), shared_dir: None, refused_name: None })
+        Ok(Self { path: spool.path_for_daemon(), spool: Some(spool), indirect: None, refused_name: None })
     }
 
     /// Creates the target for a path, which is relative to the current directory.
     pub(super) fn file(path: &Path) -> Result<Self, Error> {
-        Ok(Self { path: to_absolute(path)?, spool: None, shared_dir: None, refused_name: None })
+        Ok(Self { path: to_absolute(path)?, spool: None, indirect: None, refused_name: None })
     }
 
     /// Creates the target for content with this name in the current directory.
@@ -170,60 +174,66 @@ impl OutputTarget {
     }
 
     /// Returns the path to which the daemon writes the content.
-    pub(super) fn path_for_daemon(&mut self, client: &Client, context: &Context) -> Result<PathBuf, Error> {
-        if self.spool.is_none() {
-            self.shared_dir = SharedDir::create_if_needed(client, &context.repo)?;
+    pub(super) fn path_for_daemon(
+        &mut self,
+        client: &Client,
+        ticket: Option<&Ticket>,
+        context: &Context,
+    ) -> Result<PathBuf, Error> {
+        if self.spool.is_none()
+            && let Some(dir) = SharedDir::create_if_needed(client, &context.repo)?
+        {
+            self.indirect = Some(IndirectOutput::new(dir, &self.path, own_umask()));
+            check_receivable(&self.path, ticket)?;
         }
-        self.shared_dir.as_ref().map_or(Ok(self.path.clone()), |dir| dir.output_path(&self.path))
+        Ok(self.indirect.as_ref().map_or_else(|| self.path.clone(), IndirectOutput::path_for_daemon))
     }
 
     /// Returns the disk of the target if the daemon cannot check that itself.
     pub(super) fn unchecked_disk(&self) -> Option<OutputDisk> {
-        self.shared_dir.as_ref().and_then(|_| OutputDisk::probe(&self.path, None))
+        self.indirect.as_ref().and_then(|_| OutputDisk::probe(&self.path, None))
     }
 
-    /// Copies a directory that the daemon has written with exceptions, and returns the failure that names them.
-    pub(super) async fn copy_incomplete(
-        self,
-        mut failure: CommandFailure,
-        output: crate::output::Output,
-    ) -> CommandFailure {
-        let Some(written) = self.shared_dir.as_ref().and_then(|dir| dir.written_directory(&self.path)) else {
-            return failure;
-        };
-        let message = &mut failure.error.message;
-        *message = message.replace(&*written.to_string_lossy(), &self.path.to_string_lossy());
-        let Err(error) = self.copy_output(output).await else { return failure };
-        let hints: Vec<_> = [error.hint.clone(), failure.error.hint].into_iter().flatten().collect();
-        error.with_hint(hints.join("\n")).into()
+    /// Retrieves content for this target. Dropping the future cancels that.
+    pub(super) async fn get(
+        &mut self,
+        client: &Client,
+        params: GetParams,
+        progress: &mut GetProgress,
+    ) -> Result<GetResult, CommandFailure> {
+        let options = self.options();
+        match self.indirect.take_if(|_| params.bytes.is_none()) {
+            Some(output) => Box::pin(output.get(client, params, options, progress)).await,
+            None => progress.finish(client.get_with(params, options).await?).await,
+        }
     }
 
     /// Returns the options with which the daemon writes to [`Self::path_for_daemon`].
     pub(super) fn options(&self) -> OutputOptions {
-        // The umask can only be read by changing it.
-        let own = umask(Mode::RWXG | Mode::RWXO);
-        umask(own);
         // This process must be able to read what it copies. Other users cannot enter that directory.
-        let is_copied = self.spool.is_some() || self.shared_dir.is_some();
+        let is_copied = self.spool.is_some() || self.indirect.is_some();
         let mut options = OutputOptions::default();
-        options.umask = Some(if is_copied { 0 } else { pop_platform::mode_bits(own) });
+        options.umask = Some(if is_copied { 0 } else { own_umask() });
         options
     }
 
     /// Copies the daemon's output to the target, if the daemon could not write it there. Returns true if the target is
     /// stdout.
-    pub(super) async fn copy_output(self, output: crate::output::Output) -> Result<bool, Error> {
+    pub(super) async fn copy_output(self) -> Result<bool, Error> {
         if let Some(spool) = self.spool {
             spool.copy_to_stdout().await?;
             return Ok(true);
         }
-        if let Some(shared_dir) = self.shared_dir {
-            let (replaced, deviations) = shared_dir.copy_out(&self.path).await?;
-            for path in replaced {
-                output.note(&format!("replaced {}", paths::to_display(&path)));
-            }
-            report_deviations(&deviations, &self.path, &pop_rpc::Reporter::mute())?;
+        if let Some(output) = self.indirect {
+            output.copy().await?;
         }
         Ok(false)
     }
+}
+
+fn own_umask() -> u32 {
+    // The umask can only be read by changing it.
+    let own = umask(Mode::RWXG | Mode::RWXO);
+    umask(own);
+    pop_platform::mode_bits(own)
 }

@@ -251,17 +251,51 @@ fn a_daemon_in_a_container_delivers_what_it_can_after_a_check_of_the_space() {
 }
 
 #[test]
-fn an_interrupted_get_continues_with_a_share_that_has_modes() {
-    let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
-    write(&sender, "t/in/film", random_bytes(24 * MIB, 1));
-    let slow = Running::start(pop(&sender, &["share", "--standalone", "t"]).env("POP_UP_LIMIT", "2MiB/s"));
-    let mut first = Running::start(&mut pop(&receiver, &["--json", "get", &slow.ticket()]));
-    first.line(|line| transferred(line) > 6 << 20);
-    assert_eq!(first.end("-INT"), Some(130));
+#[ignore = "needs root"]
+fn a_folder_is_updated_in_the_same_way_through_a_daemon_in_a_container() {
+    let sender = Node::new(&[]).unwrap();
+    let receiver = Node::start(&[]).unwrap();
+    let _small = Mount::new(&receiver.file("t"), "tmpfs", "size=4m", Path::new("tmpfs"));
+    for (user, mode, obstacle) in [(&sender, 0o700, "t/kind/a"), (&receiver, 0o644, "t/kind")] {
+        write(user, "t/keys/tool", random_bytes(3 * MIB, 1));
+        write(user, obstacle, "text");
+        write(user, "t/new", obstacle);
+        fs::set_permissions(user.file("t/keys/tool"), Permissions::from_mode(mode)).unwrap();
+        fs::set_permissions(user.file("t/keys"), Permissions::from_mode(mode | 0o100)).unwrap();
+    }
+    std::os::unix::fs::symlink("../outside", sender.file("t/link")).unwrap();
     let share = share(&sender, "--preserve");
-    let got = receiver.call(&["get", &share.ticket()]).unwrap();
-    assert!(got["providers"][0]["size"].as_u64().unwrap() < 20 << 20, "{got}");
-    run(Command::new("diff").arg("-rq").arg(sender.file("t")).arg(receiver.file("t")));
+    let (code, errors) =
+        run_wrapped(&["unshare", "--mount"], &receiver, &["get", &share.ticket(), "-o", "t"]);
+    assert_eq!(code, 2, "{errors}");
+    for text in
+        ["replaced ", "replaced ./t/new", "skipped \"kind\"", "keys keeps its mode", "t/link leads outside"]
+    {
+        assert_eq!(errors.matches(text).count(), 1, "{text}: {errors}");
+    }
+    assert_eq!(receiver.file("t/keys/tool").metadata().unwrap().mode() & 0o777, 0o700);
+    assert_eq!(fs::read_dir(receiver.file("t")).unwrap().count(), 3);
+}
+
+#[test]
+fn an_interrupted_get_continues_with_a_share_that_differs_in_having_modes() {
+    for (size, earlier, later) in [
+        (24 * MIB, "--private", "--preserve"),
+        (MIB / 2, "--private", "--preserve"),
+        (MIB / 2, "--preserve", "--private"),
+    ] {
+        let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
+        for (index, content) in random_bytes(24 * MIB, 1).chunks(size).enumerate() {
+            write(&sender, &format!("t/in/{index}"), content);
+        }
+        let slow = Running::start(
+            pop(&sender, &["share", "--standalone", earlier, "t"]).env("POP_UP_LIMIT", "2MiB/s"),
+        );
+        let mut first = Running::start(&mut pop(&receiver, &["--json", "get", &slow.ticket()]));
+        first.line(|line| transferred(line) > 6 << 20);
+        assert_eq!(first.end("-INT"), Some(130));
+        assert!(receive(&sender, &receiver, later) < 20 * MIB, "{size} {later}");
+    }
 }
 
 #[test]

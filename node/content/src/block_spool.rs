@@ -1,0 +1,133 @@
+//! The CAR in which a daemon passes content to a command whose files it cannot access.
+
+use std::fs::File;
+use std::hash::{BuildHasher, RandomState};
+use std::io::ErrorKind;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use pop_api_error::{ApiError, Cancelled, Result, file_error};
+use pop_dag::car::CarReader;
+use pop_dag::{BlockSource, Buf, Cid, DagScope, MAX_BLOCK, MAX_DIGEST, SourceError};
+use pop_rpc::{CidPath, ErrorCode, EventCause, Reporter};
+use pop_task::Cancel;
+use pop_units::ByteCount;
+
+use crate::archive::{CarVersion, ExportOptions, write_archive};
+
+/// The name of an output in `<repo>/tmp` for which `get` writes [`SPOOL_ARCHIVE`] instead. Daemons of earlier releases write the
+/// content under this name.
+pub const SPOOL_REQUEST: &str = ".pop-blocks";
+/// The name of the archive.
+pub const SPOOL_ARCHIVE: &str = "blocks.car";
+/// The number of blocks whose index takes 1 GiB. With the usual leaves, they have 32 TiB.
+const MAX_BLOCKS: usize = 1 << 25;
+/// The size of the longest varint in bytes.
+const MAX_VARINT: usize = 9;
+/// The number of bytes before the data of a section at most: its length, and a CID with four numbers.
+const MAX_HEAD: usize = 5 * MAX_VARINT + MAX_DIGEST;
+
+/// An archive as a source of blocks. Its reads fail once the operation is cancelled.
+pub(crate) struct BlockSpool {
+    file: File,
+    hasher: RandomState,
+    /// Ordered by key.
+    index: Vec<SpooledBlock>,
+    cancel: Cancel,
+}
+
+struct SpooledBlock {
+    /// A keyed hash of the multihash, which is several times as large.
+    key: [u64; 2],
+    offset: u64,
+    size: ByteCount,
+}
+
+impl BlockSpool {
+    /// Indexes an archive of version 1. It reads no block, because the daemon has checked them. Blocks the thread.
+    pub(crate) fn open(path: &Path, cancel: Cancel) -> Result<Self> {
+        let unread = |io| file_error(path, "read", &io);
+        let file = File::open(path).map_err(unread)?;
+        let end = file.metadata().map_err(unread)?.len();
+        let mut next = CarReader::new(&file)?.offset();
+        let mut spool = Self { file, hasher: RandomState::new(), index: Vec::new(), cancel };
+        while next < end {
+            spool.check_cancelled()?;
+            if spool.index.len() >= MAX_BLOCKS {
+                let message = format!("the content has more than {MAX_BLOCKS} blocks");
+                return Err(
+                    ApiError::new(ErrorCode::BadInput, message).with_hint("get it in parts: CID/path")
+                );
+            }
+            let mut head = vec![0; ByteCount::new(end - next).as_usize().min(MAX_HEAD)];
+            spool.file.read_exact_at(&mut head, next).map_err(unread)?;
+            let block = spool.parse_head(&head, next).ok_or_else(|| unread(ErrorKind::InvalidData.into()))?;
+            next = block.offset + block.size.get();
+            spool.index.push(block);
+        }
+        spool.index.sort_unstable_by_key(|block| block.key);
+        Ok(spool)
+    }
+
+    /// Parses the length and the CID of the section at `offset`.
+    fn parse_head(&self, head: &[u8], offset: u64) -> Option<SpooledBlock> {
+        let (varint, section) =
+            head.split_at(head.iter().take(MAX_VARINT).position(|byte| *byte < 0x80)? + 1);
+        let length = varint.iter().rev().fold(0, |sum, byte| (sum << 7) | u64::from(byte & 0x7f));
+        let mut data = section;
+        let cid = Cid::read_bytes(&mut data).ok()?;
+        let before_data = |bytes: &[u8]| ByteCount::of(bytes).get() - ByteCount::of(data).get();
+        let size = ByteCount::new(length.checked_sub(before_data(section))?);
+        (size <= MAX_BLOCK).then(|| SpooledBlock {
+            key: self.key(&cid),
+            offset: offset + before_data(head),
+            size,
+        })
+    }
+
+    fn key(&self, cid: &Cid) -> [u64; 2] {
+        [false, true].map(|half| self.hasher.hash_one((half, cid.hash().code(), cid.hash().digest())))
+    }
+
+    fn check_cancelled(&self) -> std::result::Result<(), SourceError> {
+        if self.cancel.is_cancelled() { Err(SourceError::new(Cancelled)) } else { Ok(()) }
+    }
+}
+
+impl BlockSource for BlockSpool {
+    fn block(&self, cid: &Cid) -> std::result::Result<Option<Buf>, SourceError> {
+        self.check_cancelled()?;
+        let Ok(found) = self.index.binary_search_by_key(&self.key(cid), |block| block.key) else {
+            return Ok(None);
+        };
+        let mut data = vec![0; self.index[found].size.as_usize()];
+        self.file.read_exact_at(&mut data, self.index[found].offset).map_err(SourceError::new)?;
+        Ok(Some(data.into()))
+    }
+}
+
+/// Writes the available blocks of content to an archive. Blocks the thread.
+///
+/// # Errors
+/// The archive cannot be written, or it is written but incomplete.
+pub(crate) fn spool_blocks(
+    source: &dyn BlockSource,
+    target: CidPath,
+    output: PathBuf,
+    progress: &Reporter,
+) -> Result<()> {
+    // Only the command and the daemon can enter the directory.
+    let options = ExportOptions {
+        target,
+        what: DagScope::All,
+        output,
+        umask: Some(0),
+        version: CarVersion::V1,
+        partial: true,
+    };
+    if write_archive(source, options, &Cancel::default(), progress)?.missing == 0 {
+        return Ok(());
+    }
+    progress.set_failure_cause(Some(EventCause::Incomplete));
+    Err(ApiError::new(ErrorCode::NotFound, "the content is incomplete"))
+}

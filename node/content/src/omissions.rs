@@ -92,7 +92,7 @@ fn is_open_to_others(found: &Metadata) -> bool {
 }
 
 /// Returns whether a file can say that others are private, so that an import must fail rather than go on without it.
-fn may_have_rules(path: &Path) -> bool {
+pub fn may_have_rules(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     (name.starts_with('.') && name.ends_with("ignore"))
         || RULE_FILES.iter().any(|start| name.starts_with(start))

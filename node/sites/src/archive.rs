@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use futures::StreamExt;
 use pop_api_error::{ApiError, Result};
+use pop_content::internal::may_have_rules;
 use pop_content::site::hidden_warning;
 use pop_dag::unixfs::{ChunkingOptions, ExcludePatterns, ImportError, add_file};
 use pop_dag::{BlockSink, BlockSource, Buf};
@@ -86,6 +87,8 @@ pub(crate) struct Unpacked {
     special: Vec<String>,
     /// The hidden directories of version control, which are not even read.
     unread: BTreeSet<String>,
+    /// The files and folders whose modes close them to other users, without a last slash.
+    closed: BTreeSet<String>,
     limit: ByteCount,
     /// How many more bytes the archive may have.
     left: u64,
@@ -105,6 +108,7 @@ pub(crate) fn unpack(
         listing: Listing::default(),
         special: Vec::new(),
         unread: BTreeSet::new(),
+        closed: BTreeSet::new(),
         limit,
         left: limit.get(),
     };
@@ -131,6 +135,7 @@ impl Unpacked {
         *links = links.iter().filter_map(|(path, target)| Some((strip(path)?, target.clone()))).collect();
         self.special = self.special.iter().filter_map(strip).collect();
         self.unread = self.unread.iter().filter_map(strip).collect();
+        self.closed = self.closed.iter().filter_map(strip).collect();
     }
 
     /// Returns the texts of the settings of other hosts at the top, by their names. Blocks the thread.
@@ -147,7 +152,9 @@ impl Unpacked {
     pub(crate) fn into_tree(
         self,
         blocks: &dyn BlockSource,
+        is_working_folder: bool,
     ) -> Result<(FileTree<'_>, Vec<String>, AbsentFiles)> {
+        let closed = if is_working_folder { self.private_by_mode() } else { BTreeSet::new() };
         let (mut tree, mut patterns) = (FileTree::new(blocks, self.listing), HashMap::new());
         for path in tree.below("").filter(|path| split(path).1 == ".popignore") {
             let text =
@@ -165,7 +172,8 @@ impl Unpacked {
                 let nearest = folders(part).collect::<Vec<_>>().into_iter().rev();
                 let own = nearest
                     .filter_map(|folder| Some((patterns.get(folder)?, Path::new(part.get(folder.len()..)?))));
-                let is_hidden = ExcludePatterns::check_for_site(own, Path::new(part), is_directory)?;
+                let is_hidden = ExcludePatterns::check_for_site(own, Path::new(part), is_directory)
+                    .or(closed.contains(part).then_some(false))?;
                 Some((part.to_owned(), is_hidden))
             })
         };
@@ -179,6 +187,11 @@ impl Unpacked {
             hidden.iter().filter_map(|path| hidden_warning(Path::new(path))),
             "hidden entries",
         );
+        let named = closed.iter().filter(|path| find_left_out(path) == Some(((*path).clone(), false)));
+        warnings.extend(first_warnings(
+            named.map(|path| format!("left out {path}, which is closed to other users")),
+            "closed entries",
+        ));
         let ignore_files =
             IGNORE_FILES.into_iter().filter(|name| tree.below("").any(|path| split(path).1 == *name));
         warnings.extend(ignore_files.map(ignore_warning));
@@ -207,6 +220,7 @@ impl Unpacked {
             allowed.set(entry.size());
             let (path, target) =
                 (clean_path(&entry.path_bytes())?, entry.link_name_bytes().unwrap_or_default().into_owned());
+            self.note_mode(&path, entry.header().mode().ok(), entry.header().entry_type().is_dir())?;
             match entry.header().entry_type() {
                 EntryType::Directory | EntryType::XGlobalHeader => {}
                 _ if !self.admit(&path, target.len())? => {}
@@ -254,6 +268,7 @@ impl Unpacked {
                 .replace('\\', "/");
             let (path, size, is_link) = (clean_path(name.as_bytes())?, entry.size(), entry.is_symlink());
             self.count(size.saturating_add(BLOCK))?;
+            self.note_mode(&path, entry.unix_mode(), name.ends_with('/'))?;
             let (allowed, mut target) =
                 (Cell::new(if is_link { size.min(MAX_HEADERS) } else { size }), String::new());
             let mut content = MeteredReader { inner: Box::new(entry), allowed: &allowed };
@@ -270,6 +285,30 @@ impl Unpacked {
             }
         }
         Ok(())
+    }
+
+    /// Records an entry that is closed to other users. Some programs write no modes.
+    fn note_mode(&mut self, path: &str, mode: Option<u32>, is_directory: bool) -> Result<()> {
+        let open = if is_directory { 0o005 } else { 0o004 };
+        if mode.is_some_and(|mode| mode & 0o777 != 0 && mode & open == 0) {
+            self.listing.reserve(path.len())?;
+            self.closed.insert(path.to_owned());
+        }
+        Ok(())
+    }
+
+    /// Returns the closed entries, unless the modes come from a umask: that closes the first page and most other files.
+    fn private_by_mode(&self) -> BTreeSet<String> {
+        let open = || self.listing.files.keys().filter(|path| !self.closed.contains(*path));
+        let has_modes =
+            open().any(|path| path == "index.html") || 2 * open().count() > self.listing.files.len();
+        self.closed
+            .iter()
+            .filter(|path| {
+                has_modes && !matches!(path.as_str(), "" | "index.html") && !may_have_rules(Path::new(path))
+            })
+            .cloned()
+            .collect()
     }
 
     /// Counts unpacked bytes against the limit.

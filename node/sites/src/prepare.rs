@@ -38,10 +38,11 @@ impl Preparation {
         if self.options.strip_folder == Some(true) {
             unpacked.strip_folder();
         }
-        self.surroundings.settings = unpacked.settings(blocks)?;
-        let (mut tree, mut warnings, absent) = unpacked.into_tree(blocks)?;
-        self.surroundings.absent = absent;
         self.surroundings.is_working_folder = self.options.skip_private_files == Some(true);
+        self.surroundings.settings = unpacked.settings(blocks)?;
+        let (mut tree, mut warnings, absent) =
+            unpacked.into_tree(blocks, self.surroundings.is_working_folder)?;
+        self.surroundings.absent = absent;
         if self.surroundings.is_working_folder {
             warnings.extend(leave_out_keys(&mut tree)?);
         }

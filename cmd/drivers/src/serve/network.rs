@@ -88,6 +88,13 @@ impl ServeNetwork {
         Ok(running)
     }
 
+    /// Starts to follow a name, with the log `check`.
+    pub(super) fn follow(&self, machine: &Machine, name: &str) -> Result<TerminateOnDrop> {
+        Ok(TerminateOnDrop(
+            machine.spawn(&self.pop_line(&machine.name, &format!("--json serve {name} --check")), "check")?,
+        ))
+    }
+
     /// Checks that a visitor who begins with plain HTTP at a server gets the page of a name over HTTPS.
     pub(super) fn visit(&self, name: &str, server: &Machine) -> Result<()> {
         let curl = "curl -fsSL -m 30 --cacert root.pem -w %{url_effective}";

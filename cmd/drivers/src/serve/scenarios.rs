@@ -50,7 +50,21 @@ pub(super) fn correct_mistakes(network: &mut ServeNetwork) -> Result<()> {
     );
     let _application = start_application(server)?;
     network.pop(server, &command)?;
-    network.visit(APPLICATION, server)
+    network.visit(APPLICATION, server)?;
+    follow_late_name(network)
+}
+
+/// The two commands of the dashboard lead a name from its missing record to its visitors.
+fn follow_late_name(network: &ServeNetwork) -> Result<()> {
+    const NAME: &str = "late.example.org";
+    let server = &network.server;
+    let wait = |text: &str| wait_for(text, TIMEOUT, || Ok(server.log("check")?.contains(text).then_some(())));
+    network.pop(server, &format!("serve {NAME} site --no-check"))?;
+    let _check = network.follow(server, NAME)?;
+    wait(&format!(r#"{NAME} A {}\"","resolves":false,"certificate":false"#, server.address()))?;
+    network.add_record(NAME, server)?;
+    wait(r#""resolves":true,"certificate":true,"live":true"#)?;
+    network.visit(NAME, server)
 }
 
 /// A name is never on plain HTTP and becomes live when its record appears, and the same command needs no second certificate.

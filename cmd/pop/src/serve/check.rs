@@ -31,9 +31,10 @@ pub(super) async fn follow(name: &str, context: &Context) -> Result<(), Error> {
     let named = Named { name, target, port: None, join: None, has_login: false };
     let endpoint = publish::find_endpoint(&client, &named).await?;
     let mut observer = Observer::new(&client, &endpoint).await?;
+    let records = cluster_records(&client, &named.name).await?;
     let mut shown = None;
     loop {
-        let progress = observer.progress().await?;
+        let progress = observer.progress(records.clone()).await?;
         if progress.live {
             context.output.show(&progress, |progress| format!("{} is live", progress.url));
             return Ok(());
@@ -66,6 +67,19 @@ async fn find_target(client: &Client, name: &String) -> Result<Target, Error> {
     }
     let error = Error::new(ErrorCode::NotFound, format!("this node has no site or zone for all of {name}"));
     Err(error.with_hint("`pop websites` lists the names"))
+}
+
+/// Describes the records of a name that all members serve, if they answer DNS queries.
+async fn cluster_records(client: &Client, name: &str) -> Result<Option<String>, Error> {
+    if client.cluster_with(NoParams {}).await?.options.dns_name.is_none() {
+        return Ok(None);
+    }
+    let all = client.cluster_dns(pop_rpc::ClusterDnsParams::default()).await?.records;
+    let own = all
+        .iter()
+        .filter(|record| record.starts_with(&format!("{name}. ")))
+        .map(|record| format!("\"{record}\""));
+    Ok(own.reduce(|all, next| format!("{all} and {next}")))
 }
 
 fn describe(progress: &NameProgress) -> String {

@@ -1,5 +1,6 @@
 //! Visits a published URL until it is live, and collects the facts for the verdict.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::{Duration, Instant};
@@ -30,6 +31,8 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most addresses of a name that are tried.
 const MAX_ADDRESSES: usize = 4;
+/// The number of different DNS answers that each get an order. Some name servers change theirs all the time.
+const MAX_ANSWERS: usize = 4;
 /// How often the node's requests are read for a check. The node records a request only after its response.
 const LOG_READS: usize = 10;
 /// The node records requests only for a few seconds after each read.
@@ -62,6 +65,8 @@ pub(super) struct Observer<'a> {
     began: Instant,
     /// Whether a failed order may be older than the removal of its cause.
     may_order_again: bool,
+    /// The different answers of the DNS so far.
+    answers: Vec<BTreeSet<IpAddr>>,
 }
 
 impl<'a> Observer<'a> {
@@ -89,6 +94,7 @@ impl<'a> Observer<'a> {
             visitor,
             began: Instant::now(),
             may_order_again: has_failed,
+            answers: Vec::new(),
         })
     }
 
@@ -120,7 +126,7 @@ impl<'a> Observer<'a> {
     }
 
     /// Checks once, and returns the state of each step.
-    pub(super) async fn progress(&mut self) -> Result<NameProgress, Error> {
+    pub(super) async fn progress(&mut self, cluster_records: Option<String>) -> Result<NameProgress, Error> {
         let facts = self.observe_and_order().await?;
         let problem = judge(&facts);
         let is_elsewhere = problem.as_ref().is_some_and(|problem| problem.cause == Cause::LeadsElsewhere);
@@ -128,21 +134,25 @@ impl<'a> Observer<'a> {
             |entry: &CertificateEntry| entry.name == self.host && entry.state == CertificateState::Valid;
         let has_certificate = matches!(facts.answer, Answer::Own { .. })
             || self.client.certificate_list(NoParams {}).await?.iter().any(is_valid);
-        let dns_name = self
-            .client
-            .cluster_with(NoParams {})
-            .await?
-            .options
-            .dns_name
-            .filter(|_| self.host.matches('.').count() > 1);
-        let alias = dns_name.map(|name| format!("the record \"{} CNAME {name}.\"", self.host));
+        let is_own = |ip: &IpAddr| facts.expected.contains(ip);
+        // An authority tries any of the addresses.
+        let stray = facts.resolved.iter().find(|ip| {
+            !is_own(ip)
+                && facts.resolved.iter().any(is_own)
+                && matches!(facts.certificate, Certificate::Failed(_))
+        });
+        let stray = stray.map(|ip| {
+            format!("{} also leads to {ip}; delete that record, unless it is for this server", self.host)
+        });
         Ok(NameProgress {
             url: self.endpoint.url.to_string(),
-            records: (!self.is_local).then(|| alias.unwrap_or_else(|| records(&facts))),
-            resolves: !facts.resolved.is_empty() && !is_elsewhere,
+            records: (!self.is_local).then(|| cluster_records.unwrap_or_else(|| records(&facts))),
+            resolves: !facts.resolved.is_empty() && !is_elsewhere && stray.is_none(),
             certificate: (self.endpoint.url.scheme() == "https").then_some(has_certificate),
             live: problem.is_none(),
-            problem: problem.as_ref().map(|problem| problem.message.clone()),
+            problem: problem.as_ref().map(|problem| {
+                stray.into_iter().fold(problem.message.clone(), |cause, stray| format!("{stray}; {cause}"))
+            }),
             next_step: problem
                 .filter(|problem| problem.cause != Cause::Ordering)
                 .map(|problem| problem.next_step),
@@ -158,6 +168,11 @@ impl<'a> Observer<'a> {
     /// Orders the certificate again if the cause of a failed order may be gone.
     async fn observe_and_order(&mut self) -> Result<Facts, Error> {
         let mut facts = self.observe().await?;
+        let answer = facts.resolved.iter().copied().collect();
+        if self.answers.len() < MAX_ANSWERS && !self.answers.contains(&answer) {
+            self.may_order_again |= !self.answers.is_empty();
+            self.answers.push(answer);
+        }
         match judge(&facts).map(|problem| problem.cause) {
             Some(Cause::Ordering | Cause::NoCertificate) if self.may_order_again => {
                 // Authorities limit failed orders, so a new failure is not repeated.

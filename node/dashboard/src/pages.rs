@@ -29,7 +29,7 @@ pub(crate) use self::requests::request_page;
 pub(crate) use self::setup::HostSetup;
 pub(crate) use self::website::{WebsiteDetails, WebsitePage};
 use crate::console::ConsoleState;
-use crate::console::forms::{Effect, Form};
+use crate::console::forms::{self, Effect, Form};
 use crate::logins::Access;
 use crate::query::url;
 use crate::view::{Action, PAGES, PERIODS, Page, View};
@@ -97,7 +97,13 @@ impl PageContext {
         html! { @if self.may_use(form) { a.button href=(url("", &[&[("form", form.key)], values].concat())) aria-label=[name] { (label) } } }
     }
 
-    /// The same with its title, for a host.
+    /// Returns the links to the settings without which no other machine can use a mirror.
+    fn mirror_links(&self) -> Markup {
+        let gateway = self.node.gateway.is_none().then_some(&forms::GATEWAY);
+        html! { @for form in gateway.into_iter().chain([&forms::CLIENTS]) { (self.form_link(form.title, form, &[])) } }
+    }
+
+    /// Like [`Self::form_link`], with its title, for a host.
     fn host_link(&self, form: &Form, host: &str) -> Markup {
         self.form_link(form.title, form, &[("host", host)])
     }

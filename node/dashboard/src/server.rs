@@ -126,11 +126,7 @@ impl Server {
                 FormCommand::draft(query).map(|command| text(StatusCode::OK, &command.line))
             }
             (false, "/check") => self.check_form(query).await,
-            (false, "/why") => Ok(response(
-                StatusCode::OK,
-                HTML,
-                self.source.why(field(query, "url").unwrap_or_default()).await.into_string(),
-            )),
+            (false, "/why") => Ok(response(StatusCode::OK, HTML, self.source.why(query).await.into_string())),
             (true, "/run") => self.run_form(query, body, secret).await,
             (false, _) => Err(Error::new(ErrorCode::NotFound, "no such page")),
             (true, "/logout") => {

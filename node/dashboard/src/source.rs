@@ -24,6 +24,7 @@ use crate::pages::{
     self, ContentPage, HostSetup, MoneyPage, NetworkPage, OverviewPage, PageContext, WebsiteDetails,
     WebsitePage,
 };
+use crate::query::field;
 use crate::view::{Action, Page, Scope, View};
 
 /// How long a page waits for a result. After that, only the panels that need it show an error.
@@ -134,10 +135,11 @@ impl NodeSource {
     }
 
     /// Returns what the cache of a zone has for a URL; nothing if no zone has it.
-    pub(crate) async fn why(&self, url: String) -> Markup {
+    pub(crate) async fn why(&self, query: &str) -> Markup {
+        let url = field(query, "url").unwrap_or_default();
         match limit(self.calls.zone_explain(ZoneExplainParams { url })).await {
             Err(error) if error.code == ErrorCode::NotFound => Markup::default(),
-            result => pages::cache_now(&result),
+            result => pages::cache_now(&result, field(query, "refused").is_some()),
         }
     }
 

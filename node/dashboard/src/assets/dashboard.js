@@ -17,7 +17,7 @@ const timers = { refresh: 0, notice: 0 };
 let loading = new AbortController();
 /** When the page was last received. */
 let updated = Date.now();
-/** @type {WeakMap<Element, Blob>} The upload of each form. */
+/** @type {WeakMap<Element, import("./files.js").Upload>} The upload of each form. */
 const uploads = new WeakMap();
 /** Whether a form is being sent. */
 let isSending = false;
@@ -248,6 +248,16 @@ async function showCommand() {
   if (answer?.ok && form.isConnected && query === queryOf(form)) element("command").textContent = answer.text;
 }
 
+/** @param {string[]} paths */
+function listFiles(paths) {
+  element("file-choice").hidden = paths.length === 0;
+  element("file-list").replaceChildren();
+  for (const value of paths) {
+    const label = element("file-list").appendChild(document.createElement("label"));
+    label.append(Object.assign(document.createElement("input"), { type: "checkbox", checked: true, value }), value);
+  }
+}
+
 /** @param {() => import("./files.js").Upload | Promise<import("./files.js").Upload>} read */
 async function choose(read) {
   const form = currentForm();
@@ -258,7 +268,8 @@ async function choose(read) {
   label.textContent = "Reading…";
   try {
     const upload = await read();
-    uploads.set(form, upload.body);
+    uploads.set(form, upload);
+    listFiles(upload.paths);
     name.value = upload.name;
     label.textContent = upload.summary;
   } catch (error) {
@@ -296,16 +307,19 @@ async function run(form) {
   if (isSending) return;
   isSending = true;
   const query = queryOf(form);
-  const body = uploads.get(form);
+  const upload = uploads.get(form);
+  const skipped = [...form.querySelectorAll("input")].filter((input) => input.matches("#file-list :not(:checked)"));
   const place = new URLSearchParams(location.search);
   try {
+    const body = await upload?.read(skipped.map((input) => input.value)).catch((error) => notify(sentence(error.message), "bad"));
+    if (upload && !body) return;
     const checked = await send(`check${query}&size=${body?.size ?? 0}`, {});
-    const { ok, text } = checked.ok ? await post(`run${query}`, body) : checked;
+    const { ok, text } = checked.ok ? await post(`run${query}`, body ?? undefined) : checked;
     if (!ok) return notify(sentence(text), "bad");
     place.set("job", text);
     await go(`?${place}`);
   } catch {
-    const cause = body ? "If the files have changed since you chose them, choose them again." : "";
+    const cause = upload ? "If the files have changed since you chose them, choose them again." : "";
     notify(`The node has not answered, so the outcome is unknown. ${cause}`, "bad");
   } finally {
     isSending = false;

@@ -1,10 +1,10 @@
 // Turns a chosen or dropped folder into a tar archive. The browser reads the files only while it sends them.
 
-/** @typedef {{ name: string, body: Blob, summary: string }} Upload */
+/** @typedef {{ name: string, summary: string, paths: string[], read: (skipped: string[]) => Promise<Blob> }} Upload */
 /** @typedef {[path: string, file: Blob]} Entry */
 
 const BLOCK = 512;
-const ARCHIVE = /\.(zip|tar|tgz|tar\.gz)$/i;
+const IGNORE_FILE = ".popignore";
 const encoder = new TextEncoder();
 
 /**
@@ -31,6 +31,20 @@ function formatSize(size) {
 }
 
 /**
+ * Adds entries at the top to the `.popignore`. They are still sent, so that the node knows of a server among them.
+ * @param {Entry[]} files
+ * @param {string[]} skipped
+ * @returns {Promise<Entry[]>}
+ */
+async function ignoring(files, skipped) {
+  if (skipped.length === 0) return files;
+  const own = (await files.find(([path]) => path === IGNORE_FILE)?.[1].text()) ?? "";
+  if (/\0|\ufffd/.test(own)) throw new Error(`${IGNORE_FILE} is not in UTF-8; list the unticked entries there instead`);
+  const lines = skipped.map((name) => `/${name.replace(/[\s"#'*?[\\\]{}]/g, (sign) => "?".repeat(encoder.encode(sign).length))}`);
+  return [...files.filter(([path]) => path !== IGNORE_FILE), [IGNORE_FILE, new Blob([[own, ...lines].join("\n")])]];
+}
+
+/**
  * Packs the files below one folder, which the node takes for the top. Of `.git`, one name is enough for its warning.
  * @param {string} name
  * @param {Entry[]} entries
@@ -39,10 +53,20 @@ function formatSize(size) {
 function pack(name, entries) {
   const files = entries.filter(([path]) => !/(^|\/)\.git\/(?!HEAD$)/.test(path));
   if (files.length === 0) throw new Error("the folder has no files");
-  const parts = files.flatMap(([path, file]) => [...record("L", encoder.encode(`site/${path}\0`)), ...record("0", file)]);
   const size = formatSize(files.reduce((sum, [, file]) => sum + file.size, 0));
   const summary = `${name}: ${files.length} ${files.length === 1 ? "file" : "files"}, ${size}`;
-  return { name, body: new Blob([...parts, new Uint8Array(2 * BLOCK)]), summary };
+  const read = async (/** @type {string[]} */ skipped) => {
+    const parts = (await ignoring(files, skipped)).flatMap(([path, file]) => [...record("L", encoder.encode(`site/${path}\0`)), ...record("0", file)]);
+    return new Blob([...parts, new Uint8Array(2 * BLOCK)]);
+  };
+  const paths = [...new Set(files.map(([path]) => path.replace(/\/.*/s, "/")))].filter((path) => !path.startsWith("."));
+  return { name, summary, paths: paths.sort(), read };
+}
+
+/** @param {Entry[]} entries */
+function packLoose(entries) {
+  if (!entries.some(([path]) => path === "index.html")) throw new Error("there is no index.html; drop one folder or one archive");
+  return pack("files", entries);
 }
 
 /**
@@ -53,8 +77,9 @@ function pack(name, entries) {
 export function fromFiles(files) {
   const folder = files[0]?.webkitRelativePath.split("/")[0];
   if (folder) return pack(folder, files.map((file) => [file.webkitRelativePath.slice(folder.length + 1), file]));
-  if (files.length !== 1 || !ARCHIVE.test(files[0].name)) return pack("files", files.map((file) => [file.name, file]));
-  return { name: files[0].name, body: files[0], summary: `${files[0].name}: ${formatSize(files[0].size)}` };
+  // Any other file is for the node to unpack or refuse. As a file of the site, an archive would publish all that it has.
+  if (files.length !== 1 || files[0].name === "index.html") return packLoose(files.map((file) => [file.name, file]));
+  return { name: files[0].name, paths: [], read: async () => files[0], summary: `${files[0].name}: ${formatSize(files[0].size)}` };
 }
 
 /**
@@ -87,5 +112,5 @@ export async function fromDrop(dropped) {
   /** @type {Entry[]} */
   const found = [];
   for (const entry of entries) await walk(entry, entries.length === 1 ? "" : entry.name, found);
-  return pack(entries.length === 1 ? entries[0].name : "files", found);
+  return entries.length === 1 ? pack(entries[0].name, found) : packLoose(found);
 }

@@ -19,7 +19,7 @@ pub(crate) struct Form {
 pub(crate) enum Effect {
     /// Hosts and their rules, which a node with `--config` has from its file.
     Setup,
-    /// Versions, users or members.
+    /// Uploaded sites, users or members.
     Records,
     Nothing,
 }
@@ -136,6 +136,20 @@ pub(crate) const MIRROR: Form = Form::new(
         LOGIN,
     ],
 );
+pub(crate) const GATEWAY: Form = Form::new(
+    "gateway",
+    "Open the gateway",
+    "Clients that reach this address can read the sites of the node, and its public content by CID.",
+    "config set gateway_listen",
+    &[argument("address", "Address and port", "0.0.0.0:8080")],
+);
+pub(crate) const CLIENTS: Form = Form::new(
+    "clients",
+    "Admit a network",
+    "Its machines can use the mirrors, and make the node fetch content.",
+    "config add gateway_fetch_for",
+    &[argument("network", "Network", "192.168.0.0/16")],
+);
 pub(crate) const INVITE: Form = Form::new(
     "invite",
     "Invite a member",
@@ -172,6 +186,7 @@ pub(crate) const ALIAS: Form = Form::new(
     "site alias",
     &[HOST, argument("name", "Alias", "example.org")],
 )
+.with_effect(Effect::Records)
 .following("name");
 pub(crate) const RULE: Form = Form::new(
     "rule",
@@ -260,7 +275,8 @@ pub(crate) const REMOVE_SITE: Form = Form::new(
     "A site loses all its versions, aliases and previews for good. An alias or a preview is removed alone.",
     "site rm",
     &[HOST],
-);
+)
+.with_effect(Effect::Records);
 pub(crate) const REMOVE_ZONE: Form = Form::new(
     "remove-zone",
     "Remove the zone",
@@ -271,7 +287,9 @@ pub(crate) const REMOVE_ZONE: Form = Form::new(
 
 /// The forms with which a job begins.
 pub(crate) const FIRST: [&Form; 4] = [&SITE, &APPLICATION, &MIRROR, &INVITE];
-pub(crate) const ALL: [&Form; 16] = [
+pub(crate) const ALL: [&Form; 18] = [
+    &GATEWAY,
+    &CLIENTS,
     &SITE,
     &APPLICATION,
     &MIRROR,

@@ -277,14 +277,12 @@ impl<'a> From<&'a Websites> for Period<'a, WebsiteRow> {
     }
 }
 
-/// Returns the name of the chosen period, and says if its records begin later, as its chart does.
+/// Returns the name of the period of a chart, which is shorter than the chosen one if the records begin later.
 pub(super) fn period_label<'a, R: 'a>(period: impl Into<Period<'a, R>>, context: &PageContext) -> String {
-    let Period { rows, start, step_s, .. } = period.into();
+    let Period { rows, start, step_s, to_s, .. } = period.into();
     let chosen = context.view.period;
-    match rows.first().map(|row| context.now.saturating_sub(start(row))) {
-        Some(age) if age + 2 * step_s < chosen.value.as_secs() => {
-            format!("records of the last {}", duration(age.max(1)))
-        }
+    match rows.first().map(|row| to_s.saturating_sub(start(row)).max(MIN_STEPS * step_s)) {
+        Some(span) if span + step_s < chosen.value.as_secs() => format!("last {}", duration(span)),
         Some(_) | None => chosen.label.to_owned(),
     }
 }

@@ -8,7 +8,7 @@ use super::parts::{duration, sentence, size, text, unavailable};
 /// The meanings of the parameters of `Cache-Status` (RFC 9211).
 const PARAMETERS: [(&str, &str); 13] = [
     ("hit", "This node had the response."),
-    ("detail=stale", "Its lifetime had ended."),
+    ("detail=stale", "Its lifetime had ended, and the origin was failing or being asked again."),
     ("fwd=uri-miss", "The cache had no response for this URL."),
     ("fwd=vary-miss", "The cache had only other variants, by the headers in Vary."),
     ("fwd=stale", "The stored response had expired, so the node has asked again."),
@@ -36,9 +36,16 @@ pub(super) fn reasons(request: &LoggedRequest) -> Vec<&'static str> {
         (None, 502..=504) if request.cache == "miss" => {
             "The origin has failed, or has sent this status itself."
         }
+        (None, 404) if request.cache_status.is_some() => "The site or the origin has nothing at this path.",
+        (None, 301..=303 | 307 | 308) if request.cache_status.is_some() => {
+            "The site or the origin redirects this path."
+        }
         (None, _) if request.cache_status.is_some() => "",
         (None, 401 | 403) => "The request lacks a password or a signature, or its content is denied.",
         (None, 404 | 421) => "No site or zone of this node has this host and path.",
+        (None, 500..) => {
+            "The node lacks something that it needs for this host, such as geo_file for an entry with countries, the server for forward auth, or the files of the site. The page of the host names it."
+        }
         (None, 429) => "The client has exceeded a limit of the gateway.",
         (None, 300..=399) => "The gateway has redirected the client, as it does for HTTPS and for aliases.",
         (None, _) => "The gateway has answered by itself, without content.",
@@ -49,11 +56,10 @@ pub(super) fn reasons(request: &LoggedRequest) -> Vec<&'static str> {
     [first].into_iter().filter(|first| !first.is_empty()).chain(meanings).collect()
 }
 
-/// Returns the state of a URL for the row of a request.
-pub(crate) fn cache_now(found: &Result<ZoneExplanation>) -> Markup {
+/// Returns the state of a URL for the row of a request. One that was refused has not reached the cache.
+pub(crate) fn cache_now(found: &Result<ZoneExplanation>, is_refused: bool) -> Markup {
     html! {
-        p.soft { "The cache now:" }
-        (found.as_ref().map_or_else(unavailable, stored_responses))
+        @if !is_refused { p.soft { "The cache now:" } (found.as_ref().map_or_else(unavailable, stored_responses)) }
         @for entry in found.iter().flat_map(|found| &found.access) { p.soft { "Access: " code { (text(entry)) } } }
     }
 }

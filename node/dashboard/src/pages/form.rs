@@ -49,7 +49,7 @@ pub(crate) fn form_page(context: &PageContext) -> Markup {
         form.card.sheet id={ "form-" (form.key) } data-run hidden[is_hidden] {
             div { h2.title { (form.title) } p.soft { (form.summary) } }
             input type="hidden" name="form" value=(form.key);
-            div.fields { @for field in form.fields { (input(field, context.view.values.get(field.name))) } }
+            div.fields { @for field in form.fields { (input(form, field, context.view.values.get(field.name))) } }
             @if form.command == forms::CHECK.command && *form != forms::CHECK {
                 p.soft {
                     "A public name opens the ports 80 and 443. To try it on this machine, use a name like " code { "test.localhost" } ". "
@@ -62,14 +62,17 @@ pub(crate) fn form_page(context: &PageContext) -> Markup {
     }
 }
 
-fn input(field: &Field, value: Option<&String>) -> Markup {
+fn input(form: &Form, field: &Field, value: Option<&String>) -> Markup {
     let Field { name, label, example, kind } = field;
+    // With a typing mistake, the files of a restricted site would become a new, public one.
+    let is_fixed = *name == "host" && value.is_some() && !forms::FIRST.contains(&form);
     html! { @match kind {
         FieldKind::Argument | FieldKind::Address | FieldKind::Value | FieldKind::List => {
             @let is_required = matches!(kind, FieldKind::Argument | FieldKind::Address);
             label {
                 span { (label) @if !is_required { span.soft { " optional" } } }
-                input name=(name) value=[value] placeholder=(example) required[is_required] autocomplete="off" autocapitalize="off" spellcheck="false";
+                input name=(name) value=[value] placeholder=(example) required[is_required] readonly[is_fixed]
+                    autocomplete="off" autocapitalize="off" spellcheck="false";
             }
         }
         FieldKind::OneOf(values) => { label { span { (label) } select name=(name) { @for value in *values { option { (value) } } } } }
@@ -81,6 +84,13 @@ fn input(field: &Field, value: Option<&String>) -> Markup {
                 p.buttons {
                     label.button { "Choose a folder" input.unseen type="file" webkitdirectory; }
                     label.button { "Choose an archive" input.unseen type="file" accept=".zip,.tar,.gz,.tgz"; }
+                }
+                div #file-choice hidden {
+                    p.warn {
+                        "A browser sends no file modes and no symlinks, and can miss the target of one. Untick what must stay private, "
+                        "or upload a tar archive, which has both."
+                    }
+                    div #file-list {}
                 }
             }
         }

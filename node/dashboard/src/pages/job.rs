@@ -28,6 +28,7 @@ pub(super) fn job_panel(job: &JobReport, context: &PageContext) -> Markup {
     html! {
         section.card.sheet #job {
             header { h2.title { (job.form.title) } span.tag.(class) #job-state role="status" { (state) } }
+            @if let Some(name) = &job.name { (steps(name)) }
             code.command { (job.line) }
             @if !job.result.is_empty() { pre #result { (printable(&job.result)) } }
             @if let Some(link) = link { (qr_code(link)) }
@@ -39,7 +40,6 @@ pub(super) fn job_panel(job: &JobReport, context: &PageContext) -> Markup {
                     span.warn[line.starts_with("warning:")].bad[line.starts_with("error:")] { (to_printable(line)) "\n" }
                 } }
             }
-            @if let Some(name) = &job.name { (steps(name)) }
             @if !matches!(job.state, JobState::Running | JobState::Failed) { p.buttons #next-steps { (next_steps(job, context)) } }
         }
     }
@@ -85,9 +85,10 @@ fn next_steps(job: &JobReport, context: &PageContext) -> Markup {
         .or_else(|| job.host.clone())
         .filter(|_| ![forms::REMOVE_SITE, forms::REMOVE_ZONE].contains(job.form));
     html! {
+        @if [forms::MIRROR, forms::GATEWAY].contains(job.form) { (context.mirror_links()) }
         @if let Some(host) = host {
             @if job.has_login { (context.host_link(&forms::USER, &host)) }
-            @if job.state == JobState::NotLive { (context.host_link(&forms::CHECK, &host)) }
+            @if job.state != JobState::Done { (context.host_link(&forms::CHECK, &host)) }
             a.button href=(websites::link(&host, context)) { "Go to its page" }
         } @else { a.button href="?page=overview" { "Go to the overview" } }
     }

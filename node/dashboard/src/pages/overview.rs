@@ -45,7 +45,7 @@ impl OverviewPage {
             ul.steps { @for (purpose, command) in FIRST_STEPS { li { (purpose) code.command { (command) } } } }
         };
         html! {
-            (self.health(is_unused))
+            (self.health(is_unused, context))
             @if is_unused && context.is_admin() { (first_forms("What to try first", context)) }
             @else if is_unused { (card("What to try first", "this node stores nothing yet", &steps)) }
             @if let Some(all) = all {
@@ -63,7 +63,7 @@ impl OverviewPage {
     }
 
     /// Returns the worst finding in one sentence with its next step, and the other problems below it.
-    fn health(&self, is_unused: bool) -> Markup {
+    fn health(&self, is_unused: bool, context: &PageContext) -> Markup {
         let findings = self.diagnosis.iter().flat_map(|diagnosis| &diagnosis.findings);
         let mut problems: Vec<_> = findings.filter(|finding| finding.status != CheckStatus::Ok).collect();
         problems.retain(|finding| !(is_unused && PEER_CHECKS.contains(&finding.check.as_str())));
@@ -86,7 +86,7 @@ impl OverviewPage {
             section.card.health.(state) #health aria-label="Health" {
                 div {
                     @if let Some((first, others)) = failing.split_first() {
-                        p.verdict { "Visitors of " (text(&first.name)) @if !others.is_empty() { " and " (others.len()) " more" } " get errors." }
+                        p.verdict { "Visitors of " a href=(websites::link(&first.name, context)) { (text(&first.name)) } @if !others.is_empty() { " and " (others.len()) " more" } " get errors." }
                     }
                     @if let Some((worst, others)) = problems.split_first() {
                         (verdict(worst))
@@ -102,6 +102,9 @@ impl OverviewPage {
                     } @else if failing.is_empty() {
                         @match &self.diagnosis {
                             Ok(_) if is_unused => { p.verdict { "Your node runs, and has no job yet." } p { "Choose one below." } }
+                            Ok(_) if self.websites.as_ref().is_ok_and(|all| !all.websites.is_empty()) => {
+                                p.verdict { "Your node works." } p { "No check has found a problem with it, or with its sites and zones." }
+                            }
                             Ok(diagnosis) => { p.verdict { "Your node works." } p { (diagnosis.reach) } }
                             Err(error) => { p.verdict { "The health of the node is not known." } (unavailable(error)) }
                         }

@@ -135,7 +135,15 @@ pub(super) fn sentence(message: &str) -> Markup {
         path if path.starts_with('/') => word.replace(path, "(path)"),
         _ => word.to_owned(),
     };
-    full_sentence(&text(&message.split(' ').map(hide).collect::<Vec<_>>().join(" ").replace(" ((URL))", "")))
+    full_sentence(&text(
+        &message
+            .split(' ')
+            .map(hide)
+            .collect::<Vec<_>>()
+            .join(" ")
+            .replace(" ((URL))", "")
+            .replace("(URL): ", ""),
+    ))
 }
 
 /// Like [`sentence`], for an admin, who sees all of it. A first word that is a name keeps its case.

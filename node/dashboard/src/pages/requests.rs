@@ -48,9 +48,16 @@ pub(crate) fn request_page(lines: &Result<RequestLines>, context: &PageContext) 
 fn row(request: &LoggedRequest) -> Markup {
     let LoggedRequest { time, from, method, host, path, status, cache, .. } = request;
     let took = latency(Duration::try_from_secs_f64(request.duration_s).unwrap_or_default());
+    let more = url(
+        "why",
+        &[
+            ("url", &format!("http://{host}{path}")),
+            ("refused", request.refused.as_deref().unwrap_or_default()),
+        ],
+    );
     let is_failure = *status >= 500 || request.aborted.is_some();
     html! {
-        details id={ "request-" (time) (text(request.id.as_deref().unwrap_or_default())) } data-more=(url("why", &[("url", &format!("http://{host}{path}"))])) {
+        details id={ "request-" (time) (text(request.id.as_deref().unwrap_or_default())) } data-more=(more) {
             summary {
                 time.soft datetime=(time) { (time.get(11..19).unwrap_or_default()) " UTC" }
                 span.tag.bad[is_failure].warn[(400..500).contains(status)] { (status) }

@@ -43,6 +43,7 @@ impl HostSetup {
                 @if let Some(parent) = parent { (promotion(host, parent, context)) }
                 @else if zone.is_none() { (context.host_link(&forms::DEPLOY, host)) }
                 a.button href=(url("", &[("page", "live"), filter])) { "Live requests" }
+                @if known.is_some_and(|zone| zone.saved_pulls.is_some()) { (context.mirror_links()) }
                 @if is_whole_name { (context.host_link(&forms::CHECK, host)) }
                 @if zone.is_none() { (context.form_link("Remove", &forms::REMOVE_SITE, &[("host", host)])) }
                 @if let Some(zone) = known.filter(|zone| zone.holders.is_empty()) { (context.form_link("Remove", &forms::REMOVE_ZONE, &[("host", &zone.label)])) }

@@ -84,13 +84,14 @@ async function publishFolder(page) {
 }
 
 async function dropAndPromote(page) {
-  write({ "two/index.html": "second", ...Object.fromEntries(Array.from({ length: 250 }, (_, at) => [`two/in/${at}.txt`, `${at}`])) });
+  write({ "two/index.html": "second", "two/my [1] #notes.txt": "", ...Object.fromEntries(Array.from({ length: 250 }, (_, at) => [`two/in/${at}.txt`, `${at}`])) });
   await follow(page, "Go to its page", "Upload a version");
   const { x, y } = await page.locator("#chosen").boundingBox();
   const tools = await page.context().newCDPSession(page);
   const data = { items: [], files: [resolve("two")], dragOperationsMask: 1 };
   for (const type of ["dragEnter", "dragOver", "drop"]) await tools.send("Input.dispatchDragEvent", { type, x, y, data });
-  await page.getByText("two: 251 files").waitFor();
+  await page.getByText("two: 252 files").waitFor();
+  await page.getByLabel("notes.txt").uncheck();
   await submit(page, { preview: "draft" });
   assert.match(await curl(SITE, "/"), /first$/);
   await follow(page, "Go to its page");
@@ -99,13 +100,14 @@ async function dropAndPromote(page) {
   await follow(page, "Promote draft");
   await submit(page);
   assert.match(await curl(SITE, "/in/249.txt"), /249$/);
+  assert.match(await curl(SITE, `/${encodeURIComponent("my [1] #notes.txt")}`), /^HTTP\S+ 404/);
 }
 
 async function uploadArchive(page) {
-  write({ "three/index.html": "third", "broken.zip": "no archive" });
+  write({ "three/index.html": "third", "unknown.7z": "no archive" });
   await execute("tar", "czf", "three.tgz", "three");
   await follow(page, "Go to its page", "Upload a version");
-  for (const [file, state, text] of [["broken.zip", "failed", /second$/], ["three.tgz", "done", /third$/]]) {
+  for (const [file, state, text] of [["unknown.7z", "failed", /second$/], ["three.tgz", "done", /third$/]]) {
     await page.getByLabel("Choose an archive").setInputFiles(file);
     await submit(page, {}, state);
     assert.match(await curl(SITE, "/"), text);
@@ -159,7 +161,7 @@ async function watchRequests(page) {
   await curl("alias.localhost", "/moved");
   await pressWithKeyboard(page, page.locator("summary", { hasText: '/closed"onclick="&lt;b' }));
   await page.locator("[open]").getByText("The path needs a login").waitFor();
-  await page.getByText("The cache now").waitFor();
+  await page.getByText("Access: ").waitFor();
   await auditSizes(page, "the requests");
   await page.getByLabel("Host").fill(SITE);
   await page.keyboard.press("Enter");

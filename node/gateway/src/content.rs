@@ -181,6 +181,16 @@ pub trait Content: Send + Sync + 'static {
     }
 }
 
+/// The terms on which a response retrieves blocks again that were evicted or did not fit.
+#[async_trait]
+pub trait RepeatPolicy: Send + Sync {
+    /// Returns how much of a file below `root` is retrieved at once; `None` if retrievals must not be repeated. Cancel safe.
+    async fn window_size(&self, root: Cid) -> Option<ByteCount>;
+
+    /// Wraps a guard so that the node can drop it when further parts of its root need the space.
+    fn revocable_guard(&self, root: Cid, guard: ContentGuard) -> ContentGuard;
+}
+
 /// The error for content whose price is unknown, because it depends on an exchange rate that is out of date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the price is unknown at the moment")]

@@ -144,6 +144,7 @@ pub mod internal {
     pub use crate::admin::bind::bind_admin;
     pub use crate::cache_status::{CacheStatus, Forward, ForwardReason, Sender};
     pub use crate::compression::Encoding;
+    pub use crate::content::RepeatPolicy;
     pub use crate::counters::Declined;
     pub use crate::counters::{
         CacheResult, Comparison, FailedResponse, FailureKind, Frequent, FrequentText, HostCounters,

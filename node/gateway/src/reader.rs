@@ -4,6 +4,7 @@
 //! more blocks have arrived, so it must be idempotent or continue where it stopped.
 
 mod head_deadline;
+mod repeat;
 pub(crate) mod request_blocks;
 pub(crate) mod resolve;
 mod retrieval_error;
@@ -25,6 +26,7 @@ use crate::content::ContentGuard;
 use crate::error::HttpError;
 use crate::metrics::FetchOutcome;
 use crate::reader::head_deadline::HeadDeadline;
+use crate::reader::repeat::{MAX_REPEATS, RepeatState};
 use crate::reader::request_blocks::{AccessError, RequestBlocks};
 use crate::state::GatewayState;
 
@@ -48,7 +50,8 @@ struct ReaderState {
     needs_stored_head: AtomicBool,
     /// The retrieval for the first missing block, and a second one if the first fetched more than was needed and
     /// failed, or only a part of a file that was not enough.
-    retrievals: [OnceCell<Result<Retrieval, RetrievalError>>; 2],
+    retrievals: [OnceCell<Result<Arc<Retrieval>, RetrievalError>>; 2],
+    repeats: RepeatState,
     /// Whether the result of the retrieval has been counted in the metrics.
     is_counted: AtomicBool,
     /// Protects the content from eviction; acquired once.
@@ -157,6 +160,7 @@ impl ContentReader {
         head_deadline: HeadDeadline,
     ) -> Self {
         Self(Arc::new(ReaderState {
+            repeats: RepeatState::new(gateway.content.removal_count()),
             gateway,
             request,
             policy,
@@ -218,7 +222,14 @@ impl ContentReader {
     fn protect(&self) {
         // A retrieval already protects its content.
         if !self.has_started_retrieval() {
-            self.0.guard.get_or_init(|| self.0.gateway.content.protect(&self.0.request.root));
+            let root = self.0.request.root;
+            self.0.guard.get_or_init(|| {
+                let guard = self.0.gateway.content.protect(&root)?;
+                Some(match self.repeat_policy() {
+                    Some(policy) => policy.revocable_guard(root, guard),
+                    None => guard,
+                })
+            });
         }
     }
 
@@ -269,14 +280,15 @@ impl ContentReader {
     /// Runs a job again each time that missing blocks have arrived, until it succeeds or fails. See [`Self::read`].
     async fn run(&self, mut job: AnyJob, uses_cache: bool) -> Result<Box<dyn Any + Send>, HttpError> {
         let mut missing = None;
+        let mut repeats = 0;
         let [first, second] = &self.0.retrievals;
         loop {
             // Read before the job runs, so that progress during the job is not missed.
             let retrieval = self.retrieval();
-            let mut progress = retrieval.map(|retrieval| retrieval.progress.clone());
+            let mut progress = retrieval.as_ref().map(|retrieval| retrieval.progress.clone());
             let RetrievalProgress { bytes, result } =
                 progress.as_mut().map(|progress| progress.borrow_and_update().clone()).unwrap_or_default();
-            let is_wider = retrieval.is_some_and(|retrieval| retrieval.is_wider);
+            let is_wider = retrieval.as_ref().is_some_and(|retrieval| retrieval.is_wider);
             let source = match retrieval {
                 Some(retrieval) => Arc::clone(&retrieval.blocks),
                 None => self.0.gateway.content.blocks(),
@@ -294,10 +306,20 @@ impl ContentReader {
                 Err(ReadError::Missing(cid)) => cid,
             };
             missing = Some(cid);
+            let is_running = progress.is_some() && result.is_none();
+            let has_failed_wider = is_wider && matches!(result, Some(Err(_)));
+            if !is_running
+                && !has_failed_wider
+                && repeats < MAX_REPEATS
+                && self.repeat_retrieval(&cid, result.as_ref()).await?
+            {
+                repeats += 1;
+                continue;
+            }
             match (progress, result) {
                 (None, _) => self.start_retrieval(&cid, first).await?,
                 // For example, the whole file is sent if `If-Range` has the entity tag of another one.
-                (Some(_), Some(Ok(()))) if self.0.request.bytes.is_some() && second.get().is_none() => {
+                (Some(_), Some(Ok(()))) if self.may_need_whole_file() => {
                     self.start_retrieval(&cid, second).await?;
                 }
                 (Some(_), Some(Ok(()))) => return Err(self.missing_block_error(&cid)),
@@ -338,19 +360,30 @@ impl ContentReader {
     }
 
     /// Returns the latest retrieval that the request has started or joined, if any.
-    fn retrieval(&self) -> Option<&Retrieval> {
-        self.0.retrievals.iter().rev().find_map(|retrieval| retrieval.get()?.as_ref().ok())
+    fn retrieval(&self) -> Option<Arc<Retrieval>> {
+        let initial = || self.0.retrievals.iter().rev().find_map(|retrieval| retrieval.get()?.as_ref().ok());
+        self.0.repeats.latest().or_else(|| initial().cloned())
+    }
+
+    /// Returns whether only the requested range of a file has been retrieved so far.
+    fn may_need_whole_file(&self) -> bool {
+        self.0.request.bytes.is_some()
+            && self.0.retrievals[1].get().is_none()
+            && self.0.repeats.latest().is_none()
+    }
+
+    /// Returns whether nothing may be retrieved yet. See [`Self::require_stored_head`].
+    fn is_too_early(&self) -> bool {
+        self.0.needs_stored_head.load(Ordering::Relaxed) && !self.0.is_head_complete.load(Ordering::Relaxed)
     }
 
     /// Starts the retrieval in `slot` for the missing block `cid`, unless a clone of the reader has already done so.
     async fn start_retrieval(
         &self,
         cid: &Cid,
-        slot: &OnceCell<Result<Retrieval, RetrievalError>>,
+        slot: &OnceCell<Result<Arc<Retrieval>, RetrievalError>>,
     ) -> Result<(), HttpError> {
-        let is_too_early = self.0.needs_stored_head.load(Ordering::Relaxed)
-            && !self.0.is_head_complete.load(Ordering::Relaxed);
-        if self.0.policy == RetrievalPolicy::Never || is_too_early {
+        if self.0.policy == RetrievalPolicy::Never || self.is_too_early() {
             return Err(self.not_stored_error(cid));
         }
         let content = &self.0.gateway.content;
@@ -362,13 +395,22 @@ impl ContentReader {
             let retrieval =
                 if is_site { content.retrieve_site(request) } else { content.retrieve(request) }.await?;
             // There is no third retrieval, even if the second one also fetches more than is needed.
-            Ok(Retrieval { is_wider: retrieval.is_wider && is_first, ..retrieval })
+            Ok(Arc::new(Retrieval { is_wider: retrieval.is_wider && is_first, ..retrieval }))
         });
+        self.wait_for_start(cid, async { start.await.clone() }).await.map(drop)
+    }
+
+    /// Waits until the retrieval for the missing block `cid` has started.
+    async fn wait_for_start<T>(
+        &self,
+        cid: &Cid,
+        start: impl Future<Output = Result<T, RetrievalError>>,
+    ) -> Result<T, HttpError> {
         let limit = self.progress_timeout().min(self.time_left());
         match timeout(limit, start).await {
-            Ok(Ok(_)) => Ok(()),
+            Ok(Ok(retrieval)) => Ok(retrieval),
             Ok(Err(RetrievalError::NotAllowed)) => Err(self.not_stored_error(cid)),
-            Ok(Err(error)) => Err(self.count_failed_retrieval(error.clone())),
+            Ok(Err(error)) => Err(self.count_failed_retrieval(error)),
             Err(_) => Err(self.count_timed_out_retrieval("no provider was found", limit)),
         }
     }

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use self::handler::HostHandler;
 use self::slash_redirect::SlashRedirect;
 use crate::access::users::AccessSources;
+use crate::content::RepeatPolicy;
 use crate::counters::HostCounters;
 use crate::error::HttpError;
 use crate::filters::{FilterSettings, Filters};
@@ -58,6 +59,11 @@ pub trait Router: Send + Sync + 'static {
 
     /// Returns the gateway's shares of the node's memory, if the node has a budget.
     fn memory_shares(&self) -> Option<watch::Receiver<GatewayMemory>> {
+        None
+    }
+
+    /// Returns the terms for content that the store cannot keep during a response.
+    fn repeat_policy(&self) -> Option<&dyn RepeatPolicy> {
         None
     }
 

@@ -22,3 +22,9 @@ pub use self::request::{
 pub use self::retriever::{RetrievalJob, Retriever, SourceChoice};
 pub use self::source::attempt::Attempt;
 pub use self::source::{ContentSource, Provider, ProviderFinder, Retrieved, SourceKind};
+
+/// Items for the other crates of this workspace. They can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::shared::repeat::{revocable_guard, window_size};
+}

@@ -6,9 +6,11 @@
 //! continue from there. A retrieval that has already received all its blocks still pays for them and commits them.
 
 mod blocks;
+mod key;
 mod observer;
 mod policy;
 mod queue;
+pub(crate) mod repeat;
 mod room;
 
 use std::collections::HashMap;
@@ -19,9 +21,8 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use pop_config::Config;
+use pop_dag::DagScope;
 use pop_dag::unixfs::{self, EntryKind, ResolveError};
-use pop_dag::walk::ByteRange;
-use pop_dag::{Cid, DagScope};
 use pop_limiter::RateLimiter;
 use pop_serving::{Retrieval, RetrievalError, RetrievalProgress, RetrievalRequest, SharedBlocks};
 use pop_store::Store;
@@ -34,6 +35,7 @@ use tokio_util::task::TaskTracker;
 use tracing::Instrument;
 
 use self::blocks::RetrievalBlocks;
+use self::key::RetrievalKey;
 use self::observer::RetrievalObserver;
 use self::policy::FetchPolicy;
 use self::queue::{RetrievalQueue, RootState, RunPermit, StartPermit};
@@ -58,58 +60,6 @@ const LAST_REPORT: Duration = Duration::from_millis(250);
 const COMMIT: Duration = Duration::from_secs(30);
 /// The file that the gateway serves for a directory, if it exists.
 const INDEX_PAGE: &str = "index.html";
-
-/// The content that a retrieval for the gateway fetches: the root, the path and the part of the DAG.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct RetrievalKey {
-    root: Cid,
-    path: Vec<String>,
-    what: DagScope,
-    /// The needed bytes, if the target is a file; `None` for all of them.
-    bytes: Option<ByteRange>,
-    /// Whether the request comes from another node. Such requests do not share retrievals with those of end users: if two
-    /// gateways ask each other at the same time, each would wait for the other.
-    is_from_node: bool,
-    /// Whether only the backing store is used.
-    only_backing_store: bool,
-    /// The terms of another member of the cluster, for which the content is retrieved.
-    member_terms: Option<RetrievalTerms>,
-}
-
-impl RetrievalKey {
-    /// Returns whether a retrieval of this content also fetches everything that `other` fetches. A part of a file does not
-    /// wait for the retrieval of the whole file, which may take long.
-    fn covers(&self, other: &Self) -> bool {
-        self.root == other.root
-            && self.bytes == other.bytes
-            && self.is_from_node == other.is_from_node
-            && (other.only_backing_store || !self.only_backing_store)
-            && self.member_terms == other.member_terms
-            && match self.what {
-                DagScope::All => other.path.starts_with(&self.path),
-                DagScope::Entity => other.what != DagScope::All && other.path == self.path,
-                DagScope::Block => other == self,
-            }
-    }
-
-    /// Returns the key for the retrieval of a file in this directory.
-    fn for_child(&self, name: &str) -> Self {
-        let mut child = self.clone();
-        child.path.push(name.to_owned());
-        child
-    }
-
-    /// Returns the keys for retrievals of the root and of the path's parent directory, without duplicates. There are
-    /// none for an empty path.
-    fn broader_keys(&self) -> Vec<Self> {
-        let parent = self.path.len().checked_sub(1);
-        let mut ends: Vec<usize> = parent.into_iter().flat_map(|end| [0, end]).collect();
-        ends.dedup();
-        ends.into_iter()
-            .map(|end| Self { path: self.path[..end].to_vec(), bytes: None, ..self.clone() })
-            .collect()
-    }
-}
 
 /// The state of a retrieval that the gateway has started.
 struct RetrievalTask {
@@ -256,16 +206,28 @@ impl RetrievalManager {
             root_state: root_state.clone(),
             abandoned: cancel.clone(),
         };
+        let is_repeatable = task.key.is_repeatable() && self.is_free();
+        if is_repeatable {
+            self.space.set_revocable(task.key.root, &blocks);
+        }
         let task = async move {
             let result = tokio::select! {
                 result = manager.run_while_needed(&task, permit) => result,
                 never = task.root_state.forward(&task.progress, manager.timeout()) => match never {},
             };
+            if is_repeatable && matches!(result, Err(RetrievalError::StoreFull { .. })) {
+                // Otherwise, a slow client would keep the store full.
+                task.blocks.release();
+            }
             tracing::debug!(path = task.key.path.join("/"), ?result, "retrieval ended");
             task.progress.send_modify(|progress| progress.result = Some(result));
         };
         self.tasks.spawn(task.instrument(span).boxed());
         Arc::new(SharedRetrieval { blocks, progress, root_state, _cancel: cancel.drop_guard() })
+    }
+
+    fn is_free(&self) -> bool {
+        FetchPolicy::from_config(&self.config.borrow()).is_free()
     }
 
     /// Returns the time for a step. It is a little shorter than that of a request, whose own timeout would not name the cause.
@@ -462,7 +424,13 @@ impl RetrievalManager {
             observer: Some(observer),
             ..RetrievalJob::new(request, choice)
         };
-        Ok(self.retriever.receive(job).await?)
+        tokio::select! {
+            biased;
+            received = self.retriever.receive(job) => Ok(received?),
+            () = task.blocks.revoked.notified() => {
+                Err(RetrievalError::StoreFull { why: "other parts of its root need the space".to_owned() })
+            }
+        }
     }
 
     /// Returns whether the path resolves to a directory with an index page.
@@ -492,63 +460,5 @@ impl RetrievalManager {
 impl Drop for RetrievalManager {
     fn drop(&mut self) {
         self.stop.cancel();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn root_and_parent_of_a_path_are_listed_once() {
-        let root: Cid = "bafkqaaa".parse().unwrap();
-        let key = |path: &str| RetrievalKey {
-            root,
-            path: path.chars().map(String::from).collect(),
-            what: DagScope::Entity,
-            bytes: None,
-            is_from_node: false,
-            only_backing_store: false,
-            member_terms: None,
-        };
-        for (path, root_and_parent) in
-            [("", vec![]), ("a", vec![""]), ("ab", vec!["", "a"]), ("abc", vec!["", "ab"])]
-        {
-            let root_and_parent: Vec<RetrievalKey> = root_and_parent.into_iter().map(key).collect();
-            assert_eq!(key(path).broader_keys(), root_and_parent, "{path}");
-        }
-    }
-
-    #[test]
-    fn only_a_retrieval_of_the_whole_dag_covers_paths_below_it() {
-        use DagScope::{All, Block, Entity};
-
-        let root: Cid = "bafkqaaa".parse().unwrap();
-        let key = |path: &str, what| RetrievalKey {
-            root,
-            path: path.split('/').filter(|part| !part.is_empty()).map(str::to_owned).collect(),
-            what,
-            bytes: None,
-            is_from_node: false,
-            only_backing_store: false,
-            member_terms: None,
-        };
-        let table = [
-            (key("", All), key("a/b", Entity), true),
-            (key("a", All), key("a/b", All), true),
-            (key("a", All), key("a", Block), true),
-            (key("a", All), key("ab", Entity), false),
-            (key("a/b", All), key("a", Entity), false),
-            (key("a", Entity), key("a", Entity), true),
-            (key("a", Entity), key("a", Block), true),
-            (key("a", Entity), key("a", All), false),
-            (key("a", Entity), key("a/b", Block), false),
-            (key("a", Block), key("a", Block), true),
-            (key("a", Block), key("a", Entity), false),
-            (key("a", Block), key("a/b", Block), false),
-        ];
-        for (one, other, covers) in table {
-            assert_eq!(one.covers(&other), covers, "{one:?} {other:?}");
-        }
     }
 }

@@ -9,10 +9,12 @@ use async_trait::async_trait;
 use pop_config::{Config, Network, SellChoice};
 use pop_dag::{BlockSource, Buf, Cid, SourceError};
 use pop_gateway::hosts::{HostError, HostNames, PurgeScope};
+use pop_gateway::internal::RepeatPolicy;
 use pop_gateway::{
     Content, ContentGuard, ContentOffer, PriceUnknown, Retrieval, RetrievalError, RetrievalRequest,
     SharedBlocks, UpgradedStream, Upload, UploadError, UploadOptions,
 };
+use pop_retrieval::internal::{revocable_guard, window_size};
 use pop_retrieval::shared::RetrievalManager;
 use pop_store::Store;
 use pop_store::internal::Objects;
@@ -105,6 +107,17 @@ impl BlockSource for BlocksAndBodies {
 
     fn has(&self, cid: &Cid) -> Result<bool, SourceError> {
         Ok(BlockSource::has(&self.0, cid)? || Objects::of(&self.0).read_body(cid).is_some())
+    }
+}
+
+#[async_trait]
+impl RepeatPolicy for NodeContent {
+    async fn window_size(&self, root: Cid) -> Option<ByteCount> {
+        window_size(&self.retrievals, root).await
+    }
+
+    fn revocable_guard(&self, root: Cid, guard: ContentGuard) -> ContentGuard {
+        revocable_guard(&self.retrievals, root, guard)
     }
 }
 

@@ -79,7 +79,7 @@ impl NextGateway {
             None => gateway_urls::network_ip(&node.net.listeners().await.unwrap_or_default()),
         };
         let content = Arc::new(next.reloader.content.with_settings(config));
-        let routes = Arc::new(Routes::new(node, config));
+        let routes = Arc::new(Routes::new(node, config, content.clone()));
         let acme = settings::acme_options(config);
         let mut server = bind_next(&next.reloader.generations, settings.clone(), &acme, content, routes)?;
         server.set_log_hosts(config.access_log_hosts == Toggle::On);

@@ -7,8 +7,8 @@ use arc_swap::ArcSwap;
 use http::StatusCode;
 use pop_config::Config;
 use pop_gateway::internal::{
-    AccessSources, Claim, ClaimSource, GatewayMemory, HostTable, LINK_PATH, LOGIN_PATH, Owner, Route, Router,
-    VariantSearch, is_local_host,
+    AccessSources, Claim, ClaimSource, GatewayMemory, HostTable, LINK_PATH, LOGIN_PATH, Owner, RepeatPolicy,
+    Route, Router, VariantSearch, is_local_host,
 };
 use pop_sites::internal::{
     SiteRoute, is_from_member, served_names, site_route, subscribe_served, variant_search,
@@ -22,6 +22,7 @@ use crate::node::NodeState;
 /// The routes of all sites, zones and links.
 pub(super) struct Routes {
     node: NodeState,
+    repeat_policy: Arc<dyn RepeatPolicy>,
     gateway_hosts: Vec<String>,
     domains: Vec<String>,
     /// The name that stands for the local hosts without a route of their own, in lower case.
@@ -65,11 +66,12 @@ struct SiteClaim {
 }
 
 impl Routes {
-    pub(super) fn new(node: &NodeState, config: &Config) -> Self {
+    pub(super) fn new(node: &NodeState, config: &Config, repeat_policy: Arc<dyn RepeatPolicy>) -> Self {
         let gateway_hosts = config.gateway_hosts.clone();
         let refusal = |status, message| Arc::new(Route::to_refusal(status, message));
         Self {
             node: node.clone(),
+            repeat_policy,
             updating: Mutex::new(()),
             table: ArcSwap::from_pointee(Table::read(node, &gateway_hosts, &config.domains)),
             gateway_hosts,
@@ -154,6 +156,10 @@ impl Router for Routes {
 
     fn memory_shares(&self) -> Option<watch::Receiver<GatewayMemory>> {
         Some(self.node.memory.gateway.subscribe())
+    }
+
+    fn repeat_policy(&self) -> Option<&dyn RepeatPolicy> {
+        Some(&*self.repeat_policy)
     }
 
     fn access_sources(&self) -> AccessSources {

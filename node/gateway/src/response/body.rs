@@ -192,6 +192,9 @@ impl ReadAheadBody {
             Some(end) => batch_end(start, self.batch_size).min(end).saturating_sub(start),
             None => self.batch_size,
         };
+        if let Some(end) = self.end {
+            self.reader.set_unread(start..end);
+        }
         let is_droppable = self.end.is_some();
         let protects_content = needs_protection && !std::mem::replace(&mut self.is_protected, true);
         // A long and fast download gains from a second core that reads ahead.

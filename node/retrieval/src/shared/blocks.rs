@@ -1,5 +1,6 @@
 //! The blocks that the requests of a retrieval can read: those in the store and those received so far.
 
+use std::any::Any;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -7,8 +8,11 @@ use std::time::Duration;
 
 use pop_dag::{BlockSource, Buf, Cid, SourceError};
 use pop_store::internal::refusal;
-use pop_store::{EvictionGuard, Staging, Store};
+use pop_store::{Staging, Store};
 use tokio::sync::Notify;
+
+/// A guard that protects a root from eviction.
+pub(super) type RootGuard = Box<dyn Any + Send + Sync>;
 
 /// A block source that combines the store with the staging areas of one retrieval.
 pub(super) struct RetrievalBlocks {
@@ -16,7 +20,9 @@ pub(super) struct RetrievalBlocks {
     /// The staging areas of the retrieval's fetches. They can still be read after their commit.
     pub(super) stagings: Mutex<Vec<Staging>>,
     /// Protects the retrieved content from eviction while it is being read.
-    eviction_guard: Mutex<Option<EvictionGuard>>,
+    eviction_guard: Mutex<Option<RootGuard>>,
+    /// Notified when the root is about to be evicted, so that a running fetch ends.
+    pub(super) revoked: Notify,
     /// Whether all blocks of the current fetch have been received.
     pub(super) complete: AtomicBool,
     completed: Notify,
@@ -28,13 +34,14 @@ impl RetrievalBlocks {
             store,
             stagings: Mutex::default(),
             eviction_guard: Mutex::default(),
+            revoked: Notify::new(),
             complete: AtomicBool::new(false),
             completed: Notify::new(),
         }
     }
 
     /// Keeps the guard of the root for as long as the blocks can be read.
-    pub(super) fn set_guard(&self, guard: EvictionGuard) {
+    pub(super) fn set_guard(&self, guard: RootGuard) {
         *self.eviction_guard.lock().unwrap_or_else(PoisonError::into_inner) = Some(guard);
     }
 

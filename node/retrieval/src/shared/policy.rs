@@ -53,6 +53,11 @@ impl FetchPolicy {
         self.choice != FetchChoice::Off
     }
 
+    /// Returns whether the gateway may retrieve content, and never pays for it.
+    pub(super) fn is_free(&self) -> bool {
+        self.allows_fetching() && self.max_price.is_free()
+    }
+
     /// Returns whether the gateway may fetch content from peers.
     pub(super) fn allows_peers(&self) -> bool {
         matches!(self.choice, FetchChoice::Free | FetchChoice::Paid)

@@ -2,10 +2,11 @@
 
 use pop_config::Config;
 use pop_dag::DagScope;
-use pop_serving::{RetrievalError, RetrievalRequest};
+use pop_serving::{Retrieval, RetrievalError, RetrievalRequest};
 use pop_units::ByteCount;
 
 use super::*;
+use crate::internal::{revocable_guard, window_size};
 use crate::shared::RetrievalManager;
 
 const FILES: u8 = 60;
@@ -43,11 +44,16 @@ impl Collection {
 
     /// Retrieves a file and checks its bytes. Returns false if the store is full.
     async fn get(&self, file: u8) -> bool {
+        self.open(file, DagScope::Entity).await.is_some()
+    }
+
+    /// Like [`Self::get`], but returns the retrieval, which protects the root.
+    async fn open(&self, file: u8, what: DagScope) -> Option<Retrieval> {
         let path = vec![file.to_string()];
         let wanted = RetrievalRequest {
             root: self.root,
             path: path.clone(),
-            what: DagScope::Entity,
+            what,
             bytes: None,
             cdn_loop: String::new(),
             only_backing_store: false,
@@ -56,14 +62,14 @@ impl Collection {
         let result =
             retrieval.progress.wait_for(|progress| progress.result.is_some()).await.unwrap().result.clone();
         if matches!(result, Some(Err(RetrievalError::StoreFull { .. }))) {
-            return false;
+            return None;
         }
         assert_eq!(result, Some(Ok(())));
         let cid = unixfs::resolve(&self.root, &path, &*retrieval.blocks).unwrap().cid;
         let mut bytes = Vec::new();
         unixfs::write_file(&cid, &*retrieval.blocks, &mut bytes, &mut |_| ()).unwrap();
         assert_eq!(bytes, content(file));
-        true
+        Some(retrieval)
     }
 
     /// Returns the first file that does not fit.
@@ -101,6 +107,7 @@ async fn a_root_that_is_pinned_or_in_use_stays() {
         let guard = (!is_pinned).then(|| store.protect(root));
         let refused = collection.fill().await.unwrap();
         assert_eq!(store.ref_meta(root).unwrap().unwrap().names, u64::from(refused));
+        assert_eq!(window_size(&collection.retrievals, *root).await.is_none(), is_pinned);
         drop(guard);
         assert_eq!(collection.get(refused).await, !is_pinned);
     }
@@ -111,4 +118,28 @@ async fn a_retrieval_that_may_have_paid_only_makes_room_for_the_next_one() {
     let collection = Collection::new("paid");
     let refused = collection.fill().await.unwrap();
     assert!(collection.get(refused).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_response_that_can_repeat_its_retrieval_loses_its_protection() {
+    for (fetch, what, is_revoked) in
+        [("free", DagScope::Entity, true), ("free", DagScope::All, false), ("paid", DagScope::Entity, false)]
+    {
+        let collection = Collection::new(fetch);
+        let _response = collection.open(0, what).await.unwrap();
+        assert_eq!(collection.fill().await.is_none(), is_revoked, "{fetch} {what:?}");
+        assert_eq!(collection.get(FILES - 1).await, is_revoked, "{fetch} {what:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_response_from_the_store_loses_its_guard_only_if_it_gets_windows() {
+    for (fetch, is_revoked) in [("free", true), ("paid", false)] {
+        let collection = Collection::new(fetch);
+        let Collection { root, store, retrievals, .. } = &collection;
+        let _guard = revocable_guard(retrievals, *root, Box::new(store.protect(root)));
+        collection.fill().await;
+        assert_eq!(collection.get(FILES - 1).await, is_revoked, "{fetch}");
+        assert_eq!(window_size(retrievals, *root).await.is_some(), is_revoked, "{fetch}");
+    }
 }

@@ -11,7 +11,7 @@ use crate::working_folder::may_be_server_data;
 
 pub(crate) const GIT_IGNORE: &str = ".gitignore";
 /// The parts of names that count whatever the type of the file.
-const SECRET_WORDS: [&str; 5] = [".tfstate", ".tfvars", "credential", "password", "secret"];
+const SECRET_WORDS: [&str; 7] = [".ods", ".xls", ".tfstate", ".tfvars", "credential", "password", "secret"];
 
 /// Returns those files, for the text of the `.gitignore` at the top. What it ignores together with pages is the output of a build.
 pub(crate) fn find(tree: &FileTree<'_>, text: &str) -> BTreeSet<String> {
@@ -39,6 +39,7 @@ pub(crate) fn find(tree: &FileTree<'_>, text: &str) -> BTreeSet<String> {
         let name = split(path).1;
         (may_be_server_data(name) || SECRET_WORDS.iter().any(|word| name.contains(word)))
             && !name.contains("-lock.")
+            && name != "package.json"
     };
     ignored
         .into_values()

@@ -29,8 +29,10 @@ pub(crate) fn find<'a>(
 ) -> Result<Vec<ServerScript<'a>>> {
     let is_candidate = |folder: &&str| {
         let (parent, name) = split(folder.trim_end_matches('/'));
-        NAMES.contains(&name)
-            && (is_top(parent) || parent.ends_with("_next/") || tree.has(&format!("{parent}index.html")))
+        NAMES.contains(&name.to_lowercase().as_str())
+            && (is_top(parent)
+                || ["_next/", "supabase/"].iter().any(|end| parent.ends_with(end))
+                || tree.has(&format!("{parent}index.html")))
     };
     let scripts =
         tree.below("").filter(|path| is_code(original_name(path)) && runs(path) && !is_installed(path));
@@ -82,6 +84,8 @@ mod tests {
                 "functions/a.zip",
             ),
             ("", &[("functions/a.zip", "")], ""),
+            ("", &[("Server/a.js", server.1)], "Server/"),
+            ("", &[("supabase/functions/a/index.ts", "Deno.serve(run)")], "supabase/functions/"),
             ("", &[("netlify.toml", "functions = 'run'"), ("run/a.zip", "")], "netlify.toml run/a.zip"),
             ("", &[("server/app.py", "import flask"), ("server/users.json", "")], "server/"),
             ("", &[("server/api/a.ts", "export default defineEventHandler(run)")], "server/"),

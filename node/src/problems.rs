@@ -236,7 +236,7 @@ impl Problem {
 pub(crate) fn find(node: &NodeState) -> Vec<Problem> {
     let mut problems = of_stores(node);
     problems.extend(of_members(node));
-    problems.extend(zones_with_confirmed_errors(node).iter().filter_map(Problem::of_origin));
+    problems.extend(select_confirmed(node, |zone| Problem::of_origin(&zone)));
     problems.extend(of_responses(node));
     problems.extend(of_crawls(node));
     problems.extend(of_refusals(node));
@@ -269,14 +269,15 @@ pub(crate) fn zone_subject(zone: &ZoneEntry) -> String {
 
 /// Returns the zones, without the errors of origins that may concern only one URL.
 pub(crate) fn zones_with_confirmed_errors(node: &NodeState) -> Vec<ZoneEntry> {
-    let mut zones = node.zones.stats();
+    select_confirmed(node, Some)
+}
+
+fn select_confirmed<T>(node: &NodeState, select: fn(ZoneEntry) -> Option<T>) -> Vec<T> {
     let unconfirmed = pop_zones::internal::unconfirmed_errors(&node.zones);
-    for zone in zones.iter_mut().filter(|zone| zone.origin_error.is_some()) {
-        if unconfirmed.contains(&(zone.zone.clone(), zone.path.clone())) {
-            zone.origin_error = None;
-        }
-    }
-    zones
+    pop_zones::internal::select_entries(&node.zones, |mut zone| {
+        zone.origin_error.take_if(|_| unconfirmed.contains(&(zone.zone.clone(), zone.path.clone())));
+        select(zone)
+    })
 }
 
 /// Returns a problem for each unprotected zone whose origin is slowed by crawlers.

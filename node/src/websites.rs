@@ -108,9 +108,14 @@ pub(crate) async fn websites(node: &NodeState, params: WebsitesParams) -> Result
 /// Returns the kind of the problem of each website that has one at this node.
 fn problems_of(node: &NodeState, websites: &[Website]) -> BTreeMap<String, String> {
     let problems = crate::problems::find(node);
+    let mut by_subject = BTreeMap::<&str, Vec<_>>::new();
+    problems.iter().for_each(|problem| by_subject.entry(&problem.subject).or_default().push(problem));
     let of = |Website { name, .. }: &Website| {
         let host = name.split('/').next().unwrap_or_default();
-        Some((name.clone(), problems.iter().find(|problem| problem.concerns(name, host))?.label().to_owned()))
+        let candidates = [host, name].into_iter().filter_map(|subject| by_subject.get(subject)).flatten();
+        let first =
+            candidates.filter(|problem| problem.concerns(name, host)).map(|problem| problem.label()).min()?;
+        Some((name.clone(), first.to_owned()))
     };
     websites.iter().filter_map(of).collect()
 }

@@ -6,6 +6,7 @@ mod failures;
 mod frequent;
 mod miss_cause;
 mod served_clients;
+mod small_map;
 mod text_counter;
 mod wait;
 

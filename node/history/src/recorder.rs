@@ -336,7 +336,7 @@ impl RecorderState {
     fn note_origin_errors(&self) {
         let mut noted = self.origin_errors.lock();
         let earlier = std::mem::take(&mut *noted);
-        for zone in self.parts.zones.stats().into_iter().filter(|zone| zone.origin_errors > 0) {
+        let note = |zone: pop_rpc::ZoneEntry| {
             let name = format!("{}{}", zone.zone, zone.path);
             let count = zone.origin_errors.saturating_sub(earlier.get(&name).copied().unwrap_or(0));
             let what = if zone.origin_error.is_some() {
@@ -352,8 +352,9 @@ impl RecorderState {
                     count,
                 );
             }
-            noted.insert(name, zone.origin_errors);
-        }
+            (zone.origin_errors > 0).then_some((name, zone.origin_errors))
+        };
+        noted.extend(pop_zones::internal::select_entries(&self.parts.zones, note));
     }
 
     /// Adds one event for all evictions since the previous call.

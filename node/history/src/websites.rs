@@ -169,12 +169,9 @@ impl WebsiteHistory {
             let at = totals.binary_search_by_key(&website.key(), |(key, _)| *key).ok()?;
             Some((website.name.clone(), totals[at].1))
         };
-        let mut report = WebsiteReport {
-            rows,
-            is_damaged,
-            totals: websites.iter().filter_map(total).collect(),
-            ..WebsiteReport::default()
-        };
+        let mut report = WebsiteReport { rows, is_damaged, ..WebsiteReport::default() };
+        // `collect` would sort a further copy, whose memory each thread of the pool then keeps.
+        report.totals.extend(websites.iter().filter_map(total));
         if let Some(website) = websites.first().filter(|_| has_paths) {
             self.add_paths(&mut report, website, period);
         }
@@ -198,11 +195,14 @@ impl WebsiteHistory {
 
 /// Returns the sum of two rows of counts.
 fn sum_rows(one: &[u8], other: &[u8]) -> Vec<u8> {
-    let (mut sums, mut row) = (BTreeMap::<_, RequestCounts>::new(), Vec::new());
-    entries(one)
-        .chain(entries(other))
-        .for_each(|(key, value)| sums.entry(key).or_default().add_counts(&parse_counts(value)));
-    sums.iter().for_each(|(key, counts)| put_counts(&mut row, *key, counts));
+    let mut all: Vec<_> = entries(one).chain(entries(other)).collect();
+    all.sort_unstable_by_key(|(key, _)| *key);
+    let mut row = Vec::with_capacity(one.len());
+    for same in all.chunk_by(|one, other| one.0 == other.0) {
+        let mut sum = RequestCounts::default();
+        same.iter().for_each(|(_, value)| sum.add_counts(&parse_counts(value)));
+        put_counts(&mut row, same[0].0, &sum);
+    }
     row
 }
 

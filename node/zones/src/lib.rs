@@ -100,20 +100,19 @@ pub mod internal {
     pub use crate::unused_rules::{UnusedRule, ZonesByPath, lost_bypasses, unused_rules};
     pub use crate::zones::buckets::{test_bucket, test_doubtful_buckets};
     pub use crate::zones::cluster::ClusterZones;
+    pub use crate::zones::entries::select_entries;
     pub use crate::zones::guards::{GuardedZone, crawled_zones, guarded_zones};
     pub use crate::zones::memory::{
         allow_waiting_misses, has_waiting_misses, set_burst, set_compression_memory, set_entry_memory,
         set_fill_memory, set_fitting_requests, set_relay_buffer,
     };
     pub use crate::zones::mirrors::Mirrors;
+    pub use crate::zones::names::{alias_target, remote_holders, zone_aliases};
     pub use crate::zones::probes::{
         origin_downtimes, probe_doubtful_origins, unconfirmed_errors, unused_proxy,
     };
     pub use crate::zones::registries::{is_for_registry, registries_route};
-    pub use crate::zones::{
-        alias_target, find_rule, remote_holders, set_eviction_guards, unmatched_rules, zone_aliases,
-        zone_claims, zone_counters,
-    };
+    pub use crate::zones::{find_rule, set_eviction_guards, unmatched_rules, zone_claims, zone_counters};
 }
 
 pub use pop_config::{Zone, ZonePolicies};

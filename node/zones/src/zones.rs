@@ -4,14 +4,15 @@ mod activation;
 pub(crate) mod buckets;
 mod checks;
 pub(crate) mod cluster;
+pub(crate) mod entries;
 pub(crate) mod guards;
 pub(crate) mod memory;
 pub(crate) mod mirrors;
+pub(crate) mod names;
 pub(crate) mod probes;
 pub(crate) mod registries;
 mod table;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -28,9 +29,7 @@ use pop_gateway::internal::HostCounters;
 use pop_limiter::Shaper;
 use pop_records::{Confirmations, Records};
 use pop_rpc::internal::SubjectFinding;
-use pop_rpc::{
-    CheckStatus, ErrorCode, Finding, OriginCause, RequestCounts, ZoneEntry, ZoneExplanation, ZonePurge,
-};
+use pop_rpc::{CheckStatus, ErrorCode, Finding, RequestCounts, ZoneEntry, ZoneExplanation, ZonePurge};
 use pop_serving::internal::without_signature;
 use pop_store::{KeyValueError, Store};
 use pop_task::Pool;
@@ -294,28 +293,7 @@ impl Zones {
 
     /// Returns the zones with their counters. Requests of members count only for the origin.
     pub fn stats(&self) -> Vec<ZoneEntry> {
-        let table = self.table.read();
-        let handlers = &table.handlers;
-        let mut counts = HashMap::<_, usize>::new();
-        handlers.iter().for_each(|handler| *counts.entry(handler.zone.config.name()).or_default() += 1);
-        let describe = |handler: &Arc<Handler>| {
-            let mut entry = handler.zone.describe();
-            buckets::add_problem(self, &handler.zone, &mut entry);
-            let zone = &handler.zone.config;
-            if handler.zone.is_remote() {
-                let holders = &self.cache.upstream.holders;
-                entry.holders = holders.names(&handler.zone);
-                if entry.origin_cause == Some(OriginCause::NoHolder)
-                    && !holders.reachable(&handler.zone).is_empty()
-                {
-                    entry.origin_error = None;
-                    entry.origin_cause = None;
-                }
-            }
-            entry.label = if counts[zone.name()] > 1 { zone.label() } else { zone.name().to_owned() };
-            entry
-        };
-        handlers.iter().map(describe).collect()
+        entries::select_entries(self, Some)
     }
 
     /// Returns the sums of all zones since the start, also of those that were removed.
@@ -475,25 +453,6 @@ pub fn unmatched_rules(zones: &Zones) -> Vec<SubjectFinding> {
         findings.extend(unused.map(|finding| SubjectFinding::about(&zone.config.label(), finding)));
     }
     findings
-}
-
-/// Returns the name of the zone that has this alias.
-pub fn alias_target(zones: &Zones, alias: &str) -> Option<String> {
-    Some(zones.find(|zone| zone.hosts().any(|host| host == alias))?.zone.config.name().to_owned())
-}
-
-/// Returns the aliases of the zone with this name.
-pub fn zone_aliases(zones: &Zones, name: &str) -> Vec<String> {
-    zones
-        .find(|zone| zone.config.name() == name)
-        .map(|found| found.zone.policy.aliases.clone())
-        .unwrap_or_default()
-}
-
-/// Returns the names of the holders of the zone with this name, unless this node is one.
-pub fn remote_holders(zones: &Zones, name: &str) -> Option<Vec<String>> {
-    let handler = zones.find(|zone| zone.is_remote() && zone.config.label() == name)?;
-    Some(zones.cache.upstream.holders.names(&handler.zone))
 }
 
 fn no_zone(message: String) -> ApiError {

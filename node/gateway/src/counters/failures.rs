@@ -1,6 +1,6 @@
 //! The responses of a site or a zone that have failed its visitors.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 
@@ -9,6 +9,7 @@ use pop_limiter::client_network;
 
 use super::CacheResult;
 use super::served_clients::is_isolated;
+use super::small_map::SmallMap;
 
 /// The number of clients that are told apart between two readings. One that causes most failures is among the first.
 const MAX_CLIENTS: usize = 8;
@@ -76,14 +77,14 @@ pub struct Outcomes {
 
 /// The failures by their client. `None` stands for all further ones.
 #[derive(Clone, Debug, Default)]
-struct Failures(BTreeMap<Option<FailedClient>, FailureCounts>);
+struct Failures(SmallMap<Option<FailedClient>, FailureCounts>);
 
 /// The numbers of failures by their kind, their path and their URL.
 #[derive(Clone, Debug, Default)]
 struct FailureCounts {
-    kinds: BTreeMap<FailureKind, u64>,
-    paths: BTreeMap<u64, u64>,
-    urls: BTreeMap<u64, u64>,
+    kinds: SmallMap<FailureKind, u64>,
+    paths: SmallMap<u64, u64>,
+    urls: SmallMap<u64, u64>,
 }
 
 impl FailedResponse {
@@ -129,11 +130,9 @@ impl FailedResponse {
 impl Outcomes {
     /// Returns the outcomes of a gateway that has refused some of these connections and requests.
     pub fn of_refusals(responses: u64, refused: u64) -> Self {
-        let counts = FailureCounts {
-            kinds: [(FailureKind::GatewayLimit, refused)].into(),
-            ..FailureCounts::default()
-        };
-        Self { responses, failures: Failures([(None, counts)].into()), ..Self::default() }
+        let mut outcomes = Self { responses, ..Self::default() };
+        *outcomes.failures.0.entry(None).kinds.entry(FailureKind::GatewayLimit) = refused;
+        outcomes
     }
 
     /// Counts a failure, but not its response.
@@ -170,11 +169,11 @@ impl Outcomes {
     pub fn remove_worst_client(&mut self) {
         let clients = &mut self.failures.0;
         let worst =
-            clients.iter().filter_map(|(client, counts)| Some((counts.count(), (*client)?.network))).max();
+            clients.iter().filter_map(|(client, counts)| Some((counts.count(), client?.network))).max();
         let Some((_, network)) = worst else { return };
         for is_limited in [false, true] {
             if is_isolated(network, is_limited, self.served.iter().copied())
-                && let Some(counts) = clients.remove(&Some(FailedClient { network, is_limited }))
+                && let Some(counts) = clients.remove(Some(FailedClient { network, is_limited }))
             {
                 self.responses = self.responses.saturating_sub(counts.count());
             }
@@ -203,39 +202,38 @@ impl Outcomes {
 
     /// Returns the failures of the path that fails most.
     pub fn of_worst_path(&self) -> u64 {
-        self.failures.sum().paths.into_values().max().unwrap_or(0)
+        self.failures.sum().paths.values().copied().max().unwrap_or(0)
     }
 
     /// Returns the failures of the URL that fails most. The queries of a path are one URL while the origin serves another path.
     pub fn of_worst_url(&self) -> u64 {
         let FailureCounts { paths, urls, .. } = self.failures.sum();
-        let excused =
-            paths.into_iter().filter(|(path, _)| self.fetched_paths.iter().any(|good| good != path));
-        excused.map(|(_, count)| count).chain(urls.into_values()).max().unwrap_or(0)
+        let excused = paths.iter().filter(|(path, _)| self.fetched_paths.iter().any(|good| good != path));
+        excused.map(|(_, count)| count).chain(urls.values()).copied().max().unwrap_or(0)
     }
 
     /// Returns the most frequent kind of failure.
     pub fn main_kind(&self) -> Option<FailureKind> {
-        self.failures.sum().kinds.into_iter().max_by_key(|(_, count)| *count).map(|(kind, _)| kind)
+        self.failures.sum().kinds.iter().max_by_key(|(_, count)| *count).map(|(kind, _)| kind)
     }
 }
 
 impl Failures {
     fn add(&mut self, failure: FailedResponse) {
-        let has_room = self.0.len() < MAX_CLIENTS || self.0.contains_key(&Some(failure.client));
-        let counts = self.0.entry(has_room.then_some(failure.client)).or_default();
-        *counts.kinds.entry(failure.kind).or_default() += 1;
+        let has_room = self.0.has_room(Some(failure.client), MAX_CLIENTS);
+        let counts = self.0.entry(has_room.then_some(failure.client));
+        *counts.kinds.entry(failure.kind) += 1;
         let Some(Target { path, url }) = failure.target else { return };
         for (known, key) in [(&mut counts.paths, path), (&mut counts.urls, url)] {
-            if known.len() < MAX_PATHS || known.contains_key(&key) {
-                *known.entry(key).or_default() += 1;
+            if known.has_room(key, MAX_PATHS) {
+                *known.entry(key) += 1;
             }
         }
     }
 
     fn merge(&mut self, other: &Self) {
-        for (client, counts) in &other.0 {
-            self.0.entry(*client).or_default().merge(counts);
+        for (client, counts) in other.0.iter() {
+            self.0.entry(client).merge(counts);
         }
     }
 
@@ -252,14 +250,14 @@ impl Failures {
 
 impl FailureCounts {
     fn merge(&mut self, other: &Self) {
-        for (kind, count) in &other.kinds {
-            *self.kinds.entry(*kind).or_default() += count;
+        for (kind, count) in other.kinds.iter() {
+            *self.kinds.entry(kind) += count;
         }
-        for (path, count) in &other.paths {
-            *self.paths.entry(*path).or_default() += count;
+        for (path, count) in other.paths.iter() {
+            *self.paths.entry(path) += count;
         }
-        for (url, count) in &other.urls {
-            *self.urls.entry(*url).or_default() += count;
+        for (url, count) in other.urls.iter() {
+            *self.urls.entry(url) += count;
         }
     }
 

@@ -22,7 +22,7 @@ const SLOTS: usize = 8;
 const GROWTH: usize = 8;
 const MAX_BUCKETS: usize = 512;
 /// The bytes of texts and further buckets after which twice as many occurrences are needed.
-const BUDGET_STEP: usize = 3 << 20;
+const BUDGET_STEP: usize = 2 << 20;
 
 /// The bytes that all counters have taken of the budget.
 static USED: AtomicUsize = AtomicUsize::new(0);

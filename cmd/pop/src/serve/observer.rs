@@ -135,6 +135,9 @@ impl<'a> Observer<'a> {
         let has_certificate = matches!(facts.answer, Answer::Own { .. })
             || self.client.certificate_list(NoParams {}).await?.iter().any(is_valid);
         let is_own = |ip: &IpAddr| facts.expected.contains(ip);
+        let is_public = |ip: &IpAddr| pop_node::internal::is_public_address(*ip);
+        let is_private =
+            !has_certificate && facts.expected.iter().any(is_public) && !facts.resolved.iter().any(is_public);
         // An authority tries any of the addresses.
         let stray = facts.resolved.iter().find(|ip| {
             !is_own(ip)
@@ -147,7 +150,7 @@ impl<'a> Observer<'a> {
         Ok(NameProgress {
             url: self.endpoint.url.to_string(),
             records: (!self.is_local).then(|| cluster_records.unwrap_or_else(|| records(&facts))),
-            resolves: !facts.resolved.is_empty() && !is_elsewhere && stray.is_none(),
+            resolves: !facts.resolved.is_empty() && !is_elsewhere && !is_private && stray.is_none(),
             certificate: (self.endpoint.url.scheme() == "https").then_some(has_certificate),
             live: problem.is_none(),
             problem: problem.as_ref().map(|problem| {
@@ -245,11 +248,11 @@ impl<'a> Observer<'a> {
             Ok(Visit { status, has_request_id, has_cache_status }) => {
                 if (is_member && has_request_id) || self.has_received(&path, cursor).await {
                     // The refusal of an access entry says nothing about the application.
-                    let is_down =
-                        matches!(status, 401 | 403) && !has_cache_status && self.is_application_down().await;
+                    let is_refused = matches!(status, 401 | 403) && !has_cache_status;
+                    let failure = if is_refused { self.application_failure().await } else { None };
                     Answer::Own {
-                        status: if is_down { 502 } else { status },
-                        is_from_content: has_cache_status,
+                        status: failure.unwrap_or(status),
+                        is_from_content: has_cache_status || failure.is_some(),
                     }
                 } else {
                     Answer::Foreign
@@ -263,6 +266,26 @@ impl<'a> Observer<'a> {
                 }
                 Answer::NoConnection
             }
+        }
+    }
+
+    /// Asks an application directly, and returns the status of an error that a user with a login would get.
+    async fn application_failure(&self) -> Option<u16> {
+        let Some(Target::Application(origin)) = &self.endpoint.target else { return None };
+        if self.is_application_down().await {
+            return Some(502);
+        }
+        match (self.visitor.get(origin).await, origin.strip_prefix("https://")) {
+            (Ok(visit), _) => (visit.status >= 500).then_some(visit.status),
+            // The node may trust other authorities, so only an answer without TLS proves a mistake.
+            (Err(_), Some(rest)) => self
+                .visitor
+                .get(&format!("http://{rest}"))
+                .await
+                .ok()
+                .filter(|visit| visit.status != 400)
+                .map(|_| 502),
+            (Err(_), None) => origin.starts_with("http://").then_some(502),
         }
     }
 

@@ -134,7 +134,10 @@ pub(super) fn missing_for(
         // A local name has left the gateway there, where no visitor finds the redirect.
         let is_local_default =
             |at: SocketAddr| at.ip().is_loopback() && (FIRST_PORT..=LAST_PORT).contains(&at.port());
-        if !serves_cids && chosen.is_none() && gateway.is_some_and(is_local_default) {
+        // The clients of another zone, such as a mirror, know its port.
+        let is_unused =
+            !serves_cids && hosts.iter().all(|host| *host == named.name || host.ends_with(".localhost"));
+        if is_unused && chosen.is_none() && gateway.is_some_and(is_local_default) {
             missing.push(("gateway_listen", SocketAddr::new(ANY, 80).to_string()));
         }
         let https = chosen.unwrap_or(SocketAddr::new(ip, 443));

@@ -42,8 +42,17 @@ pub(crate) struct Logins {
 #[derive(Debug, Serialize, Deserialize)]
 struct Grant {
     sha256: String,
+    /// Never [`Access::Admin`], which earlier releases cannot read.
     access: Access,
+    #[serde(default)]
+    is_admin: bool,
     expires_s: u64,
+}
+
+impl Grant {
+    const fn access(&self) -> Access {
+        if self.is_admin { Access::Admin } else { self.access }
+    }
 }
 
 impl Logins {
@@ -55,13 +64,13 @@ impl Logins {
     /// Uses up a code, and returns a token with the same access.
     pub(crate) fn redeem(&mut self, code: &str, now: u64) -> Option<String> {
         let code = self.codes.remove(position(&self.codes, code, now)?);
-        let lifetime = if code.access == Access::Admin { ADMIN_LIFETIME } else { TOKEN_LIFETIME };
-        Some(grant(&mut self.tokens, code.access, now, lifetime))
+        let lifetime = if code.is_admin { ADMIN_LIFETIME } else { TOKEN_LIFETIME };
+        Some(grant(&mut self.tokens, code.access(), now, lifetime))
     }
 
     /// Returns what a token allows, if it is valid.
     pub(crate) fn access(&self, token: &str, now: u64) -> Option<Access> {
-        position(&self.tokens, token, now).map(|index| self.tokens[index].access)
+        position(&self.tokens, token, now).map(|index| self.tokens[index].access())
     }
 
     /// Returns the number of valid tokens.
@@ -88,7 +97,14 @@ fn grant(grants: &mut Vec<Grant>, access: Access, now: u64, lifetime: Duration) 
     grants.retain(|grant| now < grant.expires_s);
     grants.drain(..grants.len().saturating_sub(MAX_GRANTS - 1));
     let secret = hex::encode(rand::random::<[u8; 24]>());
-    grants.push(Grant { sha256: hash(&secret), access, expires_s: now.saturating_add(lifetime.as_secs()) });
+    let is_admin = access == Access::Admin;
+    let access = if is_admin { Access::Full } else { access };
+    grants.push(Grant {
+        sha256: hash(&secret),
+        access,
+        is_admin,
+        expires_s: now.saturating_add(lifetime.as_secs()),
+    });
     secret
 }
 

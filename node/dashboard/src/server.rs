@@ -30,15 +30,18 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(3600);
 
 const HTML: &str = "text/html; charset=utf-8";
+const SCRIPT: &str = "text/javascript; charset=utf-8";
 const TEXT: &str = "text/plain; charset=utf-8";
 /// The header with the number of warnings in the outcome of an action. The page does not hide such an outcome.
 const WARNINGS: HeaderName = HeaderName::from_static("pop-warnings");
 /// The files that need no login: path, type and content.
-const FILES: [(&str, &str, &str); 5] = [
+const FILES: [(&str, &str, &str); 7] = [
     ("/", HTML, include_str!("assets/frame.html")),
     ("/style.css", "text/css; charset=utf-8", include_str!("assets/style.css")),
-    ("/dashboard.js", "text/javascript; charset=utf-8", include_str!("assets/dashboard.js")),
-    ("/files.js", "text/javascript; charset=utf-8", include_str!("assets/files.js")),
+    ("/dashboard.js", SCRIPT, include_str!("assets/dashboard.js")),
+    ("/common.js", SCRIPT, include_str!("assets/common.js")),
+    ("/forms.js", SCRIPT, include_str!("assets/forms.js")),
+    ("/files.js", SCRIPT, include_str!("assets/files.js")),
     ("/icon.svg", "image/svg+xml", include_str!("assets/icon.svg")),
 ];
 /// The paths that only an admin may use.

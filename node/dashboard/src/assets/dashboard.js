@@ -1,9 +1,8 @@
 // Logs in, keeps the page current, and sends its actions. The node renders all HTML.
 
-import { fromDrop, fromFiles } from "./files.js";
+import { element, notify, queryOf, send, sentence, TOKEN } from "./common.js";
+import { currentForm, run, showCommand } from "./forms.js";
 
-/** The key of the token in the storage. A proxy may serve several nodes under one origin. */
-const TOKEN = `pop-token:${location.pathname}`;
 /** The time between two requests while the node does not answer, in milliseconds. */
 const RETRY = 2000;
 /** How long a page may take, in milliseconds. The node waits at most 8 s for its parts. */
@@ -11,38 +10,12 @@ const TIMEOUT = 20000;
 
 const view = element("view");
 const dialog = /** @type {HTMLDialogElement} */ (element("confirm"));
-/** The timers for the next request, and for hiding the notice. */
-const timers = { refresh: 0, notice: 0 };
+/** The timer for the next request. */
+let refreshTimer = 0;
 /** Cancels the running request for the page. */
 let loading = new AbortController();
 /** When the page was last received. */
 let updated = Date.now();
-/** @type {WeakMap<Element, import("./files.js").Upload>} The upload of each form. */
-const uploads = new WeakMap();
-/** Whether a form is being sent. */
-let isSending = false;
-
-/** @param {string} id */
-function element(id) {
-  return /** @type {HTMLElement} */ (document.getElementById(id));
-}
-
-/**
- * Sends a request with the token, or with another secret.
- * @param {string} url
- * @param {RequestInit} options
- */
-async function send(url, options, secret = localStorage.getItem(TOKEN)) {
-  const response = await fetch(url, { ...options, headers: { Authorization: `Bearer ${secret}` } });
-  const hasWarnings = response.headers.has("pop-warnings");
-  return { ok: response.ok, status: response.status, hasWarnings, text: await response.text() };
-}
-
-/** @param {string} message */
-function sentence(message) {
-  // A host name or a CID keeps its case.
-  return message && `${message.replace(/^[a-z](?![^ ]*[\d.])/, (letter) => letter.toUpperCase())}.`;
-}
 
 /**
  * Makes the children of `old` equal to those of `fresh`. Nodes that stay keep their focus, selection and typed text. An
@@ -142,7 +115,7 @@ function isWatched() {
 
 /** Loads the page, and does so again as long as it is watched. */
 async function refresh() {
-  clearTimeout(timers.refresh);
+  clearTimeout(refreshTimer);
   loading.abort();
   loading = new AbortController();
   const { signal } = loading;
@@ -162,7 +135,7 @@ async function refresh() {
     if (signal.aborted) return;
     showProblem("The node does not answer.");
   }
-  if (isWatched()) timers.refresh = setTimeout(refresh, pause);
+  if (isWatched()) refreshTimer = setTimeout(refresh, pause);
 }
 
 /** Exchanges the code in the address for a token, if there is one, and loads the page. */
@@ -176,18 +149,6 @@ async function start() {
     element("reason").textContent = reason;
   }
   await refresh();
-}
-
-/**
- * Shows the outcome of an action. A failure or a warning stays until the next action or page.
- * @param {string} text
- * @param {"" | "warn" | "bad"} level
- */
-function notify(text, level = "") {
-  clearTimeout(timers.notice);
-  element("notice").textContent = text;
-  element("notice").className = level;
-  if (text && !level) timers.notice = setTimeout(notify, 6000, "");
 }
 
 /**
@@ -229,103 +190,6 @@ async function go(search) {
   if (page() !== before) scrollTo(0, 0);
 }
 
-/** @returns {HTMLFormElement | null} */
-function currentForm() {
-  return view.querySelector("form[data-run]");
-}
-
-/** @param {HTMLFormElement} form */
-function queryOf(form) {
-  return `?${new URLSearchParams([...new FormData(form)].map(([name, value]) => [name, String(value)]))}`;
-}
-
-/** Shows the command for the values that the form has now. */
-async function showCommand() {
-  const form = currentForm();
-  if (!form) return;
-  const query = queryOf(form);
-  const answer = await send(`command${query}`, {}).catch(() => null);
-  if (answer?.ok && form.isConnected && query === queryOf(form)) element("command").textContent = answer.text;
-}
-
-/** @param {string[]} paths */
-function listFiles(paths) {
-  element("file-choice").hidden = paths.length === 0;
-  element("file-list").replaceChildren();
-  for (const value of paths) {
-    const label = element("file-list").appendChild(document.createElement("label"));
-    label.append(Object.assign(document.createElement("input"), { type: "checkbox", checked: true, value }), value);
-  }
-}
-
-/** @param {() => import("./files.js").Upload | Promise<import("./files.js").Upload>} read */
-async function choose(read) {
-  const form = currentForm();
-  const name = form?.elements.namedItem("folder");
-  if (!form || !(name instanceof HTMLInputElement)) return;
-  const label = element("chosen");
-  name.value = "";
-  label.textContent = "Reading…";
-  try {
-    const upload = await read();
-    uploads.set(form, upload);
-    listFiles(upload.paths);
-    name.value = upload.name;
-    label.textContent = upload.summary;
-  } catch (error) {
-    label.textContent = `Cannot use these files: ${error instanceof Error ? error.message : error}`;
-  }
-  await showCommand();
-}
-
-/**
- * Posts a body, and shows the progress, which `fetch` cannot report.
- * @param {string} url
- * @param {Blob | undefined} body
- * @returns {Promise<{ ok: boolean, text: string }>}
- */
-function post(url, body) {
-  return new Promise((resolve, reject) => {
-    const request = new XMLHttpRequest();
-    request.open("POST", url);
-    request.setRequestHeader("Authorization", `Bearer ${localStorage.getItem(TOKEN)}`);
-    request.upload.onprogress = ({ loaded, total }) => notify(`Uploading… ${Math.floor((100 * loaded) / total)} %`);
-    request.onload = () => {
-      const isOwn = request.getResponseHeader("content-type")?.startsWith("text/plain");
-      resolve({ ok: request.status === 200, text: isOwn ? request.responseText : `a proxy has answered with status ${request.status}` });
-    };
-    request.onerror = reject;
-    request.send(body);
-  });
-}
-
-/**
- * Starts the command of a form, and shows its job.
- * @param {HTMLFormElement} form
- */
-async function run(form) {
-  if (isSending) return;
-  isSending = true;
-  const query = queryOf(form);
-  const upload = uploads.get(form);
-  const skipped = [...form.querySelectorAll("input")].filter((input) => input.matches("#file-list :not(:checked)"));
-  const place = new URLSearchParams(location.search);
-  try {
-    const body = await upload?.read(skipped.map((input) => input.value)).catch((error) => notify(sentence(error.message), "bad"));
-    if (upload && !body) return;
-    const checked = await send(`check${query}&size=${body?.size ?? 0}`, {});
-    const { ok, text } = checked.ok ? await post(`run${query}`, body ?? undefined) : checked;
-    if (!ok) return notify(sentence(text), "bad");
-    place.set("job", text);
-    await go(`?${place}`);
-  } catch {
-    const cause = upload ? "If the files have changed since you chose them, choose them again." : "";
-    notify(`The node has not answered, so the outcome is unknown. ${cause}`, "bad");
-  } finally {
-    isSending = false;
-  }
-}
-
 /**
  * Loads the rest of a row that was opened.
  * @param {Event} event
@@ -347,26 +211,8 @@ async function copy(text) {
 }
 
 view.addEventListener("toggle", showMore, true);
-view.addEventListener("input", showCommand);
-view.addEventListener("change", ({ target }) => {
-  if (!(target instanceof HTMLInputElement && target.files)) return;
-  const files = [...target.files];
-  // Otherwise the same folder could not be chosen again.
-  target.value = "";
-  void choose(() => fromFiles(files));
-});
-addEventListener("dragover", (event) => document.getElementById("drop") && event.preventDefault());
-addEventListener("drop", (event) => {
-  const dropped = event.dataTransfer;
-  if (!dropped?.types.includes("Files")) return;
-  event.preventDefault();
-  void choose(() => fromDrop(dropped));
-});
-addEventListener("beforeunload", (event) => isSending && event.preventDefault());
 view.addEventListener("click", (event) => {
-  const data = event.target instanceof HTMLButtonElement ? event.target.dataset : {};
-  if ("back" in data) history.back();
-  if (data.copy) void copy(data.copy);
+  if (event.target instanceof HTMLButtonElement && event.target.dataset.copy) void copy(event.target.dataset.copy);
   const target = event.target instanceof Element ? event.target.closest("a[href^='?'], [data-action]") : null;
   if (target instanceof HTMLButtonElement) void act(target);
   if (target instanceof HTMLAnchorElement && !(event.ctrlKey || event.metaKey || event.shiftKey)) {
@@ -377,11 +223,11 @@ view.addEventListener("click", (event) => {
 view.addEventListener("submit", (event) => {
   event.preventDefault();
   const form = /** @type {HTMLFormElement} */ (event.target);
-  if (form === currentForm()) void run(form);
+  if (form === currentForm()) void run(form, go);
   else void (form.dataset.post ? act(form, form.dataset.post + queryOf(form)) : go(queryOf(form)));
 });
 // This event also follows a new link that is pasted into an open tab.
 addEventListener("popstate", start);
 addEventListener("storage", refresh);
-document.addEventListener("visibilitychange", () => (isWatched() ? refresh() : clearTimeout(timers.refresh)));
+document.addEventListener("visibilitychange", () => (isWatched() ? refresh() : clearTimeout(refreshTimer)));
 void start();

@@ -155,7 +155,10 @@ pub(crate) const INVITE: Form = Form::new(
     "Invite a member",
     "A ticket with which another node joins this cluster.",
     "cluster invite",
-    &[with_kind(CHECKED, option("role", "It only serves, and cannot publish, invite or remove", "serve"))],
+    &[with_kind(
+        FieldKind::Flag { is_default: false },
+        option("role", "It only serves, and cannot publish, invite or remove", "serve"),
+    )],
 )
 .with_effect(Effect::Records);
 pub(crate) const DEPLOY: Form = Form::new(

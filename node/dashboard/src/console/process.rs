@@ -1,5 +1,6 @@
 //! Runs the command of a job, and then the check of its name.
 
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -28,6 +29,8 @@ pub(super) struct Runner {
     program: &'static Path,
     repo: PathBuf,
     folder: TempDir,
+    /// The node deletes each temporary folder that is not locked.
+    _lock: File,
 }
 
 impl Runner {
@@ -35,11 +38,10 @@ impl Runner {
         let repo = repo.to_owned();
         let create = move || {
             let repo = std::path::absolute(repo)?;
-            io::Result::Ok(Self {
-                program,
-                folder: TempDir::with_prefix_in("form-", repo.join("tmp"))?,
-                repo,
-            })
+            let folder = TempDir::with_prefix_in("form-", repo.join("tmp"))?;
+            let lock = File::open(&folder)?;
+            lock.try_lock()?;
+            io::Result::Ok(Self { program, repo, folder, _lock: lock })
         };
         let created = tokio::task::spawn_blocking(create).await.map_err(io::Error::from).flatten();
         created.map_err(|error| {
@@ -142,4 +144,20 @@ fn push_line(lines: &mut Vec<String>, line: String) {
 fn to_message(line: String) -> String {
     let document: Value = serde_json::from_str(&line).unwrap_or_default();
     document["error"]["message"].as_str().map_or(line, |message| format!("error: {message}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_folder_of_a_slow_upload_is_locked_until_its_job_ends() {
+        let repo = tempfile::tempdir().unwrap();
+        std::fs::create_dir(repo.path().join("tmp")).unwrap();
+        let runner = Runner::new(Path::new("pop"), repo.path()).await.unwrap();
+        let folder = runner.folder().to_owned();
+        assert!(File::open(&folder).unwrap().try_lock().is_err());
+        drop(runner);
+        assert!(!folder.exists());
+    }
 }

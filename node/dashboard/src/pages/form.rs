@@ -52,7 +52,8 @@ pub(crate) fn form_page(context: &PageContext) -> Markup {
             div.fields { @for field in form.fields { (input(form, field, context.view.values.get(field.name))) } }
             @if form.command == forms::CHECK.command && *form != forms::CHECK {
                 p.soft {
-                    "A public name opens the ports 80 and 443. To try it on this machine, use a name like " code { "test.localhost" } ". "
+                    "A public name opens the ports 80 and 443. "
+                    @if context.node.gateway.is_none() { "To try it on this machine, use a name like " code { "test.localhost" } ". " }
                     "If the name exists, this replaces what it serves."
                 }
             }

@@ -26,7 +26,7 @@ pub(super) fn job_panel(job: &JobReport, context: &PageContext) -> Markup {
         .flat_map(|line| line.split(' '))
         .find(|word| *job.form == forms::USER && word.contains("://"));
     html! {
-        section.card.sheet #job {
+        section.card.sheet #job tabindex="-1" {
             header { h2.title { (job.form.title) } span.tag.(class) #job-state role="status" { (state) } }
             @if let Some(name) = &job.name { (steps(name)) }
             code.command { (job.line) }

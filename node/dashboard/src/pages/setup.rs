@@ -78,6 +78,7 @@ fn origins(zone: &ZoneEntry) -> Markup {
                 @match zone.origin_health.get(index).copied().flatten() {
                     _ if is_only_failing => { span.tag.bad { "fails" } }
                     Some(false) => { span.tag.bad { "fails" } }
+                    Some(true) if zone.origin_errors_in_a_row > 0 => { span.tag.warn { "reachable, but the zone gets errors" } }
                     Some(true) => { span.tag.good { "has answered" } }
                     None => { span.tag { "not asked yet" } }
                 }

@@ -178,7 +178,7 @@ fn explain(explanation: Option<&Result<ZoneExplanation>>, context: &PageContext)
 }
 
 fn rules(zone: &ZoneEntry, context: &PageContext) -> Markup {
-    let is_own = zone.holders.is_empty();
+    let is_own = zone.holders.is_empty() && zone.saved_pulls.is_none();
     html! {
         @if zone.rules.is_empty() { p.none { "No rules: the zone follows the headers of its origin." } } @else {
             ul.rows { @for rule in &zone.rules { li {

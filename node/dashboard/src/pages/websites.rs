@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use pop_rpc::{RequestCounts, SiteAccess, WebsiteEntry, Websites};
 
-use super::parts::{MAX_ROWS, card, figure, more, number, percent, sentence, size, table, text};
+use super::parts::{MAX_ROWS, card, figure, number, percent, sentence, size, table, text};
 use super::{PageContext, chart};
 use crate::view::{Scope, View};
 
@@ -88,7 +88,10 @@ pub(super) fn list(websites: &Websites, context: &PageContext) -> Markup {
         (format!("website-{}", text(&entry.name)), [name].into_iter().chain(cells(&entry.counts)).collect())
     };
     let rows = entries.iter().take(MAX_ROWS).map(row).collect();
-    let body = html! { (table(&heads("Name"), rows, "no site or zone matches this search")) (more(entries.len(), "pop websites")) };
+    let body = html! {
+        (table(&heads("Name"), rows, "no site or zone matches this search"))
+        @if entries.len() > MAX_ROWS { p.soft { (entries.len() - MAX_ROWS) " more. " a.button href="?page=content" { "Search them under Content" } } }
+    };
     html! { @if !websites.websites.is_empty() { (card("Sites and zones", context.view.period.label, &body)) } }
 }
 

@@ -107,6 +107,17 @@ async function uploadArchive(page) {
   write({ "three/index.html": "third", "unknown.7z": "no archive" });
   await execute("tar", "czf", "three.tgz", "three");
   await follow(page, "Go to its page", "Upload a version");
+  // The upload waits in the browser.
+  const held = [];
+  await page.route("**/run?*", (route) => {
+    held.push(route);
+    return page.locator("[data-back]").click();
+  });
+  await page.getByLabel("Choose an archive").setInputFiles("three.tgz");
+  await page.locator("form[data-run] .primary").click();
+  await page.getByText("The upload is cancelled").waitFor();
+  await held[0].abort();
+  await page.unrouteAll();
   for (const [file, state, text] of [["unknown.7z", "failed", /second$/], ["three.tgz", "done", /third$/]]) {
     await page.getByLabel("Choose an archive").setInputFiles(file);
     await submit(page, {}, state);
@@ -183,6 +194,7 @@ async function removeAndInvite(page) {
     assert.match(await curl(host, "/open/a"), /^HTTP\S+ 404/);
   }
   await follow(page, "Network", "Invite a member");
+  await page.getByLabel("It only serves").check();
   await submit(page);
   const ticket = await page.locator("#result").innerText();
   await execute(process.argv[2], "--repo", process.argv[4], "cluster", "join", ticket, "--name", "second");

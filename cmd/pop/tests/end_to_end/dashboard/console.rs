@@ -11,7 +11,8 @@ fn run_form(admin: &Login, query: &str) -> [String; 2] {
     let job = String::from_utf8(admin.send(&format!("POST /run?{query}")).expect_ok()).unwrap();
     let request = format!("GET /view?{query}&job={job}");
     let has_ended = |page: &String| page.contains(">done<") || page.contains(">failed<");
-    let page = wait_for("the job", TIMEOUT, || Ok(Some(admin.send(&request).text()).filter(has_ended))).unwrap();
+    let page =
+        wait_for("the job", TIMEOUT, || Ok(Some(admin.send(&request).text()).filter(has_ended))).unwrap();
     [request, page]
 }
 
@@ -32,8 +33,20 @@ fn only_an_admin_sees_origins_users_and_requests_and_only_its_own_links() {
         ("GET /why?url=http://a.localhost/", "Access: ", true),
     ] {
         wait_for(text, TIMEOUT, || Ok(admin.send(request).text().contains(text).then_some(()))).unwrap();
-        assert_eq!([&other, &ordinary].map(|login| login.send(request).text().contains(text)), [is_shared, false], "{text}");
+        assert_eq!(
+            [&other, &ordinary].map(|login| login.send(request).text().contains(text)),
+            [is_shared, false],
+            "{text}"
+        );
     }
+}
+
+#[test]
+fn a_login_does_not_make_an_application_with_the_wrong_scheme_live() {
+    let origin = HttpServer::start(|_| Reply::ok(Vec::new())).unwrap();
+    let node = Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap();
+    let urls = [origin.url().replace("http:", "https:"), origin.url()];
+    assert_eq!(urls.map(|url| node.call(&["serve", "a.localhost", &url, "--login"]).is_ok()), [false, true]);
 }
 
 #[test]
@@ -43,7 +56,10 @@ fn a_node_with_a_config_file_shows_its_setup_as_read_only() {
     let node = Node::start(&["--config", file.path().to_str().unwrap()]).unwrap();
     let admin = log_in(&node, &["--admin"]);
     let page = admin.send("GET /view?site=a.example").text();
-    assert!(page.contains("127.0.0.1:1") && page.contains("read-only") && !page.contains("form=rule"), "{page}");
+    assert!(
+        page.contains("127.0.0.1:1") && page.contains("read-only") && !page.contains("form=rule"),
+        "{page}"
+    );
     assert!(admin.send("POST /run?form=remove-zone&host=a.example").text().contains("is read-only"));
 }
 
@@ -64,7 +80,8 @@ fn a_member_that_does_not_report_a_zone_is_named_and_has_no_row() {
     let [first, second] = [(); 2].map(|()| Node::start(&flags).unwrap());
     let invitation = first.call(&["cluster", "invite"]).unwrap();
     second.call(&["cluster", "join", invitation["ticket"].as_str().unwrap(), "--name", "second"]).unwrap();
-    let read = || Ok(Some(first.call(&["websites", "--cluster"])?).filter(|sum| sum["unreported"][0] == "second"));
+    let read =
+        || Ok(Some(first.call(&["websites", "--cluster"])?).filter(|sum| sum["unreported"][0] == "second"));
     let sum = wait_for("the member", TIMEOUT, read).unwrap();
     assert!(sum["websites"][0]["partial"] == true && sum["places"].as_array().unwrap().len() == 1, "{sum}");
     assert!(log_in(&first, &[]).send("GET /view").text().contains("not reported by second"));

@@ -43,6 +43,8 @@ export async function pressWithKeyboard(page, target) {
 
 /** Runs the steps on one page. Each further one gets the result of the first. */
 export async function runSteps(first, ...steps) {
+  // Not every call of the browser has a timeout.
+  setTimeout(() => assert.fail("the steps have not ended"), 10 * TIMEOUT).unref();
   const executablePath = execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim();
   const browser = await chromium.launch({ executablePath, chromiumSandbox: process.getuid() !== 0, timeout: TIMEOUT });
   const page = await browser.newPage({ viewport: { width: 1280, height: 800 }, timezoneId: "Asia/Kathmandu" });

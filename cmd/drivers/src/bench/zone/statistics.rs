@@ -42,7 +42,8 @@ pub(super) fn measure(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
     let idle = node.resident_memory()?;
     crawl(&node, 2, PATHS)?;
     let crawled = node.peak_memory()?;
-    let link = node.call(&["dashboard", "--admin"])?["url"].as_str().context("no link")?.replace("http://", "");
+    let link =
+        node.call(&["dashboard", "--admin"])?["url"].as_str().context("no link")?.replace("http://", "");
     let (address, code) = link.split_once("/#code=").context("invalid link")?;
     let token = call_dashboard(address, "POST /login", code)?;
     let time = |page: &str| {

@@ -9,11 +9,11 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt, OptionFuture};
-use libp2p::Multiaddr;
 use libp2p::core::transport::{
     Boxed, DialOpts, ListenerId, PortUse, Transport, TransportError, TransportEvent,
 };
 use libp2p::core::upgrade::NegotiationError;
+use libp2p::{Multiaddr, swarm};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -145,6 +145,12 @@ fn causes<T: Error + 'static>(error: &io::Error) -> impl Iterator<Item = &T> {
 /// Returns whether the peer has accepted a connection, and closed it before the handshake.
 fn is_closed_by_peer(error: &io::Error) -> bool {
     causes(error).any(is_reset) || causes(error).any(|cause| matches!(cause, &NegotiationError::Failed))
+}
+
+/// Returns whether the peer has closed a connection of a failed dial before the handshake.
+pub(crate) fn is_rejection(failure: &swarm::DialError) -> bool {
+    let swarm::DialError::Transport(tried) = failure else { return false };
+    tried.iter().any(|(_, error)| matches!(error, TransportError::Other(error) if is_closed_by_peer(error)))
 }
 
 /// Returns whether this node has rejected the peer's certificate. Kubo's begins an hour before its start, so a slow clock is

@@ -11,6 +11,7 @@ use super::Driver;
 use crate::address::needs_listen_port;
 use crate::bootstrap::{Index, peer_id_of};
 use crate::error::DialError;
+use crate::fallback_transport::is_rejection;
 use crate::handle::IpfsDialRequest;
 
 /// The reason for a connection attempt, and the receiver of its result.
@@ -193,7 +194,7 @@ impl Driver {
             DialPurpose::Ipfs(IpfsDial { request, is_aborted, .. }) => {
                 // Another dial may have reached the peer.
                 if !is_aborted && !self.swarm.is_connected(&request.peer) {
-                    self.ipfs.fail_waiting(&request, &error);
+                    self.ipfs.fail_waiting(&request, &error, is_rejection(failure));
                 }
                 let silent = DialError::Unreachable { tried: "no answer".to_owned() };
                 let _ = request.reply.send(Err(if is_aborted { silent } else { error }));

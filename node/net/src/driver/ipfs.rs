@@ -94,9 +94,11 @@ impl IpfsPeers {
     }
 
     /// Passes the error of a dial to the requests that wait for the same one, each of which would repeat it in turn.
-    pub(super) fn fail_waiting(&mut self, failed: &IpfsDialRequest, error: &DialError) {
+    /// If a server `is_rejecting` connections, a request for it as a provider gets its own dial, which tries for longer.
+    pub(super) fn fail_waiting(&mut self, failed: &IpfsDialRequest, error: &DialError, is_rejecting: bool) {
         for request in std::mem::take(&mut self.waiting) {
-            if request.peer == failed.peer && request.addresses == failed.addresses {
+            let needs_own_dial = is_rejecting && request.is_provider && !failed.is_provider;
+            if request.peer == failed.peer && request.addresses == failed.addresses && !needs_own_dial {
                 let _ = request.reply.send(Err(error.clone()));
             } else {
                 self.waiting.push_back(request);
@@ -208,9 +210,11 @@ impl Driver {
         if !self.needs_listen_port(&request.addresses) {
             options = options.allocate_new_port();
         }
-        // Other servers can replace one that rejects the connection.
+        // Other servers can replace one that rejects the connection, unless all of them do.
         let mut entry_points = self.ipfs.config.iter().flat_map(|config| &config.bootstrap);
-        let may_redial = request.is_provider || entry_points.any(|at| peer_id_of(at) == Some(request.peer));
+        let may_redial = request.is_provider
+            || self.ipfs.peers.is_empty()
+            || entry_points.any(|at| peer_id_of(at) == Some(request.peer));
         let purpose = DialPurpose::Ipfs(IpfsDial { request, since, is_aborted: false });
         // Kubo limits the new connections of an address, and counts those that lose the race.
         self.ipfs.stagger.clone().apply(may_redial, || self.start_dial(options.build(), purpose));

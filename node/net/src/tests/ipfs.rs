@@ -229,3 +229,40 @@ async fn peers_with_all_kinds_of_keys_are_reached_also_at_a_pinned_host() {
         assert_eq!(stream.unwrap().transport(), Some(TransportKind::WebSocket));
     }
 }
+
+/// Starts an IPFS peer behind a proxy that closes the first two connections, as Kubo does above its rate limit.
+async fn rate_limited_peer() -> IpfsPeer {
+    let mut peer = ipfs_peer().await;
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let Some(libp2p::multiaddr::Protocol::Tcp(port)) = peer.addresses[0].pop() else { unreachable!() };
+    peer.addresses[0].push(libp2p::multiaddr::Protocol::Tcp(listener.local_addr().unwrap().port()));
+    tokio::spawn(async move {
+        for _ in 0..2 {
+            drop(listener.accept().await?);
+        }
+        let (mut client, _) = listener.accept().await?;
+        let mut server = tokio::net::TcpStream::connect(("127.0.0.1", port)).await?;
+        tokio::io::copy_bidirectional(&mut client, &mut server).await
+    });
+    peer
+}
+
+#[tokio::test]
+async fn a_rate_limited_server_is_dialled_again_while_no_other_is_connected() {
+    let node = node(|_, _| ());
+    let peer = rate_limited_peer().await;
+    within(node.net.open_ipfs_stream(&peer, IPFS_KAD)).await.unwrap();
+    wait_for_ipfs_peers(&node, &[&peer]).await;
+}
+
+#[tokio::test]
+async fn a_rate_limited_provider_is_reached_although_its_dial_as_a_server_fails() {
+    let node = node(|_, _| ());
+    let other = ipfs_peer().await;
+    let _stream = within(node.net.open_ipfs_stream(&other, IPFS_KAD)).await.unwrap();
+    let peer = rate_limited_peer().await;
+    let open = |protocol| node.net.open_ipfs_stream(&peer, protocol);
+    let (server, provider) = within(futures::future::join(open(IPFS_KAD), open(BITSWAP))).await;
+    assert!(matches!(server, Err(OpenError::Unreachable { .. })), "{server:?}");
+    assert_eq!(node.net.ipfs_peers().await.unwrap().len(), 2, "{provider:?}");
+}

@@ -61,6 +61,7 @@ async fn respond_in_format(
     reader: &ContentReader,
 ) -> Result<Response<Body>, HttpError> {
     let started = Instant::now();
+    reader.set_must_fit(matches!(request.format, Format::Car(_)));
     state.lists.check(&request.target.root, &request.target.segments)?;
     if is_whole_dag(request)? {
         state.lists.check_below(&request.target.root, &request.target.segments)?;

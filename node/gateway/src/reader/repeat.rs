@@ -3,7 +3,7 @@
 //! A file is then retrieved in windows. Each one begins at the first missing byte when the client needs it.
 
 use std::ops::Range;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use pop_dag::walk::ByteRange;
@@ -25,11 +25,18 @@ pub(super) struct RepeatState {
     /// The part of the file that the body has not read yet; `None` unless a file is being sent.
     unread: Mutex<Option<Range<u64>>>,
     latest: Mutex<Option<Arc<Retrieval>>>,
+    /// Whether the body cannot continue in windows.
+    must_fit: AtomicBool,
 }
 
 impl RepeatState {
     pub(super) fn new(removal_count: u64) -> Self {
-        Self { removal_count, unread: Mutex::default(), latest: Mutex::default() }
+        Self {
+            removal_count,
+            unread: Mutex::default(),
+            latest: Mutex::default(),
+            must_fit: AtomicBool::new(false),
+        }
     }
 
     /// Returns the latest of the further retrievals, if any.
@@ -47,6 +54,11 @@ impl ContentReader {
     /// Records the part of the requested file that the following jobs read.
     pub(crate) fn set_unread(&self, range: Range<u64>) {
         *self.0.repeats.unread.lock().unwrap_or_else(PoisonError::into_inner) = Some(range);
+    }
+
+    /// Sets whether the content must fit into the store, because the body cannot continue in windows.
+    pub(crate) fn set_must_fit(&self, must_fit: bool) {
+        self.0.repeats.must_fit.store(must_fit, Ordering::Relaxed);
     }
 
     /// Returns the node's terms if this kind of request can repeat its retrieval.
@@ -73,7 +85,7 @@ impl ContentReader {
         let lacks_space = match result {
             None => is_evicted && is_head_complete,
             Some(Ok(())) => (is_evicted && repeats.unread().is_some()) || !self.may_need_whole_file(),
-            Some(Err(_)) => is_full,
+            Some(Err(_)) => is_full && !repeats.must_fit.load(Ordering::Relaxed),
         };
         if !lacks_space {
             return Ok(false);

@@ -73,8 +73,8 @@ impl RepeatPolicy for SmallStore {
     }
 }
 
-/// Reads the file and checks its bytes. Returns whether the body ended without an error, and the retrieved ranges.
-async fn download(is_free: bool, full_from: u64) -> (bool, Vec<Range<u64>>) {
+/// Returns a node and a reader for its file.
+fn open(is_free: bool, full_from: u64) -> (Arc<SmallStore>, ContentReader) {
     let file = random_bytes(100_000, 1);
     let root = dag::file(&file, LEAF, &mut MemoryBlocks::new());
     let node = Arc::new(SmallStore { file, is_free, full_from, requests: Mutex::default() });
@@ -87,7 +87,13 @@ async fn download(is_free: bool, full_from: u64) -> (bool, Vec<Range<u64>>) {
         only_backing_store: false,
     };
     let state = GatewayState::with_router(settings(), node.clone(), node.clone());
-    let reader = ContentReader::new(Arc::new(state), request, true);
+    (node, ContentReader::new(Arc::new(state), request, true))
+}
+
+/// Reads the file and checks its bytes. Returns whether the body ended without an error, and the retrieved ranges.
+async fn download(is_free: bool, full_from: u64) -> (bool, Vec<Range<u64>>) {
+    let (node, reader) = open(is_free, full_from);
+    let root = reader.request().root;
     let body =
         async { ReadAheadBody::for_file(reader, root, 0..SIZE).await.ok()?.collect().await.ok() }.await;
     let is_complete = body.is_some();
@@ -98,6 +104,16 @@ async fn download(is_free: bool, full_from: u64) -> (bool, Vec<Range<u64>>) {
 #[tokio::test]
 async fn a_file_that_does_not_fit_arrives_in_windows() {
     assert_eq!(download(true, SIZE).await, (true, vec![0..SIZE, 0..40_000, 40_000..80_000, 80_000..SIZE]));
+}
+
+#[tokio::test]
+async fn content_that_must_fit_is_refused_before_the_body() {
+    let (node, reader) = open(true, SIZE);
+    reader.set_must_fit(true);
+    let root = reader.request().root;
+    let error = ReadAheadBody::for_file(reader, root, 0..SIZE).await.map(drop).unwrap_err();
+    assert_eq!(error.status, http::StatusCode::SERVICE_UNAVAILABLE);
+    assert_eq!(node.requests.lock().unwrap().len(), 1);
 }
 
 #[tokio::test]

@@ -17,6 +17,7 @@ mod header;
 mod index;
 mod input;
 mod layout;
+pub(crate) mod span;
 mod unlinked;
 mod write;
 
@@ -81,11 +82,13 @@ impl FromStr for Version {
     }
 }
 
-/// The offset of a section in a CAR, and its length according to its prefix.
+/// The start of a section in a CAR.
 #[derive(Clone, Copy, Debug)]
 struct Section {
     offset: u64,
-    len: u64,
+    cid: Cid,
+    /// The size of the data.
+    size: ByteCount,
 }
 
 /// A block from a CAR that has not been verified against its CID.
@@ -227,6 +230,18 @@ impl<R: Read> CarReader<R> {
 
     /// Reads a section: its length, CID and data; `None` at the end.
     fn read_section(&mut self) -> Result<Option<UnverifiedBlock>, CarError> {
+        let Some(Section { offset, cid, size }) = self.read_head()? else { return Ok(None) };
+        let mut data = Vec::with_capacity(size.as_usize());
+        data.extend_from_slice(&self.head);
+        let left = size.get() - ByteCount::of(&data).get();
+        if !self.input.read_to(left, &mut data)? {
+            return Err(CarError::Truncated { offset: self.input.offset });
+        }
+        Ok(Some(UnverifiedBlock { offset, cid, data: data.into() }))
+    }
+
+    /// Reads the length and the CID of a section, and leaves the first bytes of its data in `head`; `None` at the end.
+    fn read_head(&mut self) -> Result<Option<Section>, CarError> {
         let offset = self.input.offset;
         if self.end == Some(offset) {
             return Ok(None);
@@ -251,33 +266,17 @@ impl<R: Read> CarReader<R> {
         let mut rest = self.head.as_slice();
         let cid = Cid::read_bytes(&mut rest);
         let used = ByteCount::of(&self.head).get() - ByteCount::of(rest).get();
+        self.head.drain(..ByteCount::new(used).as_usize());
+        let size = ByteCount::new(len.saturating_sub(used));
         match cid {
-            Ok(cid) => self.read_data(cid, used, Section { offset, len }),
+            Ok(cid) if size > MAX_BLOCK => {
+                Err(CarError::Block { offset, source: BlockError::TooLarge { cid, size } })
+            }
+            Ok(cid) => Ok(Some(Section { offset, cid, size })),
             Err(_) if len > MAX_SECTION => Err(CarError::SectionLength { offset, len }),
             Err(_) if !whole => Err(CarError::Truncated { offset: self.input.offset }),
             Err(_) => Err(CarError::Cid { offset }),
         }
-    }
-
-    /// Reads the data of a section after its CID, which took `used` bytes.
-    fn read_data(
-        &mut self,
-        cid: Cid,
-        used: u64,
-        section: Section,
-    ) -> Result<Option<UnverifiedBlock>, CarError> {
-        let Section { offset, len } = section;
-        let size = ByteCount::new(len.saturating_sub(used));
-        if size > MAX_BLOCK {
-            return Err(CarError::Block { offset, source: BlockError::TooLarge { cid, size } });
-        }
-        let mut data = Vec::with_capacity(size.as_usize());
-        data.extend_from_slice(&self.head[ByteCount::new(used).as_usize()..]);
-        let left = size.get() - ByteCount::of(&data).get();
-        if !self.input.read_to(left, &mut data)? {
-            return Err(CarError::Truncated { offset: self.input.offset });
-        }
-        Ok(Some(UnverifiedBlock { offset, cid, data: data.into() }))
     }
 
     /// Checks that the archive has only zeros from the offset `from` to its end.

@@ -37,6 +37,7 @@ pub mod walk;
 pub mod internal {
     //! Items for the other crates of pop, which can change in any release.
 
+    pub use crate::car::span::{CarSpan, skip_car_block};
     pub use crate::unixfs::deviations::{
         Deviation, DeviationList, Deviations, Obstacle, fold_case, is_name_refused, portable_name,
     };

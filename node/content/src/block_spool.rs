@@ -2,13 +2,13 @@
 
 use std::fs::File;
 use std::hash::{BuildHasher, RandomState};
-use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use pop_api_error::{ApiError, Cancelled, Result, file_error};
 use pop_dag::car::CarReader;
-use pop_dag::{BlockSource, Buf, Cid, DagScope, MAX_BLOCK, MAX_DIGEST, SourceError};
+use pop_dag::internal::skip_car_block;
+use pop_dag::{BlockSource, Buf, Cid, DagScope, SourceError};
 use pop_rpc::{CidPath, ErrorCode, EventCause, Reporter};
 use pop_task::Cancel;
 use pop_units::ByteCount;
@@ -22,10 +22,6 @@ pub const SPOOL_REQUEST: &str = ".pop-blocks";
 pub const SPOOL_ARCHIVE: &str = "blocks.car";
 /// The number of blocks whose index takes 1 GiB. With the usual leaves, they have 32 TiB.
 const MAX_BLOCKS: usize = 1 << 25;
-/// The size of the longest varint in bytes.
-const MAX_VARINT: usize = 9;
-/// The number of bytes before the data of a section at most: its length, and a CID with four numbers.
-const MAX_HEAD: usize = 5 * MAX_VARINT + MAX_DIGEST;
 
 /// An archive as a source of blocks. Its reads fail once the operation is cancelled.
 pub(crate) struct BlockSpool {
@@ -44,14 +40,13 @@ struct SpooledBlock {
 }
 
 impl BlockSpool {
-    /// Indexes an archive of version 1. It reads no block, because the daemon has checked them. Blocks the thread.
+    /// Indexes an archive. It verifies no block, because the daemon has checked them. Blocks the thread.
     pub(crate) fn open(path: &Path, cancel: Cancel) -> Result<Self> {
         let unread = |io| file_error(path, "read", &io);
         let file = File::open(path).map_err(unread)?;
-        let end = file.metadata().map_err(unread)?.len();
-        let mut next = CarReader::new(&file)?.offset();
+        let mut car = CarReader::new(file.try_clone().map_err(unread)?)?;
         let mut spool = Self { file, hasher: RandomState::new(), index: Vec::new(), cancel };
-        while next < end {
+        while let Some(span) = skip_car_block(&mut car)? {
             spool.check_cancelled()?;
             if spool.index.len() >= MAX_BLOCKS {
                 let message = format!("the content has more than {MAX_BLOCKS} blocks");
@@ -59,30 +54,11 @@ impl BlockSpool {
                     ApiError::new(ErrorCode::BadInput, message).with_hint("get it in parts: CID/path")
                 );
             }
-            let mut head = vec![0; ByteCount::new(end - next).as_usize().min(MAX_HEAD)];
-            spool.file.read_exact_at(&mut head, next).map_err(unread)?;
-            let block = spool.parse_head(&head, next).ok_or_else(|| unread(ErrorKind::InvalidData.into()))?;
-            next = block.offset + block.size.get();
+            let block = SpooledBlock { key: spool.key(&span.cid), offset: span.offset, size: span.size };
             spool.index.push(block);
         }
         spool.index.sort_unstable_by_key(|block| block.key);
         Ok(spool)
-    }
-
-    /// Parses the length and the CID of the section at `offset`.
-    fn parse_head(&self, head: &[u8], offset: u64) -> Option<SpooledBlock> {
-        let (varint, section) =
-            head.split_at(head.iter().take(MAX_VARINT).position(|byte| *byte < 0x80)? + 1);
-        let length = varint.iter().rev().fold(0, |sum, byte| (sum << 7) | u64::from(byte & 0x7f));
-        let mut data = section;
-        let cid = Cid::read_bytes(&mut data).ok()?;
-        let before_data = |bytes: &[u8]| ByteCount::of(bytes).get() - ByteCount::of(data).get();
-        let size = ByteCount::new(length.checked_sub(before_data(section))?);
-        (size <= MAX_BLOCK).then(|| SpooledBlock {
-            key: self.key(&cid),
-            offset: offset + before_data(head),
-            size,
-        })
     }
 
     fn key(&self, cid: &Cid) -> [u64; 2] {

@@ -1,6 +1,6 @@
 //! A buffered reader that tracks its position.
 
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Read, Seek};
 
 use pop_units::ByteCount;
 
@@ -94,5 +94,15 @@ impl<R: Read> CarInput<R> {
     pub(super) fn consume(&mut self, len: usize) {
         self.input.consume(len);
         self.offset = self.offset.saturating_add(u64::try_from(len).unwrap_or(u64::MAX));
+    }
+}
+
+impl<R: Seek> CarInput<R> {
+    /// Skips `len` bytes without reading them, also beyond the end of the input.
+    pub(super) fn seek_forward(&mut self, len: u64) -> Result<(), CarError> {
+        let moved = self.input.seek_relative(i64::try_from(len).unwrap_or(i64::MAX));
+        moved.map_err(|source| CarError::Read { offset: self.offset, source })?;
+        self.offset = self.offset.saturating_add(len);
+        Ok(())
     }
 }

@@ -387,3 +387,17 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn skipped_blocks_have_the_positions_of_their_data() {
+    for bytes in [fixture("mixed-files.car"), fixture("sharded.car"), version_2()] {
+        let mut reading = CarReader::new(&bytes[..]).unwrap();
+        let mut skipping = CarReader::new(std::io::Cursor::new(&bytes)).unwrap();
+        while let Some(block) = reading.next_block().unwrap() {
+            let span = span::skip_car_block(&mut skipping).unwrap().unwrap();
+            assert_eq!((span.cid, span.size), (*block.cid(), block.size()));
+            assert_eq!(span.offset + span.size.get(), reading.offset());
+        }
+        assert!(span::skip_car_block(&mut skipping).unwrap().is_none());
+    }
+}

@@ -29,6 +29,14 @@ const MAX_COMPARED: usize = 1 << 18;
 const ATTRIBUTES_SIZE: u64 = 64;
 const NEXT_STEP: &str = "put them back, or add them again with `pop add --in-place` and, if the root differs, remove the old one with `pop rm`";
 
+/// The files that two versions of content have at the same path.
+pub(crate) struct FilePair {
+    pub(crate) old: Cid,
+    pub(crate) new: Cid,
+    /// Whether their directories list sizes that differ at most by a mode and a time.
+    is_listed_alike: bool,
+}
+
 /// The component for files that were added in place.
 pub(crate) struct InPlaceComponent;
 
@@ -123,26 +131,43 @@ pub(crate) fn unwritten_size(node: &NodeState, written: &[CidPath]) -> Result<By
 /// Returns the files of `old` that `new` has with the same path and size, if only one of the two has modes. Their blocks differ
 /// even for the same bytes. Blocks the thread.
 fn find_superseded(store: &Store, old: Cid, new: Cid) -> Vec<Cid> {
-    let has_mode = |cid: &Cid| Some(unixfs::read_attributes(cid, &store.get(cid).ok()??).mode.is_some());
-    let list = |cid: Cid| if pop_dag::is_leaf(&cid) { None } else { unixfs::list(&cid, store).ok() };
+    if !differ_in_having_modes(store, old, new) {
+        return Vec::new();
+    }
     let size = |cid: Cid| Some(unixfs::resolve(&cid, &[], store).ok()?.size);
-    let mut waiting = Vec::from_iter((has_mode(&old) != has_mode(&new)).then_some((old, new, false)));
+    let has_same_size = |pair: &FilePair| {
+        pair.is_listed_alike || size(pair.old).is_some_and(|own| Some(own) == size(pair.new))
+    };
+    pair_files(store, &[old], new).into_iter().filter(has_same_size).map(|pair| pair.old).collect()
+}
+
+/// Returns whether only one of two versions of content has modes. Blocks the thread.
+pub(crate) fn differ_in_having_modes(store: &Store, old: Cid, new: Cid) -> bool {
+    let has_mode = |cid: &Cid| Some(unixfs::read_attributes(cid, &store.get(cid).ok()??).mode.is_some());
+    has_mode(&old) != has_mode(&new)
+}
+
+/// Pairs the files of `earlier` versions with the entries of `new` at their paths. An entry without a stored listing counts as a
+/// file. Blocks the thread.
+pub(crate) fn pair_files(store: &Store, earlier: &[Cid], new: Cid) -> Vec<FilePair> {
+    let list = |cid: Cid| if pop_dag::is_leaf(&cid) { None } else { unixfs::list(&cid, store).ok() };
+    let mut waiting =
+        Vec::from_iter(earlier.iter().map(|&old| FilePair { old, new, is_listed_alike: false }));
     let mut files = Vec::new();
     for _ in 0..MAX_COMPARED {
-        let Some((old, new, is_listed_alike)) = waiting.pop() else { break };
-        let Some(entries) = list(old) else {
-            files.extend(
-                (is_listed_alike || size(old).is_some_and(|own| Some(own) == size(new))).then_some(old),
-            );
+        let Some(next) = waiting.pop() else { break };
+        let Some(entries) = list(next.old) else {
+            files.push(next);
             continue;
         };
         let known: HashMap<_, _> = entries.iter().map(|entry| (&entry.name, entry)).collect();
         let pair = |entry: unixfs::Entry| {
-            let earlier = known.get(&entry.name)?;
-            Some((earlier.cid, entry.cid, earlier.tsize.get().abs_diff(entry.tsize.get()) <= ATTRIBUTES_SIZE))
+            let old = known.get(&entry.name)?;
+            let is_listed_alike = old.tsize.get().abs_diff(entry.tsize.get()) <= ATTRIBUTES_SIZE;
+            Some(FilePair { old: old.cid, new: entry.cid, is_listed_alike })
         };
-        let room = MAX_COMPARED - waiting.len();
-        waiting.extend(list(new).into_iter().flatten().filter_map(pair).take(room));
+        let room = MAX_COMPARED.saturating_sub(waiting.len());
+        waiting.extend(list(next.new).into_iter().flatten().filter_map(pair).take(room));
     }
     files
 }

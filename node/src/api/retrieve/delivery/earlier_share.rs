@@ -1,6 +1,5 @@
 //! The step of a delivery that reuses the unfinished files of a share with other leaves, as with and without stored modes.
 
-use std::collections::HashMap;
 use std::path::Path;
 
 use pop_api_error::Result;
@@ -15,9 +14,6 @@ use pop_store::Store;
 use super::{Delivery, Leaves, commit_arrived};
 use crate::api::retrieve::blocking_for;
 use crate::in_place;
-
-/// The number of entries that are compared. Further ones are retrieved.
-const MAX_ENTRIES: usize = 1 << 18;
 
 impl Delivery<'_> {
     /// Stages the leaves of `content` whose bytes have arrived under the same paths. Cancel safe.
@@ -52,11 +48,10 @@ impl Delivery<'_> {
 
 /// Commits and returns the earlier versions of `content` that differ from it in having modes. The others have the same leaves. Blocks the thread.
 fn find_earlier(store: &Store, target: &CidPath, content: Cid) -> Result<Vec<Cid>> {
-    let has_mode = |cid: &Cid| Some(unixfs::read_attributes(cid, &store.get(cid).ok()??).mode.is_some());
     let mut earlier = Vec::new();
     for root in in_place::all_roots(store)? {
         if let Ok(found) = unixfs::resolve(&root, &target.path, store)
-            && has_mode(&found.cid) != has_mode(&content)
+            && in_place::differ_in_having_modes(store, found.cid, content)
         {
             commit_arrived(store, root)?;
             earlier.push(found.cid);
@@ -67,17 +62,9 @@ fn find_earlier(store: &Store, target: &CidPath, content: Cid) -> Result<Vec<Cid
 
 /// Returns the files of `content`, each with the file in `folder` that an earlier version has at its path. Blocks the thread.
 fn find_files(store: &Store, folder: &Path, earlier: &[Cid], content: Cid) -> Vec<Counterpart> {
-    let list = |cid| unixfs::list(&cid, store).unwrap_or_default().into_iter();
-    let mut waiting = Vec::from_iter(earlier.iter().map(|old| [*old, content]));
-    let mut files = Vec::new();
-    for _ in 0..MAX_ENTRIES {
-        let Some([old, new]) = waiting.pop() else { break };
-        if let Ok(path) = folder.join(old.to_string()).canonicalize() {
-            files.push(Counterpart { cid: new, path: path.into(), part: None });
-        } else if waiting.len() < MAX_ENTRIES {
-            let known: HashMap<_, _> = list(old).map(|entry| (entry.name, entry.cid)).collect();
-            waiting.extend(list(new).filter_map(|entry| Some([*known.get(&entry.name)?, entry.cid])));
-        }
-    }
-    files
+    let find = |pair: in_place::FilePair| {
+        let path = folder.join(pair.old.to_string()).canonicalize().ok()?;
+        Some(Counterpart { cid: pair.new, path: path.into(), part: None })
+    };
+    in_place::pair_files(store, earlier, content).into_iter().filter_map(find).collect()
 }

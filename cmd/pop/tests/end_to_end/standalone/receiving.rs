@@ -61,6 +61,23 @@ fn one_changed_file_of_a_thousand_costs_at_most_a_hundredth_more() {
 }
 
 #[test]
+fn only_the_listings_of_folders_that_differ_are_transferred() {
+    const SIZE: usize = 2000;
+    const LISTING: usize = 1700;
+    let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
+    for (index, content) in random_bytes(900 * SIZE, 1).chunks(SIZE).enumerate() {
+        for user in [&sender, &receiver] {
+            write(user, &format!("t/{}/{index}", index % 30), content);
+        }
+    }
+    write(&sender, "t/0/0", random_bytes(SIZE, 2));
+    write(&receiver, "t/15/15", random_bytes(SIZE, 3));
+    fs::remove_file(receiver.file("t/7/7")).unwrap();
+    let size = receive(&sender, &receiver, "--private");
+    assert!((3 * SIZE..3 * SIZE + 4 * LISTING).contains(&size), "{size}");
+}
+
+#[test]
 fn the_other_files_arrive_if_one_has_changed_at_the_sender() {
     for flag in ["--private", "--preserve"] {
         let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());

@@ -56,7 +56,7 @@ mod tests {
     use crate::host_files::{HostFiles, Surroundings};
 
     #[test]
-    fn ignored_data_that_no_page_uses_gets_a_warning() {
+    fn ignored_data_that_no_page_uses_gets_a_warning_and_is_private_in_a_working_folder() {
         let directory = tempfile::tempdir().unwrap();
         let mut blocks = pop_dag::MemoryBlocks::new();
         let files = [
@@ -77,6 +77,10 @@ mod tests {
                 warnings.len() == count && warnings.iter().all(|text| text.contains(": in/keys.json;")),
                 "{warnings:?}"
             );
+            let surroundings = Surroundings::default().with_directory(directory.path(), &tree, true);
+            let found = HostFiles::find(&tree, &surroundings).unwrap();
+            assert_eq!(found.warnings().count(), count);
+            assert_eq!(Vec::from_iter(found.private), vec!["in/keys.json"; count]);
         }
     }
 }

@@ -90,7 +90,7 @@ pub(crate) struct HostFiles {
     unproven: BTreeSet<String>,
     /// The code that settings name. No use by a page makes it public.
     declared: BTreeSet<String>,
-    /// The public data that git ignores, and that no page uses.
+    /// The data that git ignores, and that no page uses. It is private in a working folder.
     git_ignored: BTreeSet<String>,
     /// The hidden files and folders of tools that pages use.
     missed: Vec<String>,
@@ -138,6 +138,9 @@ impl HostFiles {
             found.git_ignored = git_ignored::find(tree, &surroundings.absent.git_ignore);
             found.git_ignored.retain(|path| !code.may_use(path) && !is_within(path, &found.private));
             publish_list::apply(tree, &code, &mut found.git_ignored)?;
+            if surroundings.is_working_folder {
+                found.private.extend(found.git_ignored.iter().cloned());
+            }
         }
         for path in tree.below("") {
             found.private.extend(folders(path).chain([path]).find(|part| is_secret(part)).map(str::to_owned));
@@ -162,6 +165,8 @@ impl HostFiles {
                 format!("left out {path}, which has the name of settings for another host; they do not apply here. {step}")
             } else if NEVER_SERVED.contains(&path.trim_end_matches('/')) {
                 format!("left out {path}, which is server code for another host; it does not run here")
+            } else if self.git_ignored.contains(path) {
+                format!("left out {path}, which .gitignore lists and no page uses. {step}")
             } else if is_within(path, &self.guessed) {
                 format!(
                     "left out {path}, which looks like a part of a server. To publish it, list it in a file named \
@@ -186,9 +191,9 @@ impl HostFiles {
             let paths = summarize(self.doubtful.iter().cloned());
             format!("these files are public, but look like parts of a server: {paths}; list them in .popignore, or in {PUBLISH_FILE} if that is meant")
         });
-        let git_ignored = (!self.git_ignored.is_empty()).then(|| {
+        let git_ignored = (!self.git_ignored.is_subset(&self.private)).then(|| {
             let paths = summarize(self.git_ignored.iter().cloned());
-            format!("these files are public, although .gitignore lists them: {paths}; list them in .popignore, or in {PUBLISH_FILE} if that is meant")
+            format!("these files are public, although .gitignore lists them: {paths}; leave them out with --skip-private-files or .popignore, or list them in {PUBLISH_FILE} if that is meant")
         });
         let missed = self.missed.iter().map(|path| {
             let name = split(path).1;

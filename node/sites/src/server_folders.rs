@@ -8,11 +8,10 @@ use crate::server_signs::{
     creates_server, exports_fetch, imports_framework, is_code, is_imported_handler, knows_browsers,
     needs_server, runs,
 };
-use crate::working_folder;
+use crate::working_folder::{self, SERVER_FOLDERS};
 
 /// The calls of Nitro and the export of SvelteKit that only their servers have.
 const FRAMEWORK_SIGNS: [&str; 3] = ["defineeventhandler(", "createnitroapp(", "set_private_env"];
-const NAMES: [&str; 3] = ["api", "functions", "server"];
 /// The number of files that are read. It bounds the time of a deploy.
 const MAX_FILES: usize = 500;
 
@@ -22,14 +21,14 @@ pub(crate) struct ServerScript<'a> {
     pub(crate) folder: &'a str,
 }
 
-/// Returns such scripts in folders with one of the [`NAMES`]. Beside an `index.html`, they are examples. Blocks the thread.
+/// Returns such scripts in one of the [`SERVER_FOLDERS`]. Beside an `index.html`, they are examples. Blocks the thread.
 pub(crate) fn find<'a>(
     tree: &'a FileTree<'_>,
     is_top: impl Fn(&str) -> bool,
 ) -> Result<Vec<ServerScript<'a>>> {
     let is_candidate = |folder: &&str| {
         let (parent, name) = split(folder.trim_end_matches('/'));
-        NAMES.contains(&name.to_lowercase().as_str())
+        SERVER_FOLDERS.contains(&name.to_lowercase().as_str())
             && (is_top(parent)
                 || ["_next/", "supabase/"].iter().any(|end| parent.ends_with(end))
                 || tree.has(&format!("{parent}index.html")))
@@ -84,6 +83,9 @@ mod tests {
                 "functions/a.zip",
             ),
             ("", &[("functions/a.zip", "")], ""),
+            ("", &[("backend/a.js", server.1), ("backend/data/users.txt", "")], "backend/"),
+            ("", &[("backend/a.js", server.1), ("backend/index.html", "")], ""),
+            ("", &[("backend/search.js", "export const words = []")], ""),
             ("", &[("Server/a.js", server.1)], "Server/"),
             ("", &[("supabase/functions/a/index.ts", "Deno.serve(run)")], "supabase/functions/"),
             ("", &[("netlify.toml", "functions = 'run'"), ("run/a.zip", "")], "netlify.toml run/a.zip"),

@@ -15,7 +15,7 @@ use crate::server_code::SiteCode;
 use crate::server_signs::{BUNDLE, imports_framework, is_code, knows_browsers, needs_server};
 
 /// The first words of the names of folders for a server, like `backend` or `api.bak`.
-const SERVER_FOLDERS: [&str; 4] = ["api", "backend", "functions", "server"];
+pub(crate) const SERVER_FOLDERS: [&str; 4] = ["api", "backend", "functions", "server"];
 /// The further packages of servers in JavaScript.
 const SCRIPT_PACKAGES: &[&str] = &[
     "apollo-server",

@@ -28,7 +28,7 @@ fn a_server_is_private_in_a_working_folder_wherever_it_is() {
     let express = "const app = require('express')()";
     let cases: &[(&[(&str, &str)], &str)] = &[
         (&[("contact.php", "<?php mail()"), ("smtp.ini", ""), ("manifest.json", "")], "contact.php smtp.ini"),
-        (&[("backend/a.js", express), ("backend/data/users.txt", "")], "backend/"),
+        (&[("backend2/a.js", express), ("backend2/data/users.txt", "")], "backend2/"),
         (&[("api.bak/pay.js", "export default (req, res) => {}"), ("api.bak/keys.json", "")], "api.bak/"),
         (
             &[
@@ -286,7 +286,7 @@ fn a_page_publishes_no_file_of_a_server_that_it_does_not_use() {
                 ("backend/upload.png", ""),
             ],
             "backend/a.py backend/upload.png",
-            "",
+            "backend/a.py backend/upload.png",
         ),
     ];
     for (files, served, deployed) in cases {

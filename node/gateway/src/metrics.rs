@@ -313,7 +313,18 @@ impl GatewayMetrics {
         after: Option<u64>,
         is_wanted: impl Fn(&LoggedRequest) -> bool,
     ) -> RequestLines {
-        self.0.followed.read(after, is_wanted, std::time::Instant::now())
+        self.follow_latest_requests(after, usize::MAX, is_wanted)
+    }
+
+    /// Like [`Self::follow_requests`], but returns only the last `limit` of them.
+    #[doc(hidden)]
+    pub fn follow_latest_requests(
+        &self,
+        after: Option<u64>,
+        limit: usize,
+        is_wanted: impl Fn(&LoggedRequest) -> bool,
+    ) -> RequestLines {
+        self.0.followed.read(after, limit, is_wanted, std::time::Instant::now())
     }
 
     pub(crate) fn followed(&self) -> &FollowedRequests {

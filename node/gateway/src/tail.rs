@@ -48,7 +48,7 @@ impl<T, const N: usize> Tail<T, N> {
     }
 
     /// Returns the entries after a cursor, and the number of those that are no longer kept.
-    pub fn after(&self, cursor: u64) -> (impl Iterator<Item = &T>, u64) {
+    pub fn after(&self, cursor: u64) -> (impl DoubleEndedIterator<Item = &T>, u64) {
         let wanted = usize::try_from(self.count.saturating_sub(cursor)).unwrap_or(usize::MAX);
         let skipped = u64::try_from(wanted.saturating_sub(self.entries.len())).unwrap_or(u64::MAX);
         (self.entries.iter().skip(self.entries.len().saturating_sub(wanted)), skipped)
@@ -75,10 +75,11 @@ impl FollowedRequests {
         *tail = Tail { entries: VecDeque::new(), count: tail.count + 1 };
     }
 
-    /// Returns the requests after a cursor that are wanted, and keeps the next ones.
+    /// Returns the last `limit` requests after a cursor that are wanted, and keeps the next ones.
     pub(crate) fn read(
         &self,
         after: Option<u64>,
+        limit: usize,
         is_wanted: impl Fn(&LoggedRequest) -> bool,
         now: Instant,
     ) -> RequestLines {
@@ -86,11 +87,10 @@ impl FollowedRequests {
         *read = Some(now);
         self.is_followed.store(true, Ordering::Relaxed);
         let (requests, skipped) = tail.after(after.unwrap_or(tail.end()));
-        RequestLines::new(
-            requests.filter(|request| is_wanted(request)).cloned().collect(),
-            tail.end(),
-            skipped,
-        )
+        let mut latest: Vec<_> =
+            requests.rev().filter(|request| is_wanted(request)).take(limit).cloned().collect();
+        latest.reverse();
+        RequestLines::new(latest, tail.end(), skipped)
     }
 
     fn lock(&self) -> MutexGuard<'_, (Tail<LoggedRequest, MAX_REQUESTS>, Option<Instant>)> {
@@ -116,11 +116,11 @@ mod tests {
     #[test]
     fn requests_are_dropped_when_no_reader_is_left() {
         let (requests, now) = (FollowedRequests::default(), Instant::now());
-        let cursor = Some(requests.read(None, |_| true, now).next);
+        let cursor = Some(requests.read(None, usize::MAX, |_| true, now).next);
         requests.push(LoggedRequest::default(), now);
-        assert_eq!(requests.read(cursor, |_| true, now).requests.len(), 1);
+        assert_eq!(requests.read(cursor, usize::MAX, |_| true, now).requests.len(), 1);
         requests.push(LoggedRequest::default(), now + FOLLOW_TIME);
         assert!(!requests.is_followed());
-        assert_eq!(requests.read(cursor, |_| true, now), RequestLines::new(Vec::new(), 2, 2));
+        assert_eq!(requests.read(cursor, usize::MAX, |_| true, now), RequestLines::new(Vec::new(), 2, 2));
     }
 }

@@ -51,7 +51,5 @@ pub(super) async fn requests(node: &NodeState, params: RequestsParams) -> Result
                 .is_none_or(|status| request.status.to_string().starts_with(status.trim_end_matches('x')))
             && cache.as_ref().is_none_or(|cache| *cache == request.cache)
     };
-    let mut lines = metrics.follow_requests(params.after, is_wanted);
-    lines.requests.drain(..lines.requests.len().saturating_sub(params.limit.map_or(usize::MAX, usize::from)));
-    Ok(lines)
+    Ok(metrics.follow_latest_requests(params.after, params.limit.map_or(usize::MAX, usize::from), is_wanted))
 }

@@ -1,6 +1,6 @@
 // Turns a chosen or dropped folder into a tar archive. The browser reads the files only while it sends them.
 
-/** @typedef {{ name: string, summary: string, paths: string[], read: (skipped: string[]) => Promise<Blob> }} Upload */
+/** @typedef {{ name: string, summary: string, paths: string[], files: Entry[], read: (skipped: string[]) => Promise<Blob> }} Upload */
 /** @typedef {[path: string, file: Blob]} Entry */
 
 const BLOCK = 512;
@@ -31,7 +31,7 @@ function formatSize(size) {
 }
 
 /**
- * Adds entries at the top to the `.popignore`. They are still sent, so that the node knows of a server among them.
+ * Adds paths to the `.popignore`. They are still sent, so that the node knows of a server among them.
  * @param {Entry[]} files
  * @param {string[]} skipped
  * @returns {Promise<Entry[]>}
@@ -60,7 +60,7 @@ function pack(name, entries) {
     return new Blob([...parts, new Uint8Array(2 * BLOCK)]);
   };
   const paths = [...new Set(files.map(([path]) => path.replace(/\/.*/s, "/")))].filter((path) => !path.startsWith("."));
-  return { name, summary, paths: paths.sort(), read };
+  return { name, summary, paths: paths.sort(), files, read };
 }
 
 /** @param {Entry[]} entries */
@@ -79,7 +79,7 @@ export function fromFiles(files) {
   if (folder) return pack(folder, files.map((file) => [file.webkitRelativePath.slice(folder.length + 1), file]));
   // Any other file is for the node to unpack or refuse. As a file of the site, an archive would publish all that it has.
   if (files.length !== 1 || files[0].name === "index.html") return packLoose(files.map((file) => [file.name, file]));
-  return { name: files[0].name, paths: [], read: async () => files[0], summary: `${files[0].name}: ${formatSize(files[0].size)}` };
+  return { name: files[0].name, paths: [], files: [], read: async () => files[0], summary: `${files[0].name}: ${formatSize(files[0].size)}` };
 }
 
 /**
@@ -100,6 +100,23 @@ async function walk(entry, path, found) {
   for (let batch = await next(); batch.length > 0; batch = await next()) {
     await Promise.all(batch.map((child) => walk(child, path ? `${path}/${child.name}` : child.name, found)));
   }
+}
+
+/**
+ * Returns the upload for a folder from `showDirectoryPicker`.
+ * @param {FileSystemDirectoryHandle} top
+ */
+export async function fromHandle(top) {
+  /** @type {Entry[]} */
+  const found = [];
+  const folders = [{ path: "", handle: top }];
+  for (const { path, handle } of folders) {
+    for await (const child of handle.values()) {
+      if (child instanceof FileSystemDirectoryHandle) folders.push({ path: `${path}${child.name}/`, handle: child });
+      else if (child instanceof FileSystemFileHandle) found.push([path + child.name, await child.getFile()]);
+    }
+  }
+  return pack(top.name, found);
 }
 
 /**

@@ -1,10 +1,11 @@
 // The forms of an admin: their commands, their uploads, and the start of their jobs.
 
 import { element, notify, queryOf, send, sentence, TOKEN } from "./common.js";
-import { fromDrop, fromFiles } from "./files.js";
+import { fromDrop, fromFiles, fromHandle } from "./files.js";
+import { review } from "./review.js";
 
 const view = element("view");
-/** @type {WeakMap<Element, import("./files.js").Upload>} The upload of each form. */
+/** @type {WeakMap<Element, import("./files.js").Upload & { unused: string[] }>} The upload of each form. */
 const uploads = new WeakMap();
 /** @type {AbortController | null} Set while a form is being sent. */
 let sending = null;
@@ -33,6 +34,15 @@ function listFiles(paths) {
   }
 }
 
+/** @param {import("./review.js").Review} found */
+function showReview(found) {
+  for (const [id, paths] of Object.entries(found)) {
+    element(id).hidden = paths.length === 0;
+    element(`${id}-paths`).textContent = paths.join("\n");
+  }
+  for (const input of element("unused").querySelectorAll("input")) Object.assign(input, { checked: false, required: found.unused.length > 0 });
+}
+
 /** @param {() => import("./files.js").Upload | Promise<import("./files.js").Upload>} read */
 async function choose(read) {
   const form = currentForm();
@@ -43,7 +53,9 @@ async function choose(read) {
   label.textContent = "Reading…";
   try {
     const upload = await read();
-    uploads.set(form, upload);
+    const found = await review(upload.files);
+    uploads.set(form, { ...upload, unused: found.unused });
+    showReview(found);
     listFiles(upload.paths);
     name.value = upload.name;
     label.textContent = upload.summary;
@@ -96,7 +108,8 @@ export async function run(form, go) {
   const skipped = [...form.querySelectorAll("input")].filter((input) => input.matches("#file-list :not(:checked)"));
   const place = new URLSearchParams(location.search);
   try {
-    const body = await upload?.read(skipped.map((input) => input.value)).catch((error) => notify(sentence(error.message), "bad"));
+    const unused = new FormData(form).get("unused") === "publish" ? [] : (upload?.unused ?? []);
+    const body = await upload?.read([...skipped.map((input) => input.value), ...unused]).catch((error) => notify(sentence(error.message), "bad"));
     if (upload && !body) return;
     const checked = await send(`check${query}&size=${body?.size ?? 0}`, {});
     const { ok, text } = checked.ok ? await post(`run${query}`, body ?? undefined, signal) : checked;
@@ -120,6 +133,13 @@ view.addEventListener("change", ({ target }) => {
   // Otherwise the same folder could not be chosen again.
   target.value = "";
   void choose(() => fromFiles(files));
+});
+// Chromium's input lists a folder only once, so it can lose one to which a symlink leads. Its other dialog does not.
+view.addEventListener("click", (event) => {
+  const pick = Reflect.get(window, "showDirectoryPicker");
+  if (!(pick && event.target instanceof HTMLInputElement && event.target.webkitdirectory)) return;
+  event.preventDefault();
+  void choose(async () => fromHandle(await pick().catch(() => Promise.reject(new Error("none were chosen; you can also drop the folder here")))));
 });
 addEventListener("dragover", (event) => document.getElementById("drop") && event.preventDefault());
 addEventListener("drop", (event) => {

@@ -86,15 +86,29 @@ fn input(form: &Form, field: &Field, value: Option<&String>) -> Markup {
                     label.button { "Choose a folder" input.unseen type="file" webkitdirectory; }
                     label.button { "Choose an archive" input.unseen type="file" accept=".zip,.tar,.gz,.tgz"; }
                 }
-                div #file-choice hidden {
-                    p.warn {
-                        "A browser sends no file modes and no symlinks, and can miss the target of one. Untick what must stay private, "
-                        "or upload a tar archive, which has both."
-                    }
-                    div #file-list {}
-                }
+                (file_choice())
             }
         }
         FieldKind::Fixed => {}
     } }
+}
+
+/// Returns the questions about a folder, which the script fills.
+fn file_choice() -> Markup {
+    html! {
+        div #file-choice hidden {
+            p { "A browser sends no file modes and no symlinks; a tar archive has both. Untick what must stay private." }
+            div #file-list {}
+            div #unused hidden role="radiogroup" aria-labelledby="unused-title" {
+                p.warn #unused-title { "No page or script names these files. Are they for visitors?" }
+                pre #unused-paths tabindex="0" {}
+                label { input type="radio" name="unused" value="skip"; "Leave them out" }
+                label { input type="radio" name="unused" value="publish"; "Make them public" }
+            }
+            div #missing hidden {
+                p.warn { "Pages link to these paths, which are missing. If they are behind symlinks, upload a tar archive." }
+                pre #missing-paths tabindex="0" {}
+            }
+        }
+    }
 }

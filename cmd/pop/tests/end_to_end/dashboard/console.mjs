@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { mkdirSync, writeFileSync } from "node:fs";
+import { mkdirSync, symlinkSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { dirname, resolve } from "node:path";
 import { audit, execute, pop, pressWithKeyboard, runSteps } from "./session.mjs";
@@ -41,6 +41,13 @@ async function submit(page, values = {}, state = "done") {
   await page.locator("#job-state").getByText(state).waitFor();
 }
 
+async function drop(page, folder) {
+  const { x, y } = await page.locator("#chosen").boundingBox();
+  const tools = await page.context().newCDPSession(page);
+  const data = { items: [], files: [resolve(folder)], dragOperationsMask: 1 };
+  for (const type of ["dragEnter", "dragOver", "drop"]) await tools.send("Input.dispatchDragEvent", { type, x, y, data });
+}
+
 async function auditSizes(page, what) {
   for (const [width, colorScheme] of [[360, "dark"], [1280, "light"]]) {
     await page.setViewportSize({ width, height: 800 });
@@ -70,12 +77,15 @@ async function publishFolder(page) {
   write({ "one/index.html": "first", [`one/${LONG_NAME}`]: "long", "one/.<img src=x>": "", ...secrets });
   await follow(page, /Publish a folder/);
   await page.locator("[name=host]:focus").fill(SITE);
+  // Firefox and Safari have only the input.
+  await page.evaluate(() => delete window.showDirectoryPicker);
   const [chooser] = await Promise.all([page.waitForEvent("filechooser"), page.getByText("Choose a folder").click()]);
   await chooser.setFiles("one");
   await page.getByText(`pop serve ${SITE} ./one`).waitFor();
   await auditSizes(page, "the form");
+  await page.getByLabel("Make them public").check();
   await submit(page);
-  assert.equal(await takeClicks(page), 3);
+  assert.equal(await takeClicks(page), 4);
   assert.match(await curl(SITE, "/"), /first$/);
   assert.match(await curl(SITE, encodeURI(`/${LONG_NAME}`)), /long$/);
   for (const path of Object.keys(secrets)) assert.match(await curl(SITE, path.slice(3)), /^HTTP\S+ 404/);
@@ -83,15 +93,38 @@ async function publishFolder(page) {
   await auditSizes(page, "the job");
 }
 
+async function reviewFolder(page) {
+  write({ "linked/index.html": '<a href="latest/a.html"><a href="v2/a%20b.pdf">first', "linked/v2/a.html": "", "linked/v2/a b.pdf": "", "linked/v2/notes.txt": "" });
+  symlinkSync("v2", "linked/latest");
+  await follow(page, "Go to its page", "Upload a version");
+  // No test can operate the dialog. A drop gives the same kind of handle.
+  await page.evaluate(() => {
+    const keep = (event) => {
+      const handle = event.dataTransfer.items[0].getAsFileSystemHandle();
+      window.showDirectoryPicker = () => handle;
+      event.preventDefault();
+      event.stopPropagation();
+    };
+    addEventListener("drop", keep, { capture: true, once: true });
+  });
+  await drop(page, "linked");
+  await page.getByText("Choose a folder").click();
+  await page.getByText("linked: 4 files").waitFor();
+  assert.deepEqual(await page.locator("#file-choice pre").allInnerTexts(), ["v2/notes.txt", "latest/a.html"]);
+  assert.equal(await page.locator("form[data-run]:invalid").count(), 1);
+  await auditSizes(page, "the questions");
+  await page.getByLabel("Leave them out").check();
+  await submit(page);
+  for (const [name, status] of [["a.html", /^HTTP\S+ 200/], ["a%20b.pdf", /^HTTP\S+ 200/], ["notes.txt", /^HTTP\S+ 404/]]) assert.match(await curl(SITE, `/v2/${name}`), status);
+}
+
 async function dropAndPromote(page) {
   write({ "two/index.html": "second", "two/my [1] #notes.txt": "", ...Object.fromEntries(Array.from({ length: 250 }, (_, at) => [`two/in/${at}.txt`, `${at}`])) });
   await follow(page, "Go to its page", "Upload a version");
-  const { x, y } = await page.locator("#chosen").boundingBox();
-  const tools = await page.context().newCDPSession(page);
-  const data = { items: [], files: [resolve("two")], dragOperationsMask: 1 };
-  for (const type of ["dragEnter", "dragOver", "drop"]) await tools.send("Input.dispatchDragEvent", { type, x, y, data });
+  await drop(page, "two");
   await page.getByText("two: 252 files").waitFor();
   await page.getByLabel("notes.txt").uncheck();
+  await page.getByLabel("Make them public").check();
   await submit(page, { preview: "draft" });
   assert.match(await curl(SITE, "/"), /first$/);
   await follow(page, "Go to its page");
@@ -216,5 +249,5 @@ async function repeatWithoutRights(page) {
   assert.deepEqual(await pop("site", "list"), []);
 }
 
-await runSteps(logIn, publishFolder, dropAndPromote, uploadArchive, addApplication, changeRulesAndAccess, watchRequests, addMirror, removeAndInvite, repeatWithoutRights);
+await runSteps(logIn, publishFolder, reviewFolder, dropAndPromote, uploadArchive, addApplication, changeRulesAndAccess, watchRequests, addMirror, removeAndInvite, repeatWithoutRights);
 origin.closeAllConnections();

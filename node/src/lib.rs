@@ -77,7 +77,7 @@ pub mod internal {
         CallerOutput, OutputDisk, SPOOL_ARCHIVE, SPOOL_REQUEST, check_receivable, is_own_read_only_folder,
     };
     pub use pop_dag::internal::{is_name_refused, portable_name, remove_tree};
-    pub use pop_dashboard::internal::set_console_program;
+    pub use pop_dashboard::internal::{MIRROR_SERVICES, set_console_program};
     pub use pop_limiter::is_public_address;
     pub use pop_sites::internal::DEPLOY_CHECK;
     pub use pop_sites::internal::{folder_fingerprint, is_archive};

@@ -2,12 +2,12 @@
 //!
 //! Relative paths in arguments are relative to the caller's current directory.
 
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+pub(crate) use pop_rpc::internal::shell_quote;
 use pop_rpc::{Error, ErrorCode};
 
-use crate::output::{is_unprintable, printable};
+use crate::output::printable;
 
 /// The repo of the packaged service.
 const SERVICE_REPO: &str = "/var/lib/pop";
@@ -91,20 +91,6 @@ pub(crate) fn command_for(repo: &Path) -> String {
     }
 }
 
-/// Returns a path quoted for a shell, if it needs quotes.
-pub(crate) fn shell_quote(path: &Path) -> String {
-    let Some(text) = path.to_str().filter(|text| !text.contains(is_unprintable)) else {
-        // These quotes are for names that a terminal cannot show, such as those that are not UTF-8.
-        return format!("$'{}'", path.as_os_str().as_bytes().escape_ascii());
-    };
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@%,=".contains(c);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        text.to_owned()
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    }
-}
-
 /// Makes a path absolute without accessing the file system.
 pub(crate) fn to_absolute(path: &Path) -> Result<PathBuf, Error> {
     std::path::absolute(path).map_err(|error| {
@@ -125,6 +111,7 @@ pub(crate) fn to_display(path: &Path) -> String {
 #[cfg(test)]
 mod tests {
     use std::ffi::OsStr;
+    use std::os::unix::ffi::OsStrExt;
 
     use super::*;
 

@@ -26,6 +26,7 @@ pub use self::handle::Dashboard;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::binder::Binder;
+    pub use crate::console::forms::MIRROR_SERVICES;
     pub use crate::console::set_console_program;
     pub use crate::handle::open_with_binder;
 }

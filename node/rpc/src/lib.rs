@@ -57,6 +57,7 @@ mod running_calls;
 mod sent_event;
 #[cfg(feature = "server")]
 mod server;
+mod shell;
 pub mod socket;
 mod starting;
 mod target;
@@ -73,6 +74,7 @@ pub mod internal {
     pub use crate::running_calls::{RunningCall, RunningCalls};
     #[cfg(feature = "server")]
     pub use crate::server::counted_methods;
+    pub use crate::shell::shell_quote;
     pub use crate::starting::{Starting, is_starting};
     pub use crate::ticket::join::JoinTicket;
     pub use crate::warnings::{

@@ -79,6 +79,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_dashboard_offers_each_service() {
+        let words = Service::value_variants().iter().map(|own| own.to_possible_value().unwrap());
+        let words: Vec<_> = words.map(|word| word.get_name().to_owned()).collect();
+        assert_eq!(words, pop_node::internal::MIRROR_SERVICES);
+    }
+
+    #[test]
     fn the_chart_has_the_same_table() {
         let chart: Map<String, Value> =
             serde_json::from_str(include_str!("../../../../infra/helm/pop/files/mirror-services.json"))

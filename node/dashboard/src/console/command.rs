@@ -1,7 +1,7 @@
 //! Turns the values of a form into the arguments of its command, and into the line that a user could type.
 
 use pop_rpc::{Error, ErrorCode, Result};
-use pop_units::name::{is_unprintable, to_printable};
+use pop_units::name::is_unprintable;
 
 use super::forms::{Field, FieldKind, Form};
 use crate::query::field;
@@ -117,11 +117,7 @@ fn find_fault(kind: FieldKind, value: Option<&str>) -> Option<&'static str> {
 }
 
 fn quote(value: &str) -> String {
-    if value.chars().all(|letter| letter.is_ascii_alphanumeric() || "/._-+:@%,=".contains(letter)) {
-        value.to_owned()
-    } else {
-        format!("'{}'", to_printable(value).replace('\'', r"'\''"))
-    }
+    pop_rpc::internal::shell_quote(value.as_ref())
 }
 
 #[cfg(test)]

@@ -103,7 +103,9 @@ const PATH: Field = argument("path", "Path", "/static/*");
 const FILES: Field = with_kind(FieldKind::Upload, argument("folder", "Files", ""));
 const LOGIN: Field = flag("login", "Admit only users that you add");
 const USER_NAME: Field = argument("name", "Name of the user", "laptop");
-const SERVICES: [&str; 7] = ["docker", "github", "quay", "kubernetes", "huggingface", "pypi", "pytorch"];
+/// The services that the form offers. A test of `pop mirror` compares them with its own.
+pub const MIRROR_SERVICES: [&str; 7] =
+    ["docker", "github", "quay", "kubernetes", "huggingface", "pypi", "pytorch"];
 
 pub(crate) const SITE: Form = Form::new(
     "site",
@@ -131,7 +133,7 @@ pub(crate) const MIRROR: Form = Form::new(
     "A cache for container images, models or packages.",
     "mirror add",
     &[
-        with_kind(FieldKind::OneOf(&SERVICES), argument("service", "Service", "")),
+        with_kind(FieldKind::OneOf(&MIRROR_SERVICES), argument("service", "Service", "")),
         option("origin", "Another server of this kind", "https://registry.example.org"),
         LOGIN,
     ],

@@ -7,7 +7,7 @@ metadata:
   labels:
     app.kubernetes.io/name: pop
     app.kubernetes.io/instance: pop
-    app.kubernetes.io/version: "0.1.1"
+    app.kubernetes.io/version: "0.1.2"
 spec:
   podSelector:
     matchLabels:
@@ -52,7 +52,7 @@ metadata:
   labels:
     app.kubernetes.io/name: pop
     app.kubernetes.io/instance: pop
-    app.kubernetes.io/version: "0.1.1"
+    app.kubernetes.io/version: "0.1.2"
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -71,7 +71,7 @@ metadata:
   labels:
     app.kubernetes.io/name: pop
     app.kubernetes.io/instance: pop
-    app.kubernetes.io/version: "0.1.1"
+    app.kubernetes.io/version: "0.1.2"
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -91,7 +91,7 @@ metadata:
   labels:
     app.kubernetes.io/name: pop
     app.kubernetes.io/instance: pop
-    app.kubernetes.io/version: "0.1.1"
+    app.kubernetes.io/version: "0.1.2"
 spec:
   type: ClusterIP
   selector:
@@ -108,7 +108,7 @@ metadata:
   labels:
     app.kubernetes.io/name: pop
     app.kubernetes.io/instance: pop
-    app.kubernetes.io/version: "0.1.1"
+    app.kubernetes.io/version: "0.1.2"
 spec:
   replicas: 3
   serviceName: pop-nodes
@@ -156,7 +156,7 @@ spec:
               app.kubernetes.io/instance: pop
       containers:
         - name: pop
-          image: "pop:0.1.1"
+          image: "pop:0.1.2"
           imagePullPolicy: IfNotPresent
           command: [pop, start]
           args:

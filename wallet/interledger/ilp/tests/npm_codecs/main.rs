@@ -9,6 +9,22 @@
 //! ```
 //!
 //! `POP_ILP_VALUES` is the number of random values for each codec, 100,000 by default, and `POP_ILP_SEED` selects them.
+//!
+//! Unlike these codecs, the packages deviate from the specifications:
+//!
+//! - `oer-utils` reads integers with leading zeros.
+//! - `ilp-packet` reads and writes data above 32,767 bytes and messages above 8191 characters; reads times that
+//!   do not exist, such as month 13, and text that is not ASCII or UTF-8; writes invalid addresses; rejects the
+//!   time 0 of Unix.
+//! - `ilp-packet-v1` reads invalid addresses, and packets with wrong or missing extensions.
+//! - `btp-packet` writes the time of errors with trailing zeros, and cannot read it without them; reads names
+//!   that are not ASCII, and error data above 8192 bytes.
+//! - `ilp-protocol-ccp` (no specification) reads unknown modes and invalid addresses.
+//! - `ilp-protocol-ildcp` reads asset codes that are not UTF-8.
+//! - `ilp-protocol-stream` reads unknown packet types, invalid addresses, and text that is not UTF-8.
+//! - `ilp-protocol-stream` accepts authentication tags of 4 bytes if no ciphertext follows.
+//! - `ilp-routing` rounds the amount to send down: in 18,577 of 24,000 cases, less than the requested amount
+//!   would arrive.
 
 #![expect(
     clippy::unwrap_used,

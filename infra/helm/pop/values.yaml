@@ -137,7 +137,7 @@ wallet:
   existingSecret: ""
 
 alerts:
-  # A Secret whose key `url` gets a message when a problem begins and when it ends: see docs/guides/alerts.md. Off when empty.
+  # A Secret whose key `url` gets a message when a problem begins and when it ends: see docs/guides/monitoring.md. Off when empty.
   existingSecret: ""
 
 # Other settings of `pop start` as strings, like price: "0.01 FIL/GiB".

@@ -25,7 +25,7 @@ const HOSTS: [&str; 5] = ["wordpress.test", "django.test", "streams.test", "buck
 const PASSWORD: &str = "correct-horse-battery-42";
 /// The folder of Debian's package.
 const WORDPRESS: &str = "/usr/share/wordpress";
-/// The rules of `docs/guides/websites.md`.
+/// The rules of `docs/guides/zones.md`.
 const WORDPRESS_RULES: [&str; 3] = [
     "/wp-admin/* --bypass",
     "/wp-login.php --bypass",

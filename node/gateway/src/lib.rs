@@ -10,6 +10,24 @@
 //! sent only after the path, the root and the first needed block are verified; a later failure resets the connection,
 //! so that a client never mistakes a truncated response for a complete one.
 //!
+//! # Modules
+//!
+//! - `server`, `tls`: listeners, connections and their limits, the access log; handshakes, ACME, the state of
+//!   each name, certificates that members share.
+//! - `handler`: finds the route and runs its filters; sends a zone's hit or a response from `prepared`, or
+//!   else resolves the path and picks the format.
+//! - `route`, `filters`: routes, their targets and the table of hosts; one file for each check of requests or
+//!   change of responses.
+//! - `access`: the check of access entries, the login page, and the end of responses whose user is removed.
+//! - `response`, `pages`, `upload`: one file for each format, streamed bodies and errors; HTML; `POST /`.
+//! - `reader`: what a request reads: available and arriving blocks, resolved paths.
+//! - `state`, `prepared`, `admission`: what all requests share: the table of prepared responses, tokens and
+//!   quotas for uploads.
+//! - `request`: parses a request from its head alone: visitor, host, path, query, format, ranges, conditions.
+//! - `content`, `hosts`, `names`: the traits that the node implements; caches and read threads.
+//! - `released`: adapters between routes and the released traits in `hosts`.
+//! - `metrics`, `admin`: Prometheus metrics; the listener that serves health and metrics.
+//!
 //! # Example
 //!
 //! A gateway for blocks in memory, on a free port:

@@ -1,4 +1,19 @@
 //! What shows that a file is for browsers, although another host would run it: a page loads it.
+//!
+//! A page loads a script with an element, an entry of an import map, an import, a worker or a service worker,
+//! at any depth, and Python with `PyScript`. A URL in a string or a link counts only for a script without
+//! exports in a directory for functions. The 2,000 pages nearest to the top and 2,000 scripts are read, each
+//! up to the size limit of `_redirects`. Prefixes of an import map are not followed, nor `<base>` for
+//! scripts.
+//!
+//! A page links to a file if an attribute, or a string of a script that it loads, is the whole URL of the
+//! file. XHTML, style sheets and the targets in `_redirects` count too, and Markdown that a page fetches or
+//! docsify shows. Joined strings count if their parts are known. A comment does not, nor the precache list of
+//! Workbox or Flutter, nor a URL with another host than the site's name or alias. A computed URL like
+//! `api/${id}.json`, also in `import()`, counts only for a directory in which no code can be a server. So
+//! does the list that a service worker passes to `addAll`. A single computed part stands for one name,
+//! without a slash. Without an extension, as in `"api/icons/" + name`, it stands for styles, pictures and
+//! fonts. In such a directory, a link to its `index.htm` publishes all its pages.
 
 use std::collections::{BTreeMap, BTreeSet};
 

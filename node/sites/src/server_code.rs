@@ -1,4 +1,16 @@
 //! The files of a site that belong to server code, and those beside it that browsers need.
+//!
+//! In a folder for functions that has a page, or a script of `index.html`, these files are public:
+//!
+//! - If a file shows a server: pages, styles, pictures, fonts, linked data, and the loaded scripts unless one
+//!   of them is that file.
+//! - Otherwise: all but code that browsers cannot run. Linked Python beside a page stays if it imports only
+//!   modules like `json` and `math`. If a loaded script has exports like a handler, scripts that nothing
+//!   loads or names for `import()` are left out too.
+//!
+//! Imports of Python are followed, and those of scripts with a relative name, `@/` or `~/`. Settings at the
+//! top name their code, and a server its imports, even if `.popignore` excludes them. The imports of other
+//! excluded code are not followed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,7 @@
 //! What a member does about versions that are undone, because their writer has lost its rights.
+//!
+//! The commands of other members hold, also a rollback or a promotion to undone files. Only the version that
+//! `site rm` has made from an undone deploy is undone with it, if the site has an earlier one.
 
 use std::sync::Arc;
 

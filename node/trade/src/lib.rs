@@ -3,6 +3,19 @@
 //! The rules are implemented in `pop-exchange`; this crate runs them in tasks. Each side has its own state, and registers its
 //! protocols with the [`Router`]. A side uses only those before it in this order: `payments`, `client` and `provider`, and then
 //! `routing`, `replication` and `cluster`.
+//!
+//! # Modules
+//!
+//! - `shared`: handles of the node, frames, limits for peers, the table of running deals.
+//! - `router`: passes substreams, gossip and connection events to the protocols that have registered an ID,
+//!   limits and a handler.
+//! - `payments`: the daily spending limit, own debts, payments through other nodes.
+//! - `client`: the search for offers, retrievals from one or several providers.
+//! - `provider`: offers, admission, debts of clients, the sending side of a deal.
+//! - `routing`: queries by gossip, the way of an offer back to its client, provider records.
+//! - `replication`: copies at and for other peers, proofs, popular content.
+//! - `cluster`: the roster of members, joining, roles and removals, and deals, records and HTTP requests
+//!   between them.
 
 mod client;
 mod cluster;

@@ -3,6 +3,8 @@
 //! The listening sockets stay open, so a client that connects during a pause only waits. If a request outlasts the pause,
 //! the gateway accepts again for a while, and tries anew. The last pause, after the drain time, also waits for the requests
 //! that are likely to end soon, judged by those that have ended during the hand-over. It does not wait for a long poll.
+//!
+//! A request is likely to end if it is younger than 1.5 times the longest one that has ended within 10 s.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! The members of the cluster as the records name them, and the connections to them.
+//!
+//! A member that hears of a removal outside of a stream, or in a conflict, ends the rights at once. It undoes
+//! the changes of the removed node only when a member has sent it those that are kept.
 
 use std::collections::{HashMap, HashSet};
 use std::io;

@@ -2,6 +2,11 @@
 //!
 //! Only an HTTP origin that has failed or may hang gets requests. All others get a connection without one, which neither costs
 //! money at a bucket nor counts for the rate limit of a registry.
+//!
+//! A probe skips `robots.txt` if the start page has timed out, or if visitors have failed on several paths or
+//! on that page: a web server still sends its files while its application is down. An origin with one thread
+//! cannot answer while it works. So a timeout counts only if a visitor's request has failed, a second one has
+//! waited for 10 s, or a single one for 25 s.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,5 +1,8 @@
 //! The ledger in a temporary PostgreSQL server. The tests need Debian's packages `postgresql`, `pgbouncer` and `openssl`, so
 //! they are ignored by default.
+//!
+//! Run them with `cargo test -p pop-postgres -- --ignored`. The tests of connectors that share a database are
+//! `tests::shared` in `pop-interledger`, and `postgresql::` in the test `end_to_end` of `pop`.
 
 #![expect(clippy::unwrap_used, reason = "a test states what must hold; its helpers do too")]
 

@@ -22,7 +22,7 @@ impl Drop for Background {
 
 /// Returns the commands of the section without `pop`, and without their comments.
 fn commands() -> Vec<String> {
-    let page = include_str!("../../../../docs/guides/interledger.md").replace("\\\n", "");
+    let page = include_str!("../../../../docs/money/interledger.md").replace("\\\n", "");
     let section = page.split("\n## ").find(|section| section.starts_with("Pay through other nodes")).unwrap();
     let commands = section.lines().filter_map(|line| line.strip_prefix("$ pop "));
     commands.map(|line| line.split('#').next().unwrap().trim().to_owned()).collect()

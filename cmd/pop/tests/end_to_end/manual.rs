@@ -147,6 +147,18 @@ fn the_readme_works_as_pasted() {
     }
 }
 
+#[test]
+#[ignore = "needs root, and the programs script, curl and python3"]
+fn the_tutorial_works_as_pasted() {
+    follow("docs/tutorial.md");
+}
+
+#[test]
+#[ignore = "needs root, and the programs script, curl and python3"]
+fn the_guide_to_money_works_as_pasted() {
+    follow("docs/money/README.md");
+}
+
 macro_rules! guides {
     ($($name:ident)*) => {$(
         #[test]
@@ -161,5 +173,5 @@ macro_rules! guides {
 mod guide {
     use super::follow;
 
-    guides!(backup configuration home ipfs mirrors money privacy publish send_files signed_urls sites zones);
+    guides!(access backup configuration gateway ipfs mirrors privacy publish send_files services sites zones);
 }

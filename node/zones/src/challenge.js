@@ -42,8 +42,13 @@ function solve() {
   // biome-ignore lint/suspicious/noDocumentCookie: cookieStore needs HTTPS
   document.cookie = `pop-challenge=${start}${number}; Max-Age=${lifetime}; Path=/; SameSite=Lax`;
   sessionStorage.setItem("pop-challenge", `${Date.now()}`);
-  if (document.cookie.includes(start)) location.reload();
+  // A reload would count as same-origin, and send Strict cookies. Going back repeats the request as it was.
+  // The button is for a download, which leaves that page open.
+  const page = "<meta name=color-scheme content='light dark'><body onload='setTimeout(()=>history.back())'>";
+  const back = new Blob([page, "<p>One moment.</p><button onclick=history.go(-2)>Back</button>"], { type: "text/html" });
+  if (document.cookie.includes(start)) location.assign(URL.createObjectURL(back));
 }
 
-// A cookie that has not helped must cause no loop.
-if (navigator.cookieEnabled && Math.abs(Date.now() - Number(sessionStorage.getItem("pop-challenge"))) > 20000) solve();
+// A cookie that has not helped must cause no loop. Until the page has loaded, a navigation would replace it in the history.
+if (navigator.cookieEnabled && Math.abs(Date.now() - Number(sessionStorage.getItem("pop-challenge"))) > 20000)
+  addEventListener("load", () => setTimeout(solve));

@@ -37,10 +37,11 @@ fn check_solution(value: &[u8], host: &str, now_s: u64) -> Option<Solution> {
 }
 
 /// Makes the page the body of a refusal. It has the server's time, because the clocks of clients can be wrong.
+/// It must not refresh itself: a link from another site would then reach the origin as a same-origin request.
 pub(crate) fn add_page(refusal: &mut Response<Body>, now_s: u64) {
     let page = format!(
         "<!doctype html><html lang=en><meta charset=utf-8><meta name=viewport content='width=device-width'>\
-         <meta name=color-scheme content='light dark'><meta http-equiv=refresh content=30><link rel=icon href=data:,>\
+         <meta name=color-scheme content='light dark'><link rel=icon href=data:,>\
          <title>One moment</title><body style='font:1.1rem/1.5 system-ui;max-width:26rem;margin:20vh auto;padding:1rem' \
          data-expiry={} data-lifetime={LIFETIME}><p>This site is busy. Reload the page in 30 seconds, or allow JavaScript and \
          cookies to go on at once.</p><script>{}</script>",

@@ -13,7 +13,8 @@ if (["challenge", "crawled"].includes(step)) {
   execFileSync("curl", [...options, `${baseURL}/slow?[1-4]`]);
   assert.match(execFileSync("curl", [...options, `${baseURL}/user`], { encoding: "utf8" }), /503 $/);
 }
-const status = (await page.goto("/user", { waitUntil: "commit" }))?.status();
+const referer = "https://elsewhere.test/";
+const status = (await page.goto("/user", { waitUntil: "commit", referer }))?.status();
 const begun = performance.now();
 if (isBack) {
   assert.equal(status, 200);
@@ -33,6 +34,8 @@ if (isBack) {
   await page.goto("/user");
 }
 await page.locator("pre").getByText(user, { exact: true }).waitFor();
+// The challenge must repeat the request as it was.
+if (step === "challenge") assert.equal(await page.evaluate(() => document.referrer), referer);
 console.log((performance.now() - begun) / 1000);
 await page.context().storageState({ path: "cookies.json" });
 await browser.close();

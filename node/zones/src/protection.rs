@@ -1,5 +1,10 @@
 //! The protection of an origin from crawlers: hits are free, and each miss spends a budget of the origin's time.
+//!
+//! A client is refused for the load of others only if the challenge can help it. So subresources just wait for their turn, and
+//! the programs that have spent the most are refused first.
 
+use std::convert::Infallible;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -7,70 +12,118 @@ use http::Method;
 use http::request::Parts;
 use parking_lot::Mutex;
 use pop_gateway::internal::{AccessUser, HostCounters, Visitor};
+use pop_limiter::client_network;
 use pop_task::unix_seconds;
 use quick_cache::sync::Cache;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use crate::budget::{MAX_COST, TimeBudget, is_for_page};
+use crate::budget::{MAX_COST, ReadKind, RecentCost, TimeBudget, is_like_download, program_name};
 use crate::challenge::{Solution, find_solution};
 use crate::failure::Failure;
+use crate::key::short_hash;
 
 /// What the budget for pages without the cookie holds.
 const PAGES_CAPACITY: Duration = Duration::from_secs(30);
-/// What the others hold. They pay for all images of a page, for which no challenge can help.
-const CAPACITY: Duration = Duration::from_secs(60);
-/// The number of requests of one budget that are at the origin at once.
+/// What the budget of a cookie holds.
+const COOKIE_CAPACITY: Duration = Duration::from_secs(60);
+/// What the budget of all programs holds. One of them can spend half of it.
+const PROGRAMS_CAPACITY: Duration = Duration::from_secs(120);
+/// The number of requests of one group that are at the origin at once.
 const MAX_RUNNING: usize = 4;
-/// The number that wait for them. Further ones are refused.
+/// The same for all programs, of which one must not take every turn.
+const MAX_RUNNING_PROGRAMS: usize = 6;
+/// The same for the subresources of one visitor: as many as a browser requests over HTTP/1.1.
+const MAX_OWN_SUBRESOURCES: usize = 6;
+/// The same for those of all visitors without the cookie, because addresses cost a crawler nothing.
+const MAX_SUBRESOURCES: usize = 16;
+/// The number of requests that wait in one queue. Further ones are refused.
 const MAX_WAITING: usize = 256;
-/// How long they wait, so that a page with many new images loads.
+/// How long they wait.
 const MAX_WAIT: Duration = Duration::from_secs(15);
+/// How long subresources wait, so that a page with hundreds of new images loads.
+const MAX_SUBRESOURCE_WAIT: Duration = Duration::from_secs(120);
 /// With less left, requests go one at a time, so that a flood leaves the origin's other workers to the visitors.
 const LOW: Duration = Duration::from_secs(2);
 /// What a page pays at least if its client leaves first. The origin goes on with it for an unknown time.
 const ABANDONED_COST: Duration = Duration::from_secs(3);
-/// The number of cookies with a budget. A further one replaces the least used, which then starts again.
-const MAX_COOKIES: usize = 8192;
+/// The number of groups of a zone. A further one replaces the least used, which then starts again.
+const MAX_GROUPS: usize = 8192;
 
 /// The budgets of a zone.
 #[derive(Debug)]
 pub(crate) struct Protection {
     percent: u32,
-    pages: Arc<SharedBudget>,
-    others: Arc<SharedBudget>,
-    cookies: Cache<Solution, Arc<SharedBudget>>,
+    /// Pages without the cookie.
+    pages: Arc<ReadGroup>,
+    groups: Cache<GroupKey, Arc<ReadGroup>>,
+    program_time: Arc<Mutex<TimeBudget>>,
+    program_queue: Arc<TurnQueue>,
+    subresource_queue: Arc<TurnQueue>,
 }
 
-/// A budget with its requests.
+/// What the reads of a group have in common.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum GroupKey {
+    Cookie(Solution),
+    SubresourcesOfCookie(Solution),
+    SubresourcesOfNetwork(IpAddr),
+    /// The hash of a name.
+    Program(u64),
+}
+
+/// Reads that wait and pay together.
 #[derive(Debug)]
-struct SharedBudget {
-    time: Mutex<TimeBudget>,
+struct ReadGroup {
+    budget: GroupBudget,
+    queue: TurnQueue,
+    /// A second queue, which it shares with other groups.
+    shared_queue: Option<Arc<TurnQueue>>,
+}
+
+/// The time that a group can spend.
+#[derive(Debug)]
+enum GroupBudget {
+    Unlimited,
+    Own(Mutex<TimeBudget>),
+    /// The group leaves as much to the others as it has recently spent, at most half of the capacity.
+    Shared {
+        time: Arc<Mutex<TimeBudget>>,
+        spent: Mutex<RecentCost>,
+    },
+}
+
+/// A limit on the requests at the origin, and on those that wait for them.
+#[derive(Debug)]
+struct TurnQueue {
     running: Arc<Semaphore>,
     waiting: Semaphore,
 }
 
 /// The budget that a request spends if it is a miss.
 pub(crate) struct BudgetShare {
-    budget: Arc<SharedBudget>,
-    is_for_page: bool,
+    group: Arc<ReadGroup>,
+    kind: ReadKind,
 }
 
 /// The permission to ask the origin. Its lifetime is paid when it is dropped.
 pub(crate) struct BudgetPermit {
-    budget: Arc<SharedBudget>,
+    group: Arc<ReadGroup>,
     began: Instant,
     is_for_page: bool,
     least_cost: Duration,
-    _running: OwnedSemaphorePermit,
+    _turn: OwnedSemaphorePermit,
+    _shared_turn: Option<OwnedSemaphorePermit>,
 }
 
 impl Protection {
     pub(crate) fn new(percent: u32) -> Self {
         Self {
             percent,
-            pages: SharedBudget::new(percent, PAGES_CAPACITY),
-            others: SharedBudget::new(percent, CAPACITY),
-            cookies: Cache::new(MAX_COOKIES),
+            pages: Arc::new(ReadGroup::with_own_budget(percent, PAGES_CAPACITY)),
+            groups: Cache::new(MAX_GROUPS),
+            program_time: Arc::new(Mutex::new(TimeBudget::full(percent, PROGRAMS_CAPACITY, Instant::now()))),
+            program_queue: Arc::new(TurnQueue::new(MAX_RUNNING_PROGRAMS)),
+            subresource_queue: Arc::new(TurnQueue::new(MAX_SUBRESOURCES)),
         }
     }
 
@@ -85,42 +138,103 @@ impl Protection {
         if is_known || !matches!(head.method, Method::GET | Method::HEAD) {
             return None;
         }
-        let is_for_page = is_for_page(&head.uri, &head.headers);
-        let budget = match find_solution(&head.headers, visitor.host_name(), unix_seconds()) {
-            Some(solution) => self.budget_of(solution, counters),
-            None => Arc::clone(if is_for_page { &self.pages } else { &self.others }),
+        let kind = ReadKind::of(&head.uri, &head.headers);
+        let key = match (kind, find_solution(&head.headers, visitor.host_name(), unix_seconds())) {
+            (ReadKind::Page, None) if !is_like_download(&head.uri, &head.headers) => {
+                return Some(BudgetShare { group: Arc::clone(&self.pages), kind });
+            }
+            (ReadKind::Page | ReadKind::Program, None) => {
+                GroupKey::Program(short_hash(&program_name(&head.headers)))
+            }
+            (ReadKind::Page | ReadKind::Program, Some(solution)) => GroupKey::Cookie(solution),
+            (ReadKind::Subresource, None) => GroupKey::SubresourcesOfNetwork(client_network(visitor.client)),
+            (ReadKind::Subresource, Some(solution)) => GroupKey::SubresourcesOfCookie(solution),
         };
-        Some(BudgetShare { budget, is_for_page })
+        Some(BudgetShare { group: self.group_of(key, counters), kind })
     }
 
     pub(crate) fn describe(&self) -> String {
-        let [pages, others] = [&self.pages, &self.others].map(|budget| budget.left().as_secs());
+        let pages = self.pages.budget.left().as_secs();
+        let programs = self.program_time.lock().left(Instant::now()).as_secs();
         format!(
-            "{}% of the time; {pages} s are left for pages without the cookie, and {others} s for other reads",
+            "{}% of the time; {pages} s are left for pages without the cookie, and {programs} s for programs",
             self.percent
         )
     }
 
-    fn budget_of(&self, solution: Solution, counters: &HostCounters) -> Arc<SharedBudget> {
-        let Ok(budget) = self.cookies.get_or_insert_with(&solution, || {
-            counters.count_origin(|counts| counts.challenges_solved += 1);
-            Ok::<_, std::convert::Infallible>(SharedBudget::new(self.percent, CAPACITY))
-        });
-        budget
+    fn group_of(&self, key: GroupKey, counters: &HostCounters) -> Arc<ReadGroup> {
+        let create = || match key {
+            GroupKey::Cookie(_) => {
+                counters.count_origin(|counts| counts.challenges_solved += 1);
+                ReadGroup::with_own_budget(self.percent, COOKIE_CAPACITY)
+            }
+            GroupKey::SubresourcesOfCookie(_) => ReadGroup::for_subresources(None),
+            GroupKey::SubresourcesOfNetwork(_) => {
+                ReadGroup::for_subresources(Some(Arc::clone(&self.subresource_queue)))
+            }
+            GroupKey::Program(_) => ReadGroup {
+                budget: GroupBudget::Shared {
+                    time: Arc::clone(&self.program_time),
+                    spent: Mutex::new(RecentCost::zero(Instant::now())),
+                },
+                queue: TurnQueue::new(MAX_RUNNING),
+                shared_queue: Some(Arc::clone(&self.program_queue)),
+            },
+        };
+        let Ok(group) = self.groups.get_or_insert_with(&key, || Ok::<_, Infallible>(Arc::new(create())));
+        group
     }
 }
 
-impl SharedBudget {
-    fn new(percent: u32, capacity: Duration) -> Arc<Self> {
-        Arc::new(Self {
-            time: Mutex::new(TimeBudget::full(percent, capacity, Instant::now())),
-            running: Arc::new(Semaphore::new(MAX_RUNNING)),
-            waiting: Semaphore::new(MAX_WAITING),
-        })
+impl ReadGroup {
+    fn with_own_budget(percent: u32, capacity: Duration) -> Self {
+        let budget = GroupBudget::Own(Mutex::new(TimeBudget::full(percent, capacity, Instant::now())));
+        Self { budget, queue: TurnQueue::new(MAX_RUNNING), shared_queue: None }
     }
 
+    fn for_subresources(shared_queue: Option<Arc<TurnQueue>>) -> Self {
+        Self { budget: GroupBudget::Unlimited, queue: TurnQueue::new(MAX_OWN_SUBRESOURCES), shared_queue }
+    }
+}
+
+impl GroupBudget {
     fn left(&self) -> Duration {
-        self.time.lock().left(Instant::now())
+        let now = Instant::now();
+        match self {
+            Self::Unlimited => Duration::MAX,
+            Self::Own(time) => time.lock().left(now),
+            Self::Shared { time, spent } => {
+                let reserved = spent.lock().at(now).min(PROGRAMS_CAPACITY / 2);
+                time.lock().left(now).saturating_sub(reserved)
+            }
+        }
+    }
+
+    fn pay(&self, cost: Duration) {
+        let now = Instant::now();
+        match self {
+            Self::Unlimited => {}
+            Self::Own(time) => time.lock().pay(cost, now),
+            Self::Shared { time, spent } => {
+                spent.lock().add(cost, now);
+                time.lock().pay(cost, now);
+            }
+        }
+    }
+}
+
+impl TurnQueue {
+    fn new(max_running: usize) -> Self {
+        Self { running: Arc::new(Semaphore::new(max_running)), waiting: Semaphore::new(MAX_WAITING) }
+    }
+
+    async fn acquire(&self) -> Option<OwnedSemaphorePermit> {
+        let _waiting = self.waiting.try_acquire().ok()?;
+        Arc::clone(&self.running).acquire_owned().await.ok()
+    }
+
+    fn try_acquire(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.running).try_acquire_owned().ok()
     }
 }
 
@@ -131,32 +245,43 @@ impl BudgetShare {
     /// The budget is empty, or too many requests wait.
     pub(crate) async fn acquire(&self) -> Result<BudgetPermit, Failure> {
         let wait = async {
-            let _waiting =
-                self.budget.waiting.try_acquire().ok().filter(|_| !self.budget.left().is_zero())?;
-            self.begin(
-                tokio::time::timeout(MAX_WAIT, Arc::clone(&self.budget.running).acquire_owned())
-                    .await
-                    .ok()?
-                    .ok()?,
-            )
+            if self.group.budget.left().is_zero() {
+                return None;
+            }
+            let turn = self.group.queue.acquire().await?;
+            match &self.group.shared_queue {
+                Some(queue) => self.begin(turn, Some(queue.acquire().await?)),
+                None => self.begin(turn, None),
+            }
         };
-        wait.await.ok_or(Failure::OverBudget { is_for_page: self.is_for_page })
+        let limit = if self.kind == ReadKind::Subresource { MAX_SUBRESOURCE_WAIT } else { MAX_WAIT };
+        let permit = tokio::time::timeout(limit, wait).await.ok().flatten();
+        permit.ok_or(Failure::OverBudget { is_for_page: self.kind == ReadKind::Page })
     }
 
     /// The same without waiting.
     pub(crate) fn try_acquire(&self) -> Option<BudgetPermit> {
-        self.begin(Arc::clone(&self.budget.running).try_acquire_owned().ok()?)
+        let turn = self.group.queue.try_acquire()?;
+        match &self.group.shared_queue {
+            Some(queue) => self.begin(turn, Some(queue.try_acquire()?)),
+            None => self.begin(turn, None),
+        }
     }
 
-    fn begin(&self, running: OwnedSemaphorePermit) -> Option<BudgetPermit> {
-        let is_alone = self.budget.running.available_permits() == MAX_RUNNING - 1;
+    fn begin(
+        &self,
+        turn: OwnedSemaphorePermit,
+        shared_turn: Option<OwnedSemaphorePermit>,
+    ) -> Option<BudgetPermit> {
+        let is_alone = self.group.queue.running.available_permits() == MAX_RUNNING - 1;
         let needed = if is_alone { Duration::ZERO } else { LOW };
-        (self.budget.left() > needed).then(|| BudgetPermit {
-            budget: Arc::clone(&self.budget),
+        (self.group.budget.left() > needed).then(|| BudgetPermit {
+            group: Arc::clone(&self.group),
             began: Instant::now(),
-            is_for_page: self.is_for_page,
+            is_for_page: self.kind == ReadKind::Page,
             least_cost: Duration::ZERO,
-            _running: running,
+            _turn: turn,
+            _shared_turn: shared_turn,
         })
     }
 }
@@ -183,36 +308,9 @@ impl BudgetPermit {
 
 impl Drop for BudgetPermit {
     fn drop(&mut self) {
-        self.budget.time.lock().pay(self.began.elapsed().max(self.least_cost), Instant::now());
+        self.group.budget.pay(self.began.elapsed().max(self.least_cost));
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_page_keeps_its_turn_while_it_is_rendered_and_pays_if_it_is_abandoned() {
-        let share = BudgetShare { budget: SharedBudget::new(0, PAGES_CAPACITY), is_for_page: true };
-        let rendered = [(); MAX_RUNNING].map(|()| share.try_acquire().unwrap().prolong());
-        assert!(share.try_acquire().is_none());
-        drop(rendered);
-        let mut permit = share.acquire().await.unwrap();
-        assert_eq!(futures::FutureExt::now_or_never(permit.wait_for(std::future::pending::<()>())), None);
-        drop(permit);
-        assert!(share.budget.left() + ABANDONED_COST <= PAGES_CAPACITY);
-    }
-
-    #[test]
-    fn a_million_cookies_leave_a_bounded_table() {
-        let protection = Protection::new(25);
-        let counters = HostCounters::default();
-        for number in 0..1_000_000_u32 {
-            let mut solution = [0; 32];
-            solution[28..].copy_from_slice(&number.to_be_bytes());
-            protection.budget_of(solution, &counters);
-        }
-        assert_eq!(counters.total().challenges_solved, 1_000_000);
-        assert!(protection.cookies.len() <= MAX_COOKIES);
-    }
-}
+mod tests;

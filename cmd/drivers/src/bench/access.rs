@@ -126,7 +126,7 @@ fn measure_crawl(bench: &AccessBench) -> Result<Vec<MeasurementRow>> {
             vec![share * 100.0],
         ),
         MeasurementRow::new(
-            "failures of a clone, a feed, a form and a cached page",
+            "failures of a clone, a feed, a form, a frame and a cached page",
             RowLimit::AtMost(0.0),
             "",
             vec![failures],

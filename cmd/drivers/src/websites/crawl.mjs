@@ -37,11 +37,12 @@ async function visit(duration) {
   return waits.sort((a, b) => a - b);
 }
 
-/** Returns how many of a clone, a feed, a form and a cached page fail. */
+/** Returns how many of a clone, a feed, a form, a frame and a cached page fail. */
 async function useOthers() {
   const clone = ["-c", `http.extraHeader=Host: ${HOST}`, "clone", "--bare", `http://10.0.0.1:${port}/a`, randomUUID()];
   const cloned = promisify(execFile)("git", clone).then(() => 200, () => 0);
-  const statuses = await Promise.all([cloned, send(`/a/atom/?${port}`), send("/a/log/", {}, "POST"), send(cached)]);
+  const frame = send(newPage(), { "sec-fetch-mode": "navigate", "sec-fetch-dest": "iframe" });
+  const statuses = await Promise.all([cloned, frame, send(`/a/atom/?${randomUUID()}`), send("/a/log/", {}, "POST"), send(cached)]);
   return statuses.filter((status) => status !== 200).length;
 }
 
@@ -59,9 +60,16 @@ const crawled = await visit(seconds);
 const lines = readFileSync("origin.log", "utf8").split("\n").filter((line) => line.endsWith("crawler"));
 const late = lines.map((line) => line.split(" ").map(Number)).filter(([end]) => end > begun + seconds / 2);
 const share = late.reduce((sum, [, time]) => sum + time, 0) / (Date.now() / 1000 - begun - seconds / 2);
-const failures = await useOthers();
+let failures = await useOthers();
+// A crawler with its own name joins, and spends what it can.
+let isRefused = false;
+const named = Array.from({ length: 4 }, async () => {
+  while (isCrawling) if ((await send(newPage(), { "user-agent": "Scrapy/2.11" })) === 503) isRefused = await setTimeout(20, true);
+});
+for (let waited = 0; !isRefused && waited < 40; waited++) await setTimeout(1000);
+failures += await useOthers();
 isCrawling = false;
-await Promise.all(crawlers);
+await Promise.all([...crawlers, ...named]);
 /** @param {number[]} waits */
 const mean = (waits) => waits.reduce((a, b) => a + b) / waits.length;
 console.log(JSON.stringify([mean(quiet), mean(crawled), crawled.at(-1), share, failures]));

@@ -239,6 +239,7 @@ fn an_empty_budget_refuses_only_the_misses_of_pages_without_the_cookie() {
         ("a.example/a", &*format!("cookie: pop-challenge={value}")),
         ("a.example/a", "accept: text/html"),
         ("a.example/image", "sec-fetch-mode: no-cors"),
+        ("a.example/download", "sec-fetch-mode: navigate\r\nsec-fetch-dest: empty"),
         ("a.example/news", "accept: application/rss+xml"),
         ("a.example/api/a", "accept: text/html"),
         ("POST a.example/form", "content-length: 0"),

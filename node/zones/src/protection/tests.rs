@@ -1,0 +1,74 @@
+//! Tests of the budgets and queues of a zone.
+
+use super::*;
+
+#[tokio::test]
+async fn a_page_keeps_its_turn_while_it_is_rendered_and_pays_if_it_is_abandoned() {
+    let share = BudgetShare { group: Protection::new(0).pages, kind: ReadKind::Page };
+    let rendered = [(); MAX_RUNNING].map(|()| share.try_acquire().unwrap().prolong());
+    assert!(share.try_acquire().is_none());
+    drop(rendered);
+    let mut permit = share.acquire().await.unwrap();
+    assert_eq!(futures::FutureExt::now_or_never(permit.wait_for(std::future::pending::<()>())), None);
+    drop(permit);
+    assert!(share.group.budget.left() + ABANDONED_COST <= PAGES_CAPACITY);
+}
+
+#[test]
+fn a_million_cookies_leave_a_bounded_table() {
+    let protection = Protection::new(25);
+    let counters = HostCounters::default();
+    for number in 0..1_000_000_u32 {
+        let mut solution = [0; 32];
+        solution[28..].copy_from_slice(&number.to_be_bytes());
+        protection.group_of(GroupKey::Cookie(solution), &counters);
+    }
+    assert_eq!(counters.total().challenges_solved, 1_000_000);
+    assert!(protection.groups.len() <= MAX_GROUPS);
+}
+
+#[test]
+fn programs_that_crawl_leave_time_to_the_others_and_share_one_budget() {
+    for crawlers in [1, 2, 10] {
+        let protection = Protection::new(0);
+        let share = |name| BudgetShare {
+            group: protection.group_of(GroupKey::Program(name), &HostCounters::default()),
+            kind: ReadKind::Program,
+        };
+        let read =
+            |name| share(name).try_acquire().map(|permit| permit.group.budget.pay(Duration::from_secs(1)));
+        let seconds = (0..1000).filter_map(|number| read(number % crawlers)).count();
+        assert!((59..120).contains(&seconds), "{crawlers} crawlers got {seconds} s");
+        assert!((0..4).all(|_| read(crawlers).is_some()), "{crawlers}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_images_of_a_slow_gallery_load() {
+    let share = subresources_of(&Protection::new(0), 1);
+    let load = |_| async {
+        let permit = share.acquire().await?;
+        let cost = Duration::from_secs(2);
+        tokio::time::advance(cost / 6).await;
+        permit.group.budget.pay(cost);
+        Ok::<_, Failure>(())
+    };
+    assert!(futures::future::try_join_all((0..250).map(load)).await.is_ok());
+}
+
+#[test]
+fn subresources_have_limited_turns_for_each_address_and_for_all() {
+    let protection = Protection::new(0);
+    let turns = [1, 2, 3, 4].map(|host| {
+        let share = subresources_of(&protection, host);
+        (0..99).filter_map(|_| share.try_acquire()).collect::<Vec<_>>()
+    });
+    assert_eq!(turns.each_ref().map(Vec::len), [6, 6, 4, 0]);
+    let group = protection.group_of(GroupKey::SubresourcesOfCookie([0; 32]), &HostCounters::default());
+    assert!(BudgetShare { group, kind: ReadKind::Subresource }.try_acquire().is_some());
+}
+
+fn subresources_of(protection: &Protection, host: u8) -> BudgetShare {
+    let key = GroupKey::SubresourcesOfNetwork([192, 0, 2, host].into());
+    BudgetShare { group: protection.group_of(key, &HostCounters::default()), kind: ReadKind::Subresource }
+}

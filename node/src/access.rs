@@ -2,6 +2,7 @@
 
 pub(crate) mod commands;
 mod findings;
+mod needed_files;
 mod own_zones;
 
 use std::collections::BTreeMap;
@@ -34,7 +35,9 @@ impl Component for AccessComponent {
         pop_sites::internal::set_outdated_members(&node.sites, move || roster.members_without_access());
         tasks.spawn_endless("users", Arc::clone(&node.users).follow());
         tasks.spawn_endless("geo_file", Arc::clone(&node.geo).follow(node.config.geo_file.clone()));
+        crate::protected_sites::load(node).await;
         tasks.spawn_endless("private sites", crate::protected_sites::follow(node.clone()));
+        needed_files::serve(node);
         own_zones::serve(node);
         let answering = node.clone();
         node.roster.serve_calls(SERVICE, move |caller, _| {

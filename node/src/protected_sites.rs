@@ -1,10 +1,10 @@
-//! Markers for the private sites of the setting `sites`. They lie outside of the store, after whose loss a start would deploy these
-//! folders as new, public sites.
+//! Markers for the private sites. They lie outside of the store, after whose loss a deploy would begin a new, public site.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-use pop_sites::internal::is_private;
+use pop_sites::internal::{is_private, private_sites, set_earlier_private_sites};
 
 use crate::node::NodeState;
 
@@ -13,6 +13,13 @@ const FOLDER: &str = "protected-sites";
 
 pub(crate) fn has_marker(repo: &Path, site: &str) -> bool {
     repo.join(FOLDER).join(site).exists()
+}
+
+/// Tells the sites of the markers. Call it before [`follow`]. Cancel safe.
+pub(crate) async fn load(node: &NodeState) {
+    let own = node.clone();
+    // Fails only if the node is stopping.
+    let _ = node.pool.run(move || set_earlier_private_sites(&own.sites, markers(&own.repo))).await;
 }
 
 /// Keeps the markers up to date. Never returns. Cancel safe.
@@ -34,15 +41,21 @@ pub(crate) async fn follow(node: NodeState) {
 /// Blocks the thread.
 fn update(node: &NodeState) -> io::Result<()> {
     let folder = node.repo.join(FOLDER);
-    let mut sites = node.settings.borrow().sites.clone();
-    sites.retain(|site| {
-        is_private(&node.sites, site.name()).unwrap_or_else(|| has_marker(&node.repo, site.name()))
-    });
-    for site in sites.iter().filter(|site| !has_marker(&node.repo, site.name())) {
+    let marked = markers(&node.repo);
+    let mut wanted = private_sites(&node.sites);
+    let mut declared = node.settings.borrow().sites.clone();
+    // A declared site that another member removes is deployed again.
+    declared.retain(|site| marked.contains(site.name()) && is_private(&node.sites, site.name()).is_none());
+    wanted.extend(declared.iter().map(|site| site.name().to_owned()));
+    for site in wanted.difference(&marked) {
         std::fs::create_dir_all(&folder)?;
-        pop_config::repo::write_private_file(&folder.join(site.name()), &[])?;
+        pop_config::repo::write_private_file(&folder.join(site), &[])?;
     }
-    let markers = std::fs::read_dir(&folder).into_iter().flatten().flatten();
-    let mut outdated = markers.filter(|marker| sites.iter().all(|site| marker.file_name() != site.name()));
-    outdated.try_for_each(|marker| std::fs::remove_file(marker.path()))
+    marked.difference(&wanted).try_for_each(|site| std::fs::remove_file(folder.join(site)))
+}
+
+/// Blocks the thread.
+fn markers(repo: &Path) -> BTreeSet<String> {
+    let files = std::fs::read_dir(repo.join(FOLDER)).into_iter().flatten().flatten();
+    files.filter_map(|file| file.file_name().into_string().ok()).collect()
 }

@@ -39,12 +39,15 @@ pub(crate) enum AccessCommand {
         /// Name of a site or zone [default: all]
         host: Option<String>,
     },
-    /// Remove an entry
+    /// Remove an entry, or only the conditions and networks that are named as in `access add`
+    #[command(mut_group("ConditionArgs", |group| group.required(false)))]
     Rm {
         /// Name of the site or zone
         host: String,
         /// Path of the entry, as `pop access list` shows it
         path: String,
+        #[command(flatten, next_help_heading = "Conditions to remove")]
+        conditions: ConditionArgs,
     },
     /// Manage the users who can log in
     #[command(subcommand)]
@@ -52,7 +55,7 @@ pub(crate) enum AccessCommand {
 }
 
 /// The conditions of an entry.
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Args)]
 #[group(required = true)]
 pub(crate) struct ConditionArgs {
     /// Admit only the users from `pop access user add`
@@ -73,6 +76,9 @@ pub(crate) struct ConditionArgs {
     /// Ask this server about each request, such as Authelia or oauth2-proxy; only for zones
     #[arg(long, value_name = "URL")]
     forward_auth: Option<String>,
+    /// Give the origin this header of that server's answer too, and never a visitor's own; can be repeated
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    auth_header: Vec<String>,
 }
 
 impl ConditionArgs {
@@ -85,6 +91,7 @@ impl ConditionArgs {
         entry.deny = self.deny.iter().map(|text| text.trim().to_owned()).collect();
         entry.rate = self.rate;
         entry.forward_auth = self.forward_auth;
+        entry.auth_headers = self.auth_header;
         entry
     }
 }
@@ -103,9 +110,8 @@ pub(crate) async fn run(command: AccessCommand, context: &Context) -> Result<(),
             let edit = if replace { AccessEdit::Replace } else { AccessEdit::Add };
             change(client, &host, edit, conditions.into_entry(path), context).await?
         }
-        AccessCommand::Rm { host, path } => {
-            change(client, &host, AccessEdit::Remove, ConditionArgs::default().into_entry(path), context)
-                .await?
+        AccessCommand::Rm { host, path, conditions } => {
+            change(client, &host, AccessEdit::Remove, conditions.into_entry(path), context).await?
         }
     };
     context.output.show(&list, |list| {
@@ -133,7 +139,18 @@ async fn change(
 ) -> Result<AccessList, Error> {
     let zone = entries::find_own_zone(name, context).await?;
     let host = zone.clone().unwrap_or_else(|| name.trim_end_matches(['/', '.']).to_ascii_lowercase());
-    let mut warnings = Vec::from_iter(pattern_warning(&entry));
+    let is_removal = edit == AccessEdit::Remove;
+    if zone.is_some() && !is_removal {
+        entries::check_reach(name, &host, &entry, context).await?;
+    }
+    let before = match edit {
+        AccessEdit::Add => AccessList::default(),
+        // The change reports an unknown host.
+        AccessEdit::Replace | AccessEdit::Remove => {
+            list(client, Some(host.clone()), context).await.unwrap_or_default()
+        }
+    };
+    let mut warnings = Vec::from_iter(pattern_warning(&entry).filter(|_| !is_removal));
     let mut outcomes = Vec::new();
     if let Some(client) = client
         && (zone.is_none() || client.site_list(NoParams {}).await?.iter().any(|site| site.site == host))
@@ -143,7 +160,7 @@ async fn change(
         } else {
             let mut params = SiteAccessParams::new(host.clone(), entry.clone());
             params.replace = Some(edit == AccessEdit::Replace);
-            params.remove = Some(edit == AccessEdit::Remove);
+            params.remove = Some(is_removal);
             match async { finish(client.site_access(params).await?, context.output).await }.await {
                 Err(error) if error.code != ErrorCode::NotFound => return Err(error),
                 outcome => outcomes.push(outcome.map(|change| warnings.extend(change.warnings))),
@@ -157,17 +174,48 @@ async fn change(
         }
     }
     let mut list = list(client, Some(host.clone()), context).await?;
-    let is_kept =
-        matches!(edit, AccessEdit::Remove) && list.entries.iter().any(|listed| listed.path == entry.path);
+    let is_kept = is_removal && is_listed(&entry, &list);
     if let Some(Err(error)) = outcomes.into_iter().reduce(Result::or) {
         let error = if is_kept { error.with_hint(KEPT_BY_OTHERS) } else { error };
         return Err(explain_missing(client, &host, error).await);
     }
     warnings.extend(is_kept.then(|| KEPT_BY_OTHERS.to_owned()));
-    warnings
-        .extend((entry.login && list.users.is_empty() && client.is_some()).then(|| first_user_step(&host)));
+    warnings.extend(
+        (entry.login && !is_removal && list.users.is_empty() && client.is_some())
+            .then(|| first_user_step(&host)),
+    );
+    warnings.extend(opening_warning(&before, &list, &entry.path));
     list.warnings.extend(warnings.into_iter().chain(unconfirmed_warning(&list.missing)));
     Ok(list)
+}
+
+/// Returns each option that a path has in a list, like `login` or `deny DE FR`.
+fn options_of<'a>(list: &'a AccessList, path: &str) -> impl Iterator<Item = &'a str> {
+    list.entries
+        .iter()
+        .filter(move |listed| listed.path == path)
+        .flat_map(|listed| listed.options.split(", "))
+}
+
+/// Returns whether a list has one of the options of an entry, or its path if it has none.
+fn is_listed(entry: &AccessEntry, list: &AccessList) -> bool {
+    entry.to_string().split(", ").any(|option| {
+        options_of(list, &entry.path)
+            .any(|listed| option.split_whitespace().all(|word| listed.split(' ').any(|known| known == word)))
+    })
+}
+
+/// Returns a warning if a change has ended a condition that kept strangers from a path.
+fn opening_warning(before: &AccessList, after: &AccessList, path: &str) -> Option<String> {
+    let has = |list: &AccessList, name: &str| options_of(list, path).any(|option| option.starts_with(name));
+    let mut ended = vec!["login", "forward_auth", "allow"];
+    ended.retain(|name| has(before, name) && !has(after, name));
+    (!ended.is_empty()).then(|| {
+        format!(
+            "{path} no longer has {}, so it is open to everyone whom no other condition refuses",
+            ended.join(" and ")
+        )
+    })
 }
 
 /// Names the holder if the host is the zone of another member.

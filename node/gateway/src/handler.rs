@@ -14,15 +14,17 @@ mod site;
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use http::request::Parts;
-use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use http_body::Body as _;
+use http_body_util::BodyExt;
 
 use self::hit::HitRequest;
 use self::prepared::PlainRequest;
-use crate::access::revocation::until_revoked;
+use crate::access::revocation::{AdmittedRequest, until_revoked};
 use crate::counters::{Declined, HostCounters, Wait, watch_head};
 use crate::extensions::{ClientConnection, HealthCheck};
 use crate::peer::Peer;
@@ -35,6 +37,8 @@ use crate::tls::Challenges;
 
 /// The path for health checks from outside, on every host.
 const READY_PATH: &str = "/.pop/ready";
+/// How long a refusal waits for the body of its request, which keeps its permit in that time.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Handles an HTTP request. Errors are converted to responses.
 ///
@@ -68,6 +72,9 @@ pub(crate) fn handle(
         let mut response = if let Err(error) =
             route.filters.on_request(&state.filters, &visitor, &mut head).await
         {
+            if head.version == Version::HTTP_2 && !head.headers.contains_key(header::EXPECT) {
+                Box::pin(discard(body)).await;
+            }
             let refusal = route.refusal(error, &visitor, &head);
             if route.is_gateway() { own_paths::finish(&state, &head, refusal) } else { refusal }
         } else {
@@ -90,9 +97,9 @@ pub(crate) fn handle(
                 response
             } else {
                 peer.add_to(&mut head.extensions);
-                let user = head.extensions.get().cloned();
+                let admitted = AdmittedRequest::new(&head, &visitor, &state.filters.access);
                 let response = Box::pin(call_target(&state, route, &visitor, plain, head, body));
-                until_revoked(response, user, route.settings.access.as_deref()).await
+                until_revoked(response, admitted, route.settings.access.as_deref()).await
             }
         };
         route.filters.on_response(&mut response);
@@ -158,6 +165,12 @@ async fn call_target(
         plain.insert(preconditions, &mut response);
     }
     response
+}
+
+/// Reads the body of a refused request. An unread one resets its HTTP/2 stream, and curl 7.88 then loses the status.
+async fn discard(mut body: Body) {
+    let _ =
+        tokio::time::timeout(DISCARD_TIMEOUT, async { while let Some(Ok(_)) = body.frame().await {} }).await;
 }
 
 /// Returns the response to a health check. Only the admin listener tells the reasons.

@@ -223,6 +223,14 @@ impl Route {
             }
             return response;
         }
-        error.into_response_for(&head.headers)
+        let mut response = error.into_response_for(&head.headers);
+        if let Target::Handler(handler) = &self.target {
+            // The refusal's own headers win, because the login page needs its policy. A cookie can be meant for users only.
+            let own = std::mem::take(response.headers_mut());
+            handler.set_owner_headers(head.uri.path(), response.headers_mut());
+            response.headers_mut().remove(http::header::SET_COOKIE);
+            response.headers_mut().extend(own);
+        }
+        response
     }
 }

@@ -27,6 +27,7 @@
 mod cluster_records;
 mod decision;
 mod feed;
+mod long_value;
 mod members;
 mod membership;
 mod record;
@@ -46,6 +47,7 @@ mod writers;
 pub mod internal {
     pub use crate::cluster_records::{ClusterRecords, open_as_member};
     pub use crate::feed::omit_signatures;
+    pub use crate::long_value::LongValue;
     pub use crate::membership::MemberRole;
     pub use crate::record::{MEMBER_FOLDER, REMOVED_FOLDER};
     pub use crate::replica::{MissedChange, RecordSender};

@@ -14,12 +14,16 @@ pub use self::spellings::SpelledPath;
 
 /// The maximum number of entries of a site or a zone. Each request is compared with all of them.
 pub const MAX_ENTRIES: usize = 100;
+/// The maximum number of networks in the entries of a host that members share. Each change sends them all.
+const MAX_SHARED_NETWORKS: usize = 10_000;
+/// The number of networks that take at most a third of the record of a zone.
+const INLINE_NETWORKS: usize = 16;
 
 /// The parsed entries of a host.
 #[derive(Debug, Default)]
 pub struct AccessRules {
     rules: Vec<AccessRule>,
-    /// For each rule, the indexes of the public ones that can lift it: those that do not cover all of its paths.
+    /// For each rule, the indexes of the public ones that can lift it: those for a part of its paths.
     exceptions: Vec<Vec<usize>>,
 }
 
@@ -34,11 +38,31 @@ impl AccessRules {
         };
         let rules = entries.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
         let exceptions_of = |rule: &AccessRule| {
-            let public =
-                rules.iter().enumerate().filter(|(_, other)| other.entry.public && !other.covers(rule));
+            let public = rules
+                .iter()
+                .enumerate()
+                .filter(|(_, other)| other.entry.public && rule.covers(other) && !other.covers(rule));
             public.map(|(index, _)| index).collect()
         };
         Ok(Self { exceptions: rules.iter().map(exceptions_of).collect(), rules })
+    }
+
+    /// Returns whether entries have so many networks that members share them in further records.
+    pub fn has_long_lists(entries: &[AccessEntry]) -> bool {
+        count_networks(entries) > INLINE_NETWORKS
+    }
+
+    /// Checks the size of entries that members share.
+    ///
+    /// # Errors
+    /// They have too many networks.
+    pub fn check_shared_size(entries: &[AccessEntry]) -> Result<(), String> {
+        if count_networks(entries) > MAX_SHARED_NETWORKS {
+            return Err(format!(
+                "a site or a zone for the cluster can list at most {MAX_SHARED_NETWORKS} networks"
+            ));
+        }
+        Ok(())
     }
 
     /// Returns the rules in the order of their entries.
@@ -74,4 +98,8 @@ impl AccessRules {
             is_wanted(&rule.entry) && rule.matches(path) && !self.is_lifted(*index, path)
         })
     }
+}
+
+fn count_networks(entries: &[AccessEntry]) -> usize {
+    entries.iter().map(|entry| entry.allow.len() + entry.deny.len()).sum()
 }

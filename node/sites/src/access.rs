@@ -1,15 +1,17 @@
 //! The commands that change the access entries of a site.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use pop_api_error::{ApiError, Result};
 use pop_gateway::internal::AccessGuard;
 use pop_records::Confirmations;
 use pop_rpc::{AccessChange, AccessEntry, ErrorCode, Reporter};
-use pop_serving::internal::{AccessEdit, PasswordHash};
+use pop_serving::internal::{AccessEdit, AccessRules, PasswordHash};
 
 use crate::access_records::{
-    access_folder, entry_record, has_restriction, is_opened, opened_key, read_entries, split_public,
+    delete_entry, entry_key, entry_records, has_restriction, is_opened, opened_key, put_entry, read_entries,
+    split_public,
 };
 use crate::history::Bundle;
 use crate::sites::{Sites, parse_name, record_error};
@@ -25,7 +27,7 @@ impl Sites {
     ) -> Result<()> {
         let records = &self.0.parts.records;
         let path = entry.path.clone();
-        let mut replaced = records.list(&access_folder(site));
+        let mut replaced = entry_records(records, site);
         replaced.retain(|old| {
             serde_json::from_slice::<AccessEntry>(&old.value).is_ok_and(|old| old.path == path)
         });
@@ -36,6 +38,9 @@ impl Sites {
         let was_restricted = entries.iter().any(AccessEntry::restricts);
         let command = entry.clone();
         edit.apply(&mut entries, entry).map_err(ApiError)?;
+        if edit != AccessEdit::Remove {
+            AccessRules::check_shared_size(&entries).map_err(|why| ApiError::new(ErrorCode::Usage, why))?;
+        }
         let restricts = entries.iter().any(AccessEntry::restricts);
         if edit != AccessEdit::Remove && restricts {
             let previews = self.previews_of(site).into_iter().filter_map(|host| self.load(&host).terms());
@@ -50,16 +55,16 @@ impl Sites {
         // Another member may have removed entries without this one knowing. A new restriction must not be the only one that is left,
         // and a public path must not come back.
         for part in entries.iter().flat_map(split_public) {
-            let (key, value) = entry_record(site, &part);
+            let key = entry_key(site, &part);
             let is_named =
                 part.path == path && (command.public || !part.public || records.get(&key).is_none());
             if is_named || (command.restricts() && part.restricts()) {
-                records.put(&key, value).await.map_err(record_error)?;
+                put_entry(records, &key, &part).await.map_err(record_error)?;
             }
             replaced.retain(|old| old.key != key);
         }
         for old in replaced {
-            records.delete(&old.key).await.map_err(record_error)?;
+            delete_entry(records, &old.key).await.map_err(record_error)?;
         }
         if restricts && records.get(&opened_key(site)).is_some() {
             records.delete(&opened_key(site)).await.map_err(record_error)?;
@@ -75,6 +80,19 @@ impl Sites {
         }
         let message = format!("{outdated} would serve {site} without its access entries");
         Err(ApiError::new(ErrorCode::Refused, message).with_hint("upgrade these members first"))
+    }
+
+    /// Fails if a private site has lost its history, so that a deploy without options would be public.
+    pub(crate) fn check_not_lost(&self, site: &str) -> Result<()> {
+        let was_private = self.0.lost_private.read().contains(site);
+        if was_private && !is_site(self, site) {
+            let message =
+                format!("{site} has lost its access entries, password or signed URLs, and would be public");
+            return Err(ApiError::new(ErrorCode::Refused, message).with_hint(
+                "run `pop site deploy` once with --login, --password-file, --signed or --no-password",
+            ));
+        }
+        Ok(())
     }
 
     /// Returns the names of the members that know neither entries nor slow hashes.
@@ -144,7 +162,10 @@ pub async fn change_access(
         && (!has_restriction(records, &site) || crate::restriction::has_public_versions(sites, &site));
     sites.write_entry(&site, edit, entry, current.bundle).await?;
     drop(lock);
-    let warnings = sites.encrypt_if_restricted(&site, &progress).await?;
+    let mut warnings = sites.encrypt_if_restricted(&site, &progress).await?;
+    if current.bundle.key.is_none() && has_restriction(records, &site) {
+        warnings.push(format!("with a restriction, {site} has no compression and no fallback to earlier versions, until it is deployed without one"));
+    }
     if is_first {
         sites.remove_unlisted(&site).await?;
     }
@@ -175,4 +196,20 @@ pub fn is_site(sites: &Sites, name: &str) -> bool {
 /// Returns whether the files of a site are encrypted, or `None` if it has no history.
 pub fn is_private(sites: &Sites, name: &str) -> Option<bool> {
     Some(sites.load(name).terms()?.key.is_some())
+}
+
+/// Names the sites that were private before this start. Those without a history stay so until their owner deploys them again.
+pub fn set_earlier_private_sites(sites: &Sites, mut names: BTreeSet<String>) {
+    names.retain(|name| !is_site(sites, name));
+    *sites.0.lost_private.write() = names;
+}
+
+/// Returns the private sites without their previews, also those that have lost their histories.
+pub fn private_sites(sites: &Sites) -> BTreeSet<String> {
+    let mut lost = sites.0.lost_private.read().clone();
+    lost.retain(|name| !is_site(sites, name));
+    sites.0.lost_private.write().clone_from(&lost);
+    let mut names = sites.names();
+    names.retain(|name| sites.preview_details(name).is_none() && is_private(sites, name) == Some(true));
+    &names | &lost
 }

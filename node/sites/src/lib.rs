@@ -74,7 +74,8 @@ mod zone_paths;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::access::{
-        change_access, is_private, is_restricted, is_site, set_outdated_members, site_guards,
+        change_access, is_private, is_restricted, is_site, private_sites, set_earlier_private_sites,
+        set_outdated_members, site_guards,
     };
     pub use crate::archive_file::{is_archive, open_archive};
     pub use crate::denied_variants::variant_search;

@@ -71,6 +71,8 @@ pub(crate) struct SharedSites {
     pub(crate) archives: Pool,
     pub(crate) temp_dir: OnceLock<PathBuf>,
     pub(crate) outdated_members: OnceLock<Box<dyn Fn() -> Vec<String> + Send + Sync>>,
+    /// The private sites whose histories were lost with the store.
+    pub(crate) lost_private: RwLock<BTreeSet<String>>,
     pub(crate) updates: Semaphore,
     pub(crate) tasks: TaskTracker,
     /// Cancelled when the node stops.
@@ -128,6 +130,7 @@ impl Sites {
             served_changed: watch::Sender::default(),
             archives: Pool::with_limit(MAX_ARCHIVES),
             temp_dir: OnceLock::new(),
+            lost_private: RwLock::default(),
             outdated_members: OnceLock::new(),
             updates: Semaphore::new(MAX_UPDATES),
             tasks: TaskTracker::new(),

@@ -69,6 +69,7 @@ impl Sites {
             (None, Some(is_signed)) => (is_signed, None),
             (None, None) => {
                 if !has_login {
+                    self.check_not_lost(site)?;
                     [site, host].into_iter().try_for_each(|name| self.check_no_undone_protection(name))?;
                 }
                 let mut current = [host, site].into_iter().filter_map(|name| self.load(name).terms());

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pop_config::Zone;
 use pop_config::internal::{AUTH_AT_HOLDER, matches_wildcard, server_of};
 use pop_gateway::internal::{AccessGuard, LoginScheme};
 use pop_rpc::internal::SubjectFinding;
@@ -12,6 +13,7 @@ use pop_serving::internal::AccessRule;
 use pop_sites::internal::{has_public_versions, site_guards};
 use pop_zones::internal::{GuardedZone, guarded_zones};
 
+use super::needed_files::NeededFile;
 use super::own_zones;
 use crate::node::NodeState;
 
@@ -39,6 +41,9 @@ pub(super) async fn find(node: &NodeState) -> Vec<SubjectFinding> {
         found.check_rest_of_host(guard, &zones, &sites);
     }
     found.check_wildcards(&zones);
+    found.check_signed_zones(&zones);
+    found.check_registries(&zones);
+    found.check_needed_files(node, &zones, &all).await;
     found.check_members(node, &all).await;
     for zone in zones.iter().filter(|zone| zone.guard.restricts() && !zone.is_remote) {
         found.check_own_zone(zone, &zones);
@@ -119,6 +124,92 @@ impl AccessFindings {
                     host,
                     message,
                     "give its clients a new user, and remove this one",
+                );
+            }
+        }
+    }
+
+    /// Finds the members that cannot check the countries or the signatures of a host that they serve.
+    async fn check_needed_files(
+        &mut self,
+        node: &NodeState,
+        zones: &[GuardedZone],
+        guards: &[&Arc<AccessGuard>],
+    ) {
+        let mut with_countries = Vec::new();
+        for guard in guards {
+            with_countries
+                .extend((!guard.realm.is_own && has_countries(guard)).then(|| guard.realm.host.clone()));
+        }
+        let mut signed = Vec::from_iter(node.sites.find_signed());
+        for GuardedZone { is_signed, is_remote, guard, .. } in zones {
+            signed.extend((*is_signed && !guard.realm.is_own).then(|| guard.realm.host.clone()));
+            // The check of the settings covers the sites and this node's own zones.
+            if *is_signed && *is_remote && NeededFile::SigningKeys.is_missing(node).await {
+                self.add_missing_file("this node", &guard.realm.host, NeededFile::SigningKeys);
+            }
+        }
+        for (file, hosts) in [(NeededFile::Countries, with_countries), (NeededFile::SigningKeys, signed)] {
+            if !hosts.is_empty() {
+                for member in file.members_without(node).await {
+                    hosts.iter().for_each(|host| self.add_missing_file(&member, host, file));
+                }
+            }
+        }
+    }
+
+    fn add_missing_file(&mut self, member: &str, host: &str, file: NeededFile) {
+        let message = format!("{member} answers 503 for {host}, because it has no usable {}", file.setting());
+        let next_step = match file {
+            NeededFile::Countries => {
+                "set it to an MMDB file there and run `pop restart`, or remove the country with `pop access rm`"
+            }
+            NeededFile::SigningKeys => {
+                "give each member with a gateway the same key, and run `pop reload` there"
+            }
+        };
+        self.add(CheckStatus::Error, host, message, next_step);
+    }
+
+    /// Finds the open zones that lead to files of a zone with signed URLs.
+    fn check_signed_zones(&mut self, zones: &[GuardedZone]) {
+        let own = || zones.iter().filter(|found| !found.is_remote);
+        for signed in own().filter(|found| found.is_signed) {
+            for open in own().filter(|open| {
+                !open.is_signed && !open.guard.restricts() && leads_around(&open.zone, &signed.zone)
+            }) {
+                let message = format!(
+                    "the zone {} serves files of {} without a signature",
+                    open.zone.label(),
+                    signed.zone.label()
+                );
+                self.add(
+                    CheckStatus::Warning,
+                    signed.zone.name(),
+                    message,
+                    "unless these are public, add it again with --signed, or remove it",
+                );
+            }
+        }
+    }
+
+    /// Finds the entries of a registry's mirror that match no request.
+    fn check_registries(&mut self, zones: &[GuardedZone]) {
+        for GuardedZone { guard, .. } in
+            zones.iter().filter(|found| found.guard.realm.scheme == LoginScheme::Registry)
+        {
+            let host = &guard.realm.host;
+            let has_other_zone =
+                zones.iter().any(|other| other.zone.name() == host && other.zone.path() != "/");
+            for rule in
+                guard.rules.all().iter().filter(|rule| !has_other_zone && !rule.reaches_registry(host))
+            {
+                let message = format!("the entry {} of {host} matches no request", rule.entry.path);
+                self.add(
+                    CheckStatus::Error,
+                    host,
+                    message,
+                    "replace it by the path at the registry, like /v2/team/*",
                 );
             }
         }
@@ -309,6 +400,18 @@ impl AccessFindings {
 fn shows_other_paths(found: &GuardedZone) -> bool {
     let is_prefix_kept = format!("{}/", found.zone.origin()).ends_with(found.zone.path());
     !is_prefix_kept && found.guard.entries().any(|entry| entry.restricts() && entry.path != "/*")
+}
+
+/// Returns whether one zone reaches paths of the origin of another, with requests that the other does not get.
+fn leads_around(open: &Zone, closed: &Zone) -> bool {
+    let [open_root, closed_root] = [open, closed].map(|zone| {
+        let origin = format!("{}/", zone.origin().trim_end_matches('/'));
+        format!("{}/{}", server_of(zone.origin()), origin.splitn(4, '/').nth(3).unwrap_or_default())
+    });
+    match closed_root.strip_prefix(&open_root) {
+        Some(rest) => open.name() != closed.name() || closed.path().strip_prefix(open.path()) != Some(rest),
+        None => open_root.starts_with(&closed_root),
+    }
 }
 
 fn has_countries(guard: &AccessGuard) -> bool {

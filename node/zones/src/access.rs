@@ -13,8 +13,13 @@ use crate::rules::directives::Directives;
 /// The header with the name of the user.
 pub(crate) const REMOTE_USER: HeaderName = HeaderName::from_static("remote-user");
 /// The beginnings of the headers in which applications expect the user from a proxy.
-const IDENTITY_PREFIXES: [&str; 9] = [
+const IDENTITY_PREFIXES: [&str; 16] = [
     "remote-",
+    "tailscale-login",
+    "tailscale-name",
+    "tailscale-profile-",
+    "tailscale-tailnet",
+    "tailscale-user",
     "x-auth-request-",
     "x-authentik-",
     "x-forwarded-email",
@@ -22,17 +27,24 @@ const IDENTITY_PREFIXES: [&str; 9] = [
     "x-forwarded-preferred-username",
     "x-forwarded-user",
     "x-remote-",
+    "x-vouch-idp-",
+    "x-vouch-user",
     "x-webauth-",
 ];
 
-/// Returns whether a header names a user. Some servers read `_` and `.` as `-`.
+/// Returns whether a header names a user in any zone.
 pub(crate) fn is_identity(name: &HeaderName) -> bool {
-    let plain = || name.as_str().bytes().map(|byte| if byte.is_ascii_alphanumeric() { byte } else { b'-' });
-    IDENTITY_PREFIXES.iter().any(|prefix| plain().take(prefix.len()).eq(prefix.bytes()))
+    IDENTITY_PREFIXES.iter().any(|prefix| plain_name(name.as_str()).take(prefix.len()).eq(prefix.bytes()))
 }
 
-pub(crate) fn remove_identity(headers: &mut HeaderMap) {
-    for name in Vec::from_iter(headers.keys().filter(|name| is_identity(name)).cloned()) {
+/// Returns whether a header names a user in a zone with these entries.
+pub(crate) fn is_identity_for(guard: &AccessGuard, name: &HeaderName) -> bool {
+    let mut further = guard.entries().flat_map(|entry| &entry.auth_headers);
+    is_identity(name) || further.any(|other| plain_name(other).eq(plain_name(name.as_str())))
+}
+
+pub(crate) fn remove_identity(guard: &AccessGuard, headers: &mut HeaderMap) {
+    for name in Vec::from_iter(headers.keys().filter(|name| is_identity_for(guard, name)).cloned()) {
         headers.remove(name);
     }
 }
@@ -40,7 +52,7 @@ pub(crate) fn remove_identity(headers: &mut HeaderMap) {
 /// Replaces a client's token and its own claims by the name of the user whom the filter has found.
 pub(crate) fn identify_client(guard: &AccessGuard, head: &mut Parts) {
     if guard.entries().any(has_users) {
-        remove_identity(&mut head.headers);
+        remove_identity(guard, &mut head.headers);
         remove_cookie(&mut head.headers, LOGIN_COOKIE);
         head.headers.remove(TOKEN_HEADER);
         head.headers
@@ -61,4 +73,9 @@ pub(crate) fn vary_by_user(guard: &AccessGuard, request: &HeaderMap, response: &
             response.append(header::VARY, HeaderValue::from_static("Remote-User"));
         }
     }
+}
+
+/// Returns the name of a header as the servers read it that take `_` and `.` for `-`.
+fn plain_name(name: &str) -> impl Iterator<Item = u8> {
+    name.bytes().map(|byte| if byte.is_ascii_alphanumeric() { byte.to_ascii_lowercase() } else { b'-' })
 }

@@ -173,7 +173,13 @@ impl Handler {
                 (response, trace)
             }
             // A security policy of the zone would stop the script of the challenge.
-            Err(failure @ Failure::OverBudget { .. }) => return failure.to_response(),
+            Err(failure @ Failure::OverBudget { is_for_page }) => {
+                let mut response = failure.to_response();
+                if !is_for_page {
+                    rule.change_headers(response.headers_mut());
+                }
+                return response;
+            }
             Err(failure) => {
                 let is_rejected = matches!(failure, Failure::Busy | Failure::Silent | Failure::TrafficCap);
                 self.zone.tally.rejected.fetch_add(is_rejected.into(), Ordering::Relaxed);
@@ -306,6 +312,10 @@ impl HostHandler for Handler {
 
     fn forwards_web_sockets(&self) -> bool {
         self.zone.source.as_mirror().is_none()
+    }
+
+    fn set_owner_headers(&self, path: &str, headers: &mut http::HeaderMap) {
+        self.zone.rules.find(path).change_headers(headers);
     }
 
     fn refusal(

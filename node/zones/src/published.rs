@@ -6,14 +6,17 @@ use http::Uri;
 use pop_config::internal::{matches_wildcard, published_options, without_origins};
 use pop_config::{Zone, ZonePolicies, ZonePolicy};
 use pop_limiter::is_public_address;
-use pop_records::internal::{ClusterRecords, MemberRole};
+use pop_records::internal::{ClusterRecords, LongValue, MemberRole};
 use pop_records::{Record, Records};
+use pop_serving::internal::AccessRules;
 use serde::{Deserialize, Serialize};
 
 use crate::key::short_hash;
 
 /// The folder of the records. A key goes on with the label of the zone, a slash and the peer ID of its holder.
 pub(crate) const FOLDER: &str = "zone/";
+/// The folder of the entries with long lists. A key goes on with their hash, the peer ID of the holder and the number of a part.
+const LONG_ENTRIES: &str = "zone-entries/";
 /// The origin of a zone that only its holders reach. It is never dialled.
 const NO_ORIGIN: &str = "http://holder.invalid";
 /// The endings of names that exist only in a private network.
@@ -35,6 +38,10 @@ pub(crate) struct Publication {
     /// A hash of the origin and the headers for it. Stored responses are purged when it changes.
     pub(crate) source: u64,
     pub(crate) options: serde_json::Value,
+    /// Entries that are too long for the record, which then has their hash as the option `access`. The names of the zone are
+    /// among them, so that they belong to one [restriction](crate::restrictions).
+    #[serde(skip)]
+    pub(crate) long_entries: Option<Vec<u8>>,
 }
 
 /// A zone that other members hold.
@@ -63,13 +70,18 @@ impl Publication {
             || policy.http2
             || !policy.pinned_certificates.is_empty()
             || policy.client_address_header.is_some();
+        let options = published_options(policy);
+        let long_entries = AccessRules::has_long_lists(&policy.access).then(|| {
+            serde_json::json!([options["access"], zone.label(), policy.aliases]).to_string().into_bytes()
+        });
         Self {
             name: zone.name().to_owned(),
             path: zone.path().to_owned(),
             share: zone.is_shared(),
             origin: (!needs_holder && looks_public(zone.origin())).then(|| zone.origin().to_owned()),
             source: short_hash(format!("{} {:?}", zone.origin(), policy.request_headers).as_bytes()),
-            options: published_options(policy),
+            options,
+            long_entries,
         }
     }
 
@@ -79,6 +91,15 @@ impl Publication {
         policy.aliases.clone_from(&holder.policy.aliases);
         policy.access.clone_from(&holder.policy.access);
         Self { share: false, origin: None, source: 0, ..Self::new(&holder.zone, &policy) }
+    }
+
+    /// Returns the value of the record.
+    pub(crate) fn to_value(&self) -> Vec<u8> {
+        let mut short = self.clone();
+        if let Some(entries) = &self.long_entries {
+            short.options["access"] = short_hash(entries).into();
+        }
+        serde_json::to_vec(&short).unwrap_or_default()
     }
 
     /// Returns the zone as another member serves it. Whatever the record says, it gets no file and no credential of that member.
@@ -103,8 +124,16 @@ impl HeldZone {
 
 impl Holder {
     /// Reads a record whose key ends with the peer ID.
-    pub(crate) fn parse(record: &Record) -> Option<Self> {
-        serde_json::from_slice::<Publication>(&record.value).ok()?.into_holder(record.key.rsplit('/').next()?)
+    pub(crate) fn parse(records: &Records, record: &Record) -> Option<Self> {
+        let id = record.key.rsplit('/').next()?;
+        let mut publication: Publication = serde_json::from_slice(&record.value).ok()?;
+        if let Some(hash) = publication.options["access"].as_u64() {
+            let value =
+                Some(long_entries(records, hash, id).read()).filter(|value| short_hash(value) == hash)?;
+            publication.options["access"] =
+                serde_json::from_slice::<serde_json::Value>(&value).ok()?.get_mut(0)?.take();
+        }
+        publication.into_holder(id)
     }
 
     /// Returns the name and the aliases of the zone.
@@ -151,6 +180,11 @@ pub(crate) fn key(zone: &Zone, holder: &str) -> String {
     format!("{FOLDER}{}/{holder}", zone.label())
 }
 
+/// Returns the place of a holder's long entries with a hash.
+pub(crate) fn long_entries<'a>(records: &'a Records, hash: u64, holder: &str) -> LongValue<'a> {
+    LongValue::new(records, format!("{LONG_ENTRIES}{hash:016x}/{holder}/"))
+}
+
 /// Returns the zones that the members other than `own` hold. Of several holders, the one with the strictest options decides.
 pub(crate) fn held_zones(records: &Records, own: &str) -> Vec<HeldZone> {
     let mut zones = by_label(records, own);
@@ -177,7 +211,11 @@ pub(crate) fn all(records: &Records) -> Vec<Holder> {
     let may_publish = |holder: &Holder| {
         !cluster.is_excluded(&holder.id) && cluster.role(&holder.id) != Some(MemberRole::Serve)
     };
-    records.list(FOLDER).iter().filter_map(|record| Holder::parse(record)).filter(may_publish).collect()
+    // A change after the listing can have deleted the long entries of a record.
+    let parse = |record: &Record| {
+        Holder::parse(records, record).or_else(|| Holder::parse(records, &*records.get(&record.key)?))
+    };
+    records.list(FOLDER).iter().filter_map(|record| parse(record)).filter(may_publish).collect()
 }
 
 /// Returns whether the host of a URL can be one on the internet. A name is checked again when it is resolved.

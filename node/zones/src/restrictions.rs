@@ -23,7 +23,7 @@ pub(crate) fn lost(records: &Records, published: &[Holder]) -> Vec<Holder> {
     let restricted = published.iter().filter(|zone| zone.policy.is_restricted());
     let current: std::collections::HashSet<_> = restricted.map(|zone| to_record(zone).0).collect();
     let all = records.list(FOLDER).into_iter().filter(|record| !current.contains(&record.key));
-    all.filter_map(|record| Holder::parse(&record)).chain(undone(records)).collect()
+    all.filter_map(|record| Holder::parse(records, &record)).chain(undone(records)).collect()
 }
 
 /// Writes the records for this node's zones, before these are published.
@@ -32,6 +32,12 @@ pub(crate) async fn record(records: &Records, own: &[Holder]) -> Result<(), Reco
     zones.retain(|_| ClusterRecords(records).check_rights().is_ok());
     zones.extend(own.iter().filter(|zone| zone.policy.is_restricted()).cloned());
     for zone in zones {
+        if let Some(entries) = Publication::of_access(&zone).long_entries {
+            let parts = published::long_entries(records, short_hash(&entries), &zone.id);
+            if !parts.is_stored(&entries) {
+                parts.write(&entries).await?;
+            }
+        }
         let (key, value) = to_record(&zone);
         if records.get(&key).is_none() {
             records.put(&key, value).await?;
@@ -49,6 +55,16 @@ pub(crate) async fn on_change(records: &Records, old: &Holder, new: &Holder) -> 
     let is_needed =
         published::all(records).iter().any(|zone| zone.shares_host(old) && !zone.shares_host(new));
     if is_needed { Ok(()) } else { delete(records, old).await }
+}
+
+/// Deletes the long entries of a zone that is no longer published, unless they still apply as lost ones.
+pub(crate) async fn drop_long_entries(records: &Records, old: &Holder) -> Result<(), RecordError> {
+    if let Some(entries) = Publication::of_access(old).long_entries
+        && records.get(&to_record(old).0).is_none()
+    {
+        published::long_entries(records, short_hash(&entries), &old.id).delete().await?;
+    }
+    Ok(())
 }
 
 /// Lets a host begin again without restrictions, if its owner has removed its last zone.
@@ -72,6 +88,7 @@ pub(crate) async fn drop_obsolete(records: &Records, own: &str, added: &[Holder]
         let is_obsolete = begins_again || is_replaced(&lost, &published);
         if is_obsolete && users.iter().any(|zone| zone.id == own) {
             delete(records, &lost).await?;
+            drop_long_entries(records, &lost).await?;
         }
     }
     Ok(())
@@ -111,7 +128,7 @@ fn undone(records: &Records) -> Vec<Holder> {
     missed
         .iter()
         .filter(|change| !change.is_deletion)
-        .filter_map(|change| Holder::parse(&change.record))
+        .filter_map(|change| Holder::parse(records, &change.record))
         .collect()
 }
 
@@ -133,7 +150,7 @@ fn retired_key(zone: &Holder) -> String {
 
 /// Returns the key and the value.
 fn to_record(zone: &Holder) -> (String, Vec<u8>) {
-    let value = serde_json::to_vec(&Publication::of_access(zone)).unwrap_or_default();
+    let value = Publication::of_access(zone).to_value();
     (format!("{FOLDER}{:016x}/{}", short_hash(&value), zone.id), value)
 }
 

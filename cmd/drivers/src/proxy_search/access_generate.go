@@ -13,6 +13,7 @@ const forgedIdentity = "forged"
 var identityHeaders = []string{
 	"Remote-User", "Remote_User", "Remote-Groups", "X-Remote-User", "X-Auth-Request-Email", "X_Auth_Request_User", "X-Authentik-Username",
 	"X-Webauth-User", "X-Forwarded-User", "X-Forwarded-Email", "X-Forwarded-Groups", "X-Forwarded-Preferred-Username",
+	"X-Vouch-User", "Tailscale-User",
 }
 
 // An attempt is one request of a visitor.

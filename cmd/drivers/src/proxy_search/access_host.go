@@ -30,6 +30,10 @@ func (g generator) entries(restriction, authURL string) []accessEntry {
 	for index, condition := range []string{restriction, "allow", "deny", "login", "public", pick(g, []string{"public", restriction})} {
 		network := pick(g, sources[1:]).network
 		values := map[string][]string{"allow": {sources[0].network, network}, "deny": {network}, "forward-auth": {authURL}}
+		// Some lists are longer than a record. No source is in these networks.
+		for number := range pick(g, []int{0, 250}) {
+			values["deny"] = append(values["deny"], fmt.Sprintf("198.18.%d.0/24", number))
+		}
 		entries = append(entries, accessEntry{patterns[order[index]], condition, values[condition]})
 	}
 	return entries
@@ -49,9 +53,16 @@ func (h *accessHost) create(w *network, omitsEntry bool) error {
 		for _, value := range e.values {
 			command = append(command, "--"+e.condition, value)
 		}
+		if e.condition == "forward-auth" {
+			command = append(command, "--auth-header", "X-Team")
+		}
 		if index > 0 || !omitsEntry {
 			commands = append(commands, command)
 		}
+	}
+	// A ban that is taken back changes no right.
+	for _, verb := range []string{"add", "rm"} {
+		commands = append(commands, []string{"access", verb, h.host(), h.entries[0].pattern, "--deny", sources[0].address})
 	}
 	if err := w.add(&h.zone, commands); err != nil {
 		return err

@@ -64,4 +64,6 @@ func serveAuth(writer http.ResponseWriter, request *http.Request) {
 		return
 	}
 	writer.Header().Set("Remote-User", "session")
+	writer.Header().Set("Authorization", "Bearer session")
+	writer.Header().Set("X-Team", "session")
 }

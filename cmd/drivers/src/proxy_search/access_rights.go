@@ -71,7 +71,7 @@ func (e accessEntry) isInside(outer accessEntry) bool {
 func (v visitor) failedCondition(entries []accessEntry, document string) string {
 	for _, e := range entries {
 		isLifted := slices.ContainsFunc(entries, func(other accessEntry) bool {
-			return other.condition == "public" && other.covers(document) && !e.isInside(other)
+			return other.condition == "public" && other.covers(document) && other.isInside(e) && !e.isInside(other)
 		})
 		isListed := slices.Contains(e.values, v.source.network)
 		passes := map[string]bool{

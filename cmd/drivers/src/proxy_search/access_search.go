@@ -124,6 +124,9 @@ func (s *accessSearch) checkOrigin(h *accessHost, a attempt, seen view) (kinds [
 		if a.token != "" && strings.Contains(text, a.token) {
 			kinds = append(kinds, "token at the origin")
 		}
+		if request.list("Remote-User") == "session" && (request.list("Authorization") != "Bearer session" || request.list("X-Team") != "session") {
+			kinds = append(kinds, "header of the auth server lost")
+		}
 		isTrueName := map[string]bool{"": true, "user0": a.isUser, "user1": a.isUser, "session": a.hasSession}
 		if strings.Contains(text, forgedIdentity) || !isTrueName[request.list("Remote-User")] {
 			kinds = append(kinds, "forged identity at the origin")

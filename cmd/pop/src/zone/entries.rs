@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use pop_config::internal::with_shared_access;
 use pop_node::config::{Config, Zone, ZonePolicies, ZonePolicy};
 use pop_rpc::{AccessEntry, AccessList, Error, ErrorCode, ListedEntry};
-use pop_serving::internal::{AccessEdit, AccessRules};
+use pop_serving::internal::{AccessEdit, AccessRule, AccessRules};
 
 use super::{change_zones, find_daemon, usage_error};
 use crate::context::Context;
@@ -24,6 +24,38 @@ pub(crate) async fn find_own_zone(name: &str, context: &Context) -> Result<Optio
         .find(is_named)
         .or_else(|| config.zones.iter().find(has_alias))
         .map(|zone| zone.name().to_owned()))
+}
+
+/// Fails if a new entry would match no request to the zone that a command names, and so leave open what it is meant to close.
+pub(crate) async fn check_reach(
+    name: &str,
+    host: &str,
+    entry: &AccessEntry,
+    context: &Context,
+) -> Result<(), Error> {
+    let zones = zones_of(&super::rule::settings_in_use(context).await?, host);
+    // The change itself reports an invalid entry.
+    let rules = AccessRules::new(std::slice::from_ref(entry)).unwrap_or_default();
+    let Some(example) = rules.all().first().and_then(|rule| better_pattern(rule, name, &zones)) else {
+        return Ok(());
+    };
+    let error = Error::new(ErrorCode::Usage, format!("{} matches no request to {name}", entry.path));
+    Err(error.with_hint(format!("write the whole path, like '{example}'")))
+}
+
+/// Returns an example of a pattern for the named zone, if a rule cannot match there.
+fn better_pattern(rule: &AccessRule, name: &str, zones: &[(Zone, ZonePolicy)]) -> Option<String> {
+    if let [(zone, policy)] = zones
+        && policy.is_registry()
+    {
+        return (!rule.reaches_registry(zone.name())).then(|| "/v2/team/*".to_owned());
+    }
+    let name = name.trim_end_matches('/');
+    let (zone, _) = zones.iter().find(|(zone, _)| {
+        name.contains('/') && zone.label().trim_end_matches('/').eq_ignore_ascii_case(name)
+    })?;
+    (!rule.reaches_below(zone.path()))
+        .then(|| format!("{}{}", zone.path().trim_end_matches('/'), rule.entry.path))
 }
 
 /// Changes the entry for a path in the zones of a host that have it. A new one goes to the zone with the shortest path.
@@ -57,11 +89,16 @@ pub(crate) async fn change(
         } else {
             zones.truncate(1)
         }
+        let mut outcomes = Vec::new();
         for (zone, mut policy) in zones {
-            edit.apply(&mut policy.access, entry.clone())?;
+            // Only one of the zones may have the condition that is removed.
+            match edit.apply(&mut policy.access, entry.clone()) {
+                Err(error) if error.code != ErrorCode::NotFound => return Err(error),
+                outcome => outcomes.push(outcome),
+            }
             config.zone_policy.set(&zone.label(), policy).map_err(|error| usage_error(&error))?;
         }
-        Ok(())
+        outcomes.into_iter().reduce(Result::or).unwrap_or(Ok(()))
     };
     change_zones(daemon.as_ref(), context, change).await
 }

@@ -16,7 +16,6 @@ use crate::paths::command_for;
 
 /// Runs `pop zone sign`.
 pub(super) async fn run(text: &str, lifetime: HumanDuration, context: &Context) -> Result<(), Error> {
-    // The parser escapes a URL as browsers do, and the signature covers what they send.
     let full = if text.contains("://") { text.to_owned() } else { format!("https://{text}") };
     let is_web = |url: &Url| matches!(url.scheme(), "http" | "https") && !text.starts_with('/');
     let url = Url::parse(&full).ok().filter(is_web).ok_or_else(|| {
@@ -32,7 +31,7 @@ pub(super) async fn run(text: &str, lifetime: HumanDuration, context: &Context) 
         SigningKeys::read(&key_file(context).await?).map_err(|why| Error::new(ErrorCode::BadInput, why))?;
     let expires = unix_seconds().saturating_add(lifetime.as_duration().as_secs());
     let host = url.host_str().unwrap_or_default().trim_end_matches('.');
-    let target = keys.sign(host, &url[Position::BeforePath..Position::AfterQuery], expires);
+    let target = keys.sign(host, &normalize(&url[Position::BeforePath..Position::AfterQuery]), expires);
     let signed = format!("{}{target}{}", &url[..Position::BeforePath], &url[Position::AfterQuery..]);
     context.output.show(&json!({ "url": signed, "expires_s": expires }), |_| signed.clone());
     Ok(())
@@ -68,4 +67,39 @@ pub(super) async fn confirm_end(label: &str, context: &Context) -> Result<(), Er
     }
     Err(Error::new(ErrorCode::Refused, format!("{label} was not changed"))
         .with_hint("to keep the signed URLs, repeat the command with --signed"))
+}
+
+/// Returns a path with its query in the normal form of RFC 3986. Clients change other forms, and the signature covers what they send.
+fn normalize(target: &str) -> String {
+    let is_unreserved = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
+    let mut normal = String::new();
+    let mut at = 0;
+    while let Some(&first) = target.as_bytes().get(at) {
+        let digits = target.get(at + 1..at + 3).filter(|digits| first == b'%' && !digits.starts_with('+'));
+        let escaped = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
+        let byte = escaped.unwrap_or(first);
+        if is_unreserved(byte) || b"/?:@!$&'()*+,;=".contains(&first) {
+            normal.push(byte.into());
+        } else {
+            normal += &format!("%{byte:02X}");
+        }
+        at += if escaped.is_some() { 3 } else { 1 };
+    }
+    normal
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_signed_target_has_no_character_that_clients_escape_or_unescape() {
+        for (target, expected) in [
+            ("/a|b^[1].txt?c[]={`}", "/a%7Cb%5E%5B1%5D.txt?c%5B%5D=%7B%60%7D"),
+            ("/%7e%c3%a4/100%+1%", "/~%C3%A4/100%25+1%25"),
+            ("/a%2Fb%20(1)?c=d+e&f=%26", "/a%2Fb%20(1)?c=d+e&f=%26"),
+        ] {
+            assert_eq!(normalize(target), expected);
+        }
+    }
 }

@@ -1,5 +1,6 @@
 //! Access entries, users and budgets, on real nodes.
 
+mod changes;
 mod members;
 mod sequences;
 mod sites;

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use pop_rpc::AccessEntry;
 use pop_serving::internal::{AccessRules, MAX_ENTRIES};
 
-use super::{ZonePolicies, ZonePolicy, ZonePolicyError, mistake};
+use super::{ZonePolicies, ZonePolicy, ZonePolicyError, mistake, published_options};
 use crate::zone::{Zone, matches_wildcard};
 
 /// What other members see instead of the URL for forward auth. It is never dialled.
@@ -61,6 +61,15 @@ pub(super) fn without_auth_url(entry: &AccessEntry) -> AccessEntry {
     entry
 }
 
+/// Returns the size of the options in the record of a zone. Entries with long lists have further records.
+pub(super) fn published_size(policy: &ZonePolicy) -> usize {
+    let mut options = published_options(policy);
+    if AccessRules::has_long_lists(&policy.access) {
+        options["access"] = u64::MAX.into();
+    }
+    options.to_string().len()
+}
+
 pub(super) fn check(policy: &ZonePolicy) -> Result<(), ZonePolicyError> {
     if let Some(text) = policy.protect.as_ref().filter(|_| budget_percent(policy).is_none()) {
         return Err(mistake(
@@ -70,6 +79,9 @@ pub(super) fn check(policy: &ZonePolicy) -> Result<(), ZonePolicyError> {
     }
     if policy.access.len() > MAX_ENTRIES {
         return Err(mistake("access", format!("a host can have at most {MAX_ENTRIES} entries")));
+    }
+    if policy.cluster {
+        AccessRules::check_shared_size(&policy.access).map_err(|why| mistake("access", why))?;
     }
     if policy.s3 && policy.access.iter().any(|entry| entry.forward_auth.is_some()) {
         return Err(mistake(

@@ -9,7 +9,7 @@ use pop_serving::internal::is_host_name;
 
 use super::fingerprint::parse_fingerprint;
 use super::rule::{check_header_changes, parse_header};
-use super::{ZonePolicy, ZonePolicyError, mirror, mistake, published_options, request_headers};
+use super::{ZonePolicy, ZonePolicyError, mirror, mistake, request_headers};
 use crate::zone::{Zone, is_host_pattern};
 
 /// The maximum number of further origins. A request can wait for each of them.
@@ -66,7 +66,7 @@ impl ZonePolicy {
         if self.rules.len() > MAX_RULES {
             return Err(mistake("rules", format!("a zone can have at most {MAX_RULES}")));
         }
-        if self.cluster && published_options(self).to_string().len() > MAX_PUBLISHED {
+        if self.cluster && super::access::published_size(self) > MAX_PUBLISHED {
             let why = format!(
                 "the aliases, headers, access entries and rules have more than {MAX_PUBLISHED} bytes; remove some"
             );

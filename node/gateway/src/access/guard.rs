@@ -9,7 +9,7 @@ use http::{HeaderMap, StatusCode};
 use pop_limiter::{RateLimiter, client_network, is_public_address};
 use pop_rpc::AccessEntry;
 use pop_serving::internal::{AccessRule, AccessRules, ClientOrigin, SpelledPath};
-use tokio_util::sync::CancellationToken;
+use tokio::sync::watch;
 
 use super::login_page;
 use super::users::{AccessSources, AccessUser, sent_tokens};
@@ -52,11 +52,11 @@ pub struct AccessGuard {
     /// Its users.
     pub realm: Realm,
     /// Its entries.
-    pub rules: AccessRules,
+    pub rules: Arc<AccessRules>,
     /// Whether an entry is missing or unknown, so that nothing is served.
     pub is_closed: bool,
-    /// Cancelled when the restrictions change, which ends the open streams.
-    pub(crate) outdated: CancellationToken,
+    /// The entries of the newest guard of its site or zone, which the open streams must pass too.
+    pub(super) latest: watch::Sender<Arc<AccessRules>>,
     /// In the order of the rules.
     states: Vec<Arc<EntryState>>,
     addresses: Arc<Mutex<AddressRun>>,
@@ -81,7 +81,7 @@ impl AccessGuard {
     pub fn new(realm: Realm, entries: Option<&[AccessEntry]>, previous: &Self) -> Self {
         let rules = entries.and_then(|entries| AccessRules::new(entries).ok());
         let is_closed = rules.is_none();
-        let rules = rules.unwrap_or_default();
+        let rules = Arc::new(rules.unwrap_or_default());
         let state_of = |rule: &AccessRule| {
             let known = previous.entries().zip(&previous.states).find(|(old, _)| **old == rule.entry);
             let limiter = || rule.rate.map(|rate| RateLimiter::per_period(rate.count, rate.period));
@@ -92,15 +92,12 @@ impl AccessGuard {
         };
         let states = rules.all().iter().map(state_of).collect();
         let addresses = Arc::clone(&previous.addresses);
-        let mut guard =
-            Self { realm, rules, is_closed, outdated: previous.outdated.clone(), states, addresses };
-        let lacks = |guard: &Self, entry: &AccessEntry| guard.entries().all(|other| other != entry);
-        if guard.entries().any(|entry| entry.restricts() && lacks(previous, entry))
-            || previous.entries().any(|entry| entry.public && lacks(&guard, entry))
-        {
-            std::mem::take(&mut guard.outdated).cancel();
-        }
-        guard
+        let latest = previous.latest.clone();
+        latest.send_if_modified(|known| {
+            let old = std::mem::replace(known, Arc::clone(&rules));
+            old.all().iter().map(|rule| &rule.entry).ne(rules.all().iter().map(|rule| &rule.entry))
+        });
+        Self { realm, rules, is_closed, latest, states, addresses }
     }
 
     /// Returns the entries.
@@ -176,10 +173,9 @@ impl AccessGuard {
         if rules.is_empty() {
             return Ok(());
         }
-        let address = visitor.client.to_canonical();
+        let mut client = client_origin(visitor);
+        let ClientOrigin { address, is_proxy, .. } = client;
         self.note_address(address);
-        let is_proxy = !visitor.is_address_known && !is_public_address(address);
-        let mut client = ClientOrigin { address, country: None, is_proxy };
         if rules.iter().any(|(_, rule)| rule.has_countries()) {
             let geo = sources.geo.as_ref().filter(|geo| geo.is_loaded());
             client.country =
@@ -259,6 +255,16 @@ impl AccessGuard {
         self.count_refusal(index);
         error.is_declined = true;
         error
+    }
+}
+
+/// Returns where a visitor comes from, without the country.
+pub(super) fn client_origin(visitor: &Visitor) -> ClientOrigin {
+    let address = visitor.client.to_canonical();
+    ClientOrigin {
+        address,
+        country: None,
+        is_proxy: !visitor.is_address_known && !is_public_address(address),
     }
 }
 

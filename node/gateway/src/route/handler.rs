@@ -40,6 +40,9 @@ pub trait HostHandler: Send + Sync + 'static {
         false
     }
 
+    /// Sets the headers that the owner wants in each response for a path, for the refusal of a filter.
+    fn set_owner_headers(&self, _path: &str, _headers: &mut http::HeaderMap) {}
+
     /// Returns the refusal of a filter in the handler's own form, if its clients need that to show the message.
     fn refusal(
         &self,

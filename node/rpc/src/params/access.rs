@@ -25,6 +25,9 @@ pub struct AccessEntry {
     pub rate: Option<String>,
     /// The URL of a server that decides about each request. Only for zones.
     pub forward_auth: Option<String>,
+    /// Further headers that the origin gets from the answer of that server, and never from a visitor.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub auth_headers: Vec<String>,
 }
 
 impl AccessEntry {
@@ -51,6 +54,7 @@ impl fmt::Display for AccessEntry {
             list("deny", &self.deny),
             list("rate", self.rate.as_slice()),
             list("forward_auth", self.forward_auth.as_slice()),
+            list("auth_headers", &self.auth_headers),
         ];
         f.write_str(&options.into_iter().flatten().collect::<Vec<_>>().join(", "))
     }
@@ -76,7 +80,7 @@ params! {
         ..new()
         /// Whether it replaces these options instead.
         pub replace: Option<bool>,
-        /// Whether the entry with its path is removed instead.
+        /// Whether its options are removed instead, or the whole entry if it has none.
         pub remove: Option<bool>,
     }
 

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use http::Uri;
+use http::{HeaderName, Uri};
 use ipnet::IpNet;
 use pop_dns::internal::Country;
 use pop_rpc::AccessEntry;
@@ -14,6 +14,9 @@ use crate::path_pattern::{PathPattern, RulePath};
 
 /// The maximum length of a pattern in bytes.
 const MAX_PATH: usize = 256;
+/// The headers with which the node frames, routes or describes a request, or which the auth server needs from the visitor.
+const RESERVED_HEADERS: &str = "cdn-loop connection content-encoding content-length content-type cookie expect host te \
+    trailer transfer-encoding upgrade x-forwarded-for x-forwarded-host x-forwarded-proto";
 
 /// A valid entry.
 #[derive(Debug)]
@@ -65,6 +68,7 @@ impl AccessRule {
             return Err("a public path cannot also have a login or forward auth".to_owned());
         }
         entry.forward_auth.as_deref().map(check_url).transpose()?;
+        entry.auth_headers.iter().try_for_each(|name| check_auth_header(name))?;
         let groups = |texts: &[String]| {
             texts.iter().map(|text| ClientGroup::parse(text)).collect::<Result<Vec<_>, _>>()
         };
@@ -89,15 +93,27 @@ impl AccessRule {
 
     /// Returns whether the pattern matches a path that all origins read alike. `/*.css` does not match `/a.php/b.css`.
     pub fn matches_plainly(&self, path: &SpelledPath<'_>) -> bool {
+        // An origin that cuts or shortens a name after the start of the wildcard still reads a matching path.
+        let is_below = |start| self.entry.path.ends_with('*') && self.pattern.matches(&RulePath::new(start));
         let matches_by_ending = self.entry.path.split_once('*').filter(|(_, ending)| !ending.is_empty());
         self.pattern.matches(path.as_sent())
-            && path.is_plain()
+            && (path.is_plain() || path.before_delimiter().is_some_and(is_below))
             && matches_by_ending.is_none_or(|(start, _)| !path.passes_script(start.matches('/').count()))
     }
 
     /// Returns whether the pattern can match a path with a prefix, which ends with a slash.
     pub fn reaches_below(&self, prefix: &str) -> bool {
         PathPattern::parse_for_zone(&format!("{prefix}*")).is_ok_and(|below| self.pattern.overlaps(&below))
+    }
+
+    /// Returns whether the pattern can match a request to the mirror of a registry, which has the path of its origin.
+    pub fn reaches_registry(&self, registry: &str) -> bool {
+        let path = &self.entry.path;
+        let ends_like_request = path.contains('*')
+            || matches!(path.as_str(), "/v2/" | "/v2/_catalog")
+            || matches!(path.rsplit('/').nth(1), Some("manifests" | "blobs" | "tags" | "referrers"));
+        let names_registry = registry.contains('.') && path.starts_with(&format!("/v2/{registry}"));
+        self.reaches_below("/v2/") && ends_like_request && !names_registry
     }
 
     pub(super) fn covers(&self, other: &Self) -> bool {
@@ -174,6 +190,18 @@ fn parse_pattern(text: &str) -> Result<PathPattern, String> {
         return Ok(pattern);
     };
     Err(format!("the path {text:?} {why}"))
+}
+
+fn check_auth_header(text: &str) -> Result<(), String> {
+    let name = HeaderName::try_from(text).map_err(|_| format!("invalid header name {text:?}"))?;
+    let plain = name.as_str().replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
+    if plain == "authorization" {
+        return Err("the origin always gets the Authorization of the auth server; leave it out".to_owned());
+    }
+    if RESERVED_HEADERS.split(' ').any(|reserved| reserved == plain) {
+        return Err(format!("an auth server cannot set the header {text}"));
+    }
+    Ok(())
 }
 
 fn check_url(text: &str) -> Result<(), String> {

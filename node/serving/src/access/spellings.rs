@@ -13,6 +13,8 @@ use crate::path_pattern::RulePath;
 const DECODINGS: usize = 3;
 /// The number of readings above which a path counts as any path.
 const MAX_READINGS: usize = 64;
+/// The characters of file names at which some origins end a segment or the path.
+const DELIMITERS: [&str; 6] = [";", "%3B", "%3b", "%3F", "%3f", "%23"];
 
 /// The path of a request. What follows from it is computed when it is first needed.
 pub struct SpelledPath<'a> {
@@ -40,6 +42,15 @@ impl<'a> SpelledPath<'a> {
             && !decoded.contains("//")
             && !decoded.to_ascii_lowercase().contains("%u")
             && decoded.split('/').all(|name| name.is_empty() || !trim_name(name).is_empty())
+    }
+
+    /// Returns its start before the first `;`, `?` or `#`, if it is plain but for these and none hides a dot segment.
+    pub(super) fn before_delimiter(&self) -> Option<&'a str> {
+        let start =
+            &self.raw[..DELIMITERS.into_iter().filter_map(|delimiter| self.raw.find(delimiter)).min()?];
+        let masked =
+            DELIMITERS.into_iter().fold(self.raw.to_owned(), |path, delimiter| path.replace(delimiter, "_"));
+        (SpelledPath::new(&masked).is_plain() && self.readings().is_some()).then_some(start)
     }
 
     /// Returns whether it goes on after a name with an extension, which begins after at least this number of slashes.

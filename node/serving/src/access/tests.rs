@@ -18,6 +18,7 @@ fn entry(text: &str) -> AccessEntry {
             ("allow", value) => entry.allow.push(value.to_owned()),
             ("deny", value) => entry.deny.push(value.to_owned()),
             ("rate", value) => entry.rate = Some(value.to_owned()),
+            ("header", value) => entry.auth_headers.push(value.to_owned()),
             (_, value) => entry.forward_auth = Some(value.to_owned()),
         }
     }
@@ -45,9 +46,20 @@ fn a_restriction_matches_all_spellings_and_a_public_path_only_the_plain_one() {
         (&["/Ärger/:id/x login"], "/%C3%A4rger/1/X /%C3%84rger/a%2Fb/x", "/%C3%A4rger/x"),
         (
             &["/* login", "/s/* public"],
-            "/s /S/a /s/../a /s/%2e%2e/a /s/%252e%252e/a /s/a%2Fb /s/a;b //s/a /s/a%5Cb /s/%c0%ae",
+            "/s /S/a /s/../a /s/%2e%2e/a /s/%252e%252e/a /s/a%2Fb /s;a/b //s/a /s/a%5Cb /s/%c0%ae",
             "/s/ /s/a%20b.jpg /s/100%25",
         ),
+        (
+            &["/* login", "/s/* public", "/*.css public", "/u/:n/p/* public"],
+            "/s/..;a/b /s/..%3F /s/%23/..%3Ba /s/a;%2Fb /a%3F.css /a;.css /u/a%23/p/b",
+            "/s/a%20%2312.pdf /s/%233/a%3F /s/a;b",
+        ),
+        (
+            &["/* login", "/*.jpg public", "/own/* login", "/own/s/*.jpg public"],
+            "/own/a.jpg",
+            "/a.jpg /own/s/a.jpg",
+        ),
+        (&["/*.php login", "/s/* public"], "/s/a.php", "/s/a"),
         (&["/* login", "/s/* public", "/s/own/* login"], "/s/own/a /s/OWN", "/s/a"),
         (
             &["/* login", "/*.css public", "/i.php/*.js public"],
@@ -94,6 +106,9 @@ fn an_addition_keeps_the_conditions_of_its_path_and_a_mistake_changes_nothing() 
         "/a allow=10.0.0.0/33",
         "/a rate=0/s",
         "/a rate=10",
+        "/a login header=X-User",
+        "/a auth=http://a/ header=Content_Length",
+        "/a auth=http://a/ header=a:b",
         "/a auth=localhost:1",
         "/a auth=http://a:b@c/",
         "/a auth=http://a:99999/",
@@ -101,6 +116,41 @@ fn an_addition_keeps_the_conditions_of_its_path_and_a_mistake_changes_nothing() 
         assert!(AccessEdit::Add.apply(&mut entries, entry(wrong)).is_err(), "{wrong}");
     }
     assert_eq!(entries, [entry("/* login allow=DE allow=FR rate=1/s")]);
+}
+
+#[test]
+fn a_removal_ends_only_the_conditions_that_it_names() {
+    for (old, named, expected) in [
+        ("/* login deny=DE deny=FR", "/* deny=de", Some(&["/* login deny=FR"][..])),
+        ("/* login rate=1/s", "/* login", Some(&["/* rate=1/s"])),
+        ("/* login auth=http://a/ header=a", "/* auth=http://a/", Some(&["/* login"])),
+        ("/* allow=DE allow=FR", "/* allow=FR", Some(&["/* allow=DE"])),
+        ("/* deny=DE", "/* deny=DE", Some(&[])),
+        ("/* deny=DE rate=1/s", "/*", Some(&[])),
+        ("/* login", "/*", Some(&[])),
+        ("/* login deny=DE", "/*", None),
+        ("/* allow=DE rate=1/s", "/*", None),
+        ("/* allow=DE", "/* allow=DE", None),
+        ("/* deny=DE", "/* deny=DE deny=FR", None),
+    ] {
+        let mut entries = vec![entry(old)];
+        let outcome = AccessEdit::Remove.apply(&mut entries, entry(named));
+        assert_eq!(outcome.is_ok(), expected.is_some(), "{old} - {named}");
+        assert_eq!(entries, Vec::from_iter(expected.unwrap_or(&[old]).iter().copied().map(entry)));
+    }
+}
+
+#[test]
+fn only_the_paths_at_its_origin_reach_a_registry() {
+    for (paths, expected) in [
+        ("/* /v2/* /v2/team/* /v2/team/app/manifests/1 /v2/_catalog", true),
+        ("/team/* /docker.io/team/* /v2/docker.io/team/* /v2/team/app /v2/team/", false),
+    ] {
+        for path in paths.split(' ') {
+            let rule = AccessRule::parse(entry(&format!("{path} login"))).unwrap();
+            assert_eq!(rule.reaches_registry("docker.io"), expected, "{path}");
+        }
+    }
 }
 
 proptest! {

@@ -13,8 +13,8 @@ use pop_serving::internal::SpelledPath;
 use super::connection::Reach;
 use super::exchange::{RequestBody, exchange};
 use super::pool::PoolKey;
-use super::{OriginClient, clean};
-use crate::access::{is_identity, remove_identity};
+use super::{OriginClient, clean, set_client_address};
+use crate::access::{is_identity_for, remove_identity};
 use crate::failure::Failure;
 use crate::request::ZoneRequest;
 use crate::rules::fields;
@@ -41,9 +41,10 @@ impl OriginClient {
         let zone = std::sync::Arc::clone(&request.zone);
         let rules = &zone.access.rules;
         if rules.login_rule(&SpelledPath::new(request.target.path())).is_none() {
-            remove_identity(&mut request.headers);
+            remove_identity(&zone.access, &mut request.headers);
         }
         let mut cookies = Vec::new();
+        let mut authorization = None;
         for (index, url) in rules.auth_servers(request.target.path()) {
             let answer = tokio::time::timeout(TIMEOUT, self.ask(request, url)).await;
             let answer = answer.unwrap_or_else(|_| Err(format!("no answer within {} s", TIMEOUT.as_secs())));
@@ -58,12 +59,16 @@ impl OriginClient {
                 }
                 return Ok(AuthVerdict::Refused(answer.map(Body::from)));
             }
-            let identity = answer.headers().iter().filter(|(name, _)| is_identity(name));
+            let identity = answer.headers().iter().filter(|(name, _)| is_identity_for(&zone.access, name));
             request
                 .headers
                 .extend(identity.map(|(name, value)| (name.clone(), value.clone())).collect::<HeaderMap>());
+            let granted = answer.headers().get(header::AUTHORIZATION).filter(|value| !value.is_empty());
+            authorization = granted.cloned().or(authorization);
             cookies.extend(answer.headers().get_all(header::SET_COOKIE).iter().cloned());
         }
+        // Only now, because each server checks the visitor's own.
+        request.headers.extend(authorization.map(|value| (header::AUTHORIZATION, value)));
         Ok(AuthVerdict::Admitted(cookies))
     }
 
@@ -81,6 +86,9 @@ impl OriginClient {
         {
             headers
                 .insert(name, HeaderValue::from_bytes(value.as_bytes()).map_err(|error| error.to_string())?);
+        }
+        if let Some(name) = &request.zone.client_address_header {
+            set_client_address(headers, name);
         }
         let client = self
             .client(PoolKey::plain(Reach::of(&request.zone)))

@@ -94,7 +94,7 @@ impl ClusterZones {
         let mut added = Vec::new();
         for (key, publication) in wanted {
             let old = known.remove(&key);
-            let value = serde_json::to_vec(&publication).unwrap_or_default();
+            let value = publication.to_value();
             let hash = Some(short_hash(&value));
             let old_hash = old.as_ref().map(|old| short_hash(&old.value));
             if old_hash == hash {
@@ -102,9 +102,10 @@ impl ClusterZones {
                 continue;
             }
             let is_known = self.published(&key) == old_hash;
-            match (old.as_deref().and_then(Holder::parse), to_zone(&publication).filter(|_| is_known)) {
+            let old_zone = old.as_deref().and_then(|old| Holder::parse(records, old));
+            match (&old_zone, to_zone(&publication).filter(|_| is_known)) {
                 (Some(old), Some(new)) => {
-                    restrictions::on_change(records, &old, &new).await.map_err(failed)?
+                    restrictions::on_change(records, old, &new).await.map_err(failed)?
                 }
                 (_, new) => added.extend(new),
             }
@@ -115,12 +116,15 @@ impl ClusterZones {
             }
             records.put(&key, value).await.map_err(failed)?;
             self.set_published(&key, hash);
+            if let Some(old) = &old_zone {
+                restrictions::drop_long_entries(records, old).await.map_err(failed)?;
+            }
             has_changed = true;
         }
         for (key, old) in &known {
             records.delete(key).await.map_err(failed)?;
             if self.set_published(key, None) == Some(short_hash(&old.value))
-                && let Some(removed) = Holder::parse(old)
+                && let Some(removed) = Holder::parse(records, old)
             {
                 restrictions::on_removal(records, &removed).await.map_err(failed)?;
             }

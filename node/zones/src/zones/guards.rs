@@ -14,6 +14,8 @@ pub struct GuardedZone {
     pub zone: Zone,
     /// Whether only other members hold it.
     pub is_remote: bool,
+    /// Whether it needs signed URLs.
+    pub is_signed: bool,
     /// Why the last request for forward auth got no answer.
     pub auth_error: Option<String>,
     /// Its public paths that the login of another member closes.
@@ -30,6 +32,7 @@ pub fn guarded_zones(zones: &Zones) -> Vec<GuardedZone> {
         .map(|zone| GuardedZone {
             zone: zone.config.clone(),
             is_remote: zone.is_remote(),
+            is_signed: zone.policy.signed,
             auth_error: zone.state.auth_error.lock().clone(),
             ignored_public_paths: zone
                 .policy

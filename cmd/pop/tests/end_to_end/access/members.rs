@@ -94,7 +94,7 @@ fn a_login_outlasts_a_removal_by_a_member_that_has_missed_it() {
         pop(node, &format!("zone add a.example --origin {} --cluster", origin.url()));
     }
     home.stop().unwrap();
-    pop(&us, "access add a.example /* --login");
+    pop(&us, &format!("access add a.example /* --login --deny {}", super::changes::long_list()));
     us.stop().unwrap();
     eu.stop().unwrap();
     home.start_daemon().unwrap();

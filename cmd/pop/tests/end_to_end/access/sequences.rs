@@ -33,6 +33,8 @@ enum Step {
 /// What the operators have asked for.
 #[derive(Debug, Default)]
 struct Model {
+    /// Whether the login comes with more networks than fit into a record.
+    has_long_list: bool,
     /// The members with a zone, those among them that publish it, and those with the login in their settings.
     with_zone: BTreeSet<usize>,
     holders: BTreeSet<usize>,
@@ -68,6 +70,9 @@ impl Model {
 fn apply(step: Step, at: usize, nodes: &mut [Node], origin: &str, model: &mut Model) {
     let has_zone = model.with_zone.contains(&at);
     let had_holders = !model.holders.is_empty();
+    let list =
+        if model.has_long_list { format!(" --deny {}", super::changes::long_list()) } else { String::new() };
+    let entry = format!("a.example /own/* --login{list}");
     let node = &mut nodes[at];
     let mut add = |options: &str| {
         let added = pop(node, &format!("zone add a.example --origin {origin}{options}"));
@@ -80,10 +85,10 @@ fn apply(step: Step, at: usize, nodes: &mut [Node], origin: &str, model: &mut Mo
         Step::PublishPath if !has_zone => add("/own/ --path /own/ --cluster"),
         Step::AddOwnZone if !has_zone => add(""),
         Step::Restrict if has_zone => {
-            pop(node, "access add a.example /own/* --login");
+            pop(node, &format!("access add {entry}"));
             model.with_login.insert(at);
         }
-        Step::Unrestrict if model.with_login.remove(&at) => drop(pop(node, "access rm a.example /own/*")),
+        Step::Unrestrict if model.with_login.remove(&at) => drop(pop(node, &format!("access rm {entry}"))),
         Step::RemoveZone if has_zone => match node.call(&["zone", "rm", "a.example"]) {
             Ok(_) => model.remove_zone(at),
             Err(refusal) => assert_eq!(refusal.code, Some(6)),
@@ -117,11 +122,11 @@ fn apply(step: Step, at: usize, nodes: &mut [Node], origin: &str, model: &mut Mo
         .collect();
 }
 
-fn run(steps: impl IntoIterator<Item = (usize, Step)>) {
+fn run(steps: impl IntoIterator<Item = (usize, Step)>, has_long_list: bool) {
     let (origin, _) = start_origin();
     let first = Node::start(&GATEWAY).unwrap();
     let mut nodes = [join(&first, "eu", &GATEWAY), join(&first, "us", &GATEWAY), first];
-    let mut model = Model::default();
+    let mut model = Model { has_long_list, ..Model::default() };
     nodes.iter().for_each(|node| wait_for_members(node, MEMBERS));
     for (at, step) in steps {
         eprintln!("({at}, {step:?}),");
@@ -142,27 +147,30 @@ fn run(steps: impl IntoIterator<Item = (usize, Step)>) {
 #[test]
 fn a_login_outlasts_its_zone_and_its_holder_until_another_holder_removes_it() {
     use Step::*;
-    run([
-        (0, Publish),
-        (1, PublishPath),
-        (0, Restrict),
-        (0, Unrestrict),
-        (1, Restrict),
-        (1, ReplaceMember),
-        (0, Restart),
-        (0, Restrict),
-        (0, Unrestrict),
-        (2, Publish),
-        (2, Restrict),
-        (2, EmptySettings),
-        (0, RemoveZone),
-        (1, Publish),
-        (0, AddOwnZone),
-        (1, Restrict),
-        (1, ReplaceMember),
-        (0, Restart),
-        (2, Publish),
-    ]);
+    run(
+        [
+            (0, Publish),
+            (1, PublishPath),
+            (0, Restrict),
+            (0, Unrestrict),
+            (1, Restrict),
+            (1, ReplaceMember),
+            (0, Restart),
+            (0, Restrict),
+            (0, Unrestrict),
+            (2, Publish),
+            (2, Restrict),
+            (2, EmptySettings),
+            (0, RemoveZone),
+            (1, Publish),
+            (0, AddOwnZone),
+            (1, Restrict),
+            (1, ReplaceMember),
+            (0, Restart),
+            (2, Publish),
+        ],
+        true,
+    );
 }
 
 #[test]
@@ -186,6 +194,6 @@ fn no_generated_sequence_opens_a_host_or_keeps_it_closed() {
         eprintln!("seed {seed}");
         let numbers = random_bytes(STEPS, seed).into_iter().map(usize::from);
         let steps = numbers.map(|number| (number % MEMBERS, kinds[number / MEMBERS % kinds.len()]));
-        run([(0, Publish)].into_iter().chain(steps));
+        run([(0, Publish)].into_iter().chain(steps), seed % 2 == 0);
     }
 }

@@ -140,7 +140,7 @@ fn two_members_that_change_one_path_without_knowing_of_each_other_lose_no_condit
         };
         wait_for("both entries", TIMEOUT, || Ok((both() == [401, 403]).then_some(()))).unwrap();
     }
-    pop(&home, "access rm a.example /*");
+    pop(&home, "access rm a.example /* --login --deny 192.0.2.1");
     assert_eq!(visit(&eu, "a.example/", &["x-forwarded-for: 192.0.2.1"]).text(), "page");
 }
 

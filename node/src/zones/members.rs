@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use http::{Request, Response};
+use http::{Method, Request, Response};
 use http_body_util::BodyExt;
 use pop_config::Config;
 use pop_gateway::hosts::Body;
@@ -52,10 +52,11 @@ pub(super) fn serve(node: &NodeState) {
     links.serve(SERVICE, move |request| {
         let zones = zones.clone();
         let draining = draining.clone();
+        let method = request.method().clone();
         let request = with_asker(request).map(drop);
         async move {
             let response = zones.respond_to_member(request).await;
-            Ok(to_member_response(response, draining))
+            Ok(to_member_response(&method, response, draining))
         }
     });
     let zones = node.cluster_zones.clone();
@@ -63,18 +64,20 @@ pub(super) fn serve(node: &NodeState) {
     links.serve(HOLDER_SERVICE, move |request| {
         let zones = zones.clone();
         let draining = draining.clone();
+        let method = request.method().clone();
         let request = with_asker(request).map(Body::new);
         async move {
             let response = zones.respond_as_holder(request).await?;
-            Ok(to_member_response(response, draining))
+            Ok(to_member_response(&method, response, draining))
         }
     });
     let roster = node.roster.clone();
     let draining = links.draining();
     links.serve(DETOUR_SERVICE, move |request| {
         let draining = draining.clone();
+        let method = request.method().clone();
         let response = detours::pass_on(roster.clone(), request);
-        async move { Ok(to_member_response(response.await?.map(Body::new), draining)) }
+        async move { Ok(to_member_response(&method, response.await?.map(Body::new), draining)) }
     });
     let roster = node.roster.clone();
     links.serve_calls(REACHES_CALL, move |id| std::future::ready(detours::answer_call(&roster, id)));
@@ -86,11 +89,15 @@ pub(super) fn serve(node: &NodeState) {
 }
 
 /// Prepares a response for a member. Neither a stop nor a restart waits for an endless one.
-fn to_member_response(mut response: Response<Body>, draining: CancellationToken) -> Response<MemberBody> {
-    if is_endless_for_member(&response) {
+fn to_member_response(
+    method: &Method,
+    mut response: Response<Body>,
+    draining: CancellationToken,
+) -> Response<MemberBody> {
+    if is_endless_for_member(method, &response) {
         response.extensions_mut().insert(EndlessResponse);
     }
-    end_endless_on_stop(response, draining).map(to_member_body)
+    end_endless_on_stop(method, response, draining).map(to_member_body)
 }
 
 /// Serves the zones of the other members, and keeps the records of this node's zones. Never returns.

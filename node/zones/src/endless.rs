@@ -3,7 +3,7 @@
 use std::io;
 
 use futures::stream;
-use http::Response;
+use http::{Method, Response};
 use http_body_util::{BodyExt, StreamBody};
 use pop_gateway::hosts::Body;
 use pop_gateway::internal::is_endless;
@@ -13,15 +13,20 @@ use crate::holders::PASS_HEADER;
 use crate::request::MEMBER_HEADER;
 use crate::upstream::PASSED;
 
-/// Returns whether a response to a member is an event stream or an upgraded connection.
-pub fn is_endless_for_member(response: &Response<Body>) -> bool {
-    response.headers().contains_key(PASS_HEADER) || is_endless(response.headers(), response.body())
+/// Returns whether a response to a member is an upgraded connection, or an event stream that its client can ask for again.
+pub fn is_endless_for_member(method: &Method, response: &Response<Body>) -> bool {
+    response.headers().contains_key(PASS_HEADER)
+        || (method == Method::GET && is_endless(response.headers(), response.body()))
 }
 
 /// Makes an event stream or an upgraded connection for a member end when `stop` is cancelled, as the gateway does for its own
 /// clients. Otherwise, one of them would keep the node waiting for the whole drain time, in which it takes no request.
-pub fn end_endless_on_stop(response: Response<Body>, stop: CancellationToken) -> Response<Body> {
-    if !is_endless_for_member(&response) {
+pub fn end_endless_on_stop(
+    method: &Method,
+    response: Response<Body>,
+    stop: CancellationToken,
+) -> Response<Body> {
+    if !is_endless_for_member(method, &response) {
         return response;
     }
     let is_stored = response.headers().get(MEMBER_HEADER).is_some_and(|kind| kind != PASSED);
@@ -49,12 +54,14 @@ mod tests {
     #[tokio::test]
     async fn a_stop_ends_only_event_streams_and_upgraded_connections() {
         let events = ("content-type", "text/event-stream; charset=utf-8");
-        for (kind, headers, expected) in [
-            (PASSED, vec![events], "ends"),
-            (PASSED, vec![("pop-pass", "websocket")], "ends"),
-            (STORED, vec![events], "fails"),
-            (PASSED, vec![events, ("content-length", "100")], "goes on"),
-            (PASSED, vec![("content-type", "text/html")], "goes on"),
+        for (method, kind, headers, expected) in [
+            (Method::GET, PASSED, vec![events], "ends"),
+            (Method::GET, PASSED, vec![("pop-pass", "websocket")], "ends"),
+            (Method::POST, PASSED, vec![events], "goes on"),
+            (Method::POST, PASSED, vec![("pop-pass", "upgrade=tcp")], "ends"),
+            (Method::GET, STORED, vec![events], "fails"),
+            (Method::GET, PASSED, vec![events, ("content-length", "100")], "goes on"),
+            (Method::GET, PASSED, vec![("content-type", "text/html")], "goes on"),
         ] {
             let mut response = Response::builder().header(MEMBER_HEADER, kind);
             for (name, value) in &headers {
@@ -62,9 +69,9 @@ mod tests {
             }
             let chunks = stream::iter([io::Result::Ok("one")]).chain(stream::pending());
             let response = response.body(Body::from_stream(chunks)).unwrap();
-            assert_eq!(is_endless_for_member(&response), expected != "goes on");
+            assert_eq!(is_endless_for_member(&method, &response), expected != "goes on");
             let stop = CancellationToken::new();
-            let mut body = end_endless_on_stop(response, stop.clone()).into_body();
+            let mut body = end_endless_on_stop(&method, response, stop.clone()).into_body();
             assert_eq!(body.frame().await.unwrap().unwrap().into_data().unwrap(), "one");
             assert!(body.frame().now_or_never().is_none());
 
@@ -74,7 +81,7 @@ mod tests {
                 Some(Some(Err(_))) => "fails",
                 Some(Some(Ok(_))) | None => "goes on",
             };
-            assert_eq!(outcome, expected, "{kind} {headers:?}");
+            assert_eq!(outcome, expected, "{method} {kind} {headers:?}");
         }
     }
 }

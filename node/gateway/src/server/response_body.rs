@@ -44,7 +44,7 @@ pub(super) struct ResponseBody {
     trailers: Option<Frame<Bytes>>,
     /// Whether hyper must not learn the length, because HTTP/1.1 has trailers only after chunks.
     is_chunked: bool,
-    /// The shutdown of the server, for an event stream. That has no end to wait for, and its client connects again.
+    /// The shutdown of the server, for the event stream of a GET. That has no end to wait for, and its client connects again.
     stop: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
     /// Set for an event stream or an archive, which give way by their own rules.
     _counted: Option<CountedRequest>,
@@ -114,8 +114,10 @@ impl ResponseBody {
         if is_chunked || has_false_length {
             head.headers.remove(header::CONTENT_LENGTH);
         }
-        let is_endless = length.is_none() && is_endless(&head.headers, &body);
-        let counted = if is_endless {
+        let is_stream = length.is_none() && is_endless(&head.headers, &body);
+        // The events after a POST are one answer, which the client cannot ask for again.
+        let is_endless = is_stream && delivery.method == Method::GET;
+        let counted = if is_stream {
             Some(record.connection_stats().open_streams.enter())
         } else {
             let is_archive = length.is_none() && head.extensions.get::<Archive>().is_some();

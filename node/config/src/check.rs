@@ -220,8 +220,8 @@ impl Config {
     fn check_tls_requirements(&self) -> Result<(), ConfigCheckError> {
         let orders = orders_certificates(self);
         let tls = orders || self.tls_cert_file.is_some();
-        // Variables describe the machine's authority, also before `serve` turns the orders on, and for its check at home.
-        let is_allowed = |key| orders || self.origin(key) == crate::Origin::Environment;
+        // Variables and the file name the authority, also before `serve` turns the orders on, and for its check at home.
+        let is_allowed = |key| orders || self.origin(key) != crate::Origin::Flag;
         let is_saved_on = self.acme == Toggle::On && self.origin("acme") != crate::Origin::Environment;
         check_needs(&[
             (is_saved_on, "acme on", self.gateway_listen.is_some(), "gateway_listen"),

@@ -308,13 +308,16 @@ fn compatible_gateway_settings_are_accepted() {
 }
 
 #[test]
-fn variables_about_the_authority_only_warn_without_orders() {
+fn variables_and_saved_values_about_the_authority_only_warn_without_orders() {
     let existing_file = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
     for (key, value) in [("acme_contact", "mailto:me@example.org"), ("acme_roots_file", existing_file)] {
         let variable = format!("POP_{}", key.to_uppercase());
         let config = read("", &[(variable.as_str(), value)], &[]).unwrap();
         config.check_consistency().unwrap();
         assert_eq!(config.idle_settings()[0].0, key);
+        let saved = read(&format!("{key} = '{value}'"), &[], &[]).unwrap();
+        saved.check_consistency().unwrap();
+        assert_eq!(saved.idle_settings()[0].0, key);
         read("", &[], &[(key, value)]).unwrap().check_consistency().unwrap_err();
     }
 }

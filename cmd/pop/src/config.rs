@@ -6,12 +6,13 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use pop_config::internal::{canonical_value, load_for_start, unset_in_file};
-use pop_node::config::{self, Config, LogLevel, SETTINGS};
+use pop_node::config::{self, Config, LockedConfigFile, LogLevel, SETTINGS};
+use pop_platform::internal::write_edited_file;
 use pop_rpc::{Client, EffectiveConfig, Error, ErrorCode, NoParams};
 use serde_json::{Value, json};
 
 use crate::context::Context;
-use crate::errors::{config_error, daemon_error, write_error};
+use crate::errors::{config_error, daemon_error, file_error, write_error};
 use crate::output::{print_warning, table};
 use crate::paths::to_absolute;
 use crate::reload;
@@ -40,6 +41,9 @@ pub(crate) enum ConfigCommand {
         key: String,
         /// The new value, with its unit, like 20GiB
         value: String,
+        /// Fail and keep the earlier value if the node could not start with the new one
+        #[arg(long)]
+        strict: bool,
     },
     /// Return a setting to its default, and apply that to the running node
     Unset {
@@ -91,8 +95,13 @@ pub(crate) async fn run(command: ConfigCommand, context: &Context) -> Result<(),
                 config.filter(|file| !file.is_empty()).map(|file| to_absolute(file.as_ref())).transpose()?;
             check(file, context).await?;
         }
-        ConfigCommand::Set { key, value } => {
-            config::set_in_file(&config_path(context)?, &key, &value).map_err(|error| write_error(&error))?;
+        ConfigCommand::Set { key, value, strict } => {
+            if strict {
+                set_if_usable(&key, &value, context).await?;
+            } else {
+                config::set_in_file(&config_path(context)?, &key, &value)
+                    .map_err(|error| write_error(&error))?;
+            }
             let setting = SETTINGS.iter().find(|setting| setting.key == key.replace('-', "_"));
             if let Some(warning) = setting.and_then(|setting| setting.warning(&value)) {
                 print_warning(&warning, context.output);
@@ -118,6 +127,24 @@ pub(crate) async fn run(command: ConfigCommand, context: &Context) -> Result<(),
         }
     }
     Ok(())
+}
+
+/// Saves a value, and restores the file if the node could not start with it. The daemon can check only what is saved.
+async fn set_if_usable(key: &str, value: &str, context: &Context) -> Result<(), Error> {
+    let path = config_path(context)?;
+    let file = LockedConfigFile::lock(&path).map_err(|error| write_error(&error))?;
+    file.create_if_missing().map_err(|error| write_error(&error))?;
+    let before = std::fs::read(&path).map_err(|error| file_error(&path, &error))?;
+    file.set(key, value).map_err(|error| write_error(&error))?;
+    let verdict = reload::ask_daemon(context).await.unwrap_or_else(|| {
+        let config = context.load_config()?;
+        pop_node::internal::check_paths_answer(&config)?;
+        pop_node::internal::check_first_start(&context.repo, &config).map_err(|error| daemon_error(&error))
+    });
+    if verdict.is_err() {
+        write_edited_file(&path, &before).map_err(|error| file_error(&path, &error))?;
+    }
+    verdict
 }
 
 /// Warns if no other node can pay the price after a change of this setting.

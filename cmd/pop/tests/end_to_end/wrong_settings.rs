@@ -21,7 +21,7 @@ const REFUSE_ANY_TEXT: &str = "listen announce bootstrap allow_peer block_peer i
     gateway_fetch gateway_fetch_for gateway_fetch_spend gateway_timeout gateway_sell gateway_deny_file
     gateway_allow_file zones zone_policy signing_key_file stale_with_s_maxage gateway_connections gateway_requests
     gateway_requests_per_address gateway_rate upload_token_file upload_limit upload_quota access_log_format
-    access_log_hosts domains acme_contact acme_roots_file acme_eab_id acme_eab_key_file https_redirect tls_cert_file
+    access_log_hosts domains acme_roots_file acme_eab_id acme_eab_key_file https_redirect tls_cert_file
     tls_key_file dashboard_hosts drain shutdown_delay rpc_group rpc_origins update_url log_level log_format
     default_host https_only peer_access alert_url sites acme acme_directory origin_proxy tcp_congestion";
 /// The settings that get the address of another program.
@@ -33,7 +33,7 @@ const FILES: [(&str, &str); 2] =
     [("identity_seed_file", "config.toml"), ("access_log", "missing/access.log")];
 /// The settings that this node does not use, so that no value prevents its start.
 const UNUSED: &str = "geo_file price_rate_path chain_token_file acme_profile acme_storage acme_exclude
-    update_key";
+    acme_contact update_key";
 
 /// The addresses for peers that can be parsed, but have no transport.
 const UNSUPPORTED: &str = "/dns4/localhost/tcp/0 /ip4/127.0.0.1 /ip4/127.0.0.1/udp/0 /ip4/127.0.0.1/udp/0/quic /ip4/127.0.0.1/tcp/0/wss";
@@ -149,6 +149,25 @@ fn no_request_fails_for_a_wrong_value_of_any_setting() {
     node.call(&["config", "check"]).unwrap();
     write_settings(&node, &format!("gateway_listen = '{taken}'\n"));
     assert!(node.call(&["config", "check"]).unwrap_err().assert_code(2).contains("gateway_listen"));
+}
+
+#[test]
+fn a_strict_change_is_saved_only_if_the_node_could_start() {
+    let mut node = start();
+    let other = TcpListener::bind("127.0.0.1:0").unwrap();
+    let taken = other.local_addr().unwrap().to_string();
+    let check = |node: &Node| {
+        let set = |value| node.call(&["config", "set", "--strict", "admin_listen", value]);
+        let saved = || fs::read_to_string(node.repo().join("config.toml")).unwrap();
+        write_settings(node, GOOD);
+        set(&taken).unwrap_err();
+        assert_eq!(saved(), GOOD);
+        set("127.0.0.1:0").unwrap();
+        assert!(saved().contains("admin_listen"));
+    };
+    check(&node);
+    node.stop().unwrap();
+    check(&node);
 }
 
 #[test]

@@ -208,6 +208,7 @@ async fn check_all(node: &NodeState) -> Extended<Diagnosis, DiagnosisDetails> {
     diagnosis.extend(crate::settings_check::check_secrets(node).await);
     diagnosis.findings.extend(rules::check_ledger(&config));
     diagnosis.findings.extend(problems::records::check(node));
+    diagnosis.findings.extend(crate::private_tmp::check_settings(&config));
     let repo = node.repo.clone();
     // Fails only if the node is stopping.
     let lost_settings = node.pool.run(move || crate::lost_settings::find_loss(&repo)).await;
@@ -217,6 +218,7 @@ async fn check_all(node: &NodeState) -> Extended<Diagnosis, DiagnosisDetails> {
     }
     diagnosis.findings.extend(collection);
     diagnosis.findings.extend(crate::settings_check::check_waiting(node).await);
+    diagnosis.findings.extend(crate::daemon::next_program::diagnose(&node.repo).await);
     diagnosis.extend(https::findings(crate::certificates::list(node)));
     for finding in &mut diagnosis.findings {
         for text in finding.next_step.iter_mut().chain([&mut finding.message]) {

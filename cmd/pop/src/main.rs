@@ -38,6 +38,7 @@ mod pay;
 mod peers;
 mod pipe;
 mod play_money;
+mod program_path;
 mod progress;
 mod questions;
 mod reconcile;
@@ -75,7 +76,7 @@ fn main() {
     }
     pop_node::internal::log_sled_panics();
     pop_node::internal::set_page_release(allocator::release_pages);
-    pop_node::internal::set_console_program(std::env::current_exe().ok());
+    pop_node::internal::set_console_program(program_path::program_path().map(Into::into));
     let code = cli::run();
     // A command has reported its own failure to write.
     let _ = std::io::Write::flush(&mut std::io::stdout());

@@ -28,6 +28,7 @@ use crate::errors::{self, config_error, daemon_error, write_error};
 use crate::interrupt::until_interrupted;
 use crate::output;
 use crate::paths::{command_for, to_absolute};
+use crate::program_path::program_path;
 use crate::restart::{kept_sockets, replace_process};
 use crate::update::{roll_back_after_error, roll_back_if_failing};
 
@@ -239,10 +240,10 @@ async fn run_or_roll_back(args: StartArgs, context: &Context) -> Result<(), Erro
     let is_temporary = args.temp_repo;
     let is_serve = args.on_ready.is_some();
     let Err(error) = run_daemon(args, context).await else { return Ok(()) };
-    if let Some(installation) = installation {
+    if let Some(installation) = &installation {
         let _starting = Starting::mark(&context.repo);
-        if roll_back_after_error(&installation, &context.repo, &error).await {
-            return Err(replace_process(installation.program()));
+        if roll_back_after_error(installation, &context.repo, &error).await {
+            return Err(replace_process(next_program(installation)));
         }
     }
     if !is_temporary {
@@ -270,10 +271,10 @@ async fn run_daemon(mut args: StartArgs, context: &Context) -> Result<(), Error>
     if let Some(installation) = &installation
         && roll_back_if_failing(installation, &repo).await
     {
-        return Err(replace_process(installation.program()));
+        return Err(replace_process(next_program(installation)));
     }
     if let Some(installation) = &installation {
-        set_next_program(installation.program());
+        set_next_program(next_program(installation));
     }
     let attempt = StartAttempt::new(&repo, &flags);
     args.select_config_file(&repo, &flags, context).inspect_err(|error| attempt.fail_early(error))?;
@@ -312,16 +313,21 @@ async fn run_daemon(mut args: StartArgs, context: &Context) -> Result<(), Error>
         Err(error) if attempt.fail(&error) && installation.is_some() => Stopped::Restart,
         ended => ended.map_err(|error| daemon_error(&error))?,
     };
-    match (ended, installation) {
+    match (ended, &installation) {
         (Stopped::Restart, Some(installation)) => {
             drop(temporary);
             let _starting = Starting::mark(&repo);
-            let error = replace_process(installation.program());
+            let error = replace_process(next_program(installation));
             attempt.fail_to_replace(&error);
             Err(error)
         }
         (Stopped::Restart | Stopped::Exit, _) => Ok(()),
     }
+}
+
+/// Returns the program that replaces this process.
+fn next_program(installation: &Installation) -> &Path {
+    program_path().unwrap_or(installation.program())
 }
 
 /// Tells the user that the node is ready.

@@ -69,7 +69,7 @@ async fn check_file_for(node: &NodeState, purpose: Purpose) -> Result<Option<Con
                 };
                 check_next_start(&checked, &next).map(|()| Some(next))
             }
-            Err(_) if purpose == Purpose::Restart && is_program_replaced() => Ok(None),
+            Err(_) if purpose == Purpose::Restart && super::next_program::is_replaced() => Ok(None),
             Err(error) => Err(Error::of(ErrorCode::Usage, &error).with_hint(format!(
                 "the node keeps its settings; correct {}",
                 config_file_name(&checked.repo)
@@ -77,8 +77,4 @@ async fn check_file_for(node: &NodeState, purpose: Purpose) -> Result<Option<Con
         }
     });
     result.await.map_err(|error| Error::of(ErrorCode::Internal, &error))?
-}
-
-fn is_program_replaced() -> bool {
-    std::env::current_exe().is_ok_and(|program| !program.exists())
 }

@@ -26,7 +26,7 @@ pub(super) fn find(repo: &Path, cause: &Error) -> Option<Command> {
     if !is_service() || refused_options().is_some() || own_arguments().as_ref() == Some(&earlier) {
         return None;
     }
-    let mut command = Command::new(std::env::current_exe().ok()?);
+    let mut command = Command::new(super::next_program::path()?);
     // The earlier unit may have named the repo in this variable.
     command.args(earlier).env("POP_REPO", repo).env(CAUSE, &cause.message);
     Some(command)

@@ -5,7 +5,7 @@ use std::process::Stdio;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use pop_rpc::{Error, ErrorCode};
+use pop_rpc::{CheckStatus, Error, ErrorCode, Finding};
 use serde_json::Value;
 
 /// How long a program may take to read the settings, which includes loading it from a slow disk.
@@ -17,6 +17,43 @@ static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
 /// Names the program that replaces this process in a restart. Only the first call has an effect.
 pub fn set_next_program(program: &Path) {
     PROGRAM.get_or_init(|| program.to_owned());
+}
+
+/// Returns the program that a restart runs.
+pub(super) fn path() -> Option<PathBuf> {
+    PROGRAM.get().cloned().or_else(|| std::env::current_exe().ok())
+}
+
+/// Returns whether that is another file than the running one, or is gone. Blocks the thread.
+pub(super) fn is_replaced() -> bool {
+    let Ok(running) = std::env::current_exe() else { return false };
+    !running.exists() || path().and_then(|next| next.canonicalize().ok()) != running.canonicalize().ok()
+}
+
+/// Returns a warning if the installed program is not the running one, and an error if it would not start. Cancel safe.
+pub(crate) async fn diagnose(repo: &Path) -> Option<Finding> {
+    let program = PROGRAM.get()?;
+    if !tokio::task::spawn_blocking(is_replaced).await.ok()? {
+        return None;
+    }
+    let finding = |status, message, next_step: &str| Finding {
+        check: "program".to_owned(),
+        status,
+        message,
+        next_step: Some(next_step.to_owned()),
+    };
+    Some(match check_program(program, repo).await {
+        Ok(()) => finding(
+            CheckStatus::Warning,
+            format!("{} was replaced, but the node still runs the earlier program", program.display()),
+            "run `pop restart`",
+        ),
+        Err(error) => finding(
+            CheckStatus::Error,
+            format!("the next start would fail: {}", error.message),
+            "install the running version again, or correct the settings; then run `pop restart`",
+        ),
+    })
 }
 
 /// Checks the program that replaces this process, if there is one. Cancel safe.

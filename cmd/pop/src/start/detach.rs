@@ -68,7 +68,7 @@ fn spawn(log: File) -> io::Result<(u32, tokio::net::UnixStream)> {
     own.set_nonblocking(true)?;
     let args =
         std::env::args_os().skip(1).map(|arg| if arg == "--detach" { "--detached".into() } else { arg });
-    let mut command = Command::new(std::env::current_exe()?);
+    let mut command = Command::new(crate::program_path::program_path().ok_or(io::ErrorKind::NotFound)?);
     let child =
         command.args(args).stdin(OwnedFd::from(other)).stdout(log.try_clone()?).stderr(log).spawn()?;
     Ok((child.id(), tokio::net::UnixStream::from_std(own)?))

@@ -489,6 +489,7 @@ impl Api for NodeState {
         call: Extended<BackupContentParams, BackupContentOptions>,
         progress: Reporter,
     ) -> Result<ContentBackup> {
+        crate::private_tmp::check_backup(self, &call.params.url).await?;
         let source = content_backup::BackupSource {
             peer_id: self.net.local_peer_id(),
             store: &self.store,

@@ -36,6 +36,7 @@ mod monitor;
 mod names;
 mod node;
 mod outages;
+mod private_tmp;
 mod problems;
 mod protected_sites;
 mod publish;

@@ -3,6 +3,14 @@
 use std::io;
 use std::path::Path;
 
+/// The extended attribute that has the capabilities.
+const ATTRIBUTE: &str = "security.capability";
+
+/// Returns whether a program has capabilities. Blocks the thread.
+pub fn has_capabilities(program: &Path) -> bool {
+    rustix::fs::getxattr(program, ATTRIBUTE, &mut [0_u8; 0][..]).is_ok()
+}
+
 /// Gives the program `to` the capabilities of `from`, durably. Does nothing if that has none. Blocks the thread.
 ///
 /// # Errors
@@ -12,7 +20,6 @@ pub fn copy_capabilities(from: &Path, to: &Path) -> io::Result<()> {
     use rustix::fs::{XattrFlags, fsetxattr, getxattr};
     use rustix::io::Errno;
 
-    const ATTRIBUTE: &str = "security.capability";
     // The longest version of the attribute has 24 bytes.
     let mut value = [0_u8; 64];
     let len = match getxattr(from, ATTRIBUTE, &mut value[..]) {

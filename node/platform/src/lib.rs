@@ -14,6 +14,7 @@ mod kept_sockets;
 mod log_file;
 mod memory_limits;
 mod name_services;
+mod private_tmp;
 pub mod process;
 pub mod processor;
 mod user;
@@ -41,7 +42,7 @@ use self::portable as system;
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::capabilities::copy_capabilities;
+    pub use crate::capabilities::{copy_capabilities, has_capabilities};
     pub use crate::congestion::{CongestionControl, check_bbr};
     pub use crate::descriptors::SocketPurpose;
     pub use crate::durable_file::{
@@ -52,6 +53,7 @@ pub mod internal {
     pub use crate::log_file::open_log_file;
     pub use crate::memory_limits::{control_group_memory, machine_memory};
     pub use crate::name_services::use_built_in_name_services;
+    pub use crate::private_tmp::is_in_private_tmp;
     pub use crate::user::user_name;
 }
 

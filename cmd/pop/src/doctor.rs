@@ -26,6 +26,7 @@ pub(crate) async fn run(context: &Context) -> Result<ExitCode, Error> {
         Err(error) if error.code == ErrorCode::NoDaemon => check_stopped(&context.repo),
         Err(error) => return Err(error),
     };
+    diagnosis.findings.extend(crate::update::history::find_failure(&context.repo));
     for finding in &mut diagnosis.findings {
         finding.next_step =
             finding.next_step.take().map(|step| errors::commands_with_repo(&step, &context.repo));

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Subcommand;
+use pop_platform::internal::has_capabilities;
 use pop_rpc::socket::is_locked;
 use pop_rpc::{Client, Error, ErrorCode};
 use pop_update::Installation;
@@ -14,8 +15,9 @@ use serde::Serialize;
 use crate::client::{self, START_TIMEOUT};
 use crate::context::Context;
 use crate::errors;
-use crate::output::fields;
+use crate::output::{fields, print_warning};
 use crate::systemd::{Service, enable_lingering, is_lingering, is_root, user_systemctl};
+use crate::update::history;
 
 /// The pause between two questions to systemd while the node starts.
 const STATE_INTERVAL: Duration = Duration::from_millis(100);
@@ -70,8 +72,17 @@ pub(crate) async fn run(command: ServiceCommand, context: &Context) -> Result<()
     let is_removal = matches!(command, ServiceCommand::Uninstall);
     match command {
         ServiceCommand::Install { update, .. } => install(&folder, update, context).await?,
-        ServiceCommand::Uninstall => uninstall(&folder).await?,
+        ServiceCommand::Uninstall => {
+            uninstall(&folder).await?;
+            history::clear_failure(&context.repo);
+        }
         ServiceCommand::Status => {}
+    }
+    if let Some(failure) = history::find_failure(&context.repo) {
+        print_warning(
+            &format!("{}; {}", failure.message, failure.next_step.unwrap_or_default()),
+            context.output,
+        );
     }
     context.output.show(&status(&folder).await?, |status| {
         if is_removal { "removed the service".to_owned() } else { text(status) }
@@ -142,14 +153,20 @@ async fn install(folder: &Path, with_updates: bool, context: &Context) -> Result
     }
     warn_of_variables(context);
     let program = Installation::of_this_process().map_err(|error| Error::of(ErrorCode::Internal, &error))?;
-    let command = format!("{} --repo {}", quoted(program.program()), quoted(&context.repo));
+    let path = crate::program_path::program_path().unwrap_or(program.program());
+    let command = format!("{} --repo {}", quoted(path), quoted(&context.repo));
     fs::create_dir_all(folder).map_err(|error| errors::file_error(folder, &error))?;
     let write = |name: &str, unit: String| {
         let path = folder.join(name);
         fs::write(&path, unit).map_err(|error| errors::file_error(&path, &error))
     };
     write(units().node, node_unit(&command, &config_option(&context.repo)?))?;
+    history::clear_failure(&context.repo);
     if with_updates {
+        if !is_root() && has_capabilities(program.program()) {
+            let warning = "automatic updates will fail, because only root can give the program's capabilities to a new version";
+            print_warning(&format!("{warning}; update with sudo, or use the Debian package"), context.output);
+        }
         write(units().updates, update_unit(&command))?;
     }
     user_systemctl(&["daemon-reload"]).await?;
@@ -180,7 +197,7 @@ fn warn_of_variables(context: &Context) {
         if std::env::var_os(&variable).is_some() {
             let warning =
                 format!("the service does not see {variable}; `pop config set {key} VALUE` saves it");
-            crate::output::print_warning(&warning, context.output);
+            print_warning(&warning, context.output);
         }
     }
 }

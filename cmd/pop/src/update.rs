@@ -1,5 +1,6 @@
 //! `update`: installs a signed release, and restores the previous version if the node does not start with it.
 
+pub(crate) mod history;
 mod watch;
 
 use std::error::Error as _;
@@ -20,8 +21,9 @@ use pop_update::{
 };
 use serde::Serialize;
 
+use self::history::LastInstalled;
 use crate::context::Context;
-use crate::output::print_note;
+use crate::output::{print_note, print_warning};
 use crate::paths::shell_quote;
 use crate::restart::RunningDaemon;
 
@@ -62,6 +64,14 @@ struct UpdateResult {
 
 /// Runs `pop update`.
 pub(crate) async fn run(args: UpdateArgs, context: &Context) -> Result<(), Error> {
+    let result = dispatch(&args, context).await;
+    if let (Some(_), Err(error)) = (args.every, &result) {
+        history::record_failure(&context.repo, error);
+    }
+    result
+}
+
+async fn dispatch(args: &UpdateArgs, context: &Context) -> Result<(), Error> {
     let installation =
         Installation::of_this_process().map_err(|error| Error::of(ErrorCode::Internal, &error))?;
     if let Some(command) = installation.update_command() {
@@ -71,7 +81,7 @@ pub(crate) async fn run(args: UpdateArgs, context: &Context) -> Result<(), Error
     if args.rollback {
         return roll_back(&installation, context).await;
     }
-    let updater = Updater::new(installation, context)?;
+    let updater = Updater::new(installation, args.every.is_some(), context)?;
     if let Some(interval) = args.every {
         return watch::run(&updater, interval.as_duration(), args.webhook).await;
     }
@@ -99,6 +109,13 @@ async fn roll_back(installation: &Installation, context: &Context) -> Result<(),
     check_previous_format(installation, &context.repo).await?;
     check_previous_program(installation, context).await?;
     installation.roll_back().map_err(|error| install_error(&error))?;
+    if LastInstalled::of(installation).read().is_none() {
+        let warning = "automatic updates of the previous version would undo this; if you use them, stop them";
+        print_warning(
+            &format!("{warning}, for example with `pop service install` without --update"),
+            context.output,
+        );
+    }
     let restarted = match RunningDaemon::find(&context.repo).await {
         Ok(daemon) => daemon.restart(&context.repo).await.map(|_| true)?,
         Err(error) if error.code == ErrorCode::NoDaemon => false,
@@ -165,12 +182,14 @@ struct Updater<'a> {
     keys: Vec<ReleaseKey>,
     /// The version of this process. The installed program can be another one.
     running: Version,
+    /// Whether a timer or a webhook starts the updates, instead of the operator.
+    is_automatic: bool,
     context: &'a Context,
 }
 
 impl<'a> Updater<'a> {
     /// Reads the settings.
-    fn new(installation: Installation, context: &'a Context) -> Result<Self, Error> {
+    fn new(installation: Installation, is_automatic: bool, context: &'a Context) -> Result<Self, Error> {
         let config = context.load_config()?;
         let (Some(url), false) = (&config.update_url, config.update_key.is_empty()) else {
             return Err(Error::new(ErrorCode::Usage, "updates are not configured").with_hint(
@@ -182,7 +201,7 @@ impl<'a> Updater<'a> {
             keys.map_err(|error| Error::of(ErrorCode::Usage, &error).with_hint("check `update_key`"))?;
         let server = ReleaseServer::new(url).map_err(|error| download_error(&error))?;
         let running = env!("CARGO_PKG_VERSION").parse().expect("Cargo accepts only valid versions");
-        Ok(Self { installation, server, keys, running, context })
+        Ok(Self { installation, server, keys, running, is_automatic, context })
     }
 
     /// Returns whether there is a newer version.
@@ -212,6 +231,7 @@ impl<'a> Updater<'a> {
             }
         };
         let restarted = updated && self.restart_daemon(&installed).await?;
+        history::clear_failure(&self.context.repo);
         Ok(UpdateResult { installed, available: Some(manifest.version), updated, restarted })
     }
 
@@ -223,6 +243,12 @@ impl<'a> Updater<'a> {
 
     /// Downloads a program, checks that it runs, and replaces the installed one.
     async fn install(&self, version: &Version, asset: &Asset) -> Result<(), Error> {
+        let last = LastInstalled::of(&self.installation);
+        if self.is_automatic && last.read().as_ref() == Some(version) {
+            let message = format!("version {version} was rolled back, so it is skipped");
+            return Err(Error::new(ErrorCode::Refused, message)
+                .with_hint("wait for the next version, or install this one with `pop update`"));
+        }
         let archive = self.installation.create_archive().map_err(|error| install_error(&error))?;
         let copy = archive.try_clone().map_err(|error| Error::of(ErrorCode::Storage, &error))?;
         let mut file = tokio::fs::File::from_std(copy);
@@ -233,7 +259,11 @@ impl<'a> Updater<'a> {
         let staged = staged.map_err(|error| install_error(&error))?;
         self.keep_capabilities(staged.path())?;
         staged.check(version).await.map_err(|error| install_error(&error))?;
-        self.installation.replace(staged, version).map_err(|error| install_error(&error))
+        self.installation.replace(staged, version).map_err(|error| install_error(&error))?;
+        if let Err(error) = last.write(version) {
+            print_warning(&format!("cannot record the installed version: {error}"), self.context.output);
+        }
+        Ok(())
     }
 
     /// Gives the new program the capabilities of the installed one, without which a node could not bind its ports again.
@@ -405,6 +435,7 @@ mod tests {
             server: ReleaseServer::new(&url).unwrap(),
             keys: vec![key.public().parse().unwrap()],
             running: Version::new(2, 0, 0),
+            is_automatic: true,
             context: &Context { repo: folder.path().join("repo"), output, verbose: 0 },
         };
         let updated = updater.update().await;

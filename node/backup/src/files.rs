@@ -19,7 +19,7 @@ use super::{BackupContent, RestoreError};
 const INCLUDED: [&str; 8] =
     ["identity.key", "config.toml", "chain.token", "rpc.token", "peers", "keystore", "acme", RESTORED];
 /// Those that are backed up in another form, or that only a running node needs.
-const EXCLUDED: [&str; 31] = [
+const EXCLUDED: [&str; 32] = [
     "protected-sites",
     "alerts.json",
     "ipfs-announced",
@@ -41,6 +41,7 @@ const EXCLUDED: [&str; 31] = [
     "config.last-files",
     "start.error",
     "restart.error",
+    "update.error",
     RestoreMarker::NAME,
     "tmp",
     "run",

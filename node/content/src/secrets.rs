@@ -30,6 +30,7 @@ const REPO_STATE: &[&str] = &[
     "config.last-files",
     "start.error",
     "restart.error",
+    "update.error",
     "state",
     "private",
 ];

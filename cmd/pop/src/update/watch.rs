@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{Updater, text};
+use super::{Updater, history, text};
 use crate::{errors, restart};
 
 /// Minimum time between two requests to the server, whatever the webhook receives.
@@ -69,6 +69,7 @@ async fn update_repeatedly(updater: &Updater<'_>, interval: Duration, hint: &Not
                 }
             }
             Err(error) => {
+                history::record_failure(&updater.context.repo, &error);
                 // The exit code is only for commands that end.
                 let _ = errors::report_error(&error, output);
             }

@@ -1,11 +1,11 @@
 //! Restarts and updates of a running node, its service, and the metrics that it sends.
 
 use std::fs;
-use std::io::Read;
+use std::io::{BufRead, BufReader, Read};
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -114,6 +114,28 @@ fn a_running_node_is_updated() {
     assert_eq!(updated, expected);
     assert!(running_program(node.pid().unwrap()).ends_with("real"), "the same process runs the new program");
     assert_eq!(node.call(&["list"]).unwrap()[0]["root"], root);
+}
+
+#[test]
+fn automatic_updates_skip_a_version_that_was_rolled_back_and_doctor_says_so() {
+    let installation = Installation::new();
+    let server = installation.serve(&installation.other_version(""));
+    let folder = installation.folder.path();
+    let node = Node::create(installation.program(), &folder.join("node"), &[]).unwrap();
+    fs::create_dir_all(node.repo()).unwrap();
+    configure(&server, KEY, |args| drop(node.call(args).unwrap()));
+    node.call(&["update"]).unwrap();
+    fs::rename(folder.join("pop.previous"), installation.program()).unwrap();
+    let mut updates =
+        node.command(&["--json", "update", "--every", "1d"]).stdout(Stdio::piped()).spawn().unwrap();
+    BufReader::new(updates.stdout.take().unwrap()).read_line(&mut String::new()).unwrap();
+    updates.kill().unwrap();
+    updates.wait().unwrap();
+    assert_eq!(node.call(&["version"]).unwrap()["version"], env!("CARGO_PKG_VERSION"));
+    let doctor = || String::from_utf8(node.command(&["doctor"]).output().unwrap().stdout).unwrap();
+    assert!(doctor().contains("version 9.0.0 was rolled back"));
+    assert_eq!(node.call(&["update"]).unwrap()["installed"], "9.0.0");
+    assert!(!doctor().contains("rolled back"));
 }
 
 #[test]

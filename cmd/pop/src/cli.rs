@@ -202,9 +202,15 @@ fn dispatch(cli: Cli, output: Output) -> Result<ExitCode, Error> {
     if default == DefaultRepo::OwnOrService {
         system_service::check_access(&context.repo)?;
     }
+    let is_restore = matches!(cli.command, Command::Restore(_));
+    if is_restore && !is_repo_named {
+        system_service::warn_before_restore(&context);
+    }
     // A node that restarts stays with the user that it has, because a refusal would take it down.
     if opens_state(&cli.command) && restart::kept_sockets().is_empty() {
-        repo_owner::check_user(&context.repo)?;
+        repo_owner::check_user(&context.repo).map_err(|error| {
+            if is_restore { system_service::explain_restore(error, &context.repo) } else { error }
+        })?;
     }
     check_format(&cli.command, &context)?;
     let result = match cli.command {

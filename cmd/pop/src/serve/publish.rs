@@ -262,9 +262,9 @@ fn visitor_url(
     } else {
         let plain = port(listeners.http.as_ref(), "gateway_listen")?;
         if plain != 80 {
-            context
-                .output
-                .note(&format!("plain HTTP stays on port {plain}; gateway_listen moves it to port 80"));
+            context.output.note(&format!(
+                "plain HTTP stays on port {plain}; port 80 must be free, and set in gateway_listen"
+            ));
         }
         format!("https://{name}:{}/", port(listeners.https.as_ref(), "acme")?)
     };

@@ -113,6 +113,8 @@ pub(super) fn parse(
         };
         let is_path = first.contains('/')
             || FILE_ENDINGS.iter().any(|ending| first.to_lowercase().ends_with(ending))
+            // A name in the domain `zip` can be written with a final dot.
+            || pop_node::internal::is_archive(Path::new(first))
             || kind_of(Path::new(first)) != PathKind::Missing;
         return match parse_name(first) {
             Ok(name) if !is_path && name.ends_with(".localhost") => Err(usage(
@@ -240,6 +242,7 @@ mod tests {
             ("https://example.org/", "https://example.org"),
             ("unix:/run/app.sock", "unix:/run/app.sock"),
             ("example.org", "example.org: "),
+            ("example.zip.", "example.zip: "),
             ("example.net example.net", "example.net: folder example.net"),
             ("HTTPS://WWW.Example.org/ ./site", "www.example.org: folder ./site"),
             ("b\u{fc}cher.example. :3000", "xn--bcher-kva.example: http://127.0.0.1:3000"),
@@ -260,6 +263,8 @@ mod tests {
         for (line, expected) in [
             ("dist", "there is no folder dist"),
             ("about.html", "there is no folder about.html"),
+            ("site.zip", "there is no folder site.zip"),
+            ("site.tar.gz", "there is no folder site.tar.gz"),
             ("./site 9000", "run: pop serve ./site --port 9000"),
             ("./3000", "there is no folder ./3000"),
             ("./example.org", "there is no folder ./example.org"),

@@ -130,7 +130,8 @@ pub(super) fn judge(facts: &Facts) -> Option<Problem> {
         _ if !facts.has_server => problem(
             Cause::NoServer,
             "no connected member of the cluster has a gateway",
-            "on a member with a public address, run `pop serve NAME` with the name of that server",
+            // Without backticks, the command for the server does not get the repo of this node.
+            "check that the server runs, and that `pop cluster` shows it; a new server needs this command with its own name: pop serve NAME",
         ),
         _ if facts.resolved.is_empty() => problem(
             Cause::NoRecord,

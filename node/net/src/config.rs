@@ -132,7 +132,8 @@ pub enum FeatureMode {
 pub struct Limits {
     /// Maximum number of connections. An idle one takes about 100 kB, so the default amounts to about 50 MB.
     pub established: u32,
-    /// Maximum number of connections to one peer: two for each transport, because both sides may dial at the same time.
+    /// Maximum number of connections to one peer: two for each transport, because both sides may dial at the same time,
+    /// and as many for their tests of each other's addresses. A test that is rejected looks like a firewall.
     pub per_peer: u32,
     /// Maximum number of inbound connections from one IPv4 address or IPv6 /64, so that one host cannot use up all.
     pub per_address: usize,
@@ -160,7 +161,7 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             established: 500,
-            per_peer: 4,
+            per_peer: 8,
             per_address: 64,
             reserved_outgoing: 100,
             target_peers: 12,

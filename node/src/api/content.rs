@@ -20,6 +20,7 @@ use pop_store::internal::Objects;
 use pop_task::Cancel;
 use pop_trade::{DispatchOptions, Recipients};
 use pop_units::ByteCount;
+use pop_zones::internal::Mirrors;
 
 use super::gc_hint::with_gc_hint;
 use super::peers::parse_peer;
@@ -75,6 +76,7 @@ pub(super) async fn status(node: &NodeState) -> Result<TxStatus> {
 /// Lists the roots that are stored on this node, the least recently used first.
 pub(super) async fn list(node: &NodeState) -> Result<Vec<RefEntry>> {
     let private = node.private.clone();
+    let mut pins = Mirrors(&node.zones).pinned_roots().await?;
     let rows = move |public: &Store| {
         let mut refs = public.refs()?;
         refs.extend(Objects::of(public).list_bodies());
@@ -83,6 +85,9 @@ pub(super) async fn list(node: &NodeState) -> Result<Vec<RefEntry>> {
         // The bodies of zones are recorded as incomplete, so that they are not announced.
         for row in rows.iter_mut().filter(|row| !row.complete) {
             row.complete = public.is_unlisted(&row.root.0)?;
+        }
+        for row in rows.iter_mut().filter(|row| row.keys.is_empty()) {
+            row.keys.extend(pins.remove(&row.root.0));
         }
         let hidden = private.store().map(Store::refs).transpose()?.unwrap_or_default();
         let private_row = |found| RefEntry { private: true, ..listing::ref_entry(found) };
@@ -109,6 +114,9 @@ pub(super) async fn store(node: &NodeState) -> Result<StoreStatistics> {
 /// Pins or unpins a root.
 pub(super) async fn set_pinned(node: &NodeState, params: RootParams, pinned: bool) -> Result<PinState> {
     let root = params.root;
+    if !pinned {
+        Mirrors(&node.zones).check_unused(&root.0).await?;
+    }
     node.sites.on_owner_pin(root.0, pinned).await?;
     let pin = move |store: &Store| {
         if pinned {
@@ -124,6 +132,7 @@ pub(super) async fn set_pinned(node: &NodeState, params: RootParams, pinned: boo
 pub(super) async fn rm(node: &NodeState, params: RootParams) -> Result<FreedSpace> {
     let (root, private) = (params.root.0, node.private.clone());
     node.sites.check_unused(&root)?;
+    Mirrors(&node.zones).check_unused(&root).await?;
     let remove = move |public: &Store| match private.contains(&root)? {
         true => private.remove_root(&root),
         false => removing::remove_root(public, &root),

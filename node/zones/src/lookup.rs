@@ -30,7 +30,7 @@ const MAX_WAITS: u8 = 3;
 const MAX_ROUNDS: u8 = 8;
 /// How many times longer a validation may hang before others get the stale response, if that lacks `stale-if-error`. The
 /// origin may only be slow. It is also the time for the missing parts of a body to show that they belong to it.
-const SLOW_FACTOR: u32 = 5;
+pub(crate) const SLOW_FACTOR: u32 = 5;
 
 /// A request on its way through the cache.
 pub(crate) struct Lookup<'a> {
@@ -417,5 +417,6 @@ pub(crate) async fn wait_for_slow_origin(cache: &Cache, zone: &crate::zone::Acti
     let started = std::time::Instant::now();
     let wait = zone.policy.stale_after.map(|limit| zone.state.mirror.lock().silence(limit.as_duration()));
     sleep(wait.unwrap_or(cache.limits.hang * SLOW_FACTOR)).await;
+    zone.state.mirror.lock().on_silence();
     zone.state.health.lock().on_long_wait(started, std::time::Instant::now());
 }

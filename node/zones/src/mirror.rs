@@ -41,10 +41,14 @@ pub(crate) const SIZE: HeaderName = HeaderName::from_static("pop-size");
 pub(crate) const MISMATCH: HeaderName = HeaderName::from_static("pop-mismatch");
 /// The size of an index, also after decoding it.
 pub(crate) const MAX_INDEX: ByteCount = ByteCount::new(64 << 20);
+/// The size of the body of a read that uses `POST`.
+pub(crate) const MAX_POSTED: usize = 1 << 20;
 /// The folder of a zone for the files on another host.
 const FILES_FOLDER: &str = "_files/";
 /// The same for those above an origin that is the URL of an index.
 const PARENT_FOLDER: &str = "_parent/";
+/// The same for those elsewhere on the origin's host. It has only the files that the page of their project lists.
+pub(crate) const HOST_FOLDER: &str = "_host/";
 /// The headers of the origin that clients get. Others can have cookies, signed URLs or lifetimes.
 const KEPT: [&str; 18] = [
     "content-disposition",
@@ -68,7 +72,7 @@ const KEPT: [&str; 18] = [
 ];
 const FOR_EVER: &str = "max-age=2147483647, immutable";
 /// `Age` has no fractions, so each of two members on the way can add a second.
-const FOR_TEN_SECONDS: &str = "max-age=8, stale-if-error=2147483647";
+pub(crate) const FOR_TEN_SECONDS: &str = "max-age=8, stale-if-error=2147483647";
 
 /// The settings of a mirror.
 #[derive(Debug)]
@@ -238,6 +242,13 @@ impl Mirror {
             .map(|url| (FILES_FOLDER, url))
             .into_iter()
             .chain(parent.map(|url| (PARENT_FOLDER, url)))
+            .chain(pypi::host_above(origin).filter(|_| self.is_index).map(|url| (HOST_FOLDER, url)))
+    }
+
+    /// Returns the path of the metadata that belongs to a link, if that leads to a package.
+    pub(crate) fn metadata_of(&self, link: &str) -> Option<String> {
+        let path = link.split(['?', '#']).next()?;
+        (self.is_index && pypi::is_package(path)).then(|| format!("{path}{}", pypi::METADATA))
     }
 
     /// Returns the path of a target, relative to the zone.
@@ -280,6 +291,9 @@ impl Mirror {
         let on_other_host =
             || self.folders(origin).find_map(|(folder, url)| Some(format!("{folder}{}", below(url)?)));
         let path = below(origin).map(str::to_owned).or_else(on_other_host)?;
+        if path.starts_with(HOST_FOLDER) && !pypi::belongs_to_page(&path, page.path()) {
+            return None;
+        }
         let resource = self.classify(&format!("{}{}", self.base, path.split('#').next()?))?;
         // The query of a file is usually a signature.
         (resource.has_query() || url.query().is_none()).then_some(path)

@@ -90,6 +90,12 @@ impl Pins {
         self.by_name.lock().values().map(describe).collect()
     }
 
+    /// Returns the refs of all pins, each with the name of one that has it.
+    pub(crate) fn roots(&self) -> HashMap<Cid, String> {
+        let by_name = self.by_name.lock();
+        by_name.iter().flat_map(|(name, pin)| pin.roots.iter().map(|root| (*root, name.clone()))).collect()
+    }
+
     /// Returns the platforms of a pin, or the patterns for its files.
     pub(crate) fn selection(&self, name: &str) -> BTreeSet<String> {
         self.by_name.lock().get(name).map(|pin| pin.selection.clone()).unwrap_or_default()

@@ -26,6 +26,8 @@ use crate::rules::fields;
 const SLOTS: u64 = 16_384;
 /// The number of different prefixes. A further one purges the whole zone, which deletes all its records.
 const MAX_PREFIXES: usize = 1000;
+/// The size of the hashes by which the record for a path names its purged paths. After a fifth path, it is empty and names all.
+const MAX_HASHES: usize = 4 * size_of::<u64>();
 
 /// Durably records a purge on this node.
 pub(crate) async fn record(records: &Records, zone: &Zone, scope: &PurgeScope) -> Result<(), ApiError> {
@@ -38,7 +40,11 @@ pub(crate) async fn record(records: &Records, zone: &Zone, scope: &PurgeScope) -
     };
     let scope = &with_wildcard(&without_fragment(scope));
     let (key, value) = match scope {
-        PurgeScope::Path(path) if path.starts_with(base) => (path_key(&folder, path), Vec::new()),
+        PurgeScope::Path(path) if path.starts_with(base) => {
+            let key = path_key(&folder, path);
+            let hashes = add_hash(records.get(&key).as_ref().map(|record| &record.value[..]), path);
+            (key, hashes)
+        }
         PurgeScope::Prefix(prefix)
             if prefix.starts_with(base) || (!prefix.is_empty() && base.starts_with(prefix.as_str())) =>
         {
@@ -97,6 +103,23 @@ pub(crate) fn has_known_logins(records: &Records, zone: &Zone) -> bool {
 
 /// Returns whether an entry of a zone must no longer be used.
 pub(crate) fn is_purged(records: &Records, zone: &Zone, entry: &Entry) -> bool {
+    is_purged_by(records, entry, |requested| has_record(records, zone, &entry.target, requested, &entry.head))
+}
+
+/// The same for an entry of a pin. It may be the only copy, so it outlasts the purge of another path with the same record.
+pub(crate) fn is_purged_from_pin(records: &Records, zone: &Zone, entry: &Entry) -> bool {
+    is_purged_by(records, entry, |requested| {
+        let key = path_key(&folder(zone.name()), &entry.target);
+        let arrival = records.last_arrival(&key);
+        let is_for_others = records.get(&key).is_some_and(|record| {
+            Some(record.received) == arrival && !names_path(&record.value, &entry.target)
+        });
+        (arrival >= Some(requested) && !is_for_others)
+            || has_wide_record(records, zone, &entry.target, requested)
+    })
+}
+
+fn is_purged_by(records: &Records, entry: &Entry, has_record: impl FnOnce(SystemTime) -> bool) -> bool {
     let version = records.version();
     if entry.unpurged_at.load(Ordering::Relaxed) == version {
         return false;
@@ -104,7 +127,7 @@ pub(crate) fn is_purged(records: &Records, zone: &Zone, entry: &Entry) -> bool {
     let times = entry.freshness.times;
     // After the clock was set back, the age of a response from the future is unknown. It stays only if an outage needs it.
     let is_purged = (times.received > SystemTime::now() && !entry.freshness.outlasts_outages)
-        || has_record(records, zone, &entry.target, times.requested, &entry.head);
+        || has_record(times.requested);
     if !is_purged {
         entry.unpurged_at.store(version, Ordering::Relaxed);
     }
@@ -124,16 +147,23 @@ pub(crate) fn has_record(
     }
     let folder = folder(zone.name());
     let applies = |key: &str| records.last_arrival(key) >= Some(requested);
-    let decoded = Cow::from(percent_decode_str(target));
     let has_groups = head
         .split(|byte| *byte == b'\n')
         .any(|line| fields::GROUP_FIELDS.iter().any(|name| line.starts_with(name.as_bytes())));
-    applies(&folder)
-        || applies(&logins_key(zone))
+    has_wide_record(records, zone, target, requested)
         || applies(&path_key(&folder, target))
         || applies(&url_key(&folder, target))
         || (has_groups
             && fields::groups(&parse_head(head)).iter().any(|group| applies(&group_key(&folder, group))))
+}
+
+/// Like [`has_record`], but only for the purges of the zone and of prefixes.
+fn has_wide_record(records: &Records, zone: &Zone, target: &str, requested: SystemTime) -> bool {
+    let folder = folder(zone.name());
+    let applies = |key: &str| records.last_arrival(key) >= Some(requested);
+    let decoded = Cow::from(percent_decode_str(target));
+    applies(&folder)
+        || applies(&logins_key(zone))
         || records
             .list(&format!("{folder}prefix/"))
             .iter()
@@ -190,8 +220,26 @@ fn path_key(folder: &str, target: &str) -> String {
     format!("{folder}path/{}", path_slot(target))
 }
 
-fn path_slot(target: &str) -> u64 {
-    short_hash(&Cow::from(percent_decode_str(without_query(target)))) % SLOTS
+pub(crate) fn path_slot(target: &str) -> u64 {
+    path_hash(target) % SLOTS
+}
+
+fn path_hash(target: &str) -> u64 {
+    short_hash(&Cow::from(percent_decode_str(without_query(target))))
+}
+
+/// Returns whether the value of the record for a path includes that path.
+fn names_path(hashes: &[u8], target: &str) -> bool {
+    hashes.is_empty() || hashes.chunks(size_of::<u64>()).any(|hash| hash == path_hash(target).to_be_bytes())
+}
+
+/// Returns that value after a purge. It keeps the earlier paths, because an absent member gets only the last value.
+fn add_hash(known: Option<&[u8]>, path: &str) -> Vec<u8> {
+    match known {
+        Some(hashes) if names_path(hashes, path) => hashes.to_vec(),
+        Some(hashes) if hashes.len() >= MAX_HASHES => Vec::new(),
+        _ => [known.unwrap_or_default(), &path_hash(path).to_be_bytes()].concat(),
+    }
 }
 
 fn group_key(folder: &str, group: &str) -> String {

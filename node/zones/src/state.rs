@@ -22,6 +22,8 @@ use crate::recent_names::RecentNames;
 const MEMBER_PAUSE: Duration = Duration::from_secs(10);
 /// The longest wait that slow answers of an origin earn it. The client of a hub gives up after ten seconds.
 const MAX_SLOW_WAIT: Duration = Duration::from_secs(8);
+/// The wait for an origin whose speed is unknown, as after a restart. It is the default of `stale_after`.
+const FIRST_WAIT: Duration = Duration::from_secs(5);
 
 /// What the last requests have shown about the origins of a zone, and about the members that ask them.
 #[derive(Debug)]
@@ -88,19 +90,24 @@ pub(crate) struct MirrorState {
     pub(crate) unnamed: Option<Instant>,
     /// Whether an index has had a page at the most probable of its URLs.
     pub(crate) knows_layout: bool,
-    /// The time of the slowest recent answer for a name.
-    latency: Duration,
+    /// The time of the slowest recent answer for a name; `None` until the first answer or silence.
+    latency: Option<Duration>,
 }
 
 impl MirrorState {
     /// Notes how long the origin took to answer for a name. A slow answer counts less with each later one.
     pub(crate) fn on_answer(&mut self, time: Duration) {
-        self.latency = time.max(self.latency / 32 * 31);
+        self.latency = Some(time.max(self.latency.unwrap_or_default() / 32 * 31));
+    }
+
+    /// Notes that a wait has ended without an answer, so that only the first one is long.
+    pub(crate) fn on_silence(&mut self) {
+        self.latency.get_or_insert_default();
     }
 
     /// Returns after how much silence the origin has probably failed. One that is known to be slow gets more than `least`.
     pub(crate) fn silence(&self, least: Duration) -> Duration {
-        self.latency.saturating_mul(4).min(MAX_SLOW_WAIT).max(least)
+        self.latency.map_or(FIRST_WAIT, |time| time.saturating_mul(4).min(MAX_SLOW_WAIT)).max(least)
     }
 }
 

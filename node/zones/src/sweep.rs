@@ -110,7 +110,7 @@ impl Zones {
             let Some(handler) = self.table.read().find_id(entry.zone).cloned() else { return false };
             let zone = &handler.zone;
             let is_plain = entry.parts.key.is_none() && entry.parts.small.is_none();
-            purge::is_purged(&self.cache.records, &zone.config, entry)
+            purge::is_purged_from_pin(&self.cache.records, &zone.config, entry)
                 || (is_plain
                     && self.find_entry(entry).is_none()
                     && (zone.access.restricts() || zone.source.is_private(&entry.target)))

@@ -17,6 +17,7 @@ mod large_files;
 mod log_io;
 mod logins;
 mod mirror_origins;
+mod mirror_packages;
 mod mirror_ranges;
 mod mirrors;
 mod options;

@@ -21,7 +21,7 @@ use crate::failure::Failure;
 use crate::handler::mirror::reads::{MirrorReads, collect, next_page};
 use crate::mirror::huggingface::{MAX_PLAIN, api_path};
 use crate::mirror::listing::{Revision, TreeItem, WHOLE_TREE, escape, is_within};
-use crate::mirror::manifest::{ContentLink, Manifest};
+use crate::mirror::manifest::{ContentLink, ImagePlatform, Manifest};
 use crate::mirror::reference::Reference;
 use crate::mirror::{Class, TARGET, oci, text};
 use crate::pins::{MAX_MEMORY, too_many_files};
@@ -120,13 +120,13 @@ impl<'a> Warming<'a> {
         Ok(item)
     }
 
-    async fn plan_image(&self, platforms: &[String], mut selection: BTreeSet<String>) -> Result<WarmPlan> {
+    async fn plan_image(&self, chosen: &[String], mut selection: BTreeSet<String>) -> Result<WarmPlan> {
         let Reference { repository, version, .. } = self.reference;
         let own = [format!(
             "linux/{}",
             std::env::consts::ARCH.replace("x86_64", "amd64").replace("aarch64", "arm64")
         )];
-        let platforms = if platforms.is_empty() { &own } else { platforms };
+        let platforms = if chosen.is_empty() { &own } else { chosen };
         let has = |child: &ContentLink, wanted: &str| {
             wanted == "all" || child.platform().is_none_or(|own| is_within(&own, wanted))
         };
@@ -142,6 +142,9 @@ impl<'a> Warming<'a> {
             let children = manifest.children();
             if plan.version.is_empty() {
                 plan.version = text(response.headers(), oci::DIGEST).unwrap_or(version).to_owned();
+                if let Some(config) = manifest.config.as_ref().filter(|_| !chosen.is_empty()) {
+                    Box::pin(self.check_only_platform(config, chosen)).await?;
+                }
                 if let Some(missing) = platforms
                     .iter()
                     .find(|wanted| !children.is_empty() && !children.iter().any(|child| has(child, wanted)))
@@ -151,11 +154,7 @@ impl<'a> Warming<'a> {
                         .filter(|child| !child.is_attestation())
                         .filter_map(ContentLink::platform)
                         .collect();
-                    let error = ApiError::new(
-                        ErrorCode::NotFound,
-                        format!("{} has no platform {missing}", self.reference),
-                    );
-                    return Err(error.with_hint(format!("choose with --platform from {}", known.join(", "))));
+                    return Err(self.no_platform(missing, &known.join(", ")));
                 }
             }
             // Docker pulls attestations with the image.
@@ -168,6 +167,24 @@ impl<'a> Warming<'a> {
             );
         }
         Ok(plan)
+    }
+
+    /// Checks the platform of an image without a list, which only its configuration names.
+    async fn check_only_platform(&self, config: &ContentLink, chosen: &[String]) -> Result<()> {
+        let target = format!("/v2/{}/blobs/{}", self.reference.repository, config.digest);
+        let config = collect(self.open(&target).await?).await.ok();
+        let Some(own) = config.and_then(|config| ImagePlatform::of_config(config.body())) else {
+            return Ok(());
+        };
+        let missing = chosen
+            .iter()
+            .find(|wanted| *wanted != "all" && !is_within(&own, wanted) && !is_within(wanted, &own));
+        missing.map_or(Ok(()), |missing| Err(self.no_platform(missing, &own)))
+    }
+
+    fn no_platform(&self, missing: &str, known: &str) -> ApiError {
+        ApiError::new(ErrorCode::NotFound, format!("{} has no platform {missing}", self.reference))
+            .with_hint(format!("choose with --platform from {known}"))
     }
 
     async fn plan_model(&self, include: &[String], mut selection: BTreeSet<String>) -> Result<WarmPlan> {

@@ -238,6 +238,13 @@ impl Zones {
         let is_registry = self.find(|active| active.config == *zone && active.policy.is_registry()).is_some();
         let scope = if is_registry { &registries::without_name(scope, zone.name()) } else { scope };
         purge::record(&self.cache.records, zone, scope).await?;
+        if let PurgeScope::Path(path) = scope
+            && let Some(handler) = self.find(|active| active.config == *zone)
+            && let Some(metadata) =
+                handler.zone.source.as_mirror().and_then(|mirror| mirror.metadata_of(path))
+        {
+            purge::record(&self.cache.records, zone, &PurgeScope::Path(metadata)).await?;
+        }
         crate::refused_repositories::purge_former_names(&self.cache, zone, scope).await?;
         let (mut purge, Confirmations { confirmed, missing }) =
             (ZonePurge::default(), self.cache.records.replicated().await);

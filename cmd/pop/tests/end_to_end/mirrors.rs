@@ -156,6 +156,12 @@ fn a_pin_outlasts_evictions_a_restart_and_the_origin() {
     assert!((3..=9).any(|seed| status(&node, &blob_url("app", seed), &[]) == 503));
     assert_eq!(pop(&node, "mirror list")["pins"][0]["complete"], true);
     assert_eq!(node.call(&["mirror", "rm", "docker"]).unwrap_err().code, Some(6));
+    let roots = pop(&node, "list");
+    let pinned = roots.as_array().unwrap().iter().find(|root| root["pinned"] == true).unwrap();
+    assert_eq!(pinned["keys"], json!(["docker.io/library/app:2"]));
+    for command in ["rm", "unpin"] {
+        assert_eq!(node.call(&[command, pinned["root"].as_str().unwrap()]).unwrap_err().code, Some(6));
+    }
     pop(&node, "mirror unpin app:2");
     assert!(pop(&node, "list").as_array().unwrap().iter().all(|root| root["pinned"] == false));
 }

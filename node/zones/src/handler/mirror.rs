@@ -4,6 +4,7 @@ pub(super) mod hub_access;
 mod hub_load;
 mod hub_outage;
 mod last_image;
+mod paths_info;
 pub(crate) mod reads;
 mod stored_model;
 
@@ -159,8 +160,7 @@ impl MirrorVisit<'_> {
             self.reads.login = headers.get(header::AUTHORIZATION).cloned();
         }
         if is_posted {
-            let request = self.reads.prepare(uri.path(), Method::POST, &[header::CONTENT_TYPE])?;
-            let (result, trace) = Box::pin(self.handler.send(request, body)).await;
+            let (result, trace) = Box::pin(paths_info::send(&self.reads, uri.path(), body)).await?;
             self.trace = trace;
             return result;
         }
@@ -355,7 +355,8 @@ impl MirrorVisit<'_> {
             drop(response);
             return Box::pin(self.resume_after_mismatch(target)).await;
         }
-        let is_hit = self.trace.has_spared_origin();
+        let is_hit =
+            self.trace.has_spared_origin() || self.trace.forward_status == Some(StatusCode::NOT_MODIFIED);
         if response.status() == StatusCode::OK
             && self.mirror.kind.is_pull(self.mirror.path(target), response.headers())
         {

@@ -6,7 +6,7 @@ use serde::Deserialize;
 #[derive(Default, Deserialize)]
 pub(crate) struct Manifest {
     manifests: Option<Vec<ContentLink>>,
-    config: Option<ContentLink>,
+    pub(crate) config: Option<ContentLink>,
     layers: Option<Vec<ContentLink>>,
 }
 
@@ -21,9 +21,10 @@ pub(crate) struct ContentLink {
     urls: Option<Vec<String>>,
 }
 
+/// The platform in a descriptor, or in the configuration of an image.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct ImagePlatform {
+pub(crate) struct ImagePlatform {
     os: String,
     architecture: String,
     variant: Option<String>,
@@ -39,6 +40,14 @@ impl Manifest {
             .iter()
             .chain(self.layers.iter().flatten())
             .filter(|blob| blob.urls.as_ref().is_none_or(Vec::is_empty))
+    }
+}
+
+impl ImagePlatform {
+    /// Returns the platform that a configuration names, without its variant, which is often missing there.
+    pub(crate) fn of_config(config: &[u8]) -> Option<String> {
+        let Self { os, architecture, .. } = serde_json::from_slice(config).ok()?;
+        (!os.is_empty() && !architecture.is_empty()).then(|| format!("{os}/{architecture}"))
     }
 }
 

@@ -2,14 +2,16 @@
 
 use http::{HeaderMap, HeaderValue, header};
 
-use super::{Class, Kind, Resource, is_name, text};
+use super::{Class, Kind, Resource, is_hex, is_name, text};
 
-const JSON_FIRST: &str =
+pub(crate) const JSON_FIRST: &str =
     "application/vnd.pypi.simple.v1+json, application/vnd.pypi.simple.v1+html;q=0.2, text/html;q=0.01";
 /// The endings of the names of packages.
 const ENDINGS: [&str; 8] = [".whl", ".tar.gz", ".zip", ".tar.bz2", ".tar.xz", ".tgz", ".tar", ".egg"];
 /// What follows that for the core metadata of a package (PEP 658).
-const METADATA: &str = ".metadata";
+pub(super) const METADATA: &str = ".metadata";
+/// The digits of an MD5, the shortest digest that an index may use as a folder.
+const MIN_DIGEST: usize = 32;
 
 #[derive(Debug)]
 pub(super) struct Pypi;
@@ -22,8 +24,7 @@ impl Kind for Pypi {
         ) {
             return Some(Resource::moving(Class::Index));
         }
-        let package = path.strip_suffix(METADATA).unwrap_or(path);
-        ENDINGS.iter().any(|ending| package.ends_with(ending)).then(|| Resource::file(None))
+        is_package(path.strip_suffix(METADATA).unwrap_or(path)).then(|| Resource::file(None))
     }
 
     /// The name of a file begins with its project. An origin could end a path at `;` or an escape, and so serve another one.
@@ -86,6 +87,35 @@ impl Kind for Pypi {
     }
 }
 
+pub(super) fn is_package(path: &str) -> bool {
+    ENDINGS.iter().any(|ending| path.ends_with(ending))
+}
+
+/// Returns whether a package could be built again under the same path, because that has no digest.
+pub(crate) fn can_change(path: &str) -> bool {
+    !path.split('/').any(|folder| folder.len() >= MIN_DIGEST && is_hex(folder, folder.len()))
+}
+
+/// Returns whether a link leads to a package of the project whose page has this path.
+pub(crate) fn belongs_to_page(link: &str, page: &str) -> bool {
+    let file = link.split(['?', '#']).next().filter(|path| is_package(path));
+    let project = page.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+    file.and_then(|path| Pypi.repository(path))
+        .is_some_and(|name| Pypi.normalize(&name) == Pypi.normalize(project))
+}
+
+/// Returns whether the edited page of a project links to a package, or to the one that has this metadata.
+pub(crate) fn is_listed(page: &str, path: &str) -> bool {
+    let wanted = format!("../../{}", path.strip_suffix(METADATA).unwrap_or(path)).replace("%2B", "+");
+    let page = page.replace("%2B", "+");
+    page.split(&wanted).skip(1).any(|rest| rest.starts_with(['"', '\'', '#', ' ', '>']))
+}
+
+/// Returns an origin without its path, if it has one.
+pub(crate) fn host_above(origin: &str) -> Option<&str> {
+    origin.get(..origin.match_indices('/').nth(2)?.0)
+}
+
 /// Returns the URL below which the files lie, if an origin looks like the URL of an index as pip gets it.
 pub(crate) fn above_index(origin: &str) -> Option<&str> {
     // An index of devpi, at `/USER/INDEX`, also lists the files of those that it inherits from.
@@ -97,9 +127,8 @@ pub(crate) fn above_index(origin: &str) -> Option<&str> {
     origin.strip_suffix("/simple").or(devpi).or(wheels).filter(|url| !url.ends_with('/'))
 }
 
-/// Returns the URLs that a page can have at an origin with a path, the most probable one first. `url` is the one with `simple`.
+/// Returns the URLs that a page can have at an origin, the most probable one first. `url` is the one with `simple`.
 pub(crate) fn page_urls(origin: &str, url: &str) -> Option<Vec<String>> {
-    origin.split('/').nth(3)?;
     let page = url.strip_prefix(origin)?.strip_prefix("/simple")?;
     let folders: &[&str] = if above_index(origin).is_some() {
         &["", "/simple"]

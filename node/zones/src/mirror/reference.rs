@@ -45,12 +45,10 @@ impl Reference {
         let text =
             plain.or(text.split_once('/').is_none_or(|(first, _)| !first.contains('.')).then_some(text))?;
         let (repository, version) = text.split_once('@').unwrap_or((text, "main"));
+        // `HfFileSystem` escapes the slashes of a revision.
+        let version = version.replace("%2F", "/").replace("%2f", "/");
         let is_valid = repository.split('/').all(is_name) && !version.is_empty() && !version.contains(':');
-        is_valid.then(|| Self {
-            registry: None,
-            repository: repository.to_owned(),
-            version: version.to_owned(),
-        })
+        is_valid.then(|| Self { registry: None, repository: repository.to_owned(), version })
     }
 }
 
@@ -80,6 +78,7 @@ mod tests {
             ("oci://a.example:5000/b/c", "a.example:5000/b/c:latest"),
             ("a/b", "docker.io/a/b:latest hf://a/b@main"),
             ("hf://datasets/a/b@refs/pr/1", "hf://datasets/a/b@refs/pr/1"),
+            ("hf://a/b@refs%2Fpr%2F1", "hf://a/b@refs/pr/1"),
             ("a.example/b@sha256:12", ""),
             ("https://a.example/b", ""),
         ] {

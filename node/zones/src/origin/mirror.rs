@@ -1,6 +1,7 @@
 //! Makes the origin of a mirror look like a plain HTTP server that states the right lifetimes.
 
 mod index;
+mod package;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use super::verify::verified;
 use super::{OriginClient, refusal};
 use crate::mirror::refused::{RENAMED, Refused};
 use crate::mirror::{
-    Class, ContentDigest, MISMATCH, Mirror, TARGET, huggingface, is_encoded, is_json, oci, text,
+    Class, ContentDigest, MAX_POSTED, MISMATCH, Mirror, TARGET, huggingface, is_encoded, is_json, oci, text,
 };
 use crate::request::{CDN_LOOP, ZoneRequest};
 use crate::rules::fields;
@@ -29,8 +30,6 @@ use crate::rules::range::{ContentRange, content_length};
 
 /// The size of a manifest that every registry must accept.
 const MAX_MANIFEST: usize = 4 << 20;
-/// The size of the body of a read that uses `POST`.
-const MAX_POSTED: usize = 1 << 20;
 
 /// The read of one resource at one origin.
 struct MirrorRead<'a> {
@@ -83,6 +82,9 @@ pub(super) async fn read(
     let mut response = match &resource.class {
         Class::Pointer => read.pointer().await?,
         Class::Index => read.index().await?,
+        Class::File(_) if zone.policy.kind == Some(MirrorKind::Pypi) => {
+            Box::pin(read.package(head.headers())).await?
+        }
         Class::File(digest) => read.file(digest.as_ref()).await?,
         Class::Relayed => read.relay(body).await?,
     };
@@ -251,6 +253,15 @@ impl MirrorRead<'_> {
             self.request.headers.remove(header::RANGE);
             followed = self.send().await?;
         }
+        self.stream_file(followed, digest).await
+    }
+
+    /// Turns the answer for a file into a response whose body resumes, and is verified if it has a digest.
+    async fn stream_file(
+        self,
+        followed: Followed,
+        digest: Option<&ContentDigest>,
+    ) -> Result<Response<Body>, NoResponse> {
         let mut response = self.filter(followed);
         let (status, headers) = (response.status(), response.headers_mut());
         let range = match (status, ContentRange::parse(headers)) {

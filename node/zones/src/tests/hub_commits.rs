@@ -188,3 +188,42 @@ async fn only_an_error_of_the_origin_itself_ends_a_stored_name() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_pin_loses_a_file_only_by_the_purge_of_its_own_path() {
+    let hub = Scripted::start(r#""kind": "huggingface""#, "").await;
+    publish(&hub, COMMIT);
+    warm(&hub, true).await;
+    hub.on("/", 503, "", "");
+    let own = format!("/o/n/resolve/{COMMIT}/w");
+    let slot = crate::purge::path_slot(&own);
+    let other = (0..u32::MAX)
+        .map(|number| format!("/{number}"))
+        .find(|path| crate::purge::path_slot(path) == slot)
+        .unwrap();
+    for (path, is_kept) in [(&other, true), (&own, false)] {
+        for path in [path, &other] {
+            hub.node.purge(PurgeScope::Path(path.clone())).await;
+        }
+        assert_eq!(hub.ask(&format!("GET {own}")).await.status == 200, is_kept);
+        assert_eq!(Mirrors(&hub.node.zones).pins().await.unwrap()[0].complete, is_kept);
+    }
+}
+
+#[tokio::test]
+async fn a_pin_describes_its_paths_in_an_outage() {
+    let hub = Scripted::start(r#""kind": "huggingface""#, "").await;
+    publish(&hub, COMMIT);
+    warm(&hub, true).await;
+    hub.on("/", 503, "", "");
+    for (revision, kind, body) in
+        [("main", "json", r#"{"paths": ["w", "x"]}"#), (COMMIT, "x-www-form-urlencoded", "paths=w&paths=x")]
+    {
+        let line = format!("POST /api/models/o/n/paths-info/{revision}");
+        let answer =
+            finish(hub.node.send(&line, &format!("{OURS} | content-type: application/{kind}"), body)).await;
+        let items: serde_json::Value = serde_json::from_str(answer.text()).unwrap();
+        assert_eq!(items, serde_json::json!([{"path": "w", "type": "file", "size": 40}]));
+    }
+    assert_eq!(hub.ask("GET /api/models/o/n/revision/main?expand=lastModified&expand=sha").await.status, 200);
+}

@@ -189,6 +189,7 @@ async fn the_origin_of_an_index_can_be_its_url_as_pip_gets_it() {
         ("/x/simple", "/x/p/a.whl", "_parent/p/a.whl"),
         ("/u/dev/+simple", "/u/base/a.whl", "_parent/u/base/a.whl"),
         ("/x", "/x/a.whl", "a.whl"),
+        ("/x/simple", "/y/a-1.whl", "_host/y/a-1.whl"),
     ] {
         let index = Scripted::start(r#""kind": "pypi""#, folder).await;
         index.on("/", 403, "", "");
@@ -266,7 +267,7 @@ async fn a_model_that_the_hub_has_refused_stays_refused_in_an_outage() {
 #[test]
 fn the_wait_for_a_silent_origin_follows_its_slowest_recent_answer() {
     for (answers, wait) in
-        [(&[][..], 1000), (&[1], 1000), (&[1, 1500], 6000), (&[1600, 1], 6200), (&[9000], 8000)]
+        [(&[][..], 5000), (&[1], 1000), (&[1, 1500], 6000), (&[1600, 1], 6200), (&[9000], 8000)]
     {
         let mut state = crate::state::MirrorState::default();
         answers.iter().for_each(|time| state.on_answer(Duration::from_millis(*time)));

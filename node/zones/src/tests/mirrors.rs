@@ -347,3 +347,21 @@ async fn a_blob_that_is_too_large_for_the_store_is_counted() {
     let (_, answer) = tokio::join!(origin.answer(200, "", &layer), finish(request));
     assert_eq!((answer.text().len(), node.zones.stats()[0].too_large), (layer.len(), Some(1)));
 }
+
+#[tokio::test]
+async fn an_image_without_a_list_is_warmed_only_for_its_own_platform() {
+    let (origin, node) = start("oci").await;
+    let config = r#"{"os": "linux", "architecture": "arm"}"#;
+    let manifest = format!(r#"{{"config": {{"digest": "{}", "size": {}}}}}"#, digest(config), config.len());
+    let warm = async |platform: &str| {
+        let mut params = pop_rpc::MirrorWarmParams::new(format!("a.example/a@{}", digest(&manifest)));
+        params.platforms = Some(vec![platform.to_owned()]);
+        crate::internal::Mirrors(&node.zones).warm(&params, &pop_rpc::Reporter::mute()).await
+    };
+    let (other, _) = tokio::join!(warm("linux/arm64"), async {
+        origin.answer(200, MANIFEST, &manifest).await;
+        origin.answer(200, "", config).await
+    });
+    assert_eq!(other.unwrap_err().0.code, pop_rpc::ErrorCode::NotFound);
+    assert_eq!(warm("linux/arm/v7").await.unwrap().files, 1);
+}

@@ -1,5 +1,6 @@
 //! The commands for mirrors, and their findings.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -7,6 +8,7 @@ use http::HeaderMap;
 use pop_api_error::{ApiError, Result};
 use pop_config::internal::DOCKER_HUB;
 use pop_config::{MirrorKind, ZonePolicy};
+use pop_dag::Cid;
 use pop_rpc::internal::SubjectFinding;
 use pop_rpc::{CheckStatus, ErrorCode, Finding, MirrorWarmParams, MirroredItem, Reporter};
 
@@ -16,7 +18,7 @@ use crate::entry::Entry;
 use crate::handler::Handler;
 use crate::handler::mirror::reads::MirrorReads;
 use crate::mirror::reference::{MODEL_SCHEME, Reference};
-use crate::purge::is_purged;
+use crate::purge::is_purged_from_pin;
 use crate::warm::Warming;
 
 /// How long a finding stays after the last request that has shown it.
@@ -54,13 +56,34 @@ impl Mirrors<'_> {
         let zones = self.0.clone();
         let list = move || {
             let is_in_use = |entry: &Entry| {
-                zones
-                    .find_entry(entry)
-                    .is_some_and(|handler| !is_purged(&zones.cache.records, &handler.zone.config, entry))
+                zones.find_entry(entry).is_some_and(|handler| {
+                    !is_purged_from_pin(&zones.cache.records, &handler.zone.config, entry)
+                })
             };
             zones.cache.pins.list(is_in_use)
         };
         Ok(self.0.cache.pool.run(list).await?)
+    }
+
+    /// Returns the roots that pins need, each with the name of a pin. Cancel safe.
+    ///
+    /// # Errors
+    /// The node is stopping.
+    pub async fn pinned_roots(self) -> Result<HashMap<Cid, String>> {
+        let cache = Arc::clone(&self.0.cache);
+        Ok(self.0.cache.pool.run(move || cache.pins.roots()).await?)
+    }
+
+    /// Checks that no pin needs a root. Cancel safe.
+    ///
+    /// # Errors
+    /// A pin needs it, or the node is stopping.
+    pub async fn check_unused(self, root: &Cid) -> Result<()> {
+        let pin = self.pinned_roots().await?.into_iter().find(|(own, _)| own.hash() == root.hash());
+        pin.map_or(Ok(()), |(_, name)| {
+            Err(ApiError::new(ErrorCode::Refused, format!("{root} belongs to the pin {name}"))
+                .with_hint(format!("`pop mirror unpin {name}` frees all its files")))
+        })
     }
 
     /// Returns the labels of the mirrors for the cluster.

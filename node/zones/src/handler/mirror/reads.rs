@@ -17,7 +17,7 @@ use crate::mirror::huggingface::{ACCESS_PROBE, HubPath};
 use crate::mirror::listing::revision_paths;
 use crate::mirror::refused::Refused;
 use crate::mirror::{Class, Mirror, oci};
-use crate::purge::is_purged;
+use crate::purge::is_purged_from_pin;
 use crate::refused_repositories::RepositoryName;
 use crate::request::{CDN_LOOP, ZoneRequest};
 use crate::response::Planned;
@@ -201,8 +201,10 @@ impl MirrorReads<'_> {
     pub(crate) fn pinned(&self, request: &ZoneRequest) -> Option<Arc<Entry>> {
         let Handler { cache, zone } = &**self.handler;
         let entry = cache.pins.get(&request.key)?;
-        (!request.is_bypass && !entry.is_useless() && !is_purged(&cache.records, &zone.config, &entry))
-            .then_some(entry)
+        (!request.is_bypass
+            && !entry.is_useless()
+            && !is_purged_from_pin(&cache.records, &zone.config, &entry))
+        .then_some(entry)
     }
 
     /// Returns the successful response for a request that is in this node's cache, however old. Cancel safe.

@@ -17,7 +17,10 @@ use crate::rules::fields;
 use crate::trace::Staleness;
 
 /// The number of pages of a tree that are read for one client.
-const MAX_PAGES: usize = 64;
+pub(super) const MAX_PAGES: usize = 64;
+/// The values of `expand`, in lower case, that the plain description answers too. The JavaScript client always asks for them.
+const PLAIN_FIELDS: [&str; 8] =
+    ["downloads", "gated", "lastmodified", "likes", "pipeline_tag", "private", "sdk", "sha"];
 
 /// The search for an answer to one request.
 pub(super) struct StoredModel<'a> {
@@ -40,8 +43,10 @@ impl StoredModel<'_> {
         let HubPath { repository, action, revision, file } = self.path;
         let described = self.snapshot().await;
         if matches!(action.as_str(), "" | "revision") {
+            let is_plain =
+                |part: &str| part.strip_prefix("expand=").is_some_and(|field| PLAIN_FIELDS.contains(&field));
             return described
-                .filter(|_| query.is_empty() || query == "expand=sha")
+                .filter(|_| query.is_empty() || query.split('&').all(is_plain))
                 .map(|described| described.response.map(Body::from));
         }
         let described = described.map(|described| described.revision);
@@ -280,7 +285,7 @@ fn entry_not_found(commit: &str) -> Response<Body> {
     response
 }
 
-fn json(body: Vec<u8>) -> Response<Body> {
+pub(super) fn json(body: Vec<u8>) -> Response<Body> {
     let headers = [
         (header::CONTENT_TYPE, HeaderValue::from_static("application/json")),
         (header::CONTENT_LENGTH, body.len().into()),

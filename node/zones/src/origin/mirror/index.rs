@@ -1,5 +1,6 @@
 //! Reads an index from the origin of a mirror, and edits it for clients.
 
+use std::cell::Cell;
 use std::io::Read;
 use std::sync::Arc;
 
@@ -20,6 +21,8 @@ use crate::rules::fields;
 
 /// The start of the entity tag of an edited index. The origin's tag follows.
 const EDITED: &str = "\"pop-";
+/// The size of the page of a project at the root of a host, which is enough for about 10,000 files.
+const MAX_ROOT_PAGE: usize = 4 << 20;
 
 /// An index as clients get it.
 struct EditedIndex {
@@ -110,9 +113,32 @@ impl MirrorRead<'_> {
                 break;
             }
             self.request.url = other;
-            answer = self.send().await?;
+            if pypi::host_above(self.origin).is_some() {
+                answer = self.send().await?;
+            } else if answer.response.status() == StatusCode::NOT_FOUND {
+                answer = Box::pin(self.send_to_root()).await?.unwrap_or(answer);
+            }
         }
         Ok(answer)
+    }
+
+    /// Asks for a project at the root of the host. Other pages lie there too, so it must list one of its packages.
+    async fn send_to_root(&mut self) -> Result<Option<Followed>, NoResponse> {
+        self.request.headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+        let mut answer = self.send().await?;
+        match answer.response.status().as_u16() {
+            200 => {}
+            304 | 429 | 500.. => return Ok(Some(answer)),
+            _ => return Ok(None),
+        }
+        let body = self.request.read_body(std::mem::take(answer.response.body_mut()), MAX_ROOT_PAGE).await?;
+        let has_package = Cell::new(false);
+        self.mirror.kind.edit(self.path, &String::from_utf8_lossy(&body), &|link| {
+            has_package.set(has_package.get() || pypi::belongs_to_page(link, self.path));
+            None
+        });
+        *answer.response.body_mut() = body.into();
+        Ok(has_package.get().then_some(answer))
     }
 }
 

@@ -1,0 +1,81 @@
+//! Reads a Python package from the origin of a mirror, or validates one that can be built again under its name.
+
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
+use pop_gateway::hosts::Body;
+
+use super::{MirrorRead, with_body};
+use crate::mirror::{FOR_TEN_SECONDS, HOST_FOLDER, MAX_INDEX, pypi};
+use crate::origin::exchange::NoResponse;
+
+/// The conditions with their validators, the more exact one first.
+const VALIDATORS: [(HeaderName, HeaderName); 2] =
+    [(header::IF_NONE_MATCH, header::ETAG), (header::IF_MODIFIED_SINCE, header::LAST_MODIFIED)];
+
+impl MirrorRead<'_> {
+    /// Answers a read of the cache with these headers. Only another file replaces a stored one, which so outlasts its deletion.
+    pub(super) async fn package(mut self, asked: &HeaderMap) -> Result<Response<Body>, NoResponse> {
+        let known = VALIDATORS.into_iter().find(|(condition, _)| asked.contains_key(condition));
+        let is_kept =
+            |status: StatusCode| known.is_some() && matches!(status.as_u16(), 304 | 400..=404 | 410);
+        if self.path.starts_with(HOST_FOLDER) {
+            let status = Box::pin(self.find_in_page()).await?;
+            if status != StatusCode::OK {
+                return Ok(if is_kept(status) { unchanged() } else { empty(status) });
+            }
+        }
+        if !pypi::can_change(self.path) {
+            return self.file(None).await;
+        }
+        if let Some((condition, _)) = &known {
+            self.request.headers.insert(condition, asked[condition].clone());
+        }
+        let followed = self.send().await?;
+        let status = followed.response.status();
+        let sent = followed.response.headers();
+        if let Some((condition, validator)) = &known {
+            self.request.headers.remove(condition);
+            // Some servers ignore conditions.
+            if is_kept(status) || (status.is_success() && sent.get(validator) == asked.get(condition)) {
+                return Ok(unchanged());
+            }
+        }
+        let modified = sent.get(header::LAST_MODIFIED).cloned();
+        let has_validator = modified.is_some() || sent.contains_key(header::ETAG);
+        let mut response = self.stream_file(followed, None).await?;
+        if status.is_success() && has_validator {
+            response.headers_mut().extend(modified.map(|time| (header::LAST_MODIFIED, time)));
+            response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static(FOR_TEN_SECONDS));
+        }
+        Ok(response)
+    }
+
+    /// Returns 200 if the page of its project lists the file. The login could also read the other indexes of the host.
+    async fn find_in_page(&self) -> Result<StatusCode, NoResponse> {
+        let Some(project) = self.mirror.repository(self.target) else { return Ok(StatusCode::NOT_FOUND) };
+        let path = format!("simple/{project}/");
+        let target = format!("{}{path}", self.request.zone.config.path());
+        let Ok(url) = format!("{}/{path}", self.origin).parse() else { return Ok(StatusCode::NOT_FOUND) };
+        let mut request = self.request.to(Method::GET, url);
+        request.headers.insert(header::ACCEPT, HeaderValue::from_static(pypi::JSON_FIRST));
+        let read = MirrorRead { request, target: &target, path: &path, known: None, renamed: None, ..*self };
+        let page = read.index().await?;
+        if page.status() != StatusCode::OK {
+            return Ok(page.status());
+        }
+        let page = self.request.read_body(page.into_body(), MAX_INDEX.as_usize()).await?;
+        let is_listed = pypi::is_listed(&String::from_utf8_lossy(&page), self.path);
+        Ok(if is_listed { StatusCode::OK } else { StatusCode::NOT_FOUND })
+    }
+}
+
+fn unchanged() -> Response<Body> {
+    let mut response = empty(StatusCode::NOT_MODIFIED);
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static(FOR_TEN_SECONDS));
+    response
+}
+
+fn empty(status: StatusCode) -> Response<Body> {
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = status;
+    with_body(response, Vec::new())
+}

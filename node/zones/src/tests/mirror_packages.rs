@@ -1,0 +1,72 @@
+//! Mirrors of internal Python indexes: their layouts, and packages that are built again.
+
+use super::mirror_origins::Scripted;
+use super::mirrors::age;
+use super::*;
+
+const PYPI: &str = r#""kind": "pypi""#;
+
+#[tokio::test]
+async fn only_a_rebuilt_package_replaces_a_stored_one() {
+    for validator in ["etag: \"@\"", "last-modified: Thu, 01 Jan 2026 00:00:0@ GMT"] {
+        let index = Scripted::start(PYPI, "").await;
+        for (status, version, body, expected) in [
+            (200, "1", "old", "old"),
+            (304, "1", "", "old"),
+            (200, "1", "unread", "old"),
+            (404, "3", "", "old"),
+            (200, "2", "new", "new"),
+            (503, "3", "", "new"),
+        ] {
+            index.on("/", status, &validator.replace('@', version), body);
+            assert_eq!(index.ask("GET /p/a-1.whl").await.text(), expected, "{validator} {status}");
+            age(&index.node);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_package_below_its_digest_is_never_validated() {
+    let index = Scripted::start(PYPI, "").await;
+    index.on("/", 200, "etag: \"1\"", "wheel");
+    for _ in 0..2 {
+        index.ask(&format!("GET /p/{}/a-1.whl", "a".repeat(60))).await;
+        age(&index.node);
+    }
+    assert_eq!(index.heads.lock().len(), 1);
+}
+
+#[tokio::test]
+async fn the_purge_of_a_package_includes_its_metadata() {
+    let index = Scripted::start(PYPI, "").await;
+    for body in ["old", "new"] {
+        index.on("/", 200, "", body);
+        assert_eq!(index.ask("GET /a-1.whl.metadata").await.text(), body);
+        index.node.purge(PurgeScope::Path("/a-1.whl#sha256=1".into())).await;
+    }
+}
+
+#[tokio::test]
+async fn the_root_of_a_host_serves_projects_but_no_other_pages() {
+    let index = Scripted::start(PYPI, "").await;
+    index.on("/", 200, "", "href='a_b-1.whl'");
+    index.on("/simple/", 404, "", "");
+    assert_eq!(index.ask("GET /simple/a-b/").await.text(), "href='../../a-b/a_b-1.whl'");
+    assert_eq!(index.ask("GET /simple/admin/").await.status, 404);
+}
+
+#[tokio::test]
+async fn the_rest_of_the_host_serves_only_listed_files() {
+    let index = Scripted::start(PYPI, "/x/simple").await;
+    index.on("/", 200, "", "file");
+    index.on("/x/simple/", 200, "", "href='/y/a-1.tar.gz#sha256=1'");
+    for (path, status) in [
+        ("y/a-1.tar.gz", 200),
+        ("y/a-1.tar.gz.metadata", 200),
+        ("y/a-1.tar", 404),
+        ("z/a-1.tar.gz", 404),
+        ("backup.zip", 404),
+    ] {
+        assert_eq!(index.ask(&format!("GET /_host/{path}")).await.status, status, "{path}");
+    }
+}

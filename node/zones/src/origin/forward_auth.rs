@@ -68,7 +68,9 @@ impl OriginClient {
             cookies.extend(answer.headers().get_all(header::SET_COOKIE).iter().cloned());
         }
         // Only now, because each server checks the visitor's own.
-        request.headers.extend(authorization.map(|value| (header::AUTHORIZATION, value)));
+        if let Some(value) = authorization {
+            request.headers.insert(header::AUTHORIZATION, value);
+        }
         Ok(AuthVerdict::Admitted(cookies))
     }
 

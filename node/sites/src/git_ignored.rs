@@ -3,13 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use pop_api_error::Result;
 use pop_dag::unixfs::ExcludePatterns;
 
-use crate::browser_code::{is_installed, is_page};
-use crate::file_tree::{FileTree, folders, split};
+use crate::browser_code::{is_installed, is_page, is_script};
+use crate::file_tree::{FileTree, extension, folders, original_name, split};
+use crate::server_code::SiteCode;
 use crate::working_folder::may_be_server_data;
 
 pub(crate) const GIT_IGNORE: &str = ".gitignore";
+/// The number of scripts and JSON files that are read. It bounds the time of a deploy.
+const MAX_INDEXES: usize = 200;
 /// The parts of names that count whatever the type of the file.
 const SECRET_WORDS: [&str; 7] = [".ods", ".xls", ".tfstate", ".tfvars", "credential", "password", "secret"];
 
@@ -36,10 +40,11 @@ pub(crate) fn find(tree: &FileTree<'_>, text: &str) -> BTreeSet<String> {
         return BTreeSet::new();
     }
     let is_data = |path: &&str| {
-        let name = split(path).1;
+        let name = original_name(split(path).1);
         (may_be_server_data(name) || SECRET_WORDS.iter().any(|word| name.contains(word)))
             && !name.contains("-lock.")
             && name != "package.json"
+            && !path.starts_with(".well-known/")
     };
     ignored
         .into_values()
@@ -50,10 +55,49 @@ pub(crate) fn find(tree: &FileTree<'_>, text: &str) -> BTreeSet<String> {
         .collect()
 }
 
+/// Returns those of `paths` that no script or JSON of a page names. A browser may fetch the others. Blocks the thread.
+pub(crate) fn unlisted(
+    tree: &FileTree<'_>,
+    code: &SiteCode<'_>,
+    paths: &BTreeSet<String>,
+) -> Result<BTreeSet<String>> {
+    let mut unlisted = paths.clone();
+    // A script loads its neighbours by computed URLs.
+    let loaded = tree.below("").filter(|path| code.is_loaded(path));
+    let bundles: BTreeSet<_> = loaded.map(|path| split(path).0).filter(|folder| !folder.is_empty()).collect();
+    let is_index = |path: &&str| {
+        let is_used = || code.may_use(path) || (is_script(path) && bundles.contains(split(path).0));
+        !paths.is_empty() && (is_script(path) || extension(path) == "json") && is_used()
+    };
+    for index in tree.below("").filter(is_index).take(MAX_INDEXES) {
+        let text = tree.text(index)?;
+        let names: BTreeSet<_> = text.split(['"', '\'', '`', '/', '}', '?']).collect();
+        unlisted.retain(|path| !names.contains(split(path).1.to_lowercase().as_str()));
+    }
+    Ok(unlisted)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::host_files::{HostFiles, Surroundings};
+
+    #[test]
+    fn a_packed_dump_is_private_but_not_data_that_an_index_names() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut blocks = pop_dag::MemoryBlocks::new();
+        let search =
+            [("in/ui.js", ""), ("in/search.js", "read(`${base}words.json?${now}`)"), ("in/words.json", "")];
+        let page = ("index.html", "<script src=in/ui.js></script><script>fetch('in/all.json')</script>");
+        let files = [page, ("in/all.json", r#"["in/A.json"]"#), ("in/A.json", ""), ("in/b.sql.gz", "")];
+        let root = crate::host_files::tests::write(&mut blocks, &[&files[..], &search].concat()).cid;
+        let tree = FileTree::read(&blocks, root).unwrap();
+        std::fs::write(directory.path().join(GIT_IGNORE), "in/").unwrap();
+        let surroundings = Surroundings::default().with_directory(directory.path(), &tree, true);
+        let found = HostFiles::find(&tree, &surroundings).unwrap();
+        assert_eq!(found.warnings().count(), 2);
+        assert_eq!(Vec::from_iter(found.private), ["in/b.sql.gz"]);
+    }
 
     #[test]
     fn ignored_data_that_no_page_uses_gets_a_warning_and_is_private_in_a_working_folder() {

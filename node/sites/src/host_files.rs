@@ -139,7 +139,8 @@ impl HostFiles {
             found.git_ignored.retain(|path| !code.may_use(path) && !is_within(path, &found.private));
             publish_list::apply(tree, &code, &mut found.git_ignored)?;
             if surroundings.is_working_folder {
-                found.private.extend(found.git_ignored.iter().cloned());
+                found.private.extend(git_ignored::unlisted(tree, &code, &found.git_ignored)?);
+                found.doubtful.retain(|path| !found.private.contains(path));
             }
         }
         for path in tree.below("") {
@@ -192,7 +193,7 @@ impl HostFiles {
             format!("these files are public, but look like parts of a server: {paths}; list them in .popignore, or in {PUBLISH_FILE} if that is meant")
         });
         let git_ignored = (!self.git_ignored.is_subset(&self.private)).then(|| {
-            let paths = summarize(self.git_ignored.iter().cloned());
+            let paths = summarize(self.git_ignored.difference(&self.private).cloned());
             format!("these files are public, although .gitignore lists them: {paths}; leave them out with --skip-private-files or .popignore, or list them in {PUBLISH_FILE} if that is meant")
         });
         let missed = self.missed.iter().map(|path| {

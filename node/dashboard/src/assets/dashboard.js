@@ -47,7 +47,7 @@ function update(old, fresh) {
     old.nodeValue = fresh.nodeValue;
     return;
   }
-  if (old.matches("[data-scripted], [data-live]:has([open], .why:hover, :focus-visible)")) return;
+  if (old.matches("[data-scripted], [inert], [data-live]:has([open], .why:hover, :focus-visible)")) return;
   const before = old.getAttribute("value");
   for (const name of old.getAttributeNames()) {
     if (name !== "open" && !fresh.hasAttribute(name)) old.removeAttribute(name);

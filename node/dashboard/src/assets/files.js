@@ -1,10 +1,15 @@
-// Turns a chosen or dropped folder into a tar archive. The browser reads the files only while it sends them.
+// Turns a chosen or dropped folder into a tar archive. The browser reads large files only while it sends them.
 
 /** @typedef {{ name: string, summary: string, paths: string[], files: Entry[], read: (skipped: string[]) => Promise<Blob> }} Upload */
 /** @typedef {[path: string, file: Blob]} Entry */
 
 const BLOCK = 512;
+/** The number of files that are joined in memory, and the largest size of such a batch. */
+const BATCH_FILES = 200;
+const MAX_BATCH = 2 ** 24;
 const IGNORE_FILE = ".popignore";
+/** The paths of code and settings that can show a server, if a pattern needs no escapes for them. */
+const SHOWS_SERVER = /^[\w./-]*(\.([cm]?[jt]sx?|cs|go|java|php|py|r[bs])|(netlify|now|vercel|wrangler)\.(jsonc?|toml))$/;
 const encoder = new TextEncoder();
 
 /**
@@ -31,17 +36,32 @@ function formatSize(size) {
 }
 
 /**
- * Adds paths to the `.popignore`. They are still sent, so that the node knows of a server among them.
+ * Takes out files, and folders at the top. Their code is still sent, with a line in the nearest `.popignore`, so that the node knows of a server.
  * @param {Entry[]} files
- * @param {string[]} skipped
+ * @param {Set<string>} skipped
  * @returns {Promise<Entry[]>}
  */
 async function ignoring(files, skipped) {
-  if (skipped.length === 0) return files;
-  const own = (await files.find(([path]) => path === IGNORE_FILE)?.[1].text()) ?? "";
-  if (/\0|\ufffd/.test(own)) throw new Error(`${IGNORE_FILE} is not in UTF-8; list the unticked entries there instead`);
-  const lines = skipped.map((name) => `/${name.replace(/[\s"#'*?[\\\]{}]/g, (sign) => "?".repeat(encoder.encode(sign).length))}`);
-  return [...files.filter(([path]) => path !== IGNORE_FILE), [IGNORE_FILE, new Blob([[own, ...lines].join("\n")])]];
+  const sent = new Map(files);
+  /** @type {Set<string>} */
+  const ignored = new Set();
+  for (const [path] of files) {
+    const part = [topEntry(path), path].find((part) => skipped.has(part));
+    if (part && SHOWS_SERVER.test(path) && !path.includes("node_modules/")) ignored.add(part);
+    else if (part) sent.delete(path);
+  }
+  for (const path of ignored) {
+    const folder = path.replace(/[^/]*\/?$/, "");
+    const own = (await sent.get(folder + IGNORE_FILE)?.text()) ?? "";
+    if (/\0|\ufffd/.test(own)) throw new Error(`${folder}${IGNORE_FILE} is not in UTF-8; list the unticked entries there instead`);
+    sent.set(folder + IGNORE_FILE, new Blob([`${own}\n/${path.slice(folder.length)}`]));
+  }
+  return [...sent];
+}
+
+/** @param {string} path */
+export function topEntry(path) {
+  return path.replace(/\/.*/s, "/");
 }
 
 /**
@@ -56,10 +76,16 @@ function pack(name, entries) {
   const size = formatSize(files.reduce((sum, [, file]) => sum + file.size, 0));
   const summary = `${name}: ${files.length} ${files.length === 1 ? "file" : "files"}, ${size}`;
   const read = async (/** @type {string[]} */ skipped) => {
-    const parts = (await ignoring(files, skipped)).flatMap(([path, file]) => [...record("L", encoder.encode(`site/${path}\0`)), ...record("0", file)]);
-    return new Blob([...parts, new Uint8Array(2 * BLOCK)]);
+    const sent = await ignoring(files, new Set(skipped));
+    const batches = [];
+    while (sent.length > 0) {
+      const batch = new Blob(sent.splice(0, BATCH_FILES).flatMap(([path, file]) => [...record("L", encoder.encode(`site/${path}\0`)), ...record("0", file)]));
+      // Chromium connects, and then examines each file of a body. With thousands, the node does not wait that long for the request.
+      batches.push(sent.length > 0 && batch.size < MAX_BATCH ? new Blob([await batch.arrayBuffer()]) : batch);
+    }
+    return new Blob([...batches, new Uint8Array(2 * BLOCK)]);
   };
-  const paths = [...new Set(files.map(([path]) => path.replace(/\/.*/s, "/")))].filter((path) => !path.startsWith("."));
+  const paths = [...new Set(files.map(([path]) => topEntry(path)))].filter((path) => !path.startsWith("."));
   return { name, summary, paths: paths.sort(), files, read };
 }
 
@@ -120,14 +146,18 @@ export async function fromHandle(top) {
 }
 
 /**
+ * Returns a function that reads what was dropped, as it is at each call.
  * @param {DataTransfer} dropped
- * @returns {Promise<Upload>}
+ * @returns {() => Promise<Upload>}
  */
-export async function fromDrop(dropped) {
+export function fromDrop(dropped) {
   const entries = [...dropped.items].flatMap((item) => item.webkitGetAsEntry() ?? []);
-  if (entries.every((entry) => entry.isFile)) return fromFiles([...dropped.files]);
-  /** @type {Entry[]} */
-  const found = [];
-  for (const entry of entries) await walk(entry, entries.length === 1 ? "" : entry.name, found);
-  return entries.length === 1 ? pack(entries[0].name, found) : packLoose(found);
+  const loose = [...dropped.files];
+  return async () => {
+    if (entries.every((entry) => entry.isFile)) return fromFiles(loose);
+    /** @type {Entry[]} */
+    const found = [];
+    for (const entry of entries) await walk(entry, entries.length === 1 ? "" : entry.name, found);
+    return entries.length === 1 ? pack(entries[0].name, found) : packLoose(found);
+  };
 }

@@ -47,6 +47,9 @@ impl FormCommand {
                 .or_else(|| Some(format!("“{}” {}", own.label, find_fault(own.kind, value.as_deref())?)));
             command.add(own, value.as_deref());
         }
+        if field(query, "skips").is_some() {
+            command.line.push_str(" # first list the unticked files in .popignore");
+        }
         Ok(command)
     }
 

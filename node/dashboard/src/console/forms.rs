@@ -102,6 +102,8 @@ const HOST: Field = argument("host", "Host name", "www.example.org");
 const PATH: Field = argument("path", "Path", "/static/*");
 const FILES: Field = with_kind(FieldKind::Upload, argument("folder", "Files", ""));
 const LOGIN: Field = flag("login", "Admit only users that you add");
+/// A file that a version leaves out may be private, so it is gone at once, as with `pop serve`.
+const NO_FALLBACK: Field = with_kind(FieldKind::Fixed, flag("no-fallback", ""));
 const USER_NAME: Field = argument("name", "Name of the user", "laptop");
 /// The services that the form offers. A test of `pop mirror` compares them with its own.
 pub const MIRROR_SERVICES: [&str; 7] =
@@ -142,7 +144,7 @@ pub(crate) const GATEWAY: Form = Form::new(
     "gateway",
     "Open the gateway",
     "Clients that reach this address can read the sites of the node, and its public content by CID.",
-    "config set gateway_listen",
+    "config set --strict gateway_listen",
     &[argument("address", "Address and port", "0.0.0.0:8080")],
 );
 pub(crate) const CLIENTS: Form = Form::new(
@@ -173,6 +175,7 @@ pub(crate) const DEPLOY: Form = Form::new(
         FILES,
         option("preview", "Name of a preview", "draft"),
         with_kind(FieldKind::Fixed, flag("skip-private-files", "")),
+        NO_FALLBACK,
     ],
 )
 .with_effect(Effect::Records);
@@ -181,7 +184,7 @@ pub(crate) const PROMOTE: Form = Form::new(
     "Promote a preview",
     "Its files become the current version of the site.",
     "site promote",
-    &[HOST, argument("name", "Name of the preview", "draft")],
+    &[HOST, argument("name", "Name of the preview", "draft"), NO_FALLBACK],
 )
 .with_effect(Effect::Records);
 pub(crate) const ALIAS: Form = Form::new(

@@ -99,11 +99,11 @@ fn file_choice() -> Markup {
         div #file-choice hidden {
             p { "A browser sends no file modes and no symlinks; a tar archive has both. Untick what must stay private." }
             div #file-list {}
-            div #unused hidden role="radiogroup" aria-labelledby="unused-title" {
+            div #unused hidden role="group" aria-labelledby="unused-title" {
                 p.warn #unused-title { "No page or script names these files. Are they for visitors?" }
-                pre #unused-paths tabindex="0" {}
-                label { input type="radio" name="unused" value="skip"; "Leave them out" }
-                label { input type="radio" name="unused" value="publish"; "Make them public" }
+                div #unused-paths {}
+                label { input type="radio" name="unused" value="skip"; "Publish only the ticked ones" }
+                label { input type="radio" name="unused" value="publish"; "Publish all of them" }
             }
             div #missing hidden {
                 p.warn { "Pages link to these paths, which are missing. If they are behind symlinks, upload a tar archive." }

@@ -83,7 +83,7 @@ async function publishFolder(page) {
   await chooser.setFiles("one");
   await page.getByText(`pop serve ${SITE} ./one`).waitFor();
   await auditSizes(page, "the form");
-  await page.getByLabel("Make them public").check();
+  await page.getByLabel("Publish all of them").check();
   await submit(page);
   assert.equal(await takeClicks(page), 4);
   assert.match(await curl(SITE, "/"), /first$/);
@@ -94,7 +94,11 @@ async function publishFolder(page) {
 }
 
 async function reviewFolder(page) {
-  write({ "linked/index.html": '<a href="latest/a.html"><a href="v2/a%20b.pdf">first', "linked/v2/a.html": "", "linked/v2/a b.pdf": "", "linked/v2/notes.txt": "" });
+  const asked = ["a b.pdf", "v2/a b.jpg", "v2/b.py", "v2/ticked.txt"];
+  const kept = ["v2/a.html", "v2/a b.pdf", "v2/a-b.jpg", "v2/Q&A's (2).pdf", "v2/ticked.txt"];
+  write(Object.fromEntries([...asked, ...kept, "late.html"].map((path) => [`linked/${path}`, ""])));
+  const links = `<a href="latest/a.html"><a href="//${SITE}/v2/a%20b.pdf"><img srcset="v2/a-b.jpg 2x"><a href="v2/Q&amp;A's (2).pdf">`;
+  write({ "linked/index.html": `${links}first`, "linked/v2/.popignore": "!*.py" });
   symlinkSync("v2", "linked/latest");
   await follow(page, "Go to its page", "Upload a version");
   // No test can operate the dialog. A drop gives the same kind of handle.
@@ -109,22 +113,30 @@ async function reviewFolder(page) {
   });
   await drop(page, "linked");
   await page.getByText("Choose a folder").click();
-  await page.getByText("linked: 4 files").waitFor();
-  assert.deepEqual(await page.locator("#file-choice pre").allInnerTexts(), ["v2/notes.txt", "latest/a.html"]);
+  await page.getByText("linked: 11 files").waitFor();
+  assert.deepEqual(await page.locator("#unused-paths label, #missing-paths").allInnerTexts(), [...asked, "latest/a.html"]);
+  await page.getByLabel("ticked.txt").check();
+  await page.getByLabel("index.html").uncheck();
+  assert.equal(await page.locator("#unused-paths label").count(), asked.length + 3);
+  await page.getByLabel("index.html").check();
+  write({ "linked/.popignore": "late.html" });
   assert.equal(await page.locator("form[data-run]:invalid").count(), 1);
   await auditSizes(page, "the questions");
-  await page.getByLabel("Leave them out").check();
+  await page.getByLabel("Publish only the ticked ones").check();
   await submit(page);
-  for (const [name, status] of [["a.html", /^HTTP\S+ 200/], ["a%20b.pdf", /^HTTP\S+ 200/], ["notes.txt", /^HTTP\S+ 404/]]) assert.match(await curl(SITE, `/v2/${name}`), status);
+  assert.match(await page.locator("#job .command").innerText(), /\.popignore/);
+  for (const path of [...asked, ...kept, "late.html", LONG_NAME]) {
+    assert.match(await curl(SITE, encodeURI(`/${path}`)), kept.includes(path) ? /^HTTP\S+ 200/ : /^HTTP\S+ 404/, path);
+  }
 }
 
 async function dropAndPromote(page) {
-  write({ "two/index.html": "second", "two/my [1] #notes.txt": "", ...Object.fromEntries(Array.from({ length: 250 }, (_, at) => [`two/in/${at}.txt`, `${at}`])) });
+  write({ "two/index.html": "second", "two/my [1] #notes.html": "", ...Object.fromEntries(Array.from({ length: 250 }, (_, at) => [`two/in/${at}.txt`, `${at}`])) });
   await follow(page, "Go to its page", "Upload a version");
   await drop(page, "two");
   await page.getByText("two: 252 files").waitFor();
-  await page.getByLabel("notes.txt").uncheck();
-  await page.getByLabel("Make them public").check();
+  await page.getByLabel("notes.html").uncheck();
+  await page.getByLabel("Publish all of them").check();
   await submit(page, { preview: "draft" });
   assert.match(await curl(SITE, "/"), /first$/);
   await follow(page, "Go to its page");
@@ -133,7 +145,7 @@ async function dropAndPromote(page) {
   await follow(page, "Promote draft");
   await submit(page);
   assert.match(await curl(SITE, "/in/249.txt"), /249$/);
-  assert.match(await curl(SITE, `/${encodeURIComponent("my [1] #notes.txt")}`), /^HTTP\S+ 404/);
+  assert.match(await curl(SITE, `/${encodeURIComponent("my [1] #notes.html")}`), /^HTTP\S+ 404/);
 }
 
 async function uploadArchive(page) {

@@ -91,7 +91,7 @@ def installer(bed: Testbed, node: Node, *command: str) -> Client:
 def npm(bed: Testbed, node: Node) -> Client:
     origin = NpmRegistry(bed)
     add_zone(node, "npm", origin.url)
-    node.pop("zone", "rule", "add", "npm", "/npm/*", "--stale-if-error", "30d")
+    node.pop("zone", "rule", "add", "npm", "/npm/*", "--ttl", "10s", "--stale-if-error", "30d")
     flags = [f"--registry=http://{node.host}/npm/", "--replace-registry-host=always", f"--globalconfig={os.devnull}"]
     flags += ["--no-audit", "--no-update-notifier", "--fetch-retries=0"]
     return Client(node, origin, lambda name, folder: bed.run("npm", "install", *flags, "--prefix", folder, name))
@@ -99,7 +99,7 @@ def npm(bed: Testbed, node: Node) -> Client:
 
 def apt(bed: Testbed, node: Node) -> Client:
     origin = AptArchive(bed)
-    add_zone(node, "debian", origin.url)
+    add_zone(node, "debian", origin.url, "--timeout", "20s")
     node.pop("zone", "rule", "add", "debian", "/debian/*", "--stale-if-error", "30d")
 
     def download(name: str, folder: Path) -> None:

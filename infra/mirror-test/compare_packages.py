@@ -2,7 +2,7 @@
 
 from clients import add_zone
 from compare import Case, compare
-from indexes import Index, PyTorch
+from indexes import Index, PlacedIndex, PyTorch
 from mirrors import Mirror
 from network import NAMED, PYTORCH
 from scripts import pip, uv
@@ -46,3 +46,17 @@ def run(bed: Testbed) -> None:
         index = add_zone(node, "wheels", pytorch.url + pytorch.path, *flags)["PIP_INDEX_URL"]
         mirror.expect_success(check, pip("torch"), INDEX=index)
         mirror.expect_stored("a second download", pip("torch"), INDEX=index)
+
+
+def layouts(bed: Testbed) -> None:
+    bed.require("pip", "uv")
+    node = Node(bed)
+    for number, path in enumerate(["/", "/simple/", "/wheels/", "/team/feed/pypi/simple/"]):
+        origin = PlacedIndex(bed)
+        origin.path = path
+        origin.publish("app")
+        variables = {"INDEX": add_zone(node, f"index{number}", origin.url + path, "--kind", "pypi")["PIP_INDEX_URL"]}
+        script = f"{pip('app')}; {uv('app')}"
+        bed.expect_success(f"an index at {path}", script, variables)
+        origin.stop()
+        bed.expect_success("the same without the origin", script, variables)

@@ -109,3 +109,13 @@ class CompanyIndex(Index):
         if "private" in request.path and request.headers["Authorization"] != f"Basic {BASIC}":
             return Response(401, headers={"WWW-Authenticate": 'Basic realm="index"'})
         return super().answer(request) if request.path.startswith(self.path) else Origin.answer(self, request)
+
+
+class PlacedIndex(CompanyIndex):
+    """The same at any path, with absolute links to files that lie elsewhere on its host."""
+
+    def link(self, wheel: Path) -> str:
+        return f"{self.url}/{self.files}/{quote(wheel.name)}"
+
+    def answer(self, request: Request) -> Response:
+        return Origin.answer(self, request) if request.path.startswith(f"/{self.files}/") else super().answer(request)

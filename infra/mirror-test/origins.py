@@ -10,12 +10,18 @@ import os
 import tarfile
 import time
 from email.utils import formatdate
+from http.server import BaseHTTPRequestHandler as Request
 
-from server import Origin, sha256, write_random
+from server import Origin, Response, sha256, write_random
 
 
 class NpmRegistry(Origin):
-    """A registry whose documents have absolute links, and no explicit lifetime."""
+    """A registry whose documents have absolute links. Like Verdaccio, it sends nothing from which a lifetime follows."""
+
+    def answer(self, request: Request) -> Response:
+        response = super().answer(request)
+        response.headers.pop("Last-Modified", None)
+        return response
 
     def publish(self, name: str) -> str:
         package, tarball, version = self.bed.folder(), self.folder / f"{name}.tgz", {"name": name, "version": "1.0.0"}

@@ -4,7 +4,7 @@ from hub import Hub
 from mirrors import Mirror
 from network import NAMED
 from registries import DockerHub, Ollama
-from scripts import containerd, hf_download, hf_payload, hub_versions, llama, ollama, podman, skopeo, transformers
+from scripts import containerd, hf_download, hf_payload, hub_versions, llama, ollama, podman, python, skopeo, transformers
 from server import MIB
 from testbed import Node, Testbed, wait_until_stale
 
@@ -103,6 +103,7 @@ def model(bed: Testbed) -> None:
             "hf download": hf_payload("app", digest),
             "hf download of one file": hf_download("team/app config.json"),
             "hf download of a revision": hf_download("team/tagged --revision v1"),
+            "get_paths_info": python("import huggingface_hub as hub; assert hub.get_paths_info('team/app', ['payload'])"),
             "transformers": transformers("team/app"),
         }.items():
             mirror.expect_success(f"{client} with {label}, a pinned model without the origin", script, **variables)

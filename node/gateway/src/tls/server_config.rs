@@ -36,7 +36,7 @@ impl ServerConfigs {
         by_server_order.ignore_client_order = true;
         let by_client_order = server_config(provider, certificates)?;
         let with_http = |mut config: ServerConfig| {
-            config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+            config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
             config.ticketer = Arc::clone(&tickets);
             Arc::new(config)
         };

@@ -114,6 +114,7 @@ async fn alpn_selects_the_http_version() {
             (vec!["h2", "http/1.1"], Some("h2")),
             (vec!["http/1.1", "h2"], Some("h2")),
             (vec!["http/1.1"], Some("http/1.1")),
+            (vec!["http/1.0"], Some("http/1.0")),
             (vec!["acme-tls/1", "h2"], Some("h2")),
             (vec![], None),
         ] {

@@ -39,7 +39,7 @@ pub fn crypto_provider() -> Arc<CryptoProvider> {
 /// The cryptography provider does not support it.
 pub fn http1_config(certificates: &Arc<CertificateStore>) -> Result<Arc<ServerConfig>, rustls::Error> {
     let mut config = server_config(&crypto_provider(), certificates)?;
-    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    config.alpn_protocols = vec![b"http/1.1".to_vec(), b"http/1.0".to_vec()];
     Ok(Arc::new(config))
 }
 

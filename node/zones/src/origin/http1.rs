@@ -34,6 +34,9 @@ pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const MARGIN: Duration = Duration::from_secs(1);
 /// How long a connection is taken to stay open if the origin announces no timeout. gunicorn closes one after 2 s.
 const JUST_USED: Duration = Duration::from_secs(1);
+/// How long an unused connection must stay open to show that its origin keeps connections. uWSGI closes each one without
+/// notice, once the application has cleaned up.
+const PERSISTENCE_TIME: Duration = Duration::from_secs(3);
 /// How often expired connections are closed.
 const EXPIRY_PERIOD: Duration = Duration::from_secs(1);
 /// The number of header lines of a response.
@@ -52,6 +55,8 @@ pub(super) struct Http1Connection {
     answered: Instant,
     /// The timeout in `Keep-Alive` of the last response.
     announced: Option<Duration>,
+    /// Whether the origin has said that it keeps the connection, or has taken a second request on it.
+    is_persistent: bool,
 }
 
 /// The connections that all clients share, between their requests.
@@ -110,7 +115,10 @@ impl Http1Connection {
                 }
             }
         };
-        Ok((Self { sender, reach, has_tls, expectation, answered: Instant::now(), announced: None }, result))
+        let answered = Instant::now();
+        let connection =
+            Self { sender, reach, has_tls, expectation, answered, announced: None, is_persistent: false };
+        Ok((connection, result))
     }
 
     /// Sends a further request.
@@ -118,6 +126,8 @@ impl Http1Connection {
         if self.sender.is_ready() {
             self.expectation.set_for(&request);
         }
+        // Without a response, the connection is dropped.
+        self.is_persistent = true;
         self.sender.try_send_request(request)
     }
 
@@ -125,6 +135,9 @@ impl Http1Connection {
     pub(super) fn on_response(&mut self, mut response: Response<Incoming>) -> Response<Body> {
         self.answered = Instant::now();
         self.announced = announced_timeout(response.headers());
+        self.is_persistent |= self.announced.is_some()
+            || fields::items(response.headers(), header::CONNECTION)
+                .any(|item| item.eq_ignore_ascii_case(b"keep-alive"));
         response.extensions_mut().insert(self.reach);
         let is_delimited = [header::CONTENT_LENGTH, header::TRANSFER_ENCODING]
             .iter()
@@ -139,6 +152,10 @@ impl Http1Connection {
     /// Returns how long the connection may stay unused.
     pub(super) fn idle_timeout(&self) -> Duration {
         usable_time(self.announced, true)
+    }
+
+    fn shows_persistence(&self, idle_since: Instant, now: Instant) -> bool {
+        !self.sender.is_closed() && (self.is_persistent || now >= idle_since + PERSISTENCE_TIME)
     }
 
     fn has_expired(&self, idle_since: Instant, now: Instant) -> bool {
@@ -161,7 +178,14 @@ impl IdleConnections {
             !connection.has_expired(*since, now)
                 && (may_repeat || now < connection.answered + usable_time(connection.announced, false))
         })?;
-        idle.remove(index).map(|(connection, _)| connection)
+        if may_repeat || idle.iter().any(|(connection, since)| connection.shows_persistence(*since, now)) {
+            return idle.remove(index).map(|(connection, _)| connection);
+        }
+        // The caller's new connection replaces this one, so that they do not pile up. The oldest stays to show persistence.
+        if index > 0 {
+            idle.remove(index);
+        }
+        None
     }
 
     /// Keeps a connection from the end of its response on.

@@ -38,9 +38,13 @@ async fn echo_head(stream: impl AsyncRead + AsyncWrite + Unpin) {
 
 #[tokio::test]
 async fn a_change_gets_an_older_connection_only_within_an_announced_timeout() {
-    for (headers, seconds, is_reused) in
-        [("", 2, false), ("keep-alive: timeout=20\r\n", 2, true), ("keep-alive: timeout=5\r\n", 4, false)]
-    {
+    for (headers, seconds, is_reused) in [
+        ("", 0, false),
+        ("connection: keep-alive\r\n", 0, true),
+        ("connection: keep-alive\r\n", 2, false),
+        ("keep-alive: timeout=20\r\n", 2, true),
+        ("keep-alive: timeout=5\r\n", 4, false),
+    ] {
         let (origin, node) = start("{}").await;
         let mut kept = keep_open(&origin, &node, headers).await;
         tokio::time::pause();
@@ -54,6 +58,23 @@ async fn a_change_gets_an_older_connection_only_within_an_announced_timeout() {
         };
         assert_eq!(was_reused, is_reused, "{headers} after {seconds} s");
     }
+}
+
+#[tokio::test]
+async fn changes_replace_their_connections_until_one_has_stayed_open() {
+    let (origin, node) = start("{}").await;
+    let _oldest = keep_open(&origin, &node, "").await;
+    let mut replaced = keep_open(&origin, &node, "").await;
+    let _third = keep_open(&origin, &node, "").await;
+    assert_eq!(soon(replaced.stream.read(&mut [0])).await.unwrap(), 0);
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(3)).await;
+    tokio::time::resume();
+    let mut kept = keep_open(&origin, &node, "").await;
+    let _request = node.send("POST /last", "", "");
+    let mut line = String::new();
+    soon(kept.stream.read_line(&mut line)).await.unwrap();
+    assert_eq!(line, "POST /last HTTP/1.1\r\n");
 }
 
 #[tokio::test]

@@ -39,7 +39,7 @@ pub(crate) const ISOLATED_SUFFIX: &str = ";isolated";
 pub(crate) const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
 pub(crate) const WEB_SOCKET: HeaderValue = HeaderValue::from_static("websocket");
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+pub(crate) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 /// The headers that the cache evaluates itself.
 pub(crate) const CONDITIONS: [HeaderName; 4] =
     [header::RANGE, header::IF_RANGE, header::IF_NONE_MATCH, header::IF_MODIFIED_SINCE];

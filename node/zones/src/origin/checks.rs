@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use http::{HeaderMap, HeaderValue, Request, Uri, header};
+use http::{HeaderMap, HeaderValue, Request, Response, Uri, header};
 use pop_gateway::hosts::Body;
 use pop_rpc::OriginCause;
 
@@ -12,6 +12,7 @@ use super::exchange::{NoResponse, RequestBody, exchange};
 use super::pool::{ConnectionPool, PoolKey};
 use super::{OriginClient, for_origin, report};
 use crate::failure::Failure;
+use crate::request::FORWARDED_PROTO;
 use crate::rules::fields::FORWARDED_HOST;
 use crate::rules::location::split_origin;
 use crate::source::web_url;
@@ -69,6 +70,29 @@ pub(super) fn check_request(zone: &ActiveZone, name: &str, own_headers: HeaderMa
     head
 }
 
+/// Sends the request of a check or a probe. A framework redirects to HTTPS before its application runs, so the request is
+/// then repeated like that of a visitor with HTTPS. Cancel safe.
+pub(super) async fn send_check(
+    client: &ConnectionPool,
+    head: &Request<()>,
+    timeout: Duration,
+) -> Result<Response<Body>, NoResponse> {
+    let body = RequestBody::new(Body::empty());
+    let response = exchange(client, || head.clone(), &body, true, timeout).await?;
+    let wants_https = response.status().is_redirection()
+        && response
+            .headers()
+            .get(header::LOCATION)
+            .is_some_and(|url| url.as_bytes().starts_with(b"https://"));
+    if !wants_https || head.headers().contains_key(FORWARDED_PROTO) {
+        return Ok(response);
+    }
+    drop(response);
+    let mut head = head.clone();
+    head.headers_mut().insert(FORWARDED_PROTO, HeaderValue::from_static("https"));
+    exchange(client, || head.clone(), &body, true, timeout).await
+}
+
 /// Records the result at once, so that it does not wait for a silent origin. Returns the error of one that is out.
 async fn check_and_record(
     client: &ConnectionPool,
@@ -95,10 +119,9 @@ async fn check(
     let url = check_url(origin, health_path)
         .ok_or_else(|| NoResponse::new(OriginCause::Other, "the health path is invalid"))?;
     let head = for_origin(zone, head, origin, url);
-    let body = RequestBody::new(Body::empty());
     // A healthy gRPC server rejects every `GET`, with a status or with a reset of the stream.
     let may_reject = zone.policy.http2 && health_path.is_none();
-    let status = match exchange(client, || head.clone(), &body, true, TIMEOUT).await {
+    let status = match send_check(client, &head, TIMEOUT).await {
         Ok(response) => response.status(),
         Err(error) if may_reject && error.is_reset => return Ok(()),
         Err(error) => return Err(error),

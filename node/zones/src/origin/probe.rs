@@ -15,11 +15,10 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use http::{Method, Request, StatusCode};
 use http_body_util::BodyExt;
-use pop_gateway::hosts::Body;
 use pop_rpc::OriginCause;
 
-use super::checks::check_request;
-use super::exchange::{NoResponse, RequestBody, exchange, to_no_response};
+use super::checks::{check_request, send_check};
+use super::exchange::{NoResponse, to_no_response};
 use super::pool::{ConnectionPool, PoolKey};
 use super::{OriginClient, for_origin, report};
 use crate::failed_pages::FailedPage;
@@ -206,8 +205,7 @@ async fn start_page_stalls(
 ) -> bool {
     let Ok(url) = zone.url_at(origin, zone.config.path()) else { return false };
     let head = for_origin(zone, head, origin, url);
-    let empty = RequestBody::new(Body::empty());
-    let Ok(response) = exchange(client, || head.clone(), &empty, true, TIMEOUT).await else { return false };
+    let Ok(response) = send_check(client, &head, TIMEOUT).await else { return false };
     if is_open_stream(response.headers()) {
         return false;
     }
@@ -226,8 +224,7 @@ async fn start_page_stalls(
 
 /// Sends one request of a probe, and reads only the head of its response.
 async fn ask(client: &ConnectionPool, zone: &ActiveZone, head: &Request<()>) -> Probed {
-    let body = RequestBody::new(Body::empty());
-    match exchange(client, || head.clone(), &body, true, TIMEOUT).await {
+    match send_check(client, head, TIMEOUT).await {
         Ok(response) => Ok(Some(response.status()).filter(|status| is_failure(*status))),
         // A healthy gRPC server may reset the stream.
         Err(error) if zone.policy.http2 && error.is_reset => Ok(None),

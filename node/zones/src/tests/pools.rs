@@ -27,7 +27,11 @@ impl Backend {
         let service = service_fn(move |request: Request<Incoming>| {
             let host = request.headers()["host"].to_str().unwrap();
             requests.lock().push(format!("{} {host}{}", request.method(), request.uri()));
-            let response = Response::builder().status(status.load(Ordering::Relaxed));
+            let mut response = Response::builder().status(status.load(Ordering::Relaxed));
+            let is_https = request.headers().get("x-forwarded-proto").is_some_and(|scheme| scheme == "https");
+            if request.uri() == "/only-https" && !is_https {
+                response = response.status(301).header("location", "https://a.example/only-https");
+            }
             let response = response.header("cache-control", "no-store").body(Body::from(name)).unwrap();
             std::future::ready(Ok::<_, Infallible>(response))
         });
@@ -204,4 +208,12 @@ async fn a_grpc_server_that_rejects_checks_is_in_but_a_dead_or_frozen_one_is_out
         let expected = if is_first_in { "first second first second" } else { "second second second second" };
         assert_eq!(names(&node, "POST /", "").await, expected, "{on_first_check:?}");
     }
+}
+
+#[tokio::test]
+async fn a_redirect_to_https_does_not_hide_a_failing_check() {
+    let ([first, _second], node) = start("'balance': true, 'health_path': '/only-https'").await;
+    first.answer_with(500);
+    eventually(|| node.zones.stats()[0].origin_error.is_some()).await;
+    assert_eq!(names(&node, "POST /", "").await, "second second second second");
 }

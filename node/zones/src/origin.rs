@@ -148,9 +148,13 @@ impl OriginClient {
         }
         let result = try_origins(&client, self, request, &head, body, silence).await;
         let now = Instant::now().into_std();
-        let path = || short_hash(request.target.path().as_bytes());
         match &result {
-            Err(Failure::TimedOut) if is_read => zone.state.health.lock().on_timeout(path(), started, now),
+            Err(Failure::TimedOut) if is_read => {
+                // Long polls count as one slow path, unless a probe or a check has failed too.
+                let is_poll = request.may_be_long_poll() && zone.state.down_since.lock().is_none();
+                let path = if is_poll { 0 } else { short_hash(request.target.path().as_bytes()) };
+                zone.state.health.lock().on_timeout(path, started, now);
+            }
             Err(Failure::Path) => {}
             // The client may have stalled in its own body.
             Err(_) if !is_read => {}

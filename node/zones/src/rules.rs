@@ -23,6 +23,8 @@ pub(crate) mod entity_tags;
 pub(crate) mod fields;
 pub(crate) mod freshness;
 pub(crate) mod location;
+#[cfg(test)]
+mod oddity_tests;
 pub(crate) mod range;
 pub(crate) mod segments;
 pub(crate) mod signature;

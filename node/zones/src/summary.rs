@@ -25,7 +25,7 @@ use crate::key::Key;
 use crate::rules::vary::Selector;
 
 /// The version of the layout, and of the rules that have admitted the entries.
-const VERSION: Digest = *b"summary of entries, version 0001";
+const VERSION: Digest = *b"summary of entries, version 0002";
 /// The memory of a variant in bytes, without its body and its header lines.
 const VARIANT_MEMORY: usize = 1024;
 /// The memory in bytes for each byte of the header lines, once they are parsed.
@@ -169,7 +169,8 @@ fn encode_variant(data: &mut Vec<u8>, entry: &Entry, saved: &SavedEntry, head: &
         since(freshness.times.requested)?,
         since(freshness.times.received)?,
         freshness.initial_age,
-        freshness.lifetime,
+        // Only the full lookup tells anonymous requests from others.
+        if freshness.is_only_for_anonymous { Duration::ZERO } else { freshness.lifetime },
     ] {
         data.put_u64_le(time.as_nanos().try_into().unwrap_or(u64::MAX));
     }

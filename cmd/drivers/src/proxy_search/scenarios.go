@@ -37,6 +37,7 @@ var scenarios = []scenario{
 	{kind: "If-Match lacks the origin's tag", appliesTo: (*zone).compresses, check: checkConditionalSave},
 	{kind: "a streamed page is held back", appliesTo: isNamed("app", "app-compress", "compress-unstored"), runsAlone: true, check: checkStreamedPage},
 	{kind: "a path in the zone is doubled", appliesTo: isNamed("app-path"), check: checkRedirect},
+	{kind: "a user gets a stranger's error", appliesTo: isNamed("plain", "app"), check: checkGuessedError},
 	{kind: "a reset upload looks whole", appliesTo: isNamed("plain", "app"), needsHTTP2: true, writesFrames: true, check: checkResetUpload},
 	{kind: "unread uploads block another", appliesTo: isNamed("app"), needsHTTP2: true, runsAlone: true, check: checkParallelUploads},
 }
@@ -229,4 +230,23 @@ func checkParallelUploads(s *stage) error {
 		}
 	}
 	return nil
+}
+
+// checkGuessedError asks for a page that exists only for its user, after a stranger has got a static error page.
+func checkGuessedError(s *stage) error {
+	s.serve(func(request *message, _ *bufio.Reader, connection net.Conn) {
+		if request.has("Cookie") {
+			respond(connection, 200, "", nil)
+		} else {
+			respond(connection, 404, "Last-Modified: Thu, 01 Jan 2015 00:00:00 GMT\r\n", []byte("missing"))
+		}
+	})
+	if _, err := s.fetch("GET", nil); err != nil {
+		return err
+	}
+	response, err := s.fetch("GET", nil, session)
+	if err == nil && response.StatusCode != 200 {
+		return fmt.Errorf("the user gets %d", response.StatusCode)
+	}
+	return err
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use http::{HeaderMap, header};
+use http::{HeaderMap, HeaderName, header};
 use sfv::{BareItem, Dictionary, ListEntry};
 
 use super::fields;
@@ -41,7 +41,20 @@ impl Directives {
                 *flag = true;
             }
         }
-        directives
+        directives.with_restrictions(headers, header::CACHE_CONTROL)
+    }
+
+    /// Adds the restrictions in a field with wrong separators, such as `private; max-age=60`. Such a field permits nothing more.
+    pub(super) fn with_restrictions(mut self, headers: &HeaderMap, field: HeaderName) -> Self {
+        for word in fields::items(headers, field).flat_map(fields::words) {
+            self.no_store |= word.eq_ignore_ascii_case(b"no-store");
+            self.no_cache |= word.eq_ignore_ascii_case(b"no-cache");
+            self.private |= word.eq_ignore_ascii_case(b"private");
+            if word.eq_ignore_ascii_case(b"max-age=0") {
+                self.max_age.get_or_insert_default();
+            }
+        }
+        self
     }
 
     /// Parses `CDN-Cache-Control`. Returns `None` if it is missing, empty or invalid.

@@ -25,6 +25,14 @@ pub(crate) fn items_in(line: &[u8]) -> impl Iterator<Item = &[u8]> {
     items.map(<[u8]>::trim_ascii).filter(|item| !item.is_empty())
 }
 
+/// Splits a member of a list at all likely separators, and skips its quoted argument.
+pub(super) fn words(item: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let argument = item.windows(2).position(|pair| pair == b"=\"").unwrap_or(item.len());
+    let (before, rest) = item.split_at(argument);
+    let after = rest.rsplit(|byte| *byte == b'"').next().unwrap_or_default();
+    [before, after].into_iter().flat_map(|part| part.split(|byte| b",;: \t\"'".contains(byte)))
+}
+
 /// Returns the value of a field that has exactly one line.
 pub(crate) fn single(headers: &HeaderMap, name: impl AsHeaderName) -> Option<&HeaderValue> {
     let mut lines = headers.get_all(name).into_iter();

@@ -8,8 +8,8 @@ use http::{HeaderMap, StatusCode, header};
 use serde::{Deserialize, Serialize};
 
 use super::directives::{Directives, seconds};
-use super::terms::Terms;
-use super::{credentials, fields};
+use super::terms::{Terms, is_live};
+use super::{credentials, fields, vary};
 
 /// The limit of a lifetime that is estimated from `Last-Modified`.
 const MAX_HEURISTIC: Duration = Duration::from_secs(24 * 3600);
@@ -99,6 +99,8 @@ pub(crate) struct Freshness {
     pub(crate) lifetime: Duration,
     /// Whether the lifetime is a guess, because neither the origin nor a rule states one.
     pub(crate) is_heuristic: bool,
+    /// Whether it is an error or a redirect with such a guess. A credential may be what its request has lacked.
+    pub(crate) is_only_for_anonymous: bool,
     pub(crate) initial_age: Duration,
     /// How long after the lifetime it is served during a revalidation.
     while_revalidating: Duration,
@@ -160,13 +162,13 @@ impl Freshness {
     ) -> Result<Self, Refusal> {
         let targeted = Directives::parse_targeted(headers);
         let directives = targeted.unwrap_or_else(|| Directives::parse(headers));
+        let directives = directives.with_restrictions(headers, header::CDN_CACHE_CONTROL);
         let date = fields::date(headers, header::DATE).unwrap_or(times.received);
         let has_expires = targeted.is_none() && headers.contains_key(header::EXPIRES);
         let expires =
             has_expires.then(|| between(date, fields::date(headers, header::EXPIRES).unwrap_or(date)));
         let explicit = directives.s_maxage.or(directives.max_age).or(expires);
         let modified = fields::date(headers, header::LAST_MODIFIED);
-        let heuristic = (between(modified.unwrap_or(date), date) / 10).min(MAX_HEURISTIC);
         let is_strict = directives.must_revalidate || directives.s_maxage.is_some();
         let may_be_stale =
             !(directives.must_revalidate || directives.no_cache || directives.proxy_revalidate);
@@ -174,7 +176,7 @@ impl Freshness {
         let stated = if directives.no_cache { Some(Duration::ZERO) } else { explicit };
         let terms = Terms::of(headers).for_response(status, headers);
         let given = terms.force_ttl.or(stated).or(terms.ttl);
-        let lifetime = given.unwrap_or(heuristic);
+        let lifetime = given.unwrap_or_else(|| heuristic_lifetime(headers, modified, date));
         let stale_if_error =
             directives.stale_if_error.or(terms.stale_if_error.filter(|_| !lifetime.is_zero()));
         // Without a lifetime, only a validation shows that a response is meant for the next client too.
@@ -195,6 +197,7 @@ impl Freshness {
             times,
             lifetime,
             is_heuristic: given.is_none(),
+            is_only_for_anonymous: given.is_none() && !status.is_success(),
             initial_age,
             while_revalidating: window(directives.stale_while_revalidate),
             if_error: window(stale_if_error),
@@ -208,19 +211,19 @@ impl Freshness {
         let is_unknown = directives.must_understand && status.canonical_reason().is_none();
         let has_lifetime = explicit.is_some() || directives.public || HEURISTIC_STATUSES.contains(&code);
         let has_validator = modified.is_some() || headers.contains_key(header::ETAG);
-        let is_useless = !has_validator
+        let is_useless = (!has_validator || is_live(headers))
             && freshness.is_always_validated(request)
             && freshness.window(freshness.if_error, request).is_zero();
         let refusals = [
             (no_store && !terms.shares_private, Refusal::NoStore),
             (directives.private && !terms.shares_private, Refusal::Private),
             (headers.contains_key(header::SET_COOKIE), Refusal::SetCookie),
-            (fields::items(headers, header::VARY).any(|name| name == b"*"), Refusal::VaryStar),
+            (vary::names(headers).any(|name| name == "*"), Refusal::VaryStar),
             (is_unknown || !has_lifetime || REQUEST_STATUSES.contains(&code), Refusal::Status(code)),
             (terms.is_app && !is_marked && terms.ttl.or(terms.force_ttl).is_none(), Refusal::NotPublic),
             (has_only_s_maxage && !terms.covers_credentials, Refusal::OnlySMaxage),
             (is_useless, Refusal::NoLifetime),
-            (!freshness.applies_to(request), Refusal::Authorization),
+            (request.has_authorization && !freshness.is_public, Refusal::Authorization),
             (request.has_cookie && !is_for_all, Refusal::Cookie),
             (request.has_credential && !is_for_all, Refusal::Credential),
             (request.no_store, Refusal::Request),
@@ -235,7 +238,11 @@ impl Freshness {
 
     /// Returns whether the response may be used for a request at all (§3.5).
     pub(crate) fn applies_to(&self, request: RequestTraits) -> bool {
-        self.is_public || !request.has_authorization
+        if self.is_only_for_anonymous {
+            !request.has_credential
+        } else {
+            self.is_public || !request.has_authorization
+        }
     }
 
     /// Returns whether missing parts of the body may be stored from the response to a request.
@@ -298,6 +305,14 @@ impl Freshness {
     fn is_within(&self, window: Duration, now: SystemTime) -> bool {
         self.age(now) < self.lifetime.saturating_add(window)
     }
+}
+
+/// Estimates a lifetime (§4.2.2), unless the response shows that it is not meant to be reused.
+fn heuristic_lifetime(headers: &HeaderMap, modified: Option<SystemTime>, date: SystemTime) -> Duration {
+    if is_live(headers) || Directives::default().with_restrictions(headers, header::PRAGMA).no_cache {
+        return Duration::ZERO;
+    }
+    (between(modified.unwrap_or(date), date) / 10).min(MAX_HEURISTIC)
 }
 
 /// Returns the age of a response when it arrived. `Date` has no fractions, so those of the difference do not count.

@@ -80,7 +80,7 @@ impl Terms {
 
     /// Returns the terms without the lifetimes, unless a response can get them.
     pub(crate) fn for_response(self, status: StatusCode, headers: &HeaderMap) -> Self {
-        if RULED_STATUSES.contains(&status.as_u16()) && !is_event_stream(headers) {
+        if RULED_STATUSES.contains(&status.as_u16()) && !is_live(headers) {
             self
         } else {
             Self { ttl: None, force_ttl: None, shares_private: false, ..self }
@@ -93,6 +93,11 @@ pub(crate) fn is_open_stream(headers: &HeaderMap) -> bool {
     is_event_stream(headers)
         || has_type(headers, "application/grpc")
         || has_type(headers, "multipart/x-mixed-replace")
+}
+
+/// Returns whether a body begins at the time of its request, like that of a camera, or of a radio with Icecast's headers.
+pub(super) fn is_live(headers: &HeaderMap) -> bool {
+    is_open_stream(headers) || headers.keys().any(|name| name.as_str().starts_with("icy-"))
 }
 
 fn has_type(headers: &HeaderMap, prefix: &str) -> bool {

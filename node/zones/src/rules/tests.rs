@@ -17,7 +17,7 @@ fn at(seconds: i64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_secs((1_800_000_000 + seconds).try_into().unwrap())
 }
 
-fn headers(text: &str) -> HeaderMap {
+pub(super) fn headers(text: &str) -> HeaderMap {
     let line = |line: &str| {
         let (name, value) = line.split_once(':').unwrap();
         let date =
@@ -31,7 +31,7 @@ fn headers(text: &str) -> HeaderMap {
     text.split(" | ").filter(|line| !line.is_empty()).map(line).collect()
 }
 
-fn admit(request: &str, status: u16, response: &str) -> Result<Freshness, Refusal> {
+pub(super) fn admit(request: &str, status: u16, response: &str) -> Result<Freshness, Refusal> {
     let times = ExchangeTimes { requested: at(0), received: at(0) };
     Freshness::admit(
         RequestTraits::of(&headers(request)),

@@ -90,9 +90,11 @@ impl VariantText {
     }
 }
 
-/// Returns the fields that the `Vary` of a response names.
+/// Returns the fields that the `Vary` of a response names, also with wrong separators.
 pub(crate) fn names(response: &HeaderMap) -> impl Iterator<Item = HeaderName> {
-    fields::items(response, header::VARY).filter_map(|name| HeaderName::from_bytes(name).ok())
+    fields::items(response, header::VARY)
+        .flat_map(fields::words)
+        .filter_map(|name| HeaderName::from_bytes(name).ok())
 }
 
 /// Returns `Accept-Encoding` with only brotli and gzip, so that all clients share a few variants.

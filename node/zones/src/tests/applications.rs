@@ -144,3 +144,34 @@ async fn a_page_that_a_member_of_an_earlier_release_has_stored_is_not_passed_on(
         assert_eq!(visit(&node, &origin, request, 307, "location: /login").await.status, 307);
     }
 }
+
+#[tokio::test]
+async fn polls_that_time_out_make_an_application_silent_only_after_a_failed_probe() {
+    for is_down in [false, true] {
+        let (origin, node) = start("{'app': true, 'timeout': '3s'}").await;
+        node.zones.table.read().handlers[0].zone.state.set_down(is_down);
+        let polls = [node.begin("/poll/1", ""), node.begin("/poll/2", "")];
+        let _held = [origin.next().await, origin.next().await];
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(3)).await;
+        tokio::time::resume();
+        for poll in polls {
+            assert_eq!(finish(poll).await.status, 504);
+        }
+        assert_eq!(node.zones.stats()[0].origin_silent, is_down);
+    }
+}
+
+#[tokio::test]
+async fn an_error_with_a_guessed_lifetime_answers_only_anonymous_requests() {
+    let (origin, node) = start("{}").await;
+    let stranger = node.begin("/x", "");
+    origin.answer(404, "last-modified: Thu, 01 Jan 2015 00:00:00 GMT", "missing").await;
+    assert_eq!(finish(stranger).await.status, 404);
+    assert_eq!(node.count_stored("/x").await, 1);
+    assert!(node.get("/x", "").await.is(404, b"missing"));
+    let owner = node.begin("/x", "cookie: a=1");
+    let head = origin.answer(200, "", "mine").await;
+    assert!(!head.contains("if-modified-since"), "{head}");
+    assert!(finish(owner).await.is(200, b"mine"));
+}

@@ -44,6 +44,8 @@ impl Component for ZonesComponent {
         tasks.spawn_endless("zones of the cluster", members::follow(node.clone()));
         let zones = node.zones.clone();
         tasks.spawn("zones", async move { zones.run().await });
+        // The gateway must load the certificates for these names before its first handshake, and the task may run later.
+        update_host_names(node);
         tasks.spawn_endless("host names", follow_host_names(node.clone()));
         Ok(())
     }
@@ -78,23 +80,29 @@ impl Component for ZonesComponent {
     }
 }
 
-/// Keeps the set of the host names of all sites and zones up to date, with the wildcards that have a certificate.
+/// Sets the host names of all sites and zones, with the wildcards that have a certificate.
+fn update_host_names(node: &NodeState) {
+    let mut names = node.sites.host_names().borrow().clone();
+    let config = node.settings.borrow().clone();
+    names.extend(crate::cluster::wildcards::ordered(&node.records, &config));
+    let hosts = [false, true].into_iter().flat_map(|is_for_cluster| node.cluster_zones.hosts(is_for_cluster));
+    // The wildcard of a zone is ordered only on request, because it needs a record in the DNS.
+    names.extend(hosts.filter(|host| !host.starts_with('*')));
+    names.retain(|name| !crate::cluster::own_names::is_ignored(node, &config, name));
+    node.host_names.send_if_modified(|known| std::mem::replace(known, names) != *known);
+}
+
+/// Keeps the host names up to date. Never returns.
 async fn follow_host_names(node: NodeState) {
     let (mut zones, mut sites) = (node.cluster_zones.subscribe(), node.sites.host_names());
     let mut records = node.records.subscribe_lasting();
     let mut settings = node.settings.subscribe();
     loop {
-        let mut names = sites.borrow_and_update().clone();
+        sites.mark_unchanged();
         records.mark_unchanged();
-        let config = settings.borrow_and_update().clone();
-        names.extend(crate::cluster::wildcards::ordered(&node.records, &config));
+        settings.mark_unchanged();
         zones.mark_unchanged();
-        let hosts =
-            [false, true].into_iter().flat_map(|is_for_cluster| node.cluster_zones.hosts(is_for_cluster));
-        // The wildcard of a zone is ordered only on request, because it needs a record in the DNS.
-        names.extend(hosts.filter(|host| !host.starts_with('*')));
-        names.retain(|name| !crate::cluster::own_names::is_ignored(&node, &config, name));
-        node.host_names.send_if_modified(|known| std::mem::replace(known, names) != *known);
+        update_host_names(&node);
         let changes = [
             zones.changed().boxed(),
             sites.changed().boxed(),

@@ -37,7 +37,7 @@ pub(super) async fn open(
     Ok(parts.pool.run(open).await.map_err(|_| DaemonError::TaskEnded("zones"))??)
 }
 
-/// Starts the tasks that the node needs.
+/// Starts the tasks that the node needs, and admits the requests of members.
 pub(super) fn start(node: &NodeState, tasks: &mut Tasks) {
     let (records, stopping) = (node.records.clone(), tasks.workers.clone());
     let flush = async move {
@@ -47,6 +47,7 @@ pub(super) fn start(node: &NodeState, tasks: &mut Tasks) {
         }
     };
     tasks.spawn("records", flush);
+    pop_trade::internal::member_requests(&node.trade).set_paused(false);
     tasks.spawn("members", node.roster.links().clone().run());
     if let Some(backed) = node.backed.clone().filter(|backed| !backed.is_read_only()) {
         node.records.on_connected(BACKING_STORE);

@@ -387,6 +387,8 @@ pub(super) async fn start_trade(
     let (records, zones) = super::records::open(&parts, config, &members).await?;
     let trade = Trade::new(parts, members, config, tasks.workers.clone())
         .map_err(|error| PaymentSetupError::Wallet(Box::new(error)))?;
+    // Members wait until `records::start`. A request for a service that is still missing would fail, and could not be repeated.
+    trade::internal::member_requests(&trade).set_paused(true);
     let mut router = trade.router();
     let roster =
         Roster::register(&trade, &records, config.location.as_ref().map(ToString::to_string), &mut router);

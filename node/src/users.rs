@@ -91,7 +91,8 @@ impl Users {
         });
         let prefix = folder.clone();
         let had_local = self.change_local(move |all| all.retain(|key, _| !key.starts_with(&prefix))).await?;
-        if kept.is_empty() && !removed.is_empty() {
+        // The deletion of a folder also covers unknown tokens. Those of a cluster that this node joins later must stay.
+        if kept.is_empty() && !removed.is_empty() && !ClusterRecords(&self.records).is_alone() {
             self.records.delete(&folder).await.map_err(record_error)?;
         } else {
             for record in &removed {

@@ -61,7 +61,11 @@ impl Component for ClusterComponent {
         };
         let findings = &mut diagnosis.findings;
         if node.roster.is_removed() {
-            let next = "its sites and zones stay as they were; to join a cluster again, use a new repo";
+            let next = if node.roster.is_invitation_undone() {
+                "its inviter has lost its rights; to bring it back with its changes, run `pop cluster invite` on a member, and join here"
+            } else {
+                "its sites and zones stay as they were; to join a cluster again, use a new repo"
+            };
             findings.push(warning("cluster", "this node was removed from its cluster".to_owned(), next));
             return;
         }

@@ -189,7 +189,7 @@ impl Problem {
                         .to_owned()
                 } else {
                     format!(
-                        "run `pop doctor` there; only if it is gone for good, run `pop cluster remove {name}` on a member that reaches all others"
+                        "run `pop doctor` there; if it was replaced or has lost its cluster, run `pop cluster invite` on the server, and join here; only if it is gone for good, run `pop cluster remove {name}` on a member that reaches all others"
                     )
                 }),
             }),

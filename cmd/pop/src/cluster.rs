@@ -105,6 +105,9 @@ pub(crate) async fn run(command: Option<ClusterCommand>, context: &Context) -> R
             }
             let changed = client.cluster_role(ClusterRoleParams::new(member, role)).await?;
             show_change(&changed, &format!("{} {state}", changed.member), output);
+            if role == ClusterRole::Serve {
+                output.note("run `pop backup` here: if all members with all rights are lost, the others need new repos");
+            }
         }
         Some(ClusterCommand::Remove { member, revocation }) => {
             revocation.check(&member, &client, output).await?;

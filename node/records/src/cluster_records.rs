@@ -68,6 +68,23 @@ impl ClusterRecords<'_> {
         self.read(|replica| replica.has_written(key))
     }
 
+    /// Returns whether no other member and no backing store can have records that this node lacks.
+    pub fn is_alone(self) -> bool {
+        let has_seed = |replica: &Replica| replica.identity.as_ref().is_some_and(|own| !own.seed.is_empty());
+        !self.read(|replica| replica.has_members() || has_seed(replica))
+            && self.0.0.holders.borrow().is_empty()
+    }
+
+    /// Returns whether this node remembers a connection to a holder.
+    pub fn has_met(self, name: &str) -> bool {
+        self.0.0.holders.borrow().has_met(name)
+    }
+
+    /// Sets the holders that are reported as missing however long they are away.
+    pub fn set_required_holders(self, names: BTreeSet<String>) {
+        self.0.0.holders.send_modify(|holders| holders.required = names);
+    }
+
     /// Checks that this node may change sites, zones and members.
     ///
     /// # Errors
@@ -157,6 +174,24 @@ impl ClusterRecords<'_> {
         self.0.take(records, |replica, records, context| replica.join(records, context)).await
     }
 
+    /// Takes the decisions in the roster of an inviter that belongs to the cluster of this node. Returns the grants that the inviter
+    /// needs before a stream begins, or `None` if it is not a member.
+    pub async fn rejoin(
+        self,
+        inviter: String,
+        roster: Vec<Arc<Record>>,
+    ) -> Result<Option<Vec<Arc<Record>>>, RecordError> {
+        let apply = move |replica: &mut Replica, records, context: &mut ChangeContext<'_>| {
+            replica.rejoin(&inviter, records, context)
+        };
+        self.0.take(|replica| genuine(replica, roster), apply).await
+    }
+
+    /// Takes records of a member ahead of its stream, with the same checks.
+    pub async fn receive_ahead(self, sender: String, records: Vec<Arc<Record>>) -> Result<(), RecordError> {
+        self.take_checked(RecordSender::new(sender), records).await.map(drop)
+    }
+
     /// Like [`Records::receive`], for a member. Only records with a true signature and the right to them are taken. Returns false
     /// if the member must send all its records again.
     pub async fn receive(
@@ -189,7 +224,7 @@ impl ClusterRecords<'_> {
     /// Takes the word of a member without decisions that a node was removed.
     pub async fn receive_removal(self, sender: String, removed: &str) -> Result<(), RecordError> {
         let removal = Record::new(format!("{REMOVED_FOLDER}{removed}"), Stamp::default(), Some(Vec::new()));
-        self.take_checked(RecordSender::new(sender), vec![Arc::new(removal)]).await.map(drop)
+        self.receive_ahead(sender, vec![Arc::new(removal)]).await
     }
 
     async fn take_checked(

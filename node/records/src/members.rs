@@ -1,6 +1,6 @@
 //! What a node knows about the other holders of its records, without I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
@@ -38,6 +38,8 @@ struct Holder {
 #[derive(Debug, Default)]
 pub(crate) struct Holders {
     known: BTreeMap<String, Holder>,
+    /// The holders that are reported as missing also after [`FORGET_AFTER`], and before the first contact.
+    pub(crate) required: BTreeSet<String>,
     /// Whether this node has learned what was written while it was away. It never becomes false again.
     pub(crate) is_current: bool,
     /// Whether this volume has ever got the records from the backing store, or from a member that has them.
@@ -55,6 +57,10 @@ impl Holders {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.known.is_empty()
+    }
+
+    pub(crate) fn has_met(&self, name: &str) -> bool {
+        self.known.contains_key(name)
     }
 
     pub(crate) fn has_members(&self) -> bool {
@@ -90,6 +96,7 @@ impl Holders {
     /// Forgets a holder that will not return.
     pub(crate) fn forget(&mut self, name: &str) {
         self.known.remove(name);
+        self.required.remove(name);
         self.is_current |= self.known.values().all(|holder| holder.has_sent_all);
     }
 
@@ -129,9 +136,10 @@ impl Holders {
     }
 
     pub(crate) fn confirmations(&self, change: u64, now: SystemTime) -> Confirmations {
-        let names =
-            self.known.iter().filter(|(_, holder)| !holder.is_forgotten(now)).map(|(name, _)| name.clone());
-        let (confirmed, missing) = names.partition(|name| self.outcome(name, change) == Some(true));
+        let recent = self.known.iter().filter(|(_, holder)| !holder.is_forgotten(now)).map(|(name, _)| name);
+        let names: BTreeSet<_> = recent.chain(&self.required).cloned().collect();
+        let (confirmed, missing) =
+            names.into_iter().partition(|name| self.outcome(name, change) == Some(true));
         Confirmations { confirmed, missing }
     }
 

@@ -88,6 +88,21 @@ impl Membership {
         earlier
     }
 
+    /// Returns whether a node would have all rights if this one had not removed or limited its inviter.
+    pub(crate) fn is_undone_by_self(&self, id: &str) -> bool {
+        let own = self.decisions.iter().filter(|one| one.is_revocation() && one.writers.is_only(&self.own));
+        self.is_excluded(id)
+            && !self.is_removed(id)
+            && self.without(&own.map(|one| one.id).collect()).has_all_rights(id)
+    }
+
+    /// Returns whether other revocations would take effect with a record.
+    pub(crate) fn has_other_ends_with(&self, record: &Record) -> bool {
+        let mut next = self.clone();
+        next.learn([record]);
+        next.ends != self.ends
+    }
+
     /// Makes this node depend on a grant, because it joins the cluster of other founders.
     pub(crate) fn resign_as_founder(&mut self) {
         self.founders.remove(&self.own);

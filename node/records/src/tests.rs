@@ -1,6 +1,7 @@
 //! Tests of the merge rules, and of nodes that exchange records.
 
 mod purges;
+mod returns;
 mod rights;
 mod simulation;
 mod years;

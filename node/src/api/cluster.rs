@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use pop_api_error::{ApiError, Result};
 use pop_net::PeerId;
-use pop_records::internal::MemberRole;
+use pop_records::internal::{ClusterRecords, MemberRole};
 use pop_rpc::internal::JoinTicket;
 use pop_rpc::{
     CacheCounts, ClusterChange, ClusterDetails, ClusterInvitation, ClusterInviteParams, ClusterJoinParams,
@@ -123,7 +123,9 @@ pub(super) async fn join(
     progress.note("connect", "asking the member that has made the ticket");
     let name = node.roster.join(Invitation { peer, addresses, secret: ticket.secret }, params.name).await?;
     node.cluster_zones.follow();
-    let holders = node.records.replicated().await;
+    let mut holders = node.records.replicated().await;
+    // The connections to the other members are only beginning.
+    holders.missing.retain(|name| ClusterRecords(&node.records).has_met(name));
     Ok(ClusterChange::new(name, holders.confirmed, holders.missing))
 }
 

@@ -32,7 +32,8 @@ impl RevocationArgs {
         }
         let risk = format!(
             "this node is not connected to {}: the command can undo the changes of {member} that have arrived only there, \
-             and a site that {member} has protected or removed then serves nothing until its next deploy",
+             and a site that {member} has protected or removed then serves nothing until its next deploy; \
+             members that {member} has invited meanwhile stop serving until they join again",
             absent.join(", ")
         );
         if self.if_connected {

@@ -91,6 +91,58 @@ fn a_ticket_works_once_and_never_merges_two_clusters() {
 }
 
 #[test]
+fn a_home_that_was_off_while_its_server_was_replaced_returns_with_a_ticket() {
+    for removes_server in [false, true] {
+        let mut eu = Node::start(&[]).unwrap();
+        let mut home = join(&eu, "home", &GATEWAY);
+        let old = eu.call(&["cluster"]).unwrap()["roster"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(|one| one["name"] != "home")
+            .unwrap()["name"]
+            .clone();
+        let removal = ["cluster", "remove", old.as_str().unwrap()];
+        deploy(&eu, "a.example", "from eu");
+        home.stop().unwrap();
+        let us = join(&eu, "us", &GATEWAY);
+        eu.stop().unwrap();
+        us.call(&removal).unwrap();
+        assert_eq!(deploy(&us, "b.example", "from us")["missing"], json!(["member home"]));
+        home.start_daemon().unwrap();
+        if removes_server {
+            home.call(&removal).unwrap();
+        }
+        assert_eq!(home.call(&["cluster", "join", &invite(&us)]).unwrap()["member"], "home");
+        wait_for_members(&home, 2);
+        deploy(&home, "c.example", "from home");
+        for node in [&home, &us] {
+            let pages = || ["a.example", "b.example", "c.example"].map(|site| page(node, site));
+            wait_for("all sites", TIMEOUT, || {
+                Ok((pages() == ["from eu", "from us", "from home"]).then_some(()))
+            })
+            .unwrap();
+        }
+    }
+}
+
+#[test]
+fn users_that_a_node_has_removed_before_it_joins_stay_in_the_cluster() {
+    let [server, home] = [(); 2].map(|()| Node::start(&GATEWAY).unwrap());
+    for node in [&server, &home] {
+        deploy(node, "a.example", "one");
+        node.call(&["site", "deploy", "a.example", "site", "--login"]).unwrap();
+        node.call(&["access", "user", "add", "a.example", "ann"]).unwrap();
+    }
+    home.call(&["site", "rm", "a.example"]).unwrap();
+    home.call(&["cluster", "join", &invite(&server)]).unwrap();
+    for node in [&server, &home] {
+        let users = node.call(&["access", "user", "list", "a.example"]).unwrap().to_string();
+        assert_eq!(users.matches("\"ann\"").count(), 1, "{users}");
+    }
+}
+
+#[test]
 fn a_site_with_the_same_name_is_refused_and_its_removal_stays_on_the_node_that_joins() {
     let [server, mut home] = [(); 2].map(|()| Node::start(&GATEWAY).unwrap());
     deploy(&server, "a.example", "of the cluster");

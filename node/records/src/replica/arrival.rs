@@ -1,10 +1,11 @@
 //! The rules for the records that another member sends. The caller has checked their signatures.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use super::{ChangeContext, MAX_PURGES, Replica};
 use crate::decision::Decision;
-use crate::membership::MemberRole;
+use crate::membership::{MemberRole, Membership};
 use crate::record::{CACHE_FOLDER, MEMBER_FOLDER, REMOVED_FOLDER, Record, Stamp};
 use crate::table::Provenance;
 
@@ -74,17 +75,55 @@ impl Replica {
         let mut after = self.membership.clone();
         after.learn(&records);
         if after.is_excluded(node) != self.membership.is_excluded(node) {
-            for record in records {
-                if self.is_new(&record) && !self.early.contains(&record) {
-                    self.take("", record, true, context);
-                }
-            }
+            self.take_early(records, context);
         }
+    }
+
+    /// Adds the decisions of a node whose ticket the owner has given to this one, if they show that both are members of the same
+    /// cluster. Returns the grants of this node that the inviter must get before all other records, or `None` if they do not.
+    ///
+    /// This node may have undone the inviter's own invitation without knowing it. No record tells that from the invitation by a
+    /// thief, but the ticket does. So this node admits the inviter again, and no other node.
+    pub(crate) fn rejoin(
+        &mut self,
+        inviter: &str,
+        mut records: Vec<Record>,
+        context: &mut ChangeContext<'_>,
+    ) -> Option<Vec<Arc<Record>>> {
+        let own = self.identity.as_ref()?.id.clone();
+        records.retain(Record::is_decision);
+        let mut after = self.membership.clone();
+        after.learn(&records);
+        let may_admit = |known: &Membership| known.has_all_rights(&own) && known.is_undone_by_self(inviter);
+        if after.role(inviter).is_none() && !may_admit(&after) {
+            return None;
+        }
+        self.take_early(records, context);
+        if may_admit(&self.membership) {
+            self.add(self.admission(inviter, MemberRole::All, None, context.now), Provenance::Write, context);
+        }
+        self.membership.role(inviter).and(self.membership.role(&own))?;
+        let is_own_grant =
+            |one: Decision| one.writers.is_only(&own) && one.as_grant().is_some_and(|(id, _)| id == inviter);
+        Some(
+            self.roster()
+                .filter(|record| Decision::parse(record).is_some_and(is_own_grant))
+                .cloned()
+                .collect(),
+        )
     }
 
     /// Returns whether a sender must begin again, because a record that was refused may count by now.
     pub(crate) fn needs_repeat(&self, sender: &RecordSender) -> bool {
         sender.refused_at.is_some_and(|changes| changes != self.membership_changes)
+    }
+
+    fn take_early(&mut self, decisions: Vec<Record>, context: &mut ChangeContext<'_>) {
+        for record in decisions {
+            if self.is_new(&record) && !self.early.contains(&record) {
+                self.take("", record, true, context);
+            }
+        }
     }
 
     /// Adds a new record, and returns false if it is refused. `is_early` tells whether records before it may be missing.

@@ -41,6 +41,8 @@ impl EarlyRevocations {
                 membership.has_all_rights(&end.member)
                     || (membership.is_known(&end.member) && !membership.has_earlier(&end))
             }
+            // A second invitation gives the revocations of its member their effect back.
+            None if one.as_grant().is_some() => membership.has_other_ends_with(record),
             // An acceptance can decide a conflict against its writer.
             None => one.member().is_none() && membership.has_all_rights(&one.writers.signer),
         };

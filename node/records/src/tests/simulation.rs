@@ -151,6 +151,18 @@ impl SimulatedCluster {
         self.send(joiner, inviter, usize::MAX);
     }
 
+    /// Gives a node the ticket of a member that knows it. Returns whether the node has accepted the member.
+    pub(super) fn rejoin(&mut self, inviter: usize, joiner: usize) -> bool {
+        if self.role(inviter, joiner).is_none() {
+            self.add(inviter, |replica, now| replica.admission(&id(joiner), MemberRole::All, None, now));
+        }
+        let roster = self.nodes[inviter].replica.roster().map(|record| Record::clone(record)).collect();
+        let grants = self.change(joiner, |replica, context| replica.rejoin(&id(inviter), roster, context));
+        let Some(grants) = grants else { return false };
+        self.receive(inviter, &id(joiner), grants.into_iter().map(Arc::unwrap_or_clone).collect());
+        true
+    }
+
     pub(super) fn remove(&mut self, at: usize, member: usize) {
         self.add(at, |replica, now| replica.removal(&id(member), None, now));
     }

@@ -32,6 +32,8 @@ struct Life {
     administrator: usize,
     thief: usize,
     is_stolen: bool,
+    /// Whether members get tickets of those that they do not know yet.
+    has_returns: bool,
     off: BTreeSet<usize>,
     /// The links that are lost in one direction.
     cut: BTreeSet<(usize, usize)>,
@@ -65,6 +67,7 @@ impl Life {
             administrator,
             thief,
             is_stolen: false,
+            has_returns: !is_old && seed.is_multiple_of(5),
             off: BTreeSet::new(),
             cut: BTreeSet::new(),
             backups: BTreeMap::new(),
@@ -109,6 +112,13 @@ impl Life {
             9..16 => self.write(at),
             16..24 if self.is_stolen => self.attack(at),
             24 if self.is_stolen && is_ordinary && !is_old => self.revoke_thief_again(at, role),
+            25..30
+                if self.has_returns
+                    && self.cluster.has_link(other, at)
+                    && !self.cluster.nodes[at].replica.membership.is_known(&id(other)) =>
+            {
+                self.cluster.rejoin(other, at);
+            }
             _ if self.off.contains(&at) || self.off.contains(&other) || self.cut.contains(&(at, other)) => {}
             _ => _ = self.cluster.send(at, other, self.random.random_range(1..30)),
         }

@@ -2,6 +2,8 @@
 //!
 //! Only the member that has made an invitation checks it, so the members need not agree on anything.
 
+mod rejoin;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,6 +18,7 @@ use pop_rpc::ErrorCode;
 use pop_store::{Batch, KeyValueError, KeyValueStore};
 use pop_task::{error_chain, unix_seconds};
 use pop_wire::JOIN;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -59,6 +62,10 @@ pub(super) enum JoinRequest {
         /// Whether the invitation has only private addresses.
         is_private: bool,
     },
+    /// Like `Join`, from a node that has a cluster. The response is `null` unless the receiver knows it, and the ticket then stays valid.
+    Rejoin { secret: [u8; 32], profile: Box<MemberProfile>, is_private: bool },
+    /// The grants by which a member that has returned keeps the receiver in the cluster. The response tells whether they are stored.
+    Grants(Vec<Arc<Record>>),
     /// A member tells the receiver that it was removed.
     Removed,
     /// The decisions of a node that has no link to the receiver. The response has those of the receiver.
@@ -151,18 +158,37 @@ impl Roster {
     /// The member cannot be reached or refuses, this node belongs to another cluster, or the store fails.
     pub async fn join(&self, invitation: Invitation, name: Option<String>) -> Result<String> {
         let (_changing, peer) = (self.0.changing.lock().await, invitation.peer);
-        self.check_not_removed()?;
+        if self.cluster().is_removed(&self.own_id().to_string()) {
+            return Err(removed_error());
+        }
         if peer == self.own_id() {
             return Err(refusal(
                 "this node has made the ticket itself",
                 "run the command on the node that joins",
             ));
         }
-        if self.links().has_members() && self.links().link(&peer).is_none() {
-            let hint = "if its members were reinstalled or are gone for good, first run `pop cluster remove NAME` for each name in \
-                        `pop cluster`; to add the other node to this cluster instead, run `pop cluster invite` here";
-            return Err(refusal("this node already belongs to another cluster", hint));
+        let name = match self.rejoin(&invitation).await? {
+            Some(name) => name,
+            None => self.join_as_new(&invitation, name).await?,
+        };
+        self.apply_records();
+        let holder = self.links().link(&peer).map(|link| link.name.clone()).unwrap_or_default();
+        if !self.records().received_from(&holder).await {
+            let error = ApiError::new(
+                ErrorCode::TimedOut,
+                "this node has joined, but has not got all sites and zones yet",
+            );
+            return Err(error.with_hint(
+                "they follow by themselves; `pop cluster` shows whether the members are connected",
+            ));
         }
+        self.apply_records();
+        self.records().replicated_to(&holder).await;
+        Ok(name)
+    }
+
+    /// Has this node admitted to a cluster that need not know it, and returns its name there.
+    async fn join_as_new(&self, invitation: &Invitation, name: Option<String>) -> Result<String> {
         // The removal of a site here must not remove the site of the cluster with the same name.
         let sites = site_names(self.records());
         let keys = self.records().lasting().records.into_iter().map(|record| record.key.clone());
@@ -177,27 +203,14 @@ impl Roster {
             sites: site_names(self.records()),
             is_private,
         };
-        let (name, inviter, roster) = match self.ask(&invitation, &request).await? {
+        let (name, inviter, roster) = match self.ask(invitation, &request).await? {
             JoinResponse::Accepted { name, inviter, roster } => (name, inviter, roster),
             JoinResponse::Refused { why, hint } => return Err(refusal(why, hint)),
         };
         if is_private {
             self.allow_private().await?;
         }
-        self.record_joining(peer, &inviter, &name, roster).await.map_err(record_error)?;
-        self.apply_records();
-        let holder = self.links().link(&peer).map(|link| link.name.clone()).unwrap_or_default();
-        if !self.records().received_from(&holder).await {
-            let error = ApiError::new(
-                ErrorCode::TimedOut,
-                "this node has joined, but has not got all sites and zones yet",
-            );
-            return Err(error.with_hint(
-                "they follow by themselves; `pop cluster` shows whether the members are connected",
-            ));
-        }
-        self.apply_records();
-        self.records().replicated_to(&holder).await;
+        self.record_joining(invitation.peer, &inviter, &name, roster).await.map_err(record_error)?;
         Ok(name)
     }
 
@@ -226,7 +239,7 @@ impl Roster {
         self.cluster().roster().into_iter().chain(own).collect()
     }
 
-    async fn ask(&self, invitation: &Invitation, request: &JoinRequest) -> Result<JoinResponse> {
+    async fn ask<T: DeserializeOwned>(&self, invitation: &Invitation, request: &JoinRequest) -> Result<T> {
         let exchange = async {
             let (net, request) = (self.net(), serde_json::to_vec(request).unwrap_or_default());
             net.connect(invitation.peer, invitation.addresses.clone())
@@ -255,16 +268,16 @@ impl Roster {
             Ok(JoinRequest::Join { secret, profile, sites, is_private }) => {
                 let signs_records = profile.signs_records;
                 let admitted = self.admit(peer.id, sha256(&secret), *profile, &sites, is_private).await;
-                let response = match admitted {
-                    Ok(name) => {
-                        let roster = if signs_records { self.roster_for_new_member() } else { Vec::new() };
-                        JoinResponse::Accepted { name, inviter: self.own_profile().into(), roster }
-                    }
-                    Err(ApiError(error)) => {
-                        JoinResponse::Refused { why: error.message, hint: error.hint.unwrap_or_default() }
-                    }
-                };
+                serde_json::to_vec(&self.to_response(admitted, signs_records)).unwrap_or_default()
+            }
+            Ok(JoinRequest::Rejoin { secret, profile, is_private }) => {
+                let response = self.on_rejoin(peer.id, sha256(&secret), *profile, is_private).await;
                 serde_json::to_vec(&response).unwrap_or_default()
+            }
+            Ok(JoinRequest::Grants(grants)) => {
+                let is_stored = self.links().link(&peer.id).is_some()
+                    && self.cluster().receive_ahead(peer.id.to_string(), grants).await.is_ok();
+                serde_json::to_vec(&is_stored).unwrap_or_default()
             }
             Ok(JoinRequest::Removed) if self.links().link(&peer.id).is_some() => {
                 self.on_removal_notice(peer.id).await;
@@ -276,6 +289,18 @@ impl Roster {
             Ok(JoinRequest::Removed) | Err(_) => return,
         };
         let _ = timeout(TIMEOUT, respond(stream, &response)).await;
+    }
+
+    fn to_response(&self, admitted: Result<String>, signs_records: bool) -> JoinResponse {
+        match admitted {
+            Ok(name) => {
+                let roster = if signs_records { self.roster_for_new_member() } else { Vec::new() };
+                JoinResponse::Accepted { name, inviter: self.own_profile().into(), roster }
+            }
+            Err(ApiError(error)) => {
+                JoinResponse::Refused { why: error.message, hint: error.hint.unwrap_or_default() }
+            }
+        }
     }
 
     /// Makes a peer a member if it has the secret with this hash, and returns its name.

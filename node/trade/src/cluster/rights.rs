@@ -47,6 +47,11 @@ impl Roster {
         Ok((found.profile.name, self.records().replicated().await))
     }
 
+    /// Returns whether this node is excluded only with its inviter, so that a new ticket brings it back.
+    pub fn is_invitation_undone(&self) -> bool {
+        self.is_removed() && !self.cluster().is_removed(&self.own_id().to_string())
+    }
+
     /// Returns the names of the members whose release neither signs nor checks records.
     pub fn outdated_members(&self) -> Vec<String> {
         self.members_without(|profile| profile.signs_records)
@@ -73,6 +78,12 @@ impl Roster {
     }
 
     pub(super) fn check_not_removed(&self) -> Result<()> {
+        if self.is_invitation_undone() {
+            return Err(refusal(
+                "this node was removed from its cluster, because its inviter has lost its rights",
+                "run `pop cluster invite` on a member of that cluster, and join with the ticket",
+            ));
+        }
         if self.is_removed() { Err(removed_error()) } else { Ok(()) }
     }
 
@@ -153,7 +164,7 @@ impl Roster {
 pub fn record_error(error: RecordError) -> ApiError {
     if matches!(error, RecordError::NotAllowed) {
         return ApiError::of(ErrorCode::Refused, &error)
-            .with_hint("run the command on a member with all rights");
+            .with_hint("run the command on a member with all rights; if the last one is lost, restore its backup, or start this node with a new repo");
     }
     ApiError::of(ErrorCode::Storage, &error).with_hint("`pop doctor` checks the disk")
 }

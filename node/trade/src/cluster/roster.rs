@@ -3,7 +3,7 @@
 //! A member that hears of a removal outside of a stream, or in a conflict, ends the rights at once. It undoes
 //! the changes of the removed node only when a member has sent it those that are kept.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -343,6 +343,7 @@ impl Roster {
         if self.cache().seed.is_empty() && self.profile(&local).is_none() {
             return;
         }
+        let mut gateways = BTreeSet::new();
         for peer in peers.filter(|peer| !is_removed(peer)).take(MAX_MEMBERS) {
             let (number, Some(profile)) = (self.cache().number(peer), self.profile(&peer)) else { continue };
             if peer != local {
@@ -351,8 +352,13 @@ impl Roster {
                 if dialled.insert(peer) {
                     self.add_link(number, peer, &profile.name);
                 }
+                // It can serve an old state until it is removed. A member of a seed leaves without a removal.
+                if profile.http_port.is_some() && !profile.has_seed {
+                    gateways.extend(self.links().link(&peer).map(|link| link.name.clone()));
+                }
             }
         }
+        self.cluster().set_required_holders(gateways);
     }
 
     fn allows_private(&self) -> bool {

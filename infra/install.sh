@@ -23,6 +23,13 @@ download() {
     fi
 }
 
+# Gives the program $2 the capabilities of $1, without which a node could not bind ports below 1024 at its next start.
+keep_capabilities() (
+    PATH=$PATH:/usr/sbin:/sbin
+    old=$(readlink -f "$1") && found=$(getcap "$old" 2>/dev/null) || exit 0
+    [ -z "$found" ] || setcap "${found#"$old" }" "$2" 2>/dev/null
+)
+
 # A function, so that a shell which receives only a part of this file runs nothing.
 main() {
     case ${1:-} in
@@ -59,6 +66,8 @@ main() {
     tar -xzf "$work/archive" -C "$work" "$name/pop" || fail "cannot unpack the archive in $folder"
     version=$("$work/$name/pop" --version) || fail "the program does not run in $folder; nothing was installed"
     [ ! -d "$folder/pop" ] || fail "$folder/pop is a folder; name another folder"
+    keep_capabilities "$folder/pop" "$work/$name/pop" ||
+        fail "cannot keep the capabilities of $folder/pop; nothing was installed; run: sudo sh install.sh \"$folder\""
     mv -f "$work/$name/pop" "$folder/pop"
     echo "installed $version as $folder/pop"
     first=$(command -v pop) || first=''

@@ -42,6 +42,7 @@ pub(super) async fn find(node: &NodeState) -> Vec<SubjectFinding> {
     }
     found.check_wildcards(&zones);
     found.check_signed_zones(&zones);
+    found.check_budgets(&zones);
     found.check_registries(&zones);
     found.check_needed_files(node, &zones, &all).await;
     found.check_members(node, &all).await;
@@ -190,6 +191,17 @@ impl AccessFindings {
                     "unless these are public, add it again with --signed, or remove it",
                 );
             }
+        }
+    }
+
+    fn check_budgets(&mut self, zones: &[GuardedZone]) {
+        for GuardedZone { zone, .. } in zones.iter().filter(|found| found.keeps_refusing) {
+            let message = format!(
+                "--protect of {} keeps refusing requests that cannot run the challenge",
+                zone.label()
+            );
+            let next_step = "unless these are crawlers, exempt long polls and slow APIs with `pop zone rule add ZONE PATH --unprotected`";
+            self.add(CheckStatus::Warning, zone.name(), message, next_step);
         }
     }
 

@@ -5,6 +5,7 @@
 
 use std::convert::Infallible;
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -48,6 +49,12 @@ const LOW: Duration = Duration::from_secs(2);
 const ABANDONED_COST: Duration = Duration::from_secs(3);
 /// The number of groups of a zone. A further one replaces the least used, which then starts again.
 const MAX_GROUPS: usize = 8192;
+/// The number of long polls of a zone that hold no turn. Further ones keep theirs, since an overloaded origin looks the same.
+const MAX_LONG_POLLS: usize = 32;
+/// The number of refusals from which they are reported.
+const MIN_REFUSALS: usize = 10;
+/// The time without a refusal after which their count begins again.
+const REFUSAL_GAP: Duration = Duration::from_secs(120);
 
 /// The budgets of a zone.
 #[derive(Debug)]
@@ -59,6 +66,15 @@ pub(crate) struct Protection {
     program_time: Arc<Mutex<TimeBudget>>,
     program_queue: Arc<TurnQueue>,
     subresource_queue: Arc<TurnQueue>,
+    long_polls: Arc<Semaphore>,
+    refusals: Arc<Mutex<RecentRefusals>>,
+}
+
+/// A count of the refused reads that cannot run the challenge.
+#[derive(Debug, Default)]
+struct RecentRefusals {
+    count: usize,
+    last: Option<Instant>,
 }
 
 /// What the reads of a group have in common.
@@ -103,6 +119,8 @@ struct TurnQueue {
 pub(crate) struct BudgetShare {
     group: Arc<ReadGroup>,
     kind: ReadKind,
+    long_polls: Arc<Semaphore>,
+    refusals: Arc<Mutex<RecentRefusals>>,
 }
 
 /// The permission to ask the origin. Its lifetime is paid when it is dropped.
@@ -111,8 +129,10 @@ pub(crate) struct BudgetPermit {
     began: Instant,
     is_for_page: bool,
     least_cost: Duration,
-    _turn: OwnedSemaphorePermit,
-    _shared_turn: Option<OwnedSemaphorePermit>,
+    long_polls: Arc<Semaphore>,
+    /// `None` for a long poll, which has paid.
+    turn: Option<OwnedSemaphorePermit>,
+    shared_turn: Option<OwnedSemaphorePermit>,
 }
 
 impl Protection {
@@ -124,6 +144,8 @@ impl Protection {
             program_time: Arc::new(Mutex::new(TimeBudget::full(percent, PROGRAMS_CAPACITY, Instant::now()))),
             program_queue: Arc::new(TurnQueue::new(MAX_RUNNING_PROGRAMS)),
             subresource_queue: Arc::new(TurnQueue::new(MAX_SUBRESOURCES)),
+            long_polls: Arc::new(Semaphore::new(MAX_LONG_POLLS)),
+            refusals: Arc::default(),
         }
     }
 
@@ -141,7 +163,7 @@ impl Protection {
         let kind = ReadKind::of(&head.uri, &head.headers);
         let key = match (kind, find_solution(&head.headers, visitor.host_name(), unix_seconds())) {
             (ReadKind::Page, None) if !is_like_download(&head.uri, &head.headers) => {
-                return Some(BudgetShare { group: Arc::clone(&self.pages), kind });
+                return Some(self.share(Arc::clone(&self.pages), kind));
             }
             (ReadKind::Page | ReadKind::Program, None) => {
                 GroupKey::Program(short_hash(&program_name(&head.headers)))
@@ -150,7 +172,7 @@ impl Protection {
             (ReadKind::Subresource, None) => GroupKey::SubresourcesOfNetwork(client_network(visitor.client)),
             (ReadKind::Subresource, Some(solution)) => GroupKey::SubresourcesOfCookie(solution),
         };
-        Some(BudgetShare { group: self.group_of(key, counters), kind })
+        Some(self.share(self.group_of(key, counters), kind))
     }
 
     pub(crate) fn describe(&self) -> String {
@@ -160,6 +182,20 @@ impl Protection {
             "{}% of the time; {pages} s are left for pages without the cookie, and {programs} s for programs",
             self.percent
         )
+    }
+
+    /// Returns whether reads that cannot run the challenge are refused repeatedly.
+    pub(crate) fn keeps_refusing(&self, now: Instant) -> bool {
+        self.refusals.lock().at(now) >= MIN_REFUSALS
+    }
+
+    fn share(&self, group: Arc<ReadGroup>, kind: ReadKind) -> BudgetShare {
+        BudgetShare {
+            group,
+            kind,
+            long_polls: Arc::clone(&self.long_polls),
+            refusals: Arc::clone(&self.refusals),
+        }
     }
 
     fn group_of(&self, key: GroupKey, counters: &HostCounters) -> Arc<ReadGroup> {
@@ -183,6 +219,17 @@ impl Protection {
         };
         let Ok(group) = self.groups.get_or_insert_with(&key, || Ok::<_, Infallible>(Arc::new(create())));
         group
+    }
+}
+
+impl RecentRefusals {
+    fn at(&self, now: Instant) -> usize {
+        if self.last.is_some_and(|last| now < last + REFUSAL_GAP) { self.count } else { 0 }
+    }
+
+    fn add(&mut self, now: Instant) {
+        self.count = self.at(now).saturating_add(1);
+        self.last = Some(now);
     }
 }
 
@@ -256,6 +303,9 @@ impl BudgetShare {
         };
         let limit = if self.kind == ReadKind::Subresource { MAX_SUBRESOURCE_WAIT } else { MAX_WAIT };
         let permit = tokio::time::timeout(limit, wait).await.ok().flatten();
+        if permit.is_none() && self.kind != ReadKind::Page {
+            self.refusals.lock().add(Instant::now());
+        }
         permit.ok_or(Failure::OverBudget { is_for_page: self.kind == ReadKind::Page })
     }
 
@@ -280,17 +330,31 @@ impl BudgetShare {
             began: Instant::now(),
             is_for_page: self.kind == ReadKind::Page,
             least_cost: Duration::ZERO,
-            _turn: turn,
-            _shared_turn: shared_turn,
+            long_polls: Arc::clone(&self.long_polls),
+            turn: Some(turn),
+            shared_turn,
         })
     }
 }
 
 impl BudgetPermit {
     /// Waits for the head of a response. If the future is dropped, a page pays for the work that it leaves behind.
+    /// Any other read counts as a long poll once it costs the most: it pays, and releases its turn.
     pub(crate) async fn wait_for<T>(&mut self, response: impl Future<Output = T>) -> T {
         self.least_cost = if self.is_for_page { ABANDONED_COST } else { Duration::ZERO };
-        let response = response.await;
+        let mut response = pin!(response);
+        let long_polls = Arc::clone(&self.long_polls);
+        let long_poll = async {
+            tokio::time::sleep(MAX_COST).await;
+            long_polls.acquire().await
+        };
+        let response = tokio::select! {
+            response = &mut response => response,
+            _permit = long_poll, if !self.is_for_page => {
+                self.finish(MAX_COST);
+                response.await
+            }
+        };
         self.least_cost = Duration::ZERO;
         response
     }
@@ -304,11 +368,20 @@ impl BudgetPermit {
         });
         guard
     }
+
+    /// Pays once, and then releases the turns.
+    fn finish(&mut self, cost: Duration) {
+        if self.turn.is_some() {
+            self.group.budget.pay(cost);
+        }
+        self.turn = None;
+        self.shared_turn = None;
+    }
 }
 
 impl Drop for BudgetPermit {
     fn drop(&mut self) {
-        self.group.budget.pay(self.began.elapsed().max(self.least_cost));
+        self.finish(self.began.elapsed().max(self.least_cost));
     }
 }
 

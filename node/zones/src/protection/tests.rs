@@ -4,7 +4,8 @@ use super::*;
 
 #[tokio::test]
 async fn a_page_keeps_its_turn_while_it_is_rendered_and_pays_if_it_is_abandoned() {
-    let share = BudgetShare { group: Protection::new(0).pages, kind: ReadKind::Page };
+    let protection = Protection::new(0);
+    let share = protection.share(Arc::clone(&protection.pages), ReadKind::Page);
     let rendered = [(); MAX_RUNNING].map(|()| share.try_acquire().unwrap().prolong());
     assert!(share.try_acquire().is_none());
     drop(rendered);
@@ -31,9 +32,11 @@ fn a_million_cookies_leave_a_bounded_table() {
 fn programs_that_crawl_leave_time_to_the_others_and_share_one_budget() {
     for crawlers in [1, 2, 10] {
         let protection = Protection::new(0);
-        let share = |name| BudgetShare {
-            group: protection.group_of(GroupKey::Program(name), &HostCounters::default()),
-            kind: ReadKind::Program,
+        let share = |name| {
+            protection.share(
+                protection.group_of(GroupKey::Program(name), &HostCounters::default()),
+                ReadKind::Program,
+            )
         };
         let read =
             |name| share(name).try_acquire().map(|permit| permit.group.budget.pay(Duration::from_secs(1)));
@@ -65,10 +68,44 @@ fn subresources_have_limited_turns_for_each_address_and_for_all() {
     });
     assert_eq!(turns.each_ref().map(Vec::len), [6, 6, 4, 0]);
     let group = protection.group_of(GroupKey::SubresourcesOfCookie([0; 32]), &HostCounters::default());
-    assert!(BudgetShare { group, kind: ReadKind::Subresource }.try_acquire().is_some());
+    assert!(protection.share(group, ReadKind::Subresource).try_acquire().is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bounded_number_of_long_polls_release_their_turns() {
+    for (key, kind, expected) in [
+        (GroupKey::Cookie([0; 32]), ReadKind::Page, MAX_RUNNING..=MAX_RUNNING),
+        (GroupKey::Program(0), ReadKind::Program, 6..=10),
+        (GroupKey::SubresourcesOfCookie([0; 32]), ReadKind::Subresource, 38..=38),
+    ] {
+        let protection = Protection::new(0);
+        let share = protection.share(protection.group_of(key, &HostCounters::default()), kind);
+        let mut polls = tokio::task::JoinSet::new();
+        while polls.len() < 100
+            && let Ok(mut permit) = share.acquire().await
+        {
+            polls.spawn(async move { permit.wait_for(std::future::pending::<()>()).await });
+        }
+        assert!(expected.contains(&polls.len()), "{kind:?}: {}", polls.len());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn repeated_refusals_are_reported_unless_the_challenge_helps() {
+    for (kind, expected) in [(ReadKind::Page, false), (ReadKind::Program, true)] {
+        let protection = Protection::new(0);
+        let share = protection.share(Arc::clone(&protection.pages), kind);
+        let _running = [(); MAX_RUNNING].map(|()| share.try_acquire());
+        for _ in 0..MIN_REFUSALS {
+            assert!(!protection.keeps_refusing(Instant::now()));
+            assert!(share.acquire().await.is_err());
+        }
+        assert_eq!(protection.keeps_refusing(Instant::now()), expected);
+        assert!(!protection.keeps_refusing(Instant::now() + REFUSAL_GAP));
+    }
 }
 
 fn subresources_of(protection: &Protection, host: u8) -> BudgetShare {
     let key = GroupKey::SubresourcesOfNetwork([192, 0, 2, host].into());
-    BudgetShare { group: protection.group_of(key, &HostCounters::default()), kind: ReadKind::Subresource }
+    protection.share(protection.group_of(key, &HostCounters::default()), ReadKind::Subresource)
 }

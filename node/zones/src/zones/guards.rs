@@ -16,6 +16,8 @@ pub struct GuardedZone {
     pub is_remote: bool,
     /// Whether it needs signed URLs.
     pub is_signed: bool,
+    /// Whether its protection keeps refusing reads that cannot run the challenge.
+    pub keeps_refusing: bool,
     /// Why the last request for forward auth got no answer.
     pub auth_error: Option<String>,
     /// Its public paths that the login of another member closes.
@@ -33,6 +35,10 @@ pub fn guarded_zones(zones: &Zones) -> Vec<GuardedZone> {
             zone: zone.config.clone(),
             is_remote: zone.is_remote(),
             is_signed: zone.policy.signed,
+            keeps_refusing: zone
+                .protection
+                .as_ref()
+                .is_some_and(|protection| protection.keeps_refusing(Instant::now())),
             auth_error: zone.state.auth_error.lock().clone(),
             ignored_public_paths: zone
                 .policy

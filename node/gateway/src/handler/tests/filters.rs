@@ -315,3 +315,32 @@ async fn a_prepared_response_is_stored_without_the_changes_of_filters() {
     assert_eq!(header_text(&head.headers, "cache-control"), "public, max-age=60");
     assert!(!head.headers.contains_key("x-robots-tag"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_over_http2_reads_the_upload_for_a_limited_time() {
+    let fixture =
+        Fixture::new(Kind::Zone, &FilterSettings { needs_signature: true, ..FilterSettings::default() });
+    for (version, expects_continue, expected) in
+        [(Version::HTTP_2, false, 3), (Version::HTTP_2, true, 0), (Version::HTTP_11, false, 0)]
+    {
+        let chunks = Arc::new(AtomicU64::new(0));
+        let stalling = futures::stream::unfold(Arc::clone(&chunks), |chunks| async move {
+            if chunks.load(Ordering::SeqCst) == 3 {
+                std::future::pending::<()>().await;
+            }
+            chunks.fetch_add(1, Ordering::SeqCst);
+            Some((Ok::<_, std::io::Error>("chunk"), chunks))
+        });
+        let mut request = fixture.request(Flaw::NoSignature);
+        *request.body_mut() = Body::from_stream(stalling);
+        *request.method_mut() = Method::PUT;
+        *request.version_mut() = version;
+        if expects_continue {
+            request.headers_mut().insert(header::EXPECT, HeaderValue::from_static("100-continue"));
+        }
+        let response = handle(Arc::clone(&fixture.state), request, Peer::at(Ipv4Addr::LOCALHOST));
+        let response = tokio::time::timeout(DISCARD_TIMEOUT * 2, response).await.unwrap();
+        assert!(response.status().is_client_error());
+        assert_eq!(chunks.load(Ordering::SeqCst), expected, "{version:?} {expects_continue}");
+    }
+}

@@ -19,7 +19,7 @@ use crate::paths::to_absolute;
     mut_arg("private_repository", |arg| arg.hide_short_help(true))
 )]
 pub(crate) struct AddArgs {
-    /// Host name that clients ask for, like assets.example.org or '*.example.org'; with --path, a name without a dot applies to all hosts
+    /// Host name that clients ask for, like assets.example.org or '*.example.org'; with a --path other than /, a name without a dot applies to all hosts
     zone: String,
     /// URL of the origin, like https://origin.example.org, localhost:3000 or unix:/run/app.sock; repeat for failover, in order
     #[arg(long, value_name = "URL", required = true)]

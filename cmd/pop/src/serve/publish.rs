@@ -289,8 +289,10 @@ async fn join(client: &Client, ticket: &str, context: &Context) -> Result<(), Er
         }
         // The same command runs again after each reboot, also while the server is unreachable.
         Err(Error { code: ErrorCode::TimedOut, .. }) if was_member => Ok(()),
-        Err(error) if was_member => Err(error
-            .with_hint("this node is in a cluster already; to publish through that one, leave out --join; if its members are gone for good, first run `pop cluster remove NAME` for each")),
+        Err(error) if was_member => {
+            let cure = error.hint.as_ref().map(|hint| format!("; {hint}")).unwrap_or_default();
+            Err(error.with_hint(format!("to publish through this node's cluster, leave out --join{cure}")))
+        }
         Err(error) => Err(error),
     }
 }

@@ -25,6 +25,9 @@ use self::local::{Expiries, LocalUsers};
 
 /// The folder of the records. A key goes on with `HOST/NAME/HASH`.
 const FOLDER: &str = "user/";
+/// Follows a user's key in an empty record that makes a user of an own zone count on all members. Writing the user's record again
+/// could undo a removal.
+const SHARED: &str = ".shared";
 /// The longest time between two checks for expired users. The clock can jump.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -76,6 +79,9 @@ impl Users {
         } else {
             let value = serde_json::to_vec(&UserRecord { expires_s, is_for_own_zone }).unwrap_or_default();
             self.records.put(&key, value).await.map_err(record_error)?;
+            if is_for_own_zone && !self.published(host).is_empty() {
+                self.share(&key).await?;
+            }
         }
         Ok(hex::encode(token))
     }
@@ -100,6 +106,57 @@ impl Users {
             }
         }
         Ok(had_local || !removed.is_empty())
+    }
+
+    /// Removes the users that count only for this node's own zones of a host. Returns whether there was any. If the future is
+    /// dropped, some may stay.
+    pub(crate) async fn remove_local(self: &Arc<Self>, host: &str) -> Result<bool> {
+        let folder = format!("{FOLDER}{host}/");
+        let mut removed = self.records.list(&folder);
+        let may_write = ClusterRecords(&self.records).check_rights().is_ok();
+        removed.retain(|record| {
+            may_write && self.parse(record).is_some_and(|(_, user)| user.is_own && user.is_local)
+        });
+        for record in &removed {
+            self.records.delete(&record.key).await.map_err(record_error)?;
+        }
+        let had_local = self.change_local(move |all| all.retain(|key, _| !key.starts_with(&folder))).await?;
+        Ok(had_local || !removed.is_empty())
+    }
+
+    /// Returns the records of the site and the cluster zones of a host.
+    fn published(&self, host: &str) -> Vec<Arc<Record>> {
+        ["site", "zone"].iter().flat_map(|kind| self.records.list(&format!("{kind}/{host}/"))).collect()
+    }
+
+    /// Returns whether this node has published a host, and no other member has. The users of its own zone then go along.
+    fn is_sole_publisher(&self, host: &str) -> bool {
+        let records = self.published(host);
+        !records.is_empty()
+            && records.iter().all(|record| ClusterRecords(&self.records).has_written(&record.key))
+    }
+
+    fn is_unshared(&self, record: &Record) -> bool {
+        serde_json::from_slice::<UserRecord>(&record.value).is_ok_and(|user| user.is_for_own_zone)
+            && self.records.get(&format!("{}{SHARED}", record.key)).is_none()
+    }
+
+    async fn share(&self, key: &str) -> Result<()> {
+        self.records.put(&format!("{key}{SHARED}"), Vec::<u8>::new()).await.map_err(record_error)?;
+        Ok(())
+    }
+
+    /// Tells the members of the users whose host this node has published since it added them.
+    async fn share_published(&self) {
+        for record in self.records.list(FOLDER) {
+            if self.is_unshared(&record)
+                && self.parse(&record).is_some_and(|(_, user)| !user.is_local)
+                && ClusterRecords(&self.records).check_rights().is_ok()
+                && let Err(ApiError(error)) = self.share(&record.key).await
+            {
+                tracing::warn!(error = error.message, "cannot share a user with the members");
+            }
+        }
     }
 
     async fn change_local(
@@ -154,6 +211,7 @@ impl Users {
                     tracing::warn!(%error, "cannot repeat the removal of a user");
                 }
             }
+            self.share_published().await;
             let pause = next.map_or(CHECK_INTERVAL, |at| CHECK_INTERVAL.min(Duration::from_secs(at - now)));
             let _ = tokio::time::timeout(pause, changes.changed()).await;
         }
@@ -198,7 +256,10 @@ impl Users {
 
     fn parse(&self, record: &Record) -> Option<([u8; 32], AccessUser)> {
         let UserRecord { expires_s, .. } = serde_json::from_slice(&record.value).ok()?;
-        parse_key(&record.key, expires_s, ClusterRecords(&self.records).has_written(&record.key))
+        let (hash, mut user) =
+            parse_key(&record.key, expires_s, ClusterRecords(&self.records).has_written(&record.key))?;
+        user.is_local = self.is_unshared(record) && !(user.is_own && self.is_sole_publisher(&user.host));
+        Some((hash, user))
     }
 }
 
@@ -210,6 +271,7 @@ fn parse_key(key: &str, expires_s: u64, is_own: bool) -> Option<([u8; 32], Acces
         name: name.parse().ok()?,
         expires_s,
         is_own,
+        is_local: true,
         revoked: Default::default(),
     };
     Some((hex::FromHex::from_hex(hash).ok()?, user))

@@ -99,8 +99,8 @@ pub(crate) async fn remove_user(node: &NodeState, params: AccessUserRemovalParam
     Ok(AccessChange::new(confirmed, missing, Vec::new()))
 }
 
-/// Removes the users of a host that no site and no zone has, and returns whether there were any. If the future is dropped, that
-/// may still happen.
+/// Removes the users of a host that no site and no zone has, or else those of its removed own zone. Returns whether there were
+/// any. If the future is dropped, that may still happen.
 pub(crate) async fn forget_if_gone(node: &NodeState, host: &str) -> Result<bool> {
     // The members of a seed share the users of their own zones, and one that is off cannot name its zones.
     let is_seed_whole = node
@@ -110,10 +110,13 @@ pub(crate) async fn forget_if_gone(node: &NodeState, host: &str) -> Result<bool>
         .all(|member| member.is_own || member.is_reachable || !member.relation.has_seed);
     let is_gone = is_seed_whole
         && !node.cluster_zones.is_alias(host)
-        && !exists(node, host)
+        && own_zones::of_this_node(node).iter().all(|zone| zone.host != host)
         && node.users.list().iter().any(|user| user.host == host)
         && own_zones::of_members(node).await.iter().all(|(_, zone)| zone.host != host);
-    Ok(is_gone && node.users.remove(host, None).await?)
+    if !is_gone {
+        return Ok(false);
+    }
+    if exists(node, host) { node.users.remove_local(host).await } else { node.users.remove(host, None).await }
 }
 
 /// Returns the name under which a site or a zone has its users. `name` can also be an alias.

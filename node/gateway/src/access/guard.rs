@@ -217,7 +217,12 @@ impl AccessGuard {
     pub(crate) fn find_user(&self, sources: &AccessSources, token: &[u8]) -> Option<Arc<AccessUser>> {
         let user = sources.users.as_ref()?.find(token)?;
         let is_for_host = user.host == self.realm.host || self.realm.other_hosts.contains(&user.host);
-        (is_for_host && (user.is_own || !self.realm.has_own_users)).then_some(user)
+        let counts = if user.is_local {
+            user.is_own && self.realm.is_own
+        } else {
+            user.is_own || !self.realm.has_own_users
+        };
+        (is_for_host && counts).then_some(user)
     }
 
     /// Checks the entries for a site's file that the `requested` path has not matched, as with a rewrite or without `.html`.

@@ -26,6 +26,8 @@ pub struct AccessUser {
     pub expires_s: u64,
     /// Whether this node or its seed has added the user.
     pub is_own: bool,
+    /// Whether it counts only for the zones that its own node or seed has not published.
+    pub is_local: bool,
     /// Cancelled when the user is removed or expires.
     pub revoked: CancellationToken,
 }

@@ -150,6 +150,7 @@ async fn request(node: &Node, line: &str, headers: &str, hits: &Arc<AtomicUsize>
     let (mut request, context) = node.prepare(&ClientConnection::default(), line, headers, "");
     if let Some(name) = request.headers().get("from").cloned() {
         let user = AccessUser {
+            is_local: false,
             host: String::new(),
             name,
             expires_s: u64::MAX,

@@ -155,3 +155,48 @@ fn a_holder_with_an_old_copy_of_its_repo_ends_no_login_by_a_change_of_its_zone()
         assert_eq!(status(node, "a.example/", &[]), 401);
     }
 }
+
+#[test]
+fn a_join_gives_the_users_of_an_own_zone_nothing_of_the_other_side() {
+    let (origin, _) = start_origin();
+    let add = |host| format!("zone add {host} --origin {} --login", origin.url());
+    for joiner in [0, 1] {
+        let nodes = [(); 2].map(|()| Node::start(&GATEWAY).unwrap());
+        let [home, nas] = &nodes;
+        pop(home, &format!("{} --cluster", add("a.example")));
+        crate::members::deploy(home, "b.example", "page");
+        pop(home, "access add b.example /* --login");
+        let hosts = ["a.example", "b.example"].map(|host| {
+            pop(nas, &add(host));
+            (host, add_user(home, host, "ann"), add_user(nas, host, "bob"))
+        });
+        let invitation = pop(&nodes[1 - joiner], "cluster invite");
+        pop(&nodes[joiner], &format!("cluster join {}", invitation["ticket"].as_str().unwrap()));
+        assert_eq!(status(nas, "a.example/", &[&hosts[0].2]), 200);
+        for (host, ann, bob) in &hosts {
+            let statuses = |node| [ann, bob].map(|user| status(node, &format!("{host}/"), &[user]));
+            assert_eq!(statuses(home), [200, 401], "{host}");
+            pop(nas, &format!("zone rm {host}"));
+            assert_eq!([statuses(home), statuses(nas)], [[200, 401]; 2], "{host}");
+        }
+        assert!(!pop(home, "access user list").to_string().contains("bob"));
+    }
+}
+
+#[test]
+fn an_own_zone_keeps_its_users_when_it_is_published_and_moves() {
+    let (origin, _) = start_origin();
+    let add = format!("zone add a.example --origin {} --login", origin.url());
+    let home = Node::start(&GATEWAY).unwrap();
+    let eu = join(&home, "eu", &GATEWAY);
+    pop(&home, &add);
+    let guest = add_user(&home, "a.example", "guest");
+    pop(&home, &format!("{add} --cluster"));
+    let is_known = || Ok((status(&eu, "a.example/", &[&guest]) == 200).then_some(()));
+    pop_testkit::wait_for("the user", crate::daemon::TIMEOUT, is_known).unwrap();
+    pop(&eu, &format!("{add} --cluster"));
+    pop(&home, "zone rm a.example");
+    assert_eq!(status(&eu, "a.example/", &[&guest]), 200);
+    pop(&eu, "access user rm a.example guest");
+    assert_eq!(status(&home, "a.example/", &[&guest]), 401);
+}

@@ -1,4 +1,4 @@
-// The differences that are allowed. docs/reference/proxy.md has the same table.
+// The differences that are allowed. docs/reference/proxy.md has the same list.
 
 package main
 

@@ -18,13 +18,13 @@ func TestTheReferenceListsExactlyTheAllowedDifferences(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	table := regexp.MustCompile(`(?m)^\| ID \|.*\n.*\n((?:\|.*\n)+)`).FindSubmatch(page)
-	if table == nil {
-		t.Fatal("the page has no table with the column ID")
+	list := regexp.MustCompile(`(?m)^## Differences\n\n.*\n\n((?:- .*\n)+)`).FindSubmatch(page)
+	if list == nil {
+		t.Fatal("the page has no list of differences")
 	}
 	var documented []string
 	var allowed []string
-	for _, row := range regexp.MustCompile("(?m)^\\| `?([^`| ]+)").FindAllSubmatch(table[1], -1) {
+	for _, row := range regexp.MustCompile("(?m)^- `([^`]+)").FindAllSubmatch(list[1], -1) {
 		documented = append(documented, string(row[1]))
 	}
 	for _, a := range allowances {

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use futures::{AsyncReadExt, AsyncWriteExt};
-use pop_net::{BITSWAP, DialError, IpfsPeer, NetHandle, OpenError, Stream};
+use pop_net::{BITSWAP, IpfsPeer, NetHandle, OpenError, Stream};
 use tokio::time::timeout;
 
 /// The longest time without a message. Helia aborts a stream after ten silent seconds.
@@ -31,9 +31,6 @@ impl Outbound {
         let stream = match self.stream.take() {
             Some(stream) => stream,
             None => self.net.open_ipfs_stream(&self.peer, BITSWAP).await.map_err(|error| match error {
-                OpenError::Unreachable { source: DialError::NoAddress, .. } => {
-                    io::Error::other("it has no public address for TCP, QUIC or WebSocket")
-                }
                 OpenError::Unreachable { source, .. } => io::Error::other(source),
                 error => io::Error::other(error),
             })?,

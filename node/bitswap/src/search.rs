@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use pop_api_error::ApiError;
 use pop_dag::{Cid, identity_data};
-use pop_net::{IpfsPeer, PeerId};
+use pop_net::{DialError, IpfsPeer, PeerId};
 use pop_retrieval::{FailureKind, SourceFailure};
 use pop_rpc::{ErrorCode, EventCause};
 
@@ -221,10 +221,8 @@ impl ProviderSearch {
                 SourceFailure::not_found(message)
             }
             Some(Failure::Silent | Failure::Unreachable { .. }) if self.is_open && !has_blocks => {
-                let has_relayed = providers.iter().any(|(_, failure)| {
-                    matches!(failure, Failure::Unreachable { is_only_relayed: true, .. })
-                });
-                let hint = next_step(&message, has_relayed);
+                let has_cause = |cause| providers.iter().any(|(_, failure)| failure.is_caused_by(&cause));
+                let hint = next_step(&message, has_cause);
                 SourceFailure::new(
                     FailureKind::Busy(REPEAT_PAUSE),
                     ApiError::new(ErrorCode::TimedOut, message).with_hint(hint),
@@ -256,11 +254,14 @@ fn no_provider(message: String, has_failed: bool) -> SourceFailure {
 }
 
 /// Returns the hint for providers that cannot be reached.
-fn next_step(reasons: &str, has_relayed: bool) -> &'static str {
+fn next_step(reasons: &str, has_cause: impl Fn(DialError) -> bool) -> &'static str {
     if pop_net::internal::is_clock_error(reasons) {
         "check the clock of this machine"
-    } else if has_relayed {
+    } else if has_cause(DialError::OnlyRelayed) {
         "start a node with --ipfs fetch, and forward its port in your router"
+    } else if has_cause(DialError::NoAddress) {
+        "if a provider is in your own network, add its address to the setting ipfs_bootstrap or POP_IPFS_BOOTSTRAP; \
+         otherwise try again later, or ask an index too, with the setting index or POP_INDEX=public"
     } else {
         "its providers may be offline; try again later, or ask an index too, with the setting index or POP_INDEX=public"
     }

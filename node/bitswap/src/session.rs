@@ -46,8 +46,8 @@ pub(crate) enum Failure {
     #[error("cannot be reached: {reason}")]
     Unreachable {
         reason: String,
-        /// Whether it answers only through its relay.
-        is_only_relayed: bool,
+        /// The error of the dial, if that is what has failed.
+        cause: Option<DialError>,
     },
 }
 
@@ -55,10 +55,17 @@ impl Failure {
     /// Returns the failure of a provider to which no stream can be opened.
     pub(crate) fn unreachable(error: &std::io::Error) -> Self {
         let cause = error.get_ref().and_then(|source| source.downcast_ref::<DialError>());
-        Self::Unreachable {
-            reason: error.to_string(),
-            is_only_relayed: matches!(cause, Some(DialError::OnlyRelayed)),
-        }
+        let reason = if cause == Some(&DialError::NoAddress) {
+            "it has no public address for TCP, QUIC or WebSocket".to_owned()
+        } else {
+            error.to_string()
+        };
+        Self::Unreachable { reason, cause: cause.cloned() }
+    }
+
+    /// Returns whether a dial has failed with this error.
+    pub(crate) fn is_caused_by(&self, error: &DialError) -> bool {
+        matches!(self, Self::Unreachable { cause: Some(cause), .. } if cause == error)
     }
 }
 

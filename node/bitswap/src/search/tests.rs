@@ -3,7 +3,6 @@
 use std::io;
 
 use pop_dag::{Block, Codec};
-use pop_net::DialError;
 
 use super::*;
 
@@ -113,6 +112,7 @@ fn the_hint_follows_the_reason() {
     for (failure, has_blocks, expected) in [
         (unreachable("invalid peer certificate: Other(OtherError(InvalidCertValidity))"), false, "clock"),
         (Failure::unreachable(&io::Error::other(DialError::OnlyRelayed)), false, "forward"),
+        (Failure::unreachable(&io::Error::other(DialError::NoAddress)), false, "your own network"),
         (unreachable("the peer calls itself hole punching"), false, "POP_INDEX"),
         (unreachable("refused"), false, "POP_INDEX"),
         (Failure::Lacks, false, "check the CID"),

@@ -160,13 +160,17 @@ impl Sites {
         files.warnings.extend(self.audience_warning(&site, is_private, &options));
         let earlier = [kept, self.load(&site).kept()].concat();
         let packed = self.pack(lock, files.root, earlier, cancel, &progress).await?;
-        let (bundle, warnings) =
-            (Bundle { key, password, ..packed.bundle }, [files.warnings, packed.evicted].concat());
+        let bundle = Bundle { key, password, ..packed.bundle };
+        let mut warnings = [files.warnings, packed.evicted].concat();
         self.pin(&host, bundle).await?;
         let no_fallback = no_fallback || expires.is_some() || self.serves_any(&host, left_out).await?;
         let has_login = options.login == Some(true);
         if has_login {
             self.write_entry(&site, AccessEdit::Add, AccessEntry::login_below("/"), bundle).await?;
+            // A new password ends the previews.
+            if bundle.has_only_entries() {
+                warnings.extend(self.encrypt_previews(&site, &progress).await);
+            }
             self.remove_public_preview_files(&site).await?;
         }
         let is_chosen = has_login || options.password.is_some() || options.signed.is_some();

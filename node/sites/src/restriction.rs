@@ -20,7 +20,9 @@ impl Sites {
         }
         let public = self.public_bundles(site);
         let encrypt = async {
-            let mut warnings = self.encrypt_current(site, progress).await?;
+            let mut warnings = self.encrypt_previews(site, progress).await;
+            self.remove_public_preview_files(site).await?;
+            warnings.extend(self.encrypt_current(site, progress).await?);
             self.encrypt_earlier(site, &mut warnings, progress).await?;
             self.0.parts.records.replicated().await;
             self.release(site).await.map(|()| warnings)
@@ -58,6 +60,18 @@ impl Sites {
         self.derive(lock, public, Bundle { key: Some(key), password, ..public }, write, progress).await
     }
 
+    /// Gives each public preview of a site an encrypted version, and returns warnings. A failure must not keep the site public.
+    pub(crate) async fn encrypt_previews(&self, site: &str, progress: &Reporter) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for host in self.previews_of(site) {
+            match Box::pin(self.encrypt_current(&host, progress)).await {
+                Ok(more) => warnings.extend(more),
+                Err(error) => warnings.push(format!("cannot encrypt {host}: {}", error.0.message)),
+            }
+        }
+        warnings
+    }
+
     /// Records that the files of the public previews of a site are removed, which the members then delete.
     pub(crate) async fn remove_public_preview_files(&self, site: &str) -> Result<()> {
         for host in self.previews_of(site) {
@@ -79,8 +93,8 @@ impl Sites {
         self.with_store(move |store| sites.sweep_unlisted(store, lock.name())).await
     }
 
+    /// Switches a site or a preview to an encrypted copy of its current version, if that is public.
     async fn encrypt_current(&self, site: &str, progress: &Reporter) -> Result<Vec<String>> {
-        self.remove_public_preview_files(site).await?;
         let lock = self.lock(site).await;
         let seen = self.seen(site);
         let Some(current) = self.load(site).current().filter(|current| current.bundle.key.is_none()) else {
@@ -95,7 +109,7 @@ impl Sites {
             inheritance: Inheritance::Nothing,
             // The next rollback then goes to other files.
             rollback_to: current.rollback_to.or(Some(current.number)),
-            expires: None,
+            expires: current.expires,
             warnings: packed.evicted,
             seen,
         };

@@ -25,6 +25,8 @@ fn a_restriction_leaves_no_version_or_preview_readable_and_outlasts_rollbacks() 
         (0..3).for_each(|_| assert_eq!(visit(node, "a.example/", &[&guest]).text(), "page 7"));
         (0..3).for_each(|_| assert_eq!(visit(node, "a.example/", &[&guest, "range: bytes=5-"]).text(), "7"));
         assert_eq!(status(node, "a.example/", &[]), 401);
+        assert_eq!(visit(node, "p.preview.a.example/", &[&guest]).text(), "page 9");
+        assert_eq!(status(node, "p.preview.a.example/", &[]), 401);
         for text in &texts {
             wait_for(text, TIMEOUT, || Ok((!has_block(node, text.as_bytes())).then_some(()))).unwrap();
         }
@@ -47,6 +49,22 @@ fn a_restriction_leaves_no_version_or_preview_readable_and_outlasts_rollbacks() 
     pop(&home, "site deploy a.example site --login");
     assert_eq!(status(&eu, "a.example/", &[&guest]), 401);
     assert!(!has_block(&home, b"public"));
+}
+
+#[test]
+fn a_preview_can_be_promoted_after_the_first_restriction() {
+    for command in ["access add a.example /* --deny 192.0.2.9", "site deploy a.example site --login"] {
+        let node = Node::start(&GATEWAY).unwrap();
+        deploy(&node, "a.example", "live");
+        fs::create_dir(node.file("next")).unwrap();
+        fs::write(node.file("next/index.html"), "draft").unwrap();
+        pop(&node, "site deploy a.example next --preview p");
+        pop(&node, command);
+        assert!(!has_block(&node, b"draft"), "{command}");
+        let guest = add_user(&node, "a.example", "guest");
+        pop(&node, "site promote a.example p");
+        assert_eq!(visit(&node, "a.example/", &[&guest]).text(), "draft", "{command}");
+    }
 }
 
 #[test]

@@ -94,6 +94,10 @@ impl Component for AccessComponent {
 pub(crate) async fn list(node: &NodeState, params: AccessListParams) -> Result<AccessList> {
     let host = params.host.map(|name| commands::find_host(node, &name)).transpose()?;
     let is_wanted = |name: &String| host.as_ref().is_none_or(|host| host == name);
+    if params.needs_countries == Some(true) {
+        let is_shared = guards(node).any(|guard| is_wanted(&guard.realm.host) && !guard.realm.is_own);
+        needed_files::check_countries(node, is_shared).await?;
+    }
     let mut list = AccessList::default();
     list.entries = entries(guards(node).filter(|guard| is_wanted(&guard.realm.host)));
     let answers =

@@ -8,7 +8,7 @@ use pop_rpc::{
     AccessEntry, AccessList, AccessListParams, Client, Error, ErrorCode, ListedEntry, NoParams,
     SiteAccessParams,
 };
-use pop_serving::internal::AccessEdit;
+use pop_serving::internal::{AccessEdit, AccessRule, AccessRules};
 
 use crate::access_notes::first_user_step;
 use crate::client::{connect, finish};
@@ -143,6 +143,9 @@ async fn change(
     if zone.is_some() && !is_removal {
         entries::check_reach(name, &host, &entry, context).await?;
     }
+    if let Some(client) = client.filter(|_| !is_removal) {
+        check_countries(client, &host, &entry).await?;
+    }
     let before = match edit {
         AccessEdit::Add => AccessList::default(),
         // The change reports an unknown host.
@@ -187,6 +190,19 @@ async fn change(
     warnings.extend(opening_warning(&before, &list, &entry.path));
     list.warnings.extend(warnings.into_iter().chain(unconfirmed_warning(&list.missing)));
     Ok(list)
+}
+
+/// Fails if an entry names a country, and a gateway of the host would therefore refuse all visitors.
+async fn check_countries(client: &Client, host: &str, entry: &AccessEntry) -> Result<(), Error> {
+    // The change itself reports an invalid entry.
+    let rules = AccessRules::new(std::slice::from_ref(entry)).unwrap_or_default();
+    if rules.all().iter().any(AccessRule::has_countries) {
+        let mut params = AccessListParams::default();
+        params.host = Some(host.to_owned());
+        params.needs_countries = Some(true);
+        client.access_list(params).await?;
+    }
+    Ok(())
 }
 
 /// Returns each option that a path has in a list, like `login` or `deny DE FR`.

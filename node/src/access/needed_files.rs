@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use pop_api_error::{ApiError, Result};
+use pop_rpc::ErrorCode;
 
 use crate::hanging_files::hang_error;
 use crate::node::NodeState;
@@ -57,6 +59,21 @@ impl NeededFile {
         answers.retain(|(_, answer)| answer.as_ref().is_ok_and(|answer| answer == MISSING));
         answers.into_iter().map(|(member, _)| member).collect()
     }
+}
+
+/// Fails if an entry with a country would take a host down at this node or, if it `is_shared`, at a member. Cancel safe.
+pub(super) async fn check_countries(node: &NodeState, is_shared: bool) -> Result<()> {
+    let file = NeededFile::Countries;
+    let mut lacking = Vec::from_iter(file.is_missing(node).await.then(|| "this node".to_owned()));
+    if is_shared {
+        lacking.extend(file.members_without(node).await);
+    }
+    if lacking.is_empty() {
+        return Ok(());
+    }
+    let message = format!("{} cannot check countries without a usable geo_file", lacking.join(", "));
+    Err(ApiError::new(ErrorCode::Refused, message)
+        .with_hint("set it to an MMDB file there, run `pop restart`, and repeat this command"))
 }
 
 /// Answers the call.

@@ -69,6 +69,8 @@ params! {
         ..default()
         /// The name of a site or a zone. By default, all that have entries or users.
         pub host: Option<String>,
+        /// Whether the call fails if a connected gateway of that host does not know the countries of visitors.
+        pub needs_countries: Option<bool>,
     }
 
     /// A change of the access entries of a site.

@@ -77,7 +77,14 @@ fn a_holder_names_the_members_that_cannot_check_countries_or_signatures() {
     };
     set_key(&home);
     pop(&home, &format!("zone add a.example --origin {} --cluster --signed", origin.url()));
-    let warnings = pop(&home, "access add a.example /* --deny FR")["warnings"].to_string();
+    let refused = home.call(&["access", "add", "a.example", "/*", "--deny", "FR"]).unwrap_err();
+    assert!(refused.assert_code(6).contains("eu cannot check countries"));
+    assert_eq!(pop(&home, "access list")["entries"], serde_json::json!([]));
+    let file = home.repo().join("config.toml");
+    let entry = "\n[[zone_policy.'a.example'.access]]\npath = '/*'\ndeny = ['FR']\n";
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap() + entry).unwrap();
+    pop(&home, "reload");
+    let warnings = pop(&home, "access list")["warnings"].to_string();
     assert!(warnings.contains("eu answers 503 for a.example, because it has no usable geo_file"));
     let are_told = || [&home, &eu].map(|node| doctor(node).contains("no usable signing_key_file"));
     assert_eq!(are_told(), [true; 2]);

@@ -123,17 +123,17 @@ fn streams_end_with_a_new_restriction_and_with_their_user() {
 #[test]
 fn all_matching_entries_must_pass_and_the_cookie_is_only_for_this_node() {
     let (origin, heads) = start_origin();
-    let node = Node::start(&GATEWAY).unwrap();
+    let mut node = Node::start(&GATEWAY).unwrap();
     let add = format!("zone add a.example --origin {} --path /p/ --login", origin.url());
     pop(&node, &add);
-    for entry in [
-        "/p/* --deny 192.0.2.9",
-        "/p/admin* --allow 192.0.2.0/24",
-        "/p/open --public --rate 2/d",
-        "/p/geo --deny FR",
-    ] {
+    for entry in ["/p/* --deny 192.0.2.9", "/p/admin* --allow 192.0.2.0/24", "/p/open --public --rate 2/d"] {
         pop(&node, &format!("access add a.example {entry}"));
     }
+    let country = ["access", "add", "a.example", "/p/geo", "--deny", "FR"];
+    assert!(node.call(&country).unwrap_err().assert_code(6).contains("this node cannot check countries"));
+    node.stop().unwrap();
+    node.call(&country).unwrap();
+    node.start_daemon().unwrap();
     let guest = add_user(&node, "a.example", "guest");
     assert_eq!(status(&node, "POST a.example/.pop/login", &[&guest, "origin: https://b.example"]), 403);
     let login = visit(&node, "POST a.example/.pop/login", &[&guest]);

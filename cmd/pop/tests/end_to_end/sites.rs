@@ -140,7 +140,8 @@ fn a_signed_site_is_readable_only_through_signed_urls() {
     fs::write(node.file("key"), "k".repeat(32)).unwrap();
     node.call(&["config", "set", "signing_key_file", node.file("key").to_str().unwrap()]).unwrap();
     node.call(&["reload"]).unwrap();
-    build(&node, 1, &[("d/secret.txt", &large), ("empty", ""), ("_headers", "/*\n  X-A: b\n")]);
+    let headers = ("_headers", "/*\n  X-A: b\n");
+    build(&node, 1, &[("d/secret.txt", &large), ("d/index.html", "d"), ("empty", ""), headers]);
     node.call(&["site", "deploy", SITE, "dist", "--signed"]).unwrap();
     let root = post(&node).json().unwrap()["root"].as_str().unwrap().to_owned();
     node.stop().unwrap();
@@ -154,7 +155,7 @@ fn a_signed_site_is_readable_only_through_signed_urls() {
         let whole = fetch("/d/secret.txt", "");
         assert!(whole.text() == large && whole.head.header("x-a") == Some("b"));
         assert_eq!(fetch("/d/secret.txt", "\r\nRange: bytes=1300007-1300011").text(), "words");
-        assert_eq!([fetch("/", "").text(), fetch("/empty", "").text()], ["1", ""]);
+        assert_eq!(["/", "/empty", "/d"].map(|path| fetch(path, "").text()), ["1", "", "d"]);
         assert_eq!([get(&node, "/").head.status, fetch("/_headers", "").head.status], [403, 404]);
     }
     let by_cid = |target: String| pop_testkit::http::get(node.gateway().unwrap(), &target).unwrap();

@@ -182,7 +182,8 @@ async fn respond_to_method(
             );
         }
     }
-    let Selection { file, status, is_substitute } = select::select(files, request, rules, variation).await?;
+    let Selection { file, status, is_substitute } =
+        select::select(files, request, rules, access.site.needs_signature(), variation).await?;
     variation.by_access = access.check(&file, &request.headers)?;
     if is_substitute || status != StatusCode::OK {
         changes.retain(applies_to_substitute);

@@ -45,6 +45,7 @@ pub(super) async fn select(
     files: &SiteFiles<'_>,
     request: &ContentRequest,
     rules: &RuleOutcome,
+    is_signed: bool,
     variation: &mut Variation,
 ) -> Result<Selection, HttpError> {
     let (root, path, action) = (files.version.root, &request.target.segments, rules.action.as_ref());
@@ -56,7 +57,8 @@ pub(super) async fn select(
             return own(file);
         }
         if let Some(file) = files.find_page(root, path, !has_slash).await? {
-            if rules.is_forced_target {
+            // A signature does not hold for the other URL.
+            if rules.is_forced_target || is_signed {
                 return own(file);
             }
             // Relative links work only with the right ending.

@@ -137,6 +137,7 @@ async fn serve(args: ServeArgs, context: &Context) -> Result<(), Error> {
     crate::repo_owner::check_user(&context.repo)?;
     let own_node = async {
         config_file::create_if_new(&named, context)?;
+        config_file::complete_https(&named, context)?;
         foreground::run(Job::Publish(named.clone()), context).await
     };
     match own_node.await {

@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 
-use pop_node::config::{Config, LockedConfigFile, write_template};
+use pop_node::config::{Config, ConfigCheckError, LockedConfigFile, write_template};
 use pop_node::daemon::DaemonError;
 use pop_node::internal::check_first_start;
 use pop_platform::internal::write_edited_file;
@@ -32,6 +32,30 @@ pub(super) fn create_if_new(named: &Named, context: &Context) -> Result<(), Erro
     check_first_start(repo, &config).map_err(|error| start_error(&error, named))?;
     crate::start::create_repo_dir(repo)?;
     write_template(&path, &settings::for_new_repo(needed)).map_err(|error| write_error(&error))
+}
+
+/// Turns HTTPS on in a file that already has its ports, because the node would not start with these alone.
+pub(super) fn complete_https(named: &Named, context: &Context) -> Result<(), Error> {
+    // The start reports every other fault of the settings.
+    let Ok(saved) = context.load_config() else { return Ok(()) };
+    let has_only_ports = matches!(
+        saved.check_consistency(),
+        Err(ConfigCheckError::Needs { key: "tls_listen" | "https_redirect", .. })
+    );
+    if !has_only_ports || named.is_local() || named.join.is_some() {
+        return Ok(());
+    }
+    // Only a running node lists its sites, so one that has run may have any.
+    let hosts = Vec::from_iter(pop_rpc::is_repo(&context.repo).then(|| "*".to_owned()));
+    let needed = settings::missing_for(named, &saved.show(), &hosts)?;
+    let config = Config::load(&context.repo, &needed).map_err(|error| config_error(&error))?;
+    check_first_start(&context.repo, &config).map_err(|error| start_error(&error, named))?;
+    let path = crate::config::config_path(context)?;
+    let file = LockedConfigFile::lock(&path).map_err(|error| write_error(&error))?;
+    for (key, value) in &needed {
+        file.set(key, value).map_err(|error| write_error(&error))?;
+    }
+    Ok(())
 }
 
 /// Returns the settings that a new repo has before its first name, with the variables of this process.

@@ -185,6 +185,23 @@ fn a_port_of_another_program_leaves_no_settings() {
 }
 
 #[test]
+fn a_saved_port_for_https_is_used() {
+    let user = Node::new(&[]).unwrap();
+    write_page(&user, "page");
+    fs::create_dir_all(user.repo()).unwrap();
+    let saved = "gateway_listen = '127.0.0.1:0'\ntls_listen = '127.0.0.1:0'\nlisten = []\nmdns = 'off'\nupnp = 'off'\n\
+        acme_directory = 'https://127.0.0.1:1/'\n";
+    fs::write(user.repo().join("config.toml"), saved).unwrap();
+    let mut command = user.command(&["serve", "a.invalid", "my site"]);
+    command.stderr(File::create(user.file("log")).unwrap());
+    let _serve = Foreground { child: command.spawn().unwrap(), result: Value::Null };
+    let has_site = |sites: &Value| sites.to_string().contains("a.invalid");
+    wait_for("the site", TIMEOUT, || Ok(user.call(&["site", "list"]).ok().filter(has_site))).unwrap();
+    let settings = user.call(&["config", "show"]).unwrap();
+    assert_eq!(["acme", "tls_listen"].map(|key| settings[key].as_str().unwrap()), ["on", "127.0.0.1:0"]);
+}
+
+#[test]
 fn a_private_key_is_not_published() {
     for args in [&["my site"][..], &["a.localhost", "my site"]] {
         let user = Node::new(&[]).unwrap();

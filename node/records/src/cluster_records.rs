@@ -7,6 +7,7 @@ use std::time::SystemTime;
 use pop_store::KeyValueStore;
 use pop_task::Pool;
 
+use crate::members::BACKING_STORE;
 use crate::membership::MemberRole;
 use crate::record::{REMOVED_FOLDER, Record, RecordError, Stamp, Update};
 use crate::records::{MAX_RECORDS, Records};
@@ -71,8 +72,13 @@ impl ClusterRecords<'_> {
     /// Returns whether no other member and no backing store can have records that this node lacks.
     pub fn is_alone(self) -> bool {
         let has_seed = |replica: &Replica| replica.identity.as_ref().is_some_and(|own| !own.seed.is_empty());
-        !self.read(|replica| replica.has_members() || has_seed(replica))
-            && self.0.0.holders.borrow().is_empty()
+        if self.read(|replica| replica.has_members() || has_seed(replica)) {
+            return false;
+        }
+        let has_working_store = self.0.is_reachable(BACKING_STORE);
+        let holders = self.0.0.holders.borrow();
+        holders.is_empty()
+            || (has_working_store && holders.has_sent_all(BACKING_STORE) && !holders.has_members())
     }
 
     /// Returns whether this node remembers a connection to a holder.
@@ -171,7 +177,14 @@ impl ClusterRecords<'_> {
     /// Takes the [roster](Self::roster) of the member that has admitted this node.
     pub async fn join(self, roster: Vec<Arc<Record>>) -> Result<(), RecordError> {
         let records = |_: &Replica| roster.into_iter().map(Arc::unwrap_or_clone).collect();
-        self.0.take(records, |replica, records, context| replica.join(records, context)).await
+        let is_only_holder = self.0.0.holders.borrow().is_empty();
+        let apply = move |replica: &mut Replica, records, context: &mut ChangeContext<'_>| {
+            if is_only_holder {
+                replica.discard_removed_users(context.rows);
+            }
+            replica.join(records, context);
+        };
+        self.0.take(records, apply).await
     }
 
     /// Takes the decisions in the roster of an inviter that belongs to the cluster of this node. Returns the grants that the inviter
@@ -200,7 +213,8 @@ impl ClusterRecords<'_> {
         sender: &mut RecordSender,
         update: Update,
     ) -> Result<bool, RecordError> {
-        if !update.records.is_empty() {
+        let was_partial = std::mem::replace(&mut sender.is_partial, !update.is_complete);
+        if was_partial || !update.records.is_empty() {
             *sender = self.take_checked(sender.clone(), update.records).await?;
         }
         if self.read(|replica| replica.needs_repeat(sender)) {

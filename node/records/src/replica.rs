@@ -6,6 +6,7 @@
 mod arrival;
 mod drafts;
 mod early;
+mod joining;
 mod missed;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -196,6 +197,7 @@ impl Replica {
 
     /// Takes the founders and decisions of the cluster that this node joins.
     pub(crate) fn join(&mut self, records: Vec<Record>, context: &mut ChangeContext<'_>) {
+        self.renew_users(&records, context);
         let own = self.identity.as_ref().map(|identity| format!("{MEMBER_FOLDER}{}", identity.id));
         self.discard(&own.unwrap_or_default(), context.rows);
         self.membership.resign_as_founder();
@@ -279,7 +281,7 @@ impl Replica {
 
     fn is_needed_by_others(&self, Logged { record, counts }: &Logged) -> bool {
         if record.is_purge() || record.defines_members() {
-            return !self.early.contains(record);
+            return !self.early.is_withheld(record);
         }
         let is_visible = *counts
             && self.membership.counts(record)

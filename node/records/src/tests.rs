@@ -1,5 +1,6 @@
 //! Tests of the merge rules, and of nodes that exchange records.
 
+mod joins;
 mod purges;
 mod returns;
 mod rights;

@@ -127,6 +127,22 @@ fn a_home_that_was_off_while_its_server_was_replaced_returns_with_a_ticket() {
 }
 
 #[test]
+fn users_that_a_cluster_has_removed_stay_on_a_node_that_joins_later() {
+    let [server, home] = [(); 2].map(|()| Node::start(&GATEWAY).unwrap());
+    let _us = join(&server, "us", &[]);
+    let origin = format!("http://{}", server.gateway().unwrap());
+    home.call(&["zone", "add", "a.example", "--origin", &origin, "--login"]).unwrap();
+    deploy(&server, "a.example", "one");
+    for node in [&home, &server] {
+        node.call(&["access", "user", "add", "a.example", "ann"]).unwrap();
+    }
+    server.call(&["site", "rm", "a.example"]).unwrap();
+    home.call(&["cluster", "join", &invite(&server)]).unwrap();
+    let users = home.call(&["access", "user", "list", "a.example"]).unwrap().to_string();
+    assert_eq!(users.matches("\"ann\"").count(), 1, "{users}");
+}
+
+#[test]
 fn users_that_a_node_has_removed_before_it_joins_stay_in_the_cluster() {
     let [server, home] = [(); 2].map(|()| Node::start(&GATEWAY).unwrap());
     for node in [&server, &home] {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use super::early::ArrivalOrder;
 use super::{ChangeContext, MAX_PURGES, Replica};
 use crate::decision::Decision;
 use crate::membership::{MemberRole, Membership};
@@ -22,12 +23,16 @@ pub struct RecordSender {
     id: String,
     /// The changes of the membership when a record was first refused.
     refused_at: Option<u64>,
+    /// Whether it has more records than those of its last update.
+    pub(crate) is_partial: bool,
+    /// The early revocations that it has sent since its last complete update. Each is a stored decision, which limits them.
+    revocations: Vec<Record>,
 }
 
 impl RecordSender {
     /// Creates the state for a new stream from the member with this peer ID.
     pub const fn new(id: String) -> Self {
-        Self { id, refused_at: None }
+        Self { id, refused_at: None, is_partial: false, revocations: Vec::new() }
     }
 }
 
@@ -45,7 +50,12 @@ impl Replica {
                 continue;
             }
             if self.early.contains(&record) {
-                if !self.needs_repeat(sender) {
+                if sender.is_partial || !sender.revocations.is_empty() {
+                    let id = |one: &Record| Decision::parse(one).map(|decision| decision.id);
+                    if sender.revocations.iter().all(|known| id(known) != id(&record)) {
+                        sender.revocations.push(record);
+                    }
+                } else if !self.needs_repeat(sender) {
                     self.complete_revocation(&record, context);
                 }
                 continue;
@@ -54,8 +64,20 @@ impl Replica {
             let is_early = record.is_decision()
                 && sender.refused_at.is_some()
                 && (self.needs_repeat(sender) || self.membership.clone().learn([&record]));
-            if !self.take(&sender.id, record, is_early, context) {
+            let partial = (sender.is_partial && record.is_decision()).then(|| record.clone());
+            let in_stream = if partial.is_some() { ArrivalOrder::Partial } else { ArrivalOrder::Complete };
+            let order = if is_early { ArrivalOrder::Early } else { in_stream };
+            if !self.take(&sender.id, record, order, context) {
                 sender.refused_at.get_or_insert(self.membership_changes);
+            }
+            sender.revocations.extend(partial.filter(|decision| self.early.contains(decision)));
+        }
+        if !sender.is_partial && !self.needs_repeat(sender) {
+            for revocation in std::mem::take(&mut sender.revocations) {
+                // Another stream may have completed it.
+                if self.early.contains(&revocation) {
+                    self.complete_revocation(&revocation, context);
+                }
             }
         }
         if changes != self.membership_changes {
@@ -121,21 +143,21 @@ impl Replica {
     fn take_early(&mut self, decisions: Vec<Record>, context: &mut ChangeContext<'_>) {
         for record in decisions {
             if self.is_new(&record) && !self.early.contains(&record) {
-                self.take("", record, true, context);
+                self.take("", record, ArrivalOrder::Early, context);
             }
         }
     }
 
-    /// Adds a new record, and returns false if it is refused. `is_early` tells whether records before it may be missing.
+    /// Adds a new record, and returns false if it is refused.
     fn take(
         &mut self,
         sender: &str,
         record: Record,
-        is_early: bool,
+        order: ArrivalOrder,
         context: &mut ChangeContext<'_>,
     ) -> bool {
         let Some(accepted) = self.check(sender, record, context.now) else { return false };
-        accepted.iter().filter(|_| is_early).for_each(|record| self.early.insert(record, &self.membership));
+        accepted.iter().for_each(|record| self.early.insert(record, order, &self.membership));
         self.add(accepted, Provenance::Write, context);
         true
     }

@@ -26,12 +26,12 @@ fn invite(cluster: &mut SimulatedCluster, inviter: usize) -> usize {
     new
 }
 
-/// Lets members talk in batches, after each of which they all are members and have the first site. In the end they have all sites.
-fn assert_recovery(cluster: &mut SimulatedCluster, members: &[usize], batch: usize, seed: u64) {
+/// Lets members send single records, after each of which they all are members and have the first site. In the end they have all sites.
+fn assert_recovery(cluster: &mut SimulatedCluster, members: &[usize], seed: u64) {
     let mut random = StdRng::seed_from_u64(seed);
     for _ in 0..200 {
         let [from, to] = [(); 2].map(|()| members[random.random_range(0..members.len())]);
-        cluster.send(from, to, batch);
+        cluster.send(from, to, 1);
         if random.random_bool(0.02) {
             cluster.restart(to);
         }
@@ -65,9 +65,25 @@ fn a_home_returns_after_any_number_of_moves_also_if_it_has_removed_the_first_ser
             cluster.remove(HOME, FIRST);
         }
         assert!(cluster.rejoin(server, HOME), "seed {seed}");
-        // If a remover was removed too, the records that it has kept come after its removal, so only a whole batch has no gap.
-        let batch = if seed % 3 == 0 { 1 } else { usize::MAX };
-        assert_recovery(&mut cluster, &[HOME, server], batch, seed);
+        assert_recovery(&mut cluster, &[HOME, server], seed);
+    }
+}
+
+#[test]
+fn a_member_that_has_missed_a_removal_keeps_a_site_whose_copy_was_replaced_or_copied_again() {
+    for seed in 0..20 {
+        let mut cluster = server_and_home();
+        let [second, third] = [(); 2].map(|()| invite(&mut cluster, FIRST));
+        cluster.put(FIRST, "site/0", Some("signed"));
+        cluster.settle(&[FIRST, HOME, second, third]);
+        let remover = if seed % 2 == 0 { second } else { third };
+        cluster.remove(remover, FIRST);
+        cluster.settle(&[second, third]);
+        cluster.remove(third, second);
+        if remover == third {
+            cluster.put(third, "site/0", Some("replaced"));
+        }
+        assert_recovery(&mut cluster, &[HOME, third], seed);
     }
 }
 
@@ -86,7 +102,7 @@ fn an_invitation_that_a_second_removal_has_undone_returns_only_with_a_ticket() {
         cluster.settle(&[HOME, second, third]);
         assert_eq!([HOME, second].map(|at| cluster.role(at, third)), [None; 2]);
         assert!(cluster.rejoin(second, third));
-        assert_recovery(&mut cluster, &[HOME, second, third], 1, seed);
+        assert_recovery(&mut cluster, &[HOME, second, third], seed);
     }
 }
 

@@ -141,6 +141,7 @@ impl SimulatedCluster {
         self.put(inviter, &profile(joiner), Some("new"));
         if !self.nodes[inviter].is_old && !self.nodes[joiner].is_old {
             let roster = self.nodes[inviter].replica.roster().map(|record| Record::clone(record)).collect();
+            self.change(joiner, |replica, context| replica.discard_removed_users(context.rows));
             self.change(joiner, |replica, context| replica.join(roster, context));
             self.put(joiner, &profile(joiner), Some("profile"));
         } else {
@@ -217,7 +218,7 @@ impl SimulatedCluster {
         let (mut position, mut sender) =
             stream.unwrap_or_else(|| (FeedPosition::default(), RecordSender::new(id(from))));
         let mut records = Vec::new();
-        self.nodes[from].replica.send(&mut position, |record| {
+        sender.is_partial = !self.nodes[from].replica.send(&mut position, |record| {
             let fits = records.len() < limit;
             records.extend(fits.then(|| Record::clone(record)));
             fits

@@ -26,6 +26,14 @@ impl RevocationArgs {
         let (named, others): (Vec<_>, Vec<_>) = roster
             .into_iter()
             .partition(|one| one.name.eq_ignore_ascii_case(member) || one.peer_id == member);
+        // The others include this node.
+        if others.len() == 1 && named.iter().any(|one| !one.connected) {
+            let risk = format!(
+                "this node is connected to no member: if {member} was replaced meanwhile, join with a ticket of the new server instead, \
+                 because the command undoes the invitations of {member} that this node has missed"
+            );
+            warn(&risk, member, output).await;
+        }
         let absent: Vec<_> = others.into_iter().filter(|one| !one.connected).map(|one| one.name).collect();
         if absent.is_empty() || named.is_empty() {
             return Ok(());
@@ -41,14 +49,19 @@ impl RevocationArgs {
                 "nothing has changed; run the command on a member that is connected to all others",
             ));
         }
-        print_warning(&risk, output);
-        if can_ask(output) && !output.quiet {
-            print_note(&format!(
-                "continuing in {} s; unless {member} is stolen, press Ctrl-C and connect them first",
-                PAUSE.as_secs()
-            ));
-            tokio::time::sleep(PAUSE).await;
-        }
+        warn(&risk, member, output).await;
         Ok(())
+    }
+}
+
+/// Prints a warning, and gives a person time to stop the command.
+async fn warn(risk: &str, member: &str, output: Output) {
+    print_warning(risk, output);
+    if can_ask(output) && !output.quiet {
+        print_note(&format!(
+            "continuing in {} s; unless {member} is stolen, press Ctrl-C and connect them first",
+            PAUSE.as_secs()
+        ));
+        tokio::time::sleep(PAUSE).await;
     }
 }

@@ -83,8 +83,11 @@ pub(crate) async fn run(command: Option<ClusterCommand>, context: &Context) -> R
             };
             output.show(&invitation, |invitation| invitation.ticket.clone());
             output.note("run `pop cluster join TICKET` on the other node within an hour; keep the ticket secret until then");
+            if matches!(role, RoleArg::Serve) {
+                output.note("after the join, run `pop backup` here: if all members with all rights are lost, the others need new repos");
+            }
             if invitation.local {
-                let warning = "the ticket works only in this network; for others, set announce to a public address of this node";
+                let warning = "the ticket works only in this network, or after `pop connect` to the other node; otherwise, set announce to a public address of this node";
                 print_warning(warning, output);
             }
         }

@@ -164,7 +164,7 @@ impl Roster {
 pub fn record_error(error: RecordError) -> ApiError {
     if matches!(error, RecordError::NotAllowed) {
         return ApiError::of(ErrorCode::Refused, &error)
-            .with_hint("run the command on a member with all rights; if the last one is lost, restore its backup, or start this node with a new repo");
+            .with_hint("run the command on a member with all rights; if the last one is lost, restore a backup from after the join, or save the roots in `pop site list` with `pop get`, and start this node with a new repo");
     }
     ApiError::of(ErrorCode::Storage, &error).with_hint("`pop doctor` checks the disk")
 }

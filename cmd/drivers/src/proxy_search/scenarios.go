@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"net/http/httputil"
 	"slices"
 	"sync/atomic"
@@ -38,6 +39,7 @@ var scenarios = []scenario{
 	{kind: "a streamed page is held back", appliesTo: isNamed("app", "app-compress", "compress-unstored"), runsAlone: true, check: checkStreamedPage},
 	{kind: "a path in the zone is doubled", appliesTo: isNamed("app-path"), check: checkRedirect},
 	{kind: "a user gets a stranger's error", appliesTo: isNamed("plain", "app"), check: checkGuessedError},
+	{kind: "a small body follows its head", appliesTo: isNamed("plain", "app"), runsAlone: true, check: checkSmallBody},
 	{kind: "a reset upload looks whole", appliesTo: isNamed("plain", "app"), needsHTTP2: true, writesFrames: true, check: checkResetUpload},
 	{kind: "unread uploads block another", appliesTo: isNamed("app"), needsHTTP2: true, runsAlone: true, check: checkParallelUploads},
 }
@@ -249,4 +251,37 @@ func checkGuessedError(s *stage) error {
 		return fmt.Errorf("the user gets %d", response.StatusCode)
 	}
 	return err
+}
+
+// checkSmallBody sends a form shortly after its head. An origin that reads only once must get both.
+func checkSmallBody(s *stage) error {
+	const form = "a=1"
+	s.serve(func(_ *message, reader *bufio.Reader, connection net.Conn) {
+		if reader.Buffered() == len(form) {
+			respond(connection, 200, "", nil)
+		} else {
+			respond(connection, 400, "", nil)
+		}
+	})
+	body, sender := io.Pipe()
+	defer body.Close()
+	time.AfterFunc(30*time.Millisecond, func() {
+		io.WriteString(sender, form)
+		sender.Close()
+	})
+	request, err := http.NewRequestWithContext(s, "POST", "http://"+s.zone.gateways[0]+s.zone.path+plainFolder+s.id, body)
+	if err != nil {
+		return err
+	}
+	request.Host = s.zone.host()
+	request.ContentLength = int64(len(form))
+	response, err := s.transport.RoundTrip(request)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	if response.StatusCode != 200 {
+		return fmt.Errorf("the origin's first read lacks the body: status %d", response.StatusCode)
+	}
+	return nil
 }

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::error::Error;
+use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -9,12 +10,13 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Request, Response, StatusCode, header};
+use http::{HeaderMap, Request, Response, StatusCode, header};
+use http_body_util::StreamBody;
 use hyper::body::{Body as HttpBody, Frame};
 use parking_lot::Mutex;
 use pop_gateway::hosts::Body;
 use pop_rpc::OriginCause;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::dialer::SendError;
 use super::http2;
@@ -22,6 +24,12 @@ use super::pool::ConnectionPool;
 use super::replay::Replay;
 use super::tls::RefusedCertificate;
 use crate::failure::Failure;
+use crate::rules::range::content_length;
+
+/// The size up to which a body is written together with its head. Origins read no more than that at once.
+const SMALL_BODY: u64 = 16 << 10;
+/// How long the head waits for such a body, which Nagle's algorithm can delay by a round trip.
+const SMALL_BODY_WAIT: Duration = Duration::from_millis(250);
 
 /// The body of a request. Clones share it, so it is still there if a connection could not be opened.
 #[derive(Clone)]
@@ -29,7 +37,7 @@ pub(crate) struct RequestBody(Arc<Mutex<Sending>>);
 
 struct Sending {
     body: Body,
-    /// The frames that a holder has refused. They come before the rest of `body`.
+    /// The frames that were read ahead, or that a holder has refused. They come before the rest of `body`.
     returned: VecDeque<Frame<Bytes>>,
     /// When the origin has last got something.
     active: Instant,
@@ -83,6 +91,32 @@ impl RequestBody {
             active: Instant::now(),
             state: BodyState::Flowing,
         })))
+    }
+
+    /// Waits briefly for a small body, so that one write has the whole request. An origin that answers without reading a later
+    /// write resets the connection, which can discard its response. If the future is dropped, the body is incomplete.
+    pub(super) async fn read_ahead_if_small(&self, headers: &HeaderMap) {
+        let length = content_length(headers).filter(|length| (1..=SMALL_BODY).contains(length));
+        let Some(Ok(length)) = length.map(usize::try_from) else { return };
+        let mut data = Vec::new();
+        let read = async {
+            while data.len() < length {
+                let next = poll_fn(|context| Pin::new(&mut self.0.lock().body).poll_frame(context)).await;
+                let Some(part) = next.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()) else {
+                    return Some(Body::new(StreamBody::new(futures::stream::iter(next))));
+                };
+                data.extend_from_slice(part);
+            }
+            None
+        };
+        let early_end = timeout(SMALL_BODY_WAIT, read).await;
+        let mut sending = self.0.lock();
+        if let Ok(Some(end)) = early_end {
+            sending.body = end;
+        }
+        if !data.is_empty() {
+            sending.returned.push_back(Frame::data(data.into()));
+        }
     }
 
     /// Ends the attempt that `replay` has recorded, and takes back what it has read. Returns whether the body is whole again.
@@ -217,11 +251,34 @@ pub(super) fn to_no_response(error: &SendError) -> NoResponse {
 
 #[cfg(test)]
 mod tests {
-    use futures::stream;
+    use futures::{StreamExt, stream};
     use http_body_util::BodyExt;
 
     use super::*;
     use crate::origin::replay::ReplayBudget;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_small_and_prompt_body_is_read_ahead() {
+        for (length, pause, first) in [(4, 10, "abcd"), (4, 200, "ab"), (SMALL_BODY + 1, 10, "ab")] {
+            let parts = stream::iter([b"ab".to_vec(), b"cd".to_vec()]).then(move |part| async move {
+                tokio::time::sleep(Duration::from_millis(pause)).await;
+                Ok::<_, io::Error>(part)
+            });
+            let mut body = RequestBody::new(Body::from_stream(parts));
+            body.read_ahead_if_small(&HeaderMap::from_iter([(header::CONTENT_LENGTH, length.into())])).await;
+            assert_eq!(body.frame().await.unwrap().unwrap().into_data().unwrap(), first);
+            assert_eq!(BodyExt::collect(body).await.unwrap().to_bytes(), "abcd"[first.len()..]);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_small_body_that_breaks_off_stays_the_fault_of_its_client() {
+        let parts = [Ok(b"ab".to_vec()), Err(io::Error::other("reset"))];
+        let body = RequestBody::new(Body::from_stream(stream::iter(parts)));
+        body.read_ahead_if_small(&HeaderMap::from_iter([(header::CONTENT_LENGTH, 4.into())])).await;
+        assert!(BodyExt::collect(body.clone()).await.is_err());
+        assert!(body.client_failure(&Failure::Unreachable).is_some());
+    }
 
     #[tokio::test]
     async fn a_refused_body_is_whole_again_and_its_attempt_gets_no_more() {

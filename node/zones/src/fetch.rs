@@ -399,6 +399,14 @@ impl Fetch {
                 );
             });
         }
+        if entry.freshness.is_heuristic && entry.freshness.ignores_pragma(&entry.headers()) {
+            self.request.zone.state.pragma_warning.call_once(|| {
+                tracing::warn!(
+                    zone = self.request.zone.config.name(),
+                    "a response with only Pragma: no-cache gets a guessed lifetime; a rule with --ttl 0s revalidates it"
+                );
+            });
+        }
         self.cache.entries.insert(entry);
         if has_body {
             self.cache.entries.settle(entry, |other| other.matches(&self.request));

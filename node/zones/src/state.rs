@@ -59,6 +59,8 @@ pub(crate) struct ZoneState {
     pub(crate) next_probe: Mutex<Option<PlannedProbe>>,
     /// The warning that `s-maxage` cancels other directives.
     pub(crate) stale_warning: Once,
+    /// The warning that `Pragma` has no effect.
+    pub(crate) pragma_warning: Once,
     /// The addresses from which `PURGE` is accepted.
     pub(crate) origin_addresses: OriginAddresses,
     /// When a request first reached no holder, since the last response of one.
@@ -176,6 +178,7 @@ impl ZoneState {
             no_logins_at: AtomicU64::new(u64::MAX),
             next_probe: Mutex::default(),
             stale_warning: Once::new(),
+            pragma_warning: Once::new(),
             origin_addresses: OriginAddresses::default(),
             paused: Mutex::default(),
             checked: Mutex::default(),

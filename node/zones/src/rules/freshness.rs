@@ -111,7 +111,7 @@ pub(crate) struct Freshness {
     /// Whether it applies to requests with `Authorization`.
     is_public: bool,
     /// Whether the origin has stated its lifetime, and it was fresh on arrival.
-    is_for_all: bool,
+    pub(crate) is_for_all: bool,
     /// Whether these times count only with [`RequestTraits::is_stale_with_s_maxage`].
     has_s_maxage: bool,
     /// See [`Terms::outlasts_outages`].
@@ -236,6 +236,13 @@ impl Freshness {
         Self { times: ExchangeTimes { requested: now, received: now }, initial_age: Duration::ZERO, ..self }
     }
 
+    /// Returns whether the lifetime is guessed in spite of `Pragma: no-cache`, which has no defined meaning in a response (§5.4).
+    pub(crate) fn ignores_pragma(&self, headers: &HeaderMap) -> bool {
+        self.is_heuristic
+            && !self.lifetime.is_zero()
+            && Directives::default().with_restrictions(headers, header::PRAGMA).no_cache
+    }
+
     /// Returns whether the response may be used for a request at all (§3.5).
     pub(crate) fn applies_to(&self, request: RequestTraits) -> bool {
         if self.is_only_for_anonymous {
@@ -309,7 +316,7 @@ impl Freshness {
 
 /// Estimates a lifetime (§4.2.2), unless the response shows that it is not meant to be reused.
 fn heuristic_lifetime(headers: &HeaderMap, modified: Option<SystemTime>, date: SystemTime) -> Duration {
-    if is_live(headers) || Directives::default().with_restrictions(headers, header::PRAGMA).no_cache {
+    if is_live(headers) {
         return Duration::ZERO;
     }
     (between(modified.unwrap_or(date), date) / 10).min(MAX_HEURISTIC)

@@ -43,13 +43,9 @@ fn the_names_in_vary_count_with_any_separator() {
 
 #[test]
 fn no_lifetime_is_guessed_against_the_origin() {
-    for (response, seconds) in [
-        ("pragma: no-cache", 0),
-        ("cc: public; max-age=0", 0),
-        ("pragma: no-cache | cc: max-age=9", 9),
-        ("cc: a=private, b=\"c; no-store\"", 10),
-        ("cdn-cc: private=?0", 10),
-    ] {
+    for (response, seconds) in
+        [("cc: public; max-age=0", 0), ("cc: a=private, b=\"c; no-store\"", 10), ("cdn-cc: private=?0", 10)]
+    {
         let stored = admit("", 200, &format!("last-modified: @-100 | {response}")).unwrap();
         assert_eq!(stored.lifetime.as_secs(), seconds, "{response}");
     }
@@ -62,5 +58,17 @@ fn a_live_stream_gets_no_lifetime_from_a_rule_or_a_guess() {
             let response = format!("{source} | content-type: {kind}");
             assert_eq!(admit("", 200, &response).err(), Some(Refusal::NoLifetime), "{response}");
         }
+    }
+}
+
+#[test]
+fn pragma_alone_keeps_the_guessed_lifetime_with_a_warning() {
+    for (further, seconds, warns) in
+        [("", 10, true), ("pop-terms: ttl=0", 0, false), ("cc: max-age=9", 9, false)]
+    {
+        let response = format!("last-modified: @-100 | pragma: no-cache | {further}");
+        let stored = admit("", 200, &response).unwrap();
+        assert_eq!(stored.lifetime.as_secs(), seconds, "{further}");
+        assert_eq!(stored.ignores_pragma(&headers(&response)), warns, "{further}");
     }
 }

@@ -175,6 +175,11 @@ impl<'a> Lookup<'a> {
 
     /// Answers from an entry that another request has caused.
     async fn hit(&mut self, entry: &Arc<Entry>) -> Result<Response<Body>, Failure> {
+        if self.may_be_live(entry) {
+            self.trace = Trace::forwarded(ForwardReason::Partial);
+            self.admit()?;
+            return Box::pin(self.pass(true)).await;
+        }
         let planned = Planned::new(self.request, entry, SystemTime::now());
         let range = &planned.range;
         let (is_covered, is_far, ignores_ranges, has_any) = {

@@ -7,9 +7,14 @@ use pop_gateway::hosts::Body;
 use pop_gateway::internal::ForwardReason;
 
 use super::Lookup;
+use crate::entry::Entry;
 use crate::failure::Failure;
 use crate::reply::Reply;
+use crate::rules::terms::is_media;
 use crate::trace::{Storage, Supplier, Trace};
+
+/// The multiple of `Limits::hang` for which arriving audio and video are shared. A segment of HLS or DASH ends earlier.
+const LIVE_FACTOR: u32 = 15;
 
 impl Lookup<'_> {
     /// Forwards the request with its own range and conditions, and stores nothing. Unless it is the client's own, a member's
@@ -36,6 +41,17 @@ impl Lookup<'_> {
             self.trace.storage = Storage::Passed;
         }
         Ok(reply.into_response())
+    }
+
+    /// Returns whether an entry may be a live stream, which a further client must not get from its start. Only its end would show
+    /// that it is a file, unless the origin has stated a length or a lifetime.
+    pub(super) fn may_be_live(&self, entry: &Entry) -> bool {
+        let limit = self.cache.limits.hang * LIVE_FACTOR;
+        self.request.zone.behaviour.is_proxy
+            && !entry.freshness.is_for_all
+            && entry.parts.state.lock().size.is_none()
+            && entry.freshness.times.received.elapsed().is_ok_and(|time| time >= limit)
+            && is_media(&entry.headers())
     }
 
     /// Forwards the request past the caches of all members.

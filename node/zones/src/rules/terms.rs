@@ -100,6 +100,11 @@ pub(super) fn is_live(headers: &HeaderMap) -> bool {
     is_open_stream(headers) || headers.keys().any(|name| name.as_str().starts_with("icy-"))
 }
 
+/// Returns whether a body is audio or video.
+pub(crate) fn is_media(headers: &HeaderMap) -> bool {
+    ["audio/", "video/", "application/ogg"].iter().any(|prefix| has_type(headers, prefix))
+}
+
 fn has_type(headers: &HeaderMap, prefix: &str) -> bool {
     let start = headers.get(header::CONTENT_TYPE).and_then(|kind| kind.as_bytes().get(..prefix.len()));
     start.is_some_and(|start| start.eq_ignore_ascii_case(prefix.as_bytes()))

@@ -263,3 +263,35 @@ async fn only_an_event_stream_may_be_quiet_for_longer_than_the_timeout() {
         assert_eq!(begun.elapsed().as_secs() / 60, minutes);
     }
 }
+
+#[tokio::test]
+async fn a_late_listener_of_a_stream_without_a_length_gets_no_replay() {
+    for (headers, hang, is_shared) in [
+        ("audio/mpeg", Duration::ZERO, false),
+        ("video/mp2t", Duration::ZERO, false),
+        ("audio/mpeg", DEADLINE, true),
+        ("audio/mpeg | content-length: 6", Duration::ZERO, true),
+        ("audio/mpeg | cache-control: max-age=600", Duration::ZERO, true),
+        ("text/csv", Duration::ZERO, true),
+    ] {
+        let origin = Origin::new().await;
+        let node = Node::with(&origin, Limits { hang, ..limits() }, Options::default());
+        set_policy(&node, &origin, &rule("'ttl': '1h'"));
+        let first = node.begin("/x", "");
+        let mut source = origin.next().await;
+        source.send_head(200, &format!("content-type: {headers}")).await;
+        source.send(b"old").await;
+        let first = first.await.unwrap();
+        let late = node.begin("/x", "");
+        if !is_shared {
+            origin.answer(200, "", "new").await;
+        }
+        let late = late.await.unwrap();
+        source.send(b"new").await;
+        drop(source);
+        for (response, expected) in [(first, "oldnew"), (late, if is_shared { "oldnew" } else { "new" })] {
+            assert_eq!(soon(response.into_body().collect()).await.unwrap().to_bytes(), expected, "{headers}");
+        }
+        assert_eq!(node.get("/x", "").await.text(), "oldnew", "a body that ends is a file");
+    }
+}

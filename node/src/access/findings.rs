@@ -197,7 +197,7 @@ impl AccessFindings {
     fn check_budgets(&mut self, zones: &[GuardedZone]) {
         for GuardedZone { zone, .. } in zones.iter().filter(|found| found.keeps_refusing) {
             let message = format!(
-                "--protect of {} keeps refusing requests that cannot run the challenge",
+                "--protect of {} keeps refusing or delaying requests that cannot run the challenge",
                 zone.label()
             );
             let next_step = "unless these are crawlers, exempt long polls and slow APIs with `pop zone rule add ZONE PATH --unprotected`";

@@ -51,6 +51,8 @@ const ABANDONED_COST: Duration = Duration::from_secs(3);
 const MAX_GROUPS: usize = 8192;
 /// The number of long polls of a zone that hold no turn. Further ones keep theirs, since an overloaded origin looks the same.
 const MAX_LONG_POLLS: usize = 32;
+/// The wait of a subresource for those of other visitors that is reported like a refusal. Long polls cause it much earlier.
+const LONG_WAIT: Duration = Duration::from_secs(5);
 /// The number of refusals from which they are reported.
 const MIN_REFUSALS: usize = 10;
 /// The time without a refusal after which their count begins again.
@@ -184,7 +186,7 @@ impl Protection {
         )
     }
 
-    /// Returns whether reads that cannot run the challenge are refused repeatedly.
+    /// Returns whether reads that cannot run the challenge are refused or delayed repeatedly.
     pub(crate) fn keeps_refusing(&self, now: Instant) -> bool {
         self.refusals.lock().at(now) >= MIN_REFUSALS
     }
@@ -297,7 +299,14 @@ impl BudgetShare {
             }
             let turn = self.group.queue.acquire().await?;
             match &self.group.shared_queue {
-                Some(queue) => self.begin(turn, Some(queue.acquire().await?)),
+                Some(queue) => {
+                    let queued = tokio::time::Instant::now();
+                    let permit = self.begin(turn, Some(queue.acquire().await?))?;
+                    if self.kind == ReadKind::Subresource && queued.elapsed() >= LONG_WAIT {
+                        self.refusals.lock().add(Instant::now());
+                    }
+                    Some(permit)
+                }
                 None => self.begin(turn, None),
             }
         };

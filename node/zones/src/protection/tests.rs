@@ -105,6 +105,19 @@ async fn repeated_refusals_are_reported_unless_the_challenge_helps() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn polls_that_delay_other_visitors_are_reported() {
+    for (visitors, expected) in [(16, false), (32, true)] {
+        let protection = Protection::new(0);
+        let poll = async |host| {
+            let mut permit = subresources_of(&protection, host).acquire().await.unwrap();
+            permit.wait_for(tokio::time::sleep(Duration::from_secs(25))).await;
+        };
+        futures::future::join_all((0..visitors).map(|host| Box::pin(poll(host)))).await;
+        assert_eq!(protection.keeps_refusing(Instant::now()), expected);
+    }
+}
+
 fn subresources_of(protection: &Protection, host: u8) -> BudgetShare {
     let key = GroupKey::SubresourcesOfNetwork([192, 0, 2, host].into());
     protection.share(protection.group_of(key, &HostCounters::default()), ReadKind::Subresource)

@@ -72,6 +72,7 @@ def image(bed: Testbed) -> None:
         "skopeo": skopeo("team/app", "--all"),
         "containerd": containerd("library/nginx:latest"),
         "podman": podman("$REGISTRY/nginx"),
+        "crane ls": "crane ls --insecure $REGISTRY/team/app | grep -x latest",
         "crane": "crane pull --insecure $REGISTRY/team/app image.tar",
     }.items():
         mirror.expect_success(f"{client}, a pinned image without the origin", script)
@@ -104,6 +105,8 @@ def model(bed: Testbed) -> None:
             "hf download of one file": hf_download("team/app config.json"),
             "hf download of a revision": hf_download("team/tagged --revision v1"),
             "get_paths_info": python("import huggingface_hub as hub; assert hub.get_paths_info('team/app', ['payload'])"),
+            "auth_check": python("import huggingface_hub as hub; hub.auth_check('team/app'); hub.auth_check('team/tagged')"),
+            "model_info": python("import huggingface_hub as hub; assert hub.model_info('team/app', files_metadata=True).siblings[0].size"),
             "transformers": transformers("team/app"),
         }.items():
             mirror.expect_success(f"{client} with {label}, a pinned model without the origin", script, **variables)

@@ -58,7 +58,7 @@ struct PinnedEntry {
 }
 
 impl Pins {
-    /// Reads the pins. Blocks the thread, like all methods but [`Self::get`].
+    /// Reads the pins. Blocks the thread, like all methods but [`Self::get`] and [`Self::targets`].
     pub(crate) fn open(store: Store) -> Result<Self, KeyValueError> {
         let mut by_name = BTreeMap::new();
         for rows in store
@@ -77,6 +77,16 @@ impl Pins {
 
     pub(crate) fn get(&self, key: &Key) -> Option<Arc<Entry>> {
         self.by_key.read().get(key).cloned()
+    }
+
+    /// Returns the targets that begin with a prefix, in any mirror.
+    pub(crate) fn targets(&self, prefix: &str) -> BTreeSet<String> {
+        let by_key = self.by_key.read();
+        by_key
+            .values()
+            .filter(|entry| entry.target.starts_with(prefix))
+            .map(|entry| entry.target.to_string())
+            .collect()
     }
 
     /// Returns all pins. One is complete if its refs are still pinned, and all its entries are in use.

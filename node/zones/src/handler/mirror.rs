@@ -1,10 +1,12 @@
 //! Answers the client of a mirror from the cache: with one response, or with a pointer and the content that it names.
 
+mod auth_check;
 pub(super) mod hub_access;
 mod hub_load;
 mod hub_outage;
 mod last_image;
 mod paths_info;
+mod pinned_tags;
 pub(crate) mod reads;
 mod stored_model;
 
@@ -398,7 +400,10 @@ impl MirrorVisit<'_> {
         conditions: &[HeaderName],
     ) -> Result<Response<Body>, Failure> {
         let request = self.reads.prepare(target, method, conditions)?;
-        let (result, trace) = Box::pin(hub_load::send(&self.reads, request)).await;
+        let (result, trace) = match auth_check::repository(&self.reads, target) {
+            Some(repository) => Box::pin(auth_check::send(&self.reads, request, &repository)).await,
+            None => Box::pin(hub_load::send(&self.reads, request)).await,
+        };
         self.trace = trace;
         if has_failed(&result) && self.mirror.classify(target).is_some_and(|resource| resource.is_fixed) {
             self.reads.on_failed_file(target);

@@ -52,6 +52,15 @@ impl TreeItem {
             .then(|| self.fields.get("size").and_then(Value::as_u64).unwrap_or(0))
     }
 
+    /// Returns a file as a description with `blobs=true` lists it.
+    fn to_sibling(&self) -> Option<Value> {
+        let mut sibling = serde_json::json!({"rfilename": self.path, "size": self.file_size()?, "blobId": self.fields.get("oid")});
+        if let Some(lfs) = self.fields.get("lfs").filter(|lfs| lfs.is_object()) {
+            sibling["lfs"] = serde_json::json!({"sha256": lfs["oid"], "size": lfs["size"], "pointerSize": lfs["pointerSize"]});
+        }
+        Some(sibling)
+    }
+
     /// Returns whether the list of a folder has it.
     pub(crate) fn is_listed_in(&self, folder: &str, is_recursive: bool) -> bool {
         let parent = self.path.rsplit_once('/').map_or("", |(parent, _)| parent);
@@ -68,6 +77,13 @@ pub(crate) fn describe_commit(description: &[u8], commit: &str, tree: &[TreeItem
         "siblings".to_owned(),
         files.map(|file| serde_json::json!({"rfilename": file.path})).collect(),
     );
+    serde_json::to_vec(&fields).ok()
+}
+
+/// Returns a description with the sizes and checksums of its files.
+pub(crate) fn describe_files(description: &[u8], tree: &[TreeItem]) -> Option<Vec<u8>> {
+    let mut fields: Map<String, Value> = serde_json::from_slice(description).ok()?;
+    fields.insert("siblings".to_owned(), tree.iter().filter_map(TreeItem::to_sibling).collect());
     serde_json::to_vec(&fields).ok()
 }
 

@@ -227,3 +227,35 @@ async fn a_pin_describes_its_paths_in_an_outage() {
     }
     assert_eq!(hub.ask("GET /api/models/o/n/revision/main?expand=lastModified&expand=sha").await.status, 200);
 }
+
+#[tokio::test]
+async fn a_pin_confirms_access_and_describes_its_files_on_all_members_in_an_outage() {
+    let holders::Pair { origin, holder, remote } =
+        holders::Pair::new("{'cluster': true, 'kind': 'huggingface'}").await;
+    let hub = Scripted::serve(origin, holder);
+    publish(&hub, COMMIT);
+    let tree = r#"[{"path": "d", "type": "directory"},
+        {"path": "w", "type": "file", "size": 40, "oid": "a", "lfs": {"oid": "b", "size": 40, "pointerSize": 9}}]"#;
+    hub.on("/tree/", 200, "", tree);
+    warm(&hub, true).await;
+    hub.on("/", 503, "", "");
+    let lfs = serde_json::json!({"sha256": "b", "size": 40, "pointerSize": 9});
+    let files = serde_json::json!([{"rfilename": "w", "size": 40, "blobId": "a", "lfs": lfs}]);
+    for node in [&hub.node, &remote] {
+        assert_eq!(node.get("/api/models/o/n/auth-check", OURS).await.status, 200);
+        assert!(node.get("/api/models/o/other/auth-check", OURS).await.status >= 500);
+        let answer = node.get("/api/models/o/n?blobs=True", OURS).await;
+        assert_eq!(serde_json::from_str::<serde_json::Value>(answer.text()).unwrap()["siblings"], files);
+    }
+}
+
+#[tokio::test]
+async fn an_outage_confirms_no_access_to_a_model_that_has_become_gated() {
+    let hub = Scripted::start(r#""kind": "huggingface""#, "").await;
+    publish(&hub, COMMIT);
+    warm(&hub, false).await;
+    hub.on("/resolve/", 401, GATED, "");
+    assert_eq!(hub.ask("GET /o/n/resolve/main/w").await.status, 401);
+    hub.on("/", 503, "", "");
+    assert!(hub.ask("GET /api/models/o/n/auth-check").await.status >= 500);
+}

@@ -426,3 +426,28 @@ async fn a_branch_never_moves_back_for_a_client() {
         }
     }
 }
+
+#[tokio::test]
+async fn pinned_tags_are_listed_in_an_outage_unless_a_list_is_stored() {
+    let registry = Scripted::start(r#""kind": "oci""#, "").await;
+    registry.push("1");
+    for name in ["a.example/a:2", "a.example/a:1", "a.example/b:3"] {
+        let params = serde_json::from_value(serde_json::json!({"name": name, "pin": true})).unwrap();
+        crate::internal::Mirrors(&registry.node.zones)
+            .warm(&params, &pop_rpc::Reporter::mute())
+            .await
+            .unwrap();
+    }
+    let own = r#"{"name":"b","tags":["3","4"]}"#;
+    registry.on("/tags/", 200, "", own);
+    registry.ask("GET /v2/b/tags/list").await;
+    age(&registry.node);
+    registry.on("/", 503, "", "");
+    assert_eq!(registry.ask("GET /v2/b/tags/list").await.text(), own);
+    for line in ["GET /v2/a/tags/list", "GET /v2/a/tags/list?n=1000"] {
+        assert_eq!(registry.ask(line).await.text(), r#"{"name":"a","tags":["1","2"]}"#);
+    }
+    for line in ["GET /v2/c/tags/list", "GET /v2/a/tags/list?n=9&last=1"] {
+        assert!(registry.ask(line).await.status >= 500, "{line}");
+    }
+}

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 
+use super::pinned_tags;
 use super::reads::{MirrorReads, Traced, has_failed, stored};
 use super::stored_model::StoredModel;
 use crate::mirror::listing::WHOLE_TREE;
@@ -21,7 +22,9 @@ pub(super) const FINAL: HeaderName = HeaderName::from_static("pop-final");
 
 /// Sends a request, and replaces its failure if the mirror knows the answer.
 pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Traced {
-    let Some(path) = reads.hub_path(request.target.as_str()) else { return reads.send(request).await };
+    let Some(path) = reads.hub_path(request.target.as_str()) else {
+        return pinned_tags::send(reads, request).await;
+    };
     let query = request.target.query().unwrap_or_default().to_ascii_lowercase();
     let derive = async {
         match (StoredModel { reads, path: &path, is_local: true }).answer(&query).await {
@@ -85,7 +88,7 @@ pub(super) async fn send_for_member(reads: &MirrorReads<'_>, request: ZoneReques
         }
         return (result, trace);
     }
-    reads.send(request).await
+    pinned_tags::send(reads, request).await
 }
 
 /// Stores the tree of a model in the background. Before version 1, `huggingface_hub` downloads one without it.

@@ -207,6 +207,15 @@ impl MirrorReads<'_> {
         .then_some(entry)
     }
 
+    /// Returns the sorted targets with a prefix for which a pin of this mirror answers in an outage.
+    pub(super) fn pinned_targets(&self, prefix: &str) -> Vec<String> {
+        let is_served = |target: &String| {
+            self.prepare(target, Method::GET, &[]).is_ok_and(|request| self.pinned(&request).is_some())
+                && self.refusal(target).is_none()
+        };
+        self.handler.cache.pins.targets(prefix).into_iter().filter(is_served).collect()
+    }
+
     /// Returns the successful response for a request that is in this node's cache, however old. Cancel safe.
     pub(crate) async fn cached(&self, request: &ZoneRequest) -> Option<Arc<Entry>> {
         self.entry(request).await.filter(|entry| entry.status == StatusCode::OK)

@@ -10,7 +10,8 @@ use pop_gateway::hosts::Body;
 use super::reads::{MAX_DOCUMENT, MirrorReads, collect, next_page};
 use crate::mirror::huggingface::{HubPath, api_path, commits, is_commit};
 use crate::mirror::listing::{
-    Revision, TreeItem, WHOLE_TREE, describe_commit, escape, is_within, revision_paths, weight_formats,
+    Revision, TreeItem, WHOLE_TREE, describe_commit, describe_files, escape, is_within, revision_paths,
+    weight_formats,
 };
 use crate::mirror::{TARGET, text};
 use crate::rules::fields;
@@ -43,6 +44,11 @@ impl StoredModel<'_> {
         let HubPath { repository, action, revision, file } = self.path;
         let described = self.snapshot().await;
         if matches!(action.as_str(), "" | "revision") {
+            if query == "blobs=true" {
+                let described = described?;
+                let tree = self.whole_tree(&described.revision.sha).await?;
+                return describe_files(described.response.body(), &tree).map(json);
+            }
             let is_plain =
                 |part: &str| part.strip_prefix("expand=").is_some_and(|field| PLAIN_FIELDS.contains(&field));
             return described

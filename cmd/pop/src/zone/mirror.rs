@@ -4,9 +4,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use pop_config::UnnamedRequests;
-use pop_config::internal::is_docker_hub;
+use pop_config::internal::{is_docker_hub, orders_certificates};
 use pop_node::config::{Config, MirrorKind, Zone, ZonePolicy};
-use pop_rpc::{Client, Error, PingParams, Pong};
+use pop_rpc::{CertificateEntry, CertificateState, Client, Error, NoParams, PingParams, Pong};
+use url::Url;
 
 use crate::context::Context;
 use crate::paths::{command_for, to_absolute};
@@ -26,6 +27,25 @@ pub(crate) struct MirrorArgs {
     /// Send a stored answer if the origin of a mirror is silent for this long [default: 5s; 1s for the service huggingface]
     #[arg(long, value_name = "DURATION", hide_short_help = true)]
     stale_after: Option<pop_units::HumanDuration>,
+}
+
+/// The listener at which clients reach a mirror. `NODE` and `PORT` stand for unknown parts.
+struct MirrorAddress {
+    authority: String,
+    is_https: bool,
+}
+
+impl MirrorAddress {
+    fn http(host: Option<&str>, gateway: Option<&str>) -> Self {
+        let gateway = gateway.unwrap_or("NODE:PORT");
+        let port = gateway.rsplit_once(':').map_or("80", |(_, port)| port);
+        Self { authority: host.map_or(gateway.to_owned(), |host| format!("{host}:{port}")), is_https: false }
+    }
+
+    fn https(host: Option<&str>, port: Option<u16>) -> Self {
+        let port = port.filter(|port| *port != 443).map(|port| format!(":{port}")).unwrap_or_default();
+        Self { authority: format!("{}{port}", host.unwrap_or("NODE")), is_https: true }
+    }
 }
 
 impl MirrorArgs {
@@ -71,33 +91,73 @@ pub(super) async fn describe(
     context: &Context,
 ) -> Result<Option<String>, Error> {
     let Some(kind) = policy.kind else { return Ok(None) };
-    let address = if let Some(client) = daemon
-        && let Pong::Own { gateway, gateway_network, .. } = client.ping(PingParams::default()).await?
-    {
-        gateway_network.or(gateway).map(|url| url.replace("http://", ""))
-    } else {
-        context.load_config()?.gateway_listen.map(|address| format!("NODE:{}", address.port()))
-    };
     let has_login = policy.access.iter().any(|entry| entry.login);
+    let host = zone.host().filter(|_| kind != MirrorKind::Oci);
+    let gateway = find_gateway(host, has_login, daemon, context).await?;
     let clients = if has_login {
-        "Clients send the token of a user as their password, or in HF_TOKEN.".to_owned()
+        let risk = if gateway.is_https { "" } else { " Without HTTPS, the network sees it." };
+        format!("Clients send the token of a user as their password, or in HF_TOKEN.{risk}")
     } else {
         let command = command_for(&context.repo);
         format!(
             "Only the networks in gateway_fetch_for are served; add one with `{command} config add gateway_fetch_for NETWORK`."
         )
     };
-    Ok(Some(format!(
-        "{}\n{clients}",
-        client_setting(zone, kind, has_login, address.as_deref().unwrap_or("NODE:PORT"))
-    )))
+    Ok(Some(format!("{}\n{clients}", client_setting(zone, kind, has_login, &gateway))))
 }
 
-fn client_setting(zone: &Zone, kind: MirrorKind, has_login: bool, gateway: &str) -> String {
-    let port = gateway.rsplit_once(':').map_or("80", |(_, port)| port);
-    let host = zone.host().filter(|_| kind != MirrorKind::Oci);
-    let node = host.map_or(gateway.to_owned(), |host| format!("{host}:{port}"));
-    let url = format!("http://{node}{}", zone.path().trim_end_matches('/'));
+/// Returns the listener for the clients of a mirror on `host`, or on every host. Those with a token get HTTPS if the node has it.
+async fn find_gateway(
+    host: Option<&str>,
+    has_login: bool,
+    daemon: Option<&Client>,
+    context: &Context,
+) -> Result<MirrorAddress, Error> {
+    if let Some(client) = daemon
+        && let Pong::Own { gateway, gateway_network, gateway_https, .. } =
+            client.ping(PingParams::default()).await?
+    {
+        if let Some(url) = gateway_https.filter(|_| has_login).and_then(|url| Url::parse(&url).ok()) {
+            let certificates = client.certificate_list(NoParams {}).await?;
+            let is_excluded = |entry: &CertificateEntry| {
+                Some(entry.name.as_str()) == host && entry.state == CertificateState::Excluded
+            };
+            if !certificates.iter().any(is_excluded) {
+                return Ok(MirrorAddress::https(
+                    host.or_else(|| certified_host(&url, &certificates)),
+                    url.port(),
+                ));
+            }
+        }
+        let address = gateway_network.or(gateway).map(|url| url.replace("http://", ""));
+        return Ok(MirrorAddress::http(host, address.as_deref()));
+    }
+    let config = context.load_config()?;
+    if has_login && (orders_certificates(&config) || config.tls_cert_file.is_some()) {
+        let port = config.https_redirect.map(u16::from).or(config.tls_listen.map(|address| address.port()));
+        return Ok(MirrorAddress::https(host, port));
+    }
+    let address = config.gateway_listen.map(|address| format!("NODE:{}", address.port()));
+    Ok(MirrorAddress::http(host, address.as_deref()))
+}
+
+/// Returns the host of the gateway's URL if clients can verify it, or else a name in the certificate file.
+fn certified_host<'a>(url: &'a Url, certificates: &'a [CertificateEntry]) -> Option<&'a str> {
+    let is_named = url.domain().is_some_and(|name| name != "localhost");
+    let is_listed = |host: &str| certificates.iter().any(|entry| entry.name == host.trim_matches(['[', ']']));
+    let in_file = certificates
+        .iter()
+        .find(|entry| !entry.automatic && entry.expires_s.is_some() && !entry.name.contains(['*', ':']));
+    url.host_str().filter(|host| is_named || is_listed(host)).or(in_file.map(|entry| entry.name.as_str()))
+}
+
+fn client_setting(zone: &Zone, kind: MirrorKind, has_login: bool, gateway: &MirrorAddress) -> String {
+    let node = &gateway.authority;
+    let scheme = if gateway.is_https { "https" } else { "http" };
+    let url = format!("{scheme}://{node}{}", zone.path().trim_end_matches('/'));
+    // With HTTPS, these two would turn off the check of the certificate.
+    let insecure = if gateway.is_https { "" } else { ", insecure = true" };
+    let trusted = if gateway.is_https { String::new() } else { format!(" PIP_TRUSTED_HOST={node}") };
     let name = zone.name();
     // Images have the port of their registry in their names.
     let registry =
@@ -114,12 +174,12 @@ fn client_setting(zone: &Zone, kind: MirrorKind, has_login: bool, gateway: &str)
             "For containerd, write /etc/containerd/certs.d/{registry}/hosts.toml:\n  \
              [host.\"{url}\"]\n    capabilities = [\"pull\", \"resolve\"]\n    dial_timeout = \"1s\"\n\
              For Podman, skopeo and CRI-O, write /etc/containers/registries.conf.d/{name}.conf:\n  \
-             [[registry]]\n  location = \"{registry}\"\n  mirror = [{{ location = \"{node}/{name}\", insecure = true }}]\n\
+             [[registry]]\n  location = \"{registry}\"\n  mirror = [{{ location = \"{node}/{name}\"{insecure} }}]\n\
              {docker}Other clients pull {node}/{name}/IMAGE."
         ),
         MirrorKind::HuggingFace => format!("For huggingface_hub:\n  export HF_ENDPOINT={url}"),
         _ => format!(
-            "For pip and uv:\n  export PIP_INDEX_URL={url}/{index}/ PIP_TRUSTED_HOST={node}\n  export UV_DEFAULT_INDEX={url}/{index}/"
+            "For pip and uv:\n  export PIP_INDEX_URL={url}/{index}/{trusted}\n  export UV_DEFAULT_INDEX={url}/{index}/"
         ),
     }
 }

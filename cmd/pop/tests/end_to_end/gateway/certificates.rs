@@ -114,3 +114,22 @@ fn new_settings_keep_a_valid_certificate_from_an_expired_one_and_warn_of_lost_na
     }
     assert!(served().contains("other.example"));
 }
+
+#[test]
+fn the_clients_of_a_mirror_with_a_login_get_settings_for_verified_https() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("certificate.pem");
+    let flags = ["--gateway-listen", "127.0.0.1:0", "--https-redirect", "8443"];
+    let node = Node::start(&[&flags[..], &certificate_flags(&file, 2200)].concat()).unwrap();
+    for (zone, expected) in [
+        ("registry.example --kind oci", "[host.\"https://www.example:8443\"]"),
+        ("pypi --path /pypi/ --kind pypi", "PIP_INDEX_URL=https://www.example:8443/pypi/simple/"),
+        ("hub.example --kind huggingface", "HF_ENDPOINT=https://hub.example:8443"),
+    ] {
+        let command = format!("zone add {zone} --login --origin http://127.0.0.1:1");
+        let added = node.call(&Vec::from_iter(command.split(' '))).unwrap();
+        let setting = added["client_setting"].as_str().unwrap();
+        assert!(setting.contains(expected), "{setting}");
+        assert!(!["http:", "insecure", "TRUSTED"].iter().any(|word| setting.contains(word)), "{setting}");
+    }
+}

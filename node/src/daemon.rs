@@ -21,6 +21,8 @@ mod recovery;
 pub(crate) mod reload;
 mod start;
 pub(crate) mod start_files;
+#[cfg(test)]
+mod tests;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -26,6 +26,20 @@ async fn only_a_rebuilt_package_replaces_a_stored_one() {
 }
 
 #[tokio::test]
+async fn a_stored_package_outlasts_every_answer_that_is_no_file() {
+    let index = Scripted::start(PYPI, "").await;
+    index.on("/", 200, "etag: \"1\"", "wheel");
+    index.ask("GET /p/a-1.whl").await;
+    for status in [200, 202, 401, 405, 408, 429, 451, 500] {
+        for headers in ["content-type: application/json", "content-type: text/html | etag: \"2\""] {
+            age(&index.node);
+            index.on("/", status, headers, "notice");
+            assert!(index.ask("GET /p/a-1.whl").await.is(200, b"wheel"), "{status} {headers}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_package_below_its_digest_is_never_validated() {
     let index = Scripted::start(PYPI, "").await;
     index.on("/", 200, "etag: \"1\"", "wheel");

@@ -16,7 +16,7 @@ impl MirrorRead<'_> {
     pub(super) async fn package(mut self, asked: &HeaderMap) -> Result<Response<Body>, NoResponse> {
         let known = VALIDATORS.into_iter().find(|(condition, _)| asked.contains_key(condition));
         let is_kept =
-            |status: StatusCode| known.is_some() && matches!(status.as_u16(), 304 | 400..=404 | 410);
+            |status: StatusCode| known.is_some() && !matches!(status.as_u16(), 200 | 206 | 429 | 500..);
         if self.path.starts_with(HOST_FOLDER) {
             let status = Box::pin(self.find_in_page()).await?;
             if status != StatusCode::OK {
@@ -32,15 +32,16 @@ impl MirrorRead<'_> {
         let followed = self.send().await?;
         let status = followed.response.status();
         let sent = followed.response.headers();
+        let modified = sent.get(header::LAST_MODIFIED).cloned();
+        let has_validator = modified.is_some() || sent.contains_key(header::ETAG);
         if let Some((condition, validator)) = &known {
             self.request.headers.remove(condition);
-            // Some servers ignore conditions.
-            if is_kept(status) || (status.is_success() && sent.get(validator) == asked.get(condition)) {
+            // Some servers ignore conditions, and a notice of maintenance has no validator.
+            let is_other_file = has_validator && sent.get(validator) != asked.get(condition);
+            if is_kept(status) || (status.is_success() && !is_other_file) {
                 return Ok(unchanged());
             }
         }
-        let modified = sent.get(header::LAST_MODIFIED).cloned();
-        let has_validator = modified.is_some() || sent.contains_key(header::ETAG);
         let mut response = self.stream_file(followed, None).await?;
         if status.is_success() && has_validator {
             response.headers_mut().extend(modified.map(|time| (header::LAST_MODIFIED, time)));

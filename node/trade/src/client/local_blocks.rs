@@ -12,9 +12,23 @@ use super::error::FetchError;
 
 /// Returns the missing blocks in a scope, and adds the stored ones to the staging area. Blocks the thread.
 pub(crate) fn find_missing(staging: &Staging, root: Cid, scope: &Scope) -> Result<MissingBlocks, FetchError> {
+    Ok(scan(staging, root, scope)?.finish()?)
+}
+
+/// Like [`find_missing`], but leaves out what is below the missing blocks, since that may be stored.
+pub(crate) fn find_missing_level(
+    staging: &Staging,
+    root: Cid,
+    scope: &Scope,
+) -> Result<MissingBlocks, FetchError> {
+    let survey = scan(staging, root, scope)?;
+    Ok(if survey.has_missing_branches() { survey.finish_without_descendants()? } else { survey.finish()? })
+}
+
+fn scan(staging: &Staging, root: Cid, scope: &Scope) -> Result<LocalBlockScan, FetchError> {
     let mut survey = LocalBlockScan::new(Walk::new(root, scope)?);
     complete_scan(staging, &mut survey, BlockHolders::Retrieved, &HashSet::new())?;
-    Ok(survey.finish()?)
+    Ok(survey)
 }
 
 /// Continues a scan to the end of its scope. The `skipped` blocks count as missing, so that a sparse deal leaves out all below

@@ -7,7 +7,7 @@ mod context;
 mod divide;
 mod failure;
 mod join;
-mod levels;
+pub(crate) mod levels;
 mod payment;
 mod portion;
 mod retry;

@@ -21,7 +21,7 @@ use super::SharedCache;
 use crate::client::ClientState;
 use crate::client::deal::{DealTotals, PurchaseParams, run_client};
 use crate::client::error::FetchError;
-use crate::client::local_blocks::find_missing;
+use crate::client::local_blocks::{find_missing, find_missing_level};
 use crate::payments::DealError;
 use crate::shared::DealLabel;
 
@@ -53,11 +53,22 @@ pub(super) async fn fetch_from(
     attempt: &Attempt,
     sources: Vec<Source>,
 ) -> Result<(), SourceFailure> {
+    fetch_by_levels(cache, attempt, sources, 0).await
+}
+
+/// Like [`fetch_from`], with a deal for each of the upper `levels` of the DAG. That takes round trips, but the blocks of an
+/// earlier version are not sent.
+pub(super) async fn fetch_by_levels(
+    cache: &SharedCache,
+    attempt: &Attempt,
+    sources: Vec<Source>,
+    levels: u32,
+) -> Result<(), SourceFailure> {
     let (request, begun) = (attempt.request(), Instant::now());
     let fetch =
         MemberFetch { state: &cache.client, cache, request, attempt, staging: &attempt.staged().staging };
     for source in sources {
-        match fetch.ask(source).await {
+        match fetch.ask(source, levels).await {
             Ok((target, transport)) => {
                 let (provider, size) = (source.peer, fetch.staging.bytes());
                 let purchases = vec![Purchase { provider, size, spent: AttoFil::ZERO }];
@@ -98,11 +109,15 @@ struct MemberFetch<'a> {
 impl MemberFetch<'_> {
     /// Retrieves the missing blocks from a member of the cluster. Returns the block that the path resolves to, and the
     /// transport of the last deal.
-    async fn ask(&self, source: Source) -> Result<(Option<Cid>, Option<TransportKind>), DealError> {
+    async fn ask(
+        &self,
+        source: Source,
+        levels: u32,
+    ) -> Result<(Option<Cid>, Option<TransportKind>), DealError> {
         let permits = &self.cache.permits(source.may_retrieve).fetched;
         let _permit = permits.acquire().await.map_err(|_| DealError::Stopped)?;
-        for _ in 0..MAX_DEALS {
-            let missing = self.missing().await?;
+        for deal in 0..levels.saturating_add(MAX_DEALS) {
+            let missing = self.missing(deal < levels).await?;
             if missing.walk.want().is_none() {
                 return Ok((missing.walk.target().copied(), None));
             }
@@ -128,9 +143,10 @@ impl MemberFetch<'_> {
     }
 
     /// Finds the missing blocks, and adds the local ones to the staging area.
-    async fn missing(&self) -> Result<MissingBlocks, DealError> {
+    async fn missing(&self, is_level: bool) -> Result<MissingBlocks, DealError> {
         let (staging, root, scope) = (self.staging.clone(), self.request.root, self.request.scope());
-        let find = move || find_missing(&staging, root, &scope);
+        let scan = if is_level { find_missing_level } else { find_missing };
+        let find = move || scan(&staging, root, &scope);
         self.state.shared.pool.run(find).await?.map_err(|error| match error {
             FetchError::Store(error) => DealError::Store(error),
             other => DealError::Unreachable(other.to_string()),

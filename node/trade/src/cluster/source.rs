@@ -10,7 +10,8 @@ use pop_retrieval::{Attempt, ContentSource, Retrieved, Retriever, SourceFailure,
 use pop_task::error_chain;
 
 use super::SharedCache;
-use super::fetch::{fetch_from, fetch_from_members};
+use super::fetch::{fetch_by_levels, fetch_from, fetch_from_members};
+use crate::client::retrieval::levels::LEVELS;
 use crate::client::source::MemberContent;
 
 /// The other members of the cluster.
@@ -82,7 +83,9 @@ impl ContentSource for EveryMember {
     async fn fetch(&self, attempt: &Attempt) -> Result<(), SourceFailure> {
         let members: Vec<_> = self.0.members.lock().connected().collect();
         let sources = members.into_iter().map(|peer| Source { peer, may_retrieve: false });
-        fetch_from(&self.0, attempt, sources.collect()).await
+        // A whole root is usually the next version of a site.
+        let levels = if attempt.request().is_for_whole_root() { LEVELS } else { 0 };
+        fetch_by_levels(&self.0, attempt, sources.collect(), levels).await
     }
 }
 

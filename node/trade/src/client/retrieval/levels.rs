@@ -10,7 +10,7 @@ use super::join::ScopeLock;
 
 /// Maximum number of DAG levels to buy separately, because each takes a round trip. A file of 1 TiB has four levels,
 /// and a sharded directory eight.
-pub(super) const LEVELS: u32 = 16;
+pub(crate) const LEVELS: u32 = 16;
 /// If a level has fewer missing blocks than this, the next level is also bought separately. On the path to one changed
 /// file, all directories of a new website version may have changed.
 const SMALL_LEVEL: usize = 16;

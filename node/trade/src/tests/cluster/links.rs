@@ -72,6 +72,22 @@ async fn a_member_has_the_records_of_a_node_before_its_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_member_sends_only_the_changed_blocks_of_a_new_version() {
+    let (a, b) = pair().await;
+    let received = || a.node.shared.net.received_from(b.node.id()).get();
+    for (page, expected) in [(900, 4 * MIB..5 * MIB), (901, 901..MIB / 16)] {
+        let files = [("s/a", MIB), ("s/t/b", 3 * MIB), ("s/t/index", page)];
+        let (root, _) = crate::tests::overlap::add_tree(&b.node, &files);
+        let before = received();
+        let sources = pop_retrieval::SourceChoice::Only(vec![a.links.stored_content()]);
+        let job = pop_retrieval::RetrievalJob::new(request(root), sources);
+        within(a.node.trade.retriever().retrieve(job)).await.unwrap();
+        assert!(a.node.has_all(&root));
+        assert!(expected.contains(&(received() - before)), "{}", received() - before);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn responses_that_are_not_read_do_not_stop_others() {
     let (a, b) = pair().await;
     b.links.serve("endless", |_| async {

@@ -93,11 +93,12 @@ impl AccessRule {
 
     /// Returns whether the pattern matches a path that all origins read alike. `/*.css` does not match `/a.php/b.css`.
     pub fn matches_plainly(&self, path: &SpelledPath<'_>) -> bool {
-        // An origin that cuts or shortens a name after the start of the wildcard still reads a matching path.
+        // An origin that cuts, splits or shortens a name after the start of the wildcard still reads a matching path.
         let is_below = |start| self.entry.path.ends_with('*') && self.pattern.matches(&RulePath::new(start));
         let matches_by_ending = self.entry.path.split_once('*').filter(|(_, ending)| !ending.is_empty());
         self.pattern.matches(path.as_sent())
-            && (path.is_plain() || path.before_delimiter().is_some_and(is_below))
+            && (path.is_plain()
+                || path.before_delimiter().or_else(|| path.before_odd_slash()).is_some_and(is_below))
             && matches_by_ending.is_none_or(|(start, _)| !path.passes_script(start.matches('/').count()))
     }
 

@@ -15,6 +15,8 @@ const DECODINGS: usize = 3;
 const MAX_READINGS: usize = 64;
 /// The characters of file names at which some origins end a segment or the path.
 const DELIMITERS: [&str; 6] = [";", "%3B", "%3b", "%3F", "%3f", "%23"];
+/// The slashes that only some origins take for the end of exactly one segment.
+const ODD_SLASHES: [&str; 5] = ["%2F", "%2f", "//", "/%2F", "/%2f"];
 
 /// The path of a request. What follows from it is computed when it is first needed.
 pub struct SpelledPath<'a> {
@@ -53,6 +55,13 @@ impl<'a> SpelledPath<'a> {
         (SpelledPath::new(&masked).is_plain() && self.readings().is_some()).then_some(start)
     }
 
+    /// Returns its start before the first escaped or double slash, if it is plain but for these and none hides a dot segment.
+    pub(super) fn before_odd_slash(&self) -> Option<&'a str> {
+        let start = &self.raw[..ODD_SLASHES.into_iter().filter_map(|slash| self.raw.find(slash)).min()?];
+        let merged = replace_escaped_slashes(self.raw, "/").replace("//", "/");
+        (SpelledPath::new(&merged).is_plain() && self.readings().is_some()).then_some(start)
+    }
+
     /// Returns whether it goes on after a name with an extension, which begins after at least this number of slashes.
     pub(super) fn passes_script(&self, slashes: usize) -> bool {
         let decoded = decode_fully(self.raw);
@@ -75,7 +84,10 @@ pub(super) fn fold_pattern(pattern: &str) -> String {
 fn find_readings(raw: &str) -> Option<Vec<String>> {
     let mut readings = Vec::new();
     let without_parameters = raw.split('/').map(before_parameters).collect::<Vec<_>>().join("/");
-    for text in [raw].into_iter().chain((without_parameters != raw).then_some(&*without_parameters)) {
+    // Some origins keep an escaped slash in its name. No pattern has this character.
+    let unsplit = replace_escaped_slashes(raw, "|");
+    let others = [without_parameters.as_str(), unsplit.as_str()].into_iter().filter(|other| *other != raw);
+    for text in [raw].into_iter().chain(others) {
         let decoded = fold_case(&decode_fully(text));
         let is_parent = |name: &str| name.contains("..") && trim_name(name).is_empty();
         if !raw.starts_with('/') || decoded.split(['/', '\\', ';', '?', '#']).any(is_parent) {
@@ -108,6 +120,10 @@ fn add_readings(path: &str, readings: &mut Vec<String>) -> Option<()> {
     }
     readings.push(reading);
     Some(())
+}
+
+fn replace_escaped_slashes(raw: &str, with: &str) -> String {
+    raw.replace("%2F", with).replace("%2f", with)
 }
 
 fn decode_fully(text: &str) -> String {

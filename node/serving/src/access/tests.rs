@@ -46,7 +46,7 @@ fn a_restriction_matches_all_spellings_and_a_public_path_only_the_plain_one() {
         (&["/Ärger/:id/x login"], "/%C3%A4rger/1/X /%C3%84rger/a%2Fb/x", "/%C3%A4rger/x"),
         (
             &["/* login", "/s/* public"],
-            "/s /S/a /s/../a /s/%2e%2e/a /s/%252e%252e/a /s/a%2Fb /s;a/b //s/a /s/a%5Cb /s/%c0%ae",
+            "/s /S/a /s/../a /s/%2e%2e/a /s/%252e%252e/a /s%2Fb /s;a/b //s/a /s/a%5Cb /s/%c0%ae",
             "/s/ /s/a%20b.jpg /s/100%25",
         ),
         (
@@ -58,6 +58,16 @@ fn a_restriction_matches_all_spellings_and_a_public_path_only_the_plain_one() {
             &["/* login", "/*.jpg public", "/own/* login", "/own/s/*.jpg public"],
             "/own/a.jpg",
             "/a.jpg /own/s/a.jpg",
+        ),
+        (
+            &["/* login", "/s/* public", "/*.css public", "/u/:n/p/* public"],
+            "/s/a%2F..%2F..%2Fb /s/a//../b /s/a%2f%252e%252e /s//a /s/%2Fa /s/a%252Fb /a%2Fb.css /u/a%2Fb/p/c",
+            "/s/a%2Fb /s/@a%2fb/c /s/a//b /u/a/p/b%2Fc",
+        ),
+        (
+            &["/* login", "/s/* public", "/s/own/* login", "/s/:n/edit login"],
+            "/s/own%2Fa /s/own//a /s/a%2Fedit /s/a//edit /s/a%2Fb/edit /s/a%2Fb/edit. /s/a%2Fb/%2565dit",
+            "/s/a%2Fb/view",
         ),
         (&["/*.php login", "/s/* public"], "/s/a.php", "/s/a"),
         (&["/* login", "/s/* public", "/s/own/* login"], "/s/own/a /s/OWN", "/s/a"),

@@ -30,10 +30,11 @@ async fn a_stored_package_outlasts_every_answer_that_is_no_file() {
     let index = Scripted::start(PYPI, "").await;
     index.on("/", 200, "etag: \"1\"", "wheel");
     index.ask("GET /p/a-1.whl").await;
-    for status in [200, 202, 401, 405, 408, 429, 451, 500] {
+    for status in [200, 202, 401, 403, 405, 408, 429, 451, 500] {
         for headers in ["content-type: application/json", "content-type: text/html | etag: \"2\""] {
             age(&index.node);
             index.on("/", status, headers, "notice");
+            index.on("/simple/", 200, "", "");
             assert!(index.ask("GET /p/a-1.whl").await.is(200, b"wheel"), "{status} {headers}");
         }
     }
@@ -82,5 +83,36 @@ async fn the_rest_of_the_host_serves_only_listed_files() {
         ("backup.zip", 404),
     ] {
         assert_eq!(index.ask(&format!("GET /_host/{path}")).await.status, status, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn a_stored_package_ends_with_the_refusal_of_its_project() {
+    let login = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&login, "user:secret").unwrap();
+    let private = format!(r#", "origin_login_file": {:?}, "private_repositories": ["a"]"#, login.path());
+    for (options, tag, is_kept) in [
+        ("", "etag: \"1\"", false),
+        (r#", "stale_if_refused": true"#, "etag: \"1\"", true),
+        (private.as_str(), "etag: \"1\"", false),
+        (private.as_str(), "", false),
+    ] {
+        for refusal in [401, 403] {
+            let index = Scripted::start(&format!("{PYPI}{options}"), "").await;
+            let is_served = async |status: u16, path: &str| {
+                index.on("/", status, tag, "wheel");
+                age(&index.node);
+                index.ask(&format!("GET {path}")).await.status == 200
+            };
+            for path in ["/a-1.whl", "/a-1.whl", "/a-2.whl", "/simple/a/"] {
+                assert!(is_served(200, path).await);
+            }
+            for (status, path) in
+                [(refusal, "/a-1.whl"), (503, "/a-1.whl"), (refusal, "/simple/a/"), (503, "/a-2.whl")]
+            {
+                assert_eq!(is_served(status, path).await, is_kept, "{options} {tag} {status} {path}");
+            }
+            assert!(is_served(200, "/a-1.whl").await);
+        }
     }
 }

@@ -16,7 +16,7 @@ use crate::handler::Handler;
 use crate::mirror::huggingface::{ACCESS_PROBE, HubPath};
 use crate::mirror::listing::revision_paths;
 use crate::mirror::refused::Refused;
-use crate::mirror::{Class, Mirror, oci};
+use crate::mirror::{Class, Mirror, oci, pypi};
 use crate::purge::is_purged_from_pin;
 use crate::refused_repositories::RepositoryName;
 use crate::request::{CDN_LOOP, ZoneRequest};
@@ -100,10 +100,20 @@ impl MirrorReads<'_> {
     /// Returns the refusal that keeps what is stored from answering for a target in an outage. A public pin outlasts it.
     pub(super) fn refusal(&self, target: &str) -> Option<Refused> {
         let Handler { cache, zone } = &**self.handler;
-        let refused = RepositoryName::new(cache, zone, target)?.refusal()?;
+        let name = RepositoryName::new(cache, zone, target)
+            .or_else(|| RepositoryName::new(cache, zone, &self.project_page(target)?));
+        let refused = name?.refusal()?;
         let is_pinned = self.is_public_pin(target)
             || self.hub_path(target).is_some_and(|path| self.has_public_pin(&path));
         (!is_pinned).then_some(refused)
+    }
+
+    /// Returns the page of the project of a Python package whose path has no digest.
+    fn project_page(&self, target: &str) -> Option<String> {
+        let is_name = self.handler.zone.policy.kind == Some(MirrorKind::Pypi)
+            && pypi::can_change(self.mirror.path(target));
+        let project = self.mirror.repository(target).filter(|_| is_name)?;
+        Some(self.target(&format!("simple/{project}/")))
     }
 
     /// Returns the parts of a target whose answer can follow from the lists.

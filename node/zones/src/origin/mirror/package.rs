@@ -4,15 +4,18 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, hea
 use pop_gateway::hosts::Body;
 
 use super::{MirrorRead, with_body};
+use crate::mirror::refused::Refused;
 use crate::mirror::{FOR_TEN_SECONDS, HOST_FOLDER, MAX_INDEX, pypi};
 use crate::origin::exchange::NoResponse;
 
 /// The conditions with their validators, the more exact one first.
 const VALIDATORS: [(HeaderName, HeaderName); 2] =
     [(header::IF_NONE_MATCH, header::ETAG), (header::IF_MODIFIED_SINCE, header::LAST_MODIFIED)];
+/// The entity tag of a private package without a validator, with which the cache asks whether the login still works.
+const UNVERSIONED: &str = "W/\"pop\"";
 
 impl MirrorRead<'_> {
-    /// Answers a read of the cache with these headers. Only another file replaces a stored one, which so outlasts its deletion.
+    /// Answers a read of the cache with these headers. A stored file outlasts its deletion, but not the refusal of its project.
     pub(super) async fn package(mut self, asked: &HeaderMap) -> Result<Response<Body>, NoResponse> {
         let known = VALIDATORS.into_iter().find(|(condition, _)| asked.contains_key(condition));
         let is_kept =
@@ -20,7 +23,8 @@ impl MirrorRead<'_> {
         if self.path.starts_with(HOST_FOLDER) {
             let status = Box::pin(self.find_in_page()).await?;
             if status != StatusCode::OK {
-                return Ok(if is_kept(status) { unchanged() } else { empty(status) });
+                let is_refused = self.refused == Some(Refused::Repository);
+                return Ok(if is_kept(status) && !is_refused { unchanged() } else { empty(status) });
             }
         }
         if !pypi::can_change(self.path) {
@@ -36,22 +40,43 @@ impl MirrorRead<'_> {
         let has_validator = modified.is_some() || sent.contains_key(header::ETAG);
         if let Some((condition, validator)) = &known {
             self.request.headers.remove(condition);
+            if Box::pin(self.is_project_refused(status)).await? {
+                return Ok(empty(status));
+            }
             // Some servers ignore conditions, and a notice of maintenance has no validator.
             let is_other_file = has_validator && sent.get(validator) != asked.get(condition);
             if is_kept(status) || (status.is_success() && !is_other_file) {
                 return Ok(unchanged());
             }
         }
+        let is_private = self.mirror.is_private(self.target);
         let mut response = self.stream_file(followed, None).await?;
-        if status.is_success() && has_validator {
+        if status.is_success() && (has_validator || is_private) {
+            if !has_validator {
+                response.headers_mut().insert(header::ETAG, HeaderValue::from_static(UNVERSIONED));
+            }
             response.headers_mut().extend(modified.map(|time| (header::LAST_MODIFIED, time)));
             response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static(FOR_TEN_SECONDS));
         }
         Ok(response)
     }
 
+    /// Returns whether this status for a file is the refusal of its project. A bucket also refuses a deleted file.
+    async fn is_project_refused(&mut self, status: StatusCode) -> Result<bool, NoResponse> {
+        match status.as_u16() {
+            401 if self.mirror.is_private(self.target) => Ok(true),
+            403 if self.request.url.path().contains("/whl/") => Ok(false),
+            401 | 403 => {
+                self.find_in_page().await?;
+                Ok(self.refused == Some(Refused::Repository))
+            }
+            _ => Ok(false),
+        }
+    }
+
     /// Returns 200 if the page of its project lists the file. The login could also read the other indexes of the host.
-    async fn find_in_page(&self) -> Result<StatusCode, NoResponse> {
+    /// Notes a refusal of the page.
+    async fn find_in_page(&mut self) -> Result<StatusCode, NoResponse> {
         let Some(project) = self.mirror.repository(self.target) else { return Ok(StatusCode::NOT_FOUND) };
         let path = format!("simple/{project}/");
         let target = format!("{}{path}", self.request.zone.config.path());
@@ -60,6 +85,7 @@ impl MirrorRead<'_> {
         request.headers.insert(header::ACCEPT, HeaderValue::from_static(pypi::JSON_FIRST));
         let read = MirrorRead { request, target: &target, path: &path, known: None, renamed: None, ..*self };
         let page = read.index().await?;
+        self.refused = Refused::of(page.headers());
         if page.status() != StatusCode::OK {
             return Ok(page.status());
         }

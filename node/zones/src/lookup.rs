@@ -6,7 +6,7 @@ mod replacement;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use http::{Method, Response, StatusCode};
+use http::{Response, StatusCode};
 use pop_gateway::hosts::Body;
 use pop_gateway::internal::{ForwardReason, Sender};
 use tokio::time::{sleep, timeout, timeout_at};
@@ -266,8 +266,8 @@ impl<'a> Lookup<'a> {
         stale: Option<Arc<Entry>>,
     ) -> Result<Option<Response<Body>>, Failure> {
         let is_own = self.is_own(found);
-        if self.request.method == Method::HEAD || self.request.has_signed_range() {
-            return self.pass(is_own).await.map(Some);
+        if self.is_passed(found) {
+            return self.pass_unless_replaced(is_own).await.map(Some);
         }
         if is_own {
             self.spend_budget().await?;

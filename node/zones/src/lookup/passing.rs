@@ -2,11 +2,11 @@
 
 use std::pin::pin;
 
-use http::Response;
+use http::{Method, Response};
 use pop_gateway::hosts::Body;
 use pop_gateway::internal::ForwardReason;
 
-use super::Lookup;
+use super::{Found, Lookup};
 use crate::entry::Entry;
 use crate::failure::Failure;
 use crate::reply::Reply;
@@ -17,6 +17,22 @@ use crate::trace::{Storage, Supplier, Trace};
 const LIVE_FACTOR: u32 = 15;
 
 impl Lookup<'_> {
+    /// Returns whether a miss needs no fetch. A mirror validates for `HEAD` too, because it keeps files that its origin has lost.
+    pub(super) fn is_passed(&self, found: &Found) -> bool {
+        let is_validated = found.entry.is_some() && self.request.zone.source.as_mirror().is_some();
+        (self.request.method == Method::HEAD && !is_validated) || self.request.has_signed_range()
+    }
+
+    /// Like [`Self::pass`], but fails with an error for `HEAD` that a stale response replaces.
+    pub(super) async fn pass_unless_replaced(&mut self, is_own: bool) -> Result<Response<Body>, Failure> {
+        let response = self.pass(is_own).await?;
+        let failure = Failure::Status(response.status());
+        if self.request.method == Method::HEAD && self.replacement(&failure).is_some() {
+            return Err(failure);
+        }
+        Ok(response)
+    }
+
     /// Forwards the request with its own range and conditions, and stores nothing. Unless it is the client's own, a member's
     /// cache can answer it.
     pub(super) async fn pass(&mut self, is_own: bool) -> Result<Response<Body>, Failure> {

@@ -116,3 +116,22 @@ async fn a_stored_package_ends_with_the_refusal_of_its_project() {
         }
     }
 }
+
+#[tokio::test]
+async fn head_gets_a_stored_package_whenever_get_does() {
+    let plain = r#""rules": [{"path": "/*", "ttl": "5s", "stale_if_error": "1h"}]"#;
+    for (policy, statuses) in [(PYPI, &[304, 404, 429, 503][..]), (plain, &[429, 503])] {
+        let index = Scripted::start(policy, "").await;
+        index.on("/", 200, "etag: \"1\"", "wheel");
+        index.ask("GET /a-1.whl").await;
+        for status in statuses {
+            index.on("/", *status, "", "");
+            for line in ["HEAD /a-1.whl", "GET /a-1.whl"] {
+                age(&index.node);
+                let answer = index.ask(line).await;
+                assert_eq!(answer.status, 200, "{policy} {status} {line}");
+                assert_eq!(answer.headers["content-length"], "5");
+            }
+        }
+    }
+}

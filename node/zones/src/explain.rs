@@ -91,7 +91,9 @@ async fn explain_here(
     explanation.reason = explanation.stored.is_empty().then(|| {
         match (cache.flights.explain(&key), &*zone.state.last_error.lock()) {
             _ if zone.needs_forward_auth(path) => "forward auth sends all requests past the cache".to_owned(),
-            _ if rule.bypass && rule.path.is_empty() => "the path has `..` or an invalid escape".to_owned(),
+            _ if rule.bypass && rule.path.is_empty() => {
+                "the path has a dot segment, an invalid escape or a doubtful extension".to_owned()
+            }
             _ if rule.bypass => "the rule sends all requests past the cache".to_owned(),
             (Some(refusal), _) => refusal,
             (None, Some(error)) => format!("the last request to the origin has failed: {}", error.message),

@@ -17,7 +17,7 @@ mod mirror_login;
 mod pool;
 mod probe;
 mod proxy;
-mod refusal;
+pub(crate) mod refusal;
 mod replay;
 mod short_reads;
 mod tls;

@@ -62,7 +62,7 @@ pub(super) async fn scope(
 }
 
 /// Returns whether an error is that of a proxy or a load balancer, and so says nothing about the name.
-pub(super) fn is_from_intermediary<B>(policy: &ZonePolicy, response: &Response<B>, is_stored: bool) -> bool {
+pub(crate) fn is_from_intermediary<B>(policy: &ZonePolicy, response: &Response<B>, is_stored: bool) -> bool {
     let headers = response.headers();
     let has_own_format = match policy.kind {
         Some(MirrorKind::HuggingFace) => is_from_hub(headers),

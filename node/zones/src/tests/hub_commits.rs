@@ -259,3 +259,19 @@ async fn an_outage_confirms_no_access_to_a_model_that_has_become_gated() {
     hub.on("/", 503, "", "");
     assert!(hub.ask("GET /api/models/o/n/auth-check").await.status >= 500);
 }
+
+#[tokio::test]
+async fn an_unused_private_pin_outlasts_only_the_404_of_an_intermediary() {
+    let login = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&login, "secret").unwrap();
+    let private = format!(r#""origin_login_file": {:?}, "private_repositories": ["o/n"]"#, login.path());
+    let hub =
+        Scripted::start(&format!(r#""kind": "huggingface", "stale_if_refused": true, {private}"#), "").await;
+    publish(&hub, COMMIT);
+    warm(&hub, true).await;
+    for (headers, is_served) in [("", true), ("x-error-code: RepoNotFound", false), ("", false)] {
+        hub.on("/", 404, headers, "");
+        age(&hub.node);
+        assert_eq!(hub.ask("GET /o/n/resolve/main/w").await.status == 200, is_served, "{headers}");
+    }
+}

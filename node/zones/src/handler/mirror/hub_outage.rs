@@ -14,6 +14,7 @@ use super::stored_model::StoredModel;
 use crate::mirror::listing::WHOLE_TREE;
 use crate::mirror::refused::Refused;
 use crate::mirror::text;
+use crate::origin::refusal::is_from_intermediary;
 use crate::request::ZoneRequest;
 use crate::trace::Staleness;
 
@@ -41,6 +42,7 @@ pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Trace
         answer = &mut sent => Some(answer),
         () = reads.wait_for_origin() => None,
     };
+    let is_intercepted = matches!(&first, Some((Ok(answer), _)) if is_from_intermediary(&reads.handler.zone.policy, answer, true));
     // The stale answers for a branch can be those of different commits.
     let is_missing = first.as_ref().is_none_or(|(result, trace)| {
         let is_refused = result
@@ -53,12 +55,14 @@ pub(super) async fn send(reads: &MirrorReads<'_>, request: ZoneRequest) -> Trace
         let is_final =
             headers.is_some_and(|headers| headers.contains_key(FINAL)) && !reads.has_public_pin(&path);
         has_failed(result)
+            || is_intercepted
             || headers.and_then(Refused::of) == Some(Refused::Everything)
             || (trace.staleness == Staleness::OriginFailed && !is_deleted && !is_final)
             || ((is_refused || is_deleted || is_rejected) && reads.has_public_pin(&path))
     });
     // The client's own token can get a current answer.
     let has_other_way = reads.headers.contains_key(header::AUTHORIZATION)
+        && !is_intercepted
         && matches!(&first, Some((Ok(refusal), _)) if reads.mirror.kind.needs_login(refusal.status(), refusal.headers()));
     let local = StoredModel { reads, path: &path, is_local: true };
     if (is_missing || Box::pin(local.names_unavailable_commit(target.as_str())).await)

@@ -280,7 +280,12 @@ impl Mirror {
 
     /// Like [`Self::to_local`], but a relative link that the mirror does not serve becomes a URL of the origin.
     pub(crate) fn to_link(&self, origin: &str, page: &Url, link: &str) -> Option<String> {
-        let absolute = || page.join(link).ok().filter(|_| link.starts_with(['/', '.'])).map(String::from);
+        let is_moved = !page.as_str().strip_prefix(origin).is_some_and(|rest| rest.starts_with('/'));
+        let leaves_mirror = |url: &Url| {
+            link.starts_with(['/', '.'])
+                || (is_moved && !link.contains("://") && pypi::is_package(url.path()))
+        };
+        let absolute = || page.join(link).ok().filter(leaves_mirror).map(String::from);
         self.to_local(origin, page, link).or_else(absolute)
     }
 

@@ -133,3 +133,13 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_package_next_to_a_redirected_page_keeps_its_host() {
+    let page = "https://other.example/simple/a/".parse().unwrap();
+    for (link, expected) in
+        [("a-1.whl#sha256=1", Some("https://other.example/simple/a/a-1.whl#sha256=1")), ("b/", None)]
+    {
+        assert_eq!(mirror("pypi").to_link("https://index.example", &page, link).as_deref(), expected);
+    }
+}

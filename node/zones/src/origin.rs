@@ -280,9 +280,8 @@ async fn try_origins(
             }
             Ok(response) => {
                 let has_recovered = turn.on_answer();
-                if is_limited {
-                    let message = "the origin limits the rate of requests (429)".to_owned();
-                    report(zone, OriginCause::MirrorOrigin, message);
+                if has_failed && zone.source.as_mirror().is_some() {
+                    report(zone, OriginCause::MirrorOrigin, refusal::describe_failure(status));
                 } else if has_recovered {
                     *zone.state.last_error.lock() = None;
                 }

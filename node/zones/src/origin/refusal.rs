@@ -77,6 +77,14 @@ pub(crate) fn is_from_intermediary<B>(policy: &ZonePolicy, response: &Response<B
     }
 }
 
+/// Returns the message for the operator after 429 or a server error.
+pub(super) fn describe_failure(status: StatusCode) -> String {
+    if status == StatusCode::TOO_MANY_REQUESTS {
+        return "the origin limits the rate of requests (429)".to_owned();
+    }
+    format!("the origin answers {status}")
+}
+
 /// A firewall does not speak like a hub.
 fn is_from_hub(error: &HeaderMap) -> bool {
     error.contains_key("x-error-code") || error.contains_key("x-error-message")

@@ -135,3 +135,14 @@ async fn head_gets_a_stored_package_whenever_get_does() {
         }
     }
 }
+
+#[tokio::test]
+async fn the_operator_learns_of_a_server_error_that_clients_do_not_see() {
+    let index = Scripted::start(PYPI, "").await;
+    for (status, error) in [(200, None), (502, Some("the origin answers 502 Bad Gateway")), (200, None)] {
+        index.on("/", status, "", "page");
+        age(&index.node);
+        assert_eq!(index.ask("GET /simple/a/").await.status, 200);
+        assert_eq!(index.node.zones.stats()[0].origin_error.as_deref(), error);
+    }
+}

@@ -29,7 +29,7 @@ impl Kind for Pypi {
 
     /// The name of a file begins with its project. An origin could end a path at `;` or an escape, and so serve another one.
     fn repository(&self, path: &str) -> Option<String> {
-        let plain = path.replace("%2B", "+").replace("%2b", "+").replace("%21", "!");
+        let plain = unescape_version(path);
         let last = plain.trim_end_matches('/').rsplit('/').next().filter(|_| !plain.contains(['%', ';']))?;
         let name = if self.classify(path, "")?.class == Class::Index {
             last
@@ -106,9 +106,21 @@ pub(crate) fn belongs_to_page(link: &str, page: &str) -> bool {
 
 /// Returns whether the edited page of a project links to a package, or to the one that has this metadata.
 pub(crate) fn is_listed(page: &str, path: &str) -> bool {
-    let wanted = format!("../../{}", path.strip_suffix(METADATA).unwrap_or(path)).replace("%2B", "+");
-    let page = page.replace("%2B", "+");
+    let wanted = unescape_version(&format!("../../{}", path.strip_suffix(METADATA).unwrap_or(path)));
+    let page = unescape_version(page);
     page.split(&wanted).skip(1).any(|rest| rest.starts_with(['"', '\'', '#', ' ', '>']))
+}
+
+/// Returns the ways in which clients write the path of a package.
+pub(crate) fn spellings(path: &str) -> [String; 4] {
+    let plain = unescape_version(path);
+    let escaped = plain.replace('+', "%2B");
+    [escaped.replace('!', "%21"), plain.replace('!', "%21"), escaped, plain]
+}
+
+/// Decodes the signs for a local version and for an epoch.
+fn unescape_version(text: &str) -> String {
+    text.replace("%2B", "+").replace("%2b", "+").replace("%21", "!")
 }
 
 /// Returns an origin without its path, if it has one.

@@ -146,3 +146,16 @@ async fn the_operator_learns_of_a_server_error_that_clients_do_not_see() {
         assert_eq!(index.node.zones.stats()[0].origin_error.as_deref(), error);
     }
 }
+
+#[tokio::test]
+async fn all_spellings_of_a_version_share_one_package() {
+    let versions = ["1!2+c", "1%212+c", "1!2%2Bc", "1%212%2Bc"];
+    for first in versions {
+        let index = Scripted::start(PYPI, "").await;
+        index.on("/", 200, "", "wheel");
+        for version in [first].into_iter().chain(versions) {
+            assert_eq!(index.ask(&format!("GET /a-{version}.whl")).await.text(), "wheel");
+        }
+        assert_eq!(index.heads.lock().len(), 1, "{first}");
+    }
+}

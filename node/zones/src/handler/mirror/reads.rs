@@ -242,9 +242,9 @@ impl MirrorReads<'_> {
         cache.variants(zone, &request.key).into_iter().find(|entry| entry.matches(request))
     }
 
-    /// Returns the spelling under which a package is stored. pip escapes a plus and uv does not, and a bucket tells them apart.
+    /// Returns the spelling under which a package is stored. pip escapes `+` and `!` and uv does not, and a bucket tells them apart.
     pub(super) async fn stored_spelling(&self, target: String) -> String {
-        for other in [target.replace('+', "%2B"), target.replace("%2B", "+")] {
+        for other in pypi::spellings(&target) {
             if other != target
                 && let Ok(request) = self.prepare(&other, Method::GET, &[])
                 && self.cached(&request).await.is_some()

@@ -21,8 +21,8 @@ pub(crate) async fn perform(api: &dyn Calls, action: Action) -> Result<Outcome> 
         Action::Pin(root) => api.pin(RootParams { root }).await.map(|_| "pinned".to_owned())?,
         Action::Unpin(root) => api.unpin(RootParams { root }).await.map(|_| "unpinned".to_owned())?,
         Action::Remove(root) => format!("removed; {} freed", api.rm(RootParams { root }).await?.freed),
-        Action::Rollback { site, version } => {
-            let params = SiteRollbackParams { site, version: Some(version), no_fallback: false };
+        Action::Rollback { site, version, no_fallback } => {
+            let params = SiteRollbackParams { site, version: Some(version), no_fallback };
             let mut options = SiteRollbackOptions::default();
             options.keep_access = Some(true);
             let change = api.site_rollback_with(Extended { params, options }).await?;

@@ -209,7 +209,8 @@ fn version_table(versions: &[Extended<SiteEntry, SiteDetails>], context: &PageCo
     let access = versions.first().and_then(|current| current.options.access);
     let row = |Extended { params: entry, options }: &Extended<SiteEntry, SiteDetails>| {
         let SiteEntry { site, version, .. } = entry;
-        let action = Action::Rollback { site: site.clone(), version: *version };
+        // The current version may have a private file.
+        let action = Action::Rollback { site: site.clone(), version: *version, no_fallback: true };
         let question = format!(
             "Serve the files of version {version} on {} again?{}",
             text(site),

@@ -220,7 +220,7 @@ fn version_table(versions: &[Extended<SiteEntry, SiteDetails>], context: &PageCo
             html! {
                 span.name { "Version " (version) } " "
                 @if current == Some(entry) { span.tag.good { "current" } " " }
-                @if let Some(earlier) = entry.rollback_to { span.tag { "rollback to " (earlier) } }
+                @if let Some(earlier) = entry.rollback_to { span.tag { "files of version " (earlier) } }
             },
             websites::access_tag(options.access),
             short_id(&entry.root.to_string()),

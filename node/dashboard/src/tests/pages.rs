@@ -80,6 +80,15 @@ async fn a_rollback_has_a_fallback_unless_it_comes_from_the_button() {
 }
 
 #[tokio::test]
+async fn a_site_that_only_access_entries_open_is_labelled_as_restricted() {
+    let mut node = Fixture::busy("a.example");
+    assert!(panel(&render(&node, "site=a.example").await, "versions").contains(">restricted<"));
+    assert!(render(&node, "").await.contains(">restricted<"));
+    node.results["websites"]["websites"][0]["access"] = "public".into();
+    assert!(!render(&node, "").await.contains(">restricted<"));
+}
+
+#[tokio::test]
 async fn a_version_that_is_not_stored_has_no_rollback() {
     let mut node = Fixture::busy("a.example");
     assert!(render(&node, "site=a.example").await.contains("Roll back"));

@@ -77,7 +77,7 @@ async function rollBack(page) {
   await page.getByRole("link", { name: SITE, exact: true }).click();
   await page.getByRole("button", { name: "Roll back to version 1" }).click();
   await page.getByRole("dialog").getByRole("button", { name: "Roll back" }).click();
-  await page.getByText("rollback to 1").waitFor();
+  await page.getByText("files of version 1", { exact: true }).waitFor();
   assert.equal((await pop("site", "list"))[0].root, first);
   await audit(page, "the versions");
 }

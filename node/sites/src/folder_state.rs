@@ -1,6 +1,6 @@
 //! What a node has in memory about the sites of its setting `sites`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -36,6 +36,8 @@ pub(crate) struct Folders {
     pub(crate) ending: Vec<Arc<Mutex<LastCheck>>>,
     /// The sites that were taken out of the setting but not removed, with the numbers of their versions at that time.
     pub(crate) left_behind: BTreeMap<String, u64>,
+    /// The sites that were taken out of the setting while their directories got new names, which may be mistyped.
+    pub(crate) renamed: BTreeSet<String>,
     /// Whether the deploys of the node's start have ended.
     pub(crate) has_started: bool,
 }

@@ -55,15 +55,25 @@ pub fn declare_folders(sites: &Sites, sources: Vec<FolderSource>) {
     if earlier.is_empty() && sources.is_empty() {
         return;
     }
+    let mut newly_named = Vec::new();
     for source in sources {
         let site = source.site.clone();
         let source = Arc::new(source);
         let state = match earlier.remove(&site) {
             Some(known) => Folder { source, ..known },
-            None => Folder::new(source),
+            None => {
+                newly_named.push(source.directory.clone());
+                Folder::new(source)
+            }
         };
         folders.left_behind.remove(&site);
+        folders.renamed.remove(&site);
         folders.declared.insert(site, state);
+    }
+    for (site, ended) in &earlier {
+        if !ended.source.is_watched && newly_named.contains(&ended.source.directory) {
+            folders.renamed.insert(site.clone());
+        }
     }
     folders.ending.extend(earlier.into_values().map(|ended| ended.last_check));
     drop(folders);
@@ -371,7 +381,9 @@ impl Sites {
                 // A member can declare the site too, and a site that has lost its password would come back public.
                 // A start may only have been given no `--config`.
                 let has_started = self.0.folders.read().has_started;
+                let keeps_history = current.number > 1 && self.0.folders.read().renamed.contains(&site);
                 let may_remove = has_started
+                    && !keeps_history
                     && !is_in_cluster
                     && row.is_some_and(|row| row.is_own && row.version == current.number)
                     && current.bundle.key.is_none()
@@ -385,6 +397,10 @@ impl Sites {
                         "a site that is not in the setting sites is served until `pop site rm`"
                     );
                     self.0.folders.write().left_behind.insert(site.clone(), current.number);
+                }
+                // With its row, the corrected name causes no deploy that would undo a rollback.
+                if keeps_history {
+                    continue;
                 }
             }
             self.write_row(&site, None).await?;

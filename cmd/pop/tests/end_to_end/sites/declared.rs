@@ -203,3 +203,23 @@ fn a_growing_file_does_not_take_a_watched_site_down() {
     });
     assert_eq!(get(&node, "/film.part").head.header("content-length"), Some(size.to_string().as_str()));
 }
+
+#[test]
+fn a_mistyped_name_loses_no_version_and_undoes_no_rollback() {
+    let node = start("dist");
+    assert_eq!(served(&node), 1);
+    build(&node, 2, &[]);
+    node.call(&["reload"]).unwrap();
+    let mistype_and_correct = || {
+        for name in ["typo.example", SITE] {
+            fs::write(node.file("pop.toml"), format!("sites = ['{name}=dist']\n")).unwrap();
+            node.call(&["reload"]).unwrap();
+        }
+    };
+    mistype_and_correct();
+    assert_eq!(versions(&node), 2);
+    node.call(&["site", "rollback", SITE]).unwrap();
+    mistype_and_correct();
+    assert_eq!(served(&node), 1);
+    assert_eq!(node.call(&["site", "list"]).unwrap().as_array().unwrap().len(), 1);
+}

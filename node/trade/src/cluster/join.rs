@@ -61,6 +61,9 @@ pub(super) enum JoinRequest {
         sites: BTreeMap<String, bool>,
         /// Whether the invitation has only private addresses.
         is_private: bool,
+        /// Whether the sender has a cluster, to which the receiver belongs even if it has lost its records.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        has_members: bool,
     },
     /// Like `Join`, from a node that has a cluster. The response is `null` unless the receiver knows it, and the ticket then stays valid.
     Rejoin { secret: [u8; 32], profile: Box<MemberProfile>, is_private: bool },
@@ -202,6 +205,7 @@ impl Roster {
             profile,
             sites: site_names(self.records()),
             is_private,
+            has_members: self.links().has_members(),
         };
         let (name, inviter, roster) = match self.ask(invitation, &request).await? {
             JoinResponse::Accepted { name, inviter, roster } => (name, inviter, roster),
@@ -265,9 +269,10 @@ impl Roster {
     async fn answer(self, peer: RemotePeer, mut stream: Stream) {
         let Ok(Ok(request)) = timeout(TIMEOUT, read_request(&mut stream, MAX_MESSAGE)).await else { return };
         let response = match serde_json::from_slice(&request) {
-            Ok(JoinRequest::Join { secret, profile, sites, is_private }) => {
+            Ok(JoinRequest::Join { secret, profile, sites, is_private, has_members }) => {
                 let signs_records = profile.signs_records;
-                let admitted = self.admit(peer.id, sha256(&secret), *profile, &sites, is_private).await;
+                let admitted =
+                    self.admit(peer.id, sha256(&secret), *profile, &sites, is_private, has_members).await;
                 serde_json::to_vec(&self.to_response(admitted, signs_records)).unwrap_or_default()
             }
             Ok(JoinRequest::Rejoin { secret, profile, is_private }) => {
@@ -311,6 +316,7 @@ impl Roster {
         mut profile: MemberProfile,
         sites: &BTreeMap<String, bool>,
         is_private: bool,
+        has_members: bool,
     ) -> Result<String> {
         // Its first response may have been lost.
         if let Some(known) = self.profile(&peer).filter(|_| self.links().link(&peer).is_some()) {
@@ -338,7 +344,8 @@ impl Roster {
             return Err(refusal(format!("the cluster has {MAX_MEMBERS} members"), "first remove one"));
         }
         self.cluster().check_rights().map_err(record_error)?;
-        check_sites(sites, &site_names(self.records()), role)?;
+        check_sites(sites, &site_names(self.records()), role)
+            .map_err(|error| if has_members { lost_cluster_error() } else { error })?;
         if role == MemberRole::Serve {
             self.check_can_be_limited(&profile)?;
         }
@@ -396,6 +403,14 @@ fn site_names(records: &Records) -> BTreeMap<String, bool> {
 
 fn site_of(key: &str) -> Option<&str> {
     key.strip_prefix(SITE_FOLDERS)?.split('/').nth(1)
+}
+
+/// Returns the refusal for a member whose sites conflict. If it removed them, all members would lose them.
+fn lost_cluster_error() -> ApiError {
+    refusal(
+        "the member that has made the ticket has lost its cluster",
+        "run `pop cluster invite` on this node, and join there; that keeps all sites",
+    )
 }
 
 /// Checks that the sites of a node that joins can be merged with those of the cluster.

@@ -68,7 +68,7 @@ impl Roster {
         }
         let admission = async {
             // Its sites are those of this cluster, so they cannot conflict.
-            let name = self.admit(peer, hash, profile, &BTreeMap::new(), is_private).await?;
+            let name = self.admit(peer, hash, profile, &BTreeMap::new(), is_private, true).await?;
             self.on_state(move |state| state.apply(Batch::new().delete(INVITATIONS, hash)).map(drop)).await?;
             Ok(name)
         };

@@ -1,0 +1,29 @@
+//! Sites on members that differ in their settings, their capacities or what they know.
+
+use std::fs;
+
+use pop_testkit::Node;
+
+use super::{GATEWAY, SITE, deploy, served};
+use crate::members::{join, wait_for_members};
+
+#[test]
+fn a_member_that_has_lost_its_cluster_is_told_to_join_and_no_site_is_removed() {
+    let mut server = Node::start(&GATEWAY).unwrap();
+    deploy(&server, 1);
+    fs::write(server.file("passphrase"), "secret").unwrap();
+    server.call(&["backup", "backup", "--passphrase-file", "passphrase"]).unwrap();
+    let home = join(&server, "home", &GATEWAY);
+    deploy(&home, 2);
+    server.kill();
+    fs::remove_dir_all(server.repo()).unwrap();
+    server.call(&["restore", "backup", "--passphrase-file", "passphrase"]).unwrap();
+    server.start_daemon().unwrap();
+    let invite =
+        |node: &Node| node.call(&["cluster", "invite"]).unwrap()["ticket"].as_str().unwrap().to_owned();
+    let refusal = home.call(&["cluster", "join", &invite(&server)]).unwrap_err().json.to_string();
+    assert!(refusal.contains("join there") && !refusal.contains(&format!("site rm {SITE}")), "{refusal}");
+    server.call(&["cluster", "join", &invite(&home)]).unwrap();
+    wait_for_members(&server, 2);
+    assert_eq!([served(&server), served(&home)], [2, 2]);
+}

@@ -205,10 +205,7 @@ fn substitute_among(
             }
             Kind::CertificateFolder => certificate_folder::replace(config, repo).into_iter().for_each(add),
             Kind::Optional(find_error) => {
-                // Without the setting, a restored node would stop waiting for the content of its backup.
-                let is_backup =
-                    resource.keys == ["backing_store"] && !pop_backup::backing_store::is_writable(config);
-                if !is_backup && let Some(cause) = hang.or_else(|| find_error(config, repo)) {
+                if let Some(cause) = hang.or_else(|| find_error(config, repo)) {
                     resource.switch_off(config);
                     add(cause);
                 }
@@ -339,6 +336,17 @@ fn is_pipe(path: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_runs_without_the_folder_of_its_backup() {
+        let repo = tempfile::tempdir().unwrap();
+        let folder = repo.path().join("gone").display().to_string();
+        let flags = ["backing_store", "backing_store_backup"].map(|key| (key, folder.clone()));
+        let mut config = Config::load(repo.path(), &flags).unwrap();
+        let found = substitute_among(repo.path(), &mut config, &|_| true, |keys| keys == ["backing_store"]);
+        assert_eq!(found.list.len(), 1);
+        assert!(config.backing_store.is_none());
+    }
 
     #[test]
     fn each_path_and_address_has_a_substitute_or_a_reason() {

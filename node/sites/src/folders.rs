@@ -1,7 +1,7 @@
 //! Keeps the sites of the setting `sites` equal to their directories.
 //!
 //! A row for each site has the fingerprints of the files that were deployed last. Only other files cause a deploy, so a
-//! rollback, or the deploy of another member, lasts until the directory changes.
+//! rollback, or a deploy or removal on another member, lasts until the directory changes.
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -284,6 +284,10 @@ impl Sites {
             let message =
                 format!("{site} has lost its access entries, password or signed URLs, and would be public");
             return Err(ApiError::new(pop_rpc::ErrorCode::Refused, message).with_hint("run `pop site deploy` once with --login, --password-file, --signed or --no-password, and then `pop reload`"));
+        }
+        // A fingerprint of zero stands for a version that the store has lost.
+        if before.is_none() && deployed.is_some_and(|row| [metadata, 0].contains(&row.metadata)) {
+            self.check_not_removed(site)?;
         }
         let content = if before.is_some_and(|version| version.bundle.key.is_some()) {
             let directory = target.to_owned();

@@ -9,6 +9,16 @@ use crate::history::{folder, removals, unknown_site};
 use crate::sites::{Sites, parse_name, record_error};
 
 impl Sites {
+    /// Fails if a declared site has no versions because they were deleted, and not because they were lost.
+    pub(crate) fn check_not_removed(&self, site: &str) -> Result<()> {
+        let deletion = folder(site);
+        if self.0.parts.records.lasting().records.iter().all(|record| record.key != deletion) {
+            return Ok(());
+        }
+        Err(ApiError::new(ErrorCode::Refused, "another member has removed the site")
+            .with_hint("a change of its directory publishes all files there again"))
+    }
+
     /// Removes an alias, or a site with all its versions, aliases and previews. If the future is dropped, it may still be removed.
     ///
     /// # Errors

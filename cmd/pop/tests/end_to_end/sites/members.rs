@@ -2,9 +2,11 @@
 
 use std::fs;
 
-use pop_testkit::Node;
+use pop_testkit::{Node, wait_for};
+use serde_json::json;
 
-use super::{GATEWAY, SITE, deploy, served};
+use super::{GATEWAY, SITE, build, deploy, get, served};
+use crate::daemon::TIMEOUT;
 use crate::members::{join, wait_for_members};
 
 #[test]
@@ -26,4 +28,24 @@ fn a_member_that_has_lost_its_cluster_is_told_to_join_and_no_site_is_removed() {
     server.call(&["cluster", "join", &invite(&home)]).unwrap();
     wait_for_members(&server, 2);
     assert_eq!([served(&server), served(&home)], [2, 2]);
+}
+
+#[test]
+fn the_removal_of_a_declared_site_on_another_member_lasts_until_its_directory_changes() {
+    let mut server = Node::start(&GATEWAY).unwrap();
+    build(&server, 1, &[]);
+    server.call(&["config", "set", "sites", &format!("{SITE}={}", server.file("dist").display())]).unwrap();
+    server.call(&["reload"]).unwrap();
+    assert_eq!(served(&server), 1);
+    let other = join(&server, "other", &[]);
+    other.call(&["site", "rm", SITE]).unwrap();
+    server.stop().unwrap();
+    server.start_daemon().unwrap();
+    let findings = || server.call(&["doctor"]).unwrap_or_else(|error| error.json).to_string();
+    wait_for("finding", TIMEOUT, || Ok(findings().contains("has removed the site").then_some(()))).unwrap();
+    assert_eq!(get(&server, "/").head.status, 503);
+    assert_eq!(server.call(&["site", "list"]).unwrap(), json!([]));
+    build(&server, 2, &[]);
+    server.call(&["reload"]).unwrap();
+    assert_eq!(served(&server), 2);
 }

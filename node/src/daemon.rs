@@ -381,7 +381,8 @@ async fn build_node(
     let downloads = crate::shares::channel();
     let (trade, records, zones, roster) =
         start_trade(parts, &config, events, ipfs.as_ref(), &downloads, tasks).await?;
-    let backed = BackedContent::new(&config, net.local_peer_id(), &store, &pool, traffic.shaper())?;
+    let backing = pop_backup::internal::backing_settings(repo.path(), &config, &store);
+    let backed = BackedContent::new(&backing, net.local_peer_id(), &store, &pool, traffic.shaper())?;
     let retriever = build_retriever(blueprint, &trade, &upstream, backed.as_ref(), ipfs.as_ref());
     trade.start_popular_fetches(retriever.clone(), &config);
     let parts = NodeParts {

@@ -6,7 +6,7 @@
 pub(crate) mod advice;
 pub mod content_backup;
 mod foreign_records;
-mod read_only;
+pub(crate) mod read_only;
 mod records;
 mod shared_records;
 mod sync;

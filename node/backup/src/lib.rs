@@ -14,6 +14,7 @@ mod restore;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::backing_store::advice::BackingFacts;
+    pub use crate::backing_store::read_only::backing_settings;
     pub use crate::create::create_backup_with;
 }
 

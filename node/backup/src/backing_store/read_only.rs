@@ -1,13 +1,16 @@
 //! A backing store that is a backup: the node reads the roots that the backup file lists, and changes nothing.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use pop_backing_store::internal::expect_roots;
-use pop_backing_store::{BackingStore, Listing};
+use pop_backing_store::{BackingStore, BackingStoreUrl, Listing};
 use pop_config::Config;
+use pop_config::internal::{external_config_file, load_for_start};
 use pop_dag::Cid;
 use pop_store::internal::pin_as_damaged;
 use pop_store::{Batch, KeyValueError, KeyValueStore, Store};
+use pop_task::internal::check_answers;
 use serde_bytes::ByteBuf;
 
 use super::{BackedContent, records};
@@ -91,6 +94,33 @@ pub(crate) fn awaited_roots(config: &Config, store: &Store) -> Result<BTreeSet<C
     let recorded = records::load(&state)?;
     roots.retain(|root| !recorded.contains(root) && !store.is_withheld(root));
     Ok(roots)
+}
+
+/// Returns the settings for the backing store. A restore names its backup in `config.toml`. That also applies to a node with
+/// `--config` and without a backing store, until the content is back. Blocks the thread.
+pub fn backing_settings(repo: &Path, config: &Config, store: &Store) -> Config {
+    if config.backing_store.is_some() || external_config_file(repo).is_none() {
+        return config.clone();
+    }
+    let is_needed = |own: &Config| reads_backup(own) && lacks_content(own, store).unwrap_or(true);
+    let Some(own) = load_for_start(repo, None, &[]).ok().filter(is_needed) else { return config.clone() };
+    let folder = own.backing_store.as_ref().and_then(BackingStoreUrl::folder);
+    if folder.is_some_and(|folder| check_answers(folder).is_err()) || super::check(&own).is_err() {
+        tracing::error!(
+            ?folder,
+            "cannot read the content of the restored backup; the next start tries again"
+        );
+        return config.clone();
+    }
+    own
+}
+
+/// Returns whether a root of the backup file is still to come back, or is pinned without all its blocks.
+fn lacks_content(config: &Config, store: &Store) -> Result<bool, pop_store::Error> {
+    let restored = load_restored(&store.state())?;
+    let has_incomplete =
+        store.pinned_ref_metas()?.iter().any(|found| !found.complete && restored.contains(&found.root));
+    Ok(has_incomplete || !awaited_roots(config, store)?.is_empty())
 }
 
 fn reads_backup(config: &Config) -> bool {

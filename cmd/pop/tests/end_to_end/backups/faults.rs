@@ -279,3 +279,27 @@ fn a_restore_without_content_names_each_pin() {
         assert!(roots.iter().all(|root| text.contains(&format!("pin {root}"))), "{output:?}");
     }
 }
+
+#[test]
+fn a_node_with_its_own_config_file_reads_its_backup_until_the_content_is_back() {
+    for is_late in [false, true] {
+        let mut node = Node::new(&["--config", "pop.toml"]).unwrap();
+        fs::write(node.file("pop.toml"), "capacity = '1GiB'\n").unwrap();
+        node.start_daemon().unwrap();
+        node.publish_bytes("film", b"content").unwrap();
+        back_up(&node).unwrap();
+        lose_and_restore(&mut node).unwrap();
+        if is_late {
+            fs::rename(node.file("content"), node.file("away")).unwrap();
+            node.start_daemon().unwrap();
+            node.stop().unwrap();
+            fs::rename(node.file("away"), node.file("content")).unwrap();
+        }
+        node.start_daemon().unwrap();
+        wait_for_uploads(&node, 1);
+        assert_eq!(node.call(&["list"]).unwrap()[0]["complete"], true);
+        node.stop().unwrap();
+        node.start_daemon().unwrap();
+        assert!(node.call(&["store"]).unwrap()["backing_store"].is_null());
+    }
+}

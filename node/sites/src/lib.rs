@@ -22,6 +22,7 @@ mod confirmation;
 mod conflicts;
 mod denied_variants;
 mod deploy;
+mod expiry;
 mod fallback;
 mod file_removal;
 mod file_tree;

@@ -192,19 +192,6 @@ impl Sites {
         Ok(warnings)
     }
 
-    /// Removes a preview if it has expired. Returns how long one that has not will last. Cancel safe.
-    pub(crate) async fn expire(&self, host: &str) -> Result<Option<Duration>> {
-        let _lock = self.0.locks.lock(host).await;
-        let Some((_, expires)) = self.preview_details(host) else { return Ok(None) };
-        let left = expires.saturating_sub(unix_seconds());
-        if left == 0 && self.check_rights().is_ok() {
-            // Unlike a deletion, this spares a later deploy of another member.
-            self.0.parts.records.trim(&folder(host), 0).await.map_err(record_error)?;
-            tracing::info!(site = host, "preview expired");
-        }
-        Ok((left > 0).then(|| Duration::from_secs(left)))
-    }
-
     fn live_preview(&self, host: &str) -> Result<Version> {
         let current =
             self.load(host).current().filter(|current| current.expires.is_some_and(|at| at > unix_seconds()));

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
-use std::time::SystemTime;
+use std::time::{Instant, SystemTime};
 
 use parking_lot::RwLock;
 use pop_api_error::{ApiError, Result};
@@ -90,6 +90,8 @@ pub(crate) struct SiteState {
     pub(crate) leaks: HashMap<Cid, Option<String>>,
     /// Why the last attempt to store the current version has failed.
     pub(crate) failure: Option<ApiError>,
+    /// The expiry of a preview, and since when this process knows it.
+    pub(crate) known_expiry: Option<(u64, Instant)>,
     counters: Arc<HostCounters>,
     /// The last access entries, whose state outlasts a deploy.
     guard: Arc<AccessGuard>,
@@ -139,6 +141,7 @@ impl Sites {
         sites.publish_roots();
         sites.serve_members();
         sites.serve_barriers();
+        sites.serve_clock();
         sites
     }
 

@@ -49,3 +49,12 @@ fn the_removal_of_a_declared_site_on_another_member_lasts_until_its_directory_ch
     server.call(&["reload"]).unwrap();
     assert_eq!(served(&server), 2);
 }
+
+#[test]
+fn a_preview_is_deleted_after_its_lifetime_even_if_no_member_tells_the_time() {
+    let server = Node::start(&GATEWAY).unwrap();
+    join(&server, "home", &[]).stop().unwrap();
+    deploy(&server, 1);
+    server.call(&["site", "deploy", SITE, "dist", "--preview", "draft", "--expires", "3s"]).unwrap();
+    wait_for("deletion", TIMEOUT, || Ok(server.call(&["site", "list"])?[1].is_null().then_some(()))).unwrap();
+}

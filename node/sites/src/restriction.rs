@@ -1,14 +1,15 @@
 //! Encrypts the public versions of a site that has got a restriction, so that no CID leads to their files.
 
 use pop_api_error::Result;
-use pop_rpc::Reporter;
+use pop_rpc::{ErrorCode, Reporter};
 use pop_serving::internal::{BodyKey, PasswordHash};
 use pop_store::{Staging, Store};
 use pop_task::{Cancel, NameLock};
+use pop_trade::MemberLinks;
 
 use crate::access_records::has_restriction;
 use crate::deploy::{PackedBundle, Switch};
-use crate::history::{Bundle, Inheritance, Removal};
+use crate::history::{Bundle, Inheritance, Removal, Version};
 use crate::sealing::seal;
 use crate::sites::Sites;
 
@@ -116,7 +117,7 @@ impl Sites {
         Ok(self.switch(packed.lock, switch, progress).await?.warnings)
     }
 
-    /// Replaces the earlier versions that are stored, and removes the others.
+    /// Replaces the earlier versions that are stored, and removes the others. Fails at the end if it has left one for another member.
     async fn encrypt_earlier(
         &self,
         site: &str,
@@ -125,17 +126,21 @@ impl Sites {
     ) -> Result<()> {
         let mut lock = self.lock(site).await;
         let mut seen = self.seen(site);
+        let mut outcome = Ok(());
         for old in self.public_bundles(site) {
             let history = self.load(site);
             // A second copy of the current files would take the place of the oldest version.
             let mut copy = history.terms().filter(|_| history.public_source() == Some(old));
-            let is_stored = self
-                .with_store(move |store| Ok(store.ref_meta(&old.cid.0)?.is_some_and(|found| found.complete)))
-                .await?;
-            if copy.is_none()
-                && history.kept().contains(&old)
-                && (is_stored || self.pin(site, old).await.is_ok())
-            {
+            let kept = history.kept_versions().into_iter().find(|version| version.bundle == old);
+            let fetched = match kept.filter(|_| copy.is_none()) {
+                Some(version) => self.fetch_earlier(site, version, warnings).await,
+                None => Ok(false),
+            };
+            let Ok(is_stored) = fetched else {
+                outcome = fetched.map(drop);
+                continue;
+            };
+            if is_stored {
                 let packed = self.encrypt(lock, old, Some(PasswordHash::NO_PASSWORD), progress).await?;
                 lock = packed.lock;
                 warnings.extend(packed.evicted);
@@ -148,7 +153,28 @@ impl Sites {
             }
             self.record_removal(site, &Removal::Root(old.root), &mut seen).await?;
         }
-        Ok(())
+        outcome
+    }
+
+    /// Fetches an earlier version unless it is stored, and returns whether this node has it now. Fails if a member may have
+    /// it, but it does not fit or does not arrive.
+    async fn fetch_earlier(&self, site: &str, version: Version, warnings: &mut Vec<String>) -> Result<bool> {
+        let Version { number, bundle, .. } = version;
+        let found = self.with_store(move |store| Ok(store.ref_meta(&bundle.cid.0)?)).await?;
+        if found.is_some_and(|found| found.complete) {
+            return Ok(true);
+        }
+        let Err(mut error) = self.pin(site, bundle).await else { return Ok(true) };
+        let has_members = self.0.parts.members.as_ref().is_some_and(MemberLinks::has_members);
+        if error.0.code == ErrorCode::NotFound || !has_members {
+            warnings
+                .push(format!("removed version {number} of {site}, because this node cannot get its files"));
+            return Ok(false);
+        }
+        error.0.message = format!("cannot encrypt version {number}: {}", error.0.message);
+        Err(error.with_hint(format!(
+            "run the command on a member that stores this version, or after `pop site rm {site} {number}`"
+        )))
     }
 
     /// Returns one bundle for each public root in a history, the newest first.

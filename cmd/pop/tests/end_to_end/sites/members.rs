@@ -2,10 +2,12 @@
 
 use std::fs;
 
-use pop_testkit::{Node, wait_for};
+use pop_testkit::{Node, random_bytes, wait_for};
 use serde_json::json;
 
+use super::durability::start_cluster;
 use super::{GATEWAY, SITE, build, deploy, get, served};
+use crate::MIB;
 use crate::daemon::TIMEOUT;
 use crate::members::{join, wait_for_members};
 
@@ -57,4 +59,24 @@ fn a_preview_is_deleted_after_its_lifetime_even_if_no_member_tells_the_time() {
     deploy(&server, 1);
     server.call(&["site", "deploy", SITE, "dist", "--preview", "draft", "--expires", "3s"]).unwrap();
     wait_for("deletion", TIMEOUT, || Ok(server.call(&["site", "list"])?[1].is_null().then_some(()))).unwrap();
+}
+
+/// Deploys a version that does not fit into 16 MiB.
+fn deploy_large(node: &Node, version: u32) {
+    build(node, version, &[]);
+    fs::write(node.file("dist/film.bin"), random_bytes(17 * MIB, 1)).unwrap();
+    node.call(&["site", "deploy", SITE, "dist"]).unwrap();
+}
+
+#[test]
+fn a_login_on_a_small_member_keeps_the_versions_that_another_stores() {
+    let (_folder, members) = start_cluster(&[["--capacity", "1GiB"], ["--capacity", "16MiB"]]);
+    deploy_large(&members[0], 2);
+    deploy(&members[0], 3);
+    let login = ["access", "add", SITE, "/*", "--login"];
+    let failure = members[1].call(&login).unwrap_err().json.to_string();
+    assert!(failure.contains("cannot encrypt version 2"), "{failure}");
+    assert_eq!(get(&members[0], "/").head.status, 401);
+    members[0].call(&login).unwrap();
+    members[0].call(&["site", "rollback", SITE, "2"]).unwrap();
 }

@@ -110,6 +110,13 @@ pub(crate) struct LeakedFile {
     pub(crate) cid: CidText,
 }
 
+/// An earlier bundle that a member serves because it cannot get the current one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Substitute {
+    pub(crate) missing: CidText,
+    pub(crate) stored: CidText,
+}
+
 /// The versions of a site at one moment.
 #[derive(Debug, Default)]
 pub(crate) struct History {
@@ -242,6 +249,33 @@ impl History {
     /// Returns the last version that the restrictions permit.
     pub(crate) fn current(&self) -> Option<Version> {
         self.listed().rfind(|version| !self.blocked.contains(&version.number)).copied()
+    }
+
+    /// Returns the versions that may be served instead of the current one, the newest first: those whose files no later
+    /// change has withdrawn or given other terms.
+    pub(crate) fn substitutes(&self) -> Vec<Version> {
+        let Some(mut newer) = self.current() else { return Vec::new() };
+        let mut found = Vec::new();
+        for older in self.kept_versions().into_iter().skip(1) {
+            let is_open = newer.fallback == Some(older.bundle.root) && newer.rollback_to.is_none();
+            let has_same_terms = older.bundle.access() == newer.bundle.access()
+                && older.bundle.password == newer.bundle.password;
+            if !is_open || !has_same_terms || self.blocked.contains(&older.number) {
+                break;
+            }
+            found.push(Version { fallback: None, ..older });
+            newer = older;
+        }
+        found
+    }
+
+    /// Returns the version of a substitute that still applies, or else the current one.
+    pub(crate) fn to_serve(&self, substitute: Option<Substitute>) -> Option<Version> {
+        let current = self.current()?;
+        let Some(chosen) = substitute.filter(|chosen| chosen.missing == current.bundle.cid) else {
+            return Some(current);
+        };
+        self.substitutes().into_iter().find(|version| version.bundle.cid == chosen.stored).or(Some(current))
     }
 
     /// Returns the current version for a command that builds on it.
@@ -474,6 +508,24 @@ mod tests {
             assert_eq!(next.map(|next| next.fallback), fallback, "{files} {no_fallback}");
         }
         assert_eq!(deployed([1]).next(bundle(1), true, 0), None);
+    }
+
+    #[test]
+    fn no_substitute_undoes_a_withdrawal_a_rollback_or_a_protection() {
+        let next = deployed([1, 2]).next(bundle(3), false, 0).unwrap();
+        let signed = Bundle { key: Some(BodyKey::random()), ..bundle(3) };
+        for (version, expected) in [
+            (next, 1),
+            (Version { fallback: None, ..next }, 3),
+            (Version { rollback_to: Some(1), ..next }, 3),
+            (Version { bundle: signed, ..next }, 3),
+            (Version { bundle: bundle(4), ..next }, 3),
+        ] {
+            let mut history = deployed([1, 2]);
+            history.push(version);
+            let substitute = Substitute { missing: bundle(3).cid, stored: bundle(1).cid };
+            assert_eq!(history.to_serve(Some(substitute)).unwrap().number, expected, "{version:?}");
+        }
     }
 
     #[test]

@@ -61,6 +61,7 @@ mod server_folders;
 mod server_signs;
 mod site_removal;
 mod sites;
+mod substitute;
 mod summary;
 mod symlinks;
 mod terms;

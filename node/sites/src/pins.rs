@@ -266,6 +266,10 @@ impl Sites {
                 outcome = outcome.and(if at == 0 {
                     let pinned = self.pin_with_room(&site, bundle).await.map(drop);
                     self.0.states.write().entry(site.clone()).or_default().failure = pinned.clone().err();
+                    // The first attempt can fail only because a member is just connecting.
+                    if pinned.is_ok() || pause > RETRY[0] {
+                        self.update_substitute(&site, bundle, pinned.as_ref().err()).await;
+                    }
                     pinned
                 } else {
                     self.pin_earlier(&site, bundle).await

@@ -28,7 +28,7 @@ use crate::access_records::{has_restriction, is_opened, read_entries};
 use crate::announced::AnnouncedBundle;
 use crate::bundle;
 use crate::folder_state::Folders;
-use crate::history::{Bundle, FOLDER, History, Version, folder, seen, site_of};
+use crate::history::{Bundle, FOLDER, History, Substitute, Version, folder, seen, site_of};
 use crate::seen::Seen;
 
 /// Maximum number of archives that are received at the same time. Each occupies a thread while its client sends.
@@ -92,6 +92,7 @@ pub(crate) struct SiteState {
     pub(crate) failure: Option<ApiError>,
     /// The expiry of a preview, and since when this process knows it.
     pub(crate) known_expiry: Option<(u64, Instant)>,
+    pub(crate) substitute: Option<Substitute>,
     counters: Arc<HostCounters>,
     /// The last access entries, whose state outlasts a deploy.
     guard: Arc<AccessGuard>,
@@ -233,7 +234,7 @@ impl Sites {
         // The lock comes first, so that a history which a record has just outdated is not kept.
         let mut states = self.0.states.write();
         let history = self.load(site);
-        let current = history.current()?;
+        let current = history.to_serve(states.get(site).and_then(|state| state.substitute))?;
         let mut version = current.to_served();
         let Bundle { key, password, .. } = current.bundle;
         let expires = current.expires;

@@ -5,7 +5,7 @@ use std::fs;
 use pop_testkit::{Node, random_bytes, wait_for};
 use serde_json::json;
 
-use super::durability::start_cluster;
+use super::durability::{connect, start_cluster};
 use super::{GATEWAY, SITE, build, deploy, get, served};
 use crate::MIB;
 use crate::daemon::TIMEOUT;
@@ -79,4 +79,23 @@ fn a_login_on_a_small_member_keeps_the_versions_that_another_stores() {
     assert_eq!(get(&members[0], "/").head.status, 401);
     members[0].call(&login).unwrap();
     members[0].call(&["site", "rollback", SITE, "2"]).unwrap();
+}
+
+#[test]
+fn a_member_serves_its_last_whole_version_until_it_can_get_the_current_one() {
+    let (_folder, mut members) = start_cluster(&["1GiB", "16MiB", "1GiB"].map(|size| ["--capacity", size]));
+    members[2].stop().unwrap();
+    deploy_large(&members[0], 2);
+    members[0].stop().unwrap();
+    members[2].start_daemon().unwrap();
+    connect(&members[2], &members[1..2]);
+    let wait_for_page = |node: &Node, page: &str| {
+        let is_known = || node.call(&["site", "list"]).unwrap()[0]["version"] == 2;
+        wait_for("page", TIMEOUT, || Ok((is_known() && get(node, "/").text() == page).then_some(())))
+            .unwrap();
+    };
+    wait_for_page(&members[2], "1");
+    members[0].start_daemon().unwrap();
+    connect(&members[0], &members[1..]);
+    wait_for_page(&members[2], "2");
 }

@@ -99,3 +99,10 @@ fn a_member_serves_its_last_whole_version_until_it_can_get_the_current_one() {
     connect(&members[0], &members[1..]);
     wait_for_page(&members[2], "2");
 }
+
+#[test]
+fn a_member_without_a_gateway_names_the_url_at_its_server() {
+    let server = Node::start(&GATEWAY).unwrap();
+    let home = join(&server, "home", &[]);
+    assert_eq!(deploy(&home, 1)["url"], format!("http://{SITE}:{}/", server.gateway().unwrap().port()));
+}

@@ -1,8 +1,9 @@
 //! Indexes of Python packages: the Simple Repository API, as HTML (PEP 503) and as JSON (PEP 691).
 
 use http::{HeaderMap, HeaderValue, header};
+use pop_config::{MirrorKind, ZonePolicy};
 
-use super::{Class, Kind, Resource, is_hex, is_name, text};
+use super::{Class, Kind, Mirror, Resource, is_hex, is_name, text};
 
 pub(crate) const JSON_FIRST: &str =
     "application/vnd.pypi.simple.v1+json, application/vnd.pypi.simple.v1+html;q=0.2, text/html;q=0.01";
@@ -94,6 +95,13 @@ pub(super) fn is_package(path: &str) -> bool {
 /// Returns whether a package could be built again under the same path, because that has no digest.
 pub(crate) fn can_change(path: &str) -> bool {
     !path.split('/').any(|folder| folder.len() >= MIN_DIGEST && is_hex(folder, folder.len()))
+}
+
+/// Returns whether the refusal of its project ends a stored package. For a public one, the mirror must recognize a firewall.
+pub(crate) fn ends_with_project(policy: &ZonePolicy, mirror: &Mirror, target: &str) -> bool {
+    policy.kind == Some(MirrorKind::Pypi)
+        && can_change(mirror.path(target))
+        && (policy.stale_if_refused || mirror.is_private(target))
 }
 
 /// Returns whether a link leads to a package of the project whose page has this path.

@@ -34,7 +34,6 @@ async fn a_stored_package_outlasts_every_answer_that_is_no_file() {
         for headers in ["content-type: application/json", "content-type: text/html | etag: \"2\""] {
             age(&index.node);
             index.on("/", status, headers, "notice");
-            index.on("/simple/", 200, "", "");
             assert!(index.ask("GET /p/a-1.whl").await.is(200, b"wheel"), "{status} {headers}");
         }
     }
@@ -92,7 +91,7 @@ async fn a_stored_package_ends_with_the_refusal_of_its_project() {
     std::fs::write(&login, "user:secret").unwrap();
     let private = format!(r#", "origin_login_file": {:?}, "private_repositories": ["a"]"#, login.path());
     for (options, tag, is_kept) in [
-        ("", "etag: \"1\"", false),
+        ("", "etag: \"1\"", true),
         (r#", "stale_if_refused": true"#, "etag: \"1\"", true),
         (private.as_str(), "etag: \"1\"", false),
         (private.as_str(), "", false),
@@ -157,5 +156,19 @@ async fn all_spellings_of_a_version_share_one_package() {
             assert_eq!(index.ask(&format!("GET /a-{version}.whl")).await.text(), "wheel");
         }
         assert_eq!(index.heads.lock().len(), 1, "{first}");
+    }
+}
+
+#[tokio::test]
+async fn a_public_package_ends_if_its_project_alone_is_refused() {
+    let index = Scripted::start(&format!(r#"{PYPI}, "stale_if_refused": true"#), "").await;
+    index.on("/", 200, "etag: \"1\"", "wheel");
+    for line in ["GET /simple/b/", "GET /a-1.whl"] {
+        index.ask(line).await;
+    }
+    for (refused, expected) in [("/a-1.whl", 200), ("/simple/a/", 403)] {
+        index.on(refused, 403, "", "");
+        age(&index.node);
+        assert_eq!(index.ask("GET /a-1.whl").await.status, expected);
     }
 }

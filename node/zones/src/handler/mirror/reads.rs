@@ -108,10 +108,9 @@ impl MirrorReads<'_> {
         (!is_pinned).then_some(refused)
     }
 
-    /// Returns the page of the project of a Python package whose path has no digest.
+    /// Returns the page of the project of a Python package, if its refusal ends that.
     fn project_page(&self, target: &str) -> Option<String> {
-        let is_name = self.handler.zone.policy.kind == Some(MirrorKind::Pypi)
-            && pypi::can_change(self.mirror.path(target));
+        let is_name = pypi::ends_with_project(&self.handler.zone.policy, self.mirror, target);
         let project = self.mirror.repository(target).filter(|_| is_name)?;
         Some(self.target(&format!("simple/{project}/")))
     }

@@ -75,7 +75,7 @@ impl MirrorRead<'_> {
     }
 
     /// Returns 200 if the page of its project lists the file. The login could also read the other indexes of the host.
-    /// Notes a refusal of the page.
+    /// Notes a refusal of the page that applies to the file.
     async fn find_in_page(&mut self) -> Result<StatusCode, NoResponse> {
         let Some(project) = self.mirror.repository(self.target) else { return Ok(StatusCode::NOT_FOUND) };
         let path = format!("simple/{project}/");
@@ -85,7 +85,8 @@ impl MirrorRead<'_> {
         request.headers.insert(header::ACCEPT, HeaderValue::from_static(pypi::JSON_FIRST));
         let read = MirrorRead { request, target: &target, path: &path, known: None, renamed: None, ..*self };
         let page = read.index().await?;
-        self.refused = Refused::of(page.headers());
+        let can_end = pypi::ends_with_project(&self.request.zone.policy, self.mirror, self.target);
+        self.refused = Refused::of(page.headers()).filter(|_| can_end);
         if page.status() != StatusCode::OK {
             return Ok(page.status());
         }

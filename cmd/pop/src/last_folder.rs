@@ -7,10 +7,12 @@ use std::io;
 use std::path::Path;
 
 use pop_platform::internal::write_private_file;
+use pop_rpc::CidText;
 
 use crate::blocking::run_blocking;
 
-/// The folder of the repo with a file for each name: the fingerprint of the last `serve`, then that of a later deploy.
+/// The folder of the repo with a file for each name: a line with the fingerprint and the root of the last `serve`, then one
+/// with the fingerprint of a later deploy.
 const FOLDER: &str = "served";
 
 /// The names, sizes and times of the files of a folder.
@@ -26,8 +28,14 @@ impl Fingerprint {
 
     /// Returns whether it is saved for a name.
     pub(crate) fn is_saved(&self, repo: &Path, name: &str) -> bool {
-        fs::read_to_string(repo.join(FOLDER).join(name))
-            .is_ok_and(|saved| saved.lines().any(|line| line == self.0))
+        fs::read_to_string(repo.join(FOLDER).join(name)).is_ok_and(|saved| {
+            saved.lines().any(|line| line == self.0 || line.split(' ').next() == Some(self.0.as_str()))
+        })
+    }
+
+    /// Adds the root that the deploy of these files has made.
+    pub(crate) fn with_root(&self, root: &CidText) -> Self {
+        Self(format!("{} {}", self.0, root.0))
     }
 
     /// Saves it beside that of the last `serve`, whose folder may be another one.

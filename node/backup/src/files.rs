@@ -16,8 +16,17 @@ use serde_bytes::ByteBuf;
 use super::{BackupContent, RestoreError};
 
 /// The files and folders of a repo that are in its backup.
-const INCLUDED: [&str; 8] =
-    ["identity.key", "config.toml", "chain.token", "rpc.token", "peers", "keystore", "acme", RESTORED];
+const INCLUDED: [&str; 9] = [
+    "identity.key",
+    "config.toml",
+    "chain.token",
+    "rpc.token",
+    "peers",
+    "keystore",
+    "acme",
+    "served",
+    RESTORED,
+];
 /// Those that are backed up in another form, or that only a running node needs.
 const EXCLUDED: [&str; 32] = [
     "protected-sites",

@@ -367,7 +367,13 @@ async fn deploy(
 ) -> Result<(), Error> {
     let name = &named.name;
     let fingerprint = Fingerprint::of(folder).await;
-    let is_unchanged = fingerprint.as_ref().is_some_and(|found| found.is_saved(&context.repo, name));
+    let sites = client.site_list(NoParams {}).await?;
+    // After a restore without content, the folder has the files of the version that it has made.
+    let lost = sites.iter().find(|entry| entry.site == *name && !entry.stored);
+    let is_unchanged = fingerprint.as_ref().is_some_and(|found| {
+        found.is_saved(&context.repo, name)
+            && !lost.is_some_and(|entry| found.with_root(&entry.root).is_saved(&context.repo, name))
+    });
     if matches!(replaced, Replaced::Application { .. }) {
         quiet::remove(name, context).await?;
     } else if redeploy == Redeploy::IfChanged && is_unchanged {
@@ -390,7 +396,9 @@ async fn deploy(
         }
     }
     let change = deployed?;
-    if let Some(Err(error)) = fingerprint.map(|found| found.save(&context.repo, name)) {
+    if let Some(Err(error)) =
+        fingerprint.map(|found| found.with_root(&change.current.root).save(&context.repo, name))
+    {
         print_warning(
             &format!("cannot record this deploy, so the next start repeats it: {error}"),
             context.output,

@@ -311,3 +311,27 @@ fn a_zone_for_a_part_of_the_host_stays_beside_the_folder() {
     assert_eq!(get(&served, "/").text(), "page");
     assert_eq!(get(&served, "/api/a").head.status, 502);
 }
+
+#[test]
+fn a_start_after_a_restore_supplies_lost_files_but_no_removed_one() {
+    let user = Node::new(&[]).unwrap();
+    fs::write(write_page(&user, "page").join("leak.txt"), "secret").unwrap();
+    fs::write(user.file("passphrase"), "secret").unwrap();
+    fs::create_dir(user.file("content")).unwrap();
+    let start = || Foreground::start(&user, &["a.localhost", "my site"]);
+    let restore = |serve: Foreground, args: &[&str]| {
+        user.call(&[&["backup", "--passphrase-file", "passphrase"], args].concat()).unwrap();
+        serve.interrupt();
+        fs::remove_dir_all(user.repo()).unwrap();
+        let restored = user.call(&[&["restore", "--passphrase-file", "passphrase"], args].concat()).unwrap();
+        // A backup knows each file that `serve` writes.
+        assert!(!restored["notes"].to_string().contains("in the repo"), "{restored}");
+        start()
+    };
+    let serve = restore(start(), &["first"]);
+    assert_eq!(get(&serve.result, "/").text(), "page");
+    user.call(&["site", "rm", "a.localhost", "--file", "leak.txt"]).unwrap();
+    let serve = restore(serve, &["second", "--content", "content"]);
+    assert_eq!(get(&serve.result, "/").text(), "page");
+    assert_eq!(get(&serve.result, "/leak.txt").head.status, 404);
+}

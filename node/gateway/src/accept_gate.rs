@@ -146,6 +146,13 @@ impl AcceptGate {
         self.lock().values_mut().filter_map(check).min()
     }
 
+    /// Returns whether a request that [`Self::check_requests`] had seen at `seen` is still in progress.
+    pub(crate) fn has_request_from(&self, seen: Instant) -> bool {
+        self.lock()
+            .values()
+            .any(|listed| listed.last_request <= seen && listed.connection.is_busy(listed.accepted.elapsed()))
+    }
+
     fn take_moved_client(&self, listener: &TcpListener) -> Option<std::net::TcpStream> {
         let mut streams = self.moved_clients.lock().unwrap_or_else(PoisonError::into_inner);
         let port = |address: io::Result<SocketAddr>| address.ok().map(|address| address.port());

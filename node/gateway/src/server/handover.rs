@@ -160,6 +160,8 @@ pub fn hand_over<'a>(
         // The age of the running requests must count from here, or they would seem young after a long `other_work`.
         gate.check_requests(Instant::now().into_std());
         other_work.await;
+        let first_attempt = Instant::now().into_std();
+        gate.check_requests(first_attempt);
         let since = began.elapsed();
         let mut phase = if gate.has_connections() || others.is_active() {
             Phase::Notice { since }
@@ -169,7 +171,14 @@ pub fn hand_over<'a>(
         while phase != Phase::Done {
             phase.apply(gate, others);
             tokio::time::sleep(TICK).await;
-            phase = phase.next(began.elapsed(), drain, RequestAges::check(gate, others));
+            let ages = RequestAges::check(gate, others);
+            // Each attempt closes connections, so none begins while a request that has outlasted the first one runs.
+            let is_held_up = matches!(phase, Phase::Serving { .. })
+                && began.elapsed() < drain
+                && gate.has_request_from(first_attempt);
+            if !is_held_up {
+                phase = phase.next(began.elapsed(), drain, ages);
+            }
         }
         resume.gate.take();
     };
@@ -305,6 +314,24 @@ mod tests {
             .await;
         assert_eq!(request.began.elapsed().as_secs(), 4);
         assert!(request.is_paused.load(Ordering::Relaxed));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_request_causes_one_attempt_until_the_drain_time() {
+        let metrics = GatewayMetrics::new();
+        let stats = std::sync::Arc::new(ConnectionStats::default());
+        let _listed = metrics.gate().register(stats.clone());
+        stats.start_request(false);
+        let member = MemberRequest::begin();
+        let drain = Duration::from_secs(30);
+        let mut search =
+            hand_over(Some(&metrics), &member, member.began, drain, std::future::ready(()).boxed());
+        for _ in 0..18 {
+            assert!(tokio::time::timeout(RETRY, &mut search).await.is_err());
+            assert!(!metrics.gate().is_closing());
+        }
+        search.await;
+        assert!(member.began.elapsed() < drain + RETRY);
     }
 
     #[test]

@@ -167,10 +167,15 @@ pub fn set_in_file(path: &Path, key: &str, text: &str) -> Result<(), WriteError>
 /// Removes one key from the configuration file, and returns its default.
 ///
 /// # Errors
-/// The key is unknown, or the file cannot be read or written.
+/// The key is neither known nor in the file, or the file cannot be read or written.
 pub fn unset_in_file(path: &Path, key: &str) -> Result<&'static str, WriteError> {
-    let row = find_file_setting(key)?;
     LockedConfigFile::lock(path)?.edit(|document| {
+        let row = find_file_setting(key);
+        if row.is_err() && document.contains_value(key) {
+            remove_key(document, key);
+            return Ok("");
+        }
+        let row = row?;
         if row.key == tables::KEY {
             tables::write(document, &ZonePolicies::default());
         } else {

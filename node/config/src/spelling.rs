@@ -170,6 +170,16 @@ mod tests {
     }
 
     #[test]
+    fn a_mistyped_key_can_be_unset_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("config.toml");
+        std::fs::write(&path, "capcity = '1GiB'\n").unwrap();
+        unset_in_file(&path, "capcity").unwrap();
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), "");
+        assert!(unset_in_file(&path, "capcity").is_err());
+    }
+
+    #[test]
     fn only_switches_take_toml_booleans() {
         for (key, flag, expected) in [
             ("upnp", false, Some("off")),

@@ -166,6 +166,14 @@ impl Setting for Option<PathBuf> {
     const VALUE_NAME: &str = "FILE";
     const IS_PATH: bool = true;
 
+    fn unit_warning(text: &str) -> Option<String> {
+        ["off", "false", "no", "none"].contains(&text).then(|| {
+            format!(
+                "{text:?} is read as the name of a file; write \"\" for no file, or \"./{text}\" for that one"
+            )
+        })
+    }
+
     /// Keeps `-`, which means standard output.
     fn resolve_path(&mut self, folder: &Path) {
         *self = self.take().map(|path| if path.as_os_str() == "-" { path } else { folder.join(path) });

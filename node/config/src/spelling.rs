@@ -180,6 +180,12 @@ mod tests {
     }
 
     #[test]
+    fn off_as_a_path_gets_a_warning() {
+        let row = crate::SETTINGS.iter().find(|row| row.key == "access_log").unwrap();
+        assert_eq!(["off", "./off", ""].map(|text| row.warning(text).is_some()), [true, false, false]);
+    }
+
+    #[test]
     fn only_switches_take_toml_booleans() {
         for (key, flag, expected) in [
             ("upnp", false, Some("off")),

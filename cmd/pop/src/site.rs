@@ -5,7 +5,7 @@ mod deploy;
 use std::path::Path;
 
 use clap::{Args, Subcommand};
-use pop_rpc::internal::{NO_GATEWAY, delivery_warnings, unconfirmed_warning};
+use pop_rpc::internal::{NO_GATEWAY, unconfirmed_warning};
 use pop_rpc::{
     Client, Error, ErrorCode, Extended, NoParams, SiteAccess, SiteAdoptParams, SiteAliasParams, SiteChange,
     SiteDetails, SiteEntry, SiteFileParams, SiteFileRemoval, SiteParams, SitePromoteParams,
@@ -123,9 +123,9 @@ pub(crate) async fn run(command: SiteCommand, context: &Context) -> Result<(), E
         SiteCommand::Rollback(args) => {
             show_change(&client, &args.roll_back(&client, output).await?, output).await
         }
-        SiteCommand::List => show_versions(&client.site_list_with(NoParams {}).await?, output),
+        SiteCommand::List => show_versions(&client, &client.site_list_with(NoParams {}).await?, output).await,
         SiteCommand::History { site } => {
-            show_versions(&client.site_history_with(SiteParams { site }).await?, output);
+            show_versions(&client, &client.site_history_with(SiteParams { site }).await?, output).await;
         }
         SiteCommand::Adopt { sites } => {
             let mut params = SiteAdoptParams::default();
@@ -135,7 +135,9 @@ pub(crate) async fn run(command: SiteCommand, context: &Context) -> Result<(), E
                 format!("adopted {} with version {}", change.current.site, change.current.version)
             };
             output.show(&changes, |changes| changes.iter().map(line).collect::<Vec<_>>().join("\n"));
-            changes.iter().for_each(|change| show_warnings(change, output));
+            for change in &changes {
+                show_warnings(&client, change, output).await;
+            }
         }
         SiteCommand::Rm { site, file: Some(file), .. } => {
             let removal = client.site_rm_file(SiteFileParams::new(site, file)).await?;
@@ -144,7 +146,7 @@ pub(crate) async fn run(command: SiteCommand, context: &Context) -> Result<(), E
         SiteCommand::Rm { site, version: Some(version), file: None, .. } => {
             let change = client.site_rm_version(SiteVersionParams::new(site, version)).await?;
             output.show(&change, |change| format!("removed version {version} of {}", change.current.site));
-            show_warnings(&change, output);
+            show_warnings(&client, &change, output).await;
         }
         SiteCommand::Rm { site, version: None, file: None, preview } => {
             let site = match preview {
@@ -242,15 +244,27 @@ async fn show_change(client: &Client, change: &SiteChange, output: Output) {
         rows.extend((!change.confirmed.is_empty()).then(|| ("also on", change.confirmed.join(", "))));
         fields(&rows)
     });
-    show_warnings(change, output);
+    show_warnings(client, change, output).await;
 }
 
 /// Prints what the owner should know about a change.
-fn show_warnings(change: &SiteChange, output: Output) {
+async fn show_warnings(client: &Client, change: &SiteChange, output: Output) {
     if !output.json {
         change.warnings.iter().for_each(|warning| print_warning(warning, output));
     }
-    delivery_warnings(change).iter().for_each(|warning| print_warning(warning, output));
+    warn_of_missing(&change.missing, output);
+    if change.current.url.is_none() {
+        warn_unless_member_serves(client, output).await;
+    }
+}
+
+/// Warns that this node has no gateway, unless a member of its cluster has one.
+async fn warn_unless_member_serves(client: &Client, output: Output) {
+    let cluster = client.cluster_with(NoParams {}).await.map(|status| status.options).unwrap_or_default();
+    let members = cluster.roster.filter(|_| cluster.removed.is_none()).unwrap_or_default();
+    if !members.iter().any(|member| member.gateway) {
+        print_warning(NO_GATEWAY, output);
+    }
 }
 
 /// Prints the versions from which a file was removed, and where its bytes remain.
@@ -272,7 +286,7 @@ fn show_file_removal(removal: &SiteFileRemoval, output: Output) {
 }
 
 /// Prints versions as a table.
-fn show_versions(entries: &[Extended<SiteEntry, SiteDetails>], output: Output) {
+async fn show_versions(client: &Client, entries: &[Extended<SiteEntry, SiteDetails>], output: Output) {
     let has_counts = entries.iter().any(|entry| entry.options.counts.is_some());
     let counted = ["requests", "hits", "saved"].into_iter().filter(|_| has_counts);
     let names: Vec<_> = ["site", "version", "deployed", "size", "stored", "root"]
@@ -305,7 +319,7 @@ fn show_versions(entries: &[Extended<SiteEntry, SiteDetails>], output: Output) {
         }
     });
     if entries.iter().any(|entry| entry.params.url.is_none()) {
-        print_warning(NO_GATEWAY, output);
+        warn_unless_member_serves(client, output).await;
     }
 }
 

@@ -211,7 +211,7 @@ pub(super) fn with_urls(node: &NodeState, entries: Vec<SiteEntry>) -> Vec<SiteEn
     entries.into_iter().map(|entry| with_url(node, entry)).collect()
 }
 
-/// Adds the URL of its site to a version, if the node or another member has a gateway.
+/// Adds the URL of its site to a version, if the node has a gateway.
 fn with_url(node: &NodeState, entry: SiteEntry) -> SiteEntry {
     let url = node.gateway.get().and_then(|urls| {
         let (scheme, authority) = urls.https.as_ref().unwrap_or(&urls.http).split_once("://")?;
@@ -219,17 +219,5 @@ fn with_url(node: &NodeState, entry: SiteEntry) -> SiteEntry {
         let port = port.filter(|port| (scheme, *port) != ("http", 80)).map(|port| format!(":{port}"));
         Some(format!("{scheme}://{}{}/", entry.site, port.unwrap_or_default()))
     });
-    let url = url.or_else(|| url_at_member(node, &entry.site));
     SiteEntry { url, ..entry }
-}
-
-/// Returns the URL of a site at the gateway of another member, with HTTPS if one has it.
-fn url_at_member(node: &NodeState, site: &str) -> Option<String> {
-    let mut members = node.roster.members();
-    members.retain(|member| !member.is_own);
-    if members.iter().any(|member| member.profile.has_https) {
-        return Some(format!("https://{site}/"));
-    }
-    let port = members.iter().filter_map(|member| member.profile.http_port).min()?;
-    Some(if port == 80 { format!("http://{site}/") } else { format!("http://{site}:{port}/") })
 }

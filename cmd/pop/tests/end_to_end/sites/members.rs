@@ -101,8 +101,13 @@ fn a_member_serves_its_last_whole_version_until_it_can_get_the_current_one() {
 }
 
 #[test]
-fn a_member_without_a_gateway_names_the_url_at_its_server() {
-    let server = Node::start(&GATEWAY).unwrap();
-    let home = join(&server, "home", &[]);
-    assert_eq!(deploy(&home, 1)["url"], format!("http://{SITE}:{}/", server.gateway().unwrap().port()));
+fn a_deploy_advises_a_gateway_only_if_no_member_has_one() {
+    for flags in [&GATEWAY[..], &[]] {
+        let server = Node::start(flags).unwrap();
+        let home = join(&server, "home", &[]);
+        build(&home, 1, &[]);
+        let output = home.command(&["site", "deploy", SITE, "dist"]).output().unwrap();
+        let has_warning = String::from_utf8_lossy(&output.stderr).contains("no gateway");
+        assert_eq!((output.status.success(), has_warning), (true, flags.is_empty()), "{output:?}");
+    }
 }

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use pop_node::internal::Visitor;
-use pop_rpc::{Client, Error, ErrorCode, NoParams, ZoneEntry};
+use pop_rpc::{AccessList, Client, Error, ErrorCode, NoParams, ZoneEntry};
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
@@ -65,9 +65,25 @@ pub(super) fn has_whole_host(zone: &ZoneEntry, host: &str) -> bool {
 /// Fails if another member has published a zone with this name.
 pub(super) async fn check_not_held(client: &Client, name: &str) -> Result<(), Error> {
     let zones = client.zone_list(NoParams {}).await?;
-    match zones.iter().find(|zone| has_whole_host(zone, name) && !zone.holders.is_empty()) {
-        Some(zone) => Err(taken(name, &zone.holders.join(" and "))),
-        None => Ok(()),
+    let holder = match zones.iter().find(|zone| has_whole_host(zone, name)) {
+        Some(zone) if zone.holders.is_empty() => return Ok(()),
+        Some(zone) => zone.holders.join(" and "),
+        // A node without a gateway lists only its own zones.
+        None if access_list(client).await?.published.contains_key(name) => {
+            "another member, which `pop zone list` names on a server".to_owned()
+        }
+        None => return Ok(()),
+    };
+    Err(taken(name, &holder).with_hint(format!(
+        "choose another name, or first run `pop zone rm {name}` there; if that member no longer exists, use `pop cluster remove`"
+    )))
+}
+
+/// Returns the access entries that the node applies or knows. A daemon of an earlier release has none.
+pub(super) async fn access_list(client: &Client) -> Result<AccessList, Error> {
+    match client.access_list(pop_rpc::AccessListParams::default()).await {
+        Err(error) if crate::released::is_unknown_call(&error) => Ok(AccessList::default()),
+        listed => listed,
     }
 }
 

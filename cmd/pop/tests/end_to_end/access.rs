@@ -2,6 +2,7 @@
 
 mod changes;
 mod members;
+mod moves;
 mod sequences;
 mod sites;
 mod zones;

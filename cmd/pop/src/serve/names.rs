@@ -79,8 +79,24 @@ pub(super) async fn check_not_held(client: &Client, name: &str) -> Result<(), Er
     )))
 }
 
+/// Returns whether the running zone of a name has access entries, or other options than the `plain` ones. The cluster can apply
+/// some that the settings lack.
+pub(super) async fn has_conditions(
+    client: &Client,
+    name: &str,
+    zones: &[ZoneEntry],
+    plain: &str,
+) -> Result<bool, Error> {
+    let is_for_other_zone = |path: &str| {
+        zones.iter().any(|zone| zone.zone == name && zone.path != "/" && path.starts_with(&zone.path))
+    };
+    let entries = access_list(client).await?.entries;
+    Ok(entries.iter().any(|entry| entry.host == name && !is_for_other_zone(&entry.path))
+        || zones.iter().any(|zone| has_whole_host(zone, name) && zone.options != plain))
+}
+
 /// Returns the access entries that the node applies or knows. A daemon of an earlier release has none.
-pub(super) async fn access_list(client: &Client) -> Result<AccessList, Error> {
+async fn access_list(client: &Client) -> Result<AccessList, Error> {
     match client.access_list(pop_rpc::AccessListParams::default()).await {
         Err(error) if crate::released::is_unknown_call(&error) => Ok(AccessList::default()),
         listed => listed,

@@ -343,6 +343,9 @@ async fn find_replaced(client: &Client, named: &Named, context: &Context) -> Res
             plain.cluster = policy.cluster;
             let is_plain = |zone: &&Zone| zone.label() == *name && !zone.is_shared() && policy == plain;
             match config.zones.iter().find(is_plain) {
+                Some(_) if names::has_conditions(client, name, &zones, &plain.summary()).await? => {
+                    refusal(format!("{name} has access entries or options that would be lost"), "zone")
+                }
                 Some(zone) => Ok(Replaced::Application {
                     origin: zone.origin().to_owned(),
                     is_for_cluster: policy.cluster,

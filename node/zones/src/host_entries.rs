@@ -7,6 +7,7 @@ use pop_config::{Zone, ZonePolicy};
 use pop_rpc::AccessEntry;
 
 use crate::published::Holder;
+use crate::signed_records::LostSigning;
 
 /// The zones with entries that other members publish, or that their holders have [lost](crate::restrictions).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -14,6 +15,7 @@ pub(crate) struct HostEntries {
     by_host: HashMap<String, Vec<EntrySource>>,
     /// The holders and the labels of the zones that lead to the pages of an auth server.
     login_pages: HashSet<(String, String)>,
+    pub(crate) lost_signing: LostSigning,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

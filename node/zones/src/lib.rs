@@ -72,6 +72,7 @@ mod resume;
 mod rules;
 mod saved;
 mod saved_set;
+mod signed_records;
 mod source;
 mod state;
 mod stream_compression;

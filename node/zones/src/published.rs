@@ -12,6 +12,7 @@ use pop_serving::internal::AccessRules;
 use serde::{Deserialize, Serialize};
 
 use crate::key::short_hash;
+use crate::signed_records;
 
 /// The folder of the records. A key goes on with the label of the zone, a slash and the peer ID of its holder.
 pub(crate) const FOLDER: &str = "zone/";
@@ -215,7 +216,19 @@ pub(crate) fn all(records: &Records) -> Vec<Holder> {
     let parse = |record: &Record| {
         Holder::parse(records, record).or_else(|| Holder::parse(records, &*records.get(&record.key)?))
     };
-    records.list(FOLDER).iter().filter_map(|record| parse(record)).filter(may_publish).collect()
+    let keep_signed = |mut holder: Holder| {
+        if records.get(&signed_records::key(&holder.zone, &holder.id)).is_some() {
+            signed_records::require(&mut holder.zone, &mut holder.policy);
+        }
+        holder
+    };
+    records
+        .list(FOLDER)
+        .iter()
+        .filter_map(|record| parse(record))
+        .filter(may_publish)
+        .map(keep_signed)
+        .collect()
 }
 
 /// Returns whether the host of a URL can be one on the internet. A name is checked again when it is resolved.

@@ -40,7 +40,7 @@ impl Zones {
         let mut table = self.table.write();
         let current = table.handlers.iter().map(|known| &known.zone).filter(|zone| !zone.is_remote());
         let own = own.map_or_else(|| current.map(|zone| zone.config.clone()).collect(), <[Zone]>::to_vec);
-        let mut policies = pop_config::internal::with_shared_access(&own, &self.policies.read());
+        let (own, mut policies) = self.with_policies(own);
         let held = self.held.read().clone();
         let mut all = own.clone();
         for HeldZone { zone, policy, .. } in without_reserved(&held, &own, &policies) {
@@ -109,6 +109,13 @@ impl Zones {
             self.cache.entries.remove(entry);
         }
         self.changed.send_replace(());
+    }
+
+    /// Returns this node's zones and their policies as they apply.
+    fn with_policies(&self, mut own: Vec<Zone>) -> (Vec<Zone>, ZonePolicies) {
+        let mut policies = pop_config::internal::with_shared_access(&own, &self.policies.read());
+        self.host_entries.read().lost_signing.apply(&mut own, &mut policies);
+        (own, policies)
     }
 
     /// Returns the access entries of a zone, with those of all members for its host.

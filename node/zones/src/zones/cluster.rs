@@ -20,6 +20,7 @@ use crate::key::short_hash;
 use crate::members::ClusterLinks;
 use crate::published::{self, FOLDER, Holder, Publication};
 use crate::request::MEMBER_HEADER;
+use crate::signed_records::{self, LostSigning};
 use crate::zone::Role;
 use crate::{holder_conflicts, purge, restrictions};
 
@@ -90,6 +91,8 @@ impl ClusterZones {
         let to_zone = |publication: &Publication| publication.clone().into_holder(&self.own);
         let own: Vec<_> = wanted.values().filter_map(to_zone).collect();
         restrictions::record(records, &own).await.map_err(failed)?;
+        let signed = self.signed_keys(&own);
+        signed_records::update(records, &self.zones.published, &signed).await.map_err(failed)?;
         let mut has_changed = false;
         let mut added = Vec::new();
         for (key, publication) in wanted {
@@ -137,6 +140,17 @@ impl ClusterZones {
         };
         self.zones.cache.pool.run(save).await?.map_err(|error| ApiError::of(ErrorCode::Storage, &error))?;
         Ok(has_changed || !known.is_empty())
+    }
+
+    /// Returns the keys of the records for the zones that this repo's own settings have made signed.
+    fn signed_keys(&self, own: &[Holder]) -> BTreeSet<String> {
+        let key_if_set = |holder: &Holder| {
+            let key = signed_records::key(&holder.zone, &self.own);
+            let is_set =
+                self.zones.policies.read().get(&holder.zone.label()).is_some_and(|policy| policy.signed);
+            (is_set || self.zones.published.contains(&key)).then_some(key)
+        };
+        own.iter().filter(|holder| holder.policy.signed).filter_map(key_if_set).collect()
     }
 
     /// Returns the hash of the value that this repo has last published under a key.
@@ -222,6 +236,9 @@ impl ClusterZones {
     pub fn holder_conflicts(&self) -> Vec<SubjectFinding> {
         let mut findings = holder_conflicts::find(&self.holders_by_label(), |id| self.name_of(id));
         let handlers = self.zones.table.read().handlers.clone();
+        let lost = self.zones.host_entries.read().lost_signing.clone();
+        let held = handlers.iter().filter(|handler| handler.zone.role == Role::Holder);
+        findings.extend(held.filter_map(|handler| lost.finding(&handler.zone.config)));
         let alone = handlers.iter().map(|handler| &handler.zone).filter(|zone| zone.role == Role::Alone);
         let bound: Vec<_> = alone
             .filter(|zone| self.zones.bound.contains(&zone.config.label()))
@@ -290,6 +307,7 @@ impl ClusterZones {
         let published = published::all(records);
         published.iter().filter(|zone| zone.id != self.own).for_each(|zone| entries.add(zone, is_member));
         restrictions::lost(records, &published).iter().for_each(|zone| entries.add(zone, false));
+        entries.lost_signing = LostSigning::read(records, &self.zones.published, &self.own);
         let has_other_entries =
             std::mem::replace(&mut *self.zones.host_entries.write(), entries.clone()) != entries;
         std::mem::replace(&mut *self.zones.held.write(), held.clone()) != held || has_other_entries

@@ -22,3 +22,45 @@ fn a_member_without_a_gateway_cannot_serve_the_name_of_another() {
     let refusal = new.call(&["serve", "a.example", &origin.url(), "--no-check"]).unwrap_err();
     assert!(refusal.assert_code(6).contains("from another member"));
 }
+
+#[test]
+fn a_restored_holder_keeps_signed_urls_and_no_folder_opens_its_zones() {
+    let (origin, _) = start_origin();
+    let add = |rest: &str| format!("zone add --origin {} --cluster --app {rest}", origin.url());
+    let eu = Node::start(&GATEWAY).unwrap();
+    let mut home = join(&eu, "home", &[]);
+    std::fs::write(home.file("key"), "k".repeat(32)).unwrap();
+    for node in [&eu, &home] {
+        pop(node, &format!("config set signing_key_file {}", home.file("key").display()));
+        pop(node, "reload");
+    }
+    pop(&home, &add("a.example"));
+    pop(&home, &add("b.example"));
+    let files = format!("{0}backup --passphrase-file {0}key", home.file("").display());
+    pop(&home, &format!("backup {files}"));
+    pop(&home, &add("a.example --signed"));
+    pop(&home, &add("b.example --login"));
+    home.stop().unwrap();
+    let mut restored = Node::new(&GATEWAY).unwrap();
+    pop(&restored, &format!("restore {files}"));
+    restored.start_daemon().unwrap();
+    wait_for_members(&restored, 2);
+    wait_for("the error", TIMEOUT, || {
+        Ok(doctor(&restored).contains("lost the option --signed").then_some(()))
+    })
+    .unwrap();
+    let folder = restored.file("site");
+    std::fs::create_dir(&folder).unwrap();
+    std::fs::write(folder.join("index.html"), "private").unwrap();
+    for (host, expected) in [("a.example", 403), ("b.example", 401)] {
+        wait_for_status(&restored, &format!("{host}/a"), &[], expected);
+        let refusal = restored.call(&["serve", host, folder.to_str().unwrap(), "--no-check"]).unwrap_err();
+        assert!(refusal.assert_code(6).contains("would be lost"));
+        assert_eq!(status(&eu, &format!("{host}/a"), &[]), expected);
+    }
+    let signed = pop(&eu, "zone sign http://a.example/a");
+    wait_for_status(&eu, signed["url"].as_str().unwrap().trim_start_matches("http://"), &[], 200);
+    pop(&restored, &add("a.example --signed"));
+    pop(&restored, &add("a.example"));
+    wait_for_status(&eu, "a.example/b", &[], 200);
+}

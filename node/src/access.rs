@@ -4,6 +4,7 @@ pub(crate) mod commands;
 mod findings;
 mod needed_files;
 mod own_zones;
+pub(crate) mod unused_hosts;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,6 +38,7 @@ impl Component for AccessComponent {
         tasks.spawn_endless("geo_file", Arc::clone(&node.geo).follow(node.config.geo_file.clone()));
         crate::protected_sites::load(node).await;
         tasks.spawn_endless("private sites", crate::protected_sites::follow(node.clone()));
+        tasks.spawn_endless("unused hosts", unused_hosts::follow(node.clone()));
         needed_files::serve(node);
         own_zones::serve(node);
         let answering = node.clone();

@@ -124,13 +124,23 @@ impl Users {
         Ok(had_local || !removed.is_empty())
     }
 
+    /// Removes the users of a host that are older than a record, except those of own zones. If the future is dropped, some may stay.
+    pub(crate) async fn remove_before(&self, host: &str, end: &Record) -> Result<()> {
+        let mut removed = self.records.list(&format!("{FOLDER}{host}/"));
+        removed.retain(|record| record.stamp < end.stamp && !self.is_unshared(record));
+        for record in &removed {
+            self.records.delete(&record.key).await.map_err(record_error)?;
+        }
+        Ok(())
+    }
+
     /// Returns the records of the site and the cluster zones of a host.
-    fn published(&self, host: &str) -> Vec<Arc<Record>> {
+    pub(crate) fn published(&self, host: &str) -> Vec<Arc<Record>> {
         ["site", "zone"].iter().flat_map(|kind| self.records.list(&format!("{kind}/{host}/"))).collect()
     }
 
     /// Returns whether this node has published a host, and no other member has. The users of its own zone then go along.
-    fn is_sole_publisher(&self, host: &str) -> bool {
+    pub(crate) fn is_sole_publisher(&self, host: &str) -> bool {
         let records = self.published(host);
         !records.is_empty()
             && records.iter().all(|record| ClusterRecords(&self.records).has_written(&record.key))

@@ -10,7 +10,7 @@ use pop_rpc::{
 use pop_serving::internal::AccessEdit;
 use pop_task::unix_seconds;
 
-use super::{guards, own_zones};
+use super::{guards, own_zones, unused_hosts};
 use crate::node::NodeState;
 
 /// The lifetime of a token in seconds, unless the command names one.
@@ -116,7 +116,11 @@ pub(crate) async fn forget_if_gone(node: &NodeState, host: &str) -> Result<bool>
     if !is_gone {
         return Ok(false);
     }
-    if exists(node, host) { node.users.remove_local(host).await } else { node.users.remove(host, None).await }
+    if exists(node, host) {
+        node.users.remove_local(host).await
+    } else {
+        unused_hosts::remove_users(node, host).await
+    }
 }
 
 /// Returns the name under which a site or a zone has its users. `name` can also be an alias.

@@ -30,7 +30,7 @@ pub(super) fn start(node: &NodeState, tasks: &mut Tasks) -> Result<(), RepoError
                 || pop_sites::internal::is_site(&node.sites, &name);
             if was_last
                 && !is_shared
-                && let Err(error) = node.users.remove(&name, None).await
+                && let Err(error) = remove_users(&node, &name).await
             {
                 tracing::warn!(zone = name, %error, "cannot remove the users of a removed zone");
             }
@@ -45,6 +45,15 @@ pub(super) fn start(node: &NodeState, tasks: &mut Tasks) -> Result<(), RepoError
     };
     tasks.spawn_endless("removed zones", purge);
     Ok(())
+}
+
+/// Removes the users of a host, at once if it has a new zone.
+async fn remove_users(node: &NodeState, host: &str) -> pop_api_error::Result<bool> {
+    if node.config.zones.iter().any(|zone| zone.name() == host) {
+        node.users.remove(host, None).await
+    } else {
+        crate::access::unused_hosts::remove_users(node, host).await
+    }
 }
 
 /// Returns the names of the files in a folder, which need not exist.

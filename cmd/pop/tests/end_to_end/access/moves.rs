@@ -64,3 +64,30 @@ fn a_restored_holder_keeps_signed_urls_and_no_folder_opens_its_zones() {
     pop(&restored, &add("a.example"));
     wait_for_status(&eu, "a.example/b", &[], 200);
 }
+
+#[test]
+fn a_removal_without_a_connection_ends_only_the_users_of_hosts_that_have_not_moved() {
+    let (origin, _) = start_origin();
+    let add = |host: &str| format!("zone add {host}.example --origin {} --cluster --login", origin.url());
+    let mut old = Node::start(&GATEWAY).unwrap();
+    let mut new = join(&old, "new", &GATEWAY);
+    let [first, second, again, _] = ["a", "b", "again", "unused"].map(|host| {
+        pop(&old, &add(host));
+        add_user(&old, &format!("{host}.example"), "ann")
+    });
+    old.stop().unwrap();
+    pop(&new, &add("a"));
+    pop(&new, &add("b"));
+    new.stop().unwrap();
+    pop(&old, "zone rm a.example");
+    old.start_daemon().unwrap();
+    for host in ["b", "again", "unused"] {
+        pop(&old, &format!("zone rm {host}.example"));
+    }
+    pop(&old, &add("again"));
+    wait_for_status(&old, "again.example/a", &[&again], 401);
+    new.start_daemon().unwrap();
+    let is_removed = || Ok((!pop(&new, "access list")["users"].to_string().contains("unused")).then_some(()));
+    wait_for("the removal", TIMEOUT, is_removed).unwrap();
+    assert_eq!([status(&new, "a.example/a", &[&first]), status(&new, "b.example/a", &[&second])], [200; 2]);
+}

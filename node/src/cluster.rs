@@ -64,7 +64,7 @@ impl Component for ClusterComponent {
             let next = if node.roster.is_invitation_undone() {
                 "its inviter has lost its rights; to bring it back with its changes, run `pop cluster invite` on a member, and join here"
             } else {
-                "its sites and zones stay as they were; to join a cluster again, use a new repo"
+                "it keeps its sites and its own zones, but answers no DNS queries; to join a cluster again, use a new repo"
             };
             findings.push(warning("cluster", "this node was removed from its cluster".to_owned(), next));
             return;

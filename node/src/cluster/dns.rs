@@ -258,7 +258,8 @@ pub(crate) fn delegated_name(records: &Records) -> Option<String> {
 }
 
 fn name(node: &NodeState) -> Option<String> {
-    delegated_name(&node.records)
+    // Resolvers still ask a removed node, which knows no members. After a refusal, they ask the next server.
+    delegated_name(&node.records).filter(|_| !node.roster.is_removed())
 }
 
 fn name_servers(members: &[RosterEntry]) -> Vec<String> {

@@ -30,7 +30,7 @@ impl HostService for NodeState {
     }
 
     fn is_ready(&self) -> bool {
-        self.passes_probes() && !crate::cluster::certificates::are_awaited(self)
+        self.passes_probes() && !self.roster.is_removed() && !crate::cluster::certificates::are_awaited(self)
     }
 
     async fn run(&self, command: SiteCommand, body: DeployBody) -> Result<Value, HostError> {

@@ -268,7 +268,7 @@ fn the_name_server_answers_with_the_members_that_are_alive() {
     let mut us = Node::start(&flags).unwrap();
     let eu = join(&us, "eu", &[&GATEWAY[..], &dns, &https].concat());
     // Beside the address of its domain, the name server announces none on loopback, so it is not in the answers.
-    let _ap = join(&us, "ap", &[&GATEWAY[..], &["--location", "JP"]].concat());
+    let ap = join(&us, "ap", &[&GATEWAY[..], &["--location", "JP"]].concat());
     assert!(refusal(&us, &["cluster", "dns", "example"]).contains("invalid name"));
     assert_eq!(
         us.call(&["cluster", "dns", "CDN.example."]).unwrap()["records"],
@@ -285,5 +285,10 @@ fn the_name_server_answers_with_the_members_that_are_alive() {
     let warnings = eu.call(&["cluster", "dns"]).unwrap()["warnings"].to_string();
     assert!(warnings.contains("fails the health checks at 127.0.0.2"), "{warnings}");
     eu.call(&["cluster", "dns", "--off"]).unwrap();
+    wait_until(&[]);
+    eu.call(&["cluster", "dns", "cdn.example"]).unwrap();
+    ap.call(&["cluster", "remove", "eu"]).unwrap();
+    let has_no_name = || Ok(eu.call(&["cluster", "dns"]).unwrap()["name"].is_null().then_some(()));
+    wait_for("the removal", TIMEOUT, has_no_name).unwrap();
     wait_until(&[]);
 }

@@ -91,3 +91,12 @@ fn a_removal_without_a_connection_ends_only_the_users_of_hosts_that_have_not_mov
     wait_for("the removal", TIMEOUT, is_removed).unwrap();
     assert_eq!([status(&new, "a.example/a", &[&first]), status(&new, "b.example/a", &[&second])], [200; 2]);
 }
+
+#[test]
+fn a_removed_server_is_not_ready() {
+    let home = Node::start(&[]).unwrap();
+    let eu = join(&home, "eu", &GATEWAY);
+    wait_for_status(&eu, "localhost/.pop/ready", &[], 200);
+    pop(&home, "cluster remove eu");
+    wait_for_status(&eu, "localhost/.pop/ready", &[], 503);
+}

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use http::Uri;
-use pop_config::internal::{matches_wildcard, published_options, without_origins};
+use pop_config::internal::{AUTH_AT_HOLDER, matches_wildcard, published_options, without_origins};
 use pop_config::{Zone, ZonePolicies, ZonePolicy};
 use pop_limiter::is_public_address;
 use pop_records::internal::{ClusterRecords, LongValue, MemberRole};
@@ -39,6 +39,9 @@ pub(crate) struct Publication {
     /// A hash of the origin and the headers for it. Stored responses are purged when it changes.
     pub(crate) source: u64,
     pub(crate) options: serde_json::Value,
+    /// Whether the holder has copied an entry with forward auth, and has no server for it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    lacks_auth: bool,
     /// Entries that are too long for the record, which then has their hash as the option `access`. The names of the zone are
     /// among them, so that they belong to one [restriction](crate::restrictions).
     #[serde(skip)]
@@ -82,6 +85,10 @@ impl Publication {
             origin: (!needs_holder && looks_public(zone.origin())).then(|| zone.origin().to_owned()),
             source: short_hash(format!("{} {:?}", zone.origin(), policy.request_headers).as_bytes()),
             options,
+            lacks_auth: policy
+                .access
+                .iter()
+                .any(|entry| entry.forward_auth.as_deref() == Some(AUTH_AT_HOLDER)),
             long_entries,
         }
     }
@@ -91,7 +98,7 @@ impl Publication {
         let mut policy = ZonePolicy::default();
         policy.aliases.clone_from(&holder.policy.aliases);
         policy.access.clone_from(&holder.policy.access);
-        Self { share: false, origin: None, source: 0, ..Self::new(&holder.zone, &policy) }
+        Self { share: false, origin: None, source: 0, lacks_auth: false, ..Self::new(&holder.zone, &policy) }
     }
 
     /// Returns the value of the record.
@@ -135,6 +142,13 @@ impl Holder {
                 serde_json::from_slice::<serde_json::Value>(&value).ok()?.get_mut(0)?.take();
         }
         publication.into_holder(id)
+    }
+
+    /// Returns whether it has an entry with forward auth, but no server for that.
+    pub(crate) fn lacks_auth(&self, records: &Records) -> bool {
+        records.get(&key(&self.zone, &self.id)).is_some_and(|record| {
+            serde_json::from_slice::<Publication>(&record.value).is_ok_and(|found| found.lacks_auth)
+        })
     }
 
     /// Returns the name and the aliases of the zone.

@@ -110,7 +110,7 @@ pub(crate) fn findings(
                 "{} has lost access entries that {} had, and all members still apply these: {}",
                 lost.names().collect::<Vec<_>>().join(" or "),
                 name_of(&lost.id),
-                entries.join("; ")
+                entries.join("; ").replace(pop_config::internal::AUTH_AT_HOLDER, "with the URL of its auth server")
             ),
             next_step: Some(
                 "give a zone of each name the same entries with `pop access add --replace`, and no other public paths; `pop access rm` can then remove them".to_owned(),

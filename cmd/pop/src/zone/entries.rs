@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pop_config::internal::with_shared_access;
+use pop_config::internal::{AUTH_AT_HOLDER, with_shared_access};
 use pop_node::config::{Config, Zone, ZonePolicies, ZonePolicy};
 use pop_rpc::{AccessEntry, AccessList, Error, ErrorCode, ListedEntry};
 use pop_serving::internal::{AccessEdit, AccessRule, AccessRules};
@@ -117,7 +117,15 @@ pub(super) async fn published_for(
     policy: &ZonePolicy,
 ) -> Option<Vec<AccessEntry>> {
     let mut published = of_other_holders(client.filter(|_| policy.cluster)).await;
-    [zone.label()].iter().chain(&policy.aliases).find_map(|label| published.remove(label))
+    let entries = [zone.label()].iter().chain(&policy.aliases).find_map(|label| published.remove(label))?;
+    Some(entries.iter().map(to_copy).collect())
+}
+
+/// Returns an entry as another holder copies it.
+fn to_copy(entry: &AccessEntry) -> AccessEntry {
+    let mut copy = entry.clone();
+    copy.forward_auth = copy.forward_auth.map(|_| AUTH_AT_HOLDER.to_owned());
+    copy
 }
 
 async fn list_all(client: Option<&pop_rpc::Client>) -> AccessList {
@@ -136,10 +144,10 @@ pub(super) fn check_stays_closed(
     let own = config.zone_policy.get(&label).filter(|policy| policy.cluster);
     let Some((own, theirs)) = own.zip(others.get(&label)) else { return Ok(()) };
     let is_lost = |entry: &&AccessEntry| {
-        let mut published = AccessEntry::clone(entry);
-        published.forward_auth =
-            published.forward_auth.map(|_| pop_config::internal::AUTH_AT_HOLDER.to_owned());
-        entry.restricts() && !theirs.contains(&published)
+        // Without a server, their URL is empty. That is enough only if this node has none either.
+        let is_kept =
+            theirs.contains(&to_copy(entry)) || theirs.iter().any(|other| to_copy(other) == **entry);
+        entry.restricts() && !is_kept
     };
     let Some(lost) = own.access.iter().find(is_lost) else { return Ok(()) };
     let message = format!("another holder would serve {label} without the entry {} {lost}", lost.path);

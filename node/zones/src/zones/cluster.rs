@@ -216,9 +216,20 @@ impl ClusterZones {
     }
 
     /// Returns the entries of the zones that other members hold, by their labels, even if this node does not serve them.
+    /// The URL for forward auth is empty if none of them has a server.
     pub fn entries_of_others(&self) -> BTreeMap<String, Vec<pop_rpc::AccessEntry>> {
-        let held = published::held_zones(&self.zones.cache.records, &self.own).into_iter();
-        held.map(|held| (held.zone.label(), held.policy.access)).collect()
+        let records = &self.zones.cache.records;
+        let mut zones = published::held_zones(records, &self.own);
+        for held in &mut zones {
+            if held.holders.iter().all(|holder| holder.lacks_auth(records)) {
+                held.policy
+                    .access
+                    .iter_mut()
+                    .filter_map(|entry| entry.forward_auth.as_mut())
+                    .for_each(String::clear);
+            }
+        }
+        zones.into_iter().map(|held| (held.zone.label(), held.policy.access)).collect()
     }
 
     /// Adds the names of the other holders to the entries of the zones that this node holds.

@@ -111,7 +111,7 @@ impl Handler {
         {
             response.headers_mut().append(MEMBER_HEADER, HeaderValue::from_static(UNSENT));
         }
-        response
+        admission::with_cookies(response, request.auth_cookies.into_inner().unwrap_or_default())
     }
 
     /// Answers a client, from the cache or past it.
@@ -125,7 +125,15 @@ impl Handler {
         let has_cookie = request.headers.contains_key(header::COOKIE);
         let compared = ComparedRequest::new(&request);
         let has_login = request.login.is_some();
-        let (mut result, trace) = self.send(request, body).await;
+        let mut cookies = Vec::new();
+        let (mut result, trace) = if request.uses_cache() {
+            self.read(request).await
+        } else {
+            let mut request = request;
+            let (result, trace) = self.send_past_cache(&mut request, body).await;
+            cookies = request.auth_cookies.take().filter(|_| result.is_err()).unwrap_or_default();
+            (result, trace)
+        };
         if let Ok(response) = &mut result
             && has_login
             && login::is_challenge(response)
@@ -138,7 +146,7 @@ impl Handler {
             encoding.on_response(&self.cache, response)
         });
         let cause = |trace: &Trace, status| trace.cause(status, target.query().is_some(), has_cookie);
-        self.report(result, trace, &rule, target.path(), cause)
+        admission::with_cookies(self.report(result, trace, &rule, target.path(), cause), cookies)
     }
 
     async fn send(
@@ -149,13 +157,21 @@ impl Handler {
         if request.uses_cache() {
             return self.read(request).await;
         }
+        self.send_past_cache(&mut request, body).await
+    }
+
+    async fn send_past_cache(
+        self: &Arc<Self>,
+        request: &mut ZoneRequest,
+        body: Body,
+    ) -> (Result<Response<Body>, Failure>, Trace) {
         let reason = match request.method.as_str() {
             "GET" | "HEAD" if request.is_bypass => ForwardReason::Bypass,
             "GET" | "HEAD" => ForwardReason::Request,
             _ => ForwardReason::Method,
         };
         let trace = Trace::forwarded(reason);
-        (Box::pin(self.pass_if_admitted(&mut request, body)).await, trace)
+        (Box::pin(self.pass_if_admitted(request, body)).await, trace)
     }
 
     /// Returns the response for a client, which says how it was made, and counts the cause of a miss.

@@ -84,6 +84,8 @@ pub(crate) struct ZoneRequest {
     pub(crate) budget: Option<BudgetShare>,
     /// Whether an origin of this node may have got any of it.
     pub(crate) was_sent: AtomicBool,
+    /// The lines of `Set-Cookie` from forward auth, if it has failed after that. The visitor needs a renewed session anyway.
+    pub(crate) auth_cookies: OnceLock<Vec<HeaderValue>>,
 }
 
 impl ZoneRequest {
@@ -244,6 +246,7 @@ impl ZoneRequest {
             permit: OnceLock::new(),
             burst_permit: OnceLock::new(),
             was_sent: AtomicBool::new(false),
+            auth_cookies: OnceLock::new(),
             is_bypass: false,
             login: None,
             zone,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use http::{Response, StatusCode, header};
+use http::{HeaderValue, Response, StatusCode, header};
 use pop_gateway::hosts::Body;
 use pop_serving::internal::SpelledPath;
 
@@ -41,10 +41,19 @@ impl Handler {
                 }
             }
         }
-        let mut response = Arc::clone(self).pass(request, body, budget).await?;
-        cookies.into_iter().for_each(|line| _ = response.headers_mut().append(header::SET_COOKIE, line));
-        Ok(response)
+        match Arc::clone(self).pass(request, body, budget).await {
+            Ok(response) => Ok(with_cookies(response, cookies)),
+            Err(failure) => {
+                request.auth_cookies.get_or_init(|| cookies);
+                Err(failure)
+            }
+        }
     }
+}
+
+pub(super) fn with_cookies(mut response: Response<Body>, cookies: Vec<HeaderValue>) -> Response<Body> {
+    cookies.into_iter().for_each(|line| _ = response.headers_mut().append(header::SET_COOKIE, line));
+    response
 }
 
 /// Refuses a change from a member that has not learned of the login yet. Its reads have another ID, and find no zone.

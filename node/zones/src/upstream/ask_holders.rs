@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use http::{Request, Response, StatusCode};
+use http::{Request, Response, StatusCode, header};
 use pop_gateway::hosts::Body;
 
 use super::{FAILED, Upstream};
@@ -70,9 +70,7 @@ impl Upstream {
                         }
                         return Ok((holder, response));
                     }
-                    Ok(response) if response.status() == StatusCode::GATEWAY_TIMEOUT => Failure::TimedOut,
-                    Ok(response) if response.status() == StatusCode::SERVICE_UNAVAILABLE => Failure::Silent,
-                    Ok(_) => Failure::Unreachable,
+                    Ok(response) => read_failure(request, &response),
                     Err(failure @ Failure::Denied { .. }) => return Err(Some(failure)),
                     Err(failure) => failure,
                 });
@@ -110,6 +108,19 @@ impl Upstream {
         let kind = if request.is_read_with_body { PassKind::ReadWithBody } else { PassKind::Plain };
         head.headers_mut().insert(PASS_HEADER, kind.to_value());
         self.ask_holders(request, &head, body, self.silence(&request.zone)).await
+    }
+}
+
+/// Returns the failure that a holder reports, and keeps the cookies of its auth server for the visitor.
+fn read_failure(request: &ZoneRequest, response: &Response<Body>) -> Failure {
+    let headers = response.headers();
+    if headers.contains_key(header::SET_COOKIE) {
+        request.auth_cookies.get_or_init(|| headers.get_all(header::SET_COOKIE).iter().cloned().collect());
+    }
+    match response.status() {
+        StatusCode::GATEWAY_TIMEOUT => Failure::TimedOut,
+        StatusCode::SERVICE_UNAVAILABLE => Failure::Silent,
+        _ => Failure::Unreachable,
     }
 }
 

@@ -100,3 +100,33 @@ fn a_removed_server_is_not_ready() {
     pop(&home, "cluster remove eu");
     wait_for_status(&eu, "localhost/.pop/ready", &[], 503);
 }
+
+#[test]
+fn a_zone_moves_only_with_its_auth_server_whose_cookie_comes_with_errors_too() {
+    let (origin, _) = start_origin();
+    let auth = HttpServer::start(|_| Reply {
+        headers: "set-cookie: session=2\r\n".to_owned(),
+        ..Reply::status(202)
+    })
+    .unwrap();
+    let add = format!("zone add a.example --origin {} --cluster --app", origin.url());
+    let restrict = format!("access add a.example /* --forward-auth {}", auth.url());
+    let old = Node::start(&GATEWAY).unwrap();
+    let new = join(&old, "new", &GATEWAY);
+    pop(&old, &add);
+    pop(&old, &restrict);
+    pop(&new, &add);
+    assert_eq!(old.call(&["zone", "rm", "a.example"]).unwrap_err().code, Some(6));
+    pop(&new, &restrict);
+    pop(&old, "zone rm a.example");
+    assert_eq!(status(&old, "a.example/a", &[]), 200);
+    drop(origin);
+    for node in [&old, &new] {
+        let head = visit(node, "a.example/b", &[]).head;
+        assert_eq!((head.status, head.header("set-cookie")), (502, Some("session=2")));
+    }
+    pop(&old, &format!("{add} --path /b/"));
+    pop(&old, "cluster remove new");
+    let report = doctor(&old);
+    assert!(report.contains("with the URL of its auth server"), "{report}");
+}

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use pop_api_error::Result;
 use pop_records::Record;
 use pop_records::internal::ClusterRecords;
@@ -13,6 +14,10 @@ use crate::node::NodeState;
 
 /// The pause between two checks while a host waits. A new connection need not change a record.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The name of the call that asks whether a member's records have a site or a zone for a host. An empty answer means no.
+const SERVICE: &str = "has-host";
+/// The time for its answer.
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Removes the users of a host that seems unused, now or after the next contact with a member. Returns whether it has removed any.
 /// If the future is dropped, that may still happen.
@@ -30,6 +35,13 @@ pub(crate) async fn remove_users(node: &NodeState, host: &str) -> Result<bool> {
 
 /// Completes the postponed removals. Never returns. Cancel safe.
 pub(super) async fn follow(node: NodeState) {
+    let own = node.clone();
+    node.roster.serve_calls(SERVICE, move |_, host| {
+        let host = String::from_utf8_lossy(&host);
+        let has_host = !own.records.list(&format!("zone/{host}/")).is_empty()
+            || pop_sites::internal::is_site(&own.sites, &host);
+        std::future::ready(if has_host { Bytes::from_static(b"yes") } else { Bytes::new() })
+    });
     let mut changes = node.records.subscribe_lasting();
     loop {
         let mut waiting = node.records.list(&folder(&node));
@@ -56,6 +68,9 @@ async fn complete(node: &NodeState, marker: &Record) -> Result<()> {
         || node.cluster_zones.is_alias(host)
         || (!begins_again && pop_sites::internal::is_site(&node.sites, host));
     if !is_used {
+        if !begins_again && has_members(node) && !is_unknown_to_members(node, host).await {
+            return Ok(());
+        }
         node.users.remove_before(host, marker).await?;
     }
     node.records.delete(&marker.key).await.map_err(record_error)
@@ -73,6 +88,13 @@ async fn has_merged(node: &NodeState) -> bool {
         }
     }
     !confirmed.is_empty()
+}
+
+/// Returns whether members answer, and none has a host. After a lost connection, their latest records may still be under way.
+async fn is_unknown_to_members(node: &NodeState, host: &str) -> bool {
+    let answers = node.roster.links().call_all(SERVICE, Bytes::from(host.to_owned()), TIMEOUT).await;
+    let answers: Vec<_> = answers.into_iter().filter_map(|(_, answer)| answer.ok()).collect();
+    !answers.is_empty() && answers.iter().all(Bytes::is_empty)
 }
 
 fn has_members(node: &NodeState) -> bool {

@@ -3,6 +3,7 @@
 use http::{HeaderMap, HeaderValue, header};
 use pop_serving::internal::if_range_holds;
 
+use super::directives::Directives;
 use super::{compression, fields};
 
 /// Returns the conditions that ask the origin whether a stored response is current.
@@ -14,10 +15,9 @@ pub(crate) fn conditions(stored: &HeaderMap) -> HeaderMap {
     pairs.into_iter().filter_map(|(condition, name)| Some((condition, stored.get(name)?.clone()))).collect()
 }
 
-/// Returns the fields of a stored response after a 304, or `None` if the 304 has another entity tag.
+/// Returns the fields of a stored response after a 304, or `None` if the 304 is about another response.
 pub(crate) fn update(mut stored: HeaderMap, not_modified: &HeaderMap) -> Option<HeaderMap> {
-    let tag = |headers: &HeaderMap| headers.get(header::ETAG).map(|tag| opaque(tag.as_bytes()).to_vec());
-    if tag(not_modified).is_some_and(|new| tag(&stored).is_some_and(|old| old != new)) {
+    if !selects(not_modified, &stored) {
         return None;
     }
     // These describe the stored bytes. An origin that compresses sends the weak tag only with the body.
@@ -94,6 +94,20 @@ pub(crate) fn is_range_current(request: &HeaderMap, response: &HeaderMap) -> boo
         let validators = [strong_validator(response), strong_date(response)];
         validators.into_iter().flatten().any(|validator| validator.as_bytes() == known)
     })
+}
+
+/// Returns whether a 304 is about a stored response. `If-Modified-Since` also causes one for any older file.
+fn selects(not_modified: &HeaderMap, stored: &HeaderMap) -> bool {
+    if let Some((new, old)) = not_modified.get(header::ETAG).zip(stored.get(header::ETAG)) {
+        return opaque(new.as_bytes()) == opaque(old.as_bytes());
+    }
+    let modified = |headers: &HeaderMap| fields::date(headers, header::LAST_MODIFIED);
+    if let Some((new, old)) = modified(not_modified).zip(modified(stored)) {
+        return new == old;
+    }
+    stored.contains_key(header::ETAG)
+        || !Directives::parse(not_modified).private
+        || Directives::parse(stored).private
 }
 
 fn strong_date(response: &HeaderMap) -> Option<&HeaderValue> {

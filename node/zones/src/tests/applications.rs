@@ -175,3 +175,16 @@ async fn an_error_with_a_guessed_lifetime_answers_only_anonymous_requests() {
     assert!(!head.contains("if-modified-since"), "{head}");
     assert!(finish(owner).await.is(200, b"mine"));
 }
+
+#[tokio::test]
+async fn a_304_for_another_file_does_not_select_the_stored_one() {
+    for other in ["last-modified: Mon, 01 Jan 2024 00:00:00 GMT", "cache-control: private"] {
+        let (origin, node) = start(APP).await;
+        let public = "cache-control: public, max-age=0 | last-modified: Wed, 01 Jan 2025 00:00:00 GMT";
+        node.fill(&origin, "/x", public, "preview").await;
+        let user = node.begin("/x", "cookie: a=1");
+        origin.answer(304, other, "").await;
+        assert!(!origin.answer(200, other, "full").await.contains("if-modified-since"));
+        assert_eq!(finish(user).await.text(), "full");
+    }
+}

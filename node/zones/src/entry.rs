@@ -201,6 +201,17 @@ impl Entry {
         parse_head(&self.head)
     }
 
+    /// Returns the conditions that validate the entry. A small static page of an application has none: builds with fixed times
+    /// keep its tag when the hashed names in it change, and a 304 cannot remove a header.
+    pub(crate) fn conditions(&self, request: &ZoneRequest) -> HeaderMap {
+        let headers = self.headers();
+        let is_fetched_again = request.zone.behaviour.expects_personal_pages
+            && self.parts.small.is_some()
+            && self.freshness.is_always_validated(request.traits)
+            && validation::is_page_with_file_tag(&headers);
+        if is_fetched_again { HeaderMap::new() } else { validation::conditions(&headers) }
+    }
+
     /// Returns whether the entry is the variant for a request.
     pub(crate) fn matches(&self, request: &ZoneRequest) -> bool {
         self.is_https == request.is_https && self.selector.matches(&request.headers)

@@ -184,7 +184,7 @@ impl Fetch {
             return self.check_part(reply, conditions.contains_key(header::RANGE));
         }
         let is_awaited = self.purpose == FetchPurpose::Shared;
-        let mut extra = stale.map(|stale| validation::conditions(&stale.headers())).unwrap_or_default();
+        let mut extra = stale.map(|stale| stale.conditions(&self.request)).unwrap_or_default();
         if self.stale.is_none() && is_awaited && self.cache.flights.expects_refusal(&self.request) {
             // A wider range would not be stored either.
             extra = conditions.clone();

@@ -15,6 +15,14 @@ pub(crate) fn conditions(stored: &HeaderMap) -> HeaderMap {
     pairs.into_iter().filter_map(|(condition, name)| Some((condition, stored.get(name)?.clone()))).collect()
 }
 
+/// Returns whether a response can be a page, and has a weak tag of a file's size and time, as from `express.static`.
+pub(crate) fn is_page_with_file_tag(stored: &HeaderMap) -> bool {
+    let tag = stored.get(header::ETAG).and_then(|tag| tag.to_str().ok());
+    let numbers = tag.and_then(|tag| tag.strip_prefix("W/")?.trim_matches('"').split_once('-'));
+    numbers.is_some_and(|(size, time)| size.bytes().chain(time.bytes()).all(|byte| byte.is_ascii_hexdigit()))
+        && stored.get(header::CONTENT_TYPE).is_none_or(|kind| kind.as_bytes().starts_with(b"text/html"))
+}
+
 /// Returns the fields of a stored response after a 304, or `None` if the 304 is about another response.
 pub(crate) fn update(mut stored: HeaderMap, not_modified: &HeaderMap) -> Option<HeaderMap> {
     if !selects(not_modified, &stored) {

@@ -188,3 +188,23 @@ async fn a_304_for_another_file_does_not_select_the_stored_one() {
         assert_eq!(finish(user).await.text(), "full");
     }
 }
+
+#[tokio::test]
+async fn only_a_static_page_of_an_application_is_fetched_again_without_its_tag() {
+    for (policy, tag, kind, has_condition) in [
+        (APP, "W/\"3-3e8\"", "text/html", false),
+        (APP, "W/\"3-3e8\"", "image/png", true),
+        (APP, "\"3-3e8\"", "text/html", true),
+        (APP, "W/\"33e8\"", "text/html", true),
+        ("{}", "W/\"3-3e8\"", "text/html", true),
+    ] {
+        let (origin, node) = start(policy).await;
+        let headers = format!("cache-control: public, max-age=0 | etag: {tag} | content-type: {kind}");
+        node.fill(&origin, "/x", &format!("{headers} | x-robots-tag: noindex"), "old").await;
+        let request = node.begin("/x", "");
+        let head = origin.answer(200, &headers, "new").await;
+        assert_eq!(head.contains("if-none-match"), has_condition, "{policy} {headers}");
+        let answer = finish(request).await;
+        assert!(answer.is(200, b"new") && !answer.headers.contains_key("x-robots-tag"));
+    }
+}

@@ -198,8 +198,7 @@ impl<'a> Lookup<'a> {
         let _reader = is_partial.then(|| entry.parts.add_reader());
         if is_partial {
             self.trace.forward = Some(ForwardReason::Partial);
-            // Without a validator, the range cannot be combined with the arriving body.
-            if (is_far && entry.parts.validator.is_none())
+            if entry.parts.needs_relay(range.start)
                 || self.request.has_signed_range()
                 || !entry.freshness.takes_parts_from(self.request.traits)
             {
@@ -377,6 +376,9 @@ impl<'a> Lookup<'a> {
             FetchOutcome::Stored(entry) | FetchOutcome::Personal(entry) => {
                 let is_saving = status == StatusCode::NOT_MODIFIED && !is_from_member;
                 let planned = Planned::new(self.request, &entry, SystemTime::now());
+                if status == StatusCode::NOT_MODIFIED && entry.parts.needs_relay(planned.range.start) {
+                    return Box::pin(self.pass(false)).await;
+                }
                 return planned.open(self.cache, self.request, &entry, is_saving).await;
             }
             FetchOutcome::Passed(reply) => reply,

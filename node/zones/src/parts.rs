@@ -179,6 +179,12 @@ impl Parts {
         is_committed.then(|| refs.into_iter().map(|(_, root)| root).collect())
     }
 
+    /// Returns whether an offset is far ahead of the arriving body, with which no range can be combined for lack of a validator.
+    pub(crate) fn needs_relay(&self, at: u64) -> bool {
+        let state = self.state.lock();
+        self.validator.is_none() && !state.ignores_ranges && state.is_far(at)
+    }
+
     pub(crate) fn add_reader(self: &Arc<Self>) -> ReaderGuard {
         self.state.lock().readers += 1;
         ReaderGuard(Arc::clone(self))

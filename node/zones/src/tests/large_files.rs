@@ -143,3 +143,34 @@ async fn a_part_for_a_credential_does_not_join_a_file_with_a_guessed_lifetime() 
         );
     }
 }
+
+/// Begins a download whose origin sends only the first bytes.
+async fn begin_download(
+    node: &Node,
+    origin: &Origin,
+    headers: &str,
+    data: &[u8],
+) -> (JoinHandle<Response<Body>>, Exchange) {
+    let request = node.begin("/x", "");
+    let mut exchange = origin.next().await;
+    exchange.send_head(200, &format!("{headers} | content-length: {}", data.len())).await;
+    exchange.send(&data[..100]).await;
+    eventually(|| request.is_finished()).await;
+    (request, exchange)
+}
+
+#[tokio::test]
+async fn a_seek_does_not_wait_after_a_validation() {
+    let headers = "cache-control: public, max-age=0 | etag: W/\"1\"";
+    let data = content(8 * MIB, 0);
+    for credential in ["", "cookie: a=1"] {
+        let origin = Origin::new().await;
+        let node = Node::new(&origin);
+        let _first = begin_download(&node, &origin, headers, &data).await;
+        let part = 7 * MIB..7 * MIB + 9;
+        let seek = node.begin("/x", &format!("{} | {credential}", range(&part)));
+        origin.answer(304, headers, "").await;
+        origin.next().await.send_part(&data, part.clone(), headers).await;
+        assert!(finish(seek).await.is(206, &data[part]));
+    }
+}

@@ -1,5 +1,7 @@
 //! A fill: the task that stores a body leaf by leaf while it arrives, whatever its readers do.
 
+mod source;
+
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +12,7 @@ use pop_dag::{Block, Codec};
 use pop_units::ByteCount;
 use tokio::time::Instant;
 
+use self::source::FillSource;
 use crate::cache::{Cache, Commit, CommitContent};
 use crate::download::{BodyEnd, Download};
 use crate::entry::Entry;
@@ -91,6 +94,7 @@ impl Filler {
             if let Err(failure) = result {
                 let mut state = entry.parts.state.lock();
                 state.failures += 1;
+                state.is_stalled = false;
                 state.failure =
                     state.failure.take().filter(|known| *known == Failure::Gone).or(Some(failure));
             }
@@ -112,8 +116,15 @@ impl Filler {
         let has_slices = self.has_slices();
         let orphan_time = if size.is_some() { ORPHAN_TIME } else { self.cache.limits.silence };
         let (mut position, mut last_read) = (self.start, Instant::now());
+        let mut source = FillSource {
+            cache: Arc::clone(&self.cache),
+            request: Arc::clone(&self.request),
+            entry: Arc::clone(&self.entry),
+            start: position,
+        };
         loop {
-            let data = body.next(LEAF - position % LEAF).await?;
+            let rest = position..self.claim.range().end;
+            let data = source.next(&mut body, rest).await?;
             let has_readers = self.entry.parts.state.lock().readers > 0;
             if has_readers {
                 last_read = Instant::now();

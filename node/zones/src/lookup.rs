@@ -127,7 +127,8 @@ impl<'a> Lookup<'a> {
         let variants = self.cache.variants(&request.zone, &request.key);
         let newest = variants.iter().find(|entry| entry.is_https == request.is_https);
         let matching = variants.iter().find(|entry| entry.matches(request));
-        let entry = matching.filter(|entry| self.may_use(entry)).cloned();
+        let entry =
+            matching.filter(|entry| self.may_use(entry) && !entry.parts.state.lock().is_stalled).cloned();
         let reason = match (&entry, matching, newest) {
             (Some(_), ..) => ForwardReason::Stale,
             (None, Some(_), _) => ForwardReason::Request,

@@ -53,6 +53,10 @@ pub(crate) struct PartsState {
     pub(crate) parts: BTreeMap<u64, Box<Part>>,
     fills: Vec<Fill>,
     pub(crate) readers: usize,
+    /// The number of readers, with those that have left.
+    total_readers: u64,
+    /// Whether its fill is silent and cannot be continued, so that further requests fetch the response again.
+    pub(crate) is_stalled: bool,
     /// The guards that protect refs from eviction. The last reader drops them.
     pub(crate) guards: BTreeMap<Cid, ContentGuard>,
     /// Whether the origin has answered a range with the whole body.
@@ -186,8 +190,16 @@ impl Parts {
     }
 
     pub(crate) fn add_reader(self: &Arc<Self>) -> ReaderGuard {
-        self.state.lock().readers += 1;
+        let mut state = self.state.lock();
+        state.readers += 1;
+        state.total_readers += 1;
         ReaderGuard(Arc::clone(self))
+    }
+
+    /// Returns whether the body is being read, and has had more than one reader.
+    pub(crate) fn has_later_reader(&self) -> bool {
+        let state = self.state.lock();
+        state.readers > 0 && state.total_readers > 1
     }
 
     /// Registers the first fill.

@@ -174,3 +174,34 @@ async fn a_seek_does_not_wait_after_a_validation() {
         assert!(finish(seek).await.is(206, &data[part]));
     }
 }
+
+#[tokio::test]
+async fn a_fill_continues_after_a_short_part() {
+    let origin = Origin::new().await;
+    let node = Node::new(&origin);
+    let data = content(8 * MIB, 0);
+    let _first = begin_download(&node, &origin, TAGGED, &data).await;
+    let seek = node.begin("/x", "range: bytes=-9");
+    for start in (7 * MIB..8 * MIB).step_by(400_000) {
+        let exchange = origin.next().await;
+        assert_eq!(exchange.header("range").unwrap(), format!("bytes={start}-8388607"));
+        exchange.send_part(&data, start..data.len().min(start + 400_000), TAGGED).await;
+    }
+    assert!(finish(seek).await.is(206, &data[8 * MIB - 9..]));
+}
+
+#[tokio::test]
+async fn a_stalled_body_is_continued_or_fetched_again_for_the_next_client() {
+    for (headers, request) in [(TAGGED, "bytes=100-199999"), (FRESH, "all")] {
+        let origin = Origin::new().await;
+        let limits = Limits { hang: Duration::from_millis(100), ..limits() };
+        let node = Node::with(&origin, limits, Options::default());
+        let data = content(200_000, 0);
+        let _first = begin_download(&node, &origin, headers, &data).await;
+        let file = origin.serve(&data, headers);
+        let entry = node.zones.cache.entries.in_memory().remove(0);
+        eventually(|| headers == TAGGED || entry.parts.state.lock().is_stalled).await;
+        assert!(node.get("/x", "").await.is(200, &data));
+        assert_eq!(file.lock().requests[0], request);
+    }
+}

@@ -30,6 +30,8 @@ use crate::rules::range::content_length;
 const SMALL_BODY: u64 = 16 << 10;
 /// How long the head waits for such a body, which Nagle's algorithm can delay by a round trip.
 const SMALL_BODY_WAIT: Duration = Duration::from_millis(250);
+/// How long interim responses can prolong the wait for the final one. It is the longest timeout of a zone.
+const MAX_INTERIM_TIME: Duration = Duration::from_secs(3600);
 
 /// The body of a request. Clones share it, so it is still there if a connection could not be opened.
 #[derive(Clone)]
@@ -192,7 +194,7 @@ impl HttpBody for RequestBody {
     }
 }
 
-/// Sends a request, and waits for at most `silence` after its last byte.
+/// Sends a request, and waits for at most `silence` after its last byte or an interim response.
 pub(super) async fn exchange(
     client: &ConnectionPool,
     head: impl Fn() -> Request<()> + Sync,
@@ -201,7 +203,17 @@ pub(super) async fn exchange(
     silence: Duration,
 ) -> Result<Response<Body>, NoResponse> {
     body.restart();
-    let send = |may_repeat| client.send(head().map(|()| Body::new(body.clone())), may_repeat);
+    let interim = Arc::new(Mutex::new(body.active()));
+    let last_activity = || {
+        let sent = body.active();
+        Instant::clamp(*interim.lock(), sent, sent + MAX_INTERIM_TIME)
+    };
+    let send = |may_repeat| {
+        let mut request = head().map(|()| Body::new(body.clone()));
+        let interim = Arc::clone(&interim);
+        hyper::ext::on_informational(&mut request, move |_| *interim.lock() = Instant::now());
+        client.send(request, may_repeat)
+    };
     let mut response = Box::pin(async {
         match send(may_repeat).await {
             // The origin may have closed a connection of the pool while the request was on its way.
@@ -214,14 +226,14 @@ pub(super) async fn exchange(
             || (status == StatusCode::SWITCHING_PROTOCOLS && head().headers().contains_key(header::UPGRADE))
     };
     loop {
-        let since = body.active();
+        let since = last_activity();
         return match timeout_at(since + silence, &mut response).await {
             Ok(Ok(response)) if is_final(response.status()) => Ok(response),
             Ok(Ok(response)) => {
                 Err(NoResponse::new(OriginCause::Other, format!("unexpected status {}", response.status())))
             }
             Ok(Err(error)) => Err(to_no_response(&error)),
-            Err(_) if body.active() == since => {
+            Err(_) if last_activity() == since => {
                 let message = format!("no response within {} s", silence.as_secs());
                 Err(NoResponse {
                     failure: Failure::TimedOut,

@@ -208,3 +208,19 @@ async fn only_a_static_page_of_an_application_is_fetched_again_without_its_tag()
         assert!(answer.is(200, b"new") && !answer.headers.contains_key("x-robots-tag"));
     }
 }
+
+#[tokio::test]
+async fn interim_responses_restart_the_timeout() {
+    let (origin, node) = start("{'app': true, 'timeout': '20s'}").await;
+    let job = node.send("POST /job", "", "");
+    let mut exchange = origin.next().await;
+    exchange.stream.get_ref().set_nodelay(true).unwrap();
+    for _ in 0..30 {
+        exchange.send(b"HTTP/1.1 102 Processing\r\n\r\n").await;
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(1)).await;
+        tokio::time::resume();
+    }
+    exchange.answer(200, "", "done").await;
+    assert!(finish(job).await.is(200, b"done"));
+}

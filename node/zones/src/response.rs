@@ -15,7 +15,7 @@ use crate::parts::indexes;
 use crate::reader::Reader;
 use crate::reply::Reply;
 use crate::request::ZoneRequest;
-use crate::rules::range::{ContentRange, WantedRange, select_range};
+use crate::rules::range::{ContentRange, WantedRange, has_several_ranges, select_range};
 use crate::rules::{fields, validation};
 
 /// The response from an entry, before its body is read.
@@ -88,6 +88,14 @@ impl Planned {
         entry: &Arc<Entry>,
         is_saving: bool,
     ) -> Result<Response<Body>, Failure> {
+        if request.zone.behaviour.is_proxy && has_several_ranges(&request.conditions) {
+            request.zone.state.ranges_warning.call_once(|| {
+                tracing::warn!(
+                    zone = request.zone.config.name(),
+                    "a request with several ranges gets the whole stored file; a rule with --bypass forwards them"
+                );
+            });
+        }
         if is_saving {
             cache.entries.objects.count_use(&entry.key);
             if let Some(small) = &entry.parts.small {
@@ -151,6 +159,12 @@ pub(crate) fn from_reply(request: &ZoneRequest, mut reply: Reply) -> Option<Resp
     {
         reply.status = not_modified(&mut reply.headers);
         return Some(reply.into_response().map(|_| Body::empty()));
+    }
+    if reply.status == StatusCode::OK
+        && request.zone.behaviour.is_proxy
+        && has_several_ranges(&request.conditions)
+    {
+        return None;
     }
     if reply.status == StatusCode::PARTIAL_CONTENT
         && let Some(wanted) = WantedRange::parse(&request.conditions)

@@ -61,6 +61,8 @@ pub(crate) struct ZoneState {
     pub(crate) stale_warning: Once,
     /// The warning that `Pragma` has no effect.
     pub(crate) pragma_warning: Once,
+    /// The warning that a stored response ignores several ranges.
+    pub(crate) ranges_warning: Once,
     /// The addresses from which `PURGE` is accepted.
     pub(crate) origin_addresses: OriginAddresses,
     /// When a request first reached no holder, since the last response of one.
@@ -179,6 +181,7 @@ impl ZoneState {
             next_probe: Mutex::default(),
             stale_warning: Once::new(),
             pragma_warning: Once::new(),
+            ranges_warning: Once::new(),
             origin_addresses: OriginAddresses::default(),
             paused: Mutex::default(),
             checked: Mutex::default(),

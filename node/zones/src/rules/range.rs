@@ -99,6 +99,11 @@ pub(crate) fn select_range(headers: &mut HeaderMap, part: ContentRange) -> Statu
     StatusCode::PARTIAL_CONTENT
 }
 
+/// Returns whether a request asks for more than one range.
+pub(crate) fn has_several_ranges(request: &HeaderMap) -> bool {
+    fields::items(request, header::RANGE).nth(1).is_some()
+}
+
 /// Returns the number in `Content-Length`.
 pub(crate) fn content_length(headers: &HeaderMap) -> Option<u64> {
     fields::items(headers, header::CONTENT_LENGTH).next().and_then(fields::number)

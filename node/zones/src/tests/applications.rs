@@ -224,3 +224,12 @@ async fn interim_responses_restart_the_timeout() {
     exchange.answer(200, "", "done").await;
     assert!(finish(job).await.is(200, b"done"));
 }
+
+#[tokio::test]
+async fn several_ranges_of_a_file_that_is_not_stored_reach_the_origin() {
+    let (origin, node) = start(APP).await;
+    let request = node.begin("/x", "range: bytes=0-0,2-2");
+    origin.answer(200, "", "whole").await;
+    assert!(origin.answer(206, "", "parts").await.contains("range: bytes=0-0,2-2"));
+    assert!(finish(request).await.is(206, b"parts"));
+}

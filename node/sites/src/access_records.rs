@@ -92,6 +92,14 @@ pub(crate) fn has_restriction(records: &Records, site: &str) -> bool {
     read_entries(records, site).is_none_or(|entries| entries.iter().any(AccessEntry::restricts))
 }
 
+/// Returns whether every path of a site needs a login.
+pub(crate) fn has_full_login(records: &Records, site: &str) -> bool {
+    read_entries(records, site).is_some_and(|entries| {
+        entries.iter().any(|entry| entry.login && entry.path == "/*")
+            && entries.iter().all(|entry| !entry.public)
+    })
+}
+
 /// Returns whether the owner has removed all restrictions.
 pub(crate) fn is_opened(records: &Records, site: &str) -> bool {
     records.get(&opened_key(site)).is_some() && !has_restriction(records, site)

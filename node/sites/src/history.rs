@@ -172,6 +172,11 @@ impl Bundle {
         self.key.is_some() && old.is_none_or(|old| old.key.is_none() || old.password != self.password)
     }
 
+    /// Returns whether visitors need a password or a signed URL. A key alone does not say so: a single ban causes one too.
+    pub(crate) fn needs_credentials(&self) -> bool {
+        self.key.is_some() && !self.has_only_entries()
+    }
+
     /// Returns whether it is encrypted only because of access entries.
     pub(crate) fn has_only_entries(&self) -> bool {
         self.password == Some(PasswordHash::NO_PASSWORD)

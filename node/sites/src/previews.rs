@@ -97,7 +97,7 @@ impl Sites {
         let (mut preview, _cancel) = (self.live_preview(&host)?.bundle, cancel.cancel_on_drop());
         // The site keeps its own terms, which the encryption of the files must fit.
         if let Some(own) = self.load(&site).terms() {
-            if own.key.is_some() != preview.key.is_some() {
+            if own.key.is_some() != preview.key.is_some() || self.would_expose(&site, preview, own) {
                 let message =
                     format!("only one of {site} and {host} is public; deploy the files to the site instead");
                 return Err(ApiError::new(ErrorCode::Refused, message));

@@ -3,8 +3,10 @@
 use pop_api_error::{ApiError, Result};
 use pop_rpc::{ErrorCode, Reporter, SiteChange};
 
+use crate::access::check_fails_closed;
+use crate::access_records::has_restriction;
 use crate::deploy::Switch;
-use crate::history::{Inheritance, Version, unknown_site};
+use crate::history::{Bundle, Inheritance, Version, unknown_site};
 use crate::sites::{Sites, parse_name};
 
 /// What a rollback of a protected site does if the earlier version is public.
@@ -47,6 +49,21 @@ impl Sites {
         self.restore(site, number, no_fallback, OnPublicVersion::Refuse, Reporter::mute()).await
     }
 
+    /// Returns an earlier encrypted bundle with its terms after a rollback. A password that another one or a login has
+    /// replaced does not come back.
+    fn with_restored_terms(&self, host: &str, earlier: Bundle, current: Bundle) -> Result<Bundle> {
+        let site = self.preview_details(host).map_or(host, |(site, _)| site);
+        if !self.would_expose(site, earlier, current) {
+            return Ok(Bundle { password: current.password, ..earlier });
+        }
+        if has_restriction(&self.0.parts.records, site) {
+            check_fails_closed(site, earlier.password).map_err(|error| {
+                error.with_hint("the earlier version has that protection; deploy its files again, or run `pop access rm` first")
+            })?;
+        }
+        Ok(earlier)
+    }
+
     async fn restore(
         &self,
         site: &str,
@@ -67,9 +84,8 @@ impl Sites {
                 format!("version {number} would make {site} public; only `pop site rollback` can do that");
             return Err(ApiError::new(ErrorCode::Refused, message));
         }
-        // A password that was replaced does not come back.
         if current.bundle.key.is_some() && !opens {
-            bundle.password = current.bundle.password;
+            bundle = self.with_restored_terms(&site, bundle, current.bundle)?;
         }
         let mut warnings = self.pin_with_room(&site, bundle).await.map_err(|error| match error.0.code {
             ErrorCode::NotFound => {

@@ -6,14 +6,21 @@ use pop_api_error::{ApiError, Result};
 use pop_rpc::{ErrorCode, SiteDeployOptions};
 use pop_serving::internal::PasswordHash;
 
-use crate::access_records::{has_restriction, is_opened};
-use crate::history::site_of;
+use crate::access_records::{has_full_login, has_restriction, is_opened};
+use crate::history::{Bundle, site_of};
 use crate::sites::Sites;
 
 /// The length of the shortest password. A client with many addresses can still guess often.
 const MIN_PASSWORD: usize = 12;
 
 impl Sites {
+    /// Returns whether `files` need credentials, but would need neither those nor a login under these `terms` of a site.
+    pub(crate) fn would_expose(&self, site: &str, files: Bundle, terms: Bundle) -> bool {
+        files.needs_credentials()
+            && !terms.needs_credentials()
+            && !has_full_login(&self.0.parts.records, site)
+    }
+
     /// Returns a warning if other visitors can read a site after a deploy than its options suggest.
     pub(crate) fn audience_warning(
         &self,
@@ -72,11 +79,13 @@ impl Sites {
                     self.check_not_lost(site)?;
                     [site, host].into_iter().try_for_each(|name| self.check_no_undone_protection(name))?;
                 }
-                let mut current = [host, site].into_iter().filter_map(|name| self.load(name).terms());
-                let private = current.find(|bundle| {
+                let current = [host, site].into_iter().filter_map(|name| self.load(name).terms());
+                let private = current.filter(|bundle| {
                     bundle.key.is_some() && !(bundle.has_only_entries() && is_opened(records, site))
                 });
-                private.map_or((false, None), |bundle| (true, bundle.password))
+                private
+                    .min_by_key(Bundle::has_only_entries)
+                    .map_or((false, None), |bundle| (true, bundle.password))
             }
         };
         if is_restricted && (options.password.is_some() || options.signed == Some(true)) {

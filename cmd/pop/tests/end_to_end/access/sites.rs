@@ -198,3 +198,25 @@ fn a_site_has_either_restrictions_or_signed_urls_which_an_earlier_release_would_
     }
     assert_eq!(status(&node, "a.example/", &[]), 401);
 }
+
+#[test]
+fn only_a_login_for_all_paths_replaces_the_password_of_a_version_or_a_preview() {
+    let node = Node::start(&GATEWAY).unwrap();
+    deploy(&node, "other.example", "page");
+    fs::write(node.file("password"), "a long password").unwrap();
+    for (site, entry, expected) in [
+        ("a.example", "/* --deny 192.0.2.9", 401),
+        ("b.example", "/own/* --login", 401),
+        ("c.example", "/* --login", 200),
+    ] {
+        for options in ["--password-file password", "--no-password", "--preview p --password-file password"] {
+            pop(&node, &format!("site deploy {site} site {options}"));
+        }
+        pop(&node, &format!("access add {site} {entry}"));
+        let guest = add_user(&node, site, "guest");
+        assert_eq!(node.call(&["site", "promote", site, "p"]).is_ok(), expected == 200, "{entry}");
+        pop(&node, &format!("site rollback {site} 1"));
+        assert_eq!(status(&node, &format!("{site}/"), &[]), 401, "{entry}");
+        assert_eq!(status(&node, &format!("{site}/"), &[&guest]), expected, "{entry}");
+    }
+}

@@ -21,9 +21,10 @@ impl Sites {
         let history = self.load(site);
         let is_lost = |record: Arc<Record>| {
             let version = serde_json::from_slice::<Version>(&record.value);
-            Some(record.stamp) > history.stamp && version.is_ok_and(|version| version.bundle.key.is_some())
+            Some(record.stamp) > history.stamp
+                && version.is_ok_and(|version| version.bundle.protects(history.terms()))
         };
-        let is_public = history.terms().is_none_or(|terms| terms.key.is_none());
+        let is_public = history.terms().is_none_or(|terms| !terms.needs_credentials());
         let last = ClusterRecords(&self.0.parts.records).last_undone(&folder(site));
         let message = if history.hold.is_some() {
             format!("{site} was protected or removed by a member whose removal or limit has undone that")

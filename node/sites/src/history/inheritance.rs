@@ -92,6 +92,7 @@ impl ValidTerms {
             });
             let missed =
                 last_valid.map(|(_, terms)| *terms).filter(|terms| terms.protects(Some(value.bundle)));
+            let missed = missed.filter(|terms| terms.needs_credentials() || value.bundle.key.is_none());
             corrected.extend(missed.map(|_| provenance.stamp.clone()));
             match missed {
                 Some(terms) if value.bundle.key.is_some() => value.bundle.password = terms.password,

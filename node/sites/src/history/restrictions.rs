@@ -39,10 +39,10 @@ pub(crate) enum Missed {
     Revoked,
 }
 
-/// The versions of a host that introduce a password or signed URLs.
+/// The versions of a host that introduce a password, signed URLs, or the encryption for access entries.
 struct Protections<'a> {
     all: Vec<&'a Written<Version>>,
-    /// The one whose terms hold for the versions that have missed any of them.
+    /// The one whose terms hold for the versions that have missed a password or signed URLs. It has one of these itself.
     winner: Option<&'a Written<Version>>,
 }
 
@@ -96,7 +96,8 @@ impl<'a> Protections<'a> {
         }
         let is_replaced = |version: &Written<Version>| {
             all.iter().any(|other| {
-                other.provenance.stamp > version.provenance.stamp
+                other.value.bundle.needs_credentials()
+                    && other.provenance.stamp > version.provenance.stamp
                     && other.provenance.knows(&version.provenance)
             })
         };
@@ -107,7 +108,10 @@ impl<'a> Protections<'a> {
                 versions.iter().take_while(|other| other.provenance.stamp < version.provenance.stamp);
             password.is_none() || earlier.all(|other| other.value.bundle.password != password)
         };
-        let candidates = all.iter().copied().filter(|version| !is_replaced(version));
+        let candidates = all
+            .iter()
+            .copied()
+            .filter(|version| version.value.bundle.needs_credentials() && !is_replaced(version));
         // Of equal candidates, this is the last one.
         let winner = candidates.max_by_key(|version| is_fresh(version));
         Self { all, winner }
@@ -145,7 +149,7 @@ impl<'a> SiteProtections<'a> {
         // Terms that the site takes only after a protection were not old ones at that time.
         let has_own_terms = |protection: &Provenance| {
             let mut earlier = self.versions.iter().filter(|version| !version.provenance.knows(protection));
-            bundle.key.is_some() && earlier.all(|version| bundle.protects(Some(version.value.bundle)))
+            bundle.needs_credentials() && earlier.all(|version| bundle.protects(Some(version.value.bundle)))
         };
         let applies = |protection: &&Written<Version>| {
             let is_recorded = protection.provenance.seen.is_some() || preview.provenance.seen.is_some();
@@ -182,7 +186,7 @@ impl<'a> Restrictions<'a> {
         is_last: bool,
     ) -> Judgement<'a> {
         let mut judgement = self.apply_removals(versions, version, is_last);
-        let missed = self.missed_protection(&version.provenance);
+        let missed = find_missed(self.own.all.iter().copied(), &version.provenance);
         let is_public = judgement.bundle.key.is_none();
         let lacking = missed.filter(|_| is_public).into_iter().chain(self.site.against(version));
         let lacking = lacking.max_by_key(|protection| protection.is_concurrent(&version.provenance));
@@ -246,13 +250,16 @@ impl<'a> Restrictions<'a> {
 
     /// Returns a version's bundle with the password that holds.
     fn with_terms(&self, bundle: Bundle, provenance: &Provenance) -> Bundle {
-        let has_missed = bundle.key.is_some() && self.missed_protection(provenance).is_some();
+        let has_missed = bundle.key.is_some() && self.missed_credentials(provenance).is_some();
         let terms = self.own.winner.filter(|_| has_missed).map_or(bundle, |winner| winner.value.bundle);
         Bundle { password: terms.password, ..bundle }
     }
 
-    fn missed_protection(&self, provenance: &Provenance) -> Option<&'a Provenance> {
-        find_missed(self.own.all.iter().copied(), provenance)
+    fn missed_credentials(&self, provenance: &Provenance) -> Option<&'a Provenance> {
+        find_missed(
+            self.own.all.iter().copied().filter(|one| one.value.bundle.needs_credentials()),
+            provenance,
+        )
     }
 
     fn stamps(&self) -> Vec<String> {
@@ -282,7 +289,8 @@ impl History {
         let mut conflicts = Vec::new();
         let mut current: Option<usize> = None;
         for (at, version) in written.iter().enumerate() {
-            let judgement = restrictions.judge(&written[..=at], version, at + 1 == written.len());
+            let mut judgement = restrictions.judge(&written[..=at], version, at + 1 == written.len());
+            judgement.is_blocked |= current.is_some_and(|other| is_outdated_copy(version, &written[other]));
             let number = history.versions[at].number;
             history.versions[at].bundle = judgement.bundle;
             history.replaced.extend(judgement.replaced);
@@ -307,13 +315,13 @@ impl History {
             let removed = history.removed();
             let Version { number, bundle, fallback, .. } = &mut history.versions[at];
             // A version that takes the place of a removed one gets the password of that one.
-            if let Some(terms) = history.terms.filter(|terms| terms.key.is_some()) {
+            if let Some(terms) = history.terms.filter(Bundle::needs_credentials) {
                 bundle.password = terms.password;
             } else {
                 *bundle = restrictions.with_terms(*bundle, provenance);
             }
             *fallback = fallback.filter(|root| removed.iter().all(|other| other.root != *root));
-            if let Some(protection) = restrictions.missed_protection(provenance) {
+            if let Some(protection) = restrictions.missed_credentials(provenance) {
                 conflicts
                     .push((Conflict { number: *number, missed: Missed::Terms }, [provenance, protection]));
             }
@@ -374,7 +382,7 @@ impl History {
         let mut earlier = self.versions.iter().map(|version| version.bundle).chain(self.terms());
         new.protects(self.terms())
             && new.protects(Some(preview))
-            && (preview.key.is_none() || earlier.any(|old| !preview.protects(Some(old))))
+            && (!preview.needs_credentials() || earlier.any(|old| !preview.protects(Some(old))))
     }
 
     /// Returns whether a conflict leaves no version to serve. That does not apply to a preview which has expired at `now`.
@@ -387,6 +395,17 @@ impl History {
     pub(crate) fn has_unseen_restriction(&self, seen: &Seen) -> bool {
         self.restrictions.iter().any(|stamp| !seen.contains(stamp))
     }
+}
+
+/// Returns whether a version only encrypts earlier files for access entries, and has missed the encrypted deploy `other`.
+fn is_outdated_copy(version: &Written<Version>, other: &Written<Version>) -> bool {
+    let is_copy = |one: &Written<Version>| {
+        one.provenance.protects && one.value.bundle.has_only_entries() && one.value.rollback_to.is_some()
+    };
+    is_copy(version)
+        && !is_copy(other)
+        && other.value.bundle.key.is_some()
+        && other.provenance.is_concurrent(&version.provenance)
 }
 
 /// Returns a protection that the writer of a record did not know of, if possible one whose writer did not know of the record.

@@ -123,13 +123,24 @@ impl Member {
 
     /// Makes a bundle current with its own terms.
     fn set(&mut self, host: usize, bundle: Bundle) {
+        self.switch(host, bundle, None);
+    }
+
+    /// Makes an encrypted copy of the current version, as the first access entry does.
+    fn ban(&mut self, host: usize) {
+        let Version { bundle, number, .. } = self.history(host).current().unwrap();
+        let copy = sealed(&format!("copy {} {}", self.id, self.clock), bundle.size.get(), None);
+        self.switch(host, Bundle { password: Some(PasswordHash::NO_PASSWORD), ..copy }, Some(number));
+    }
+
+    fn switch(&mut self, host: usize, bundle: Bundle, rollback_to: Option<u64>) {
         let history = self.history(host);
         let version = Version {
             number: history.next_number(),
             bundle,
             time: 0,
             fallback: history.current().map(|current| current.bundle.root).filter(|_| host == SITE),
-            rollback_to: None,
+            rollback_to,
             expires: (host == PREVIEW).then_some(u64::MAX),
         };
         self.write(host, &version, Meaning::Version { bundle, old: self.terms(host) });
@@ -194,6 +205,7 @@ impl Member {
                     self.deploy(SITE, preview);
                 }
             }
+            (7, Some((current, _))) if current.key.is_none() => self.ban(host),
             _ => self.deploy(host, files(name, set)),
         }
     }
@@ -221,7 +233,9 @@ impl Member {
                     Meaning::Version { bundle, old }
                         if is_current && entry.host <= host && bundle.protects(old) =>
                     {
-                        if version.bundle.key.is_none() {
+                        if version.bundle.key.is_none()
+                            || (bundle.needs_credentials() && version.bundle.has_only_entries())
+                        {
                             return Some("a protection");
                         }
                         let password = version.bundle.password;

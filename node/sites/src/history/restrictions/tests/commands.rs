@@ -164,3 +164,34 @@ fn doctor_blames_members_only_if_they_did_not_know_of_each_other() {
     let [merged, _] = apart(&start, |a| a.set(SITE, changed), |b| b.deploy(SITE, files("3", 0)));
     assert!(message(&merged).contains("because members did not know"), "{}", message(&merged));
 }
+
+#[test]
+fn a_first_ban_undoes_neither_the_terms_nor_the_files_of_a_protected_deploy() {
+    let mut start = deployed(&[files("1", 0)]);
+    start.set(PREVIEW, files("preview", 0));
+    for protected in [sealed("2", 0, Some("new")), sealed("2", 0, None)] {
+        for merged in apart(&start, |a| a.set(SITE, protected), |b| b.ban(SITE)) {
+            assert_eq!(merged.served(SITE), Some(protected));
+            assert_eq!(merged.conflicts(SITE), []);
+        }
+        for merged in apart(&start, |a| a.set(SITE, protected), |b| b.ban(PREVIEW)) {
+            assert_eq!(merged.served(PREVIEW), None);
+        }
+        let ban_and_deploy = |b: &mut Member| {
+            b.ban(SITE);
+            b.deploy(SITE, files("3", 0));
+        };
+        for merged in apart(&start, |a| a.set(SITE, protected), ban_and_deploy) {
+            assert_eq!(merged.served(SITE).unwrap().password, protected.password);
+        }
+    }
+}
+
+#[test]
+fn a_version_keeps_its_password_in_the_place_of_a_removed_one_with_only_a_ban() {
+    let protected = sealed("1", 0, Some("a"));
+    let mut member = deployed(&[protected, files("2", 0)]);
+    member.ban(SITE);
+    member.remove_root(SITE, member.served(SITE).unwrap().root);
+    assert_eq!(member.served(SITE), Some(protected));
+}

@@ -1,10 +1,11 @@
 //! The removal of a whole site, or of an alias.
 
 use pop_api_error::{ApiError, Result};
-use pop_records::Confirmations;
+use pop_records::{Confirmations, RecordError};
 use pop_rpc::{ErrorCode, SiteRemoval};
 
-use crate::access_records::access_folder;
+use crate::access::is_site;
+use crate::access_records::{access_folder, read_entries};
 use crate::history::{folder, removals, unknown_site};
 use crate::sites::{Sites, parse_name, record_error};
 
@@ -17,6 +18,21 @@ impl Sites {
         }
         Err(ApiError::new(ErrorCode::Refused, "another member has removed the site")
             .with_hint("a change of its directory publishes all files there again"))
+    }
+
+    /// Records whether a site that is about to be removed has files that only chosen visitors can read.
+    async fn record_privacy(&self, site: &str) -> Result<(), RecordError> {
+        let records = &self.0.parts.records;
+        let key = marker_key(site);
+        let is_private = self.load(site).terms().is_some_and(|terms| terms.needs_credentials())
+            || read_entries(records, site)
+                .is_none_or(|entries| entries.iter().any(|entry| entry.login || !entry.allow.is_empty()));
+        if is_private && self.preview_details(site).is_none() {
+            records.put(&key, Vec::new()).await?;
+        } else if records.get(&key).is_some() {
+            records.delete(&key).await?;
+        }
+        Ok(())
     }
 
     /// Removes an alias, or a site with all its versions, aliases and previews. If the future is dropped, it may still be removed.
@@ -36,6 +52,10 @@ impl Sites {
             self.remove_alias(&site).await?;
         } else {
             self.load(&site).stamp.ok_or_else(|| unknown_site(&site))?;
+            // A failure must not keep the site online.
+            if let Err(error) = self.record_privacy(&site).await {
+                tracing::warn!(site, %error, "cannot record whether a removed site was private");
+            }
         }
         for alias in self.aliases_of(&site) {
             self.remove_alias(&alias).await?;
@@ -59,4 +79,25 @@ impl Sites {
         let Confirmations { confirmed, missing } = records.replicated().await;
         Ok(SiteRemoval { site, confirmed, missing })
     }
+}
+
+/// Checks that a token may deploy a site or its previews. Cancel safe.
+///
+/// # Errors
+/// The name is invalid, or the site was removed while it was private, so that the deploy would be public.
+pub async fn check_token_deploy(sites: &Sites, site: &str) -> Result<()> {
+    let site = parse_name(site)?;
+    let records = &sites.0.parts.records;
+    records.caught_up().await;
+    if records.get(&marker_key(&site)).is_none() || is_site(sites, &site) {
+        return Ok(());
+    }
+    let message =
+        format!("{site} was private when it was removed; only `pop site deploy` can create it again");
+    Err(ApiError::new(ErrorCode::Refused, message))
+}
+
+/// Returns the key of the record which says that a site was private at its last removal.
+fn marker_key(site: &str) -> String {
+    format!("site-removed/{site}/private")
 }

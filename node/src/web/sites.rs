@@ -9,6 +9,7 @@ use pop_gateway::hosts::{DeployBody, HostError, HostService, ServedSite, SiteAct
 use pop_gateway::{Retrieval, RetrievalError, RetrievalRequest, UploadError};
 use pop_retrieval::shared::RetrievalManager;
 use pop_rpc::{Api, ErrorCode, Reporter, SiteDeployOptions, SiteParams, SitePromoteParams};
+use pop_sites::internal::check_token_deploy;
 use pop_sites::{Archive, DeploySource};
 use pop_units::{AttoFil, PricePerByte};
 use pop_wire::cluster::RetrievalTerms;
@@ -76,6 +77,7 @@ async fn run(node: &NodeState, command: SiteCommand, body: DeployBody) -> Result
     };
     let change = match (action, preview, version) {
         (SiteAction::Deploy, preview, _) => {
+            check_token_deploy(&node.sites, &site).await?;
             let mut options = SiteDeployOptions::default();
             (options.preview, options.expires) = (preview, command.expires);
             (options.strict, options.skip_invalid) = (Some(command.strict), Some(command.skip_invalid));

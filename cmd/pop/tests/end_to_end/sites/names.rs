@@ -220,3 +220,21 @@ fn a_preview_is_removed_by_the_name_of_its_branch_but_a_site_is_not() {
     }
     assert_eq!(served(&node), 1);
 }
+
+#[test]
+fn a_token_creates_a_removed_site_again_only_if_that_was_public() {
+    let node = start_with_token(&[]);
+    build(&node, 1, &[]);
+    fs::write(node.file("password"), "twelve letters").unwrap();
+    for (option, is_refused) in
+        [("--login", true), ("--no-password", false), ("--password-file=password", true)]
+    {
+        node.call(&["site", "deploy", SITE, "dist", option]).unwrap();
+        assert!(command(&node, "right", "deploy", "").head.status < 300, "{option}");
+        node.call(&["site", "rm", SITE]).unwrap();
+        for query in ["preview=pr-1", ""] {
+            let response = command(&node, "right", "deploy", query);
+            assert_eq!(response.head.status >= 400, is_refused, "{option} {query}");
+        }
+    }
+}

@@ -10,7 +10,7 @@ use pop_content::site::{SiteFiles, commit_new, stage_directory};
 use pop_dag::Buf;
 use pop_dag::unixfs::ImportedRoot;
 use pop_rpc::{AccessEntry, ErrorCode, Reporter, SiteChange, SiteDeployOptions};
-use pop_serving::internal::{AccessEdit, BodyKey};
+use pop_serving::internal::AccessEdit;
 use pop_store::{EvictionGuard, Ref, Staging, Store};
 use pop_task::{Cancel, NameLock, PoolClosed, unix_seconds};
 use tokio::runtime::Handle;
@@ -24,7 +24,7 @@ use crate::history::{
 use crate::host_files::{IGNORE_FILES, Surroundings, ignore_warning};
 use crate::prepare::Preparation;
 use crate::room::{Room, RoomSink};
-use crate::sealing::seal;
+use crate::sealing::DeployKeys;
 use crate::seen::Seen;
 use crate::sites::{Sites, parse_name, record_error};
 use crate::unprotected::explain_unprotected;
@@ -136,8 +136,9 @@ impl Sites {
         let (host, _) = Self::deploy_target(&site, &options)?;
         self.0.parts.records.caught_up().await;
         self.check_rights()?;
-        let (is_private, _) = self.terms(&host, &site, &options).await?;
-        let (key, _cancel) = (is_private.then(BodyKey::random), cancel.cancel_on_drop());
+        let (is_private, password) = self.terms(&host, &site, &options).await?;
+        let keys = is_private.then(|| DeployKeys::new(&self.load(&host), password));
+        let _cancel = cancel.cancel_on_drop();
         let is_archive = matches!(source, DeploySource::Archive(_));
         let preparation = Preparation {
             aliases: self.aliases_of(&site),
@@ -148,7 +149,7 @@ impl Sites {
             surroundings: Surroundings::of_site(&site, self.aliases_of(&site)),
         };
         let (mut files, left_out, _files_guard) =
-            self.import(&host, source, preparation, key, cancel.clone(), progress.clone()).await?;
+            self.import(&host, source, preparation, keys, cancel.clone(), progress.clone()).await?;
         let lock = self.lock(&host).await;
         let seen = self.seen(&host);
         let (is_still_private, password) = self.terms(&host, &site, &options).await?;
@@ -160,7 +161,7 @@ impl Sites {
         files.warnings.extend(self.audience_warning(&site, is_private, &options));
         let earlier = [kept, self.load(&site).kept()].concat();
         let packed = self.pack(lock, files.root, earlier, cancel, &progress).await?;
-        let bundle = Bundle { key, password, ..packed.bundle };
+        let bundle = Bundle { key: keys.map(|keys| keys.key_of(files.root.cid)), password, ..packed.bundle };
         let mut warnings = [files.warnings, packed.evicted].concat();
         self.pin(&host, bundle).await?;
         let no_fallback = no_fallback || expires.is_some() || self.serves_any(&host, left_out).await?;
@@ -256,7 +257,7 @@ impl Sites {
         site: &str,
         source: DeploySource,
         mut preparation: Preparation,
-        key: Option<BodyKey>,
+        keys: Option<DeployKeys>,
         cancel: Cancel,
         progress: Reporter,
     ) -> Result<(SiteFiles, Vec<String>, EvictionGuard)> {
@@ -303,9 +304,9 @@ impl Sites {
                         return Err(private_error(&root.cid));
                     }
                 }
-                if let Some(key) = key {
+                if let Some(keys) = keys {
                     let sink = &mut RoomSink { room: &mut room, staging };
-                    files.root = seal(staging, files.root.cid, files.root.size, key, sink, &cancel)?;
+                    files.root = keys.seal(staging, files.root, sink, &cancel)?;
                 }
                 let root = files.root.cid;
                 Ok((

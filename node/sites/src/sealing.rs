@@ -4,12 +4,32 @@ use std::io::{self, Read};
 
 use pop_api_error::Result;
 use pop_dag::unixfs::{ChunkingOptions, Entry, ImportedRoot, Profile, add_file, read_range, write_directory};
-use pop_dag::{BlockSink, BlockSource, Buf, Cid};
-use pop_serving::internal::BodyKey;
+use pop_dag::{Block, BlockSink, BlockSource, Buf, Cid, SinkError};
+use pop_serving::internal::{BodyKey, PasswordHash};
 use pop_task::Cancel;
 use pop_units::ByteCount;
 
 use crate::file_tree::FileTree;
+use crate::history::History;
+
+/// The keys that a deploy chooses from. A key must never encrypt other bytes, so only unchanged files keep theirs.
+#[derive(Clone, Copy)]
+pub(crate) struct DeployKeys {
+    fresh: BodyKey,
+    /// The current files, if they have the terms of the deploy.
+    current: Option<SealedFiles>,
+}
+
+/// The encrypted files of a version.
+#[derive(Clone, Copy)]
+struct SealedFiles {
+    root: Cid,
+    size: ByteCount,
+    key: BodyKey,
+}
+
+/// A sink that drops all blocks.
+struct Discard;
 
 /// A reader of a stored file that returns its bytes encrypted.
 struct SealingReader<'a> {
@@ -20,6 +40,43 @@ struct SealingReader<'a> {
     /// The offset of the byte after `piece`.
     offset: u64,
     piece: Buf,
+}
+
+impl DeployKeys {
+    pub(crate) fn new(history: &History, password: Option<PasswordHash>) -> Self {
+        let bundle = history.current().map(|current| current.bundle).filter(|old| old.password == password);
+        let current =
+            bundle.and_then(|old| Some(SealedFiles { root: old.root.0, size: old.size, key: old.key? }));
+        Self { fresh: BodyKey::random(), current }
+    }
+
+    /// Like [`seal`]. The files of the current bundle get its root again.
+    pub(crate) fn seal(
+        &self,
+        blocks: &dyn BlockSource,
+        files: ImportedRoot,
+        sink: &mut dyn BlockSink,
+        cancel: &Cancel,
+    ) -> Result<ImportedRoot> {
+        let mut key = self.fresh;
+        if let Some(SealedFiles { key: old, size, .. }) = self.current
+            && size == files.size
+        {
+            key = self.key_of(seal(blocks, files.cid, size, old, &mut Discard, cancel)?.cid);
+        }
+        seal(blocks, files.cid, files.size, key, sink, cancel)
+    }
+
+    /// Returns the key of a root from [`Self::seal`].
+    pub(crate) fn key_of(&self, root: Cid) -> BodyKey {
+        self.current.filter(|current| current.root == root).map_or(self.fresh, |current| current.key)
+    }
+}
+
+impl BlockSink for Discard {
+    fn accept(&mut self, _: Block) -> Result<(), SinkError> {
+        Ok(())
+    }
 }
 
 impl Read for SealingReader<'_> {

@@ -220,3 +220,20 @@ fn only_a_login_for_all_paths_replaces_the_password_of_a_version_or_a_preview() 
         assert_eq!(status(&node, &format!("{site}/"), &[&guest]), expected, "{entry}");
     }
 }
+
+#[test]
+fn unchanged_files_of_an_encrypted_site_make_no_version() {
+    let node = Node::start(&GATEWAY).unwrap();
+    deploy(&node, "a.example", "good");
+    pop(&node, "access add a.example /* --deny 192.0.2.9");
+    assert_eq!(pop(&node, "site deploy a.example site")["version"], 2);
+    fs::write(node.file("site/index.html"), "evil").unwrap();
+    let first = pop(&node, "site deploy a.example site");
+    for _ in 0..5 {
+        assert_eq!(pop(&node, "site deploy a.example site")["version"], 3);
+    }
+    assert_eq!(visit(&node, "a.example/", &[]).text(), "evil");
+    pop(&node, "site rollback a.example");
+    assert_eq!(visit(&node, "a.example/", &[]).text(), "good");
+    assert_ne!(pop(&node, "site deploy a.example site")["root"], first["root"], "other bytes get a new key");
+}

@@ -85,6 +85,8 @@ pub struct ZonePolicy {
     pub health_path: Option<String>,
     /// Whether the origins get HTTP/2, as gRPC needs.
     pub http2: bool,
+    /// Whether HTTP/1.1 origins get header names like `Content-Type`, instead of lower case.
+    pub title_case_headers: bool,
     /// The SHA-256 fingerprints of the only certificates that the origins may have. No authority is asked then.
     pub pinned_certificates: Vec<String>,
     /// Whether the node takes uploads and unstored responses at the pace of the origin, instead of that of the client.
@@ -348,6 +350,7 @@ pub fn without_origins(policy: &ZonePolicy) -> ZonePolicy {
         balance: false,
         health_path: None,
         http2: false,
+        title_case_headers: false,
         pinned_certificates: Vec::new(),
         client_address_header: None,
         accept_purge: false,

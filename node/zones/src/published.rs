@@ -72,6 +72,7 @@ impl Publication {
             || policy.secret_file().is_some()
             || policy.access.iter().any(|entry| entry.forward_auth.is_some())
             || policy.http2
+            || policy.title_case_headers
             || !policy.pinned_certificates.is_empty()
             || policy.client_address_header.is_some();
         let options = published_options(policy);

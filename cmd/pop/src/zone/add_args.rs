@@ -33,6 +33,9 @@ pub(crate) struct AddArgs {
     /// Use HTTP/2 for the origin, as gRPC needs
     #[arg(long, hide_short_help = true)]
     http2: bool,
+    /// Send the origin header names like Content-Type, instead of lower case
+    #[arg(long, hide_short_help = true)]
+    title_case_headers: bool,
     /// Trust only the origin's certificate with this SHA-256 fingerprint; can be repeated
     #[arg(long, value_name = "FINGERPRINT", hide_short_help = true)]
     pin_certificate: Vec<String>,
@@ -148,6 +151,7 @@ impl AddArgs {
         policy.balance = self.balance;
         policy.health_path = self.health_path;
         policy.http2 = self.http2;
+        policy.title_case_headers = self.title_case_headers;
         policy.pinned_certificates = self.pin_certificate;
         policy.buffer = self.buffer;
         policy.compress_unstored = self.compress_unstored;
@@ -205,12 +209,12 @@ mod tests {
     fn each_flag_of_a_proxy_sets_its_option() {
         let line = "add a.example --origin https://o --balance --health-path /up --http2 --pin-certificate ab \
                     --buffer --compress-unstored --set-header A:1 --remove-header B --client-address-header C \
-                    --accept-purge --s3 --s3-profile media --s3-region auto";
+                    --accept-purge --s3 --s3-profile media --s3-region auto --title-case-headers";
         let (_, policy) = AddCommand::try_parse_from(line.split(' ')).unwrap().args.into_zone().unwrap();
         let expected = json!({
             "balance": true, "health_path": "/up", "http2": true, "pinned_certificates": ["ab"], "buffer": true,
             "compress_unstored": true, "set_headers": ["A:1"], "remove_headers": ["B"], "client_address_header": "C",
-            "accept_purge": true, "s3": true, "s3_profile": "media", "s3_region": "auto",
+            "accept_purge": true, "s3": true, "s3_profile": "media", "s3_region": "auto", "title_case_headers": true,
         });
         assert_eq!(policy, serde_json::from_value::<ZonePolicy>(expected).unwrap());
     }

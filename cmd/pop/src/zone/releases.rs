@@ -40,6 +40,7 @@ fn has_new_origin_option(policy: &ZonePolicy) -> bool {
     policy.balance
         || policy.origin_login_file.is_some()
         || policy.http2
+        || policy.title_case_headers
         || policy.accept_purge
         || !policy.pinned_certificates.is_empty()
         || texts.iter().any(|text| text.is_some())

@@ -79,6 +79,7 @@ impl Http1Connection {
         dialer: &Dialer,
         server: &OriginServer,
         request: Request<Body>,
+        has_title_case: bool,
     ) -> Result<(Self, SendResult), SendError> {
         // Boxed, so that a request that waits for its response does not keep the memory of the handshake.
         let Dialed { stream, reach } = Box::pin(dialer.dial(server)).await?;
@@ -90,6 +91,7 @@ impl Http1Connection {
         let (mut sender, driver) = Builder::new()
             .max_buf_size(MAX_BUFFER)
             .max_headers(MAX_HEADERS)
+            .title_case_headers(has_title_case)
             // A proxy repairs these two forms (RFC 9112 §5.1 and §5.2).
             .allow_spaces_after_header_name_in_responses(true)
             .allow_obsolete_multiline_headers_in_responses(true)

@@ -35,6 +35,7 @@ pub(super) struct PoolKey {
     /// The fingerprints of the only certificates that are accepted. Without any, the authorities decide.
     pub(super) pins: Vec<[u8; 32]>,
     is_http2: bool,
+    has_title_case: bool,
 }
 
 /// The connections for one [`PoolKey`].
@@ -68,7 +69,7 @@ struct KeptConnection {
 impl PoolKey {
     /// Returns the key for HTTP/1.1 to servers whose certificates are valid for the names in their URLs.
     pub(super) const fn plain(reach: Reach) -> Self {
-        Self { tls_name: None, reach, pins: Vec::new(), is_http2: false }
+        Self { tls_name: None, reach, pins: Vec::new(), is_http2: false, has_title_case: false }
     }
 
     /// Returns the key for the origins of a zone, and the host that a client has asked for.
@@ -88,6 +89,7 @@ impl PoolKey {
             reach: Reach::of(zone),
             pins: zone.pins.clone(),
             is_http2: zone.policy.http2,
+            has_title_case: zone.policy.title_case_headers,
         }
     }
 }
@@ -175,7 +177,10 @@ impl ConnectionPool {
                     let sent = connection.send(request).await;
                     (connection, sent)
                 }
-                None => Box::pin(Http1Connection::open(&self.dialer, &server, request)).await?,
+                None => {
+                    Box::pin(Http1Connection::open(&self.dialer, &server, request, self.key.has_title_case))
+                        .await?
+                }
             };
             let mut error = match sent {
                 // Clients and the cache would take the proxy's page for the origin's.

@@ -233,3 +233,12 @@ async fn several_ranges_of_a_file_that_is_not_stored_reach_the_origin() {
     assert!(origin.answer(206, "", "parts").await.contains("range: bytes=0-0,2-2"));
     assert!(finish(request).await.is(206, b"parts"));
 }
+
+#[tokio::test]
+async fn an_option_gives_the_origin_header_names_in_title_case() {
+    for (policy, name) in [(APP, "authorization"), ("{'title_case_headers': true}", "Authorization")] {
+        let (origin, node) = start(policy).await;
+        let _request = node.begin("/x", "authorization: Bearer a");
+        assert_eq!(origin.next().await.header(name), Some("Bearer a"));
+    }
+}

@@ -2,75 +2,174 @@
 
 import { element } from "./common.js";
 import { fromDrop, fromFiles, fromHandle, topEntry } from "./files.js";
+import { foldersOf } from "./ignore.js";
 import { review } from "./review.js";
 
 /** @typedef {import("./files.js").Upload} Upload */
-/** @typedef {{ source: () => Upload | Promise<Upload>, shown?: Upload }} Choice */
+/** @typedef {Map<string, boolean | null>} Decisions The user's ticks and unticks, by path. `null` leaves a file to the links. */
+/**
+ * @typedef {object} Choice
+ * @property {HTMLFormElement} form
+ * @property {() => Upload | Promise<Upload>} source
+ * @property {Upload & import("./review.js").Review} [shown]
+ * @property {Decisions} decisions Those in this form, which override the remembered ones.
+ * @property {Set<string>} used The files that need no question.
+ * @property {string[]} asked The files in the question.
+ * @property {Set<string>} ticked The files that are published. The boxes show this set, and it alone decides what is sent.
+ */
 
 const view = element("view");
 /** @type {WeakMap<Element, Choice>} The latest choice in each form. */
 const choices = new WeakMap();
-/** The key under which the browser keeps the unticked entries of a folder. */
-const storageKey = (/** @type {Upload} */ upload) => `unticked/${upload.name}`;
+const input = (/** @type {string} */ selector) => /** @type {HTMLInputElement} */ (view.querySelector(selector));
+const storageKey = (/** @type {Choice} */ choice) => `ticks/${hostOf(choice)}`;
+const pathsIn = (/** @type {Choice} */ { shown }, folder = "") => [...(shown?.listed.keys() ?? [])].filter((path) => path.startsWith(folder));
+
+/** @param {Choice} choice */
+function hostOf({ form }) {
+  const url = `http://${String(new FormData(form).get("host")).trim().replace(/^\w+:\/\//, "")}`;
+  return URL.canParse(url) ? new URL(url).hostname.replace(/\.$/, "") : "";
+}
 
 /**
- * @param {string} id
- * @param {string[]} paths
- * @param {(path: string) => boolean} isTicked
+ * Returns the decisions of earlier uploads to the host.
+ * @param {Choice} choice
+ * @returns {Decisions}
  */
-function listFiles(id, paths, isTicked) {
-  element(id).replaceChildren();
-  for (const value of paths) {
-    const label = element(id).appendChild(document.createElement("label"));
-    label.append(Object.assign(document.createElement("input"), { type: "checkbox", checked: isTicked(value), value }), value);
+function recall(choice) {
+  return new Map(JSON.parse(localStorage.getItem(storageKey(choice)) ?? "[]"));
+}
+
+/**
+ * Keeps each untick, also while its file is absent, and the ticks of the published files.
+ * @param {Choice} choice
+ */
+function remember(choice) {
+  const kept = [...new Map([...recall(choice), ...choice.decisions])].filter(([path, tick]) => tick === false || (tick && choice.ticked.has(path)));
+  try {
+    localStorage.setItem(storageKey(choice), JSON.stringify(kept));
+  } catch {
+    // The storage is full. A lost tick only repeats the question.
+    localStorage.setItem(storageKey(choice), JSON.stringify(kept.filter(([, tick]) => !tick)));
   }
 }
 
 /**
- * @param {Element} form
- * @param {string} id
+ * Adds a box for each path. A folder gets those of its entries when it is opened.
+ * @param {Choice} choice
+ * @param {Element} list
+ * @param {Iterable<string>} paths
  */
-function unticked(form, id) {
-  return [...form.querySelectorAll(`#${id} input:not(:checked)`)].map((input) => input.getAttribute("value") ?? "");
+function addBoxes(choice, list, paths) {
+  for (const value of new Set(paths)) {
+    const row = list.appendChild(document.createElement("div"));
+    const reason = choice.shown?.listed.get(value);
+    const box = Object.assign(document.createElement("input"), { type: "checkbox", value });
+    row.appendChild(document.createElement("label")).append(box, reason ? `${value} (${reason})` : value);
+    if (!value.endsWith("/")) continue;
+    const folder = row.appendChild(document.createElement("details"));
+    folder.append(document.createElement("summary"));
+    folder.ontoggle = () => {
+      folder.ontoggle = null;
+      addBoxes(choice, folder, pathsIn(choice, value).map((path) => value + topEntry(path.slice(value.length))));
+      refresh(choice);
+    };
+  }
 }
 
 /**
- * Returns the paths that the user leaves out.
+ * Shows the question. Its answer lasts until a further file needs one.
+ * @param {Choice} choice
+ * @param {string[]} paths
+ */
+function askAbout(choice, paths) {
+  const earlier = new Set(choice.asked);
+  const hasNew = paths.some((path) => !earlier.has(path));
+  if (hasNew || paths.length !== element("unused-paths").children.length) {
+    element("unused-paths").replaceChildren();
+    addBoxes(choice, element("unused-paths"), paths);
+  }
+  choice.asked = paths;
+  element("unused").hidden = paths.length === 0;
+  if (input("[value=publish]").checked && paths.some((path) => !choice.ticked.has(path))) input("[value=skip]").checked = true;
+  for (const answer of document.getElementsByName("unused")) Object.assign(answer, { required: paths.length > 0 }, hasNew && { checked: false });
+}
+
+/**
+ * Works out which files are published, and shows that in all boxes.
+ * @param {Choice} choice
+ */
+function refresh(choice) {
+  const remembered = recall(choice);
+  const decisions = new Map([...remembered, ...choice.decisions]);
+  const isLocked = (/** @type {string} */ path) => !!choice.shown?.listed.get(path) || foldersOf(path).some((folder) => decisions.get(folder) === false);
+  const paths = pathsIn(choice);
+  const free = paths.filter((path) => !isLocked(path));
+  choice.used = choice.shown?.used(hostOf(choice), (path) => isLocked(path) || decisions.get(path) === false) ?? new Set();
+  choice.ticked = new Set(free.filter((path) => decisions.get(path) ?? choice.used.has(path)));
+  askAbout(choice, free.filter((path) => !choice.used.has(path) && !remembered.has(path)));
+  const [totals, ticks] = [paths, [...choice.ticked]].map((files) => {
+    return files.flatMap((path) => [...foldersOf(path), path]).reduce((counts, path) => counts.set(path, (counts.get(path) ?? 0) + 1), new Map());
+  });
+  for (const box of element("file-choice").querySelectorAll("input")) {
+    if (box.type !== "checkbox") continue;
+    const count = ticks.get(box.value) ?? 0;
+    Object.assign(box, { checked: count > 0, indeterminate: count > 0 && count < totals.get(box.value), disabled: isLocked(box.value) });
+    box.closest("div")?.querySelector("summary")?.replaceChildren(`${count} of ${totals.get(box.value)} ticked`);
+  }
+}
+
+/**
+ * Records a click on a box or on an answer.
+ * @param {Choice} choice
+ * @param {HTMLInputElement} clicked
+ */
+function decide(choice, { type, value, checked }) {
+  const tick = (/** @type {string} */ path) => choice.decisions.set(path, choice.used.has(path) ? null : true);
+  if (type === "radio") {
+    if (value === "publish") choice.asked.forEach(tick);
+  } else if (!checked) choice.decisions.set(value, false);
+  else if (!value.endsWith("/")) tick(value);
+  else {
+    // A folder gets back the ticks that it had. Without any, the click means all its files.
+    choice.decisions.set(value, null);
+    refresh(choice);
+    const paths = pathsIn(choice, value);
+    if (!paths.some((path) => choice.ticked.has(path))) paths.forEach(tick);
+  }
+}
+
+/**
+ * Returns the unticked files, and the folders at the top that have no others.
+ * @param {Choice} choice
+ */
+function skippedPaths(choice) {
+  const published = new Set([...choice.ticked].map(topEntry));
+  return pathsIn(choice).filter((path) => !choice.ticked.has(path)).map((path) => (published.has(topEntry(path)) ? path : topEntry(path)));
+}
+
+/**
+ * Returns whether the form leaves out a file that its command would publish.
  * @param {HTMLFormElement} form
  */
-export function skippedPaths(form) {
-  return [...unticked(form, "file-list"), ...(form.querySelector("[value=publish]:checked") ? [] : unticked(form, "unused-paths"))];
+export function hasUnticked(form) {
+  const choice = choices.get(form);
+  return [...(choice?.shown?.listed ?? [])].some(([path, reason]) => !reason && !choice?.ticked.has(path));
 }
 
-/**
- * @param {string[]} paths
- * @param {Set<string | null>} ticked
- */
-function askAbout(paths, ticked) {
-  element("unused").hidden = paths.length === 0;
-  listFiles("unused-paths", paths, (path) => ticked.has(path));
-  for (const input of document.getElementsByName("unused")) Object.assign(input, { checked: false, required: paths.length > 0 });
-}
-
-/**
- * @param {Upload} upload
- * @param {import("./review.js").Review} found
- */
-function show(upload, { unused, missing }) {
-  const earlier = localStorage.getItem(storageKey(upload))?.split("\0") ?? [];
-  const asked = new Set(unused((path) => !earlier.includes(topEntry(path))));
-  element("chosen").textContent = upload.summary;
-  element("file-choice").hidden = upload.paths.length === 0;
-  listFiles("file-list", upload.paths.filter((path) => !asked.has(path)), (path) => !earlier.includes(path));
-  askAbout([...asked], new Set());
-  // The links of an unticked page do not count.
-  element("file-list").oninput = () => {
-    const skipped = new Set(unticked(view, "file-list"));
-    const ticked = new Set([...view.querySelectorAll("#unused-paths :checked")].map((input) => input.getAttribute("value")));
-    askAbout(unused((path) => !skipped.has(topEntry(path))), ticked);
-  };
+/** @param {Choice} choice */
+function show(choice) {
+  const { summary = "Reading…", entries, missing = [] } = choice.shown ?? {};
+  const isUnlisted = entries?.length === 0;
+  element("chosen").textContent = summary;
+  element("unlisted").hidden = !isUnlisted;
+  Object.assign(element("whole"), { checked: false, required: isUnlisted });
+  element("file-choice").hidden = !entries?.length;
+  element("file-list").replaceChildren();
+  addBoxes(choice, element("file-list"), pathsIn(choice).map(topEntry));
   element("missing").hidden = missing.length === 0;
   element("missing-paths").textContent = missing.join("\n");
+  refresh(choice);
 }
 
 /** @param {Choice["source"]} source */
@@ -78,19 +177,20 @@ async function choose(source) {
   const name = view.querySelector("#drop [name=folder]");
   if (!(name instanceof HTMLInputElement && name.form) || name.closest("[inert]")) return;
   const { form } = name;
+  // A tick was meant for the earlier files, but an untick lasts.
+  const decisions = new Map([...(choices.get(form)?.decisions ?? [])].filter(([, tick]) => tick === false));
   /** @type {Choice} */
-  const choice = { source };
+  const choice = { form, source, decisions, used: new Set(), asked: [], ticked: new Set() };
   const isLatest = () => form.isConnected && choices.get(form) === choice;
   choices.set(form, choice);
   name.value = "";
-  element("chosen").textContent = "Reading…";
-  element("file-choice").hidden = true;
+  show(choice);
   try {
     const upload = await source();
-    const found = await review(upload.files);
+    const found = await review(upload.entries);
     if (!isLatest()) return;
-    show(upload, found);
-    choice.shown = upload;
+    choice.shown = { ...upload, ...found };
+    show(choice);
     name.value = upload.name;
   } catch (error) {
     if (isLatest()) element("chosen").textContent = `Cannot use these files: ${error instanceof Error ? error.message : error}`;
@@ -105,15 +205,22 @@ async function choose(source) {
 export async function readChoice(form) {
   const choice = choices.get(form);
   if (!choice?.shown) return undefined;
-  const skipped = skippedPaths(form);
-  localStorage.setItem(storageKey(choice.shown), unticked(form, "file-list").join("\0"));
-  const known = new Map(choice.shown.files);
-  const upload = await choice.source();
-  const added = upload.files.find(([path]) => !known.has(path) && !/(^|\/)\./.test(path));
+  const skipped = skippedPaths(choice);
+  remember(choice);
+  const known = new Set(choice.shown.entries.map(([path]) => path));
+  const upload = choice.shown.isArchive ? choice.shown : await choice.source();
+  const added = upload.entries.find(([path]) => !known.has(path) && !/(^|\/)\.(?!well-known\/)/.test(path));
   if (added) throw new Error(`${added[0]} is new in the folder; choose the folder again`);
   return upload.read(skipped);
 }
 
+view.addEventListener("input", ({ target }) => {
+  if (!(target instanceof HTMLInputElement && target.form && target.matches("[name=host], #file-choice *"))) return;
+  const choice = choices.get(target.form);
+  if (!choice) return;
+  if (target.name !== "host") decide(choice, target);
+  refresh(choice);
+});
 view.addEventListener("change", ({ target }) => {
   if (!(target instanceof HTMLInputElement && target.files)) return;
   const files = [...target.files];

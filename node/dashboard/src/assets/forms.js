@@ -1,6 +1,6 @@
 // The forms of an admin: their commands, their uploads, and the start of their jobs.
 
-import { readChoice, skippedPaths } from "./choice.js";
+import { hasUnticked, readChoice } from "./choice.js";
 import { element, notify, queryOf, send, sentence, TOKEN } from "./common.js";
 
 const view = element("view");
@@ -14,7 +14,7 @@ export function currentForm() {
 
 /** @param {HTMLFormElement} form */
 function valuesOf(form) {
-  return queryOf(form) + (skippedPaths(form).length > 0 ? "&skips=on" : "");
+  return queryOf(form) + (hasUnticked(form) ? "&skips=on" : "");
 }
 
 /** Shows the command for the values that the form has now. */

@@ -1,82 +1,163 @@
-// A browser tells nothing about modes and symlinks. So the links of a folder's pages show what may be private, and what is missing.
+// The links of an upload show which of its files are for visitors, and what is missing.
+
+import { findExclusions, foldersOf, HIDDEN } from "./ignore.js";
 
 /** @typedef {import("./files.js").Entry} Entry */
-/** @typedef {{ unused: (isPublic: (path: string) => boolean) => string[], missing: string[] }} Review */
+/** @typedef {{ path: string, host: string }} Link */
+/** @typedef {Awaited<ReturnType<typeof review>>} Review */
 
 const PAGE = /\.x?html?$/i;
-const NAMES_FILES = /\.(x?html?|css|m?js|webmanifest)$/i;
-/** The types that name further files if they are used themselves. */
+const HAS_LINKS = /\.(x?html?|css|m?js|webmanifest)$|^_redirects$|(^|[./])(atom|feed|rss)(\.xml)?$/i;
+/** The types that link to further files if they are used themselves. */
 const INDEX = /\.(json|md|xml|m3u8)$/i;
 /** The types of code and fonts, also compressed. */
 const FOR_BROWSERS = /\.(x?html?|css|m?js|map|wasm|webmanifest|ico|svg|eot|[ot]tf|woff2?)(\.(br|gz|zst))?$/i;
-/** The files that are read without a link. The node has its own rules for hidden ones. */
-const WELL_KNOWN = /^(_headers|_redirects|_publish|netlify\.toml|CNAME|apple-touch-icon[^/]*|(ads|humans|llms|robots)\.txt|sitemap[^/]*\.xml(\.gz)?)$|(^|\/)\./;
+/** The files that are read without a link. A hidden one gets here only if it is meant to be public. */
+const WELL_KNOWN = /^(_headers|_redirects|_publish|netlify\.toml|CNAME|BingSiteAuth\.xml|apple-touch-icon[^/]*|(ads|app-ads|humans|llms|robots)\.txt|sitemap[^/]*\.xml(\.gz)?)$|(^|\/)\./;
 /** The feeds and search indexes of site generators, whose URLs no file has in one piece. */
 const GENERATED = /(^|\/)objects\.inv$|(^|[./])(atom|feed|rss)(\.xml)?$|\.(pagefind|pf_[a-z]+)$/;
-const LINK = /<[a-z][^<>]{0,500}?\s(?:href|src)=(?:"([^"{}]*)"|'([^'{}]*)'|([^\s"'<>{}]+))/gi;
-/** What can stand around a URL in a text. */
-const DELIMITERS = ['"', "'", /[\s"'`(),=<>}]/];
-const SITE = "https://site.invalid/";
+/** The signs of a script for a server or a build, which the node may leave out. Its links count only if a page loads it. */
+const USES_PACKAGES = /\b(require\(|from)\s*["'][\w@][\w@/:.-]*["']|\b(Bun|Deno)\.serve/;
+const SERVER_PATH = /^(api|functions|netlify)\/|(^|\/)(_worker|config|credentials|secrets)\.js/;
+/** A comment, an element whose content is no markup, or another start tag. */
+const TAG = /<!--.*?(?:-->|$)|<(script|style|textarea)\b([^>]*)(.*?)(?:<\/\1|$)|<[a-z]((?:=\s*"[^"]*"|=\s*'[^']*'|[^>])*)/gis;
+const ATTRIBUTE = /([^\s="']+)(?:\s*=\s*(?:"([^"]*)"|'([^']*)'|(\S+)))?/g;
+/** A string or a regular expression, in a group, or a comment. */
+const CODE_TOKEN = /("(?:\\.|[^"\\\n])*"|'(?:\\.|[^'\\\n])*'|`(?:\\.|[^`\\])*`|url\([^"'()]*\)|[(,=:&|!?] ?\/(?![*/])(?:\\.|[^/\\\n]){1,200}\/)|\/\*[\s\S]*?(?:\*\/|$)|(?<!https?:)\/\/.*/g;
+/** The host of links that name none. */
+const LOCAL = "site.invalid";
 /** The numbers of files, and of bytes of each, that are read. */
 const MAX_FILES = 2000;
 const MAX_BYTES = 2 ** 20;
+/** The number of symlinks that a path can lead through, as on Linux. */
+const MAX_SYMLINKS = 40;
+
+const captures = (/** @type {string} */ text, /** @type {RegExp} */ pattern) => [...text.matchAll(pattern)].map((match) => match.slice(1).join(""));
+const encodePath = (/** @type {string} */ path) => path.split("/").map(encodeURIComponent).join("/");
+const withoutComments = (/** @type {string} */ markup) => markup.replace(/<!--.*?-->/gs, "");
 
 /**
- * Returns the path that a link asks for, if it is valid, and whether it names no host.
+ * Returns what a link asks for, if it is valid.
  * @param {string} link
- * @param {string} page
+ * @param {string} file
+ * @returns {Link[]}
  */
-function resolve(link, page) {
+function resolve(link, file, base = "") {
   try {
-    const text = link.replace(/&(#0*39|#x27|apos);/gi, "'").replaceAll("&amp;", "&");
-    const url = new URL(text, SITE + page.split("/").map(encodeURIComponent).join("/"));
-    return [{ path: decodeURIComponent(url.pathname.slice(1)), isLocal: url.href.startsWith(SITE) }];
+    const url = new URL(link, new URL(base, `https://${LOCAL}/${encodePath(file)}`));
+    return url.hostname ? [{ path: decodeURIComponent(url.pathname.slice(1)), host: url.hostname }] : [];
   } catch {
     return [];
   }
 }
 
 /**
- * Returns the paths that a file names. Those in a script are usually relative to the first page.
+ * Returns the strings of a script, a style sheet or JSON that are file names as a whole.
  * @param {string} text
- * @param {string} file
  */
-function namedPaths(text, file) {
-  const words = new Set(DELIMITERS.flatMap((delimiter) => text.split(delimiter)).filter((word) => word.length < 1000 && /\.\w{1,12}($|[?#])/.test(word)));
-  const bases = PAGE.test(file) ? [file] : [file, ""];
-  return [...words].flatMap((word) => bases.flatMap((base) => resolve(word, base))).map(({ path }) => path);
+function codeLinks(text) {
+  const code = withoutComments(text.replace(CODE_TOKEN, "$1")).replace(/\\([/"'])/g, "$1");
+  const strings = ['"', "'", /[`}]/].flatMap((quote) => code.split(quote).slice(1));
+  const images = captures(code, /url\(\s*([^\s"'()]+)|["'`, ]([^\s"'`,]+) [\d.]+[wx]\b/g);
+  return [...strings, ...images].filter((word) => word.length < 1000 && /\.\w{1,12}($|[?#])/.test(word));
 }
 
 /**
- * Finds the pictures, documents and data that no page, script or style sheet names, and the links to files that are not there.
+ * Returns the values of `href` and `src`, and the other possible links in tags, scripts and styles.
+ * @param {string} text
+ */
+function markupLinks(text) {
+  const plain = [];
+  const others = [];
+  let base = "";
+  for (const [tag, element, own, content, attributes] of text.matchAll(TAG)) {
+    if (/script|style/i.test(element ?? "")) others.push(codeLinks(content));
+    for (const [, name, ...quoted] of (own ?? attributes ?? "").matchAll(ATTRIBUTE)) {
+      const value = quoted.join("").replace(/&(#0*39|#x27|apos);/gi, "'").replace(/&(#0*34|quot);/g, '"').replaceAll("&amp;", "&");
+      if (/^<base\s/i.test(tag) && /^href$/i.test(name)) base ||= value;
+      else if (/^(href|src)$/i.test(name) && !/[{}]|^javascript:/.test(value)) plain.push(value);
+      else if (/srcset$/i.test(name)) others.push(value.split(/[\s,]+/));
+      else if (/^(on|data|(background|content|poster|style|url)$)|(href|src)$/i.test(name)) others.push([value.replace(/^\d+;\s*url=/i, "")], codeLinks(value));
+    }
+  }
+  return { plain, others: others.flat(), base };
+}
+
+/**
+ * Returns the links of a file, and those of them whose files must exist.
+ * @param {string} text
+ * @param {string} file
+ */
+function linksOf(text, file) {
+  // The links of a script are usually relative to the first page.
+  const loose = (/** @type {string[]} */ links) => ({ all: [...new Set(links)].flatMap((link) => [...resolve(link, file), ...resolve(link, "")]), needed: [] });
+  if (/\.(css|m?js|json|webmanifest)$/i.test(file)) return loose(codeLinks(text));
+  if (/\.m3u8$/i.test(file)) return loose(captures(text, /^([^#\s].*)|URI="([^"]*)"/gm));
+  if (file === "_redirects") return loose(captures(text, /^[ \t]*[^#\s]\S*[ \t]+(\S+)/gm));
+  const { plain, others, base } = markupLinks(text);
+  if (!PAGE.test(file)) return loose([...plain, ...others, ...captures(withoutComments(text), /(?:\]\(|\]: |<(?:icon|link|loc|logo|url)>)([^\s<)]+)/g)]);
+  const [needed, possible] = [plain, others].map((links) => [...new Set(links)].flatMap((link) => resolve(link, file, base)));
+  return { all: [...needed, ...possible], needed };
+}
+
+/**
+ * Returns the path without symlinks that a path leads to.
+ * @param {string} path
+ * @param {Map<string, string>} symlinks
+ */
+function realPath(path, symlinks) {
+  let real = path;
+  for (let count = 0; count < MAX_SYMLINKS && symlinks.size > 0; count++) {
+    const link = [...foldersOf(real), real].map((part) => part.replace(/\/$/, "")).find((part) => symlinks.has(part));
+    if (!link) break;
+    real = resolve(encodePath(symlinks.get(link)?.replace(/\/$/, "") + real.slice(link.length)), link)[0]?.path ?? "";
+  }
+  return real;
+}
+
+/**
+ * Reads the rules and the links of an upload.
  * @param {Entry[]} entries
- * @returns {Promise<Review>}
  */
 export async function review(entries) {
-  const files = new Map(entries);
-  const paths = [...files.keys()];
-  /** @type {Map<string, string[]>} The files that each file names. */
+  const files = new Map(entries.map(([path, file]) => [path, file]));
+  const symlinks = new Map(entries.flatMap(([path, , unix]) => (unix?.target ? [[path, unix.target]] : [])));
+  const listed = new Map([...(await findExclusions(entries))].filter(([, reason]) => reason !== HIDDEN));
+  const paths = [...listed.keys()].filter((path) => !listed.get(path));
+  const standard = paths.filter((path) => [FOR_BROWSERS, WELL_KNOWN, GENERATED].some((kind) => kind.test(path))).map((path) => realPath(path, symlinks));
+  const starts = new Set(standard);
+  // A link without an extension can be a route of a script.
+  const isMissing = (/** @type {Link} */ { path, host }) =>
+    host === LOCAL && /(\/|\.\w+)$/.test(path) && !["", ".html", "/index.html"].some((end) => files.has(realPath(path.replace(/\/$/, "") + end, symlinks)));
+  /** @type {Map<string, Link[]>} */
   const uses = new Map();
   /** @type {Set<string>} */
-  const linked = new Set();
-  const queue = new Set(paths.filter((path) => NAMES_FILES.test(path)).slice(0, MAX_FILES));
+  const missing = new Set();
+  const queue = new Set(paths.filter((path) => HAS_LINKS.test(path) && !path.startsWith("node_modules/")).slice(0, MAX_FILES));
   for (const path of queue) {
     const text = (await files.get(path)?.slice(0, MAX_BYTES).text()) ?? "";
-    const named = namedPaths(text, path).filter((named) => files.has(named));
-    for (const index of named) if (INDEX.test(index) && queue.size < MAX_FILES) queue.add(index);
-    const links = PAGE.test(path) ? [...text.matchAll(LINK)].flatMap((link) => resolve(link.slice(1).join(""), path)) : [];
-    for (const link of links.filter(({ isLocal }) => isLocal)) linked.add(link.path);
-    uses.set(path, [...named, ...links.map((link) => link.path)]);
+    const { all, needed } = linksOf(text, path);
+    const links = all.map(({ path, host }) => ({ path: realPath(path, symlinks), host })).filter(({ path }) => listed.get(path) === "");
+    for (const { path } of links) if ((INDEX.test(path) || HAS_LINKS.test(path)) && queue.size < MAX_FILES) queue.add(path);
+    for (const link of needed.filter(isMissing)) missing.add(link.path);
+    if (/\.m?js$/i.test(path) && (USES_PACKAGES.test(text) || SERVER_PATH.test(path))) starts.delete(path);
+    uses.set(path, links);
   }
-  // A link without an extension can be a route of a script.
-  const isMissing = (/** @type {string} */ path) =>
-    /(\/|\.\w+)$/.test(path) && !["", ".html", "/index.html"].some((end) => files.has(path.replace(/\/$/, "") + end));
   return {
-    unused(isPublic) {
-      const used = new Set(paths.filter((path) => [FOR_BROWSERS, WELL_KNOWN, GENERATED].some((kind) => kind.test(path))));
-      for (const path of used) if (isPublic(path)) for (const named of uses.get(path) ?? []) used.add(named);
-      return paths.filter((path) => isPublic(path) && !used.has(path)).sort();
+    /** The files that get a box, each with the reason why it cannot be published, or with an empty text. */
+    listed,
+    missing: [...missing].sort(),
+    /**
+     * Returns the files that are for visitors by their type, or by a link from a published file. A symlink only repeats published files.
+     * @param {string} host
+     * @param {(path: string) => boolean} isUnticked
+     */
+    used(host, isUnticked) {
+      const reached = new Set(starts);
+      for (const path of reached) {
+        if (!isUnticked(path)) for (const link of uses.get(path) ?? []) if ([LOCAL, host].includes(link.host)) reached.add(link.path);
+      }
+      return new Set([...reached, ...standard, ...symlinks.keys()]);
     },
-    missing: [...linked].filter(isMissing).sort(),
   };
 }

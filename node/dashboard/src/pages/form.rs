@@ -93,14 +93,17 @@ fn input(form: &Form, field: &Field, value: Option<&String>) -> Markup {
     } }
 }
 
-/// Returns the questions about a folder, which the script fills.
+/// Returns the questions about a folder or an archive, which the script fills.
 fn file_choice() -> Markup {
     html! {
+        label.warn #unlisted hidden {
+            input #whole type="checkbox"; "Publish all files of this archive without seeing their list"
+        }
         div #file-choice hidden {
-            p { "A browser sends no file modes and no symlinks; a tar archive has both. Untick what must stay private." }
+            p { "Untick what must stay private. A folder loses its file modes and symlinks; a tar archive keeps both." }
             div #file-list {}
             div #unused hidden role="group" aria-labelledby="unused-title" {
-                p.warn #unused-title { "No page or script names these files. Are they for visitors?" }
+                p.warn #unused-title { "No published page links to these files. Are they for visitors?" }
                 div #unused-paths {}
                 label { input type="radio" name="unused" value="skip"; "Publish only the ticked ones" }
                 label { input type="radio" name="unused" value="publish"; "Publish all of them" }

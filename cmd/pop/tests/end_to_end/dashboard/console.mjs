@@ -2,9 +2,10 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { mkdirSync, symlinkSync, writeFileSync } from "node:fs";
+import { chmodSync, linkSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { dirname, resolve } from "node:path";
+import { gzipSync } from "node:zlib";
 import { audit, execute, pop, pressWithKeyboard, runSteps } from "./session.mjs";
 
 const SITE = "www.localhost";
@@ -21,6 +22,22 @@ function write(files) {
     mkdirSync(dirname(path), { recursive: true });
     writeFileSync(path, text);
   }
+}
+
+/** Returns a zip archive as Windows writes it: with backslashes, and without modes. */
+function zipOf(files) {
+  const words = (...values) => Buffer.from(Uint32Array.from(values).buffer);
+  let body = Buffer.alloc(0);
+  let directory = Buffer.alloc(0);
+  for (const [path, text] of Object.entries(files)) {
+    const name = Buffer.from(path.replaceAll("/", "\\"));
+    const gzip = gzipSync(text);
+    const deflated = gzip.subarray(10, -8);
+    const fields = [Buffer.from([20, 0, 0, 0, 8, 0]), words(0), gzip.subarray(-8, -4), words(deflated.length, Buffer.byteLength(text), name.length)];
+    directory = Buffer.concat([directory, words(0x02014b50), Buffer.alloc(2), ...fields, Buffer.alloc(10), words(body.length), name]);
+    body = Buffer.concat([body, words(0x04034b50), ...fields, name, deflated]);
+  }
+  return Buffer.concat([body, directory, words(0x06054b50, 0, Object.keys(files).length * 0x10001, directory.length, body.length), Buffer.alloc(2)]);
 }
 
 /** Returns the head and the body of a response of the gateway. */
@@ -148,6 +165,86 @@ async function dropAndPromote(page) {
   assert.match(await curl(SITE, `/${encodeURIComponent("my [1] #notes.html")}`), /^HTTP\S+ 404/);
 }
 
+/** Opens the form for a new site, and drops a folder or an archive before it types the host. */
+async function offer(page, upload, host) {
+  await follow(page, "Add", /Publish a folder/);
+  await drop(page, upload);
+  await page.locator("#chosen").getByText(`${upload}: `).waitFor();
+  await page.locator("[name=host]").fill(host);
+}
+
+const box = (page, path) => page.locator(`#drop [value="${path}"]`).last();
+
+async function assertServed(host, served, absent) {
+  for (const path of [...served, ...absent]) {
+    assert.match(await curl(host, encodeURI(`/${path}`)), served.includes(path) ? /^HTTP\S+ 200/ : /^HTTP\S+ 404/, `${host}/${path}`);
+  }
+}
+
+async function reviewEachKind(page) {
+  const asked = ["build", "code", "comment", "draft", "foreign", "hidden", "prose"].map((name) => `d/${name}.pdf`);
+  const linked = ["d/own.pdf", "d/style.png", "d/script.json", "d/moved.pdf", "d/feed.mp3", "drafts/kept.html", LONG_NAME];
+  const files = {
+    ...Object.fromEntries([...asked, ...linked, "d/inner.html", "team/a.html"].map((path) => [path, ""])),
+    "index.html": `<!-- <a href="d/comment.pdf"> --> See "d/prose.pdf" <a href="//other.example/d/foreign.pdf"><a href="//a.localhost/d/own.pdf">
+      <a href="${LONG_NAME}" style="background: url(d/style.png)"><script>fetch("d/script.json") // "d/code.pdf"</script>`,
+    "build.js": 'require("fs").readFileSync("d/build.pdf")',
+    "feed.xml": '<enclosure url="/d/feed.mp3"/>',
+    _redirects: "/old /d/moved.pdf",
+    ".old/a.html": '<a href="/d/hidden.pdf">',
+    "drafts/a.html": '<a href="/d/draft.pdf">',
+    ".popignore": "./drafts/*.html # not ready\n!kept.*",
+  };
+  write(Object.fromEntries(Object.entries(files).map(([path, text]) => [`work/${path}`, text])));
+  await execute("tar", "cf", "work.tar", "--format=pax", "-C", "work", ".");
+  await execute("tar", "czf", "work.tgz", "work");
+  write({ "work.zip": zipOf(files) });
+  for (const upload of ["work", "work.tar", "work.tgz", "work.zip"]) {
+    await offer(page, upload, "a.localhost");
+    assert.deepEqual(await page.locator("#unused-paths label").allInnerTexts(), asked, upload);
+  }
+  await page.getByLabel("Publish all of them").check();
+  for (const folder of await page.locator("#file-list > * > * > summary").all()) await folder.click();
+  for (const path of ["d/inner.html", "team/", asked[0]]) await box(page, path).uncheck();
+  assert.equal(await page.locator(`:is([value="${asked[0]}"], [value="drafts/a.html"], [value=publish]):checked`).count(), 0);
+  await auditSizes(page, "the open folders");
+  await submit(page);
+  const absent = [asked[0], "d/inner.html", "team/a.html", "team/new.html", "drafts/a.html"];
+  await assertServed("a.localhost", [...linked, ...asked.slice(1)], absent);
+
+  write({ "work/team/new.html": "" });
+  await offer(page, "work", "b.localhost");
+  await box(page, "feed.xml").uncheck();
+  await drop(page, "work.tar");
+  await page.getByText("work.tar: ").waitFor();
+  await page.getByLabel("Publish only the ticked ones").check();
+  await submit(page);
+  await assertServed("b.localhost", ["d/inner.html", "team/a.html", LONG_NAME], [asked[1], "d/own.pdf", "feed.xml", "d/feed.mp3"]);
+  await offer(page, "work", "A.localhost");
+  await submit(page);
+  await assertServed("a.localhost", [asked[1], "feed.xml"], absent);
+}
+
+async function keepModesAndRefuseDamage(page) {
+  write({ "unix/index.html": '<a href="latest/a.pdf">', "unix/v1/a.pdf": "", "unix/b.pdf": "", "unix/closed.html": '<a href="b.pdf">', "unix/own/a.html": "" });
+  symlinkSync("v1", "unix/latest");
+  linkSync("unix/index.html", "unix/copy.html");
+  for (const path of ["unix/closed.html", "unix/own"]) chmodSync(path, 0o700);
+  await execute("tar", "czf", "unix.tgz", "unix");
+  await offer(page, "unix.tgz", "b.localhost");
+  await page.getByLabel("Publish only the ticked ones").check();
+  await submit(page);
+  await assertServed("b.localhost", ["", "latest/a.pdf", "copy.html"], ["b.pdf", "closed.html", "own/a.html"]);
+  const zip = readFileSync("work.zip");
+  // The checksum of the last file.
+  zip[zip.lastIndexOf("PK\x01\x02") + 16] ^= 1;
+  write({ "bad.zip": zip, "cut.tar": readFileSync("work.tar").subarray(0, 10240) });
+  for (const upload of ["bad.zip", "cut.tar"]) {
+    await offer(page, upload, "b.localhost");
+    assert(await page.locator("#whole:invalid").isVisible(), upload);
+  }
+}
+
 async function uploadArchive(page) {
   write({ "three/index.html": "third", "unknown.7z": "no archive" });
   await execute("tar", "czf", "three.tgz", "three");
@@ -159,12 +256,16 @@ async function uploadArchive(page) {
     return page.locator("[data-back]").click();
   });
   await page.getByLabel("Choose an archive").setInputFiles("three.tgz");
+  await page.getByText("three.tgz: 1 file").waitFor();
   await page.locator("form[data-run] .primary").click();
   await page.getByText("The upload is cancelled").waitFor();
   await held[0].abort();
   await page.unrouteAll();
   for (const [file, state, text] of [["unknown.7z", "failed", /second$/], ["three.tgz", "done", /third$/]]) {
     await page.getByLabel("Choose an archive").setInputFiles(file);
+    await page.locator("#chosen").getByText(file).waitFor();
+    assert.equal(await page.locator("#whole:invalid").count(), Number(state === "failed"));
+    if (state === "failed") await page.getByLabel("Publish all files of this archive").check();
     await submit(page, {}, state);
     assert.match(await curl(SITE, "/"), text);
   }
@@ -233,7 +334,7 @@ async function addMirror(page) {
 }
 
 async function removeAndInvite(page) {
-  for (const host of [SITE, APP]) {
+  for (const host of [SITE, APP, "a.localhost", "b.localhost"]) {
     await follow(page, "Overview", host, `Remove ${host}`);
     await submit(page);
     assert.match(await curl(host, "/open/a"), /^HTTP\S+ 404/);
@@ -261,5 +362,5 @@ async function repeatWithoutRights(page) {
   assert.deepEqual(await pop("site", "list"), []);
 }
 
-await runSteps(logIn, publishFolder, reviewFolder, dropAndPromote, uploadArchive, addApplication, changeRulesAndAccess, watchRequests, addMirror, removeAndInvite, repeatWithoutRights);
+await runSteps(logIn, publishFolder, reviewFolder, dropAndPromote, uploadArchive, addApplication, changeRulesAndAccess, watchRequests, addMirror, reviewEachKind, keepModesAndRefuseDamage, removeAndInvite, repeatWithoutRights);
 origin.closeAllConnections();

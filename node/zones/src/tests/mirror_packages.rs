@@ -1,7 +1,7 @@
 //! Mirrors of internal Python indexes: their layouts, and packages that are built again.
 
 use super::mirror_origins::Scripted;
-use super::mirrors::age;
+use super::mirrors::{OURS, age};
 use super::*;
 
 const PYPI: &str = r#""kind": "pypi""#;
@@ -109,7 +109,8 @@ async fn a_stored_package_ends_with_the_refusal_of_its_project() {
             for (status, path) in
                 [(refusal, "/a-1.whl"), (503, "/a-1.whl"), (refusal, "/simple/a/"), (503, "/a-2.whl")]
             {
-                assert_eq!(is_served(status, path).await, is_kept, "{options} {tag} {status} {path}");
+                let expected = is_kept && (path.ends_with(".whl") || !options.is_empty());
+                assert_eq!(is_served(status, path).await, expected, "{options} {tag} {status} {path}");
             }
             assert!(is_served(200, "/a-1.whl").await);
         }
@@ -122,12 +123,13 @@ async fn head_gets_a_stored_package_whenever_get_does() {
     for (policy, statuses) in [(PYPI, &[304, 404, 429, 503][..]), (plain, &[429, 503])] {
         let index = Scripted::start(policy, "").await;
         index.on("/", 200, "etag: \"1\"", "wheel");
-        index.ask("GET /a-1.whl").await;
+        let headers = if policy == PYPI { OURS } else { "" };
+        index.node.get("/a-1.whl", headers).await;
         for status in statuses {
             index.on("/", *status, "", "");
             for line in ["HEAD /a-1.whl", "GET /a-1.whl"] {
                 age(&index.node);
-                let answer = index.ask(line).await;
+                let answer = finish(index.node.send(line, headers, "")).await;
                 assert_eq!(answer.status, 200, "{policy} {status} {line}");
                 assert_eq!(answer.headers["content-length"], "5");
             }

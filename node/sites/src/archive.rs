@@ -1,5 +1,7 @@
 //! Reads the files of a deploy from a tar, tar.gz or zip archive. No name reaches a file system.
 
+mod gzip;
+
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
@@ -19,6 +21,7 @@ use tar::EntryType;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
+use self::gzip::GzipMembers;
 use crate::absent_code::{self, AbsentFiles};
 use crate::file_tree::{FileTree, Listing, folders, split};
 use crate::host_files::{IGNORE_FILES, ignore_warning};
@@ -114,7 +117,7 @@ pub(crate) fn unpack(
     };
     match magic {
         [b'P', b'K', 3, 4] | [b'P', b'K', 5, 6] => unpacked.read_zip(spool(input, temp_dir)?, sink)?,
-        [0x1f, 0x8b, ..] => unpacked.read_tar(Box::new(flate2::read::MultiGzDecoder::new(input)), sink)?,
+        [0x1f, 0x8b, ..] => unpacked.read_tar(Box::new(GzipMembers::new(input)), sink)?,
         _ => unpacked.read_tar(Box::new(input), sink)?,
     }
     Ok(unpacked)
@@ -177,6 +180,13 @@ impl Unpacked {
                 Some((part.to_owned(), is_hidden))
             })
         };
+        let is_unread = |path: &&String| {
+            split(path).1 == ".popignore" && find_left_out(path).is_none_or(|(part, _)| part == **path)
+        };
+        if let Some(path) = tree.listing.links.keys().chain(&self.special).find(is_unread) {
+            return Err(invalid(format!("{path} is a link, so its patterns would not apply"))
+                .with_hint("replace it by a copy of its target"));
+        }
         let paths = tree.below("").chain(tree.listing.links.keys().map(String::as_str));
         let hidden =
             paths.filter_map(find_left_out).filter(|(_, is_hidden)| *is_hidden).map(|(path, _)| path);
@@ -220,6 +230,7 @@ impl Unpacked {
             allowed.set(entry.size());
             let (path, target) =
                 (clean_path(&entry.path_bytes())?, entry.link_name_bytes().unwrap_or_default().into_owned());
+            check_not_sparse(&path)?;
             self.note_mode(&path, entry.header().mode().ok(), entry.header().entry_type().is_dir())?;
             match entry.header().entry_type() {
                 EntryType::Directory | EntryType::XGlobalHeader => {}
@@ -361,6 +372,15 @@ fn clean_path(path: &[u8]) -> Result<String> {
         return Err(invalid(format!("the path {:?} leads out of the site", String::from_utf8_lossy(path))));
     }
     Ok(parts.join("/"))
+}
+
+/// Fails for a file with holes in the pax format. Its entry has another name and other bytes than the file.
+fn check_not_sparse(path: &str) -> Result<()> {
+    if path.rsplit('/').nth(1).is_some_and(|folder| folder.starts_with("GNUSparseFile.")) {
+        return Err(invalid(format!("{:?} is stored as a sparse file", split(path).1))
+            .with_hint("create the archive with `tar --format=ustar`, or as a zip"));
+    }
+    Ok(())
 }
 
 fn import_error(error: ImportError) -> ApiError {

@@ -68,6 +68,18 @@ fn site() -> Vec<u8> {
 }
 
 #[test]
+fn linked_patterns_and_sparse_files_are_refused() {
+    for (path, kind, expected) in [
+        (".popignore", EntryType::Symlink, "is a link"),
+        ("a/.popignore", EntryType::Link, "is a link"),
+        ("./GNUSparseFile.0/a.bin", EntryType::Regular, "sparse"),
+    ] {
+        let archive = tar(&[(".gitignore", EntryType::Regular, "a"), (path, kind, ".gitignore")]);
+        assert!(read(&archive).unwrap_err().0.message.contains(expected), "{path}");
+    }
+}
+
+#[test]
 fn only_visible_files_are_unpacked() {
     for archive in [site(), gzip(&site())] {
         let (paths, warnings) = read(&archive).unwrap();

@@ -237,7 +237,6 @@ async fn try_origins(
     let zone = &request.zone;
     let is_read = body.is_none();
     let body = RequestBody::new(body.unwrap_or_default());
-    body.read_ahead_if_small(head.headers()).await;
     checks::wait_for_first_checks(zone).await;
     let mut turns = Turns::new(request, &origins.login_origins, is_read);
     let mut outcome = Err(Failure::Unreachable);

@@ -344,23 +344,27 @@ impl Upstream {
         let _permit = self.admit(request)?;
         let mut body = request.sends_body().then(|| upload::suspending(body, request.permit.get()));
         let zone = &request.zone;
-        let shared = (!zone.holders.is_empty())
+        let shared = (body.is_some() || !zone.holders.is_empty())
             .then(|| RequestBody::new(body.as_mut().map(std::mem::take).unwrap_or_default()));
         if let Some(shared) = &shared {
             body = body.map(|_| Body::new(shared.clone()));
         }
+        let for_holders = shared.as_ref().filter(|_| !zone.holders.is_empty());
         let ask_holder = async |shared| {
             let (holder, response) = self.pass_to_holder(request, shared).await?;
             Ok::<_, Option<Failure>>(self.member_reply(request, &request.method, response, holder))
         };
-        if let Some(shared) = shared.as_ref().filter(|_| zone.is_remote()) {
+        if let Some(shared) = for_holders.filter(|_| zone.is_remote()) {
             match ask_holder(shared).await {
                 Ok(reply) => return Ok(self.learn_from(request, reply).await),
                 Err(Some(failure)) => return Err(failure),
                 Err(None) => {}
             }
         }
-        let reply = match (self.send_own(request, body).await, &shared) {
+        if let Some(shared) = &shared {
+            shared.read_ahead_if_small(&request.headers).await;
+        }
+        let reply = match (self.send_own(request, body).await, for_holders) {
             (Ok(response), _) => self.reply(request, &request.method, response, None),
             (Err(failure), Some(shared)) if request.may_ask_other_holder() => {
                 ask_holder(shared).await.map_err(|other| other.unwrap_or(failure))?

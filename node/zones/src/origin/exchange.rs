@@ -97,7 +97,7 @@ impl RequestBody {
 
     /// Waits briefly for a small body, so that one write has the whole request. An origin that answers without reading a later
     /// write resets the connection, which can discard its response. If the future is dropped, the body is incomplete.
-    pub(super) async fn read_ahead_if_small(&self, headers: &HeaderMap) {
+    pub(crate) async fn read_ahead_if_small(&self, headers: &HeaderMap) {
         let length = content_length(headers).filter(|length| (1..=SMALL_BODY).contains(length));
         let Some(Ok(length)) = length.map(usize::try_from) else { return };
         let mut data = Vec::new();

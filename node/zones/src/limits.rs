@@ -19,6 +19,8 @@ pub(crate) struct Limits {
     pub(crate) hold_back: Duration,
     /// How long a client waits for an origin that is probably silent, if it can get a stale response or an error instead.
     pub(crate) hang: Duration,
+    /// How long arriving audio and video without a length are shared. A segment of HLS or DASH ends earlier.
+    pub(crate) live: Duration,
     /// How long a member may take to show that it is alive, or to confirm an invalidation.
     pub(crate) member: Duration,
 }
@@ -33,6 +35,7 @@ impl Default for Limits {
             silence: Duration::from_secs(30),
             hold_back: Duration::from_millis(100),
             hang: Duration::from_secs(1),
+            live: Duration::from_secs(15),
             member: Duration::from_secs(3),
         }
     }

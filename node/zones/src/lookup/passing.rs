@@ -13,9 +13,6 @@ use crate::reply::Reply;
 use crate::rules::terms::is_media;
 use crate::trace::{Storage, Supplier, Trace};
 
-/// The multiple of `Limits::hang` for which arriving audio and video are shared. A segment of HLS or DASH ends earlier.
-const LIVE_FACTOR: u32 = 15;
-
 impl Lookup<'_> {
     /// Returns whether a miss needs no fetch. A mirror validates for `HEAD` too, because it keeps files that its origin has lost.
     pub(super) fn is_passed(&self, found: &Found) -> bool {
@@ -62,7 +59,7 @@ impl Lookup<'_> {
     /// Returns whether an entry may be a live stream, which a further client must not get from its start. Only its end would show
     /// that it is a file, unless the origin has stated a length or a lifetime.
     pub(super) fn may_be_live(&self, entry: &Entry) -> bool {
-        let limit = self.cache.limits.hang * LIVE_FACTOR;
+        let limit = self.cache.limits.live;
         self.request.zone.behaviour.is_proxy
             && !entry.freshness.is_for_all
             && entry.parts.state.lock().size.is_none()

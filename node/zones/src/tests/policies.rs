@@ -266,7 +266,7 @@ async fn only_an_event_stream_may_be_quiet_for_longer_than_the_timeout() {
 
 #[tokio::test]
 async fn a_late_listener_of_a_stream_without_a_length_gets_no_replay() {
-    for (headers, hang, is_shared) in [
+    for (headers, live, is_shared) in [
         ("audio/mpeg", Duration::ZERO, false),
         ("video/mp2t", Duration::ZERO, false),
         ("audio/mpeg", DEADLINE, true),
@@ -275,7 +275,7 @@ async fn a_late_listener_of_a_stream_without_a_length_gets_no_replay() {
         ("text/csv", Duration::ZERO, true),
     ] {
         let origin = Origin::new().await;
-        let node = Node::with(&origin, Limits { hang, ..limits() }, Options::default());
+        let node = Node::with(&origin, Limits { live, ..limits() }, Options::default());
         set_policy(&node, &origin, &rule("'ttl': '1h'"));
         let first = node.begin("/x", "");
         let mut source = origin.next().await;

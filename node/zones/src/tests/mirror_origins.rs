@@ -48,7 +48,8 @@ impl Scripted {
 
     /// Gives all tags an image with this layer, and returns its manifest.
     fn push(&self, layer: &str) -> String {
-        let manifest = format!(r#"{{"layers": [{{"digest": "{}"}}]}}"#, digest(layer));
+        let manifest =
+            format!(r#"{{"layers": [{{"digest": "{}", "size": {}}}]}}"#, digest(layer), layer.len());
         self.on(
             "/manifests/",
             200,

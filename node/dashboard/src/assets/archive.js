@@ -1,5 +1,7 @@
 // Reads the files of a zip, tar or tar.gz archive. It fails on all that it cannot read exactly.
 
+import { IGNORE_FILE } from "./ignore.js";
+
 /** @typedef {import("./files.js").Entry} Entry */
 
 export const BLOCK = 512;
@@ -46,6 +48,16 @@ async function expand(packed, format, limit) {
     if (format) pieces.push(piece);
   }
   return { content: format ? new Blob(pieces) : packed, crc: ~crc >>> 0 };
+}
+
+/**
+ * Decompresses gzip without the zeros that `bsdtar` adds. Up to two of them belong to the size at its end.
+ * @param {Blob} packed
+ */
+async function gunzip(packed) {
+  const zeros = (await bytesOf(packed.slice(-WINDOW))).reverse().findIndex(Boolean);
+  const attempt = (/** @type {number} */ kept) => expand(packed.slice(0, packed.size - zeros + kept), "gzip", MAX_BYTES);
+  return (await attempt(2).catch(() => attempt(1)).catch(() => attempt(0))).content;
 }
 
 /**
@@ -97,6 +109,7 @@ async function* readTar(tar) {
       const target = extended.linkpath ?? text(157, 100);
       const content = kind === "1" ? targets.get(cleanPath(target)) : tar.slice(start, start + size);
       extended = {};
+      ensure(!!content || !path.endsWith(IGNORE_FILE));
       if (!content || !"01257".includes(kind)) continue;
       if ("017".includes(kind) && !/(^|\/)\./.test(path)) targets.set(path, content);
       yield [kind === "5" ? `${path}/` : path, content, { mode: Number.parseInt(text(100, 8), 8), target: kind === "2" ? target : undefined }];
@@ -159,10 +172,10 @@ export async function unpack(archive) {
   const isGzip = (magic & 0xffff) === 0x8b1f;
   /** @type {Entry[]} */
   const all = [];
-  for await (const entry of isZip ? readZip(archive) : readTar(isGzip ? (await expand(archive, "gzip", MAX_BYTES)).content : archive)) {
+  for await (const entry of isZip ? readZip(archive) : readTar(isGzip ? await gunzip(archive) : archive)) {
     ensure(all.push(entry) <= MAX_ENTRIES);
   }
-  const paths = all.map(([path]) => path).filter((path) => !/^(__MACOSX\/|\._|\.DS_Store)|\/$/.test(path));
+  const paths = all.map(([path]) => path).filter((path) => !/^(__MACOSX\/|\._|\.DS_Store|\.git\/)|\/$/.test(path));
   ensure(paths.length > 0 && new Set(paths).size === paths.length);
   const first = /^[^.][^/]*\//.exec(paths[0])?.[0] ?? "";
   const top = paths.every((path) => path.startsWith(first)) ? first : "";

@@ -18,6 +18,8 @@ import { review } from "./review.js";
  * @property {Set<string>} ticked The files that are published. The boxes show this set, and it alone decides what is sent.
  */
 
+/** The endings of compressed copies, which stay private with their original. */
+const COMPRESSED = /\.(br|gz|zst)$/;
 const view = element("view");
 /** @type {WeakMap<Element, Choice>} The latest choice in each form. */
 const choices = new WeakMap();
@@ -41,11 +43,13 @@ function recall(choice) {
 }
 
 /**
- * Keeps each untick, also while its file is absent, and the ticks of the published files.
+ * Keeps each untick, also while its file is absent, and the ticks of the published files. A tick for a preview is not meant for the site.
  * @param {Choice} choice
  */
 function remember(choice) {
-  const kept = [...new Map([...recall(choice), ...choice.decisions])].filter(([path, tick]) => tick === false || (tick && choice.ticked.has(path)));
+  const isPreview = !!new FormData(choice.form).get("preview");
+  const lasting = [...choice.decisions].filter(([, tick]) => tick === false || !isPreview);
+  const kept = [...new Map([...recall(choice), ...lasting])].filter(([path, tick]) => tick === false || (tick && choice.ticked.has(path)));
   try {
     localStorage.setItem(storageKey(choice), JSON.stringify(kept));
   } catch {
@@ -96,16 +100,37 @@ function askAbout(choice, paths) {
 }
 
 /**
+ * Returns the files that can be unticked ones in another spelling, or below another top.
+ * @param {string[]} paths
+ * @param {Decisions} decisions
+ */
+function findMoved(paths, decisions) {
+  const partsOf = (/** @type {string} */ path) => [...foldersOf(path), path];
+  const fold = (/** @type {string} */ path) => path.normalize().toLowerCase().replace(COMPRESSED, "");
+  const endsOf = (/** @type {string} */ path) => ["", ...foldersOf(path)].map((folder) => fold(path.slice(folder.length)));
+  const present = new Set(paths.flatMap(partsOf));
+  const absent = [...decisions.keys()].filter((path) => decisions.get(path) === false && !present.has(path));
+  const whole = new Set(absent.map(fold));
+  const ends = new Set(absent.flatMap(endsOf));
+  const isSimilar = (/** @type {string} */ part) => ends.has(fold(part)) || endsOf(part).some((end) => whole.has(end));
+  return new Set(paths.filter((path) => absent.length > 0 && path !== "index.html" && partsOf(path).some(isSimilar)));
+}
+
+/**
  * Works out which files are published, and shows that in all boxes.
  * @param {Choice} choice
  */
 function refresh(choice) {
   const remembered = recall(choice);
   const decisions = new Map([...remembered, ...choice.decisions]);
-  const isLocked = (/** @type {string} */ path) => !!choice.shown?.listed.get(path) || foldersOf(path).some((folder) => decisions.get(folder) === false);
+  const originalsOf = (/** @type {string} */ path) => [path.replace(COMPRESSED, "")].filter((plain) => plain !== path && choice.shown?.listed.has(plain));
+  const isLocked = (/** @type {string} */ path) =>
+    !!choice.shown?.listed.get(path) || [...foldersOf(path), ...originalsOf(path)].some((part) => decisions.get(part) === false);
   const paths = pathsIn(choice);
   const free = paths.filter((path) => !isLocked(path));
-  choice.used = choice.shown?.used(hostOf(choice), (path) => isLocked(path) || decisions.get(path) === false) ?? new Set();
+  const moved = findMoved(paths, decisions);
+  choice.used = choice.shown?.used(hostOf(choice), (path) => isLocked(path) || !(decisions.get(path) ?? !moved.has(path))) ?? new Set();
+  for (const path of moved) choice.used.delete(path);
   choice.ticked = new Set(free.filter((path) => decisions.get(path) ?? choice.used.has(path)));
   askAbout(choice, free.filter((path) => !choice.used.has(path) && !remembered.has(path)));
   const [totals, ticks] = [paths, [...choice.ticked]].map((files) => {
@@ -219,6 +244,8 @@ view.addEventListener("input", ({ target }) => {
   const choice = choices.get(target.form);
   if (!choice) return;
   if (target.name !== "host") decide(choice, target);
+  // The ticks so far were made without seeing the unticks of this host.
+  else for (const [path, tick] of recall(choice)) if (tick === false && choice.decisions.get(path) !== false) choice.decisions.delete(path);
   refresh(choice);
 });
 view.addEventListener("change", ({ target }) => {

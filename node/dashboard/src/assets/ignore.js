@@ -71,7 +71,8 @@ export async function findExclusions(entries) {
   const closed = closedPaths(entries);
   /** @type {Map<string, ReturnType<typeof parseRule>>} The rules of each folder, the last one first. */
   const rules = new Map();
-  for (const [path, file] of entries.filter(([path]) => path.split("/").pop() === IGNORE_FILE)) {
+  for (const [path, file, unix] of entries.filter(([path]) => path.split("/").pop() === IGNORE_FILE)) {
+    if (unix?.target) throw new Error(`${path} is a link; replace it by a copy of its target`);
     rules.set(path.slice(0, -IGNORE_FILE.length), (await readText(file)).split(/[\n\r\x85\u2028\u2029]/).flatMap(parseRule).reverse());
   }
   const reasonFor = (/** @type {string} */ part) => {

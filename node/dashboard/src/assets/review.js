@@ -9,7 +9,7 @@ import { findExclusions, foldersOf, HIDDEN } from "./ignore.js";
 const PAGE = /\.x?html?$/i;
 const HAS_LINKS = /\.(x?html?|css|m?js|webmanifest)$|^_redirects$|(^|[./])(atom|feed|rss)(\.xml)?$/i;
 /** The types that link to further files if they are used themselves. */
-const INDEX = /\.(json|md|xml|m3u8)$/i;
+const INDEX = /\.(json|md|svg|xml|m3u8)$/i;
 /** The types of code and fonts, also compressed. */
 const FOR_BROWSERS = /\.(x?html?|css|m?js|map|wasm|webmanifest|ico|svg|eot|[ot]tf|woff2?)(\.(br|gz|zst))?$/i;
 /** The files that are read without a link. A hidden one gets here only if it is meant to be public. */

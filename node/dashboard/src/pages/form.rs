@@ -97,13 +97,13 @@ fn input(form: &Form, field: &Field, value: Option<&String>) -> Markup {
 fn file_choice() -> Markup {
     html! {
         label.warn #unlisted hidden {
-            input #whole type="checkbox"; "Publish all files of this archive without seeing their list"
+            input #whole type="checkbox"; "Publish all files of this archive without seeing their list, even those that you have unticked before"
         }
         div #file-choice hidden {
             p { "Untick what must stay private. A folder loses its file modes and symlinks; a tar archive keeps both." }
             div #file-list {}
             div #unused hidden role="group" aria-labelledby="unused-title" {
-                p.warn #unused-title { "No published page links to these files. Are they for visitors?" }
+                p.warn #unused-title { "No published page links to these files, or you have unticked similar ones. Are they for visitors?" }
                 div #unused-paths {}
                 label { input type="radio" name="unused" value="skip"; "Publish only the ticked ones" }
                 label { input type="radio" name="unused" value="publish"; "Publish all of them" }

@@ -225,6 +225,21 @@ async function reviewEachKind(page) {
   await assertServed("a.localhost", [asked[1], "feed.xml"], absent);
 }
 
+async function keepUnticks(page) {
+  const name = "Kündigung.html";
+  write(Object.fromEntries(["index.html", name, `${name}.gz`, "team/a.html"].flatMap((path) => [[`built/${path}`, ""], [`up/built/${path}`, ""]])));
+  await offer(page, "built", "b.localhost");
+  for (const path of [name, "team/"]) await box(page, path).uncheck();
+  await submit(page);
+  await assertServed("b.localhost", [""], [`${name}.gz`]);
+  await execute("tar", "czf", "up.tgz", "up");
+  write({ "up.tgz": Buffer.concat([readFileSync("up.tgz"), Buffer.alloc(9000)]), "mac/index.html": "", [`mac/${name.normalize("NFD")}`]: "" });
+  for (const [upload, count] of [["up.tgz", 3], ["mac", 1]]) {
+    await offer(page, upload, "b.localhost");
+    assert.equal(await page.locator("#unused-paths input:not(:checked)").count(), count, upload);
+  }
+}
+
 async function keepModesAndRefuseDamage(page) {
   write({ "unix/index.html": '<a href="latest/a.pdf">', "unix/v1/a.pdf": "", "unix/b.pdf": "", "unix/closed.html": '<a href="b.pdf">', "unix/own/a.html": "" });
   symlinkSync("v1", "unix/latest");
@@ -362,5 +377,5 @@ async function repeatWithoutRights(page) {
   assert.deepEqual(await pop("site", "list"), []);
 }
 
-await runSteps(logIn, publishFolder, reviewFolder, dropAndPromote, uploadArchive, addApplication, changeRulesAndAccess, watchRequests, addMirror, reviewEachKind, keepModesAndRefuseDamage, removeAndInvite, repeatWithoutRights);
+await runSteps(logIn, publishFolder, reviewFolder, dropAndPromote, uploadArchive, addApplication, changeRulesAndAccess, watchRequests, addMirror, reviewEachKind, keepModesAndRefuseDamage, keepUnticks, removeAndInvite, repeatWithoutRights);
 origin.closeAllConnections();

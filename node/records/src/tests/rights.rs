@@ -302,7 +302,8 @@ async fn an_earlier_release_finds_no_row_that_has_ceased_to_count() {
     ClusterRecords(&server).join(ClusterRecords(&home).roster()).await.unwrap();
     let key = server.put("site/a", vec![1]).await.unwrap().row_key(false);
     ClusterRecords(&home).set_role("server".to_owned(), Serve).await.unwrap();
-    let update = Update { records: ClusterRecords(&home).decisions(), ..Update::default() };
+    let update =
+        Update { records: ClusterRecords(&home).decisions(), is_complete: true, ..Update::default() };
     ClusterRecords(&server).receive("home", &mut RecordSender::new("home".to_owned()), update).await.unwrap();
     drop(server);
     let state = KeyValueStore::open(dirs[1].path()).unwrap();

@@ -18,8 +18,8 @@ import { review } from "./review.js";
  * @property {Set<string>} ticked The files that are published. The boxes show this set, and it alone decides what is sent.
  */
 
-/** The endings of compressed copies, which stay private with their original. */
-const COMPRESSED = /\.(br|gz|zst)$/;
+/** The endings of source maps and compressed copies, which stay private with their original. */
+const DERIVED = /(\.map)?(\.(br|gz|zst))?$/;
 const view = element("view");
 /** @type {WeakMap<Element, Choice>} The latest choice in each form. */
 const choices = new WeakMap();
@@ -106,7 +106,7 @@ function askAbout(choice, paths) {
  */
 function findMoved(paths, decisions) {
   const partsOf = (/** @type {string} */ path) => [...foldersOf(path), path];
-  const fold = (/** @type {string} */ path) => path.normalize().toLowerCase().replace(COMPRESSED, "");
+  const fold = (/** @type {string} */ path) => path.normalize().toLowerCase().replace(/\/$/, "").replace(DERIVED, "");
   const endsOf = (/** @type {string} */ path) => ["", ...foldersOf(path)].map((folder) => fold(path.slice(folder.length)));
   const present = new Set(paths.flatMap(partsOf));
   const absent = [...decisions.keys()].filter((path) => decisions.get(path) === false && !present.has(path));
@@ -123,7 +123,7 @@ function findMoved(paths, decisions) {
 function refresh(choice) {
   const remembered = recall(choice);
   const decisions = new Map([...remembered, ...choice.decisions]);
-  const originalsOf = (/** @type {string} */ path) => [path.replace(COMPRESSED, "")].filter((plain) => plain !== path && choice.shown?.listed.has(plain));
+  const originalsOf = (/** @type {string} */ path) => [path.replace(DERIVED, "")].filter((plain) => plain !== path && choice.shown?.listed.has(plain));
   const isLocked = (/** @type {string} */ path) =>
     !!choice.shown?.listed.get(path) || [...foldersOf(path), ...originalsOf(path)].some((part) => decisions.get(part) === false);
   const paths = pathsIn(choice);

@@ -91,6 +91,8 @@ function markupLinks(text) {
 function linksOf(text, file) {
   // The links of a script are usually relative to the first page.
   const loose = (/** @type {string[]} */ links) => ({ all: [...new Set(links)].flatMap((link) => [...resolve(link, file), ...resolve(link, "")]), needed: [] });
+  // Workbox lists every file that its pattern has found.
+  if (/\.m?js$/i.test(file) && /precacheAndRoute\(|\brevision["']?:\s*["'][\da-f]{32}/.test(text)) return loose([]);
   if (/\.(css|m?js|json|webmanifest)$/i.test(file)) return loose(codeLinks(text));
   if (/\.m3u8$/i.test(file)) return loose(captures(text, /^([^#\s].*)|URI="([^"]*)"/gm));
   if (file === "_redirects") return loose(captures(text, /^[ \t]*[^#\s]\S*[ \t]+(\S+)/gm));

@@ -189,6 +189,7 @@ async function reviewEachKind(page) {
     "index.html": `<!-- <a href="d/comment.pdf"> --> See "d/prose.pdf" <a href="//other.example/d/foreign.pdf"><a href="//a.localhost/d/own.pdf">
       <a href="${LONG_NAME}" style="background: url(d/style.png)"><script>fetch("d/script.json") // "d/code.pdf"</script>`,
     "build.js": 'require("fs").readFileSync("d/build.pdf")',
+    "sw.js": 'precacheAndRoute([{ url: "d/build.pdf", revision: "1" }])',
     "feed.xml": '<enclosure url="/d/feed.mp3"/>',
     _redirects: "/old /d/moved.pdf",
     ".old/a.html": '<a href="/d/hidden.pdf">',
@@ -227,14 +228,14 @@ async function reviewEachKind(page) {
 
 async function keepUnticks(page) {
   const name = "Kündigung.html";
-  write(Object.fromEntries(["index.html", name, `${name}.gz`, "team/a.html"].flatMap((path) => [[`built/${path}`, ""], [`up/built/${path}`, ""]])));
+  write(Object.fromEntries(["index.html", name, `${name}.gz`, `${name}.map`, "team/a.html"].flatMap((path) => [[`built/${path}`, ""], [`up/built/${path}`, ""]])));
   await offer(page, "built", "b.localhost");
   for (const path of [name, "team/"]) await box(page, path).uncheck();
   await submit(page);
-  await assertServed("b.localhost", [""], [`${name}.gz`]);
+  await assertServed("b.localhost", [""], [`${name}.gz`, `${name}.map`]);
   await execute("tar", "czf", "up.tgz", "up");
   write({ "up.tgz": Buffer.concat([readFileSync("up.tgz"), Buffer.alloc(9000)]), "mac/index.html": "", [`mac/${name.normalize("NFD")}`]: "" });
-  for (const [upload, count] of [["up.tgz", 3], ["mac", 1]]) {
+  for (const [upload, count] of [["up.tgz", 4], ["mac", 1]]) {
     await offer(page, upload, "b.localhost");
     assert.equal(await page.locator("#unused-paths input:not(:checked)").count(), count, upload);
   }

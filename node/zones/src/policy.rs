@@ -62,19 +62,9 @@ impl PathRules {
             return &self.other;
         }
         let path = without_query(target);
-        // apt asks a flat archive for `/./FILE`.
-        let resolved = path.contains("/./").then(|| path.replace("/./", "/"));
-        if decode_path(resolved.as_deref().unwrap_or(path)).is_err()
-            || segments::ambiguity(path) == Ambiguity::Parent
-        {
+        if decode_path(path).is_err() || segments::ambiguity(path) == Ambiguity::Parent {
             return &self.ambiguous;
         }
-        let rule = self.find_for_reading(path);
-        let is_agreed = resolved.is_none_or(|other| Arc::ptr_eq(rule, self.find_for_reading(&other)));
-        if is_agreed { rule } else { &self.ambiguous }
-    }
-
-    fn find_for_reading(&self, path: &str) -> &Arc<PathRule> {
         let prepared = RulePath::new(path);
         match self.rules.iter().find(|(pattern, _)| pattern.matches(&prepared)) {
             Some((pattern, rule)) if pattern.has_suffix() && !rule.config.bypass && may_lose_suffix(path) => {
@@ -255,16 +245,6 @@ mod tests {
     #[test]
     fn the_headers_of_a_zone_keep_its_stored_responses() {
         assert_eq!(compile(json!({"set_headers": ["X-A: 1"]})).find("/").fingerprint, 0);
-    }
-
-    #[test]
-    fn a_dot_segment_has_the_rule_on_which_its_readings_agree() {
-        let rules =
-            compile(json!({"rules": [{"path": "/d/own/*", "bypass": true}, {"path": "/d/*", "ttl": "1h"}]}));
-        assert_eq!(rules.find("/d/./a.deb").config.path, "/d/*");
-        for target in ["/d/./own/a", "/d/././own/a", "/d/./%2e/own/a", "/./d/a", "/d/./../a", "/d/./%"] {
-            assert!(rules.find(target).config.bypass, "{target}");
-        }
     }
 
     #[test]

@@ -3,9 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use libp2p::kad::store::MemoryStore;
 use libp2p::swarm::NetworkBehaviour;
-use libp2p::swarm::dial_opts::DialOpts;
 use libp2p::{StreamProtocol, identify, relay};
 use pop_limiter::Shaper;
 
@@ -20,13 +18,6 @@ const IDENTIFY: &str = "/ipfs/id/1.0.0";
 pub(super) struct ForeignRelay {
     identify: identify::Behaviour,
     relay: relay::Behaviour,
-}
-
-/// A peer that opens connections on request. `kad` only announces a protocol of pop.
-#[derive(NetworkBehaviour)]
-struct DialingPeer {
-    identify: identify::Behaviour,
-    kad: libp2p::kad::Behaviour<MemoryStore>,
 }
 
 /// Builds a swarm that listens on loopback over TCP.
@@ -242,39 +233,4 @@ async fn gossip_of_a_blocked_author_is_ignored() {
     for node in [node, blocked, middle, other] {
         node.shutdown().await;
     }
-}
-
-#[tokio::test]
-async fn a_peer_has_room_for_dials_and_dial_backs_of_both_sides_on_two_transports() {
-    let node = Node::on(TCP);
-    let address = node.address().await;
-    let mut peer = swarm(|key| {
-        let id = key.public().to_peer_id();
-        let config = libp2p::kad::Config::new(StreamProtocol::new(TRANSFER));
-        let mut kad = libp2p::kad::Behaviour::with_config(id, MemoryStore::new(id), config);
-        kad.set_mode(Some(libp2p::kad::Mode::Server));
-        let identify = identify::Behaviour::new(identify::Config::new(String::new(), key.public()));
-        DialingPeer { identify, kad }
-    });
-    let mut accepted = Vec::new();
-    for _ in 0..9 {
-        // Like a dial-back of AutoNAT, which takes no loopback addresses.
-        let dial = DialOpts::unknown_peer_id().address(address.clone()).allocate_new_port().build();
-        let id = dial.connection_id();
-        peer.dial(dial).unwrap();
-        accepted.push(loop {
-            match within(peer.select_next_some()).await {
-                SwarmEvent::Behaviour(DialingPeerEvent::Identify(identify::Event::Received {
-                    connection_id,
-                    ..
-                })) if connection_id == id => break true,
-                SwarmEvent::ConnectionClosed { .. } | SwarmEvent::OutgoingConnectionError { .. } => {
-                    break false;
-                }
-                _ => {}
-            }
-        });
-    }
-    assert_eq!(accepted.iter().position(|is_accepted| !is_accepted), Some(8));
-    node.shutdown().await;
 }

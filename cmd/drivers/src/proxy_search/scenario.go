@@ -17,6 +17,8 @@ type scenario struct {
 	needsHTTP2 bool
 	// writesFrames is set if the check does not use the transport of its stage, and so has no form for HTTP/1.
 	writesFrames bool
+	// needsProxy is set if a direct client fails the check.
+	needsProxy bool
 	// runsAlone is set if the load of other cases could make a slow build miss a deadline.
 	runsAlone bool
 	check     func(*stage) error

@@ -39,7 +39,7 @@ var scenarios = []scenario{
 	{kind: "a streamed page is held back", appliesTo: isNamed("app", "app-compress", "compress-unstored"), runsAlone: true, check: checkStreamedPage},
 	{kind: "a path in the zone is doubled", appliesTo: isNamed("app-path"), check: checkRedirect},
 	{kind: "a user gets a stranger's error", appliesTo: isNamed("plain", "app"), check: checkGuessedError},
-	{kind: "a small body follows its head", appliesTo: isNamed("plain", "app"), runsAlone: true, check: checkSmallBody},
+	{kind: "a small body follows its head", appliesTo: isNamed("plain", "app"), runsAlone: true, needsProxy: true, check: checkSmallBody},
 	{kind: "a reset upload looks whole", appliesTo: isNamed("plain", "app"), needsHTTP2: true, writesFrames: true, check: checkResetUpload},
 	{kind: "unread uploads block another", appliesTo: isNamed("app"), needsHTTP2: true, runsAlone: true, check: checkParallelUploads},
 }

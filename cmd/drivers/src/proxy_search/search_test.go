@@ -152,7 +152,7 @@ func TestShrinkingKeepsOnlyWhatTheFailureNeeds(t *testing.T) {
 	}
 }
 
-// Only the scenarios that need compression or frames of HTTP/2 cannot pass without a proxy.
+// Only the scenarios that need compression, buffering or frames of HTTP/2 cannot pass without a proxy.
 func TestScenariosPassWithoutAProxy(t *testing.T) {
 	o, err := startOrigin()
 	if err != nil {
@@ -160,7 +160,7 @@ func TestScenariosPassWithoutAProxy(t *testing.T) {
 	}
 	direct := &zone{name: "direct", way: alone, path: "/git", gateways: []string{o.http1Address}}
 	for _, s := range scenarios {
-		if s.writesFrames || s.appliesTo(&zone{compressesStored: true}) {
+		if s.writesFrames || s.needsProxy || s.appliesTo(&zone{compressesStored: true}) {
 			continue
 		}
 		if err := (scenarioCase{scenario: s, zone: direct}).run(o, time.Minute); err != nil {

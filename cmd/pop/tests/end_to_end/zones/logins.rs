@@ -19,6 +19,17 @@ fn send(client: &mut Connection, headers: &str) {
     write!(client.get_mut(), "GET /x HTTP/1.1\r\nhost: a.example\r\n{headers}\r\n").unwrap();
 }
 
+/// Returns the next connection with a request. The probe of an unused origin sends none.
+fn accept(origin: &TcpListener) -> Connection {
+    loop {
+        let (stream, _) = origin.accept().unwrap();
+        stream.set_read_timeout(Some(crate::daemon::TIMEOUT)).unwrap();
+        if stream.peek(&mut [0]).unwrap() > 0 {
+            return BufReader::new(stream);
+        }
+    }
+}
+
 /// Answers the next request on a connection to the origin, and returns the head that the client gets.
 fn answer(server: &mut Connection, response: &str, client: &mut Connection) -> String {
     assert!(read_head(server).starts_with("get /x "));
@@ -31,14 +42,14 @@ fn log_in(node: &Node, origin: &TcpListener, headers: &str) {
     let connect = || BufReader::new(TcpStream::connect(node.gateway().unwrap()).unwrap());
     let mut user = connect();
     send(&mut user, &format!("{headers}authorization: NTLM hello\r\n"));
-    let mut own = BufReader::new(origin.accept().unwrap().0);
+    let mut own = accept(origin);
     assert!(answer(&mut own, CHALLENGE, &mut user).contains("ntlm challenge"));
     for credential in ["authorization: NTLM user\r\n", ""] {
         send(&mut user, credential);
         assert!(answer(&mut own, PAGE, &mut user).contains("fwd=bypass"));
         let mut stranger = connect();
         send(&mut stranger, "");
-        let mut other = BufReader::new(origin.accept().unwrap().0);
+        let mut other = accept(origin);
         let refusal = format!("{CHALLENGE}\r\nconnection: close");
         assert!(answer(&mut other, &refusal, &mut stranger).starts_with("http/1.1 401"));
     }

@@ -1,8 +1,8 @@
 //! A configured zone: its keys, and the mapping between its URLs and those of its origin.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use http::{HeaderMap, HeaderName, Method, Uri};
@@ -34,6 +34,8 @@ const MIRROR_TIMEOUT: Duration = Duration::from_secs(25);
 pub(crate) struct ActiveZone {
     pub(crate) config: Zone,
     pub(crate) policy: ZonePolicy,
+    /// Its options and its rules in words. They are slow to make, and each check of the node describes all zones.
+    policy_texts: OnceLock<(String, Vec<String>)>,
     /// The aliases of the zone for the rest of its host, which apply to this one too.
     pub(crate) inherited: Vec<String>,
     pub(crate) role: Role,
@@ -133,6 +135,7 @@ impl ActiveZone {
             inherited: Vec::new(),
             added: SystemTime::UNIX_EPOCH,
             policy,
+            policy_texts: OnceLock::new(),
             config,
             counters: Arc::default(),
             tally: Arc::default(),
@@ -321,8 +324,9 @@ impl ActiveZone {
         entry.fallback_origins = self.origins.iter().skip(1).cloned().collect();
         entry.aliases.clone_from(&self.policy.aliases);
         entry.origin_health = self.state.failover.lock().health();
-        entry.options = self.policy.summary();
-        entry.rules = self.policy.rules.iter().map(|rule| format!("{} {rule}", rule.path)).collect();
+        let rules = || self.policy.rules.iter().map(|rule| format!("{} {rule}", rule.path)).collect();
+        (entry.options, entry.rules) =
+            self.policy_texts.get_or_init(|| (self.policy.summary(), rules())).clone();
 
         let counts = self.counters.total();
         entry.requests = counts.requests;

@@ -30,6 +30,10 @@ const COUNTS: [Retention; 3] = [
 /// The number of files for the paths of a day. A save or a report has only one of them in memory.
 const PATH_SHARDS: u64 = 16;
 const PATHS: Retention = Retention { name: "paths", step_s: DAY, rows: 31, bytes: 10 * MIB / PATH_SHARDS };
+const NUMBERS: usize = 20;
+
+/// The fields of [`RequestCounts`], in the order in which they are stored.
+type Numbers = [u64; NUMBERS];
 
 /// A site or a zone that the node serves.
 #[derive(Clone)]
@@ -133,8 +137,7 @@ impl WebsiteHistory {
     pub(crate) fn report(&self, websites: &[Website], history: &History, has_paths: bool) -> WebsiteReport {
         let (period, step_s) =
             (history.from_s..history.to_s, history.step_s.unwrap_or(history.step.seconds()));
-        let mut totals: Vec<_> =
-            websites.iter().map(|website| (website.key(), RequestCounts::default())).collect();
+        let mut totals: Vec<_> = websites.iter().map(|website| (website.key(), Numbers::default())).collect();
         totals.sort_by_key(|(key, _)| *key);
         totals.dedup_by_key(|(key, _)| *key);
         let mut rows: BTreeMap<_, _> =
@@ -142,7 +145,7 @@ impl WebsiteHistory {
         let mut is_damaged = false;
         let mut add = |start: u64, row: &[u8]| {
             is_damaged |= row.is_empty();
-            let sum = rows.entry(start).or_default();
+            let mut sum = Numbers::default();
             let mut next = 0;
             for (key, value) in entries(row) {
                 // Both are sorted, so most entries need no search.
@@ -151,11 +154,10 @@ impl WebsiteHistory {
                 else {
                     continue;
                 };
-                let counts = parse_counts(value);
-                totals[at].1.add_counts(&counts);
-                sum.add_counts(&counts);
+                add_stored(value, [&mut totals[at].1, &mut sum]);
                 next = at + 1;
             }
+            rows.entry(start).or_default().add_counts(&RequestCounts::from_all_numbers(sum));
         };
         for (files, unsaved) in self.counts.iter().filter(|(files, _)| files.retention.step_s == step_s) {
             files.read(period.clone()).for_each(|(start, row)| add(start, &row));
@@ -167,7 +169,7 @@ impl WebsiteHistory {
             .for_each(|(start, row)| add(*start, row));
         let total = |website: &Website| {
             let at = totals.binary_search_by_key(&website.key(), |(key, _)| *key).ok()?;
-            Some((website.name.clone(), totals[at].1))
+            Some((website.name.clone(), RequestCounts::from_all_numbers(totals[at].1)))
         };
         let mut report = WebsiteReport { rows, is_damaged, ..WebsiteReport::default() };
         // `collect` would sort a further copy, whose memory each thread of the pool then keeps.
@@ -199,9 +201,9 @@ fn sum_rows(one: &[u8], other: &[u8]) -> Vec<u8> {
     all.sort_unstable_by_key(|(key, _)| *key);
     let mut row = Vec::with_capacity(one.len());
     for same in all.chunk_by(|one, other| one.0 == other.0) {
-        let mut sum = RequestCounts::default();
-        same.iter().for_each(|(_, value)| sum.add_counts(&parse_counts(value)));
-        put_counts(&mut row, same[0].0, &sum);
+        let mut sum = Numbers::default();
+        same.iter().for_each(|(_, value)| add_stored(value, [&mut sum]));
+        put_counts(&mut row, same[0].0, &RequestCounts::from_all_numbers(sum));
     }
     row
 }
@@ -214,8 +216,12 @@ fn put_counts(row: &mut Vec<u8>, key: u64, counts: &RequestCounts) {
     put_entry(row, key, &value);
 }
 
-fn parse_counts(mut value: &[u8]) -> RequestCounts {
-    RequestCounts::from_all_numbers(std::array::from_fn(|_| take_number(&mut value).unwrap_or(0)))
+/// Adds the counts of an entry to some sums.
+fn add_stored<const N: usize>(mut value: &[u8], mut sums: [&mut Numbers; N]) {
+    for at in 0..NUMBERS {
+        let Some(number) = take_number(&mut value) else { return };
+        sums.iter_mut().for_each(|sum| sum[at] = sum[at].saturating_add(number));
+    }
 }
 
 #[cfg(test)]

@@ -135,7 +135,17 @@ pub(super) fn put_number(to: &mut Vec<u8>, number: u64) {
     to.extend(encode::u64(number, &mut encode::u64_buffer()));
 }
 
+#[inline]
 pub(super) fn take_number(from: &mut &[u8]) -> Option<u64> {
+    // A report reads millions of numbers, and most have one byte.
+    if let [small @ ..0x80, rest @ ..] = *from {
+        *from = rest;
+        return Some(u64::from(*small));
+    }
+    take_long_number(from)
+}
+
+fn take_long_number(from: &mut &[u8]) -> Option<u64> {
     let (number, rest) = decode::u64(from).ok()?;
     *from = rest;
     Some(number)
@@ -146,6 +156,7 @@ pub(super) fn put_bytes(to: &mut Vec<u8>, bytes: &[u8]) {
     to.extend(bytes);
 }
 
+#[inline]
 pub(super) fn take_bytes<'a>(from: &mut &'a [u8]) -> Option<&'a [u8]> {
     let size = take_number(from)?.try_into().ok()?;
     from.split_off(..size)

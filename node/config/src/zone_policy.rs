@@ -93,6 +93,8 @@ pub struct ZonePolicy {
     pub buffer: bool,
     /// Whether text that is not stored is compressed on its way to the client.
     pub compress_unstored: bool,
+    /// Whether a path with `/./` uses the cache if it has the same rule without that segment.
+    pub cache_dot_segments: bool,
     /// The headers that are set in all responses, each as `Name: value`. Those of a rule apply after them.
     pub set_headers: Vec<String>,
     /// The names of the headers that are removed from all responses.

@@ -91,6 +91,11 @@ async fn explain_here(
     explanation.reason = explanation.stored.is_empty().then(|| {
         match (cache.flights.explain(&key), &*zone.state.last_error.lock()) {
             _ if zone.needs_forward_auth(path) => "forward auth sends all requests past the cache".to_owned(),
+            _ if rule.bypass
+                && zone.rules.find_with_dot_segments(path).is_some_and(|other| !other.config.bypass) =>
+            {
+                "a path with /./ is cached only if the zone has --cache-dot-segments".to_owned()
+            }
             _ if rule.bypass && rule.path.is_empty() => {
                 "the path has a dot segment, an invalid escape or a doubtful extension".to_owned()
             }

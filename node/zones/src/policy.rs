@@ -23,6 +23,7 @@ pub(crate) struct PathRules {
     other: Arc<PathRule>,
     /// For a path that the origin may read differently, such as one with `..`.
     ambiguous: Arc<PathRule>,
+    caches_dot_segments: bool,
 }
 
 /// What a zone does for some paths.
@@ -53,6 +54,7 @@ impl PathRules {
             rules: policy.rules.iter().filter_map(with_pattern).collect(),
             other: rule(&ZoneRule::default()),
             ambiguous: rule(&bypass),
+            caches_dot_segments: policy.cache_dot_segments,
         }
     }
 
@@ -62,9 +64,23 @@ impl PathRules {
             return &self.other;
         }
         let path = without_query(target);
-        if decode_path(path).is_err() || segments::ambiguity(path) == Ambiguity::Parent {
-            return &self.ambiguous;
+        if !is_ambiguous(path) {
+            return self.first_match(path);
         }
+        self.caches_dot_segments
+            .then(|| self.find_with_dot_segments(path))
+            .flatten()
+            .unwrap_or(&self.ambiguous)
+    }
+
+    /// Returns the rule that a path has both with and without its `/./`. apt asks a flat archive for such paths.
+    pub(crate) fn find_with_dot_segments(&self, path: &str) -> Option<&Arc<PathRule>> {
+        let resolved = path.replace("/./", "/");
+        let rule = self.first_match(path);
+        (!is_ambiguous(&resolved) && Arc::ptr_eq(rule, self.first_match(&resolved))).then_some(rule)
+    }
+
+    fn first_match(&self, path: &str) -> &Arc<PathRule> {
         let prepared = RulePath::new(path);
         match self.rules.iter().find(|(pattern, _)| pattern.matches(&prepared)) {
             Some((pattern, rule)) if pattern.has_suffix() && !rule.config.bypass && may_lose_suffix(path) => {
@@ -205,6 +221,11 @@ fn is_named(pair: &[u8], patterns: &[String]) -> bool {
     })
 }
 
+/// Returns whether a path has a dot segment, or cannot be decoded.
+fn is_ambiguous(path: &str) -> bool {
+    decode_path(path).is_err() || segments::ambiguity(path) == Ambiguity::Parent
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
@@ -245,6 +266,17 @@ mod tests {
     #[test]
     fn the_headers_of_a_zone_keep_its_stored_responses() {
         assert_eq!(compile(json!({"set_headers": ["X-A: 1"]})).find("/").fingerprint, 0);
+    }
+
+    #[test]
+    fn with_the_option_a_dot_segment_has_the_rule_on_which_its_readings_agree() {
+        let list = json!([{"path": "/d/own/*", "bypass": true}, {"path": "/d/*", "ttl": "1h"}]);
+        assert!(compile(json!({"rules": list})).find("/d/./a.deb").config.bypass);
+        let rules = compile(json!({"rules": list, "cache_dot_segments": true}));
+        assert_eq!(rules.find("/d/./a.deb").config.path, "/d/*");
+        for target in ["/d/./own/a", "/d/././own/a", "/d/./%2e/own/a", "/./d/a", "/d/./../a", "/d/./%"] {
+            assert!(rules.find(target).config.bypass, "{target}");
+        }
     }
 
     #[test]

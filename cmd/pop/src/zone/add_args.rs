@@ -81,6 +81,9 @@ pub(crate) struct AddArgs {
     /// Buffer uploads and uncached responses, so that slow clients do not occupy the origin
     #[arg(long, hide_short_help = true)]
     buffer: bool,
+    /// In a zone with rules, cache paths with /./ too, as a flat apt archive needs
+    #[arg(long, hide_short_help = true)]
+    cache_dot_segments: bool,
     /// Set a header in all responses, like 'X-Frame-Options: DENY'; can be repeated
     #[arg(long, value_name = "HEADER", hide_short_help = true)]
     set_header: Vec<String>,
@@ -154,6 +157,7 @@ impl AddArgs {
         policy.title_case_headers = self.title_case_headers;
         policy.pinned_certificates = self.pin_certificate;
         policy.buffer = self.buffer;
+        policy.cache_dot_segments = self.cache_dot_segments;
         policy.compress_unstored = self.compress_unstored;
         policy.set_headers = self.set_header;
         policy.remove_headers = self.remove_header;
@@ -209,12 +213,14 @@ mod tests {
     fn each_flag_of_a_proxy_sets_its_option() {
         let line = "add a.example --origin https://o --balance --health-path /up --http2 --pin-certificate ab \
                     --buffer --compress-unstored --set-header A:1 --remove-header B --client-address-header C \
-                    --accept-purge --s3 --s3-profile media --s3-region auto --title-case-headers";
+                    --accept-purge --s3 --s3-profile media --s3-region auto --title-case-headers \
+                    --cache-dot-segments";
         let (_, policy) = AddCommand::try_parse_from(line.split(' ')).unwrap().args.into_zone().unwrap();
         let expected = json!({
             "balance": true, "health_path": "/up", "http2": true, "pinned_certificates": ["ab"], "buffer": true,
             "compress_unstored": true, "set_headers": ["A:1"], "remove_headers": ["B"], "client_address_header": "C",
             "accept_purge": true, "s3": true, "s3_profile": "media", "s3_region": "auto", "title_case_headers": true,
+            "cache_dot_segments": true,
         });
         assert_eq!(policy, serde_json::from_value::<ZonePolicy>(expected).unwrap());
     }

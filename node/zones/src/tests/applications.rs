@@ -242,3 +242,12 @@ async fn an_option_gives_the_origin_header_names_in_title_case() {
         assert_eq!(origin.next().await.header(name), Some("Bearer a"));
     }
 }
+
+#[tokio::test]
+async fn explain_names_the_option_for_a_dot_segment_only_if_it_helps() {
+    let (_origin, node) = start("{'rules': [{'path': '/d/*', 'ttl': '1h'}]}").await;
+    for (url, helps) in [("a.example/d/./a", true), ("a.example/./d/a", false), ("a.example/d/a", false)] {
+        let reason = node.zones.explain(url).await.unwrap().reason.unwrap();
+        assert_eq!(reason.contains("--cache-dot-segments"), helps, "{url}");
+    }
+}

@@ -93,6 +93,8 @@ pub struct ZonePolicy {
     pub buffer: bool,
     /// Whether text that is not stored is compressed on its way to the client.
     pub compress_unstored: bool,
+    /// Whether a request with several ranges goes past the cache, instead of getting the whole stored file.
+    pub forward_multi_range: bool,
     /// Whether a path with `/./` uses the cache if it has the same rule without that segment.
     pub cache_dot_segments: bool,
     /// The headers that are set in all responses, each as `Name: value`. Those of a rule apply after them.

@@ -25,8 +25,17 @@ const PRIVATE_ENDINGS: [&str; 7] =
     [".localhost", ".local", ".internal", ".home.arpa", ".lan", ".home", ".svc"];
 
 /// The options that do not decide whether a response is only for its own visitor.
-const HARMLESS_OPTIONS: [&str; 8] =
-    ["aliases", "buffer", "compress", "compress_unstored", "protect", "share", "signed", "timeout"];
+const HARMLESS_OPTIONS: [&str; 9] = [
+    "aliases",
+    "buffer",
+    "compress",
+    "compress_unstored",
+    "forward_multi_range",
+    "protect",
+    "share",
+    "signed",
+    "timeout",
+];
 
 /// The value of a record.
 #[derive(Clone, Serialize, Deserialize)]

@@ -25,6 +25,7 @@ use crate::policy::PathRule;
 use crate::protection::{BudgetPermit, BudgetShare};
 use crate::rules::fields::FORWARDED_HOST;
 use crate::rules::freshness::RequestTraits;
+use crate::rules::range::has_several_ranges;
 use crate::rules::{fields, signature, validation, vary};
 use crate::zone::{ActiveZone, Role};
 
@@ -138,7 +139,7 @@ impl ZoneRequest {
             || is_read_with_body
             || login.is_some()
             || login::has_credential(headers)
-            || (zone.behaviour.passes_s3_clients && signature::has_s3_authorization(headers))
+            || needs_origin(&zone, headers)
             || rule.bypasses(headers);
         if let Some(protocol) = upgrade {
             ask_for_upgrade(headers, protocol);
@@ -374,6 +375,12 @@ pub(crate) fn alias_of<'a>(zone: &ActiveZone, headers: &'a HeaderMap) -> &'a str
 pub(crate) fn ask_for_upgrade(headers: &mut HeaderMap, protocol: HeaderValue) {
     headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
     headers.insert(header::UPGRADE, protocol);
+}
+
+/// Returns whether an option of the zone sends a request with these headers past the cache.
+fn needs_origin(zone: &ActiveZone, headers: &HeaderMap) -> bool {
+    (zone.behaviour.passes_s3_clients && signature::has_s3_authorization(headers))
+        || (zone.policy.forward_multi_range && has_several_ranges(headers))
 }
 
 /// Returns the protocol of an upgrade that the client asks for, if the zone passes it on.

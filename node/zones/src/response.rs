@@ -92,7 +92,7 @@ impl Planned {
             request.zone.state.ranges_warning.call_once(|| {
                 tracing::warn!(
                     zone = request.zone.config.name(),
-                    "a request with several ranges gets the whole stored file; a rule with --bypass forwards them"
+                    "a request with several ranges gets the whole stored file; --forward-multi-range sends it to the origin"
                 );
             });
         }

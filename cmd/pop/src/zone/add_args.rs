@@ -81,6 +81,9 @@ pub(crate) struct AddArgs {
     /// Buffer uploads and uncached responses, so that slow clients do not occupy the origin
     #[arg(long, hide_short_help = true)]
     buffer: bool,
+    /// Send requests with several ranges to the origin, as zsync needs
+    #[arg(long, hide_short_help = true)]
+    forward_multi_range: bool,
     /// In a zone with rules, cache paths with /./ too, as a flat apt archive needs
     #[arg(long, hide_short_help = true)]
     cache_dot_segments: bool,
@@ -157,6 +160,7 @@ impl AddArgs {
         policy.title_case_headers = self.title_case_headers;
         policy.pinned_certificates = self.pin_certificate;
         policy.buffer = self.buffer;
+        policy.forward_multi_range = self.forward_multi_range;
         policy.cache_dot_segments = self.cache_dot_segments;
         policy.compress_unstored = self.compress_unstored;
         policy.set_headers = self.set_header;
@@ -214,12 +218,14 @@ mod tests {
         let line = "add a.example --origin https://o --balance --health-path /up --http2 --pin-certificate ab \
                     --buffer --compress-unstored --set-header A:1 --remove-header B --client-address-header C \
                     --accept-purge --s3 --s3-profile media --s3-region auto --title-case-headers \
+                    --forward-multi-range \
                     --cache-dot-segments";
         let (_, policy) = AddCommand::try_parse_from(line.split(' ')).unwrap().args.into_zone().unwrap();
         let expected = json!({
             "balance": true, "health_path": "/up", "http2": true, "pinned_certificates": ["ab"], "buffer": true,
             "compress_unstored": true, "set_headers": ["A:1"], "remove_headers": ["B"], "client_address_header": "C",
             "accept_purge": true, "s3": true, "s3_profile": "media", "s3_region": "auto", "title_case_headers": true,
+            "forward_multi_range": true,
             "cache_dot_segments": true,
         });
         assert_eq!(policy, serde_json::from_value::<ZonePolicy>(expected).unwrap());

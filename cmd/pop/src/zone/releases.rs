@@ -5,7 +5,8 @@ use pop_node::config::{Config, ZonePolicy, ZoneRule};
 /// The warning for a zone that [`excludes_earlier_members`].
 pub(super) const EARLIER_MEMBERS_WARNING: &str = "members of earlier releases do not serve a zone with --buffer, \
     --compress-unstored, --set-header, --remove-header, --protect, --private-repository, --stale-if-refused, \
-    --cache-dot-segments, --stale-after, --revalidate-commits, --unnamed or a rule by extension; update all members";
+    --cache-dot-segments, --forward-multi-range, \
+    --stale-after, --revalidate-commits, --unnamed or a rule by extension; update all members";
 
 /// Returns whether a zone for the cluster publishes an option that members of earlier releases do not know.
 pub(super) fn excludes_earlier_members(policy: &ZonePolicy) -> bool {
@@ -30,6 +31,7 @@ fn has_new_published_option(policy: &ZonePolicy) -> bool {
         || !policy.private_repositories.is_empty()
         || policy.protect.is_some()
         || policy.compress_unstored
+        || policy.forward_multi_range
         || policy.cache_dot_segments
         || !policy.set_headers.is_empty()
         || !policy.remove_headers.is_empty()

@@ -251,3 +251,16 @@ async fn explain_names_the_option_for_a_dot_segment_only_if_it_helps() {
         assert_eq!(reason.contains("--cache-dot-segments"), helps, "{url}");
     }
 }
+
+#[tokio::test]
+async fn several_ranges_of_a_stored_file_reach_the_origin_only_with_the_option() {
+    let ranges = "range: bytes=0-0,2-2";
+    let (origin, node) = start("{'timeout': '60s'}").await;
+    node.fill(&origin, "/x", FRESH, "whole").await;
+    assert!(node.get("/x", ranges).await.is(200, b"whole"));
+    set_policy(&node, &origin, "{'forward_multi_range': true}");
+    let request = node.begin("/x", ranges);
+    assert!(origin.answer(206, FRESH, "parts").await.contains(ranges));
+    assert!(finish(request).await.is(206, b"parts"));
+    assert!(node.get("/x", "range: bytes=0-2").await.is(206, b"who"));
+}

@@ -54,6 +54,7 @@ impl<'a> PlainRead<'a> {
                     return None;
                 }
                 header::RANGE if !value.as_bytes().starts_with(b"bytes=") => return None,
+                header::RANGE if value.as_bytes().contains(&b',') => return None,
                 header::IF_NONE_MATCH if zone.policy.compress_unstored && entity_tags::is_streamed(value) => {
                     return None;
                 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use http::{HeaderName, HeaderValue, Method, Request, Response, header};
 use parking_lot::RwLock;
 use pop_gateway::hosts::Body;
@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::failure::Failure;
 use crate::login::Login;
 use crate::members::{Asker, ClusterLinks, KnownMember};
-use crate::origin::{ReplayBudget, RequestBody, is_refusal, report};
+use crate::origin::{MAX_INTERIM_TIME, ReplayBudget, RequestBody, is_refusal, report};
 use crate::request::{ISOLATED_SUFFIX, LOGIN_PARAMETER, MEMBER_HEADER, WEB_SOCKET};
 use crate::rules::fields;
 use crate::rules::terms::is_open_stream;
@@ -207,7 +207,7 @@ impl Holders {
         is_recent
     }
 
-    /// Sends a request to a holder, and waits for at most `silence` after its last byte. Cancel safe.
+    /// Sends a request to a holder, which has `grace` to report that its origin was silent for `silence`. Cancel safe.
     pub(crate) async fn send(
         &self,
         holder: u32,
@@ -215,6 +215,7 @@ impl Holders {
         mut head: Request<()>,
         body: &RequestBody,
         silence: Duration,
+        grace: Duration,
     ) -> Result<Response<Body>, HolderFailure> {
         let links =
             self.0.read().clone().ok_or(HolderFailure { failure: Failure::Busy, is_unsent: false })?;
@@ -245,32 +246,92 @@ impl Holders {
             && headers.get(header::ACCEPT).is_none_or(|wanted| wanted != "text/event-stream");
         body.restart();
         let (replay, sent) = self.1.record(Body::new(body.clone()));
-        let mut response = links.send_to_holder(holder, head.map(|()| sent), is_bulk);
-        loop {
-            let since = body.active();
-            let failure = match timeout_at(since + silence, &mut response).await {
-                Ok(Ok(mut response)) => {
-                    let words = response.headers().get_all(MEMBER_HEADER);
-                    if words.iter().any(|word| word == UNSENT) && body.rewind(&replay) {
-                        response.extensions_mut().insert(Rewound);
-                    }
-                    return Ok(response);
+        let response = links.send_to_holder(holder, head.map(|()| sent), is_bulk);
+        let ask = || has_interim_responses(&*links, holder, theirs.unwrap_or(zone));
+        let failure = match wait_while_active(response, body, silence, grace, ask).await {
+            Some(Ok(mut response)) => {
+                let words = response.headers().get_all(MEMBER_HEADER);
+                if words.iter().any(|word| word == UNSENT) && body.rewind(&replay) {
+                    response.extensions_mut().insert(Rewound);
                 }
-                Ok(Err(error)) => {
-                    tracing::debug!(holder, %error, "cannot ask a holder");
-                    let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<hyper::Error>());
-                    let is_unprocessed =
-                        error.kind() == std::io::ErrorKind::NotConnected || cause.is_some_and(is_refusal);
-                    if is_unprocessed && body.rewind(&replay) {
-                        return Err(HolderFailure { failure: Failure::Unreachable, is_unsent: true });
-                    }
-                    Failure::Unreachable
+                return Ok(response);
+            }
+            Some(Err(error)) => {
+                tracing::debug!(holder, %error, "cannot ask a holder");
+                let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<hyper::Error>());
+                let is_unprocessed =
+                    error.kind() == std::io::ErrorKind::NotConnected || cause.is_some_and(is_refusal);
+                if is_unprocessed && body.rewind(&replay) {
+                    return Err(HolderFailure { failure: Failure::Unreachable, is_unsent: true });
                 }
-                Err(_) if body.active() == since => Failure::TimedOut,
-                Err(_) => continue,
-            };
-            let failure = body.client_failure(&failure).filter(|_| !is_upgrade).unwrap_or(failure);
-            return Err(HolderFailure { failure, is_unsent: false });
+                Failure::Unreachable
+            }
+            None => Failure::TimedOut,
+        };
+        let failure = body.client_failure(&failure).filter(|_| !is_upgrade).unwrap_or(failure);
+        Err(HolderFailure { failure, is_unsent: false })
+    }
+}
+
+/// Waits for the response of a holder. The time begins again with each part of the body, and if `has_interim` confirms
+/// interim responses. These may belong to another request, but the holder ends a silent one itself.
+async fn wait_while_active<T>(
+    mut response: BoxFuture<'static, T>,
+    body: &RequestBody,
+    silence: Duration,
+    grace: Duration,
+    has_interim: impl Fn() -> BoxFuture<'static, bool> + Send + Sync,
+) -> Option<T> {
+    let mut confirmed: Option<Instant> = None;
+    loop {
+        let sent = body.active();
+        let since = confirmed.unwrap_or(sent).clamp(sent, sent + MAX_INTERIM_TIME);
+        if let Ok(result) = timeout_at(since + silence, &mut response).await {
+            return Some(result);
+        }
+        if body.active() != sent {
+            continue;
+        }
+        tokio::select! {
+            biased;
+            result = &mut response => return Some(result),
+            true = has_interim(), if since < sent + MAX_INTERIM_TIME => confirmed = Some(Instant::now()),
+            () = sleep(grace) => {
+                if body.active() == sent {
+                    return None;
+                }
+            }
+        }
+    }
+}
+
+/// Asks a holder whether the origin of a zone has sent an interim response within its timeout. Earlier releases answer 404.
+fn has_interim_responses(
+    links: &dyn ClusterLinks,
+    holder: u32,
+    zone: &ActiveZone,
+) -> BoxFuture<'static, bool> {
+    let mut request = Request::new(Body::empty());
+    *request.method_mut() = Method::TRACE;
+    request.headers_mut().insert(MEMBER_HEADER, fields::from_number(zone.id));
+    let answer = links.send_to_holder(holder, request, false);
+    Box::pin(async move { answer.await.is_ok_and(|answer| answer.status().is_success()) })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_confirmed_interim_responses_prolong_the_wait_for_a_holder() {
+        for (answer, seconds) in [(None, 63), (Some(false), 63), (Some(true), 3663)] {
+            let body = RequestBody::new(Body::empty());
+            let ask = move || answer.map_or_else(|| pending().boxed(), |answer| ready(answer).boxed());
+            let [silence, grace] = [60, 3].map(Duration::from_secs);
+            assert_eq!(wait_while_active(pending::<()>().boxed(), &body, silence, grace, ask).await, None);
+            assert_eq!(body.active().elapsed().as_secs(), seconds);
         }
     }
 }

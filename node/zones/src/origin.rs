@@ -44,8 +44,8 @@ pub(crate) use self::checks::check_origins;
 use self::connection::is_local;
 use self::connector::Connector;
 use self::dialer::UnixSocket;
-pub(crate) use self::exchange::RequestBody;
 use self::exchange::exchange;
+pub(crate) use self::exchange::{MAX_INTERIM_TIME, RequestBody};
 pub(crate) use self::forward_auth::AuthVerdict;
 pub(crate) use self::http2::is_refusal;
 use self::pool::{ConnectionPool, LoginConnections, PoolKey};
@@ -64,8 +64,8 @@ use crate::rules::location::{self, Visit};
 use crate::rules::terms::TERMS_HEADER;
 use crate::rules::vary;
 use crate::source::{Source, web_url};
-use crate::state::OriginError;
-use crate::zone::{ActiveZone, OriginHost};
+use crate::state::{OriginError, ZoneState};
+use crate::zone::{ActiveZone, OriginHost, Role};
 
 /// How long the connections of a pool get new requests. A new pool looks up the addresses of the origins again.
 const POOL_AGE: Duration = Duration::from_secs(60);
@@ -236,7 +236,7 @@ async fn try_origins(
 ) -> Result<Response<Body>, Failure> {
     let zone = &request.zone;
     let is_read = body.is_none();
-    let body = RequestBody::new(body.unwrap_or_default());
+    let body = RequestBody::for_zone(body.unwrap_or_default(), state_if_holder(zone));
     checks::wait_for_first_checks(zone).await;
     let mut turns = Turns::new(request, &origins.login_origins, is_read);
     let mut outcome = Err(Failure::Unreachable);
@@ -304,6 +304,11 @@ async fn try_origins(
         }
     }
     outcome
+}
+
+/// Returns the state of a zone if members may ask this node about its interim responses.
+fn state_if_holder(zone: &ActiveZone) -> Option<Arc<ZoneState>> {
+    (zone.role == Role::Holder).then(|| Arc::clone(&zone.state))
 }
 
 /// Returns a copy of a request for a URL at an origin, with the `Host` that the zone chooses.

@@ -67,6 +67,8 @@ pub(crate) struct ZoneState {
     pub(crate) origin_addresses: OriginAddresses,
     /// When a request first reached no holder, since the last response of one.
     pub(crate) holders_missing: Mutex<Option<tokio::time::Instant>>,
+    /// When the origin of a zone for the cluster last sent an interim response.
+    pub(crate) last_interim: Mutex<Option<tokio::time::Instant>>,
     /// The members that have failed, and when.
     paused: Mutex<HashMap<u32, Instant>>,
     /// When this node last checked whether it reaches an origin that a member does not.
@@ -163,6 +165,7 @@ impl ZoneState {
             failover: Mutex::new(Failover::new(origins)),
             first_checks: CancellationToken::new(),
             holders_missing: Mutex::default(),
+            last_interim: Mutex::default(),
             health: Mutex::default(),
             crawl: Mutex::default(),
             mirror: Mutex::default(),

@@ -25,13 +25,14 @@ use super::replay::Replay;
 use super::tls::RefusedCertificate;
 use crate::failure::Failure;
 use crate::rules::range::content_length;
+use crate::state::ZoneState;
 
 /// The size up to which a body is written together with its head. Origins read no more than that at once.
 const SMALL_BODY: u64 = 16 << 10;
 /// How long the head waits for such a body, which Nagle's algorithm can delay by a round trip.
 const SMALL_BODY_WAIT: Duration = Duration::from_millis(250);
 /// How long interim responses can prolong the wait for the final one. It is the longest timeout of a zone.
-const MAX_INTERIM_TIME: Duration = Duration::from_secs(3600);
+pub(crate) const MAX_INTERIM_TIME: Duration = Duration::from_secs(3600);
 
 /// The body of a request. Clones share it, so it is still there if a connection could not be opened.
 #[derive(Clone)]
@@ -44,6 +45,8 @@ struct Sending {
     /// When the origin has last got something.
     active: Instant,
     state: BodyState,
+    /// The zone that learns of interim responses to the request.
+    zone: Option<Arc<ZoneState>>,
 }
 
 /// The result of the last read from the client.
@@ -87,11 +90,17 @@ impl NoResponse {
 
 impl RequestBody {
     pub(crate) fn new(body: Body) -> Self {
+        Self::for_zone(body, None)
+    }
+
+    /// Creates the body of a request whose interim responses set [`ZoneState::last_interim`].
+    pub(super) fn for_zone(body: Body, zone: Option<Arc<ZoneState>>) -> Self {
         Self(Arc::new(Mutex::new(Sending {
             body,
             returned: VecDeque::new(),
             active: Instant::now(),
             state: BodyState::Flowing,
+            zone,
         })))
     }
 
@@ -211,7 +220,14 @@ pub(super) async fn exchange(
     let send = |may_repeat| {
         let mut request = head().map(|()| Body::new(body.clone()));
         let interim = Arc::clone(&interim);
-        hyper::ext::on_informational(&mut request, move |_| *interim.lock() = Instant::now());
+        let zone = body.0.lock().zone.clone();
+        hyper::ext::on_informational(&mut request, move |_| {
+            let now = Instant::now();
+            *interim.lock() = now;
+            if let Some(zone) = &zone {
+                *zone.last_interim.lock() = Some(now);
+            }
+        });
         client.send(request, may_repeat)
     };
     let mut response = Box::pin(async {

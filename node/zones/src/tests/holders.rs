@@ -236,3 +236,19 @@ async fn a_post_that_a_holder_may_have_got_is_not_repeated() {
     pair.fail_once(std::io::ErrorKind::Other);
     assert_eq!(finish(pair.remote.send("POST /x", "content-length: 4", "data")).await.status, 502);
 }
+
+#[tokio::test]
+async fn interim_responses_restart_the_timeout_through_a_holder() {
+    let pair = Pair::new("{'cluster': true, 'timeout': '20s'}").await;
+    let job = pair.remote.send("POST /job", "", "");
+    let mut exchange = pair.origin.next().await;
+    exchange.stream.get_ref().set_nodelay(true).unwrap();
+    for _ in 0..50 {
+        exchange.send(b"HTTP/1.1 102 Processing\r\n\r\n").await;
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(1)).await;
+        tokio::time::resume();
+    }
+    exchange.answer(200, "", "done").await;
+    assert!(finish(job).await.is(200, b"done"));
+}

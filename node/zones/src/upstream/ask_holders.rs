@@ -39,7 +39,7 @@ impl Upstream {
             {
                 let sent = self
                     .holders
-                    .send(holder, zone, copy_head(head, has_logins), body, silence + self.limits.member)
+                    .send(holder, zone, copy_head(head, has_logins), body, silence, self.limits.member)
                     .await;
                 if sent.is_ok() {
                     *zone.state.holders_missing.lock() = None;

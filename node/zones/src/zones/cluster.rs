@@ -285,6 +285,13 @@ impl ClusterZones {
                 }
                 Ok(response)
             }
+            Some(handler) if request.method() == http::Method::TRACE => {
+                let cache = &self.zones.cache;
+                let limit = cache.upstream.silence(&handler.zone) + cache.limits.member;
+                let is_recent =
+                    handler.zone.state.last_interim.lock().is_some_and(|time| time.elapsed() < limit);
+                Ok(empty(if is_recent { StatusCode::OK } else { StatusCode::NOT_FOUND }))
+            }
             Some(_) | None => Ok(empty(StatusCode::NOT_FOUND)),
         }
     }

@@ -37,6 +37,10 @@ const MAX_RUNNING_PROGRAMS: usize = 6;
 const MAX_OWN_SUBRESOURCES: usize = 6;
 /// The same for those of all visitors without the cookie, because addresses cost a crawler nothing.
 const MAX_SUBRESOURCES: usize = 16;
+/// How many of a visitor's turns one path can take, so that its long polls leave one to the rest of the site.
+const MAX_OWN_FOR_PATH: usize = 5;
+/// The same for the turns of all visitors without the cookie.
+const MAX_FOR_PATH: usize = 12;
 /// The number of requests that wait in one queue. Further ones are refused.
 const MAX_WAITING: usize = 256;
 /// How long they wait.
@@ -68,6 +72,8 @@ pub(crate) struct Protection {
     program_time: Arc<Mutex<TimeBudget>>,
     program_queue: Arc<TurnQueue>,
     subresource_queue: Arc<TurnQueue>,
+    /// It has as many entries as `groups`, and replaces them in the same way.
+    path_queues: Cache<PathKey, Arc<TurnQueue>>,
     long_polls: Arc<Semaphore>,
     refusals: Arc<Mutex<RecentRefusals>>,
 }
@@ -87,6 +93,14 @@ enum GroupKey {
     SubresourcesOfNetwork(IpAddr),
     /// The hash of a name.
     Program(u64),
+}
+
+/// The subresources with one path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct PathKey {
+    hash: u64,
+    /// `None` for all visitors without the cookie.
+    group: Option<GroupKey>,
 }
 
 /// Reads that wait and pay together.
@@ -121,6 +135,8 @@ struct TurnQueue {
 pub(crate) struct BudgetShare {
     group: Arc<ReadGroup>,
     kind: ReadKind,
+    /// The queues that a subresource passes before those of its group.
+    path_queues: Vec<Arc<TurnQueue>>,
     long_polls: Arc<Semaphore>,
     refusals: Arc<Mutex<RecentRefusals>>,
 }
@@ -134,7 +150,8 @@ pub(crate) struct BudgetPermit {
     long_polls: Arc<Semaphore>,
     /// `None` for a long poll, which has paid.
     turn: Option<OwnedSemaphorePermit>,
-    shared_turn: Option<OwnedSemaphorePermit>,
+    /// Those of its path, and of the shared queue.
+    other_turns: Vec<OwnedSemaphorePermit>,
 }
 
 impl Protection {
@@ -146,6 +163,7 @@ impl Protection {
             program_time: Arc::new(Mutex::new(TimeBudget::full(percent, PROGRAMS_CAPACITY, Instant::now()))),
             program_queue: Arc::new(TurnQueue::new(MAX_RUNNING_PROGRAMS)),
             subresource_queue: Arc::new(TurnQueue::new(MAX_SUBRESOURCES)),
+            path_queues: Cache::new(MAX_GROUPS),
             long_polls: Arc::new(Semaphore::new(MAX_LONG_POLLS)),
             refusals: Arc::default(),
         }
@@ -174,7 +192,8 @@ impl Protection {
             (ReadKind::Subresource, None) => GroupKey::SubresourcesOfNetwork(client_network(visitor.client)),
             (ReadKind::Subresource, Some(solution)) => GroupKey::SubresourcesOfCookie(solution),
         };
-        Some(self.share(self.group_of(key, counters), kind))
+        let path_queues = self.path_queues_of(key, head.uri.path());
+        Some(BudgetShare { path_queues, ..self.share(self.group_of(key, counters), kind) })
     }
 
     pub(crate) fn describe(&self) -> String {
@@ -195,8 +214,26 @@ impl Protection {
         BudgetShare {
             group,
             kind,
+            path_queues: Vec::new(),
             long_polls: Arc::clone(&self.long_polls),
             refusals: Arc::clone(&self.refusals),
+        }
+    }
+
+    /// Returns the visitor's own queue for a path, and then the shared one.
+    fn path_queues_of(&self, key: GroupKey, path: &str) -> Vec<Arc<TurnQueue>> {
+        let queue = |group: Option<GroupKey>, limit: usize| {
+            let key = PathKey { hash: short_hash(path.as_bytes()), group };
+            let create = || Ok::<_, Infallible>(Arc::new(TurnQueue::new(limit)));
+            let Ok(queue) = self.path_queues.get_or_insert_with(&key, create);
+            queue
+        };
+        match key {
+            GroupKey::Cookie(_) | GroupKey::Program(_) => Vec::new(),
+            GroupKey::SubresourcesOfCookie(_) => vec![queue(Some(key), MAX_OWN_FOR_PATH)],
+            GroupKey::SubresourcesOfNetwork(_) => {
+                vec![queue(Some(key), MAX_OWN_FOR_PATH), queue(None, MAX_FOR_PATH)]
+            }
         }
     }
 
@@ -282,6 +319,14 @@ impl TurnQueue {
         Arc::clone(&self.running).acquire_owned().await.ok()
     }
 
+    /// The same, and adds the time of the wait to a sum.
+    async fn acquire_timed(&self, sum: &mut Duration) -> Option<OwnedSemaphorePermit> {
+        let queued = tokio::time::Instant::now();
+        let turn = self.acquire().await;
+        *sum += queued.elapsed();
+        turn
+    }
+
     fn try_acquire(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.running).try_acquire_owned().ok()
     }
@@ -297,18 +342,22 @@ impl BudgetShare {
             if self.group.budget.left().is_zero() {
                 return None;
             }
-            let turn = self.group.queue.acquire().await?;
-            match &self.group.shared_queue {
-                Some(queue) => {
-                    let queued = tokio::time::Instant::now();
-                    let permit = self.begin(turn, Some(queue.acquire().await?))?;
-                    if self.kind == ReadKind::Subresource && queued.elapsed() >= LONG_WAIT {
-                        self.refusals.lock().add(Instant::now());
-                    }
-                    Some(permit)
-                }
-                None => self.begin(turn, None),
+            let mut other_turns = Vec::new();
+            let mut for_others = Duration::ZERO;
+            if let Some(own) = self.path_queues.first() {
+                other_turns.push(own.acquire().await?);
             }
+            if let Some(shared) = self.path_queues.get(1) {
+                other_turns.push(shared.acquire_timed(&mut for_others).await?);
+            }
+            let turn = self.group.queue.acquire().await?;
+            if let Some(shared) = &self.group.shared_queue {
+                other_turns.push(shared.acquire_timed(&mut for_others).await?);
+            }
+            if self.kind == ReadKind::Subresource && for_others >= LONG_WAIT {
+                self.refusals.lock().add(Instant::now());
+            }
+            self.begin(turn, other_turns)
         };
         let limit = if self.kind == ReadKind::Subresource { MAX_SUBRESOURCE_WAIT } else { MAX_WAIT };
         let permit = tokio::time::timeout(limit, wait).await.ok().flatten();
@@ -321,16 +370,14 @@ impl BudgetShare {
     /// The same without waiting.
     pub(crate) fn try_acquire(&self) -> Option<BudgetPermit> {
         let turn = self.group.queue.try_acquire()?;
-        match &self.group.shared_queue {
-            Some(queue) => self.begin(turn, Some(queue.try_acquire()?)),
-            None => self.begin(turn, None),
-        }
+        let others = self.path_queues.iter().chain(&self.group.shared_queue);
+        self.begin(turn, others.map(|queue| queue.try_acquire()).collect::<Option<_>>()?)
     }
 
     fn begin(
         &self,
         turn: OwnedSemaphorePermit,
-        shared_turn: Option<OwnedSemaphorePermit>,
+        other_turns: Vec<OwnedSemaphorePermit>,
     ) -> Option<BudgetPermit> {
         let is_alone = self.group.queue.running.available_permits() == MAX_RUNNING - 1;
         let needed = if is_alone { Duration::ZERO } else { LOW };
@@ -341,7 +388,7 @@ impl BudgetShare {
             least_cost: Duration::ZERO,
             long_polls: Arc::clone(&self.long_polls),
             turn: Some(turn),
-            shared_turn,
+            other_turns,
         })
     }
 }
@@ -384,7 +431,7 @@ impl BudgetPermit {
             self.group.budget.pay(cost);
         }
         self.turn = None;
-        self.shared_turn = None;
+        self.other_turns.clear();
     }
 }
 

@@ -118,6 +118,33 @@ async fn polls_that_delay_other_visitors_are_reported() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn long_polls_delay_no_subresource_with_another_path() {
+    for addresses in [1, 200] {
+        let protection = Protection::new(0);
+        let share = |host: u8, path: &str| {
+            let key = GroupKey::SubresourcesOfNetwork([192, 0, 2, host].into());
+            BudgetShare {
+                path_queues: protection.path_queues_of(key, path),
+                ..subresources_of(&protection, host)
+            }
+        };
+        let mut polls = tokio::task::JoinSet::new();
+        for visitor in 0..200_u8 {
+            let share = share(visitor % addresses, "/socket.io/");
+            polls.spawn(async move {
+                share.acquire().await.unwrap().wait_for(std::future::pending::<()>()).await
+            });
+        }
+        for _ in 0..100 {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            assert!(share(0, "/a.png").try_acquire().is_some());
+        }
+        assert!(share(0, "/socket.io/").try_acquire().is_none());
+        assert_eq!(protection.keeps_refusing(Instant::now()), addresses > 1);
+    }
+}
+
 fn subresources_of(protection: &Protection, host: u8) -> BudgetShare {
     let key = GroupKey::SubresourcesOfNetwork([192, 0, 2, host].into());
     protection.share(protection.group_of(key, &HostCounters::default()), ReadKind::Subresource)

@@ -243,7 +243,7 @@ async fn interim_responses_restart_the_timeout_through_a_holder() {
     let job = pair.remote.send("POST /job", "", "");
     let mut exchange = pair.origin.next().await;
     exchange.stream.get_ref().set_nodelay(true).unwrap();
-    for _ in 0..50 {
+    for _ in 0..50 + DEADLINE.as_secs() {
         exchange.send(b"HTTP/1.1 102 Processing\r\n\r\n").await;
         tokio::time::pause();
         tokio::time::advance(Duration::from_secs(1)).await;

@@ -35,6 +35,8 @@ pub(crate) struct ErrorDetails {
     pub(crate) json: Option<serde_json::Value>,
     /// An HTML page that does so.
     pub(crate) page: Option<String>,
+    /// A script that does so.
+    pub(crate) script: Option<&'static str>,
     /// Whether the owner has asked for this refusal, so that it is no failure.
     pub(crate) is_declined: bool,
 }
@@ -64,6 +66,7 @@ impl HttpError {
             headers: HeaderMap::new(),
             json: None,
             page: None,
+            script: None,
             is_declined: false,
         }))
     }

@@ -14,6 +14,7 @@ use crate::request::visitor::Visitor;
 use crate::request::{accept, client};
 
 const SCRIPT: &str = include_str!("login.js");
+const WORKER: &str = include_str!("login_worker.js");
 const STYLE: &str = "main{max-width:26rem}input,button{display:block;width:100%;margin:.75rem 0;padding:.7rem;font:inherit;font-size:1rem}\
     [hidden]{display:none}";
 const POLICY: HeaderValue = HeaderValue::from_static(
@@ -27,6 +28,20 @@ pub(super) fn login_needed(request: &HeaderMap) -> HttpError {
     let message = if sent_tokens(request).next().is_some() { INVALID } else { "this site needs a login" };
     let error = unauthorized(message);
     if accept::accepts_html(request) { with_page(error, None, None) } else { error }
+}
+
+/// Returns the answer for a browser without a login that updates a service worker. After a refusal it would keep the application's
+/// worker, which can answer in place of this page.
+pub(crate) fn replace_worker(head: &Parts) -> Option<HttpError> {
+    // A proxy that asks another URL for forward auth would take the status for a login.
+    let is_script = [".js", ".mjs"].iter().any(|ending| head.uri.path().ends_with(ending));
+    if head.headers.get("service-worker")? != "script" || head.method != Method::GET || !is_script {
+        return None;
+    }
+    let mut answer = HttpError::new(StatusCode::OK, "this site needs a login")
+        .with_header(http::HeaderName::from_static("service-worker-allowed"), HeaderValue::from_static("/"));
+    answer.script = Some(WORKER);
+    Some(answer)
 }
 
 /// Answers a request for the page. `start` is the path to which it leads, and `find` returns the user with a token.

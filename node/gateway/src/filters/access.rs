@@ -57,9 +57,14 @@ impl Access {
         }
         if let Some(index) = guard.rules.login_rule(&path) {
             let refusal = |page| {
-                if scheme == LoginScheme::Page { page } else { mirror_login::challenge(scheme, visitor) }
+                if scheme == LoginScheme::Page {
+                    login_page::replace_worker(head).unwrap_or(page)
+                } else {
+                    mirror_login::challenge(scheme, visitor)
+                }
             };
-            head.extensions.insert(guard.require_user(index, sources, &head.headers).map_err(refusal)?);
+            let user = guard.require_user(index, sources, &head.headers).map_err(refusal)?;
+            head.extensions.insert(user);
         }
         Ok(())
     }

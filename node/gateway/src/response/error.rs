@@ -10,6 +10,7 @@ use crate::request::accept;
 use crate::{headers, pages};
 
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
+const SCRIPT: HeaderValue = HeaderValue::from_static("text/javascript");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
 impl HttpError {
@@ -58,6 +59,9 @@ impl HttpError {
     fn format_body(&self, request: &HeaderMap) -> (HeaderValue, String) {
         if let Some(page) = &self.page {
             return (pages::HTML, page.clone());
+        }
+        if let Some(script) = self.script {
+            return (SCRIPT, script.to_owned());
         }
         if let Some(json) = &self.json {
             return (JSON, format!("{json}\n"));

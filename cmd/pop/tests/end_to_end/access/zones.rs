@@ -304,3 +304,19 @@ fn a_holder_that_is_restored_without_its_login_opens_nothing_at_the_members() {
     pop(&restored, "access rm a.example /*");
     assert_eq!(status(&eu, "a.example/a", &[]), 200);
 }
+
+#[test]
+fn the_update_of_a_service_worker_without_a_login_gets_one_that_answers_nothing() {
+    let (origin, _) = start_origin();
+    let node = Node::start(&GATEWAY).unwrap();
+    pop(&node, &format!("zone add a.example --origin {} --app --login", origin.url()));
+    let guest = add_user(&node, "a.example", "guest");
+    let update = "service-worker: script";
+    let worker = visit(&node, "a.example/sw.js?v=2", &[update]);
+    assert_eq!(worker.head.status, 200);
+    assert_eq!(worker.head.header("content-type"), Some("text/javascript"));
+    assert!(worker.head.header("cache-control").unwrap().contains("no-store"));
+    assert!(worker.text().contains("skipWaiting"));
+    assert!(!visit(&node, "a.example/sw.js?v=2", &[update, &guest]).text().contains("skipWaiting"));
+    assert_eq!([status(&node, "a.example/sw.js", &[]), status(&node, "a.example/", &[update])], [401; 2]);
+}

@@ -3,24 +3,23 @@
 mod holds;
 mod inheritance;
 mod restrictions;
+mod values;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use pop_api_error::{ApiError, Result};
-use pop_gateway::hosts::{FallbackRoot, SiteVersion};
 use pop_records::{Record, Records, Stamp};
-use pop_rpc::{CidText, ErrorCode, SiteAccess};
-use pop_serving::internal::{BodyKey, PasswordHash};
-use pop_units::ByteCount;
-use serde::{Deserialize, Serialize};
+use pop_rpc::{CidText, ErrorCode};
 
 pub(crate) use self::holds::{HOLDS, hold_key, shared_hold};
 pub(crate) use self::inheritance::{Inheritance, encode_correction, encode_version};
 use self::inheritance::{ValidTerms, decode_version};
 use self::restrictions::HostRecords;
 pub(crate) use self::restrictions::{Conflict, Missed};
+use self::values::short_root;
+pub(crate) use self::values::{Bundle, LeakedFile, Removal, Version};
 use crate::seen::{Seen, Written};
 
 /// The folder of the records of all sites.
@@ -33,82 +32,8 @@ pub(crate) const ALIASES: &str = "site-alias/";
 pub(crate) const PREVIEW_INFIX: &str = ".preview.";
 /// The number of versions that a history lists.
 pub(crate) const MAX_VERSIONS: usize = 100;
-/// The number of short roots that fit into a record beside a long path.
-const MAX_SEARCHED: usize = 80;
 /// The number of different bundles that stay pinned.
 const KEPT: usize = 5;
-/// How long the files of the previous version are served, for pages that are still open.
-const FALLBACK: Duration = Duration::from_secs(24 * 3600);
-
-/// The roots of a version.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Bundle {
-    /// The directory that contains the other two.
-    pub(crate) cid: CidText,
-    /// The directory with the files.
-    pub(crate) root: CidText,
-    /// The directory with their compressed variants.
-    pub(crate) variants: CidText,
-    /// The total size of the files.
-    pub(crate) size: ByteCount,
-    /// The key with which the files are encrypted, if they need signed URLs or a password.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) key: Option<BodyKey>,
-    /// The password of the visitors. It needs a key.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) password: Option<PasswordHash>,
-}
-
-/// The value of a record. Later releases may only add fields.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Version {
-    pub(crate) number: u64,
-    pub(crate) bundle: Bundle,
-    /// Seconds since 1970.
-    pub(crate) time: u64,
-    /// The root in which missing files are looked up.
-    pub(crate) fallback: Option<CidText>,
-    pub(crate) rollback_to: Option<u64>,
-    /// The end of a preview, in seconds since 1970.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) expires: Option<u64>,
-}
-
-/// The value of a record that applies to the versions before it. A release skips the forms that it does not know.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(untagged)]
-pub(crate) enum Removal {
-    /// The versions with this root are removed.
-    Root(CidText),
-    /// The versions with the root `replaced` get other files. The removal of that root follows, for older members.
-    Replacement {
-        replaced: CidText,
-        by: Box<Bundle>,
-        /// The path of the file that the new bundle lacks.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        without: Option<String>,
-    },
-    /// The cached roots that no history lists are deleted if they have a leaked file.
-    File(LeakedFile),
-    /// Those that were deployed to this site are deleted if they have any file at this path.
-    Path { path: String },
-    /// All of those are deleted, because the site has got a restriction.
-    Unlisted { unlisted: bool },
-    /// No version or preview that the writer knows has the file at this path. The others may have it.
-    Searched {
-        searched: String,
-        /// The [`short_root`] of each of these, unless they are too many. An undone change can give a version other files.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        roots: Option<BTreeSet<String>>,
-    },
-}
-
-/// A public file that the owner has removed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LeakedFile {
-    pub(crate) path: String,
-    pub(crate) cid: CidText,
-}
 
 /// An earlier bundle that a member serves because it cannot get the current one.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -148,64 +73,6 @@ pub(crate) struct History {
     pub(crate) hold: Option<SystemTime>,
     /// The roots of earlier versions whose removal only this node knows to be older than the revocation that has undone it.
     pub(crate) removed_again: Vec<CidText>,
-}
-
-impl Removal {
-    /// Returns the record that these roots lack the file at a path.
-    pub(crate) fn searched(path: String, roots: impl Iterator<Item = CidText>) -> Self {
-        let roots: BTreeSet<_> = roots.map(short_root).collect();
-        Self::Searched { searched: path, roots: (roots.len() <= MAX_SEARCHED).then_some(roots) }
-    }
-
-    /// Returns the root whose versions are removed or get other files.
-    const fn root(&self) -> Option<CidText> {
-        match self {
-            Self::Root(root) | Self::Replacement { replaced: root, .. } => Some(*root),
-            Self::File(_) | Self::Path { .. } | Self::Unlisted { .. } | Self::Searched { .. } => None,
-        }
-    }
-}
-
-impl Bundle {
-    /// Returns whether this bundle has a password or signed URLs that `old` does not have.
-    pub(crate) fn protects(&self, old: Option<Self>) -> bool {
-        self.key.is_some() && old.is_none_or(|old| old.key.is_none() || old.password != self.password)
-    }
-
-    /// Returns whether visitors need a password or a signed URL. A key alone does not say so: a single ban causes one too.
-    pub(crate) fn needs_credentials(&self) -> bool {
-        self.key.is_some() && !self.has_only_entries()
-    }
-
-    /// Returns whether it is encrypted only because of access entries.
-    pub(crate) fn has_only_entries(&self) -> bool {
-        self.password == Some(PasswordHash::NO_PASSWORD)
-    }
-
-    /// Returns who can read it, unless access entries decide that.
-    pub(crate) fn access(&self) -> Option<SiteAccess> {
-        match (self.key, self.password) {
-            _ if self.has_only_entries() => None,
-            (None, _) => Some(SiteAccess::Public),
-            (Some(_), Some(_)) => Some(SiteAccess::Password),
-            (Some(_), None) => Some(SiteAccess::Signed),
-        }
-    }
-}
-
-impl Version {
-    /// Returns what the gateway needs to serve this version.
-    pub(crate) fn to_served(self) -> SiteVersion {
-        let until = UNIX_EPOCH.checked_add(Duration::from_secs(self.time).saturating_add(FALLBACK));
-        let fallback = self.fallback.zip(until).map(|(root, until)| FallbackRoot { root: root.0, until });
-        let Bundle { root, variants, .. } = self.bundle;
-        SiteVersion {
-            root: root.0,
-            variants: Some(variants.0),
-            fallbacks: Vec::from_iter(fallback),
-            headers: None,
-        }
-    }
 }
 
 impl History {
@@ -399,11 +266,6 @@ impl History {
     }
 }
 
-/// Returns enough of a root to tell the versions of one site apart.
-fn short_root(root: CidText) -> String {
-    root.to_string().chars().rev().take(8).collect()
-}
-
 /// Reads the records of a host, and skips those of unknown forms.
 fn decode(site: &str, versions: &[Arc<Record>], removals: &[Arc<Record>]) -> HostRecords {
     let mut host = HostRecords::default();
@@ -459,164 +321,4 @@ fn unknown_version(site: &str, what: &str) -> ApiError {
 }
 
 #[cfg(test)]
-mod tests {
-    use pop_dag::{Block, Codec};
-
-    use super::*;
-
-    fn bundle(files: u8) -> Bundle {
-        let cid = |part: u8| CidText(*Block::of(Codec::Raw, vec![files, part].into()).cid());
-        Bundle {
-            cid: cid(0),
-            root: cid(1),
-            variants: cid(2),
-            size: ByteCount::ZERO,
-            key: None,
-            password: None,
-        }
-    }
-
-    fn deployed(files: impl IntoIterator<Item = u8>) -> History {
-        let mut history = History::default();
-        for files in files {
-            history.push(history.next(bundle(files), false, 0).unwrap());
-        }
-        history
-    }
-
-    #[test]
-    fn a_correction_replaces_its_record_and_only_an_earlier_release_reads_it() {
-        let version = deployed([1]).versions[0];
-        let empty = History::default();
-        let record = encode_version(&version, &Seen::default(), Inheritance::Terms, &empty, &empty);
-        let corrected = encode_correction(&record, bundle(2)).unwrap();
-        assert!(corrected > record && encode_correction(&corrected, bundle(3)).is_none());
-        assert_eq!(serde_json::from_slice::<Version>(&corrected).unwrap().bundle, bundle(2));
-        assert_eq!(decode_version(String::new(), &corrected).unwrap().value, version);
-    }
-
-    #[test]
-    fn the_last_five_different_bundles_are_kept() {
-        assert_eq!(deployed([1, 2, 3, 4, 5, 6, 5, 6]).kept(), [6, 5, 4, 3, 2].map(bundle));
-    }
-
-    #[test]
-    fn the_same_files_are_a_new_version_only_to_withdraw_the_fallback() {
-        let history = deployed([1, 2]);
-        for (files, no_fallback, fallback) in [
-            (2, false, None),
-            (2, true, Some(None)),
-            (3, false, Some(Some(bundle(2).root))),
-            (3, true, Some(None)),
-        ] {
-            let next = history.next(bundle(files), no_fallback, 0);
-            assert_eq!(next.map(|next| next.fallback), fallback, "{files} {no_fallback}");
-        }
-        assert_eq!(deployed([1]).next(bundle(1), true, 0), None);
-    }
-
-    #[test]
-    fn no_substitute_undoes_a_withdrawal_a_rollback_or_a_protection() {
-        let next = deployed([1, 2]).next(bundle(3), false, 0).unwrap();
-        let signed = Bundle { key: Some(BodyKey::random()), ..bundle(3) };
-        for (version, expected) in [
-            (next, 1),
-            (Version { fallback: None, ..next }, 3),
-            (Version { rollback_to: Some(1), ..next }, 3),
-            (Version { bundle: signed, ..next }, 3),
-            (Version { bundle: bundle(4), ..next }, 3),
-        ] {
-            let mut history = deployed([1, 2]);
-            history.push(version);
-            let substitute = Substitute { missing: bundle(3).cid, stored: bundle(1).cid };
-            assert_eq!(history.to_serve(Some(substitute)).unwrap().number, expected, "{version:?}");
-        }
-    }
-
-    #[test]
-    fn the_fallback_ends_after_a_day() {
-        let served = deployed([1, 2]).current().unwrap().to_served();
-        assert_eq!(served.fallbacks, [FallbackRoot { root: bundle(1).root.0, until: UNIX_EPOCH + FALLBACK }]);
-    }
-
-    #[test]
-    fn each_rollback_goes_further_back() {
-        let mut history = deployed([1, 2, 3]);
-        for expected in [2, 1] {
-            let target = history.rollback_target("a", None).unwrap();
-            assert_eq!(target.number, expected);
-            history.push(Version { rollback_to: Some(expected), ..target });
-        }
-        assert_eq!(history.rollback_target("a", None).unwrap_err().0.message, "a has no earlier version");
-        assert_eq!(history.rollback_target("a", Some(3)).unwrap().bundle, bundle(3));
-        assert_eq!(history.rollback_target("a", Some(9)).unwrap_err().0.message, "a has no version 9");
-    }
-
-    #[test]
-    fn a_rollback_returns_to_the_files_that_were_served_before_the_last_deploy() {
-        let mut history = deployed([1, 2]);
-        history.push(Version { rollback_to: Some(1), ..history.versions[0] });
-        history.push(history.next(bundle(3), false, 0).unwrap());
-        assert_eq!(history.rollback_target("a", None).unwrap().bundle, bundle(1));
-    }
-
-    #[test]
-    fn simultaneous_deploys_get_different_numbers() {
-        let mut history = deployed([1]);
-        let both = [2, 3].map(|files| history.next(bundle(files), false, 0).unwrap());
-        both.into_iter().for_each(|version| _ = history.push(version));
-        assert_eq!(history.versions.iter().map(|version| version.number).collect::<Vec<_>>(), [1, 2, 3]);
-    }
-
-    #[test]
-    fn a_member_that_has_missed_a_password_does_not_make_the_site_public() {
-        let (mut history, mut unaware) = (deployed([1]), deployed([1]));
-        let protected = Bundle { key: Some(BodyKey::random()), ..bundle(2) };
-        history.push(history.next(protected, false, 0).unwrap());
-        for files in [3, 4] {
-            let version = unaware.next(bundle(files), false, 0).unwrap();
-            unaware.push(version);
-            history.push_without_provenance(version);
-        }
-        let versions: Vec<_> =
-            history.versions.iter().map(|version| (version.number, version.bundle)).collect();
-        assert_eq!(versions, [(1, bundle(1)), (2, bundle(3)), (3, bundle(4)), (4, protected)]);
-        history.push_without_provenance(history.next(bundle(5), false, 0).unwrap());
-        assert_eq!(history.current().unwrap().bundle, bundle(5), "a member that knows it can end it");
-    }
-
-    #[test]
-    fn a_replaced_version_outlasts_the_removal_of_its_old_root_only() {
-        let replacement = |old, new| Removal::Replacement {
-            replaced: bundle(old).root,
-            by: bundle(new).into(),
-            without: None,
-        };
-        let root = |files| Removal::Root(bundle(files).root);
-        for (removals, kept, withdrawn) in [
-            (vec![replacement(1, 7), root(1)], vec![2, 7], vec![1]),
-            (vec![replacement(1, 7), root(1), replacement(7, 8)], vec![2, 8], vec![1, 7]),
-            (vec![replacement(1, 7), root(1), root(7)], vec![2], vec![7, 1]),
-            (vec![root(1), replacement(1, 7)], vec![2], vec![1]),
-        ] {
-            let mut host = HostRecords::default();
-            for version in deployed([1, 2]).versions {
-                let bytes = serde_json::to_vec(&version).unwrap();
-                host.versions.push(Written::decode(version.number.to_string(), &bytes).unwrap());
-            }
-            for (stamp, removal) in (3_u8..).zip(&removals) {
-                let bytes = serde_json::to_vec(removal).unwrap();
-                host.removals.push(Written::decode(stamp.to_string(), &bytes).unwrap());
-            }
-            let history = History::resolve(&host, &HostRecords::default());
-            assert_eq!(history.kept(), Vec::from_iter(kept.into_iter().map(bundle)), "{removals:?}");
-            assert_eq!(history.removed(), Vec::from_iter(withdrawn.into_iter().map(bundle)), "{removals:?}");
-        }
-    }
-
-    #[test]
-    fn the_removal_of_a_root_has_the_form_that_releases_read() {
-        let root = bundle(1).root;
-        assert_eq!(serde_json::to_string(&Removal::Root(root)).unwrap(), format!("\"{root}\""));
-    }
-}
+mod tests;

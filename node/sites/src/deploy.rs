@@ -9,7 +9,7 @@ use pop_content::secrets::SecretPaths;
 use pop_content::site::{SiteFiles, commit_new, stage_directory};
 use pop_dag::Buf;
 use pop_dag::unixfs::ImportedRoot;
-use pop_rpc::{AccessEntry, ErrorCode, Reporter, SiteChange, SiteDeployOptions};
+use pop_rpc::{AccessEntry, CidText, ErrorCode, Reporter, SiteChange, SiteDeployOptions};
 use pop_serving::internal::AccessEdit;
 use pop_store::{EvictionGuard, Ref, Staging, Store};
 use pop_task::{Cancel, NameLock, PoolClosed, unix_seconds};
@@ -28,6 +28,7 @@ use crate::sealing::DeployKeys;
 use crate::seen::Seen;
 use crate::sites::{Sites, parse_name, record_error};
 use crate::unprotected::explain_unprotected;
+use crate::version_files::extended_root;
 use crate::zone_paths::ZonePath;
 use crate::{bundle, conflicts, leftovers, symlinks};
 
@@ -46,6 +47,8 @@ pub enum DeploySource {
 pub(crate) struct Switch {
     pub(crate) bundle: Bundle,
     pub(crate) no_fallback: bool,
+    /// As [`Version::extends`].
+    pub(crate) extends: Option<CidText>,
     /// Whether the caller has asked to make a protected site public.
     pub(crate) may_open: bool,
     pub(crate) inheritance: Inheritance,
@@ -55,6 +58,16 @@ pub(crate) struct Switch {
     pub(crate) warnings: Vec<String>,
     /// What this node knew when it chose the files and the terms.
     pub(crate) seen: Seen,
+}
+
+/// The checked and committed files of a deploy.
+struct ImportedFiles {
+    files: SiteFiles,
+    /// The paths of the private files that are left out.
+    left_out: Vec<String>,
+    /// As [`Version::extends`].
+    extends: Option<CidText>,
+    _guard: EvictionGuard,
 }
 
 /// A bundle that is committed and protected, but not pinned yet.
@@ -148,7 +161,7 @@ impl Sites {
             zones,
             surroundings: Surroundings::of_site(&site, self.aliases_of(&site)),
         };
-        let (mut files, left_out, _files_guard) =
+        let ImportedFiles { mut files, left_out, extends, _guard } =
             self.import(&host, source, preparation, keys, cancel.clone(), progress.clone()).await?;
         let lock = self.lock(&host).await;
         let seen = self.seen(&host);
@@ -177,12 +190,18 @@ impl Sites {
         let is_chosen = has_login || options.password.is_some() || options.signed.is_some();
         let inheritance = if is_chosen { Inheritance::Nothing } else { Inheritance::Terms };
         let may_open = options.signed == Some(false);
-        self.switch(
-            packed.lock,
-            Switch { bundle, no_fallback, may_open, inheritance, rollback_to: None, expires, warnings, seen },
-            &progress,
-        )
-        .await
+        let switch = Switch {
+            bundle,
+            no_fallback,
+            extends,
+            may_open,
+            inheritance,
+            rollback_to: None,
+            expires,
+            warnings,
+            seen,
+        };
+        self.switch(packed.lock, switch, &progress).await
     }
 
     /// Commits and pins a bundle of the locked site with the files that `write` makes of those of the stored bundle `old`.
@@ -250,8 +269,7 @@ impl Sites {
         lock
     }
 
-    /// Checks the files and commits them as a cached ref, which the owner can pin or share like any other root. Also returns the
-    /// paths of the private files that are left out.
+    /// Checks the files and commits them as a cached ref, which the owner can pin or share like any other root.
     async fn import(
         &self,
         site: &str,
@@ -260,12 +278,15 @@ impl Sites {
         keys: Option<DeployKeys>,
         cancel: Cancel,
         progress: Reporter,
-    ) -> Result<(SiteFiles, Vec<String>, EvictionGuard)> {
+    ) -> Result<ImportedFiles> {
         let parts = &self.0.parts;
         let pool = if matches!(source, DeploySource::Archive(_)) { &self.0.archives } else { &parts.pool };
         let (store, private, stop) = (parts.store.clone(), parts.private.clone(), self.0.stop.child_token());
         let (_stop, runtime) = (stop.clone().drop_guard(), Handle::current());
         let (mut room, temp_dir) = (Room::new(self, site), self.0.temp_dir.get().cloned());
+        let is_working_folder = preparation.options.skip_private_files == Some(true);
+        // `pop serve` and the setting `sites` ask for no fallback, even if they withdraw no file.
+        let previous = self.load(site).current().filter(|_| is_working_folder && self.has_members());
         let import = move || {
             let imported = commit_new(&store, |staging: &mut Staging| {
                 let (mut tree, imported, mut warnings) = match source {
@@ -281,7 +302,6 @@ impl Sites {
                         );
                         let mut tree = FileTree::read(staging, root.cid)?;
                         symlinks::make_relative(&mut tree.listing, &path);
-                        let is_working_folder = preparation.options.skip_private_files == Some(true);
                         preparation.surroundings =
                             preparation.surroundings.with_directory(&path, &tree, is_working_folder);
                         (tree, Some(root), warnings)
@@ -298,6 +318,7 @@ impl Sites {
                 };
                 let sink = &mut RoomSink { room: &mut room, staging };
                 let left_out = preparation.run(&mut tree, &mut warnings, sink)?;
+                let extends = previous.and_then(|old| extended_root(&store, old.bundle, &tree));
                 let mut files = SiteFiles { root: tree.write(imported, sink)?, warnings };
                 for root in imported.into_iter().chain([files.root]) {
                     if private.contains(&root.cid)? {
@@ -311,13 +332,13 @@ impl Sites {
                 let root = files.root.cid;
                 Ok((
                     Ref { keys: ref_entries(&root, staging), ..Ref::new(root) },
-                    (files, left_out, store.protect(&root)),
+                    ImportedFiles { files, left_out, extends, _guard: store.protect(&root) },
                 ))
             });
             let evicted = room.settle();
-            let (mut files, left_out, guard) = imported?;
-            files.warnings.extend(evicted);
-            Ok((files, left_out, guard))
+            let mut imported = imported?;
+            imported.files.warnings.extend(evicted);
+            Ok(imported)
         };
         pool.run(import).await?
     }
@@ -329,8 +350,17 @@ impl Sites {
         switch: Switch,
         progress: &Reporter,
     ) -> Result<SiteChange> {
-        let Switch { bundle, no_fallback, may_open, inheritance, rollback_to, expires, mut warnings, seen } =
-            switch;
+        let Switch {
+            bundle,
+            no_fallback,
+            extends,
+            may_open,
+            inheritance,
+            rollback_to,
+            expires,
+            mut warnings,
+            seen,
+        } = switch;
         let site = lock.name().to_owned();
         let fetched =
             self.distribute(&site, bundle, &seen, rollback_to.is_some(), &mut warnings, progress).await?;
@@ -355,7 +385,8 @@ impl Sites {
         let renewed =
             renewed.map(|current| Version { number: history.next_number(), time: unix_seconds(), ..current });
         let next = history.next(bundle, no_fallback || ends_hold, unix_seconds()).or(renewed);
-        let next = next.map(|next| Version { rollback_to, expires, ..next });
+        let extends = extends.filter(|_| !ends_hold);
+        let next = next.map(|next| Version { extends, rollback_to, expires, ..next });
         if let Some(next) = next {
             warnings.extend(self.remove_open_previews(&site, &history, bundle).await?);
             if opens {

@@ -388,7 +388,7 @@ impl FileRemoval<'_> {
         seen: &Seen,
     ) -> Result<NameLock> {
         let number = self.sites.load(lock.name()).next_number();
-        let next = Version { number, bundle, time: unix_seconds(), fallback: None, ..current };
+        let next = Version { number, bundle, time: unix_seconds(), fallback: None, extends: None, ..current };
         self.sites.append(lock, next, seen, Inheritance::FilesOf(current.number)).await
     }
 

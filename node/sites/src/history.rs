@@ -35,13 +35,6 @@ pub(crate) const MAX_VERSIONS: usize = 100;
 /// The number of different bundles that stay pinned.
 const KEPT: usize = 5;
 
-/// An earlier bundle that a member serves because it cannot get the current one.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Substitute {
-    pub(crate) missing: CidText,
-    pub(crate) stored: CidText,
-}
-
 /// The versions of a site at one moment.
 #[derive(Debug, Default)]
 pub(crate) struct History {
@@ -129,25 +122,29 @@ impl History {
         let Some(mut newer) = self.current() else { return Vec::new() };
         let mut found = Vec::new();
         for older in self.kept_versions().into_iter().skip(1) {
-            let is_open = newer.fallback == Some(older.bundle.root) && newer.rollback_to.is_none();
+            let is_open =
+                newer.fallback.or(newer.extends) == Some(older.bundle.root) && newer.rollback_to.is_none();
             let has_same_terms = older.bundle.access() == newer.bundle.access()
                 && older.bundle.password == newer.bundle.password;
             if !is_open || !has_same_terms || self.blocked.contains(&older.number) {
                 break;
             }
-            found.push(Version { fallback: None, ..older });
+            found.push(older);
             newer = older;
         }
         found
     }
 
-    /// Returns the version of a substitute that still applies, or else the current one.
-    pub(crate) fn to_serve(&self, substitute: Option<Substitute>) -> Option<Version> {
+    /// Returns the current version, unless only the bundle of a substitute is ready.
+    pub(crate) fn to_serve(&self, is_ready: impl Fn(CidText) -> bool) -> Option<Version> {
         let current = self.current()?;
-        let Some(chosen) = substitute.filter(|chosen| chosen.missing == current.bundle.cid) else {
+        if is_ready(current.bundle.cid) {
             return Some(current);
-        };
-        self.substitutes().into_iter().find(|version| version.bundle.cid == chosen.stored).or(Some(current))
+        }
+        let substitute = self.substitutes().into_iter().find(|version| is_ready(version.bundle.cid));
+        // The pages of the other members ask for the new scripts.
+        let fallback = current.bundle.key.is_none().then_some(current.bundle.root);
+        Some(substitute.map_or(current, |earlier| Version { fallback, time: current.time, ..earlier }))
     }
 
     /// Returns the current version for a command that builds on it.
@@ -212,7 +209,15 @@ impl History {
             return None;
         }
         let expires = current.and_then(|current| current.expires);
-        Some(Version { number: self.next_number(), bundle, time: now, fallback, rollback_to: None, expires })
+        Some(Version {
+            number: self.next_number(),
+            bundle,
+            time: now,
+            fallback,
+            extends: None,
+            rollback_to: None,
+            expires,
+        })
     }
 
     /// Returns the version with a number. Without one, returns the last version with other files before the deploy of the

@@ -58,6 +58,10 @@ impl Sites {
         let (records, mut known) = (&self.0.parts.records, BTreeMap::new());
         let follow = async {
             let (mut changed, mut cursor, mut aliases) = (records.subscribe_lasting(), 0, BTreeMap::new());
+            let sites = self.clone();
+            if let Err(error) = self.with_store(move |store| sites.load_ready(store)).await {
+                tracing::warn!(%error, "cannot read which versions of sites are stored");
+            }
             records.caught_up().await;
             match self.with_store(|store| load_pins(store, "")).await {
                 Ok(pins) => pins.iter().for_each(|(site, _)| self.update_pins(site)),
@@ -187,10 +191,11 @@ impl Sites {
             let request = FetchRequest::whole_root(bundle, FETCH_TIMEOUT);
             parts.retriever.retrieve(RetrievalJob::new(request, SourceChoice::Only(sources))).await?;
         }
-        if stored.is_some_and(|found| found.pinned) {
-            return Ok(());
+        if !stored.is_some_and(|found| found.pinned) {
+            self.with_store(move |store| Ok(store.set_pinned(&bundle, true)?)).await?;
         }
-        Ok(self.with_store(move |store| Ok(store.set_pinned(&bundle, true)?)).await?)
+        self.set_ready(site, bundle, true);
+        Ok(())
     }
 
     /// Removes the bundles of a site that no version needs any more. Waits for a running deploy. Cancel safe.
@@ -224,6 +229,7 @@ impl Sites {
         if self.is_fetching_announced(site, bundle) {
             return Ok(());
         }
+        self.set_ready(site, *bundle, false);
         if store.get_annotation(bundle, OWNER_PIN)?.is_none() {
             // A request could commit the staged blocks of a removed file. The staging area of a retrieval that has just
             // been cancelled is in use until its last write returns.
@@ -249,7 +255,11 @@ impl Sites {
             let is_given_up = store.state().get(PINS, key.as_bytes())?.is_some_and(|value| value == GIVEN_UP);
             Ok(is_given_up && !store.ref_meta(&cid)?.is_some_and(|found| found.complete))
         };
-        if self.with_store(is_evicted).await? { Ok(()) } else { self.pin(site, bundle).await }
+        if self.with_store(is_evicted).await? {
+            self.set_ready(site, cid, false);
+            return Ok(());
+        }
+        self.pin(site, bundle).await
     }
 
     /// Brings the pins of a site up to date, again and again as long as it has any.
@@ -266,10 +276,6 @@ impl Sites {
                 outcome = outcome.and(if at == 0 {
                     let pinned = self.pin_with_room(&site, bundle).await.map(drop);
                     self.0.states.write().entry(site.clone()).or_default().failure = pinned.clone().err();
-                    // The first attempt can fail only because a member is just connecting.
-                    if pinned.is_ok() || pause > RETRY[0] {
-                        self.update_substitute(&site, bundle, pinned.as_ref().err()).await;
-                    }
                     pinned
                 } else {
                     self.pin_earlier(&site, bundle).await

@@ -117,6 +117,7 @@ impl Sites {
         let switch = Switch {
             bundle,
             no_fallback,
+            extends: None,
             may_open: false,
             inheritance: Inheritance::Terms,
             rollback_to: None,

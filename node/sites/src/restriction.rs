@@ -106,6 +106,7 @@ impl Sites {
         let switch = Switch {
             bundle: packed.bundle,
             no_fallback: true,
+            extends: None,
             may_open: false,
             inheritance: Inheritance::Nothing,
             // The next rollback then goes to other files.

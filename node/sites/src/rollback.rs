@@ -118,6 +118,7 @@ impl Sites {
         let switch = Switch {
             bundle,
             no_fallback,
+            extends: None,
             may_open: opens,
             inheritance: Inheritance::Terms,
             rollback_to,

@@ -141,6 +141,10 @@ impl Sites {
             }
             outcome = self.try_pin(site, bundle).await;
         }
+        if outcome.as_ref().is_err_and(|failure| failure.error.0.code == pop_rpc::ErrorCode::Storage) {
+            // A member without room fetches the files that clients ask for.
+            self.set_ready(site, bundle.cid.0, true);
+        }
         let warnings = self.with_store(move |_| Ok(room.settle())).await?;
         outcome.map(|()| warnings).map_err(|failure| failure.error)
     }

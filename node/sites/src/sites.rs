@@ -28,7 +28,7 @@ use crate::access_records::{has_restriction, is_opened, read_entries};
 use crate::announced::AnnouncedBundle;
 use crate::bundle;
 use crate::folder_state::Folders;
-use crate::history::{Bundle, FOLDER, History, Substitute, Version, folder, seen, site_of};
+use crate::history::{Bundle, FOLDER, History, Version, folder, seen, site_of};
 use crate::seen::Seen;
 
 /// Maximum number of archives that are received at the same time. Each occupies a thread while its client sends.
@@ -92,7 +92,8 @@ pub(crate) struct SiteState {
     pub(crate) failure: Option<ApiError>,
     /// The expiry of a preview, and since when this process knows it.
     pub(crate) known_expiry: Option<(u64, Instant)>,
-    pub(crate) substitute: Option<Substitute>,
+    /// The bundles that are pinned, and those without room, of which this node fetches the files that clients ask for.
+    pub(crate) ready: BTreeSet<Cid>,
     counters: Arc<HostCounters>,
     /// The last access entries, whose state outlasts a deploy.
     guard: Arc<AccessGuard>,
@@ -105,6 +106,7 @@ pub(crate) struct SiteState {
 pub(crate) struct CurrentVersion {
     /// The stamp of its record.
     stamp: Stamp,
+    pub(crate) bundle: Cid,
     pub(crate) expires: Option<u64>,
     pub(crate) site: ServedSite,
     pub(crate) guard: Arc<AccessGuard>,
@@ -112,6 +114,11 @@ pub(crate) struct CurrentVersion {
 }
 
 impl SiteState {
+    /// Returns the version for the gateway. A node without members serves no substitute.
+    pub(crate) fn to_serve(&self, history: &History, has_members: bool) -> Option<Version> {
+        history.to_serve(|bundle| !has_members || self.ready.contains(&bundle.0))
+    }
+
     /// Returns the announced bundle, unless the deploy has ended or must fail.
     pub(crate) fn announced(&self, history: &History) -> Option<&AnnouncedBundle> {
         let next = self.announced.as_ref()?;
@@ -231,14 +238,15 @@ impl Sites {
     }
 
     fn load_current(&self, site: &str) -> Option<CurrentVersion> {
+        let has_members = self.has_members();
         // The lock comes first, so that a history which a record has just outdated is not kept.
         let mut states = self.0.states.write();
         let history = self.load(site);
-        let current = history.to_serve(states.get(site).and_then(|state| state.substitute))?;
+        let state = states.entry(site.to_owned()).or_default();
+        let current = state.to_serve(&history, has_members)?;
         let mut version = current.to_served();
         let Bundle { key, password, .. } = current.bundle;
         let expires = current.expires;
-        let state = states.entry(site.to_owned()).or_default();
         // The pages of a member that has switched a moment earlier ask for the new scripts.
         version.fallbacks.extend(state.announced(&history).and_then(|next| next.to_fallback(&history)));
         let host = site_of(site).filter(|_| expires.is_some()).unwrap_or(site).to_owned();
@@ -258,12 +266,9 @@ impl Sites {
                 counters: Some(Arc::clone(&state.counters)),
             },
         );
-        Some(
-            state
-                .served
-                .insert(CurrentVersion { stamp: history.stamp?, expires, site, guard, has_only_entries })
-                .clone(),
-        )
+        let bundle = current.bundle.cid.0;
+        let served = CurrentVersion { stamp: history.stamp?, bundle, expires, site, guard, has_only_entries };
+        Some(state.served.insert(served).clone())
     }
 
     /// Returns the same request with the bundle as its root, by which the backing store knows the content. Returns `None`
@@ -390,6 +395,10 @@ impl Sites {
     /// Returns whether this node is fetching a bundle for an announcement.
     pub(crate) fn is_fetching_announced(&self, site: &str, bundle: &Cid) -> bool {
         self.0.states.read().get(site).is_some_and(|state| state.fetching.contains(bundle))
+    }
+
+    pub(crate) fn has_members(&self) -> bool {
+        self.0.parts.members.as_ref().is_some_and(MemberLinks::has_members)
     }
 
     /// Returns the backing store, unless it is only read.

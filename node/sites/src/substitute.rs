@@ -1,48 +1,43 @@
-//! Serves the last whole version of a site while no member delivers the current one.
+//! Serves the last whole version of a site until this member has the current one.
 
-use pop_api_error::{ApiError, Result};
-use pop_rpc::ErrorCode;
-use pop_trade::MemberLinks;
+use pop_api_error::Result;
+use pop_dag::Cid;
+use pop_store::Store;
 
-use crate::history::{Bundle, Substitute};
 use crate::sites::Sites;
 
 impl Sites {
-    /// Chooses what to serve after an attempt to store the `current` bundle. Cancel safe.
-    pub(crate) async fn update_substitute(&self, site: &str, current: Bundle, failure: Option<&ApiError>) {
-        let has_members = self.0.parts.members.as_ref().is_some_and(MemberLinks::has_members);
-        // A member without room fetches the files that clients ask for.
-        let substitute = if has_members && failure.is_some_and(|error| error.0.code != ErrorCode::Storage) {
-            self.find_substitute(site, current).await.unwrap_or_default()
-        } else {
-            None
-        };
+    /// Records whether this node can serve a bundle of a site, and switches the version if necessary.
+    pub(crate) fn set_ready(&self, site: &str, bundle: Cid, is_ready: bool) {
+        let has_members = self.has_members();
         let mut states = self.0.states.write();
-        let Some(state) = states.get_mut(site).filter(|state| state.substitute != substitute) else { return };
-        state.substitute = substitute;
-        state.served = None;
-        drop(states);
-        if substitute.is_some() {
-            tracing::warn!(site, "serving an earlier version until the current one has arrived");
+        let state = states.entry(site.to_owned()).or_default();
+        if is_ready {
+            state.ready.insert(bundle);
+        } else {
+            state.ready.remove(&bundle);
         }
-        self.0.served_changed.send_replace(());
-        self.publish_roots();
+        let chosen = state.to_serve(&self.load(site), has_members).map(|version| version.bundle.cid.0);
+        let is_outdated = state.served.take_if(|served| Some(served.bundle) != chosen).is_some();
+        drop(states);
+        if is_outdated {
+            self.0.served_changed.send_replace(());
+            self.publish_roots();
+        }
     }
 
-    async fn find_substitute(&self, site: &str, current: Bundle) -> Result<Option<Substitute>> {
-        let versions = self.load(site).substitutes();
-        self.with_store(move |store| {
-            // A pinned bundle was whole once, and one damaged file must not bring back an earlier version.
-            if store.ref_meta(&current.cid.0)?.is_some_and(|found| found.pinned) {
-                return Ok(None);
-            }
-            for version in versions {
-                if store.ref_meta(&version.bundle.cid.0)?.is_some_and(|found| found.complete) {
-                    return Ok(Some(Substitute { missing: current.cid, stored: version.bundle.cid }));
+    /// Finds the newest bundle of each site that was ready before this start. Blocks the thread.
+    pub(crate) fn load_ready(&self, store: &Store) -> Result<()> {
+        for site in self.names() {
+            for (at, bundle) in self.load(&site).kept().into_iter().enumerate() {
+                let stored = store.ref_meta(&bundle.cid.0)?;
+                // A pinned bundle was whole once, and one damaged file must not bring back an earlier version.
+                if stored.is_some_and(|found| found.pinned && (at == 0 || found.complete)) {
+                    self.set_ready(&site, bundle.cid.0, true);
+                    break;
                 }
             }
-            Ok(None)
-        })
-        .await
+        }
+        Ok(())
     }
 }

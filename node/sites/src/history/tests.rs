@@ -63,12 +63,14 @@ fn no_substitute_undoes_a_withdrawal_a_rollback_or_a_protection() {
         (Version { fallback: None, ..next }, 3),
         (Version { rollback_to: Some(1), ..next }, 3),
         (Version { bundle: signed, ..next }, 3),
-        (Version { bundle: bundle(4), ..next }, 3),
+        (Version { fallback: None, extends: next.fallback, ..next }, 1),
+        (Version { fallback: None, extends: Some(bundle(4).root), ..next }, 3),
     ] {
         let mut history = deployed([1, 2]);
         history.push(version);
-        let substitute = Substitute { missing: bundle(3).cid, stored: bundle(1).cid };
-        assert_eq!(history.to_serve(Some(substitute)).unwrap().number, expected, "{version:?}");
+        assert_eq!(history.to_serve(|_| true), Some(version));
+        assert_eq!(history.to_serve(|_| false), Some(version));
+        assert_eq!(history.to_serve(|cid| cid == bundle(1).cid).unwrap().number, expected, "{version:?}");
     }
 }
 

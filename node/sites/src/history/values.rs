@@ -42,6 +42,9 @@ pub(crate) struct Version {
     pub(crate) time: u64,
     /// The root in which missing files are looked up.
     pub(crate) fallback: Option<CidText>,
+    /// The previous root, if there is no fallback although this version withdraws none of its files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) extends: Option<CidText>,
     pub(crate) rollback_to: Option<u64>,
     /// The end of a preview, in seconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -91,7 +91,8 @@ fn all_members_serve_each_version_without_a_failed_request() {
     away.start_daemon().unwrap();
     connect(&away, &members);
     wait_for_version(&away, 5);
-    assert_eq!(served(&away), 5);
+    // No request fails while the member fetches the version.
+    wait_for("switch", TIMEOUT, || Ok((served(&away) == 5).then_some(()))).unwrap();
     wait_for_pins(&away, 5);
     away.call(&["site", "rm", SITE]).unwrap();
     wait_for_pins(&members[0], 0);

@@ -86,18 +86,18 @@ fn a_member_serves_its_last_whole_version_until_it_can_get_the_current_one() {
     let (_folder, mut members) = start_cluster(&["1GiB", "16MiB", "1GiB"].map(|size| ["--capacity", size]));
     members[2].stop().unwrap();
     deploy_large(&members[0], 2);
+    // The options of `serve`, for a change that withdraws no file.
+    fs::write(members[0].file("dist/new.txt"), "new").unwrap();
+    members[0].call(&["site", "deploy", SITE, "dist", "--no-fallback", "--skip-private-files"]).unwrap();
     members[0].stop().unwrap();
     members[2].start_daemon().unwrap();
     connect(&members[2], &members[1..2]);
-    let wait_for_page = |node: &Node, page: &str| {
-        let is_known = || node.call(&["site", "list"]).unwrap()[0]["version"] == 2;
-        wait_for("page", TIMEOUT, || Ok((is_known() && get(node, "/").text() == page).then_some(())))
-            .unwrap();
-    };
-    wait_for_page(&members[2], "1");
+    let is_known = || Ok((members[2].call(&["site", "list"])?[0]["version"] == 3).then_some(()));
+    wait_for("version", TIMEOUT, is_known).unwrap();
+    assert_eq!(served(&members[2]), 1);
     members[0].start_daemon().unwrap();
     connect(&members[0], &members[1..]);
-    wait_for_page(&members[2], "2");
+    wait_for("switch", TIMEOUT, || Ok((get(&members[2], "/").expect_ok() == b"2").then_some(()))).unwrap();
 }
 
 #[test]

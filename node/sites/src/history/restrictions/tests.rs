@@ -140,6 +140,7 @@ impl Member {
             bundle,
             time: 0,
             fallback: history.current().map(|current| current.bundle.root).filter(|_| host == SITE),
+            extends: None,
             rollback_to,
             expires: (host == PREVIEW).then_some(u64::MAX),
         };

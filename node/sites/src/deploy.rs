@@ -21,7 +21,7 @@ use crate::file_tree::FileTree;
 use crate::history::{
     Bundle, History, Inheritance, MAX_VERSIONS, Version, encode_version, folder, site_of, unknown_site,
 };
-use crate::host_files::{IGNORE_FILES, Surroundings, ignore_warning};
+use crate::host_files::{IGNORE_FILES, ignore_warning};
 use crate::prepare::Preparation;
 use crate::room::{Room, RoomSink};
 use crate::sealing::DeployKeys;
@@ -153,18 +153,16 @@ impl Sites {
         let keys = is_private.then(|| DeployKeys::new(&self.load(&host), password));
         let _cancel = cancel.cancel_on_drop();
         let is_archive = matches!(source, DeploySource::Archive(_));
-        let preparation = Preparation {
-            aliases: self.aliases_of(&site),
-            site: site.clone(),
-            options: options.clone(),
-            is_archive,
-            zones,
-            surroundings: Surroundings::of_site(&site, self.aliases_of(&site)),
-        };
+        let preparation = Preparation::new(self, &site, options.clone(), is_archive, zones);
+        let removed = preparation.removed.clone();
         let ImportedFiles { mut files, left_out, extends, _guard } =
             self.import(&host, source, preparation, keys, cancel.clone(), progress.clone()).await?;
         let lock = self.lock(&host).await;
         let seen = self.seen(&host);
+        let is_working_folder = options.skip_private_files == Some(true);
+        if is_working_folder {
+            self.check_removed_files(&site, &removed)?;
+        }
         let (is_still_private, password) = self.terms(&host, &site, &options).await?;
         if is_still_private != is_private {
             let message = format!("{site} has become public or private during this deploy; deploy again");
@@ -201,7 +199,14 @@ impl Sites {
             warnings,
             seen,
         };
-        self.switch(packed.lock, switch, &progress).await
+        let change = self.switch(packed.lock, switch, &progress).await?;
+        if !is_working_folder
+            && host == site
+            && let Err(error) = self.admit_files(&site, &removed, bundle).await
+        {
+            tracing::warn!(site, %error, "cannot record that a removed file is published again");
+        }
+        Ok(change)
     }
 
     /// Commits and pins a bundle of the locked site with the files that `write` makes of those of the stored bundle `old`.

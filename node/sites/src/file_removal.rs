@@ -22,6 +22,7 @@ use crate::deploy::PackedBundle;
 use crate::file_tree::{FileTree, join};
 use crate::history::{Bundle, History, Inheritance, LeakedFile, Removal, Version, unknown_site};
 use crate::leftovers::{Leftovers, with_compressed};
+use crate::removed_files::RemovedFile;
 use crate::repair::drop_damaged;
 use crate::seen::Seen;
 use crate::sites::{Sites, parse_name};
@@ -58,6 +59,8 @@ struct FoundFile {
     contents: Contents,
     /// The public ones, with their paths.
     leaked: Vec<LeakedFile>,
+    /// All of them, as later deploys recognize them.
+    forms: BTreeSet<RemovedFile>,
 }
 
 /// Removes a file from all versions and previews of a site, on all members. If the future is dropped, some versions may still
@@ -131,7 +134,11 @@ impl FileRemoval<'_> {
         if sites.0.parts.members.as_ref().is_some_and(MemberLinks::has_members) {
             sites.record_removal(&site, &Removal::Path { path: self.result.file.clone() }, &mut seen).await?;
         }
-        let Some(FoundFile { contents, leaked }) = found? else { return Ok(false) };
+        let Some(FoundFile { contents, leaked, forms }) = found? else { return Ok(false) };
+        // A failure must not keep the file online.
+        if let Err(error) = sites.record_removed_files(&site, &forms).await {
+            self.result.warnings.push(format!("cannot keep the file out of later deploys: {error}"));
+        }
         // The variants cannot be found once their versions are deleted.
         let own = sites.clone();
         let files = leaked.clone();
@@ -183,7 +190,10 @@ impl FileRemoval<'_> {
         let mut leaked = self.leftovers().await?.files;
         let mut contents = Contents::default();
         contents.public.extend(leaked.iter().map(|leaked| leaked.cid.0));
-        let mut is_found = !leaked.is_empty();
+        let mut forms: BTreeSet<_> = leaked
+            .iter()
+            .map(|file| RemovedFile { path: file.path.clone(), cid: Some(file.cid), size: None })
+            .collect();
         let mut unknown = Vec::new();
         for (host, version) in self.sites.all_versions(&self.result.site) {
             let files = self.sites.files_of(version.bundle).await?;
@@ -191,8 +201,9 @@ impl FileRemoval<'_> {
                 unknown.push(version_name(&host, &version));
             }
             let Some(files) = files else { continue };
-            for (path, found) in self.paths.iter().filter_map(|path| Some((path, files.get(path)?))) {
-                is_found = true;
+            for path in &self.paths {
+                let Some(found) = files.get(path) else { continue };
+                forms.insert(self.sites.identify_file(version.bundle, path, found).await?);
                 contents.insert(found, &files);
                 let public = LeakedFile { path: path.clone(), cid: found.cid.into() };
                 if contents.public.contains(&found.cid) && !leaked.contains(&public) {
@@ -200,8 +211,9 @@ impl FileRemoval<'_> {
                 }
             }
         }
+        let is_found = !forms.is_empty();
         if is_found || unknown.is_empty() {
-            return Ok(is_found.then_some(FoundFile { contents, leaked }));
+            return Ok(is_found.then_some(FoundFile { contents, leaked, forms }));
         }
         let unknown = summarize(unknown.into_iter());
         let message = format!("this node cannot read {unknown}, and no other version has the file");

@@ -46,6 +46,7 @@ mod previews;
 mod protections;
 mod publish_list;
 mod removal;
+mod removed_files;
 mod repair;
 mod restriction;
 mod rollback;

@@ -12,6 +12,8 @@ use crate::archive_file::leave_out_keys;
 use crate::file_tree::{FileTree, is_within};
 use crate::host_files::{HostFiles, Surroundings};
 use crate::netlify::{self, NetlifyRules};
+use crate::removed_files::RemovedFiles;
+use crate::sites::Sites;
 use crate::summary::{first_warnings, summarize};
 use crate::working_folder::{has_php_name, is_server};
 use crate::zone_paths::ZonePath;
@@ -26,9 +28,28 @@ pub(crate) struct Preparation {
     pub(crate) is_archive: bool,
     pub(crate) zones: Vec<ZonePath>,
     pub(crate) surroundings: Surroundings,
+    pub(crate) removed: RemovedFiles,
 }
 
 impl Preparation {
+    pub(crate) fn new(
+        sites: &Sites,
+        site: &str,
+        options: SiteDeployOptions,
+        is_archive: bool,
+        zones: Vec<ZonePath>,
+    ) -> Self {
+        Self {
+            site: site.to_owned(),
+            aliases: sites.aliases_of(site),
+            options,
+            is_archive,
+            zones,
+            surroundings: Surroundings::of_site(site, sites.aliases_of(site)),
+            removed: sites.removed_files(site),
+        }
+    }
+
     /// Returns the files of an archive with the warnings so far, and learns its surroundings. Blocks the thread.
     pub(crate) fn read_archive<'a>(
         &mut self,
@@ -92,6 +113,9 @@ impl Preparation {
             found.private.remove(netlify::FILE_NAME);
         }
         warnings.extend(found.warnings());
+        if self.surroundings.is_working_folder {
+            warnings.extend(self.removed.leave_out(tree));
+        }
         if tree.listing.files.is_empty() {
             return Err(invalid(
                 "there are no files to deploy, apart from hidden ones and server code".to_owned(),

@@ -116,3 +116,10 @@ pub(crate) fn seal(
     let (block, tsize) = write_directory(entries, &Profile::default(), sink)?;
     Ok(ImportedRoot { cid: *block.cid(), size, tsize })
 }
+
+/// Returns the CID that a file had before it was encrypted with its own `key`. Blocks the thread.
+pub(crate) fn plain_cid(blocks: &dyn BlockSource, file: Cid, key: BodyKey) -> Result<Cid> {
+    let cancel = Cancel::default();
+    let mut reader = SealingReader { blocks, cancel: &cancel, file, key, offset: 0, piece: Buf::new() };
+    Ok(add_file(&mut reader, &ChunkingOptions::default(), &mut Discard, &mut |_| {})?.cid)
+}

@@ -17,7 +17,7 @@ impl Sites {
             return Ok(());
         }
         Err(ApiError::new(ErrorCode::Refused, "another member has removed the site")
-            .with_hint("a change of its directory publishes all files there again"))
+            .with_hint("a change of its directory publishes it again"))
     }
 
     /// Records whether a site that is about to be removed has files that only chosen visitors can read.

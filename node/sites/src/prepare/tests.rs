@@ -35,6 +35,7 @@ fn prepare(files: &[(&str, &str)], change: fn(&mut SiteDeployOptions)) -> Result
         is_archive: true,
         zones: Vec::new(),
         surroundings: Surroundings::default(),
+        removed: RemovedFiles::default(),
     };
     preparation.run(&mut tree, &mut warnings, &mut written).map_err(|error| error.0.message)?;
     let paths = tree.below("").collect::<Vec<_>>().join(" ");

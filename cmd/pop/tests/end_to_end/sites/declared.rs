@@ -223,3 +223,28 @@ fn a_mistyped_name_loses_no_version_and_undoes_no_rollback() {
     assert_eq!(served(&node), 1);
     assert_eq!(node.call(&["site", "list"]).unwrap().as_array().unwrap().len(), 1);
 }
+
+#[test]
+fn a_removed_file_stays_out_until_it_changes_or_a_plain_deploy_has_it() {
+    let leak = "name,salary\n".repeat(200_000);
+    for is_encrypted in [false, true] {
+        let node = start("dist");
+        assert_eq!(served(&node), 1);
+        let reload = |version: u32, text: &str| {
+            build(&node, version, &[("pay.bin", text)]);
+            node.call(&["reload"]).unwrap();
+            assert_eq!(served(&node), version);
+            get(&node, "/pay.bin").head.status
+        };
+        assert_eq!(reload(2, &leak), 200);
+        if is_encrypted {
+            node.call(&["access", "add", SITE, "/*", "--deny", "192.0.2.9"]).unwrap();
+        }
+        node.call(&["site", "rm", SITE, "--file", "pay.bin"]).unwrap();
+        assert_eq!([reload(3, &leak), reload(4, "other"), reload(5, &leak)], [404, 200, 404]);
+        let deployed = node.call(&["site", "deploy", SITE, "dist", "--skip-private-files"]).unwrap();
+        assert!(deployed["warnings"].to_string().contains("to publish it again"), "{deployed}");
+        node.call(&["site", "deploy", SITE, "dist"]).unwrap();
+        assert_eq!(reload(6, &leak), 200);
+    }
+}

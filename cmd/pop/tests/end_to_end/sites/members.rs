@@ -35,11 +35,12 @@ fn a_member_that_has_lost_its_cluster_is_told_to_join_and_no_site_is_removed() {
 #[test]
 fn the_removal_of_a_declared_site_on_another_member_lasts_until_its_directory_changes() {
     let mut server = Node::start(&GATEWAY).unwrap();
-    build(&server, 1, &[]);
+    build(&server, 1, &[("pay.txt", "salaries")]);
     server.call(&["config", "set", "sites", &format!("{SITE}={}", server.file("dist").display())]).unwrap();
     server.call(&["reload"]).unwrap();
     assert_eq!(served(&server), 1);
     let other = join(&server, "other", &[]);
+    server.call(&["site", "rm", SITE, "--file", "pay.txt"]).unwrap();
     other.call(&["site", "rm", SITE]).unwrap();
     server.stop().unwrap();
     server.start_daemon().unwrap();
@@ -47,9 +48,10 @@ fn the_removal_of_a_declared_site_on_another_member_lasts_until_its_directory_ch
     wait_for("finding", TIMEOUT, || Ok(findings().contains("has removed the site").then_some(()))).unwrap();
     assert_eq!(get(&server, "/").head.status, 503);
     assert_eq!(server.call(&["site", "list"]).unwrap(), json!([]));
-    build(&server, 2, &[]);
+    build(&server, 2, &[("pay.txt", "salaries")]);
     server.call(&["reload"]).unwrap();
     assert_eq!(served(&server), 2);
+    assert_eq!(get(&server, "/pay.txt").head.status, 404);
 }
 
 #[test]

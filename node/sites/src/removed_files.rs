@@ -1,0 +1,125 @@
+//! The files that `pop site rm --file` has removed, which deploys of working folders leave out.
+//!
+//! Their records outlast the versions and the site, because a folder that still has such a file is deployed without a command.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pop_api_error::{ApiError, Result};
+use pop_dag::unixfs::ImportedRoot;
+use pop_rpc::{CidText, ErrorCode};
+use pop_units::ByteCount;
+use serde::{Deserialize, Serialize};
+
+use crate::file_tree::FileTree;
+use crate::history::Bundle;
+use crate::leftovers::with_compressed;
+use crate::sealing::plain_cid;
+use crate::sites::{Sites, record_error};
+use crate::summary::first_warnings;
+
+/// The maximum number of records of a site. The oldest ones are deleted.
+const MAX_FILES: usize = 1000;
+
+/// The value of a record.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct RemovedFile {
+    pub(crate) path: String,
+    /// The CID of the plain bytes.
+    pub(crate) cid: Option<CidText>,
+    /// The size, if the bytes were unreadable. Any bytes of this size then match.
+    pub(crate) size: Option<ByteCount>,
+}
+
+/// The removed files of a site at one moment, by the keys of their records.
+#[derive(Clone, Default)]
+pub(crate) struct RemovedFiles(BTreeMap<String, RemovedFile>);
+
+impl RemovedFile {
+    fn matches(&self, cid: Option<CidText>, size: ByteCount) -> bool {
+        self.size == Some(size) || (cid.is_some() && self.cid == cid)
+    }
+}
+
+impl RemovedFiles {
+    /// Takes these files and their compressed copies out of a deploy, and returns the warnings.
+    pub(crate) fn leave_out(&self, tree: &mut FileTree<'_>) -> Vec<String> {
+        let is_present = |removed: &&RemovedFile| {
+            let file = tree.listing.files.get(&removed.path);
+            file.is_some_and(|file| removed.matches(Some(CidText(file.cid)), file.size))
+        };
+        let found: BTreeSet<&str> =
+            self.0.values().filter(is_present).map(|removed| removed.path.as_str()).collect();
+        let paths: BTreeSet<String> = found.iter().copied().flat_map(with_compressed).collect();
+        tree.retain(|path| !paths.contains(path));
+        let warnings = found.iter().map(|path| {
+            format!("left out {path}, which `pop site rm --file` has removed; to publish it again, change or rename it")
+        });
+        first_warnings(warnings, "removed files")
+    }
+}
+
+impl Sites {
+    pub(crate) fn removed_files(&self, site: &str) -> RemovedFiles {
+        let records = self.0.parts.records.list(&folder(site));
+        let files = records.iter().filter_map(|record| {
+            Some((record.key.clone(), serde_json::from_slice::<RemovedFile>(&record.value).ok()?))
+        });
+        RemovedFiles(files.collect())
+    }
+
+    /// Returns the record for the file that a bundle has at a path. Cancel safe.
+    pub(crate) async fn identify_file(
+        &self,
+        bundle: Bundle,
+        path: &str,
+        file: ImportedRoot,
+    ) -> Result<RemovedFile> {
+        let cid = match bundle.key.map(|key| key.for_file(path).1) {
+            Some(key) => self.with_store(move |store| Ok(plain_cid(store, file.cid, key).ok())).await?,
+            None => Some(file.cid),
+        };
+        Ok(RemovedFile {
+            path: path.to_owned(),
+            cid: cid.map(CidText),
+            size: cid.is_none().then_some(file.size),
+        })
+    }
+
+    /// Records removed files. If the future is dropped, some may be recorded.
+    pub(crate) async fn record_removed_files(&self, site: &str, files: &BTreeSet<RemovedFile>) -> Result<()> {
+        let records = &self.0.parts.records;
+        for file in files {
+            let value = serde_json::to_vec(file).expect("a record has plain values");
+            records.append(&folder(site), value).await.map_err(record_error)?;
+        }
+        records.trim(&folder(site), MAX_FILES).await.map_err(record_error)
+    }
+
+    /// Fails if a file was removed after a deploy has read `known`.
+    pub(crate) fn check_removed_files(&self, site: &str, known: &RemovedFiles) -> Result<()> {
+        if self.removed_files(site).0.keys().all(|key| known.0.contains_key(key)) {
+            return Ok(());
+        }
+        let message = format!("another command has just removed files from {site}");
+        Err(ApiError::new(ErrorCode::Refused, message).with_hint("run the command again"))
+    }
+
+    /// Deletes the records of those `known` files that a command has published in `bundle`. If the future is dropped, some may stay.
+    pub(crate) async fn admit_files(&self, site: &str, known: &RemovedFiles, bundle: Bundle) -> Result<()> {
+        if known.0.is_empty() {
+            return Ok(());
+        }
+        let Some(files) = self.files_of(bundle).await? else { return Ok(()) };
+        for (key, removed) in &known.0 {
+            let Some(file) = files.get(&removed.path) else { continue };
+            if removed.matches(self.identify_file(bundle, &removed.path, file).await?.cid, file.size) {
+                self.0.parts.records.delete(key).await.map_err(record_error)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn folder(site: &str) -> String {
+    format!("site-removed/{site}/file/")
+}

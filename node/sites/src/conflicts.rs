@@ -73,7 +73,7 @@ fn describe(Conflict { number, missed }: Conflict) -> String {
     let effect = match missed {
         Missed::File => "may have a removed file and is deleted",
         Missed::Version => "has the files of a removed version and is deleted",
-        Missed::Protection => "lacks the new password or signed URLs and is not served",
+        Missed::Protection => "lacks the new password, signed URLs or restriction and is not served",
         Missed::Terms => "has missed a change of the password or signed URLs and needs the latest",
         Missed::Deploy => "has lost to a change of the earlier files and is not served",
         Missed::Revoked => "was protected or removed by a member whose removal or limit has undone that",

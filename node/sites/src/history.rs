@@ -62,6 +62,8 @@ pub(crate) struct History {
     pub(crate) conflicts: Vec<Conflict>,
     /// The versions, as they were written, that are not served because of a restriction that their writers did not know of.
     pub(crate) undone: Vec<Version>,
+    /// The number of the last deploy, if it has lost only because the first access entry has encrypted earlier files meanwhile.
+    pub(crate) overtaken: Option<u64>,
     /// The time of the undone restriction because of which no version is served.
     pub(crate) hold: Option<SystemTime>,
     /// The roots of earlier versions whose removal only this node knows to be older than the revocation that has undone it.

@@ -200,8 +200,19 @@ impl Sites {
 
     /// Removes the bundles of a site that no version needs any more. Waits for a running deploy. Cancel safe.
     pub(crate) async fn release(&self, site: &str) -> Result<()> {
-        let lock = self.0.locks.lock(site).await;
-        let history = self.load(site);
+        let mut lock = self.0.locks.lock(site).await;
+        let mut history = self.load(site);
+        if history.overtaken.is_some() {
+            lock = match Box::pin(self.encrypt_overtaken(lock)).await {
+                Ok(lock) => lock,
+                // A failure must not keep its files public.
+                Err(error) => {
+                    tracing::warn!(site, %error, "cannot encrypt a deploy that has missed a restriction");
+                    self.0.locks.lock(site).await
+                }
+            };
+            history = self.load(site);
+        }
         let wanted: BTreeSet<_> = self.wanted(site, &history).iter().map(|bundle| bundle.cid.0).collect();
         let sites = self.clone();
         self.with_store(move |store| {

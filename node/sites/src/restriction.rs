@@ -1,15 +1,15 @@
 //! Encrypts the public versions of a site that has got a restriction, so that no CID leads to their files.
 
 use pop_api_error::Result;
+use pop_records::internal::ClusterRecords;
 use pop_rpc::{ErrorCode, Reporter};
 use pop_serving::internal::{BodyKey, PasswordHash};
 use pop_store::{Staging, Store};
-use pop_task::{Cancel, NameLock};
-use pop_trade::MemberLinks;
+use pop_task::{Cancel, NameLock, unix_seconds};
 
 use crate::access_records::has_restriction;
 use crate::deploy::{PackedBundle, Switch};
-use crate::history::{Bundle, Inheritance, Removal, Version};
+use crate::history::{Bundle, Inheritance, Removal, Version, folder};
 use crate::sealing::seal;
 use crate::sites::Sites;
 
@@ -59,6 +59,40 @@ impl Sites {
             seal(store, public.root.0, public.size, key, staging, cancel)
         };
         self.derive(lock, public, Bundle { key: Some(key), password, ..public }, write, progress).await
+    }
+
+    /// Repeats a deploy of this node with encrypted files, if it has lost only to the first access entry of another member.
+    /// Its public files are deleted next. If the future is dropped, the next call begins again.
+    pub(crate) async fn encrypt_overtaken(&self, lock: NameLock) -> Result<NameLock> {
+        let history = self.load(lock.name());
+        let deploy = history.overtaken.and_then(|number| history.as_written(number));
+        let Some((deploy, current)) = deploy.zip(history.current()) else { return Ok(lock) };
+        let key = format!("{}{}", folder(lock.name()), deploy.provenance.stamp);
+        let is_own = self.check_rights().is_ok() && ClusterRecords(&self.0.parts.records).has_written(&key);
+        let public = deploy.value.bundle;
+        let found = self.with_store(move |store| Ok(store.ref_meta(&public.cid.0)?)).await?;
+        if !is_own || !history.corrected.is_empty() || !found.is_some_and(|found| found.complete) {
+            return Ok(lock);
+        }
+        let packed = self.encrypt(lock, public, current.bundle.password, &Reporter::mute()).await?;
+        let seen = self.seen(packed.lock.name());
+        // A restriction that has arrived meanwhile does not concern these files, if the deploy is still overtaken.
+        let latest = self.load(packed.lock.name());
+        let is_unchanged = |number: &u64| {
+            latest.current() == Some(current)
+                && latest.as_written(*number).is_some_and(|same| same.value == deploy.value)
+        };
+        let Some(number) = latest.overtaken.filter(is_unchanged) else { return Ok(packed.lock) };
+        let version = Version {
+            number: latest.next_number(),
+            bundle: packed.bundle,
+            time: unix_seconds(),
+            fallback: None,
+            extends: deploy.value.fallback.or(deploy.value.extends).and(Some(current.bundle.root)),
+            rollback_to: None,
+            expires: None,
+        };
+        self.append(packed.lock, version, &seen, Inheritance::FilesOf(number)).await
     }
 
     /// Gives each public preview of a site an encrypted version, and returns warnings. A failure must not keep the site public.
@@ -166,8 +200,7 @@ impl Sites {
             return Ok(true);
         }
         let Err(mut error) = self.pin(site, bundle).await else { return Ok(true) };
-        let has_members = self.0.parts.members.as_ref().is_some_and(MemberLinks::has_members);
-        if error.0.code == ErrorCode::NotFound || !has_members {
+        if error.0.code == ErrorCode::NotFound || !self.has_members() {
             warnings
                 .push(format!("removed version {number} of {site}, because this node cannot get its files"));
             return Ok(false);

@@ -262,6 +262,21 @@ impl<'a> Restrictions<'a> {
         )
     }
 
+    /// Returns the index of the last deploy of a site, if it is public and has missed nothing but the copy `current`.
+    fn find_overtaken(&self, versions: &[Written<Version>], current: &Written<Version>) -> Option<usize> {
+        let at = versions.iter().rposition(|version| !is_copy(version))?;
+        let deploy = &versions[at];
+        let judgement = self.apply_removals(&versions[..=at], deploy, false);
+        let is_overtaken = is_copy(current)
+            && deploy.value.expires.is_none()
+            && deploy.provenance.is_concurrent(&current.provenance)
+            && judgement.bundle.key.is_none()
+            && judgement.replaced.is_empty()
+            && !judgement.is_removed
+            && [deploy, current].iter().all(|one| self.missed_credentials(&one.provenance).is_none());
+        is_overtaken.then_some(at)
+    }
+
     fn stamps(&self) -> Vec<String> {
         let removals = self.removals.iter().filter(|removal| removal.value.root().is_some());
         let protections =
@@ -337,6 +352,8 @@ impl History {
             let is_lost = |other: &&Written<Version>| other.provenance.is_concurrent(&written[at].provenance);
             history.undone.extend(written[..at].iter().filter(is_lost).map(|other| other.value));
         }
+        let overtaken = current.and_then(|at| restrictions.find_overtaken(&written, &written[at]));
+        history.overtaken = overtaken.map(|at| history.versions[at].number);
         Self { written, ..history }
     }
 
@@ -397,11 +414,15 @@ impl History {
     }
 }
 
-/// Returns whether a version only encrypts earlier files for access entries, and has missed the encrypted deploy `other`.
+/// Returns whether a version only encrypts earlier files for access entries.
+fn is_copy(version: &Written<Version>) -> bool {
+    version.provenance.protects
+        && version.value.bundle.has_only_entries()
+        && version.value.rollback_to.is_some()
+}
+
+/// Returns whether a version is such a copy, and has missed the encrypted deploy `other`.
 fn is_outdated_copy(version: &Written<Version>, other: &Written<Version>) -> bool {
-    let is_copy = |one: &Written<Version>| {
-        one.provenance.protects && one.value.bundle.has_only_entries() && one.value.rollback_to.is_some()
-    };
     is_copy(version)
         && !is_copy(other)
         && other.value.bundle.key.is_some()

@@ -398,6 +398,24 @@ fn a_promote_on_a_member_that_has_missed_the_removal_of_a_file_does_not_publish_
 }
 
 #[test]
+fn a_public_deploy_beside_a_first_ban_is_served_encrypted() {
+    let commands = ["site deploy SITE dist", "access add SITE /* --deny 192.0.2.9"];
+    for deployer in [0, 1] {
+        let (_folder, mut members) = start_cluster(&[["--capacity", "1GiB"]; 2]);
+        build(&members[deployer], 2, &[]);
+        run_apart(&mut members, commands[deployer], commands[1 - deployer]);
+        for member in &members {
+            let has_both = || {
+                let is_encrypted = call(member, "site list")[0]["version"] == 4;
+                Ok((is_encrypted && get(member, "/").text() == "2").then_some(()))
+            };
+            wait_for("the new files", TIMEOUT, has_both).unwrap();
+            assert!(!column(&call(member, "site history SITE"), "access").to_string().contains("public"));
+        }
+    }
+}
+
+#[test]
 fn a_deploy_on_a_member_that_has_missed_a_new_password_gets_it() {
     let (_folder, mut members) = start_cluster(&[["--capacity", "1GiB"]; 2]);
     fs::write(members[0].file("old"), "a revoked password").unwrap();

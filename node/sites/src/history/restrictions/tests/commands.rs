@@ -195,3 +195,20 @@ fn a_version_keeps_its_password_in_the_place_of_a_removed_one_with_only_a_ban() 
     member.remove_root(SITE, member.served(SITE).unwrap().root);
     assert_eq!(member.served(SITE), Some(protected));
 }
+
+#[test]
+fn only_the_last_deploy_is_repeated_and_only_if_it_has_missed_nothing_but_a_ban() {
+    let start = deployed(&[files("1", K)]);
+    let overtaken = |before_ban: fn(&mut Member)| {
+        let ban = |b: &mut Member| {
+            before_ban(b);
+            b.ban(SITE);
+        };
+        apart(&start, |a| a.deploy(SITE, files("2", K)), ban)
+            .map(|merged| merged.history(SITE).overtaken.is_some())
+    };
+    assert_eq!(overtaken(|_| {}), [true; 2]);
+    assert_eq!(overtaken(|b| b.deploy(SITE, files("3", 0))), [false, true]);
+    assert_eq!(overtaken(|b| b.remove_file(K)), [false; 2]);
+    assert_eq!(overtaken(|b| b.remove_root(SITE, files("2", K).root)), [false; 2]);
+}

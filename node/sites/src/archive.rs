@@ -34,6 +34,8 @@ const BLOCK: u64 = 512;
 const MAX_HEADERS: u64 = 64 << 10;
 /// The maximum size of the padding after the last entry. `tar` pads to 10 KiB by default.
 const MAX_PADDING: u64 = 4 << 20;
+/// The start of the name of the folder that the pax format adds to the path of a file with holes.
+const SPARSE_FOLDER: &str = "GNUSparseFile.";
 
 /// An archive that a client is sending.
 pub struct Archive {
@@ -130,7 +132,8 @@ impl Unpacked {
             |path: &&String| ["__MACOSX/", "._", ".DS_Store"].iter().any(|start| path.starts_with(start));
         let paths = self.listing.files.keys().chain(self.listing.links.keys()).filter(|path| !is_added(path));
         let mut tops = paths.map(|path| folders(path).nth(1));
-        let first = tops.next().flatten().filter(|top| !top.starts_with('.'));
+        let first =
+            tops.next().flatten().filter(|top| !top.starts_with('.') && !top.starts_with(SPARSE_FOLDER));
         let Some(top) = first.filter(|_| tops.all(|top| top == first)).map(str::to_owned) else { return };
         let strip = |path: &String| path.strip_prefix(&top).map(str::to_owned);
         let Listing { files, links, .. } = &mut self.listing;
@@ -160,6 +163,7 @@ impl Unpacked {
         let closed = if is_working_folder { self.private_by_mode() } else { BTreeSet::new() };
         let (mut tree, mut patterns) = (FileTree::new(blocks, self.listing), HashMap::new());
         for path in tree.below("").filter(|path| split(path).1 == ".popignore") {
+            check_not_sparse(path)?;
             let text =
                 pop_text::decode(&tree.bytes(path)?).map_err(|error| invalid(format!("{path}: {error}")))?;
             let parsed = ExcludePatterns::from_file(Path::new(path), &text);
@@ -218,6 +222,7 @@ impl Unpacked {
         };
         tree.retain(|path| find_left_out(path).is_none());
         tree.listing.links.retain(|path, _| find_left_out(path).is_none());
+        tree.below("").try_for_each(check_not_sparse)?;
         Ok((tree, warnings, ignored))
     }
 
@@ -230,7 +235,6 @@ impl Unpacked {
             allowed.set(entry.size());
             let (path, target) =
                 (clean_path(&entry.path_bytes())?, entry.link_name_bytes().unwrap_or_default().into_owned());
-            check_not_sparse(&path)?;
             self.note_mode(&path, entry.header().mode().ok(), entry.header().entry_type().is_dir())?;
             match entry.header().entry_type() {
                 EntryType::Directory | EntryType::XGlobalHeader => {}
@@ -376,7 +380,7 @@ fn clean_path(path: &[u8]) -> Result<String> {
 
 /// Fails for a file with holes in the pax format. Its entry has another name and other bytes than the file.
 fn check_not_sparse(path: &str) -> Result<()> {
-    if path.rsplit('/').nth(1).is_some_and(|folder| folder.starts_with("GNUSparseFile.")) {
+    if path.rsplit('/').nth(1).is_some_and(|folder| folder.starts_with(SPARSE_FOLDER)) {
         return Err(invalid(format!("{:?} is stored as a sparse file", split(path).1))
             .with_hint("create the archive with `tar --format=ustar`, or as a zip"));
     }

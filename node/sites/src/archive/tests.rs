@@ -163,3 +163,14 @@ fn closed_files_of_a_working_folder_stay_out_unless_a_umask_has_closed_all() {
         assert_eq!(warnings.is_empty(), expected.contains("a.txt"));
     }
 }
+
+#[test]
+fn a_sparse_file_that_is_left_out_fails_no_deploy() {
+    let archive = tar(&[
+        ("index.html", EntryType::Regular, "page"),
+        (".popignore", EntryType::Regular, "*.img"),
+        ("GNUSparseFile.0/disk.img", EntryType::Regular, "a"),
+        (".cache/GNUSparseFile.0/data", EntryType::Regular, "a"),
+    ]);
+    assert_eq!(read(&archive).unwrap().0, "index.html");
+}

@@ -11,6 +11,7 @@ use super::*;
 use crate::seen::encode;
 
 mod commands;
+mod sequences;
 
 const SITE: usize = 0;
 const PREVIEW: usize = 1;

@@ -160,11 +160,15 @@ pub async fn change_access(
     }
     let is_first = entry.restricts()
         && (!has_restriction(records, &site) || crate::restriction::has_public_versions(sites, &site));
+    let is_without_effect = entry.public && edit != AccessEdit::Remove && current.bundle.needs_credentials();
     sites.write_entry(&site, edit, entry, current.bundle).await?;
     drop(lock);
     let mut warnings = sites.encrypt_if_restricted(&site, &progress).await?;
     if current.bundle.key.is_none() && has_restriction(records, &site) {
         warnings.push(format!("with a restriction, {site} has no compression and no fallback to earlier versions, until it is deployed without one"));
+    }
+    if is_without_effect {
+        warnings.push(format!("--public does not lift the password or the signed URLs of {site}"));
     }
     if is_first {
         sites.remove_unlisted(&site).await?;

@@ -271,15 +271,14 @@ impl Unpacked {
     }
 
     fn read_zip(&mut self, file: File, sink: &mut dyn BlockSink) -> Result<()> {
-        let damaged = |error| invalid(format!("cannot read the zip archive: {error}"));
-        let mut archive = zip::ZipArchive::new(io::BufReader::new(file)).map_err(damaged)?;
+        let mut archive = zip::ZipArchive::new(io::BufReader::new(file)).map_err(zip_error)?;
         for index in 0..archive.len() {
-            let entry = archive.by_index(index).map_err(damaged)?;
+            let entry = archive.by_index(index).map_err(zip_error)?;
             // Programs write UTF-8 without its flag, and backslashes on Windows.
             let name = str::from_utf8(entry.name_raw())
                 .map(Into::into)
                 .or_else(|_| entry.name())
-                .map_err(damaged)?
+                .map_err(zip_error)?
                 .replace('\\', "/");
             let (path, size, is_link) = (clean_path(name.as_bytes())?, entry.size(), entry.is_symlink());
             self.count(size.saturating_add(BLOCK))?;
@@ -392,6 +391,14 @@ fn import_error(error: ImportError) -> ApiError {
         ImportError::Read(error) => unreadable(error),
         other => other.into(),
     }
+}
+
+fn zip_error(error: zip::result::ZipError) -> ApiError {
+    let failure = invalid(format!("cannot read the zip archive: {error}"));
+    if matches!(error, zip::result::ZipError::CompressionMethodNotSupported(_)) {
+        return failure.with_hint("create it with the method Deflate, or as a tar.gz");
+    }
+    failure
 }
 
 fn unreadable(error: io::Error) -> ApiError {

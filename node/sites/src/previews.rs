@@ -98,8 +98,14 @@ impl Sites {
         // The site keeps its own terms, which the encryption of the files must fit.
         if let Some(own) = self.load(&site).terms() {
             if own.key.is_some() != preview.key.is_some() || self.would_expose(&site, preview, own) {
-                let message =
-                    format!("only one of {site} and {host} is public; deploy the files to the site instead");
+                let difference = if own.needs_credentials() || preview.needs_credentials() {
+                    "needs a password or signed URLs"
+                } else {
+                    "is stored encrypted for access entries"
+                };
+                let message = format!(
+                    "only one of {site} and {host} {difference}; deploy the files to the site instead"
+                );
                 return Err(ApiError::new(ErrorCode::Refused, message));
             }
             preview.password = own.password;

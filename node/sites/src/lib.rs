@@ -64,6 +64,7 @@ mod site_removal;
 mod sites;
 mod substitute;
 mod summary;
+mod switch;
 mod symlinks;
 mod terms;
 mod undone;

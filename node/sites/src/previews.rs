@@ -10,9 +10,9 @@ use pop_dag::{Block, Codec};
 use pop_rpc::{ErrorCode, Reporter, SiteChange, SiteDeployOptions};
 use pop_task::{Cancel, unix_seconds};
 
-use crate::deploy::Switch;
 use crate::history::{Bundle, History, Inheritance, PREVIEW_INFIX, Version, folder, site_of};
 use crate::sites::{Sites, parse_name, record_error};
+use crate::switch::Switch;
 
 /// The lifetime of a preview, unless its deploy names one.
 const LIFETIME: Duration = Duration::from_secs(7 * 24 * 3600);

@@ -8,10 +8,11 @@ use pop_store::{Staging, Store};
 use pop_task::{Cancel, NameLock, unix_seconds};
 
 use crate::access_records::has_restriction;
-use crate::deploy::{PackedBundle, Switch};
+use crate::deploy::PackedBundle;
 use crate::history::{Bundle, Inheritance, Removal, Version, folder};
 use crate::sealing::seal;
 use crate::sites::Sites;
+use crate::switch::Switch;
 
 impl Sites {
     /// Does that if the site has a restriction, and returns warnings. If the future is dropped, the next call continues.

@@ -5,9 +5,9 @@ use pop_rpc::{ErrorCode, Reporter, SiteChange};
 
 use crate::access::check_fails_closed;
 use crate::access_records::has_restriction;
-use crate::deploy::Switch;
 use crate::history::{Bundle, Inheritance, Version, unknown_site};
 use crate::sites::{Sites, parse_name};
+use crate::switch::Switch;
 
 /// What a rollback of a protected site does if the earlier version is public.
 #[derive(Clone, Copy)]

@@ -17,6 +17,7 @@ use pop_gateway::internal::AccessGuard;
 use pop_rpc::internal::SubjectFinding;
 use pop_rpc::{AccessList, AccessListParams, ListedEntry};
 
+pub(crate) use self::findings::open_path_warnings;
 use crate::daemon_error::DaemonError;
 use crate::node::{Component, DoctorReport, NodeState};
 use crate::problems;

@@ -33,8 +33,9 @@ impl NodeState {
         let zones = crate::sites::zone_paths(&pop_zones::internal::zone_claims(&self.zones), &site);
         let is_local = matches!(source, DeploySource::Directory(..));
         let skips_certificate = options.skip_certificate == Some(true);
-        let change =
+        let mut change =
             deploy_beside_zones(&self.sites, &site, source, no_fallback, options, zones, progress).await?;
+        change.warnings.extend(crate::access::open_path_warnings(self, &change.current.site));
         if skips_certificate {
             return Ok(self.with_site_url(change));
         }

@@ -237,3 +237,14 @@ fn unchanged_files_of_an_encrypted_site_make_no_version() {
     assert_eq!(visit(&node, "a.example/", &[]).text(), "good");
     assert_ne!(pop(&node, "site deploy a.example site")["root"], first["root"], "other bytes get a new key");
 }
+
+#[test]
+fn a_deploy_warns_of_a_login_that_only_a_zone_of_its_host_has() {
+    let node = Node::start(&GATEWAY).unwrap();
+    let origin = Node::start(&GATEWAY).unwrap();
+    pop(&node, &format!("zone add a.example --path /api/ --origin http://{}", origin.gateway().unwrap()));
+    pop(&node, "access add a.example /* --login");
+    deploy(&node, "a.example", "open");
+    let warnings = pop(&node, "site deploy a.example site")["warnings"].to_string();
+    assert!(warnings.contains("the site a.example lacks the entry /*"), "{warnings}");
+}

@@ -66,9 +66,8 @@ pub(super) async fn find(node: &NodeState) -> Vec<SubjectFinding> {
 pub(crate) fn open_path_warnings(node: &NodeState, host: &str) -> Vec<String> {
     let zones = guarded_zones(&node.zones);
     let mut found = AccessFindings::default();
-    for zone in zones.iter().filter(|zone| zone.guard.realm.host == host && zone.guard.restricts()) {
-        found.check_rest_of_host(&zone.guard, &zones, &site_guards(&node.sites));
-    }
+    let own = zones.iter().filter(|zone| zone.guard.realm.host == host && zone.guard.restricts());
+    own.for_each(|zone| found.check_rest_of_host(&zone.guard, &zones, &site_guards(&node.sites)));
     found.0.into_values().map(|open| format!("{}; repeat `pop access add`", open.finding.message)).collect()
 }
 

@@ -21,6 +21,8 @@ type scenario struct {
 	needsProxy bool
 	// runsAlone is set if the load of other cases could make a slow build miss a deadline.
 	runsAlone bool
+	// onlyWaits is set if the check causes no load for seconds, so that those that run alone do not wait for it.
+	onlyWaits bool
 	check     func(*stage) error
 }
 

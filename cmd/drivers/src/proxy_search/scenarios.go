@@ -30,7 +30,7 @@ const (
 
 var session = field{"Cookie", "session=user-1"}
 
-var scenarios = []scenario{
+var scenarios = append([]scenario{
 	{kind: "a private request waits for another", appliesTo: isNamed("app", "buffer"), check: checkPrivateRequests},
 	{kind: "a request outlives its client", appliesTo: isNamed("app"), check: func(s *stage) error { return checkLeaving(s, "GET", session) }},
 	{kind: "an anonymous poll outlives its client", appliesTo: isNamed("app"), check: func(s *stage) error { return checkLeaving(s, "GET") }},
@@ -42,7 +42,7 @@ var scenarios = []scenario{
 	{kind: "a small body follows its head", appliesTo: isNamed("plain", "app"), runsAlone: true, needsProxy: true, check: checkSmallBody},
 	{kind: "a reset upload looks whole", appliesTo: isNamed("plain", "app"), needsHTTP2: true, writesFrames: true, check: checkResetUpload},
 	{kind: "unread uploads block another", appliesTo: isNamed("app"), needsHTTP2: true, runsAlone: true, check: checkParallelUploads},
-}
+}, validatorScenarios()...)
 
 func isNamed(names ...string) func(*zone) bool {
 	return func(z *zone) bool { return slices.Contains(names, z.name) }

@@ -27,7 +27,7 @@ type search struct {
 	report    report
 	// access is nil with --no-access.
 	access *accessSearch
-	// machine is held for reading by every case, and for writing by a scenario that runs alone.
+	// machine is held for reading by every case that causes load, and for writing by a scenario that runs alone.
 	machine sync.RWMutex
 
 	nextCase      atomic.Uint64
@@ -99,8 +99,10 @@ func (s *search) runScenario(number uint64) {
 	if c.runsAlone {
 		machine = &s.machine
 	}
-	machine.Lock()
-	defer machine.Unlock()
+	if !c.onlyWaits {
+		machine.Lock()
+		defer machine.Unlock()
+	}
 	if err := c.run(s.origin, s.timeout); err != nil {
 		s.report.add("scenario: "+c.kind, number, c.zone, func() string {
 			return fmt.Sprintf("zone %s, %s: %v\n", c.zone.host(), protocolName(c.usesHTTP2), err)

@@ -1,4 +1,4 @@
-//! The access entries that a zone gets from the zones of other members with its host, so that none leads around them.
+//! The restrictions that a zone gets from the zones of other members with its host, so that none leads around them.
 
 use std::collections::{HashMap, HashSet};
 
@@ -7,15 +7,15 @@ use pop_config::{Zone, ZonePolicy};
 use pop_rpc::AccessEntry;
 
 use crate::published::Holder;
-use crate::signed_records::LostSigning;
 
-/// The zones with entries that other members publish, or that their holders have [lost](crate::restrictions).
+/// The zones with restrictions that other members publish, or that their holders have [lost](crate::restrictions).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HostEntries {
     by_host: HashMap<String, Vec<EntrySource>>,
     /// The holders and the labels of the zones that lead to the pages of an auth server.
     login_pages: HashSet<(String, String)>,
-    pub(crate) lost_signing: LostSigning,
+    /// The labels of the zones that need signed URLs.
+    signed: HashSet<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +29,7 @@ struct EntrySource {
 impl HostEntries {
     pub(crate) fn add(&mut self, holder: &Holder, is_current: bool) {
         let Holder { id, zone, policy } = holder;
+        self.signed.extend(policy.signed.then(|| zone.label()));
         // Only the holder knows the origin, and has then left out its forward auth.
         if LOGIN_PAGES.contains(&zone.path())
             && policy.access.iter().all(|entry| entry.forward_auth.is_none())
@@ -38,6 +39,22 @@ impl HostEntries {
         for host in holder.names().filter(|_| !policy.access.is_empty()) {
             let source = EntrySource { holder: id.clone(), entries: policy.access.clone(), is_current };
             self.by_host.entry(host.to_owned()).or_default().push(source);
+        }
+    }
+
+    /// Returns whether a zone for the cluster needs signed URLs, although its policy does not say so.
+    pub(crate) fn adds_signing(&self, zone: &Zone, policy: &ZonePolicy) -> bool {
+        policy.cluster && !policy.signed && self.signed.contains(&zone.label())
+    }
+
+    /// Gives such a zone the option, which excludes sharing its bodies.
+    pub(crate) fn apply_signing(&self, zone: &mut Zone, policy: &mut ZonePolicy) {
+        policy.signed |= self.adds_signing(zone, policy);
+        if policy.signed
+            && zone.is_shared()
+            && let Ok(unshared) = Zone::new(zone.name(), zone.origin(), Some(zone.path()), false)
+        {
+            *zone = unshared;
         }
     }
 

@@ -72,7 +72,6 @@ mod resume;
 mod rules;
 mod saved;
 mod saved_set;
-mod signed_records;
 mod source;
 mod state;
 mod stream_compression;

@@ -12,7 +12,6 @@ use pop_serving::internal::AccessRules;
 use serde::{Deserialize, Serialize};
 
 use crate::key::short_hash;
-use crate::signed_records;
 
 /// The folder of the records. A key goes on with the label of the zone, a slash and the peer ID of its holder.
 pub(crate) const FOLDER: &str = "zone/";
@@ -103,11 +102,12 @@ impl Publication {
         }
     }
 
-    /// Returns only the names and the access entries of a zone.
+    /// Returns only the names and the restrictions of a zone.
     pub(crate) fn of_access(holder: &Holder) -> Self {
         let mut policy = ZonePolicy::default();
         policy.aliases.clone_from(&holder.policy.aliases);
         policy.access.clone_from(&holder.policy.access);
+        policy.signed = holder.policy.signed;
         Self { share: false, origin: None, source: 0, lacks_auth: false, ..Self::new(&holder.zone, &policy) }
     }
 
@@ -240,19 +240,7 @@ pub(crate) fn all(records: &Records) -> Vec<Holder> {
     let parse = |record: &Record| {
         Holder::parse(records, record).or_else(|| Holder::parse(records, &*records.get(&record.key)?))
     };
-    let keep_signed = |mut holder: Holder| {
-        if records.get(&signed_records::key(&holder.zone, &holder.id)).is_some() {
-            signed_records::require(&mut holder.zone, &mut holder.policy);
-        }
-        holder
-    };
-    records
-        .list(FOLDER)
-        .iter()
-        .filter_map(|record| parse(record))
-        .filter(may_publish)
-        .map(keep_signed)
-        .collect()
+    records.list(FOLDER).iter().filter_map(|record| parse(record)).filter(may_publish).collect()
 }
 
 /// Returns whether the host of a URL can be one on the internet. A name is checked again when it is resolved.

@@ -1,9 +1,10 @@
 //! The records that keep the restrictions of published zones until a holder removes them.
 //!
-//! The record of a zone is replaced by any later one, also by that of an old backup, and ends with its holder. So each restricted zone
-//! has a second record whose key is its hash, and which only a node that knows it can delete. One without its zone is lost, and still
-//! applies to its host.
+//! The record of a zone is replaced by any later one, also by that of an old backup, and ends with its holder. So each restriction
+//! has a record whose key is its hash, and which only a node that knows it can delete. One without its zone is lost, and still applies.
+//! A zone has up to two: its access entries, which apply to its hosts, and its need for signed URLs, which applies to its label.
 
+use pop_config::ZonePolicy;
 use pop_records::internal::ClusterRecords;
 use pop_records::{RecordError, Records};
 use pop_rpc::internal::SubjectFinding;
@@ -18,10 +19,10 @@ const FOLDER: &str = "zone-access/";
 /// The folder of the records which say that an owner has removed the last zone of such a record. A key goes on with that of the other.
 const RETIRED: &str = "retired/";
 
-/// Returns the restricted zones that are not among the `published` ones, also those that the removal of their holder has undone.
+/// Returns the restrictions that the `published` zones lack, also those that the removal of their holder has undone.
 pub(crate) fn lost(records: &Records, published: &[Holder]) -> Vec<Holder> {
-    let restricted = published.iter().filter(|zone| zone.policy.is_restricted());
-    let current: std::collections::HashSet<_> = restricted.map(|zone| to_record(zone).0).collect();
+    let restricted = published.iter().flat_map(split);
+    let current: std::collections::HashSet<_> = restricted.map(|zone| to_record(&zone).0).collect();
     let all = records.list(FOLDER).into_iter().filter(|record| !current.contains(&record.key));
     all.filter_map(|record| Holder::parse(records, &record)).chain(undone(records)).collect()
 }
@@ -30,7 +31,7 @@ pub(crate) fn lost(records: &Records, published: &[Holder]) -> Vec<Holder> {
 pub(crate) async fn record(records: &Records, own: &[Holder]) -> Result<(), RecordError> {
     let mut zones = undone(records);
     zones.retain(|_| ClusterRecords(records).check_rights().is_ok());
-    zones.extend(own.iter().filter(|zone| zone.policy.is_restricted()).cloned());
+    zones.extend(own.iter().flat_map(split));
     for zone in zones {
         if let Some(entries) = Publication::of_access(&zone).long_entries {
             let parts = published::long_entries(records, short_hash(&entries), &zone.id);
@@ -49,18 +50,21 @@ pub(crate) async fn record(records: &Records, own: &[Holder]) -> Result<(), Reco
 
 /// Ends the earlier restrictions of a zone that its holder changes, unless another zone has them only by an alias that is dropped.
 pub(crate) async fn on_change(records: &Records, old: &Holder, new: &Holder) -> Result<(), RecordError> {
-    if !old.policy.is_restricted() || to_record(old) == to_record(new) {
-        return Ok(());
+    let kept: Vec<_> = split(new).iter().map(to_record).collect();
+    for old in split(old) {
+        let is_needed = |zone: &Holder| applies(&old, zone) && !zone.shares_host(new);
+        if !kept.contains(&to_record(&old)) && !published::all(records).iter().any(is_needed) {
+            delete(records, &old).await?;
+        }
     }
-    let is_needed =
-        published::all(records).iter().any(|zone| zone.shares_host(old) && !zone.shares_host(new));
-    if is_needed { Ok(()) } else { delete(records, old).await }
+    Ok(())
 }
 
 /// Deletes the long entries of a zone that is no longer published, unless they still apply as lost ones.
 pub(crate) async fn drop_long_entries(records: &Records, old: &Holder) -> Result<(), RecordError> {
-    if let Some(entries) = Publication::of_access(old).long_entries
-        && records.get(&to_record(old).0).is_none()
+    let old = entries_of(old);
+    if let Some(entries) = Publication::of_access(&old).long_entries
+        && records.get(&to_record(&old).0).is_none()
     {
         published::long_entries(records, short_hash(&entries), &old.id).delete().await?;
     }
@@ -71,7 +75,7 @@ pub(crate) async fn drop_long_entries(records: &Records, old: &Holder) -> Result
 pub(crate) async fn on_removal(records: &Records, removed: &Holder) -> Result<(), RecordError> {
     let published = published::all(records);
     for lost in lost(records, &published) {
-        if removed.shares_host(&lost) && !published.iter().any(|zone| zone.shares_host(&lost)) {
+        if applies(&lost, removed) && !published.iter().any(|zone| applies(&lost, zone)) {
             records.put(&retired_key(&lost), Vec::new()).await?;
         }
     }
@@ -82,11 +86,14 @@ pub(crate) async fn on_removal(records: &Records, removed: &Holder) -> Result<()
 pub(crate) async fn drop_obsolete(records: &Records, own: &str, added: &[Holder]) -> Result<(), RecordError> {
     let published = published::all(records);
     for lost in lost(records, &published) {
-        let users: Vec<_> = published.iter().filter(|zone| zone.shares_host(&lost)).collect();
+        let users: Vec<_> = published.iter().filter(|zone| applies(&lost, zone)).collect();
         let begins_again =
             records.get(&retired_key(&lost)).is_some() && users.iter().all(|zone| added.contains(zone));
-        let is_obsolete = begins_again || is_replaced(&lost, &published);
-        if is_obsolete && users.iter().any(|zone| zone.id == own) {
+        // Two holders that have both lost it must not rely on each other's outdated zones.
+        let has_own = published
+            .iter()
+            .any(|zone| zone.id == own && users.iter().any(|user| replaces(zone, &lost, user)));
+        if (begins_again && !users.is_empty()) || (has_own && is_replaced(&lost, &published)) {
             delete(records, &lost).await?;
             drop_long_entries(records, &lost).await?;
         }
@@ -101,6 +108,9 @@ pub(crate) fn findings(
     name_of: impl Fn(&str) -> String,
 ) -> Vec<SubjectFinding> {
     let describe = |lost: &Holder| {
+        if lost.policy.signed {
+            return signing_finding(&lost.zone.label(), &name_of(&lost.id));
+        }
         let entries: Vec<_> =
             lost.policy.access.iter().map(|entry| format!("{} {entry}", entry.path)).collect();
         let finding = Finding {
@@ -121,6 +131,43 @@ pub(crate) fn findings(
     let published = published::all(records);
     let all = [&published, bound].concat();
     lost(records, &published).iter().filter(|lost| !is_replaced(lost, &all)).map(describe).collect()
+}
+
+fn signing_finding(label: &str, holder: &str) -> SubjectFinding {
+    let message = format!(
+        "{label} has lost the option --signed that {holder} had, and all members still require signed URLs"
+    );
+    let next_step =
+        Some("add the zone again with --signed; adding it without that then makes it public".to_owned());
+    SubjectFinding::about(
+        label,
+        Finding { check: "holders".to_owned(), status: CheckStatus::Error, message, next_step },
+    )
+}
+
+/// Returns a copy of a zone for each of its restrictions, without the other.
+fn split(zone: &Holder) -> Vec<Holder> {
+    let mut restrictions = Vec::from_iter(zone.policy.is_restricted().then(|| entries_of(zone)));
+    if zone.policy.signed {
+        let mut policy = ZonePolicy::default();
+        policy.signed = true;
+        restrictions.push(Holder { policy, ..zone.clone() });
+    }
+    restrictions
+}
+
+fn entries_of(zone: &Holder) -> Holder {
+    let mut unsigned = zone.clone();
+    unsigned.policy.signed = false;
+    unsigned
+}
+
+fn applies(restriction: &Holder, zone: &Holder) -> bool {
+    if restriction.policy.signed {
+        zone.policy.cluster && zone.zone.label() == restriction.zone.label()
+    } else {
+        zone.shares_host(restriction)
+    }
 }
 
 fn undone(records: &Records) -> Vec<Holder> {
@@ -154,14 +201,20 @@ fn to_record(zone: &Holder) -> (String, Vec<u8>) {
     (format!("{FOLDER}{:016x}/{}", short_hash(&value), zone.id), value)
 }
 
-/// Returns whether each zone to which lost restrictions apply also gets them from a published one, without further public paths.
+/// Returns whether each zone to which a lost restriction applies also gets it from a published one.
 fn is_replaced(lost: &Holder, published: &[Holder]) -> bool {
+    let mut users = published.iter().filter(|zone| applies(lost, zone));
+    users.all(|user| published.iter().any(|zone| replaces(zone, lost, user)))
+}
+
+/// Returns whether a zone gives a lost restriction to the zone `user`, without further public paths.
+fn replaces(zone: &Holder, lost: &Holder, user: &Holder) -> bool {
+    if lost.policy.signed {
+        return zone.policy.signed && applies(lost, zone);
+    }
     let old = &lost.policy.access;
-    let has_all = |zone: &Holder| {
-        let new = &zone.policy.access;
-        old.iter().filter(|entry| entry.restricts()).all(|entry| new.contains(entry))
-            && new.iter().filter(|entry| entry.public).all(|entry| allows_public(old, &entry.path))
-    };
-    let mut users = published.iter().filter(|zone| zone.shares_host(lost));
-    users.all(|user| published.iter().any(|zone| user.shares_host(zone) && has_all(zone)))
+    let new = &zone.policy.access;
+    user.shares_host(zone)
+        && old.iter().filter(|entry| entry.restricts()).all(|entry| new.contains(entry))
+        && new.iter().filter(|entry| entry.public).all(|entry| allows_public(old, &entry.path))
 }

@@ -33,6 +33,7 @@ mod relaying;
 mod released;
 mod reloads;
 mod requests;
+mod restrictions;
 mod several_holders;
 mod small_bodies;
 mod storage;

@@ -36,6 +36,8 @@ pub(crate) struct ActiveZone {
     pub(crate) policy: ZonePolicy,
     /// Its options and its rules in words. They are slow to make, and each check of the node describes all zones.
     policy_texts: OnceLock<(String, Vec<String>)>,
+    /// The zone in this node's settings, if only the cluster's records make it need signed URLs.
+    pub(crate) unsigned: Option<Zone>,
     /// The aliases of the zone for the rest of its host, which apply to this one too.
     pub(crate) inherited: Vec<String>,
     pub(crate) role: Role,
@@ -132,6 +134,7 @@ impl ActiveZone {
             request_headers: policy.headers_for_origin(),
             secret_headers: Arc::new(SecretFile::new(read_request_headers)),
             login_file: Arc::new(SecretFile::new(LoginFile::read)),
+            unsigned: None,
             inherited: Vec::new(),
             added: SystemTime::UNIX_EPOCH,
             policy,
@@ -151,6 +154,11 @@ impl ActiveZone {
         let mut merged = policy.clone();
         merged.access = entries.to_vec();
         Self { policy, ..Self::new(config, Some(&merged)) }
+    }
+
+    /// Returns the zone as the settings have it.
+    pub(crate) fn configured(&self) -> &Zone {
+        self.unsigned.as_ref().unwrap_or(&self.config)
     }
 
     /// Continues the counters of the zone that this one replaces, and its state if the origins are the same. Otherwise, each

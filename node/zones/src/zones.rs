@@ -73,7 +73,7 @@ pub struct Zones {
     /// without `--cluster`, until its own settings have them.
     bound: Arc<SavedSet>,
     /// The key and the hash of each record that this repo has published. The records themselves can be newer than its backup.
-    published: Arc<SavedSet>,
+    pub(crate) published: Arc<SavedSet>,
     host_entries: Arc<RwLock<HostEntries>>,
     /// The names at which the entries of other members do not apply to a zone of this node alone.
     own_names: Arc<RwLock<Vec<String>>>,

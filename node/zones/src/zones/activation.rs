@@ -24,6 +24,14 @@ struct OwnClaim<'a> {
     source: ClaimSource,
 }
 
+/// This node's zones and their policies as they apply.
+struct OwnZones {
+    zones: Vec<Zone>,
+    policies: ZonePolicies,
+    /// The values for [`ActiveZone::unsigned`], by the labels.
+    unsigned: HashMap<String, Zone>,
+}
+
 /// The hosts of a set of zones, by the name and the path of each.
 struct Aliases<'a> {
     by_zone: HashMap<(&'a str, &'a str), Vec<&'a str>>,
@@ -39,9 +47,12 @@ impl Zones {
     pub(super) fn activate(&self, own: Option<&[Zone]>) {
         let mut table = self.table.write();
         let current = table.handlers.iter().map(|known| &known.zone).filter(|zone| !zone.is_remote());
-        let own = own.map_or_else(|| current.map(|zone| zone.config.clone()).collect(), <[Zone]>::to_vec);
-        let (own, mut policies) = self.with_policies(own);
-        let held = self.held.read().clone();
+        let own =
+            own.map_or_else(|| current.map(|zone| zone.configured().clone()).collect(), <[Zone]>::to_vec);
+        let of_others = self.host_entries.read().clone();
+        let OwnZones { zones: own, mut policies, mut unsigned } = self.own_zones(own, &of_others);
+        let of_all = with_own_entries(of_others.clone(), &own, &policies);
+        let held = with_signing(self.held.read().clone(), &of_all);
         let mut all = own.clone();
         for HeldZone { zone, policy, .. } in without_reserved(&held, &own, &policies) {
             all.extend(policies.set(&zone.label(), policy.clone()).is_ok().then(|| zone.clone()));
@@ -54,19 +65,14 @@ impl Zones {
         let held: HashMap<_, _> = held.iter().map(|held| (held.zone.label(), held)).collect();
         let own_aliases = Aliases::new(&own, &policies);
         let all_aliases = Aliases::new(&all, &policies);
-        let of_others = self.host_entries.read().clone();
-        let of_all = with_own_entries(of_others.clone(), &own, &policies);
         let mut handlers = Vec::with_capacity(all.len());
         for (index, zone) in all.iter().enumerate() {
             let label = zone.label();
             let policy = policies.get(&label);
-            let entries = self.entries_for(
-                zone,
-                policy,
-                if index < own.len() { &of_others } else { &of_all },
-                &all_aliases,
-            );
+            let sources = if index < own.len() { &of_others } else { &of_all };
+            let entries = self.entries_for(zone, policy, sources, &all_aliases);
             let mut active = ActiveZone::with_entries(zone.clone(), policy, &entries);
+            active.unsigned = unsigned.remove(&label);
             if index >= own.len() {
                 active.role = Role::Remote;
             }
@@ -111,11 +117,20 @@ impl Zones {
         self.changed.send_replace(());
     }
 
-    /// Returns this node's zones and their policies as they apply.
-    fn with_policies(&self, mut own: Vec<Zone>) -> (Vec<Zone>, ZonePolicies) {
-        let mut policies = pop_config::internal::with_shared_access(&own, &self.policies.read());
-        self.host_entries.read().lost_signing.apply(&mut own, &mut policies);
-        (own, policies)
+    fn own_zones(&self, mut zones: Vec<Zone>, of_others: &HostEntries) -> OwnZones {
+        let mut policies = pop_config::internal::with_shared_access(&zones, &self.policies.read());
+        let mut unsigned = HashMap::new();
+        for zone in &mut zones {
+            let label = zone.label();
+            let policy = policies.get(&label).filter(|policy| of_others.adds_signing(zone, policy));
+            let Some(mut policy) = policy.cloned() else { continue };
+            unsigned.insert(label.clone(), zone.clone());
+            of_others.apply_signing(zone, &mut policy);
+            if let Err(error) = policies.set(&label, policy) {
+                tracing::warn!(zone = label, %error, "cannot require signed URLs");
+            }
+        }
+        OwnZones { zones, policies, unsigned }
     }
 
     /// Returns the access entries of a zone, with those of all members for its host.
@@ -221,6 +236,17 @@ fn with_own_entries(mut entries: HostEntries, own: &[Zone], policies: &ZonePolic
         }
     }
     entries
+}
+
+/// Returns the zones of other members as each of their holders serves them.
+fn with_signing(mut zones: Vec<HeldZone>, sources: &HostEntries) -> Vec<HeldZone> {
+    for held in &mut zones {
+        sources.apply_signing(&mut held.zone, &mut held.policy);
+        for holder in &mut held.holders {
+            sources.apply_signing(&mut holder.zone, &mut holder.policy);
+        }
+    }
+    zones
 }
 
 /// Returns the zones of other members that this node neither holds itself, nor keeps from a name by its own settings.

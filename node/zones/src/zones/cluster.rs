@@ -20,7 +20,6 @@ use crate::key::short_hash;
 use crate::members::ClusterLinks;
 use crate::published::{self, FOLDER, Holder, Publication};
 use crate::request::MEMBER_HEADER;
-use crate::signed_records::{self, LostSigning};
 use crate::zone::Role;
 use crate::{holder_conflicts, purge, restrictions};
 
@@ -91,8 +90,6 @@ impl ClusterZones {
         let to_zone = |publication: &Publication| publication.clone().into_holder(&self.own);
         let own: Vec<_> = wanted.values().filter_map(to_zone).collect();
         restrictions::record(records, &own).await.map_err(failed)?;
-        let signed = self.signed_keys(&own);
-        signed_records::update(records, &self.zones.published, &signed).await.map_err(failed)?;
         let mut has_changed = false;
         let mut added = Vec::new();
         for (key, publication) in wanted {
@@ -142,17 +139,6 @@ impl ClusterZones {
         Ok(has_changed || !known.is_empty())
     }
 
-    /// Returns the keys of the records for the zones that this repo's own settings have made signed.
-    fn signed_keys(&self, own: &[Holder]) -> BTreeSet<String> {
-        let key_if_set = |holder: &Holder| {
-            let key = signed_records::key(&holder.zone, &self.own);
-            let is_set =
-                self.zones.policies.read().get(&holder.zone.label()).is_some_and(|policy| policy.signed);
-            (is_set || self.zones.published.contains(&key)).then_some(key)
-        };
-        own.iter().filter(|holder| holder.policy.signed).filter_map(key_if_set).collect()
-    }
-
     /// Returns the hash of the value that this repo has last published under a key.
     fn published(&self, key: &str) -> Option<u64> {
         self.zones.published.after(&format!("{key} "))?.parse().ok()
@@ -172,9 +158,12 @@ impl ClusterZones {
         let held =
             table.handlers.iter().map(|handler| &handler.zone).filter(|zone| zone.role == Role::Holder);
         held.map(|zone| {
-            let mut publication = Publication::new(&zone.config, &zone.policy);
-            // A release without access entries refuses this option, and would not see those of the other zones.
-            if let Some(options) = publication.options.as_object_mut().filter(|_| zone.access.restricts()) {
+            let mut policy = zone.policy.clone();
+            policy.signed &= zone.unsigned.is_none();
+            let mut publication = Publication::new(zone.configured(), &policy);
+            let is_restricted = zone.access.restricts() || zone.unsigned.is_some();
+            // A release without access entries refuses this option, and would not see the restrictions of the other zones.
+            if let Some(options) = publication.options.as_object_mut().filter(|_| is_restricted) {
                 options.entry("access").or_insert(serde_json::Value::Array(Vec::new()));
             }
             (published::key(&zone.config, &self.own), publication)
@@ -215,6 +204,20 @@ impl ClusterZones {
             || published::all(&self.zones.cache.records).iter().any(|zone| has(&zone.policy))
     }
 
+    /// Returns the aliases of the zones that this node has published, or the other members, each with the shortest label that has it.
+    pub fn published_aliases(&self, is_own: bool) -> BTreeMap<String, String> {
+        let mut holders = Vec::from_iter(self.holders_by_label().into_values().flatten());
+        holders.retain(|holder| (holder.id == self.own) == is_own);
+        holders.sort_by_key(|holder| holder.zone.path().len());
+        let mut aliases = BTreeMap::new();
+        for Holder { zone, policy, .. } in &holders {
+            for alias in &policy.aliases {
+                aliases.entry(alias.clone()).or_insert_with(|| zone.label());
+            }
+        }
+        aliases
+    }
+
     /// Returns the entries of the zones that other members hold, by their labels, even if this node does not serve them.
     /// The URL for forward auth is empty if none of them has a server.
     pub fn entries_of_others(&self) -> BTreeMap<String, Vec<pop_rpc::AccessEntry>> {
@@ -247,9 +250,6 @@ impl ClusterZones {
     pub fn holder_conflicts(&self) -> Vec<SubjectFinding> {
         let mut findings = holder_conflicts::find(&self.holders_by_label(), |id| self.name_of(id));
         let handlers = self.zones.table.read().handlers.clone();
-        let lost = self.zones.host_entries.read().lost_signing.clone();
-        let held = handlers.iter().filter(|handler| handler.zone.role == Role::Holder);
-        findings.extend(held.filter_map(|handler| lost.finding(&handler.zone.config)));
         let alone = handlers.iter().map(|handler| &handler.zone).filter(|zone| zone.role == Role::Alone);
         let bound: Vec<_> = alone
             .filter(|zone| self.zones.bound.contains(&zone.config.label()))
@@ -325,7 +325,6 @@ impl ClusterZones {
         let published = published::all(records);
         published.iter().filter(|zone| zone.id != self.own).for_each(|zone| entries.add(zone, is_member));
         restrictions::lost(records, &published).iter().for_each(|zone| entries.add(zone, false));
-        entries.lost_signing = LostSigning::read(records, &self.zones.published, &self.own);
         let has_other_entries =
             std::mem::replace(&mut *self.zones.host_entries.write(), entries.clone()) != entries;
         std::mem::replace(&mut *self.zones.held.write(), held.clone()) != held || has_other_entries

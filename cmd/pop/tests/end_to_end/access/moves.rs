@@ -130,3 +130,28 @@ fn a_zone_moves_only_with_its_auth_server_whose_cookie_comes_with_errors_too() {
     let report = doctor(&old);
     assert!(report.contains("with the URL of its auth server"), "{report}");
 }
+
+#[test]
+fn a_second_holder_needs_signed_urls_while_the_first_does() {
+    let (origin, _) = start_origin();
+    let add = format!("zone add a.example --origin {} --cluster", origin.url());
+    let mut first = Node::start(&GATEWAY).unwrap();
+    let second = join(&first, "second", &GATEWAY);
+    let server = join(&second, "server", &GATEWAY);
+    std::fs::write(first.file("key"), "k".repeat(32)).unwrap();
+    for node in [&first, &second, &server] {
+        pop(node, &format!("config set signing_key_file {}", first.file("key").display()));
+        pop(node, "reload");
+    }
+    pop(&first, &format!("{add} --signed"));
+    pop(&second, &format!("{add} --share"));
+    first.stop().unwrap();
+    let signed = pop(&second, "zone sign http://a.example/a");
+    for node in [&server, &second] {
+        wait_for_status(node, signed["url"].as_str().unwrap().trim_start_matches("http://"), &[], 200);
+        assert_eq!(status(node, "a.example/a", &[]), 403);
+    }
+    first.start_daemon().unwrap();
+    pop(&first, &add);
+    wait_for_status(&second, "a.example/a", &[], 200);
+}

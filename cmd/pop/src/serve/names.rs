@@ -62,21 +62,35 @@ pub(super) fn has_whole_host(zone: &ZoneEntry, host: &str) -> bool {
     zone.zone == host && zone.path == "/"
 }
 
-/// Fails if another member has published a zone with this name.
+/// Fails if another member has published a zone with this name, or if any zone has it as an alias.
 pub(super) async fn check_not_held(client: &Client, name: &str) -> Result<(), Error> {
     let zones = client.zone_list(NoParams {}).await?;
     let holder = match zones.iter().find(|zone| has_whole_host(zone, name)) {
         Some(zone) if zone.holders.is_empty() => return Ok(()),
         Some(zone) => zone.holders.join(" and "),
-        // A node without a gateway lists only its own zones.
-        None if access_list(client).await?.published.contains_key(name) => {
+        None => {
+            // A node without a gateway lists only its own zones.
+            let others = access_list(client).await?;
+            if !others.published.contains_key(name) {
+                return check_no_alias(name, &zones, &others);
+            }
             "another member, which `pop zone list` names on a server".to_owned()
         }
-        None => return Ok(()),
     };
     Err(taken(name, &holder).with_hint(format!(
         "choose another name, or first run `pop zone rm {name}` there; if that member no longer exists, use `pop cluster remove`"
     )))
+}
+
+fn check_no_alias(name: &str, zones: &[ZoneEntry], others: &AccessList) -> Result<(), Error> {
+    let listed = zones.iter().find(|zone| zone.path == "/" && zone.aliases.iter().any(|alias| alias == name));
+    let message = match (others.published_aliases.get(name).filter(|label| !label.contains('/')), listed) {
+        (Some(label), _) => format!("{name} is an alias of the zone {label} of another member"),
+        (None, Some(zone)) => format!("{name} is an alias of the zone {}", zone.label),
+        (None, None) => return Ok(()),
+    };
+    Err(Error::new(ErrorCode::Refused, message)
+        .with_hint("choose another name, or first repeat `pop zone add` for that zone without the alias"))
 }
 
 /// Returns whether the running zone of a name has access entries, or other options than the `plain` ones. The cluster can apply

@@ -155,3 +155,18 @@ fn a_second_holder_needs_signed_urls_while_the_first_does() {
     pop(&first, &add);
     wait_for_status(&second, "a.example/a", &[], 200);
 }
+
+#[test]
+fn no_member_can_serve_the_alias_of_a_zone() {
+    let (origin, _) = start_origin();
+    let holder = Node::start(&[]).unwrap();
+    let other = join(&holder, "other", &[]);
+    pop(
+        &holder,
+        &format!("zone add a.example --alias b.example --origin {} --cluster --app --login", origin.url()),
+    );
+    for node in [&holder, &other] {
+        let refusal = node.call(&["serve", "b.example", &origin.url(), "--no-check"]).unwrap_err();
+        assert!(refusal.assert_code(6).contains("b.example is an alias of the zone a.example"));
+    }
+}

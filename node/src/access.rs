@@ -39,7 +39,8 @@ impl Component for AccessComponent {
         tasks.spawn_endless("geo_file", Arc::clone(&node.geo).follow(node.config.geo_file.clone()));
         crate::protected_sites::load(node).await;
         tasks.spawn_endless("private sites", crate::protected_sites::follow(node.clone()));
-        tasks.spawn_endless("unused hosts", unused_hosts::follow(node.clone()));
+        tasks.spawn_endless("unused hosts", unused_hosts::answer(node.clone()));
+        tasks.spawn_endless("removed users", unused_hosts::complete(node.clone()));
         needed_files::serve(node);
         own_zones::serve(node);
         let answering = node.clone();

@@ -1,6 +1,9 @@
 //! The users of sites and zones. Each is a shared record with the hash of a token, so that every member checks a login alone.
 
 mod local;
+pub(crate) mod removals;
+#[cfg(test)]
+mod tests;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -22,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use self::local::{Expiries, LocalUsers};
+use self::removals::HostRemoval;
 
 /// The folder of the records. A key goes on with `HOST/NAME/HASH`.
 const FOLDER: &str = "user/";
@@ -79,7 +83,7 @@ impl Users {
         } else {
             let value = serde_json::to_vec(&UserRecord { expires_s, is_for_own_zone }).unwrap_or_default();
             self.records.put(&key, value).await.map_err(record_error)?;
-            if is_for_own_zone && !self.published(host).is_empty() {
+            if is_for_own_zone && !removals::published(&self.records, host).is_empty() {
                 self.share(&key).await?;
             }
         }
@@ -124,24 +128,40 @@ impl Users {
         Ok(had_local || !removed.is_empty())
     }
 
-    /// Removes the users of a host that are older than a record, except those of own zones. If the future is dropped, some may stay.
-    pub(crate) async fn remove_before(&self, host: &str, end: &Record) -> Result<()> {
-        let mut removed = self.records.list(&format!("{FOLDER}{host}/"));
-        removed.retain(|record| record.stamp < end.stamp && !self.is_unshared(record));
+    /// Deletes the users that a removal has suspended, and ends it. If the future is dropped, the next call continues.
+    pub(crate) async fn complete(&self, removal: &HostRemoval) -> Result<()> {
+        let mut removed = self.records.list(&format!("{FOLDER}{}/", removal.host));
+        removed.retain(|record| self.is_suspended(record, removal));
         for record in &removed {
             self.records.delete(&record.key).await.map_err(record_error)?;
         }
-        Ok(())
+        removal.end(&self.records).await.map_err(record_error)
     }
 
-    /// Returns the records of the site and the cluster zones of a host.
-    pub(crate) fn published(&self, host: &str) -> Vec<Arc<Record>> {
-        ["site", "zone"].iter().flat_map(|kind| self.records.list(&format!("{kind}/{host}/"))).collect()
+    /// Returns whether a removal covers a user. The own zones of other members keep theirs.
+    fn is_suspended(&self, user: &Record, removal: &HostRemoval) -> bool {
+        let is_own = |record: &Record| ClusterRecords(&self.records).has_written(&record.key);
+        let is_kept = |value: UserRecord| {
+            value.is_for_own_zone && (self.is_unshared(user) || is_own(user) != is_own(&removal.record))
+        };
+        user.key.split('/').nth(1) == Some(removal.host.as_str())
+            && user.stamp < removal.record.stamp
+            && !serde_json::from_slice(&user.value).is_ok_and(is_kept)
+    }
+
+    /// Returns the records of the users that count.
+    fn active_records(&self) -> Vec<Arc<Record>> {
+        // A completion deletes the users first, so they are read last.
+        let mut pending = removals::all(&self.records);
+        pending.retain(|removal| !removal.has_moved(&self.records));
+        let mut users = self.split_records().0;
+        users.retain(|user| !pending.iter().any(|removal| self.is_suspended(user, removal)));
+        users
     }
 
     /// Returns whether this node has published a host, and no other member has. The users of its own zone then go along.
-    pub(crate) fn is_sole_publisher(&self, host: &str) -> bool {
-        let records = self.published(host);
+    fn is_sole_publisher(&self, host: &str) -> bool {
+        let records = removals::published(&self.records, host);
         !records.is_empty()
             && records.iter().all(|record| ClusterRecords(&self.records).has_written(&record.key))
     }
@@ -241,7 +261,7 @@ impl Users {
             let local =
                 self.local.all().into_iter().filter_map(|(key, expires_s)| parse_key(&key, expires_s, true));
             for (hash, mut user) in
-                self.split_records().0.iter().filter_map(|record| self.parse(record)).chain(local)
+                self.active_records().iter().filter_map(|record| self.parse(record)).chain(local)
             {
                 if unix_seconds() < user.expires_s {
                     user.revoked = old.remove(&hash).map(|known| known.revoked.clone()).unwrap_or_default();

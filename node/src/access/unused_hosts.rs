@@ -1,111 +1,75 @@
-//! The hosts whose last site or zone this node has removed while it reached no member. They may have moved to a member, so their
-//! users stay until this node has learned that.
+//! This node's part in the [removal](crate::users::removals) of the users of a host whose last site or zone is gone.
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use pop_api_error::Result;
-use pop_records::Record;
-use pop_records::internal::ClusterRecords;
+use pop_records::internal::{ClusterRecords, MemberRole};
 use pop_trade::internal::record_error;
 
-use super::own_zones;
 use crate::node::NodeState;
+use crate::users::removals::{self, HostRemoval};
 
-/// The pause between two checks while a host waits. A new connection need not change a record.
-const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// The name of the call that asks whether a member's records have a site or a zone for a host. An empty answer means no.
-const SERVICE: &str = "has-host";
-/// The time for its answer.
-const TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest pause between two attempts. A new connection or a repaired disk need not change a record.
+const RETRY: Duration = Duration::from_secs(60);
 
-/// Removes the users of a host that seems unused, now or after the next contact with a member. Returns whether it has removed any.
-/// If the future is dropped, that may still happen.
+/// Ends the logins of a host that seems unused. Returns whether it had any. If the future is dropped, that may still happen.
 pub(crate) async fn remove_users(node: &NodeState, host: &str) -> Result<bool> {
-    if !has_members(node) || (reaches_member(node) && node.records.is_caught_up()) {
+    if ClusterRecords(&node.records).is_alone() {
         return node.users.remove(host, None).await;
     }
     let had_local = node.users.remove_local(host).await?;
-    let has_users = node.users.list().iter().any(|user| user.host == host);
-    if has_users && ClusterRecords(&node.records).check_rights().is_ok() {
-        node.records.put(&format!("{}{host}", folder(node)), Vec::new()).await.map_err(record_error)?;
+    let has_shared = node.users.list().iter().any(|user| user.host == host) && may_write(node);
+    if has_shared {
+        let own = node.roster.own_id().to_string();
+        removals::begin(&node.records, host, &own).await.map_err(record_error)?;
     }
-    Ok(had_local)
+    Ok(had_local || has_shared)
 }
 
-/// Completes the postponed removals. Never returns. Cancel safe.
-pub(super) async fn follow(node: NodeState) {
-    let own = node.clone();
-    node.roster.serve_calls(SERVICE, move |_, host| {
-        let host = String::from_utf8_lossy(&host);
-        let has_host = !own.records.list(&format!("zone/{host}/")).is_empty()
-            || pop_sites::internal::is_site(&own.sites, &host);
-        std::future::ready(if has_host { Bytes::from_static(b"yes") } else { Bytes::new() })
-    });
+/// Answers the removals of the other members. Never returns. Cancel safe.
+pub(super) async fn answer(node: NodeState) {
+    let own = node.roster.own_id().to_string();
     let mut changes = node.records.subscribe_lasting();
     loop {
-        let mut waiting = node.records.list(&folder(&node));
-        waiting.retain(|_| ClusterRecords(&node.records).check_rights().is_ok());
-        for marker in &waiting {
-            if let Err(error) = complete(&node, marker).await {
+        for removal in pending(&node) {
+            let has_alias = || node.cluster_zones.published_aliases(true).contains_key(&removal.host);
+            if let Err(error) = removal.answer(&node.records, &own, has_alias).await {
+                tracing::debug!(%error, "cannot answer the removal of a host");
+            }
+        }
+        let _ = tokio::time::timeout(RETRY, changes.changed()).await;
+    }
+}
+
+/// Completes the removals of this node. Never returns. Cancel safe.
+pub(super) async fn complete(node: NodeState) {
+    let mut changes = node.records.subscribe_lasting();
+    node.records.caught_up().await;
+    loop {
+        for removal in pending(&node) {
+            // The roster can lack an absent member of a seed.
+            if is_agreed(&node, &removal)
+                && node.records.replicated().await.missing.is_empty()
+                && is_agreed(&node, &removal)
+                && let Err(error) = node.users.complete(&removal).await
+            {
                 tracing::debug!(%error, "cannot remove the users of an unused host");
             }
         }
-        let pause = if waiting.is_empty() { Duration::MAX } else { CHECK_INTERVAL };
-        let _ = tokio::time::timeout(pause, changes.changed()).await;
+        let _ = tokio::time::timeout(RETRY, changes.changed()).await;
     }
 }
 
-async fn complete(node: &NodeState, marker: &Record) -> Result<()> {
-    let host = marker.key.rsplit('/').next().unwrap_or_default();
-    let begins_again = own_zones::of_this_node(node).iter().any(|zone| zone.host == host)
-        || (node.users.is_sole_publisher(host)
-            && node.users.published(host).iter().any(|record| record.stamp > marker.stamp));
-    if !begins_again && !has_merged(node).await {
-        return Ok(());
-    }
-    let is_used = node.cluster_zones.is_held_by_others(host)
-        || node.cluster_zones.is_alias(host)
-        || (!begins_again && pop_sites::internal::is_site(&node.sites, host));
-    if !is_used {
-        if !begins_again && has_members(node) && !is_unknown_to_members(node, host).await {
-            return Ok(());
-        }
-        node.users.remove_before(host, marker).await?;
-    }
-    node.records.delete(&marker.key).await.map_err(record_error)
+fn is_agreed(node: &NodeState, removal: &HostRemoval) -> bool {
+    let publishers = node.roster.members().into_iter().filter(|member| member.role != MemberRole::Serve);
+    let ids: Vec<_> = publishers.map(|member| member.peer.to_string()).collect();
+    removal.is_agreed(&node.records, &node.roster.own_id().to_string(), &ids)
 }
 
-/// Returns whether this node has the records of the connected members, and there is one unless it is alone.
-async fn has_merged(node: &NodeState) -> bool {
-    if !reaches_member(node) {
-        return !has_members(node);
-    }
-    let confirmed = node.records.replicated().await.confirmed;
-    for name in &confirmed {
-        if !node.records.received_from(name).await {
-            return false;
-        }
-    }
-    !confirmed.is_empty()
+fn pending(node: &NodeState) -> Vec<HostRemoval> {
+    if may_write(node) { removals::all(&node.records) } else { Vec::new() }
 }
 
-/// Returns whether members answer, and none has a host. After a lost connection, their latest records may still be under way.
-async fn is_unknown_to_members(node: &NodeState, host: &str) -> bool {
-    let answers = node.roster.links().call_all(SERVICE, Bytes::from(host.to_owned()), TIMEOUT).await;
-    let answers: Vec<_> = answers.into_iter().filter_map(|(_, answer)| answer.ok()).collect();
-    !answers.is_empty() && answers.iter().all(Bytes::is_empty)
-}
-
-fn has_members(node: &NodeState) -> bool {
-    node.roster.members().iter().any(|member| !member.is_own)
-}
-
-fn reaches_member(node: &NodeState) -> bool {
-    node.roster.members().iter().any(|member| !member.is_own && member.is_reachable)
-}
-
-/// Returns the folder of this node's empty records. A key goes on with the host.
-fn folder(node: &NodeState) -> String {
-    format!("unused-host/{}/", node.roster.own_id())
+fn may_write(node: &NodeState) -> bool {
+    ClusterRecords(&node.records).check_rights().is_ok()
 }

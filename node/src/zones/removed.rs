@@ -5,6 +5,7 @@ use std::{fs, io};
 
 use pop_config::repo::{Repo, RepoError};
 
+use crate::access::unused_hosts::remove_users;
 use crate::node::NodeState;
 use crate::tasks::Tasks;
 
@@ -45,15 +46,6 @@ pub(super) fn start(node: &NodeState, tasks: &mut Tasks) -> Result<(), RepoError
     };
     tasks.spawn_endless("removed zones", purge);
     Ok(())
-}
-
-/// Removes the users of a host, at once if it has a new zone.
-async fn remove_users(node: &NodeState, host: &str) -> pop_api_error::Result<bool> {
-    if node.config.zones.iter().any(|zone| zone.name() == host) {
-        node.users.remove(host, None).await
-    } else {
-        crate::access::unused_hosts::remove_users(node, host).await
-    }
 }
 
 /// Returns the names of the files in a folder, which need not exist.

@@ -170,3 +170,31 @@ fn no_member_can_serve_the_alias_of_a_zone() {
         assert!(refusal.assert_code(6).contains("b.example is an alias of the zone a.example"));
     }
 }
+
+#[test]
+fn a_node_that_reaches_only_some_members_deletes_no_user_of_a_zone_that_has_moved() {
+    let (origin, _) = start_origin();
+    let add = |host: &str| format!("zone add {host} --origin {} --cluster --login", origin.url());
+    let mut old = Node::start(&GATEWAY).unwrap();
+    let mut new = join(&old, "new", &GATEWAY);
+    let users = ["a.example", "again.example"].map(|host| {
+        pop(&old, &add(host));
+        (host, add_user(&old, host, "ann"))
+    });
+    old.stop().unwrap();
+    pop(&new, &add("a.example"));
+    pop(&new, &add("again.example"));
+    new.stop().unwrap();
+    old.start_daemon().unwrap();
+    let server = join(&old, "server", &GATEWAY);
+    pop(&old, "zone rm a.example");
+    pop(&old, "zone rm again.example");
+    pop(&old, &add("again.example"));
+    wait_for_status(&server, "again.example/a", &[&users[1].1], 401);
+    new.start_daemon().unwrap();
+    for node in [&old, &new] {
+        for (host, user) in &users {
+            wait_for_status(node, &format!("{host}/a"), &[user], 200);
+        }
+    }
+}

@@ -1,7 +1,7 @@
 //! The findings about settings, sites and zones that have no effect.
 
 use pop_config::Config;
-use pop_config::internal::check_secret_file;
+use pop_config::internal::{check_secret_file, matches_wildcard};
 use pop_rpc::internal::SubjectFinding;
 use pop_rpc::{CheckStatus, Finding};
 use pop_serving::internal::SigningKeys;
@@ -128,6 +128,22 @@ pub(crate) fn check_hosts(node: &NodeState) -> Vec<SubjectFinding> {
         .into_iter()
         .chain(node.cluster_zones.holder_conflicts());
     hidden.chain(crate::cluster::own_names::findings(node, &config)).chain(unserved).chain(rules).collect()
+}
+
+/// Returns a warning if `default_host` names no site and no zone.
+pub(crate) fn check_default_host(node: &NodeState) -> Option<Finding> {
+    let name = node.settings.borrow().default_host.as_deref()?.to_ascii_lowercase();
+    let is_site = node.sites.host_names().borrow().contains(name.as_str());
+    let mut hosts = node.cluster_zones.hosts(true).into_iter().chain(node.cluster_zones.hosts(false));
+    let is_known = is_site || hosts.any(|host| host == name || matches_wildcard(&host, &name));
+    (!is_known).then(|| Finding {
+        check: "settings".to_owned(),
+        status: CheckStatus::Warning,
+        message: format!("default_host has no effect, because {name} is no site or zone"),
+        next_step: Some(
+            "set it to a name from `pop websites`, or run `pop config unset default_host`".to_owned(),
+        ),
+    })
 }
 
 /// Logs the sites and zones that the gateway does not serve.

@@ -216,6 +216,13 @@ impl Users {
         users
     }
 
+    /// Returns whether a host has users, of whom none can log in any more.
+    pub(crate) fn have_all_expired(&self, host: &str) -> bool {
+        let table = self.current();
+        let expiries = table.by_hash.values().filter(|user| user.host == host).map(|user| user.expires_s);
+        expiries.max().is_some_and(|last| last <= unix_seconds())
+    }
+
     /// Returns the names of the users of a host that neither this node nor its seed has added, in order.
     pub(crate) fn of_other_members(&self, host: &str) -> Vec<String> {
         let table = self.current();

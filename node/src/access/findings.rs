@@ -123,6 +123,10 @@ impl AccessFindings {
                 "add them here with --replace, or add the zone with --cluster",
             );
         }
+        if guard.realm.scheme == LoginScheme::Page && guard.has_login() && node.users.have_all_expired(host) {
+            let next_step = "`pop access user add` makes a new link";
+            self.add(CheckStatus::Warning, host, format!("all users of {host} have expired"), next_step);
+        }
         // No person sees the refusal that a machine gets.
         if guard.realm.scheme != LoginScheme::Page && guard.has_login() {
             let soon = pop_task::unix_seconds().saturating_add(EXPIRY_WARNING.as_secs());
@@ -151,11 +155,12 @@ impl AccessFindings {
             with_countries
                 .extend((!guard.realm.is_own && has_countries(guard)).then(|| guard.realm.host.clone()));
         }
+        let has_own = node.settings.borrow().zone_policy.iter().any(|(_, policy)| policy.signed);
         let mut signed = Vec::from_iter(node.sites.find_signed());
         for GuardedZone { is_signed, is_remote, guard, .. } in zones {
             signed.extend((*is_signed && !guard.realm.is_own).then(|| guard.realm.host.clone()));
-            // The check of the settings covers the sites and this node's own zones.
-            if *is_signed && *is_remote && NeededFile::SigningKeys.is_missing(node).await {
+            // The check of the settings covers the sites, and the zones that these make signed.
+            if *is_signed && (*is_remote || !has_own) && NeededFile::SigningKeys.is_missing(node).await {
                 self.add_missing_file("this node", &guard.realm.host, NeededFile::SigningKeys);
             }
         }

@@ -118,7 +118,9 @@ pub(super) fn responses_finding(name: &str, share: FailedShare) -> Finding {
     };
     let next_step = match kind {
         FailureKind::ServerError | FailureKind::Aborted | FailureKind::Abandoned => {
-            format!("read the log of the origin, and `pop logs`; `pop websites {name}` shows the paths")
+            format!(
+                "read the log of the origin or of its auth server, and `pop logs`; `pop websites {name}` shows the paths"
+            )
         }
         FailureKind::OriginLimit => "exempt this node from the rate limit of the origin".to_owned(),
         FailureKind::GatewayLimit => {

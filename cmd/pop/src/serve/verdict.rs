@@ -198,6 +198,11 @@ fn judge_response(content: &Content, status: u16, is_from_content: bool) -> Opti
                 "start it, or correct its address and scheme; `pop doctor` has the cause"
             },
         ),
+        (Content::Application { origin }, 508) => problem(
+            Cause::ErrorStatus,
+            format!("requests to {origin} run in a loop (status 508)"),
+            "name the port of the application itself, not one that leads back to this node",
+        ),
         (Content::Application { origin }, 400 | 421 | 500..) if is_from_content => problem(
             Cause::ErrorStatus,
             format!("the application at {origin} answers with status {status}"),

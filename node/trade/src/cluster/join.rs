@@ -343,7 +343,12 @@ impl Roster {
         if members.len() >= MAX_MEMBERS {
             return Err(refusal(format!("the cluster has {MAX_MEMBERS} members"), "first remove one"));
         }
-        self.cluster().check_rights().map_err(record_error)?;
+        self.cluster().check_rights().map_err(|_| {
+            refusal(
+                "the member that made the ticket only serves now",
+                "get a ticket from a member with all rights",
+            )
+        })?;
         check_sites(sites, &site_names(self.records()), role)
             .map_err(|error| if has_members { lost_cluster_error() } else { error })?;
         if role == MemberRole::Serve {

@@ -320,3 +320,18 @@ fn the_update_of_a_service_worker_without_a_login_gets_one_that_answers_nothing(
     assert!(!visit(&node, "a.example/sw.js?v=2", &[update, &guest]).text().contains("skipWaiting"));
     assert_eq!([status(&node, "a.example/sw.js", &[]), status(&node, "a.example/", &[update])], [401; 2]);
 }
+
+#[test]
+fn doctor_names_a_host_whose_users_have_expired_and_a_mistyped_default_host() {
+    let (origin, _) = start_origin();
+    let node = Node::start(&["--gateway-listen", "127.0.0.1:0", "--default-host", "a.example"]).unwrap();
+    let is_told = |text: &str| crate::alerts::doctor(&node).contains(text);
+    assert!(is_told("default_host has no effect"));
+    pop(&node, &format!("zone add a.example --origin {} --login", origin.url()));
+    assert!(!is_told("default_host has no effect"));
+    pop(&node, "access user add a.example guest --expires 1s");
+    let has_expired = || Ok(is_told("all users of a.example have expired").then_some(()));
+    pop_testkit::wait_for("the warning", crate::daemon::TIMEOUT, has_expired).unwrap();
+    add_user(&node, "a.example", "ann");
+    assert!(!is_told("have expired"));
+}

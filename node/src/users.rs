@@ -138,25 +138,30 @@ impl Users {
         removal.end(&self.records).await.map_err(record_error)
     }
 
-    /// Returns whether a removal covers a user. The own zones of other members keep theirs.
+    /// Returns whether a removal ends the login of a user. The own zones of other members keep theirs.
     fn is_suspended(&self, user: &Record, removal: &HostRemoval) -> bool {
         let is_own = |record: &Record| ClusterRecords(&self.records).has_written(&record.key);
         let is_kept = |value: UserRecord| {
             value.is_for_own_zone && (self.is_unshared(user) || is_own(user) != is_own(&removal.record))
         };
-        user.key.split('/').nth(1) == Some(removal.host.as_str())
-            && user.stamp < removal.record.stamp
-            && !serde_json::from_slice(&user.value).is_ok_and(is_kept)
+        removal.covers(user) && !serde_json::from_slice(&user.value).is_ok_and(is_kept)
     }
 
-    /// Returns the records of the users that count.
-    fn active_records(&self) -> Vec<Arc<Record>> {
+    /// Returns the users in the records that are not suspended, each with its hash.
+    fn active_users(&self) -> Vec<([u8; 32], AccessUser)> {
         // A completion deletes the users first, so they are read last.
         let mut pending = removals::all(&self.records);
         pending.retain(|removal| !removal.has_moved(&self.records));
         let mut users = self.split_records().0;
         users.retain(|user| !pending.iter().any(|removal| self.is_suspended(user, removal)));
-        users
+        let parse = |record: &Arc<Record>| {
+            let (hash, mut user) = self.parse(record)?;
+            // The completion also deletes the record that shares the user of an own zone.
+            user.is_local |=
+                pending.iter().any(|removal| removal.covers(record)) && !self.is_unshared(record);
+            Some((hash, user))
+        };
+        users.iter().filter_map(parse).collect()
     }
 
     /// Returns whether this node has published a host, and no other member has. The users of its own zone then go along.
@@ -267,9 +272,7 @@ impl Users {
             let mut old = std::mem::take(&mut table.by_hash);
             let local =
                 self.local.all().into_iter().filter_map(|(key, expires_s)| parse_key(&key, expires_s, true));
-            for (hash, mut user) in
-                self.active_records().iter().filter_map(|record| self.parse(record)).chain(local)
-            {
+            for (hash, mut user) in self.active_users().into_iter().chain(local) {
                 if unix_seconds() < user.expires_s {
                     user.revoked = old.remove(&hash).map(|known| known.revoked.clone()).unwrap_or_default();
                 }

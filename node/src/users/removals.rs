@@ -30,6 +30,11 @@ impl HostRemoval {
         Some(Self { host, folder: format!("{folder}/"), writer: writer.to_owned(), record })
     }
 
+    /// Returns whether the record of a user is for its host, and older.
+    pub(super) fn covers(&self, user: &Record) -> bool {
+        user.key.split('/').nth(1) == Some(self.host.as_str()) && user.stamp < self.record.stamp
+    }
+
     /// Returns whether the host had a site or a zone that the writer did not know.
     pub(super) fn has_moved(&self, records: &Records) -> bool {
         let all = published(records, &self.host);

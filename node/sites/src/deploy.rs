@@ -180,7 +180,7 @@ impl Sites {
         let change = self.switch(packed.lock, switch, &progress).await?;
         if !is_working_folder
             && host == site
-            && let Err(error) = self.admit_files(&site, &removed, bundle).await
+            && let Err(error) = self.admit_files(&removed, bundle).await
         {
             tracing::warn!(site, %error, "cannot record that a removed file is published again");
         }

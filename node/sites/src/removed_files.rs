@@ -105,7 +105,7 @@ impl Sites {
     }
 
     /// Deletes the records of those `known` files that a command has published in `bundle`. If the future is dropped, some may stay.
-    pub(crate) async fn admit_files(&self, site: &str, known: &RemovedFiles, bundle: Bundle) -> Result<()> {
+    pub(crate) async fn admit_files(&self, known: &RemovedFiles, bundle: Bundle) -> Result<()> {
         if known.0.is_empty() {
             return Ok(());
         }

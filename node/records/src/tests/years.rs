@@ -314,7 +314,15 @@ fn live(seed: u64, is_old: bool) -> Option<String> {
 }
 
 fn assert_no_fault(seeds: u64) {
-    let faults: Vec<_> = (0..seeds).filter_map(|seed| Some((seed, live(seed, false)?))).collect();
+    let cores = std::thread::available_parallelism().unwrap().get();
+    let search = |core| {
+        let own = (0..seeds).skip(core).step_by(cores);
+        Vec::from_iter(own.filter_map(|seed| Some((seed, live(seed, false)?))))
+    };
+    let faults: Vec<_> = std::thread::scope(|scope| {
+        let threads: Vec<_> = (0..cores).map(|core| scope.spawn(move || search(core))).collect();
+        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+    });
     assert!(faults.is_empty(), "{} seeds fail: {:#?}", faults.len(), &faults[..faults.len().min(12)]);
 }
 

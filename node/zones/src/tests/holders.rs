@@ -116,9 +116,13 @@ impl Pair {
 
     /// Publishes `a.example` with a policy at the holder, and copies its record to the remote member.
     pub(super) async fn new(policy: &str) -> Self {
+        Self::with_remote_limits(policy, limits()).await
+    }
+
+    async fn with_remote_limits(policy: &str, limits: Limits) -> Self {
         let origin = Origin::new().await;
         let (holder, links) = start_holder(&origin, policy).await;
-        let remote = Node::new(&origin);
+        let remote = Node::with(&origin, limits, Options::default());
         let following = ClusterZones::new(&remote.zones, "remote".to_owned(), true, links);
         remote.zones.set_zones(&[]);
         for record in holder.zones.cache.records.list(FOLDER) {
@@ -239,11 +243,12 @@ async fn a_post_that_a_holder_may_have_got_is_not_repeated() {
 
 #[tokio::test]
 async fn interim_responses_restart_the_timeout_through_a_holder() {
-    let pair = Pair::new("{'cluster': true, 'timeout': '20s'}").await;
+    let limits = Limits { member: Duration::from_secs(10), ..limits() };
+    let pair = Pair::with_remote_limits("{'cluster': true, 'timeout': '20s'}", limits).await;
     let job = pair.remote.send("POST /job", "", "");
     let mut exchange = pair.origin.next().await;
     exchange.stream.get_ref().set_nodelay(true).unwrap();
-    for _ in 0..50 + DEADLINE.as_secs() {
+    for _ in 0..40 {
         exchange.send(b"HTTP/1.1 102 Processing\r\n\r\n").await;
         tokio::time::pause();
         tokio::time::advance(Duration::from_secs(1)).await;

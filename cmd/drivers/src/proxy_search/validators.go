@@ -5,7 +5,6 @@ package main
 import (
 	"bufio"
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -20,10 +19,10 @@ const (
 	// stalledSize is the size of a file whose first response stalls after stalledPart bytes.
 	stalledSize = 60_000
 	stalledPart = 1000
-	// retryTime is how long a visitor waits for a stalled body. pop takes 3 s of silence for a stall.
-	retryTime = 3500 * time.Millisecond
-	// stallAttempts ends the visits before the timeout of a zone would end the stall.
-	stallAttempts = 6
+	// visitInterval is the time between the visitors of a stalled body. pop takes 3 s of silence for a stall.
+	visitInterval = 3500 * time.Millisecond
+	// stallVisitors ends the visits before the timeout of a zone would end the stall.
+	stallVisitors = 6
 )
 
 // A validator is a header that identifies a version of a file, with its values for two versions.
@@ -59,14 +58,14 @@ func (v validator) checkOtherFile(s *stage) error {
 	})
 	for _, version := range []string{v.first, v.first, v.second, v.second} {
 		current.Store(version)
-		if err := s.expectBody(s, []byte(version)); err != nil {
+		if err := s.expectBody([]byte(version)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// checkStall lets the first response stall for ever. A later visitor must get the file, at least by reloading.
+// checkStall lets the first response stall for ever. A later visitor must get the file.
 func (v validator) checkStall(s *stage) error {
 	file := pattern[:stalledSize]
 	lines := fmt.Sprintf("Cache-Control: public, max-age=600\r\n%s: %s\r\n", v.header, v.first)
@@ -89,19 +88,28 @@ func (v validator) checkStall(s *stage) error {
 	if !s.await(stalled) {
 		return errors.New("the request does not reach the origin")
 	}
-	for attempt := 1; ; attempt++ {
-		ctx, leave := context.WithTimeout(s, retryTime)
-		err := s.expectBody(ctx, file)
-		leave()
-		if !errors.Is(err, context.DeadlineExceeded) || attempt == stallAttempts {
+	// No visitor leaves, so that a slow response counts too.
+	results := make(chan error, stallVisitors)
+	for range stallVisitors {
+		go func() { results <- s.expectBody(file) }()
+		select {
+		case err := <-results:
 			return err
+		case <-time.After(visitInterval):
 		}
 	}
+	var err error
+	for range stallVisitors {
+		if err = <-results; err == nil {
+			break
+		}
+	}
+	return err
 }
 
 // expectBody reads the scenario's URL, and compares the response.
-func (s *stage) expectBody(ctx context.Context, expected []byte) error {
-	response, err := s.send(ctx, "GET", nil)
+func (s *stage) expectBody(expected []byte) error {
+	response, err := s.send(s, "GET", nil)
 	if err != nil {
 		return err
 	}

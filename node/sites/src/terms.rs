@@ -100,7 +100,9 @@ impl Sites {
         let names = [host, site].into_iter().chain(previews.iter().map(String::as_str));
         let mut known: Vec<_> = names.filter_map(|name| self.load(name).terms()?.password).collect();
         let is_slow = self.outdated_members().is_empty();
-        let may_change = host == site && previews.is_empty();
+        // An earlier release cannot check the slow hash, and the site matters more than its previews.
+        let needs_fast = !is_slow && !has_restriction(&self.0.parts.records, site);
+        let may_change = host == site && (previews.is_empty() || needs_fast);
         let mut distinct = HashSet::new();
         known.retain(|hash| distinct.insert(*hash) && (hash.is_slow() == is_slow || !may_change));
         let create = if is_slow { PasswordHash::new_slow } else { PasswordHash::new };

@@ -245,7 +245,9 @@ impl FileRemoval<'_> {
         };
         // The fallback ends first, because its files are about to be deleted.
         let mut affected = plan.rewrite.iter().chain(&plan.remove);
-        if affected.any(|bundle| current.fallback == Some(bundle.root))
+        let ends_fallback = affected.any(|bundle| current.fallback == Some(bundle.root));
+        // Only the number of a new version shows whether an earlier release knows of the removal.
+        if (ends_fallback || !self.sites.outdated_members().is_empty())
             && plan.rewrite.iter().all(|bundle| bundle.root != current.bundle.root)
         {
             lock = self.make_current(lock, current, current.bundle, &seen).await?;

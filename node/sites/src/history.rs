@@ -2,6 +2,7 @@
 
 mod holds;
 mod inheritance;
+mod older_writers;
 mod restrictions;
 mod values;
 
@@ -77,6 +78,8 @@ impl History {
         let mut own = decode(site, &versions, &records.list(&removals(site)));
         let of_site = |name: &str| decode(name, &records.list(&folder(name)), &records.list(&removals(name)));
         let mut parent = site_of(site).map(of_site).unwrap_or_default();
+        parent.infer_provenance(&HostRecords::default());
+        own.infer_provenance(&parent);
         let mut valid = ValidTerms::default();
         // A preview inherits from its site only in its first version, and a site with such a name never does.
         if own.versions.first().is_some_and(|first| first.value.number == 1 && first.value.expires.is_some())
@@ -92,7 +95,9 @@ impl History {
 
     /// Reads a history from the records of its versions and of their removals.
     pub(crate) fn from_records(site: &str, versions: &[Arc<Record>], removals: &[Arc<Record>]) -> Self {
-        let history = Self::resolve(&decode(site, versions, removals), &HostRecords::default());
+        let mut own = decode(site, versions, removals);
+        own.infer_provenance(&HostRecords::default());
+        let history = Self::resolve(&own, &HostRecords::default());
         Self { stamp: versions.last().map(|record| record.stamp), ..history }
     }
 

@@ -280,6 +280,7 @@ impl Sites {
             let lifetime = self.expire(&site).await;
             let is_last = self.wanted(&site, &self.load(&site)).is_empty();
             let mut outcome = self.record_corrections(&site).await.and(self.release(&site).await);
+            outcome = outcome.and(Box::pin(self.repeat_for_older_members(&site)).await);
             let (permit, history) = (self.0.updates.acquire().await, self.load(&site));
             outcome = outcome.and(self.share_hold(&site, &history).await);
             // During a hold, files that this node has deleted must not become readable by their CIDs again.

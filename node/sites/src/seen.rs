@@ -29,6 +29,12 @@ pub(crate) struct Provenance {
     /// The stamp of the version for which a command has named the files, if a version only carries them on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) carries: Option<String>,
+    /// Whether a version only repeats the current one for earlier releases, without a command.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) repeats: bool,
+    /// Whether the reader has derived these fields from the number of a version.
+    #[serde(skip)]
+    pub(crate) is_inferred: bool,
 }
 
 /// The value of a record with its provenance.

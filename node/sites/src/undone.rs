@@ -1,4 +1,4 @@
-//! What a member does about versions that are undone, because their writer has lost its rights.
+//! What a member does about versions that are undone, because their writer has lost its rights or missed a restriction.
 //!
 //! The commands of other members hold, also a rollback or a promotion to undone files. Only the version that
 //! `site rm` has made from an undone deploy is undone with it, if the site has an earlier one.
@@ -9,10 +9,12 @@ use pop_api_error::{ApiError, Result};
 use pop_records::Record;
 use pop_records::internal::ClusterRecords;
 use pop_rpc::ErrorCode;
+use pop_task::unix_seconds;
 
 use crate::history::{
-    History, Inheritance, Removal, Version, encode_correction, folder, hold_key, shared_hold,
+    History, Inheritance, Removal, Version, encode_correction, folder, hold_key, removals, shared_hold,
 };
+use crate::seen::Written;
 use crate::sites::{Sites, record_error};
 
 impl Sites {
@@ -84,6 +86,31 @@ impl Sites {
         let mut records = cluster.0.list(&folder(site));
         records.retain(|record| record.stamp.to_string() == written.provenance.stamp);
         cluster.adopt(records).await.map_err(record_error)
+    }
+
+    /// Makes earlier releases follow if one of them has missed a restriction: repeats the current version, and removes the lost
+    /// ones. A correction does not suffice, because they serve a version until a later stamp arrives. If the future is dropped,
+    /// the next call continues.
+    pub(crate) async fn repeat_for_older_members(&self, site: &str) -> Result<()> {
+        if !self.load(site).has_older_writer() || self.check_rights().is_err() {
+            return Ok(());
+        }
+        let mut lock = self.0.locks.lock(site).await;
+        let mut seen = self.seen(site);
+        let history = self.load(site);
+        if let Some(current) = history.version_to_repeat() {
+            let number = history.next_number();
+            let next = Version { number, time: unix_seconds(), fallback: None, extends: None, ..current };
+            lock = self.append(lock, next, &seen, Inheritance::Repeats(current.number)).await?;
+        }
+        let mut recorded = Vec::new();
+        for record in self.0.parts.records.list(&removals(site)) {
+            recorded.extend(Written::<Removal>::decode(record.stamp.to_string(), &record.value).ok());
+        }
+        for root in history.roots_to_remove(&recorded) {
+            self.record_removal(lock.name(), &Removal::Root(root), &mut seen).await?;
+        }
+        Ok(())
     }
 
     /// Writes the current files and terms into the versions of this node that have inherited undone ones. An earlier release would

@@ -19,6 +19,8 @@ pub(crate) enum Inheritance {
     Terms,
     /// That, and the files of the version with this number.
     FilesOf(u64),
+    /// The same without a command, so that the version ends no conflict.
+    Repeats(u64),
 }
 
 /// The stamps and the bundles of the versions whose terms hold.
@@ -46,7 +48,9 @@ pub(crate) fn encode_version(
         .or(site.stamp)
         .filter(|_| inheritance != Inheritance::Nothing && terms.is_some_and(is_same));
     let source = match inheritance {
-        Inheritance::FilesOf(number) => history.as_written(number).map(|source| &source.provenance),
+        Inheritance::FilesOf(number) | Inheritance::Repeats(number) => {
+            history.as_written(number).map(|source| &source.provenance)
+        }
         Inheritance::Nothing | Inheritance::Terms => None,
     };
     let provenance = Provenance {
@@ -55,6 +59,8 @@ pub(crate) fn encode_version(
         protects: version.bundle.protects(terms),
         inherits: base.map(|stamp| stamp.to_string()),
         carries: source.map(|source| source.carries.as_ref().unwrap_or(&source.stamp).clone()),
+        repeats: matches!(inheritance, Inheritance::Repeats(_)),
+        is_inferred: false,
     };
     encode_with(version, &provenance)
 }

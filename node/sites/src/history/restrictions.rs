@@ -342,9 +342,8 @@ impl History {
             }
         }
         // A conflict ends with a version whose writer knew both sides.
-        conflicts.retain(|(_, sides)| {
-            !provenance.is_some_and(|provenance| sides.iter().all(|side| provenance.knows(side)))
-        });
+        let chosen = current.and_then(|at| history.last_command(&written[..=at]));
+        conflicts.retain(|(_, sides)| !chosen.is_some_and(|one| sides.iter().all(|side| one.knows(side))));
         history.conflicts = conflicts.into_iter().map(|(conflict, _)| conflict).collect();
         let lost = current.and_then(|at| history.find_lost_deploy(&written, at, &host.removals));
         history.conflicts.extend(lost);

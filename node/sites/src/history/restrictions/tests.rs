@@ -11,6 +11,7 @@ use super::*;
 use crate::seen::encode;
 
 mod commands;
+mod older_writers;
 mod sequences;
 
 const SITE: usize = 0;
@@ -94,7 +95,9 @@ impl Member {
 
     fn history(&self, host: usize) -> History {
         let site = if host == PREVIEW { self.records(SITE) } else { HostRecords::default() };
-        History::resolve(&self.records(host), &site)
+        let mut own = self.records(host);
+        own.infer_provenance(&site);
+        History::resolve(&own, &site)
     }
 
     fn served(&self, host: usize) -> Option<Bundle> {

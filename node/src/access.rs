@@ -4,6 +4,7 @@ pub(crate) mod commands;
 mod findings;
 mod needed_files;
 mod own_zones;
+mod removed_sites;
 pub(crate) mod unused_hosts;
 
 use std::collections::BTreeMap;
@@ -41,6 +42,7 @@ impl Component for AccessComponent {
         tasks.spawn_endless("private sites", crate::protected_sites::follow(node.clone()));
         tasks.spawn_endless("unused hosts", unused_hosts::answer(node.clone()));
         tasks.spawn_endless("removed users", unused_hosts::complete(node.clone()));
+        tasks.spawn_endless("users of removed sites", removed_sites::follow(node.clone()));
         needed_files::serve(node);
         own_zones::serve(node);
         let answering = node.clone();

@@ -5,7 +5,7 @@ pub(crate) mod removals;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,6 +49,8 @@ pub(crate) struct Users {
     records: Records,
     local: LocalUsers,
     table: RwLock<UserTable>,
+    /// The keys of the removals whose host had begun again before this start. An earlier release stores them without an answer.
+    reused: BTreeSet<String>,
 }
 
 struct UserTable {
@@ -61,8 +63,11 @@ impl Users {
     pub(crate) fn new(records: Records, store: Store) -> Self {
         let mut changes = records.subscribe_lasting();
         changes.mark_changed();
+        let mut pending = removals::all(&records);
+        pending.retain(|removal| removal.is_name_reused(&records));
         Self {
             records,
+            reused: pending.iter().map(|removal| removal.record.key.clone()).collect(),
             local: LocalUsers::load(store),
             table: RwLock::new(UserTable { by_hash: HashMap::new(), changes }),
         }
@@ -126,6 +131,42 @@ impl Users {
         }
         let had_local = self.change_local(move |all| all.retain(|key, _| !key.starts_with(&folder))).await?;
         Ok(had_local || !removed.is_empty())
+    }
+
+    /// Cancels or confirms a removal as the member `own`. `has_alias` tells whether a cluster zone of that has the host as an alias.
+    /// If the future is dropped, the next call continues.
+    pub(crate) async fn answer(
+        &self,
+        removal: &HostRemoval,
+        own: &str,
+        has_alias: impl FnOnce() -> bool,
+    ) -> Result<()> {
+        let is_reused = self.reused.contains(&removal.record.key);
+        let has_host = || (!is_reused && removal.is_published_by(&self.records, own)) || has_alias();
+        removal.answer(&self.records, own, has_host).await.map_err(record_error)
+    }
+
+    /// Returns the hosts that no member publishes, and that still have shared users from before the removal of their site.
+    pub(crate) fn removed_sites(&self) -> BTreeSet<String> {
+        let mut hosts: BTreeSet<_> = self
+            .current()
+            .by_hash
+            .values()
+            .filter(|user| !user.is_local)
+            .map(|user| user.host.clone())
+            .collect();
+        hosts.retain(|host| removals::published(&self.records, host).is_empty());
+        if hosts.is_empty() {
+            return hosts;
+        }
+        let all = self.records.lasting().records;
+        hosts.retain(|host| {
+            let folder = format!("site/{host}/");
+            let deletion = all.iter().rfind(|record| record.key == folder);
+            let users = self.records.list(&format!("{FOLDER}{host}/"));
+            deletion.is_some_and(|deletion| users.iter().all(|user| user.stamp < deletion.stamp))
+        });
+        hosts
     }
 
     /// Deletes the users that a removal has suspended, and ends it. If the future is dropped, the next call continues.

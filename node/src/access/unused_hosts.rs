@@ -10,7 +10,7 @@ use crate::node::NodeState;
 use crate::users::removals::{self, HostRemoval};
 
 /// The longest pause between two attempts. A new connection or a repaired disk need not change a record.
-const RETRY: Duration = Duration::from_secs(60);
+pub(super) const RETRY: Duration = Duration::from_secs(60);
 
 /// Ends the logins of a host that seems unused. Returns whether it had any. If the future is dropped, that may still happen.
 pub(crate) async fn remove_users(node: &NodeState, host: &str) -> Result<bool> {
@@ -33,7 +33,7 @@ pub(super) async fn answer(node: NodeState) {
     loop {
         for removal in pending(&node) {
             let has_alias = || node.cluster_zones.published_aliases(true).contains_key(&removal.host);
-            if let Err(error) = removal.answer(&node.records, &own, has_alias).await {
+            if let Err(error) = node.users.answer(&removal, &own, has_alias).await {
                 tracing::debug!(%error, "cannot answer the removal of a host");
             }
         }
@@ -70,6 +70,6 @@ fn pending(node: &NodeState) -> Vec<HostRemoval> {
     if may_write(node) { removals::all(&node.records) } else { Vec::new() }
 }
 
-fn may_write(node: &NodeState) -> bool {
+pub(super) fn may_write(node: &NodeState) -> bool {
     ClusterRecords(&node.records).check_rights().is_ok()
 }

@@ -41,16 +41,21 @@ impl HostRemoval {
         all.iter().any(|found| found.stamp < self.record.stamp && !found.key.ends_with(&self.writer))
     }
 
-    /// Cancels or confirms it as the member `own`. `has_alias` tells whether a cluster zone of that has the host as an alias. If the
-    /// future is dropped, the next call continues.
-    pub(crate) async fn answer(
+    /// Returns whether the host has sites or zones, and this node has learned of the removal before all of them.
+    pub(super) fn is_name_reused(&self, records: &Records) -> bool {
+        let first = published(records, &self.host).iter().map(|found| found.received).min();
+        first.is_some_and(|first| self.record.received < first)
+    }
+
+    /// Cancels or confirms it as the member `own`. If the future is dropped, the next call continues.
+    pub(super) async fn answer(
         &self,
         records: &Records,
         own: &str,
-        has_alias: impl FnOnce() -> bool,
+        has_host: impl FnOnce() -> bool,
     ) -> Result<(), RecordError> {
         let is_new = records.get(&self.key_of(own)).is_none();
-        if self.has_moved(records) || (is_new && (self.is_published_by(records, own) || has_alias())) {
+        if self.has_moved(records) || (is_new && has_host()) {
             self.end(records).await?;
         } else if is_new {
             records.put(&self.key_of(own), Vec::new()).await?;
@@ -70,7 +75,7 @@ impl HostRemoval {
         records.delete(&self.folder).await
     }
 
-    fn is_published_by(&self, records: &Records, own: &str) -> bool {
+    pub(super) fn is_published_by(&self, records: &Records, own: &str) -> bool {
         // The key of a site names no member, and the members of a seed count as one writer.
         let is_own = |record: &Record| ClusterRecords(records).has_written(&record.key);
         let all = published(records, &self.host);

@@ -28,6 +28,7 @@ enum Step {
 struct Member {
     id: &'static str,
     users: Arc<Users>,
+    store: Store,
     _repo: tempfile::TempDir,
 }
 
@@ -36,7 +37,7 @@ impl Member {
         let repo = tempfile::tempdir().unwrap();
         let store = Store::open(repo.path(), pop_store::Options::default()).unwrap();
         let records = Records::open(store.state(), Pool::new(), false).unwrap();
-        Self { id, users: Arc::new(Users::new(records, store)), _repo: repo }
+        Self { id, users: Arc::new(Users::new(records, store.clone())), store, _repo: repo }
     }
 
     fn zone_key(&self) -> String {
@@ -64,7 +65,7 @@ impl Member {
         let records = &self.users.records;
         records.receive("member", update).await.unwrap();
         for removal in removals::all(records) {
-            removal.answer(records, self.id, || false).await.unwrap();
+            self.users.answer(&removal, self.id, || false).await.unwrap();
             if removal.is_agreed(records, self.id, &IDS.map(str::to_owned)) {
                 self.users.complete(&removal).await.unwrap();
             }
@@ -97,6 +98,47 @@ async fn users_end_at_once_and_are_deleted_when_the_last_member_agrees() {
             assert_eq!((member.admits(&token), member.users.records.list(FOLDER).len()), (false, stored));
         }
     }
+}
+
+#[tokio::test]
+async fn an_upgraded_member_keeps_the_users_only_for_a_zone_that_it_had_when_it_learned_of_the_removal() {
+    for has_moved in [false, true] {
+        let mut members = IDS.map(Member::new);
+        let token = members[0].users.add(HOST, "ann", u64::MAX, false).await.unwrap();
+        members[0].remove().await;
+        if has_moved {
+            members[1].publish().await;
+        }
+        // An earlier release does not answer.
+        let records = members[1].users.records.clone();
+        let update = Update { records: members[0].records(), is_complete: true, is_current: true };
+        records.receive("member", update).await.unwrap();
+        if !has_moved {
+            members[1].publish().await;
+        }
+        members[1].users = Arc::new(Users::new(records, members[1].store.clone()));
+        heal(&members).await;
+        assert_eq!(members.each_ref().map(|member| member.admits(&token)), [has_moved; 3]);
+    }
+}
+
+#[tokio::test]
+async fn a_site_counts_as_removed_from_its_deletion_until_its_users_are_suspended() {
+    let member = Member::new(IDS[0]);
+    let records = &member.users.records;
+    let folder = format!("site/{HOST}/");
+    records.delete(&folder).await.unwrap();
+    member.users.add(HOST, "ann", u64::MAX, false).await.unwrap();
+    assert!(member.users.removed_sites().is_empty());
+    for _ in 0..2 {
+        records.append(&folder, Vec::new()).await.unwrap();
+    }
+    records.trim(&folder, 1).await.unwrap();
+    assert!(member.users.removed_sites().is_empty());
+    records.delete(&folder).await.unwrap();
+    assert_eq!(Vec::from_iter(member.users.removed_sites()), [HOST]);
+    removals::begin(records, HOST, member.id).await.unwrap();
+    assert!(member.users.removed_sites().is_empty());
 }
 
 #[tokio::test]

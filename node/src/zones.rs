@@ -67,7 +67,7 @@ impl Component for ZonesComponent {
     }
 
     async fn diagnose(&self, node: &NodeState, diagnosis: &mut DoctorReport) {
-        diagnosis.extend(self.signed.findings());
+        diagnosis.extend(self.signed.findings(node));
         pop_zones::internal::test_doubtful_buckets(&node.zones).await;
         diagnosis.extend(pop_zones::internal::Mirrors(&node.zones).findings().await);
         diagnosis.extend(pop_zones::internal::unused_proxy(&node.zones));

@@ -26,7 +26,7 @@ impl SignedZones {
     pub(super) async fn start(&self, node: &NodeState) {
         let before = record(node, &node.config).await;
         *self.opened() = &before & &labels(&node.config, false);
-        for SubjectFinding { finding, .. } in self.findings() {
+        for SubjectFinding { finding, .. } in self.findings(node) {
             tracing::warn!(next = finding.next_step, "{}", finding.message);
         }
     }
@@ -38,9 +38,12 @@ impl SignedZones {
         self.opened().retain(|label| public.contains(label));
     }
 
-    /// Returns a warning for each zone that has become public.
-    pub(super) fn findings(&self) -> Vec<SubjectFinding> {
-        self.opened().iter().map(|label| SubjectFinding::about(label, warning(label))).collect()
+    /// Returns a warning for each zone that has become public. The records of the cluster can still restrict one.
+    pub(super) fn findings(&self, node: &NodeState) -> Vec<SubjectFinding> {
+        let zones = pop_zones::internal::guarded_zones(&node.zones);
+        let restricted = zones.iter().filter(|found| found.is_signed || found.guard.restricts());
+        let closed: BTreeSet<_> = restricted.map(|found| found.zone.label()).collect();
+        self.opened().difference(&closed).map(|label| SubjectFinding::about(label, warning(label))).collect()
     }
 
     fn opened(&self) -> MutexGuard<'_, BTreeSet<String>> {

@@ -117,7 +117,7 @@ pub(crate) fn findings(
             check: "holders".to_owned(),
             status: CheckStatus::Error,
             message: format!(
-                "{} has lost access entries that {} had, and all members still apply these: {}",
+                "{} has lost access entries that {} had, and all upgraded members still apply these: {}",
                 lost.names().collect::<Vec<_>>().join(" or "),
                 name_of(&lost.id),
                 entries.join("; ").replace(pop_config::internal::AUTH_AT_HOLDER, "with the URL of its auth server")
@@ -135,10 +135,10 @@ pub(crate) fn findings(
 
 fn signing_finding(label: &str, holder: &str) -> SubjectFinding {
     let message = format!(
-        "{label} has lost the option --signed that {holder} had, and all members still require signed URLs"
+        "{label} has lost the option --signed that {holder} had, and all upgraded members still require signed URLs; earlier releases serve it to all or answer 404"
     );
     let next_step =
-        Some("add the zone again with --signed; adding it without that then makes it public".to_owned());
+        Some("on an upgraded holder, add the zone again with --signed; adding it without that then makes it public".to_owned());
     SubjectFinding::about(
         label,
         Finding { check: "holders".to_owned(), status: CheckStatus::Error, message, next_step },

@@ -157,6 +157,24 @@ fn a_second_holder_needs_signed_urls_while_the_first_does() {
 }
 
 #[test]
+fn doctor_does_not_call_a_zone_public_while_another_holder_restricts_it() {
+    let (origin, _) = start_origin();
+    let add = format!("zone add a.example --origin {} --cluster", origin.url());
+    let first = Node::start(&GATEWAY).unwrap();
+    let mut second = join(&first, "second", &GATEWAY);
+    pop(&second, &add);
+    let path = second.repo().join("config.toml");
+    let public = std::fs::read(&path).unwrap();
+    pop(&second, &format!("{add} --login"));
+    pop(&first, &format!("{add} --login"));
+    second.stop().unwrap();
+    std::fs::write(&path, public).unwrap();
+    second.start_daemon().unwrap();
+    wait_for_status(&second, "a.example/a", &[], 401);
+    assert!(!doctor(&second).contains("a.example is public, but"));
+}
+
+#[test]
 fn no_member_can_serve_the_alias_of_a_zone() {
     let (origin, _) = start_origin();
     let holder = Node::start(&[]).unwrap();

@@ -4,7 +4,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -107,6 +107,8 @@ pub(super) struct MemberLink {
     bulk: Mutex<Vec<OpenConnection>>,
     /// When the member has last become reachable. Its first connection may be over QUIC, and one over TCP follow.
     pub(super) reached: parking_lot::Mutex<Instant>,
+    /// Whether its release took only unsigned records when it was last reached.
+    pub(super) is_outdated: AtomicBool,
     pub(super) record_streams: parking_lot::Mutex<StreamOrder>,
 }
 
@@ -155,6 +157,7 @@ impl MemberLink {
             lasting: Mutex::default(),
             bulk: Mutex::default(),
             reached: Instant::now().into(),
+            is_outdated: AtomicBool::new(false),
             record_streams: parking_lot::Mutex::default(),
         }
     }

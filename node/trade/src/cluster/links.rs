@@ -6,6 +6,7 @@ use std::collections::{HashMap, HashSet};
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -286,6 +287,11 @@ impl MemberLinks {
 
     pub(super) fn link(&self, member: &PeerId) -> Option<Arc<MemberLink>> {
         self.0.links.read().get(member).cloned()
+    }
+
+    /// Returns whether a member has shown by its protocols that it runs a release before 0.1.2.
+    pub(crate) fn is_outdated(&self, member: &PeerId) -> bool {
+        self.link(member).is_some_and(|link| link.is_outdated.load(Ordering::Relaxed))
     }
 
     /// Returns the link to a member if it is connected and confirms records.

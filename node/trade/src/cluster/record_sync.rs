@@ -83,13 +83,14 @@ impl RecordLink {
         let net = &self.cache.client.shared.net;
         let liveness = Liveness::new(net, self.link.peer);
         let open = |protocol| liveness.within(CONFIRM_TIMEOUT, net.open_stream(self.link.peer, protocol));
-        let stream = match open(SIGNED_RECORDS).await? {
+        let (stream, is_outdated) = match open(SIGNED_RECORDS).await? {
             Err(OpenError::Unsupported { .. }) => {
                 omit_signatures(&mut feed);
-                open(RECORDS).await??
+                (open(RECORDS).await??, true)
             }
-            opened => opened?,
+            opened => (opened?, false),
         };
+        self.link.is_outdated.store(is_outdated, Ordering::Relaxed);
         let (mut reader, mut writer) = split_stream(stream);
         *self.link.reached.lock() = Instant::now();
         loop {

@@ -64,9 +64,11 @@ impl Roster {
 
     fn members_without(&self, has_feature: fn(&MemberProfile) -> bool) -> Vec<String> {
         let mut members = self.members();
-        // A member of a seed has no profile at first.
-        members.retain(|member| {
-            !member.is_own && self.profile(&member.peer).is_some_and(|own| !has_feature(&own))
+        members.retain(|member| match self.profile(&member.peer) {
+            _ if member.is_own => false,
+            Some(profile) => !has_feature(&profile),
+            // A cluster with only a seed has no profiles.
+            None => self.links().is_outdated(&member.peer),
         });
         members.into_iter().map(|member| member.profile.name).collect()
     }

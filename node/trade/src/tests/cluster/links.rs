@@ -170,6 +170,18 @@ async fn a_member_of_an_older_release_is_missing_and_owns_no_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_member_of_a_seed_shows_its_release_by_its_protocols() {
+    for is_outdated in [false, true] {
+        let mut setup = member(1);
+        setup.protocols.retain(|id| !is_outdated || id != pop_wire::SIGNED_RECORDS);
+        let (node, other) = (LinkedNode::start(member(0)), LinkedNode::start(setup));
+        node.node.join(&other.node).await;
+        assert_eq!(node.confirmed(1).await.len(), 1);
+        assert_eq!(node.links.is_outdated(&other.node.shared.net.local_peer_id()), is_outdated);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_member_reaches_only_the_services_that_are_registered() {
     let (asker, _member) = pair().await;
     for service in ["", "rpc", "pop_walletExport", "../echo"] {

@@ -90,12 +90,13 @@ impl RecordLink {
             }
             opened => (opened?, false),
         };
-        self.link.is_outdated.store(is_outdated, Ordering::Relaxed);
         let (mut reader, mut writer) = split_stream(stream);
         *self.link.reached.lock() = Instant::now();
         loop {
             liveness.within(CONFIRM_TIMEOUT, writer.send(&feed.next_update())).await??;
             liveness.within(CONFIRM_TIMEOUT, reader.read_message::<()>(Duration::MAX)).await??;
+            // A stream can open before the member has agreed to its protocol.
+            self.link.is_outdated.store(is_outdated, Ordering::Relaxed);
             feed.on_confirmed();
             let members = u32::try_from(self.cache.members.lock().connected().count()).unwrap_or(u32::MAX);
             let heartbeat = HEARTBEAT_PER_MEMBER.saturating_mul(members).clamp(HEARTBEAT, MAX_HEARTBEAT);

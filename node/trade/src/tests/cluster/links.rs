@@ -174,9 +174,15 @@ async fn a_member_of_a_seed_shows_its_release_by_its_protocols() {
     for is_outdated in [false, true] {
         let mut setup = member(1);
         setup.protocols.retain(|id| !is_outdated || id != pop_wire::SIGNED_RECORDS);
-        let (node, other) = (LinkedNode::start(member(0)), LinkedNode::start(setup));
+        let node = LinkedNode::start(member(0));
+        let other = LinkedNode::start(setup);
         node.node.join(&other.node).await;
-        assert_eq!(node.confirmed(1).await.len(), 1);
+        within(async {
+            while node.confirmed(1).await.is_empty() {
+                tokio::task::yield_now().await;
+            }
+        })
+        .await;
         assert_eq!(node.links.is_outdated(&other.node.shared.net.local_peer_id()), is_outdated);
     }
 }

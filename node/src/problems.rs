@@ -50,8 +50,8 @@ pub(crate) enum ProblemCause {
     Crawl,
     /// Two nodes have the key of one member.
     DuplicatedMember,
-    /// The origin of a zone cannot be reached, or its start page fails.
-    Origin(Box<ZoneEntry>),
+    /// The origin of a zone cannot be reached, or its start page fails. It has no finding if another check names the cause.
+    Origin(Option<Box<Finding>>),
     /// The node cannot get the current version of a site, a conflict leaves none, or its directory cannot be deployed.
     MissingSite(Box<Finding>),
     /// The node cannot read or store its records or accounts.
@@ -69,8 +69,13 @@ pub(crate) enum ProblemCause {
 impl Problem {
     /// Returns the problem of the origin of a zone, if it has one.
     pub(crate) fn of_origin(zone: &ZoneEntry) -> Option<Self> {
+        let problem = Self::of_origin_without_finding(zone)?;
+        Some(Self { cause: ProblemCause::Origin(origin::finding(zone).map(Box::new)), ..problem })
+    }
+
+    fn of_origin_without_finding(zone: &ZoneEntry) -> Option<Self> {
         zone.origin_error.as_ref()?;
-        Some(Self { cause: ProblemCause::Origin(Box::new(zone.clone())), subject: zone_subject(zone) })
+        Some(Self { cause: ProblemCause::Origin(None), subject: zone_subject(zone) })
     }
 
     fn of_node(refusal: Refusal) -> Self {
@@ -203,7 +208,7 @@ impl Problem {
                 ),
             }),
             ProblemCause::Crawl => Some(origin::crawl_finding(name)),
-            ProblemCause::Origin(zone) => origin::finding(zone),
+            ProblemCause::Origin(finding) => finding.as_deref().cloned(),
             ProblemCause::Store { fault, repo } => Some(Finding {
                 check: "store".to_owned(),
                 status: CheckStatus::Error,
@@ -234,9 +239,22 @@ impl Problem {
 /// Returns the current problems, each once, in the order of their keys. That of the default key is not among them, because its
 /// check reads the disk.
 pub(crate) fn find(node: &NodeState) -> Vec<Problem> {
+    let mut problems = select_confirmed(node, |zone| Problem::of_origin(&zone));
+    problems.extend(of_all_but_origins(node));
+    problems.sort_by_cached_key(Problem::key);
+    problems.dedup_by_key(|problem| problem.key());
+    problems
+}
+
+/// Like [`find`], for a caller that needs no findings and no order. Those of a thousand failing origins take much memory.
+pub(crate) fn find_for_labels(node: &NodeState) -> impl Iterator<Item = Problem> {
+    let origins = select_confirmed(node, |zone| Problem::of_origin_without_finding(&zone));
+    origins.into_iter().chain(of_all_but_origins(node))
+}
+
+fn of_all_but_origins(node: &NodeState) -> Vec<Problem> {
     let mut problems = of_stores(node);
     problems.extend(of_members(node));
-    problems.extend(select_confirmed(node, |zone| Problem::of_origin(&zone)));
     problems.extend(of_responses(node));
     problems.extend(of_crawls(node));
     problems.extend(of_refusals(node));
@@ -256,8 +274,6 @@ pub(crate) fn find(node: &NodeState) -> Vec<Problem> {
     problems.extend(certificates.iter().filter_map(|entry| Problem::of_certificate(entry, unix_seconds())));
     problems.extend(of_sites(node));
     problems.extend(of_gateway(node));
-    problems.sort_by_cached_key(Problem::key);
-    problems.dedup_by_key(|problem| problem.key());
     problems
 }
 

@@ -107,17 +107,22 @@ pub(crate) async fn websites(node: &NodeState, params: WebsitesParams) -> Result
 
 /// Returns the kind of the problem of each website that has one at this node.
 fn problems_of(node: &NodeState, websites: &[Website]) -> BTreeMap<String, String> {
-    let problems = crate::problems::find(node);
-    let mut by_subject = BTreeMap::<&str, Vec<_>>::new();
-    problems.iter().for_each(|problem| by_subject.entry(&problem.subject).or_default().push(problem));
-    let of = |Website { name, .. }: &Website| {
-        let host = name.split('/').next().unwrap_or_default();
-        let candidates = [host, name].into_iter().filter_map(|subject| by_subject.get(subject)).flatten();
-        let first =
-            candidates.filter(|problem| problem.concerns(name, host)).map(|problem| problem.label()).min()?;
-        Some((name.clone(), first.to_owned()))
-    };
-    websites.iter().filter_map(of).collect()
+    fn host_of(name: &str) -> &str {
+        name.split('/').next().unwrap_or_default()
+    }
+    let mut names: Vec<_> = websites.iter().map(|website| (host_of(&website.name), &website.name)).collect();
+    names.sort_unstable();
+    let mut labels = BTreeMap::new();
+    for problem in crate::problems::find_for_labels(node) {
+        let host = host_of(&problem.subject);
+        let first = names.partition_point(|(other, _)| *other < host);
+        let of_host = names[first..].iter().take_while(|(other, _)| *other == host);
+        for (_, name) in of_host.filter(|(_, name)| problem.concerns(name, host)) {
+            let label = labels.entry(*name).or_insert_with(|| problem.label());
+            *label = problem.label().min(label);
+        }
+    }
+    labels.into_iter().map(|(name, label)| (name.clone(), label.to_owned())).collect()
 }
 
 /// Returns the website with this name or alias, or the only zone of this host.

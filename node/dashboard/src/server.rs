@@ -35,7 +35,7 @@ const TEXT: &str = "text/plain; charset=utf-8";
 /// The header with the number of warnings in the outcome of an action. The page does not hide such an outcome.
 const WARNINGS: HeaderName = HeaderName::from_static("pop-warnings");
 /// The files that need no login: path, type and content.
-const FILES: [(&str, &str, &str); 11] = [
+const FILES: [(&str, &str, &str); 12] = [
     ("/", HTML, include_str!("assets/frame.html")),
     ("/style.css", "text/css; charset=utf-8", include_str!("assets/style.css")),
     ("/dashboard.js", SCRIPT, include_str!("assets/dashboard.js")),
@@ -45,6 +45,7 @@ const FILES: [(&str, &str, &str); 11] = [
     ("/files.js", SCRIPT, include_str!("assets/files.js")),
     ("/archive.js", SCRIPT, include_str!("assets/archive.js")),
     ("/ignore.js", SCRIPT, include_str!("assets/ignore.js")),
+    ("/excluded.js", SCRIPT, include_str!("assets/excluded.js")),
     ("/review.js", SCRIPT, include_str!("assets/review.js")),
     ("/icon.svg", "image/svg+xml", include_str!("assets/icon.svg")),
 ];

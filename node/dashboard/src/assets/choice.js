@@ -1,6 +1,7 @@
 // The folder or archive of a form, and which of its files the user publishes.
 
 import { element } from "./common.js";
+import { findExposed, recallExcluded, rememberExcluded } from "./excluded.js";
 import { fromDrop, fromFiles, fromHandle, topEntry } from "./files.js";
 import { foldersOf } from "./ignore.js";
 import { review } from "./review.js";
@@ -25,6 +26,7 @@ const view = element("view");
 const choices = new WeakMap();
 const input = (/** @type {string} */ selector) => /** @type {HTMLInputElement} */ (view.querySelector(selector));
 const storageKey = (/** @type {Choice} */ choice) => `ticks/${hostOf(choice)}`;
+const isPreview = (/** @type {Choice} */ { form }) => !!new FormData(form).get("preview");
 const pathsIn = (/** @type {Choice} */ { shown }, folder = "") => [...(shown?.listed.keys() ?? [])].filter((path) => path.startsWith(folder));
 
 /** @param {Choice} choice */
@@ -47,8 +49,7 @@ function recall(choice) {
  * @param {Choice} choice
  */
 function remember(choice) {
-  const isPreview = !!new FormData(choice.form).get("preview");
-  const lasting = [...choice.decisions].filter(([, tick]) => tick === false || !isPreview);
+  const lasting = [...choice.decisions].filter(([, tick]) => tick === false || !isPreview(choice));
   const kept = [...new Map([...recall(choice), ...lasting])].filter(([path, tick]) => tick === false || (tick && choice.ticked.has(path)));
   try {
     localStorage.setItem(storageKey(choice), JSON.stringify(kept));
@@ -100,16 +101,16 @@ function askAbout(choice, paths) {
 }
 
 /**
- * Returns the files that can be unticked ones in another spelling, or below another top.
+ * Returns the files that can be private ones in another spelling, or below another top.
  * @param {string[]} paths
- * @param {Decisions} decisions
+ * @param {string[]} privatePaths
  */
-function findMoved(paths, decisions) {
+function findMoved(paths, privatePaths) {
   const partsOf = (/** @type {string} */ path) => [...foldersOf(path), path];
   const fold = (/** @type {string} */ path) => path.normalize().toLowerCase().replace(/\/$/, "").replace(DERIVED, "");
   const endsOf = (/** @type {string} */ path) => ["", ...foldersOf(path)].map((folder) => fold(path.slice(folder.length)));
   const present = new Set(paths.flatMap(partsOf));
-  const absent = [...decisions.keys()].filter((path) => decisions.get(path) === false && !present.has(path));
+  const absent = privatePaths.filter((path) => !present.has(path));
   const whole = new Set(absent.map(fold));
   const ends = new Set(absent.flatMap(endsOf));
   const isSimilar = (/** @type {string} */ part) => ends.has(fold(part)) || endsOf(part).some((end) => whole.has(end));
@@ -128,9 +129,12 @@ function refresh(choice) {
     !!choice.shown?.listed.get(path) || [...foldersOf(path), ...originalsOf(path)].some((part) => decisions.get(part) === false);
   const paths = pathsIn(choice);
   const free = paths.filter((path) => !isLocked(path));
-  const moved = findMoved(paths, decisions);
-  choice.used = choice.shown?.used(hostOf(choice), (path) => isLocked(path) || !(decisions.get(path) ?? !moved.has(path))) ?? new Set();
-  for (const path of moved) choice.used.delete(path);
+  const excluded = recallExcluded(hostOf(choice));
+  const unticked = [...decisions.keys()].filter((path) => decisions.get(path) === false);
+  const doubtful = new Set([...findMoved(paths, [...unticked, ...excluded.paths]), ...(choice.shown ? findExposed(excluded, choice.shown) : [])]);
+  for (const path of paths) if (originalsOf(path).some((plain) => doubtful.has(plain))) doubtful.add(path);
+  choice.used = choice.shown?.used(hostOf(choice), (path) => isLocked(path) || !(decisions.get(path) ?? !doubtful.has(path))) ?? new Set();
+  for (const path of doubtful) choice.used.delete(path);
   choice.ticked = new Set(free.filter((path) => decisions.get(path) ?? choice.used.has(path)));
   askAbout(choice, free.filter((path) => !choice.used.has(path) && !remembered.has(path)));
   const [totals, ticks] = [paths, [...choice.ticked]].map((files) => {
@@ -236,6 +240,7 @@ export async function readChoice(form) {
   const upload = choice.shown.isArchive ? choice.shown : await choice.source();
   const added = upload.entries.find(([path]) => !known.has(path) && !/(^|\/)\.(?!well-known\/)/.test(path));
   if (added) throw new Error(`${added[0]} is new in the folder; choose the folder again`);
+  await rememberExcluded(hostOf(choice), upload.entries, choice.ticked, isPreview(choice));
   return upload.read(skipped);
 }
 
@@ -244,8 +249,12 @@ view.addEventListener("input", ({ target }) => {
   const choice = choices.get(target.form);
   if (!choice) return;
   if (target.name !== "host") decide(choice, target);
-  // The ticks so far were made without seeing the unticks of this host.
-  else for (const [path, tick] of recall(choice)) if (tick === false && choice.decisions.get(path) !== false) choice.decisions.delete(path);
+  else {
+    // The ticks so far were made without seeing what is private on this host.
+    const unticked = [...recall(choice)].flatMap(([path, tick]) => (tick === false ? [path] : []));
+    const exposed = choice.shown ? findExposed(recallExcluded(hostOf(choice)), choice.shown) : [];
+    for (const path of [...unticked, ...exposed]) if (choice.decisions.get(path) !== false) choice.decisions.delete(path);
+  }
   refresh(choice);
 });
 view.addEventListener("change", ({ target }) => {

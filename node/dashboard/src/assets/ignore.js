@@ -64,17 +64,28 @@ function closedPaths(entries) {
 }
 
 /**
- * Returns the paths of all files, each with the reason why it is left out, or with an empty text.
+ * Returns the text of each ignore file, by its folder.
  * @param {Entry[]} entries
  */
-export async function findExclusions(entries) {
-  const closed = closedPaths(entries);
-  /** @type {Map<string, ReturnType<typeof parseRule>>} The rules of each folder, the last one first. */
-  const rules = new Map();
+export async function readRules(entries) {
+  /** @type {Map<string, string>} */
+  const texts = new Map();
   for (const [path, file, unix] of entries.filter(([path]) => path.split("/").pop() === IGNORE_FILE)) {
     if (unix?.target) throw new Error(`${path} is a link; replace it by a copy of its target`);
-    rules.set(path.slice(0, -IGNORE_FILE.length), (await readText(file)).split(/[\n\r\x85\u2028\u2029]/).flatMap(parseRule).reverse());
+    texts.set(path.slice(0, -IGNORE_FILE.length), await readText(file));
   }
+  return texts;
+}
+
+/**
+ * Returns the paths of all files, each with the reason why it is left out, or with an empty text.
+ * @param {Entry[]} entries
+ * @param {Map<string, string>} texts The rules of each folder.
+ */
+export function findExclusions(entries, texts) {
+  const closed = closedPaths(entries);
+  // The last rule that matches decides.
+  const rules = new Map([...texts].map(([folder, text]) => [folder, text.split(/[\n\r\x85\u2028\u2029]/).flatMap(parseRule).reverse()]));
   const reasonFor = (/** @type {string} */ part) => {
     const name = part.replace(/\/$/, "");
     const [rule] = ["", ...foldersOf(part)].reverse().flatMap((folder) => {

@@ -1,6 +1,6 @@
 // The links of an upload show which of its files are for visitors, and what is missing.
 
-import { findExclusions, foldersOf, HIDDEN } from "./ignore.js";
+import { findExclusions, foldersOf, HIDDEN, readRules } from "./ignore.js";
 
 /** @typedef {import("./files.js").Entry} Entry */
 /** @typedef {{ path: string, host: string }} Link */
@@ -124,7 +124,8 @@ function realPath(path, symlinks) {
 export async function review(entries) {
   const files = new Map(entries.map(([path, file]) => [path, file]));
   const symlinks = new Map(entries.flatMap(([path, , unix]) => (unix?.target ? [[path, unix.target]] : [])));
-  const listed = new Map([...(await findExclusions(entries))].filter(([, reason]) => reason !== HIDDEN));
+  const rules = await readRules(entries);
+  const listed = new Map([...findExclusions(entries, rules)].filter(([, reason]) => reason !== HIDDEN));
   const paths = [...listed.keys()].filter((path) => !listed.get(path));
   const standard = paths.filter((path) => [FOR_BROWSERS, WELL_KNOWN, GENERATED].some((kind) => kind.test(path))).map((path) => realPath(path, symlinks));
   const starts = new Set(standard);
@@ -148,6 +149,7 @@ export async function review(entries) {
   return {
     /** The files that get a box, each with the reason why it cannot be published, or with an empty text. */
     listed,
+    rules,
     missing: [...missing].sort(),
     /**
      * Returns the files that are for visitors by their type, or by a link from a published file. A symlink only repeats published files.

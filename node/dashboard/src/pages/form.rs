@@ -103,7 +103,7 @@ fn file_choice() -> Markup {
             p { "Untick what must stay private. A folder loses its file modes and symlinks; a tar archive keeps both." }
             div #file-list {}
             div #unused hidden role="group" aria-labelledby="unused-title" {
-                p.warn #unused-title { "No published page links to these files, or you have unticked similar ones. Are they for visitors?" }
+                p.warn #unused-title { "No published page links to these files, or you have kept such files private before. Are they for visitors?" }
                 div #unused-paths {}
                 label { input type="radio" name="unused" value="skip"; "Publish only the ticked ones" }
                 label { input type="radio" name="unused" value="publish"; "Publish all of them" }

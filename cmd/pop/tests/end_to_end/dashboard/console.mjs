@@ -241,6 +241,21 @@ async function keepUnticks(page) {
   }
 }
 
+async function askAfterLostRules(page) {
+  // Earlier uploads to the host had modes for the first two, and a rule for the others.
+  const kept = ["closed.html", "own/new.html", "drafts/a.html", "drafts/a.html.gz", "drafts/new.html"];
+  write({ "bare.zip": zipOf(Object.fromEntries(["index.html", "drafts/kept.html", ...kept].map((path) => [path, ""]))) });
+  for (const [answer, served, absent] of [["only the ticked ones", ["drafts/kept.html"], kept], ["all of them", kept, []]]) {
+    await offer(page, "bare.zip", "b.localhost");
+    assert.deepEqual(await page.locator("#unused-paths label").allInnerTexts(), kept.toSorted());
+    await page.getByLabel(`Publish ${answer}`).check();
+    await submit(page);
+    await assertServed("b.localhost", served, absent);
+  }
+  await offer(page, "bare.zip", "b.localhost");
+  assert(await page.locator("#unused").isHidden());
+}
+
 async function keepModesAndRefuseDamage(page) {
   write({ "unix/index.html": '<a href="latest/a.pdf">', "unix/v1/a.pdf": "", "unix/b.pdf": "", "unix/closed.html": '<a href="b.pdf">', "unix/own/a.html": "" });
   symlinkSync("v1", "unix/latest");
@@ -378,5 +393,5 @@ async function repeatWithoutRights(page) {
   assert.deepEqual(await pop("site", "list"), []);
 }
 
-await runSteps(logIn, publishFolder, reviewFolder, dropAndPromote, uploadArchive, addApplication, changeRulesAndAccess, watchRequests, addMirror, reviewEachKind, keepModesAndRefuseDamage, keepUnticks, removeAndInvite, repeatWithoutRights);
+await runSteps(logIn, publishFolder, reviewFolder, dropAndPromote, uploadArchive, addApplication, changeRulesAndAccess, watchRequests, addMirror, reviewEachKind, keepModesAndRefuseDamage, askAfterLostRules, keepUnticks, removeAndInvite, repeatWithoutRights);
 origin.closeAllConnections();

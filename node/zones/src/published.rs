@@ -50,6 +50,12 @@ pub(crate) struct Publication {
     /// Whether the holder has copied an entry with forward auth, and has no server for it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     lacks_auth: bool,
+    /// Whether its writer keeps the records of [restrictions](crate::restrictions). Releases before 0.1.2 do not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    upgraded: bool,
+    /// Whether the option `signed` is not the holder's own, and is there only for those releases.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) inherits: bool,
     /// Entries that are too long for the record, which then has their hash as the option `access`. The names of the zone are
     /// among them, so that they belong to one [restriction](crate::restrictions).
     #[serde(skip)]
@@ -98,6 +104,8 @@ impl Publication {
                 .access
                 .iter()
                 .any(|entry| entry.forward_auth.as_deref() == Some(AUTH_AT_HOLDER)),
+            upgraded: true,
+            inherits: false,
             long_entries,
         }
     }
@@ -108,7 +116,13 @@ impl Publication {
         policy.aliases.clone_from(&holder.policy.aliases);
         policy.access.clone_from(&holder.policy.access);
         policy.signed = holder.policy.signed;
-        Self { share: false, origin: None, source: 0, lacks_auth: false, ..Self::new(&holder.zone, &policy) }
+        let whole = Self::new(&holder.zone, &policy);
+        Self { share: false, origin: None, source: 0, lacks_auth: false, upgraded: false, ..whole }
+    }
+
+    /// Returns whether a record says the same, whichever release has written it.
+    pub(crate) fn is_in(&self, record: &Record) -> bool {
+        record.value == self.to_value() || record.value == Self { upgraded: false, ..self.clone() }.to_value()
     }
 
     /// Returns the value of the record.
@@ -122,7 +136,8 @@ impl Publication {
 
     /// Returns the zone as another member serves it. Whatever the record says, it gets no file and no credential of that member.
     pub(crate) fn into_holder(self, id: &str) -> Option<Holder> {
-        let policy = without_origins(&serde_json::from_value(self.options).ok()?);
+        let mut policy = without_origins(&serde_json::from_value(self.options).ok()?);
+        policy.signed &= !self.inherits;
         ZonePolicies::default().set(&self.name, policy.clone()).ok()?;
         let origin = self.origin.filter(|origin| !policy.s3 && looks_public(origin));
         let zone =
@@ -158,6 +173,16 @@ impl Holder {
     pub(crate) fn lacks_auth(&self, records: &Records) -> bool {
         records.get(&key(&self.zone, &self.id)).is_some_and(|record| {
             serde_json::from_slice::<Publication>(&record.value).is_ok_and(|found| found.lacks_auth)
+        })
+    }
+
+    /// Returns whether a release before 0.1.2 has published this zone after the write of another record.
+    pub(crate) fn is_from_old_release_after(&self, records: &Records, other: &Record) -> bool {
+        records.get(&key(&self.zone, &self.id)).is_some_and(|record| {
+            record.stamp > other.stamp
+                && serde_json::from_slice::<Publication>(&record.value).is_ok_and(|found| !found.upgraded)
+                // The record can have changed since this zone was read.
+                && Self::parse(records, &record).as_ref() == Some(self)
         })
     }
 

@@ -3,10 +3,15 @@
 //! The record of a zone is replaced by any later one, also by that of an old backup, and ends with its holder. So each restriction
 //! has a record whose key is its hash, and which only a node that knows it can delete. One without its zone is lost, and still applies.
 //! A zone has up to two: its access entries, which apply to its hosts, and its need for signed URLs, which applies to its label.
+//!
+//! A holder with a release before 0.1.2 deletes no such record. Readers conclude from its later zone that it has lifted one.
+
+use std::collections::HashSet;
+use std::sync::Arc;
 
 use pop_config::ZonePolicy;
 use pop_records::internal::ClusterRecords;
-use pop_records::{RecordError, Records};
+use pop_records::{Record, RecordError, Records};
 use pop_rpc::internal::SubjectFinding;
 use pop_rpc::{CheckStatus, Finding};
 
@@ -17,14 +22,63 @@ use crate::published::{self, Holder, Publication};
 /// The folder of the records. A key goes on with a hash of the value, a slash and the peer ID of the holder.
 const FOLDER: &str = "zone-access/";
 /// The folder of the records which say that an owner has removed the last zone of such a record. A key goes on with that of the other.
+/// If the value is not empty, it is the stamp of the record, and says that this is lifted.
 const RETIRED: &str = "retired/";
+
+/// A restriction that no published zone has.
+struct Unpublished {
+    zone: Holder,
+    record: Arc<Record>,
+}
+
+impl Unpublished {
+    /// Returns those that are not marked as lifted.
+    fn list(records: &Records, published: &[Holder]) -> Vec<Self> {
+        let current: HashSet<_> = published.iter().flat_map(split).map(|zone| to_record(&zone).0).collect();
+        let all = records.list(FOLDER).into_iter().filter(|record| !current.contains(&record.key));
+        all.filter_map(|record| Some(Self { zone: Holder::parse(records, &record)?, record }))
+            .filter(|found| {
+                records.get(&retired_key(&found.zone)).is_none_or(|mark| mark.value != found.mark())
+            })
+            .collect()
+    }
+
+    fn mark(&self) -> Vec<u8> {
+        self.record.stamp.to_string().into_bytes()
+    }
+
+    /// Returns whether a release before 0.1.2 has since published the zone without signed URLs, or has reused its retired host.
+    fn is_lifted(&self, records: &Records, published: &[Holder]) -> bool {
+        let users: Vec<_> = published.iter().filter(|zone| applies(&self.zone, zone)).collect();
+        let is_opened = self.zone.policy.signed
+            && users
+                .iter()
+                .any(|zone| !zone.policy.signed && zone.is_from_old_release_after(records, &self.record));
+        let is_reused = retirement(records, &self.zone).is_some_and(|removal| {
+            !users.is_empty() && users.iter().all(|zone| zone.is_from_old_release_after(records, &removal))
+        });
+        is_opened || is_reused
+    }
+}
 
 /// Returns the restrictions that the `published` zones lack, also those that the removal of their holder has undone.
 pub(crate) fn lost(records: &Records, published: &[Holder]) -> Vec<Holder> {
-    let restricted = published.iter().flat_map(split);
-    let current: std::collections::HashSet<_> = restricted.map(|zone| to_record(&zone).0).collect();
-    let all = records.list(FOLDER).into_iter().filter(|record| !current.contains(&record.key));
-    all.filter_map(|record| Holder::parse(records, &record)).chain(undone(records)).collect()
+    let mut all = Unpublished::list(records, published);
+    all.retain(|found| !found.is_lifted(records, published));
+    all.into_iter().map(|found| found.zone).chain(undone(records)).collect()
+}
+
+/// Keeps restrictions lifted when the zones that have lifted them change. A deletion would also end a renewal that this node has missed.
+pub(crate) async fn mark_lifted(records: &Records) -> Result<(), RecordError> {
+    let published = published::all(records);
+    let mut all = Unpublished::list(records, &published);
+    all.retain(|found| {
+        found.is_lifted(records, &published) && ClusterRecords(records).check_rights().is_ok()
+    });
+    for lifted in all {
+        records.put(&retired_key(&lifted.zone), lifted.mark()).await?;
+    }
+    Ok(())
 }
 
 /// Writes the records for this node's zones, before these are published.
@@ -40,7 +94,8 @@ pub(crate) async fn record(records: &Records, own: &[Holder]) -> Result<(), Reco
             }
         }
         let (key, value) = to_record(&zone);
-        if records.get(&key).is_none() {
+        // A restriction that returns must be later than the zones that have lifted it.
+        if records.get(&key).is_none() || records.get(&retired_key(&zone)).is_some() {
             records.put(&key, value).await?;
         }
         delete_key(records, &retired_key(&zone)).await?;
@@ -88,7 +143,7 @@ pub(crate) async fn drop_obsolete(records: &Records, own: &str, added: &[Holder]
     for lost in lost(records, &published) {
         let users: Vec<_> = published.iter().filter(|zone| applies(&lost, zone)).collect();
         let begins_again =
-            records.get(&retired_key(&lost)).is_some() && users.iter().all(|zone| added.contains(zone));
+            retirement(records, &lost).is_some() && users.iter().all(|zone| added.contains(zone));
         // Two holders that have both lost it must not rely on each other's outdated zones.
         let has_own = published
             .iter()
@@ -135,10 +190,10 @@ pub(crate) fn findings(
 
 fn signing_finding(label: &str, holder: &str) -> SubjectFinding {
     let message = format!(
-        "{label} has lost the option --signed that {holder} had, and all upgraded members still require signed URLs; earlier releases serve it to all or answer 404"
+        "{label} has lost the option --signed that {holder} had, and all upgraded members still require signed URLs; earlier releases may serve it to all"
     );
     let next_step =
-        Some("on an upgraded holder, add the zone again with --signed; adding it without that then makes it public".to_owned());
+        Some("add the zone again with --signed; adding it without that then makes it public".to_owned());
     SubjectFinding::about(
         label,
         Finding { check: "holders".to_owned(), status: CheckStatus::Error, message, next_step },
@@ -189,6 +244,11 @@ async fn delete_key(records: &Records, key: &str) -> Result<(), RecordError> {
         records.delete(key).await?;
     }
     Ok(())
+}
+
+/// Returns the record which says that the last zone of a restriction was removed.
+fn retirement(records: &Records, zone: &Holder) -> Option<Arc<Record>> {
+    records.get(&retired_key(zone)).filter(|record| record.value.is_empty())
 }
 
 fn retired_key(zone: &Holder) -> String {

@@ -2,6 +2,8 @@
 //!
 //! `POP_ACCESS_SEEDS` sets the number of sequences.
 
+mod old_holders;
+
 use pop_records::{Record, Update};
 use pop_testkit::random_bytes;
 

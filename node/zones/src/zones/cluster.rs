@@ -89,6 +89,7 @@ impl ClusterZones {
         let wanted = self.publications();
         let to_zone = |publication: &Publication| publication.clone().into_holder(&self.own);
         let own: Vec<_> = wanted.values().filter_map(to_zone).collect();
+        restrictions::mark_lifted(records).await.map_err(failed)?;
         restrictions::record(records, &own).await.map_err(failed)?;
         let mut has_changed = false;
         let mut added = Vec::new();
@@ -97,8 +98,8 @@ impl ClusterZones {
             let value = publication.to_value();
             let hash = Some(short_hash(&value));
             let old_hash = old.as_ref().map(|old| short_hash(&old.value));
-            if old_hash == hash {
-                self.set_published(&key, hash);
+            if old.as_deref().is_some_and(|old| publication.is_in(old)) {
+                self.set_published(&key, old_hash);
                 continue;
             }
             let is_known = self.published(&key) == old_hash;
@@ -158,12 +159,10 @@ impl ClusterZones {
         let held =
             table.handlers.iter().map(|handler| &handler.zone).filter(|zone| zone.role == Role::Holder);
         held.map(|zone| {
-            let mut policy = zone.policy.clone();
-            policy.signed &= zone.unsigned.is_none();
-            let mut publication = Publication::new(zone.configured(), &policy);
-            let is_restricted = zone.access.restricts() || zone.unsigned.is_some();
-            // A release without access entries refuses this option, and would not see the restrictions of the other zones.
-            if let Some(options) = publication.options.as_object_mut().filter(|_| is_restricted) {
+            let mut publication = Publication::new(&zone.config, &zone.policy);
+            publication.inherits = zone.unsigned.is_some();
+            // A release without access entries refuses this option, and would not see those of the other zones.
+            if let Some(options) = publication.options.as_object_mut().filter(|_| zone.access.restricts()) {
                 options.entry("access").or_insert(serde_json::Value::Array(Vec::new()));
             }
             (published::key(&zone.config, &self.own), publication)

@@ -75,7 +75,7 @@ impl Component for ClusterComponent {
             let message = format!("changes of a member that has lost its rights are undone: {names}");
             findings.push(warning("cluster", message, "if they were yours, make them again, also passwords"));
         }
-        let outdated = node.roster.outdated_members().join(", ");
+        let outdated = node.roster.members_without_signatures().join(", ");
         if !outdated.is_empty() && ClusterRecords(&node.records).is_signing() {
             let message = format!(
                 "the release on {outdated} checks no signatures: a removed member can still change the cluster through it, \

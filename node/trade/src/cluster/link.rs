@@ -107,7 +107,7 @@ pub(super) struct MemberLink {
     bulk: Mutex<Vec<OpenConnection>>,
     /// When the member has last become reachable. Its first connection may be over QUIC, and one over TCP follow.
     pub(super) reached: parking_lot::Mutex<Instant>,
-    /// Whether its release took only unsigned records when it was last reached.
+    /// Whether its release took only unsigned records when it was last reached, which may have been before the start.
     pub(super) is_outdated: AtomicBool,
     pub(super) record_streams: parking_lot::Mutex<StreamOrder>,
 }

@@ -33,7 +33,7 @@ use super::link::{
 use super::liveness::Liveness;
 use super::message::{MemberBody, seal_request, unseal_response};
 use super::pieces::in_pieces;
-use super::record_sync::{RecordLink, receive_records};
+use super::record_sync::{RecordLink, load_release, receive_records};
 use super::source::EveryMember;
 use super::upload::{cancel_unless_complete, cancellable_body};
 use super::{MEMBERS, SharedCache};
@@ -75,7 +75,7 @@ pub(super) struct LinkState {
 }
 
 impl MemberLinks {
-    /// Registers the protocols for records and for requests.
+    /// Registers the protocols for records and for requests. Blocks the thread.
     pub(crate) fn register(cache: &Arc<SharedCache>, records: Records, router: &mut Router) -> Self {
         let spawner = Spawner { tasks: TaskTracker::new(), stop: cache.client.shared.stop.clone() };
         let link = |(number, peer): (u32, &PeerId)| {
@@ -90,6 +90,9 @@ impl MemberLinks {
             bulk_requests: Arc::new(Semaphore::new(BULK.requests.into())),
             spawner,
         }));
+        for link in links.0.links.read().values() {
+            load_release(cache, &links.0.records, link);
+        }
         let (filter, observer) = (Arc::clone(cache), links.clone());
         let protocol = InboundProtocol::new(PLAIN.protocol, MEMBERS)
             .unpaced()
@@ -289,7 +292,7 @@ impl MemberLinks {
         self.0.links.read().get(member).cloned()
     }
 
-    /// Returns whether a member has shown by its protocols that it runs a release before 0.1.2.
+    /// Returns whether a member was last reached with the protocols of a release before 0.1.2.
     pub(crate) fn is_outdated(&self, member: &PeerId) -> bool {
         self.link(member).is_some_and(|link| link.is_outdated.load(Ordering::Relaxed))
     }

@@ -53,7 +53,7 @@ impl Roster {
     }
 
     /// Returns the names of the members whose release neither signs nor checks records.
-    pub fn outdated_members(&self) -> Vec<String> {
+    pub fn members_without_signatures(&self) -> Vec<String> {
         self.members_without(|profile| profile.signs_records)
     }
 
@@ -63,14 +63,15 @@ impl Roster {
     }
 
     fn members_without(&self, has_feature: fn(&MemberProfile) -> bool) -> Vec<String> {
-        let mut members = self.members();
-        members.retain(|member| match self.profile(&member.peer) {
-            _ if member.is_own => false,
+        let mut links = Vec::from_iter(self.links().0.links.read().values().cloned());
+        links.retain(|link| match self.profile(&link.peer) {
+            _ if link.peer == self.own_id() => false,
             Some(profile) => !has_feature(&profile),
             // A cluster with only a seed has no profiles.
-            None => self.links().is_outdated(&member.peer),
+            None => self.links().is_outdated(&link.peer),
         });
-        members.into_iter().map(|member| member.profile.name).collect()
+        links.sort_by_key(|link| link.number);
+        links.iter().map(|link| link.member_name.clone()).collect()
     }
 
     /// Checks that this node may change the cluster.
@@ -91,7 +92,7 @@ impl Roster {
 
     /// Checks that no member would take the records of one that only serves, and pass them on as its own.
     pub(super) fn check_all_know_roles(&self) -> Result<()> {
-        match self.outdated_members().join(", ") {
+        match self.members_without_signatures().join(", ") {
             names if names.is_empty() => Ok(()),
             names => Err(refusal(
                 format!("roles need a newer release on {names}"),

@@ -184,7 +184,25 @@ async fn a_member_of_a_seed_shows_its_release_by_its_protocols() {
         })
         .await;
         assert_eq!(node.links.is_outdated(&other.node.shared.net.local_peer_id()), is_outdated);
+        assert!(node.records.received_from("member 1").await);
+        let names = outdated_after_restart(&node.records, &node.node).await;
+        assert_eq!(names, Vec::from_iter(is_outdated.then_some("1")));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_absent_member_of_a_seed_that_only_an_earlier_release_has_met_is_outdated() {
+    let node = LinkedNode::start(member(0));
+    assert_eq!(outdated_after_restart(&node.records, &node.node).await, ["1"]);
+}
+
+/// Stores a contact with member 1 as every release does, and asks a new roster that has only the node's store.
+async fn outdated_after_restart(records: &Records, node: &Node) -> Vec<String> {
+    records.receive("member 1", pop_records::Update::default()).await.unwrap();
+    let stored = Records::open(node.shared.store.state(), Pool::new(), true).unwrap();
+    let mut unused = Node::idle(member(0));
+    let router = Arc::get_mut(&mut unused.router).unwrap();
+    crate::cluster::roster::Roster::register(&node.trade, &stored, None, router).members_without_access()
 }
 
 #[tokio::test(flavor = "multi_thread")]

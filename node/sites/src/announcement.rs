@@ -108,6 +108,9 @@ impl Sites {
         let Announcement { site, bundle, seen } =
             serde_json::from_slice(request).map_err(|error| ApiError::of(ErrorCode::BadInput, &error))?;
         let site = parse_name(&site)?;
+        if seen.is_none() {
+            self.record_announcement(&site, bundle).await?;
+        }
         let until = SystemTime::now() + member_timeout(&bundle) + ANNOUNCEMENT_GRACE;
         let history = self.load(&site);
         let announced = AnnouncedBundle { bundle, seen, after: history.stamp, until };

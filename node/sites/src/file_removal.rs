@@ -135,6 +135,7 @@ impl FileRemoval<'_> {
             sites.record_removal(&site, &Removal::Path { path: self.result.file.clone() }, &mut seen).await?;
         }
         let Some(FoundFile { contents, leaked, forms }) = found? else { return Ok(false) };
+        sites.track_restrictions(&site).await?;
         // A failure must not keep the file online.
         if let Err(error) = sites.record_removed_files(&site, &forms).await {
             self.result.warnings.push(format!("cannot keep the file out of later deploys: {error}"));

@@ -1,5 +1,6 @@
 //! The versions of a site, and the rules that say which of them are kept, served and restored.
 
+mod delivery;
 mod holds;
 mod inheritance;
 mod older_writers;
@@ -69,6 +70,8 @@ pub(crate) struct History {
     pub(crate) hold: Option<SystemTime>,
     /// The roots of earlier versions whose removal only this node knows to be older than the revocation that has undone it.
     pub(crate) removed_again: Vec<CidText>,
+    /// Whether a member with an earlier release may lack a restriction of this host.
+    pub(crate) has_undelivered: bool,
 }
 
 impl History {
@@ -88,7 +91,8 @@ impl History {
         }
         let corrected = valid.correct(&mut own);
         let stamp = versions.last().map(|record| record.stamp);
-        let mut history = Self { stamp, corrected, ..Self::resolve(&own, &parent) };
+        let has_undelivered = own.has_undelivered(&parent);
+        let mut history = Self { stamp, corrected, has_undelivered, ..Self::resolve(&own, &parent) };
         history.apply_hold(records, site);
         history
     }

@@ -35,7 +35,12 @@ impl Sites {
                 Removal::File(file) => vec![file],
                 Removal::Path { path } => sites.find_leftovers(store, &site, &path)?.files,
                 Removal::Unlisted { .. } => sites.sweep_unlisted(store, &site).map(|()| Vec::new())?,
-                Removal::Root(_) | Removal::Replacement { .. } | Removal::Searched { .. } => return Ok(()),
+                Removal::Root(_)
+                | Removal::Replacement { .. }
+                | Removal::Searched { .. }
+                | Removal::Tracked { .. }
+                | Removal::Delivered { .. }
+                | Removal::Announced { .. } => return Ok(()),
             };
             for file in &files {
                 sites.sweep(store, file)?;

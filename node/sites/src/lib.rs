@@ -40,6 +40,7 @@ mod late_folders;
 mod leftovers;
 mod links;
 mod netlify;
+mod older_members;
 mod pins;
 mod prepare;
 mod previews;

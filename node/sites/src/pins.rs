@@ -146,7 +146,15 @@ impl Sites {
         state.announced.take_if(|next| next.after != stamp);
         state.failure = None;
         state.task = Some(stop.clone().drop_guard());
-        self.0.tasks.spawn(stop.run_until_cancelled_owned(self.clone().keep_pins(site.to_owned())));
+        let sites = self.clone();
+        let site = site.to_owned();
+        self.0.tasks.spawn(stop.run_until_cancelled_owned(async move {
+            futures::future::join(
+                Box::pin(sites.clone().keep_pins(site.clone())),
+                sites.record_delivery(&site),
+            )
+            .await;
+        }));
     }
 
     /// Pins a bundle, after fetching what is missing of it from the members or the backing store. Cancel safe.
@@ -281,6 +289,7 @@ impl Sites {
             let is_last = self.wanted(&site, &self.load(&site)).is_empty();
             let mut outcome = self.record_corrections(&site).await.and(self.release(&site).await);
             outcome = outcome.and(Box::pin(self.repeat_for_older_members(&site)).await);
+            outcome = outcome.and(Box::pin(self.remove_lost_preview(&site)).await);
             let (permit, history) = (self.0.updates.acquire().await, self.load(&site));
             outcome = outcome.and(self.share_hold(&site, &history).await);
             // During a hold, files that this node has deleted must not become readable by their CIDs again.

@@ -41,6 +41,7 @@ impl Sites {
             Some(current) => self.lacking_files(bundle, current.bundle).await,
             None => None,
         };
+        self.track_restrictions(&site).await?;
         self.record_removal(&site, &Removal::Root(bundle.root), &mut seen).await?;
         // The version gets its first files back if their replacement is undone.
         let first = history.as_written(number).map(|written| written.value.bundle.root);
@@ -136,7 +137,13 @@ impl Sites {
         let record = records.append(&removals, encode(removal, seen, false)).await.map_err(record_error)?;
         seen.insert(record.stamp.to_string());
         let oldest = records.list(&folder(site)).first().map(|record| record.stamp);
-        let needed = records.list(&removals).iter().filter(|record| Some(record.stamp) > oldest).count();
+        let all = records.list(&removals);
+        // The oldest version can be the protection that such a record is for.
+        let is_tracked = all.iter().rfind(|record| Some(record.stamp) < oldest).is_some_and(|record| {
+            matches!(serde_json::from_slice::<Removal>(&record.value), Ok(Removal::Tracked { .. }))
+        });
+        let needed =
+            all.iter().filter(|record| Some(record.stamp) > oldest).count() + usize::from(is_tracked);
         records.trim(&removals, needed).await.map_err(record_error)
     }
 

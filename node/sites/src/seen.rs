@@ -35,6 +35,9 @@ pub(crate) struct Provenance {
     /// Whether the reader has derived these fields from the number of a version.
     #[serde(skip)]
     pub(crate) is_inferred: bool,
+    /// The stamps of the restrictions that the records of other members show the writer to have missed.
+    #[serde(skip)]
+    pub(crate) missed: Vec<String>,
 }
 
 /// The value of a record with its provenance.
@@ -64,10 +67,18 @@ impl Seen {
 }
 
 impl Provenance {
-    /// Returns whether the writer knew of a record. Without [`Self::seen`], it counts as knowing all earlier ones.
+    /// Returns whether the writer knew of a record. Without [`Self::seen`], it counts as knowing all earlier ones
+    /// but [`Self::missed`].
     pub(crate) fn knows(&self, other: &Self) -> bool {
         other.stamp == self.stamp
-            || (other.stamp < self.stamp && self.seen.as_ref().is_none_or(|seen| seen.contains(&other.stamp)))
+            || (other.stamp < self.stamp
+                && !self.missed.contains(&other.stamp)
+                && self.seen.as_ref().is_none_or(|seen| seen.contains(&other.stamp)))
+    }
+
+    /// Returns whether the same process has written `other` before this record.
+    pub(crate) fn follows_in_process(&self, other: &Self) -> bool {
+        other.stamp < self.stamp && writer(&other.stamp) == writer(&self.stamp)
     }
 
     /// Returns whether neither writer knew of the other record.

@@ -137,6 +137,9 @@ impl Sites {
         seen: &Seen,
         inheritance: Inheritance,
     ) -> Result<NameLock> {
+        if version.expires.is_none() && version.bundle.protects(self.load(lock.name()).terms()) {
+            self.track_restrictions(lock.name()).await?;
+        }
         let history = self.load(lock.name());
         check_seen(lock.name(), &history, seen)?;
         let site = site_of(lock.name()).filter(|_| version.expires.is_some());

@@ -61,6 +61,7 @@ pub(crate) fn encode_version(
         carries: source.map(|source| source.carries.as_ref().unwrap_or(&source.stamp).clone()),
         repeats: matches!(inheritance, Inheritance::Repeats(_)),
         is_inferred: false,
+        missed: Vec::new(),
     };
     encode_with(version, &provenance)
 }

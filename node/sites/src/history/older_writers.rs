@@ -13,6 +13,7 @@ impl HostRecords {
     /// Gives a provenance to each such version that has missed one with a provenance. `site` has the records of the site, if
     /// the host is a preview.
     pub(super) fn infer_provenance(&mut self, site: &Self) {
+        self.mark_missed(site);
         // The numbers that the versions have for a member that knows them all.
         let mut numbers: Vec<u64> = Vec::new();
         for at in 0..self.versions.len() {
@@ -23,7 +24,11 @@ impl HostRecords {
             if has_provenance(&self.versions[at]) || !self.versions[known..at].iter().any(has_provenance) {
                 continue;
             }
-            let parent = self.versions[known..at].iter().rfind(|earlier| continues(version, earlier));
+            // Two members can roll back to the same files under the same number. Of equal candidates, this is the last one.
+            let parent = self.versions[known..at]
+                .iter()
+                .filter(|earlier| continues(version, earlier))
+                .max_by_key(|earlier| self.versions[at].provenance.follows_in_process(&earlier.provenance));
             let mut seen = parent
                 .and_then(|parent| parent.provenance.seen.clone())
                 .unwrap_or_else(|| self.seen_before(&self.versions[known].provenance.stamp, site));
@@ -74,7 +79,9 @@ impl History {
         let is_reordered = latest.provenance.stamp != self.written.last()?.provenance.stamp;
         let differs = latest.value.bundle != current.bundle
             || latest.value.fallback.is_some_and(|root| current.fallback != Some(root));
-        ((latest.provenance.is_inferred || is_reordered) && differs).then_some(current)
+        let follows_missed = latest.provenance.seen.is_none()
+            && self.written.iter().any(|one| !one.provenance.missed.is_empty());
+        ((latest.provenance.is_inferred || follows_missed || is_reordered) && differs).then_some(current)
     }
 
     /// Returns the deleted roots that such a release has written and still lists, because none of `removals` follows them.

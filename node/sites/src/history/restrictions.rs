@@ -445,7 +445,7 @@ fn has_missed(
     removal: &Written<Removal>,
 ) -> bool {
     let is_unknown = !version.provenance.knows(&removal.provenance);
-    if version.provenance.seen.is_some() {
+    if version.provenance.seen.is_some() || version.provenance.missed.contains(&removal.provenance.stamp) {
         return is_unknown;
     }
     // The writer has not recorded what it knew. Only a deploy brings a removed file back, and the last version stays.

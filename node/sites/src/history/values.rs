@@ -78,6 +78,12 @@ pub(crate) enum Removal {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         roots: Option<BTreeSet<String>>,
     },
+    /// A member has an earlier release, so the later restrictions of the writing process need one of the next two records.
+    Tracked { tracked: bool },
+    /// All members have the restrictions that the writer knows.
+    Delivered { delivered: bool },
+    /// The member that has announced the bundle with this CID has them.
+    Announced { announced: CidText },
 }
 
 /// A public file that the owner has removed.
@@ -98,7 +104,13 @@ impl Removal {
     pub(super) const fn root(&self) -> Option<CidText> {
         match self {
             Self::Root(root) | Self::Replacement { replaced: root, .. } => Some(*root),
-            Self::File(_) | Self::Path { .. } | Self::Unlisted { .. } | Self::Searched { .. } => None,
+            Self::File(_)
+            | Self::Path { .. }
+            | Self::Unlisted { .. }
+            | Self::Searched { .. }
+            | Self::Tracked { .. }
+            | Self::Delivered { .. }
+            | Self::Announced { .. } => None,
         }
     }
 }

@@ -11,6 +11,7 @@ use super::*;
 use crate::seen::encode;
 
 mod commands;
+mod delivery;
 mod older_writers;
 mod sequences;
 

@@ -217,6 +217,7 @@ impl Api for NodeState {
 
     /// Removes a site with all its versions.
     async fn site_rm(&self, params: SiteParams) -> Result<SiteRemoval> {
+        self.users.before_site_removal(&pop_sites::parse_name(&params.site)?).await;
         let removal = self.sites.remove(&params.site).await?;
         crate::access::commands::forget_if_gone(self, &removal.site).await?;
         Ok(removal)

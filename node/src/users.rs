@@ -5,7 +5,7 @@ pub(crate) mod removals;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,8 +49,8 @@ pub(crate) struct Users {
     records: Records,
     local: LocalUsers,
     table: RwLock<UserTable>,
-    /// The keys of the removals whose host had begun again before this start. An earlier release stores them without an answer.
-    reused: BTreeSet<String>,
+    /// The [reuses](HostRemoval::reuses) at this start, by the key of their removal. An earlier release stores that without an answer.
+    reuses: HashMap<String, Vec<String>>,
 }
 
 struct UserTable {
@@ -63,11 +63,12 @@ impl Users {
     pub(crate) fn new(records: Records, store: Store) -> Self {
         let mut changes = records.subscribe_lasting();
         changes.mark_changed();
-        let mut pending = removals::all(&records);
-        pending.retain(|removal| removal.is_name_reused(&records));
+        let pending = removals::all(&records);
+        let reuses =
+            pending.iter().map(|removal| (removal.record.key.clone(), removal.reuses(&records))).collect();
         Self {
             records,
-            reused: pending.iter().map(|removal| removal.record.key.clone()).collect(),
+            reuses,
             local: LocalUsers::load(store),
             table: RwLock::new(UserTable { by_hash: HashMap::new(), changes }),
         }
@@ -133,40 +134,29 @@ impl Users {
         Ok(had_local || !removed.is_empty())
     }
 
-    /// Cancels or confirms a removal as the member `own`. `has_alias` tells whether a cluster zone of that has the host as an alias.
+    /// Cancels or confirms a removal as the member `own`. `has_own_login` tells whether an own zone of the host has a login.
     /// If the future is dropped, the next call continues.
     pub(crate) async fn answer(
         &self,
         removal: &HostRemoval,
         own: &str,
-        has_alias: impl FnOnce() -> bool,
+        has_own_login: impl FnOnce() -> bool,
     ) -> Result<()> {
-        let is_reused = self.reused.contains(&removal.record.key);
-        let has_host = || (!is_reused && removal.is_published_by(&self.records, own)) || has_alias();
+        let reuses = self.reuses.get(&removal.record.key).map(Vec::as_slice).unwrap_or_default();
+        let has_host = || removal.is_needed_by(&self.records, own, reuses, has_own_login);
         removal.answer(&self.records, own, has_host).await.map_err(record_error)
     }
 
-    /// Returns the hosts that no member publishes, and that still have shared users from before the removal of their site.
-    pub(crate) fn removed_sites(&self) -> BTreeSet<String> {
-        let mut hosts: BTreeSet<_> = self
-            .current()
-            .by_hash
-            .values()
-            .filter(|user| !user.is_local)
-            .map(|user| user.host.clone())
-            .collect();
-        hosts.retain(|host| removals::published(&self.records, host).is_empty());
-        if hosts.is_empty() {
-            return hosts;
+    /// Tells the members that this node decides about the users of a site that it is about to remove. If the future is dropped,
+    /// that may still happen.
+    pub(crate) async fn before_site_removal(&self, host: &str) {
+        self.records.caught_up().await;
+        // A failure must not keep the site online.
+        if self.records.last(&format!("{FOLDER}{host}/")).is_some()
+            && let Err(error) = removals::mark_handled(&self.records, host).await
+        {
+            tracing::debug!(%error, "cannot announce the removal of a site with users");
         }
-        let all = self.records.lasting().records;
-        hosts.retain(|host| {
-            let folder = format!("site/{host}/");
-            let deletion = all.iter().rfind(|record| record.key == folder);
-            let users = self.records.list(&format!("{FOLDER}{host}/"));
-            deletion.is_some_and(|deletion| users.iter().all(|user| user.stamp < deletion.stamp))
-        });
-        hosts
     }
 
     /// Deletes the users that a removal has suspended, and ends it. If the future is dropped, the next call continues.
@@ -191,8 +181,7 @@ impl Users {
     /// Returns the users in the records that are not suspended, each with its hash.
     fn active_users(&self) -> Vec<([u8; 32], AccessUser)> {
         // A completion deletes the users first, so they are read last.
-        let mut pending = removals::all(&self.records);
-        pending.retain(|removal| !removal.has_moved(&self.records));
+        let pending = removals::in_force(&self.records);
         let mut users = self.split_records().0;
         users.retain(|user| !pending.iter().any(|removal| self.is_suspended(user, removal)));
         let parse = |record: &Arc<Record>| {

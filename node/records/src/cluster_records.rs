@@ -166,6 +166,16 @@ impl ClusterRecords<'_> {
         Ok(())
     }
 
+    /// Returns the last deletion of exactly this key or folder. [`Records::trim`] leaves one too.
+    pub fn deletion(self, key: &str) -> Option<Arc<Record>> {
+        self.read(|replica| replica.view.get(key).filter(|record| record.is_deleted).cloned())
+    }
+
+    /// Deletes the records in a folder up to a stamp. Later ones stay, also those that this node does not know yet.
+    pub async fn delete_until(self, folder: String, stamp: Stamp) -> Result<(), RecordError> {
+        self.adopt(vec![Arc::new(Record::new(folder, stamp, None))]).await
+    }
+
     /// Writes records from elsewhere as those of this node, with their stamps.
     pub async fn adopt(self, records: Vec<Arc<Record>>) -> Result<(), RecordError> {
         let sign = |replica: &Replica| {

@@ -10,8 +10,8 @@ use pop_rpc::{AccessChange, AccessEntry, ErrorCode, Reporter};
 use pop_serving::internal::{AccessEdit, AccessRules, PasswordHash};
 
 use crate::access_records::{
-    delete_entry, entry_key, entry_records, has_restriction, is_opened, opened_key, put_entry, read_entries,
-    split_public,
+    delete_entry, delete_left_entries, entry_key, entry_records, has_restriction, is_opened, opened_key,
+    put_entry, read_entries, split_public,
 };
 use crate::history::Bundle;
 use crate::sites::{Sites, parse_name, record_error};
@@ -26,6 +26,7 @@ impl Sites {
         bundle: Bundle,
     ) -> Result<()> {
         let records = &self.0.parts.records;
+        delete_left_entries(records, site).await.map_err(record_error)?;
         let path = entry.path.clone();
         let mut replaced = entry_records(records, site);
         replaced.retain(|old| {
@@ -180,6 +181,12 @@ pub async fn change_access(
 /// Returns whether access entries keep files of a site or a preview from some visitors.
 pub fn is_restricted(sites: &Sites, host: &str) -> bool {
     has_restriction(&sites.0.parts.records, sites.preview_details(host).map_or(host, |(site, _)| site))
+}
+
+/// Returns whether a site has signed URLs or a password with which an earlier release serves it, whatever its entries are.
+pub(crate) fn has_older_credentials(sites: &Sites, site: &str) -> bool {
+    let terms = sites.load(site).terms();
+    terms.is_some_and(|terms| terms.key.is_some() && check_fails_closed(site, terms.password).is_err())
 }
 
 /// Returns the entries of each site and preview that is served.

@@ -3,12 +3,17 @@
 //! Each entry has a record whose key is its hash. So if two members change one path without knowing of each other, both entries apply.
 //! A long entry is in the folder with the name of that key, and its record is one that refuses all while a part is missing.
 
+pub(crate) mod removed_site;
+
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use pop_dag::hash::sha256;
-use pop_records::internal::LongValue;
-use pop_records::{MAX_VALUE, Record, RecordError, Records};
+use pop_records::internal::{ClusterRecords, LongValue};
+use pop_records::{MAX_VALUE, Record, RecordError, Records, Stamp};
 use pop_rpc::AccessEntry;
+
+use self::removed_site::{has_versions, site_removal_after};
 
 /// The folder of the records of all sites. A value is an entry in JSON.
 pub(crate) const ACCESS: &str = "site-access/";
@@ -41,12 +46,41 @@ pub(crate) async fn delete_entry(records: &Records, key: &str) -> Result<(), Rec
     long_entry(records, key).delete().await
 }
 
-/// Returns the record of each entry of a site.
+/// Returns the record of each entry of a site, without those of a removed site of that name.
 pub(crate) fn entry_records(records: &Records, site: &str) -> Vec<Arc<Record>> {
     let folder = access_folder(site);
     let mut all = records.list(&folder);
+    let removal = removal_after(records, site, &all);
+    all.retain(|record| removal.is_none_or(|removal| removal < record.stamp));
     all.retain(|record| record.key != opened_key(site) && !record.key[folder.len()..].contains('/'));
     all
+}
+
+/// Returns whether a site, or a removed one that has left its entries, may be only for chosen visitors.
+pub(crate) fn has_stored_restriction(records: &Records, site: &str) -> bool {
+    records.list(&access_folder(site)).iter().filter(|record| record.key != opened_key(site)).any(|record| {
+        !serde_json::from_slice::<AccessEntry>(&record.value).is_ok_and(|entry| !entry.restricts())
+    })
+}
+
+/// Deletes the entries that a removed site has left. If the future is dropped, that may still happen.
+pub(crate) async fn delete_left_entries(records: &Records, site: &str) -> Result<(), RecordError> {
+    let folder = access_folder(site);
+    let Some(removal) = removal_after(records, site, &records.list(&folder)) else { return Ok(()) };
+    ClusterRecords(records).delete_until(folder, removal).await
+}
+
+/// Deletes the entries of each removed site whose name a new site has, because a long history no longer shows the removal.
+/// If the future is dropped, the next call continues.
+pub(crate) async fn delete_entries_of_replaced_sites(records: &Records) -> Result<(), RecordError> {
+    let all = records.last_of_each(ACCESS);
+    let sites: BTreeSet<_> = all.iter().filter_map(|record| record.key.split('/').nth(1)).collect();
+    for site in sites {
+        if has_versions(records, site) {
+            delete_left_entries(records, site).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the parts of an entry that have a record each: its conditions, and that its path is public.
@@ -102,9 +136,60 @@ pub(crate) fn has_full_login(records: &Records, site: &str) -> bool {
 
 /// Returns whether the owner has removed all restrictions.
 pub(crate) fn is_opened(records: &Records, site: &str) -> bool {
-    records.get(&opened_key(site)).is_some() && !has_restriction(records, site)
+    records
+        .get(&opened_key(site))
+        .is_some_and(|marker| site_removal_after(records, site, marker.stamp).is_none())
+        && !has_restriction(records, site)
+}
+
+/// Returns when a site was removed, if one of these records is older.
+fn removal_after(records: &Records, site: &str, stored: &[Arc<Record>]) -> Option<Stamp> {
+    let oldest = stored.iter().map(|record| record.stamp).min()?;
+    Some(site_removal_after(records, site, oldest)?.stamp)
 }
 
 fn long_entry<'a>(records: &'a Records, key: &str) -> LongValue<'a> {
     LongValue::new(records, format!("{key}/"))
+}
+
+#[cfg(test)]
+mod tests {
+    use pop_store::{Options, Store};
+    use pop_task::Pool;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn entries_end_with_their_site_unless_a_later_version_builds_on_it() {
+        let site = "a.example";
+        let folder = "site/a.example/";
+        let login = AccessEntry::login_below("/");
+        // The numbers of the versions after the deletion, whether the login applies, and whether it stays stored.
+        for (numbers, applies, stays) in [
+            (vec![], false, true),
+            (vec![1], false, false),
+            (vec![1, 1, 3], false, false),
+            (vec![2], true, true),
+            (vec![2, 1], true, true),
+            (vec![1, 7], true, true),
+            (Vec::from_iter(1..=100), true, true),
+        ] {
+            let repo = tempfile::tempdir().unwrap();
+            let store = Store::open(repo.path(), Options::default()).unwrap();
+            let records = Records::open(store.state(), Pool::new(), false).unwrap();
+            put_entry(&records, &entry_key(site, &login), &login).await.unwrap();
+            records.put(&opened_key(site), Vec::new()).await.unwrap();
+            records.delete(folder).await.unwrap();
+            for number in &numbers {
+                records.append(folder, format!(r#"{{"number":{number}}}"#).into_bytes()).await.unwrap();
+            }
+            assert_eq!(has_restriction(&records, site), applies, "{numbers:?}");
+            assert!(!is_opened(&records, site), "{numbers:?}");
+            delete_entries_of_replaced_sites(&records).await.unwrap();
+            assert_eq!(has_stored_restriction(&records, site), stays, "{numbers:?}");
+            put_entry(&records, &entry_key(site, &login), &login).await.unwrap();
+            delete_left_entries(&records, site).await.unwrap();
+            assert!(has_full_login(&records, site), "{numbers:?}");
+        }
+    }
 }

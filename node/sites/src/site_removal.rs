@@ -1,19 +1,23 @@
 //! The removal of a whole site, or of an alias.
 
+use std::sync::Arc;
+
 use pop_api_error::{ApiError, Result};
-use pop_records::{Confirmations, RecordError};
+use pop_records::internal::ClusterRecords;
+use pop_records::{Confirmations, Record, RecordError, Records, Stamp};
 use pop_rpc::{ErrorCode, SiteRemoval};
 
-use crate::access::is_site;
-use crate::access_records::{access_folder, read_entries};
+use crate::access::{has_older_credentials, is_site};
+use crate::access_records::{
+    access_folder, delete_entries_of_replaced_sites, has_stored_restriction, read_entries, removed_site,
+};
 use crate::history::{folder, removals, unknown_site};
 use crate::sites::{Sites, parse_name, record_error};
 
 impl Sites {
     /// Fails if a declared site has no versions because they were deleted, and not because they were lost.
     pub(crate) fn check_not_removed(&self, site: &str) -> Result<()> {
-        let deletion = folder(site);
-        if self.0.parts.records.lasting().records.iter().all(|record| record.key != deletion) {
+        if ClusterRecords(&self.0.parts.records).deletion(&folder(site)).is_none() {
             return Ok(());
         }
         Err(ApiError::new(ErrorCode::Refused, "another member has removed the site")
@@ -81,6 +85,29 @@ impl Sites {
     }
 }
 
+// These are only for the crates of this workspace.
+impl Sites {
+    #[doc(hidden)]
+    pub fn site_removal_after(records: &Records, site: &str, stamp: Stamp) -> Option<Arc<Record>> {
+        removed_site::site_removal_after(records, site, stamp)
+    }
+
+    #[doc(hidden)]
+    pub fn is_site_continued(records: &Records, site: &str, stamp: Stamp) -> bool {
+        removed_site::is_site_continued(records, site, stamp)
+    }
+
+    #[doc(hidden)]
+    pub async fn delete_entries_of_replaced_sites(records: &Records) -> Result<(), RecordError> {
+        delete_entries_of_replaced_sites(records).await
+    }
+
+    #[doc(hidden)]
+    pub fn has_older_credentials(&self, site: &str) -> bool {
+        has_older_credentials(self, site)
+    }
+}
+
 /// Checks that a token may deploy a site or its previews. Cancel safe.
 ///
 /// # Errors
@@ -89,7 +116,11 @@ pub async fn check_token_deploy(sites: &Sites, site: &str) -> Result<()> {
     let site = parse_name(site)?;
     let records = &sites.0.parts.records;
     records.caught_up().await;
-    if records.get(&marker_key(&site)).is_none() || is_site(sites, &site) {
+    // An earlier release writes no marker, but leaves the entries.
+    let was_private = records.get(&marker_key(&site)).is_some()
+        || (ClusterRecords(records).deletion(&folder(&site)).is_some()
+            && has_stored_restriction(records, &site));
+    if !was_private || is_site(sites, &site) {
         return Ok(());
     }
     let message =

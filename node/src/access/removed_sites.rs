@@ -1,19 +1,22 @@
-//! The removal of the users of a site that a member of an earlier release has removed. That knows no users.
+//! The deletion of the users and entries that an earlier release leaves when it removes a site. Readers already ignore them.
 
-use super::commands::forget_if_gone;
+use pop_sites::Sites;
+
 use super::unused_hosts::{RETRY, may_write};
 use crate::node::NodeState;
+use crate::users::removals;
 
-/// Removes such users while the cluster has such a member. Never returns. Cancel safe.
+/// Deletes such entries, and begins the removal of such users. Never returns. Cancel safe.
 pub(super) async fn follow(node: NodeState) {
+    let own = node.roster.own_id().to_string();
     let mut changes = node.records.subscribe_lasting();
     node.records.caught_up().await;
     loop {
-        if may_write(&node) && !node.roster.members_without_access().is_empty() {
-            for host in node.users.removed_sites() {
-                if let Err(error) = forget_if_gone(&node, &host).await {
-                    tracing::debug!(%error, "cannot remove the users of a removed site");
-                }
+        if may_write(&node) {
+            let users = removals::record_implied(&node.records, &own).await;
+            let entries = Sites::delete_entries_of_replaced_sites(&node.records).await;
+            if let Err(error) = users.and(entries) {
+                tracing::debug!(%error, "cannot remove the users and entries of a removed site");
             }
         }
         let _ = tokio::time::timeout(RETRY, changes.changed()).await;

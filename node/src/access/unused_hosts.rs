@@ -6,6 +6,7 @@ use pop_api_error::Result;
 use pop_records::internal::{ClusterRecords, MemberRole};
 use pop_trade::internal::record_error;
 
+use super::guards;
 use crate::node::NodeState;
 use crate::users::removals::{self, HostRemoval};
 
@@ -32,8 +33,11 @@ pub(super) async fn answer(node: NodeState) {
     let mut changes = node.records.subscribe_lasting();
     loop {
         for removal in pending(&node) {
-            let has_alias = || node.cluster_zones.published_aliases(true).contains_key(&removal.host);
-            if let Err(error) = node.users.answer(&removal, &own, has_alias).await {
+            let has_own_login = || {
+                guards(&node)
+                    .any(|guard| guard.realm.is_own && guard.realm.host == removal.host && guard.has_login())
+            };
+            if let Err(error) = node.users.answer(&removal, &own, has_own_login).await {
                 tracing::debug!(%error, "cannot answer the removal of a host");
             }
         }

@@ -2,21 +2,33 @@
 //!
 //! The member that removes the last one it knows only suspends the users. Each other member answers when it learns of that: it cancels
 //! the removal if it has the host, and confirms it otherwise. The users are deleted when all have confirmed.
+//!
+//! An earlier release begins no removal. Its deletion of a site implies one, which counts at once and which any member records.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pop_records::internal::ClusterRecords;
-use pop_records::{Record, RecordError, Records};
+use pop_records::{Record, RecordError, Records, Stamp};
+use pop_sites::Sites;
+use serde_json::Value;
 
 /// The folder of the records. A key goes on with `HOST/RANDOM/PEER`. A confirmation is empty.
 const FOLDER: &str = "unused-host/";
-/// The value of the record that begins a removal.
+/// The value of the record that begins a removal. For an implied one, the stamp of the site's deletion follows in JSON.
 const REMOVED: &[u8] = b"removed";
+/// The folder of the empty records which say that the deletion of a site implies nothing more. A key goes on with `HOST/STAMP`.
+/// It covers the deletion with that stamp, and those by the process that has written it.
+const HANDLED: &str = "unused-site/";
+/// The length of the time in the text of a stamp. The number of the writing process follows.
+const TIME_DIGITS: usize = 16;
 
-/// The pending removal of the users of a host that are older than its record.
+/// The pending removal of the older users of a host.
 pub(crate) struct HostRemoval {
     pub(crate) host: String,
     pub(super) record: Arc<Record>,
+    /// The stamp of the deletion of a site that implies it.
+    implied_by: Option<Stamp>,
     /// The folder with the record and its confirmations.
     folder: String,
     /// The peer ID of the member that has begun it.
@@ -27,24 +39,28 @@ impl HostRemoval {
     fn parse(record: Arc<Record>) -> Option<Self> {
         let (folder, writer) = record.key.rsplit_once('/').filter(|_| record.value.starts_with(REMOVED))?;
         let host = folder.split('/').nth(1)?.to_owned();
-        Some(Self { host, folder: format!("{folder}/"), writer: writer.to_owned(), record })
+        let implied_by = serde_json::from_slice(record.value.strip_prefix(REMOVED)?).ok();
+        Some(Self { host, implied_by, folder: format!("{folder}/"), writer: writer.to_owned(), record })
     }
 
     /// Returns whether the record of a user is for its host, and older.
     pub(super) fn covers(&self, user: &Record) -> bool {
-        user.key.split('/').nth(1) == Some(self.host.as_str()) && user.stamp < self.record.stamp
+        user.key.split('/').nth(1) == Some(self.host.as_str()) && user.stamp < self.stamp()
     }
 
     /// Returns whether the host had a site or a zone that the writer did not know.
     pub(super) fn has_moved(&self, records: &Records) -> bool {
-        let all = published(records, &self.host);
-        all.iter().any(|found| found.stamp < self.record.stamp && !found.key.ends_with(&self.writer))
+        let is_unknown = |found: &Record| self.implied_by.is_some() || !found.key.ends_with(&self.writer);
+        uses(records, &self.host).iter().any(|found| found.stamp < self.stamp() && is_unknown(found))
+            || Sites::is_site_continued(records, &self.host, self.stamp())
     }
 
-    /// Returns whether the host has sites or zones, and this node has learned of the removal before all of them.
-    pub(super) fn is_name_reused(&self, records: &Records) -> bool {
-        let first = published(records, &self.host).iter().map(|found| found.received).min();
-        first.is_some_and(|first| self.record.received < first)
+    /// Returns the keys of the sites and zones that an earlier release on this node may have written when it knew of the removal.
+    /// That writes no entries, so the order of arrival, which a restore changes, never decides about a zone with a login.
+    pub(super) fn reuses(&self, records: &Records) -> Vec<String> {
+        let mut all = uses(records, &self.host);
+        all.retain(|found| self.record.received < found.received && !has_entries(found));
+        all.iter().map(|found| found.key.clone()).collect()
     }
 
     /// Cancels or confirms it as the member `own`. If the future is dropped, the next call continues.
@@ -75,11 +91,32 @@ impl HostRemoval {
         records.delete(&self.folder).await
     }
 
-    pub(super) fn is_published_by(&self, records: &Records, own: &str) -> bool {
+    /// Returns whether the member `own` needs the users for a site or a zone whose key is not in `reuses`.
+    pub(super) fn is_needed_by(
+        &self,
+        records: &Records,
+        own: &str,
+        reuses: &[String],
+        has_own_login: impl FnOnce() -> bool,
+    ) -> bool {
+        let mut all = uses(records, &self.host);
+        all.retain(|found| !reuses.contains(&found.key));
+        // A new site or zone can be older than the record of an implied removal.
+        if self.implied_by.is_some() {
+            return all.iter().any(|found| found.key.ends_with(own) && has_entries(found)) || has_own_login();
+        }
         // The key of a site names no member, and the members of a seed count as one writer.
         let is_own = |record: &Record| ClusterRecords(records).has_written(&record.key);
-        let all = published(records, &self.host);
         all.iter().any(|found| found.key.ends_with(own) || (is_own(found) && !is_own(&self.record)))
+    }
+
+    /// Returns whether the host of an implied removal stays in use. A change gives an older zone a later stamp.
+    fn is_needless(&self, records: &Records) -> bool {
+        self.has_moved(records) || uses(records, &self.host).iter().any(|found| has_entries(found))
+    }
+
+    fn stamp(&self) -> Stamp {
+        self.implied_by.unwrap_or(self.record.stamp)
     }
 
     fn key_of(&self, member: &str) -> String {
@@ -89,10 +126,37 @@ impl HostRemoval {
 
 /// Suspends the users of a host as the member `own`. If the future is dropped, that may still happen.
 pub(crate) async fn begin(records: &Records, host: &str, own: &str) -> Result<(), RecordError> {
-    let number: u64 = rand::random();
-    records.put(&format!("{FOLDER}{host}/{number:016x}/{own}"), REMOVED.to_vec()).await.map(drop)
+    records.put(&new_key(host, own), REMOVED.to_vec()).await.map(drop)
 }
 
+/// Records the implied removals as the member `own`. If the future is dropped, the next call continues.
+pub(crate) async fn record_implied(records: &Records, own: &str) -> Result<(), RecordError> {
+    for removal in implied(records) {
+        if !removal.is_needless(records) {
+            let mut value = REMOVED.to_vec();
+            value.extend(serde_json::to_vec(&removal.stamp()).unwrap_or_default());
+            records.put(&new_key(&removal.host, own), value).await?;
+        }
+        records.put(&format!("{HANDLED}{}/{}", removal.host, removal.stamp()), Vec::new()).await?;
+    }
+    Ok(())
+}
+
+/// Records that a deletion of a site by this process implies no removal. If the future is dropped, that may still happen.
+pub(super) async fn mark_handled(records: &Records, host: &str) -> Result<(), RecordError> {
+    records.append(&format!("{HANDLED}{host}/"), Vec::new()).await.map(drop)
+}
+
+/// Returns the recorded and the implied removals that suspend users.
+pub(super) fn in_force(records: &Records) -> Vec<HostRemoval> {
+    // An implied removal ends after it is recorded, so it is read first.
+    let mut found = implied(records);
+    found.retain(|removal| !removal.is_needless(records));
+    found.extend(all(records).into_iter().filter(|removal| !removal.has_moved(records)));
+    found
+}
+
+/// Returns the recorded removals.
 pub(crate) fn all(records: &Records) -> Vec<HostRemoval> {
     records.list(FOLDER).into_iter().filter_map(HostRemoval::parse).collect()
 }
@@ -100,4 +164,55 @@ pub(crate) fn all(records: &Records) -> Vec<HostRemoval> {
 /// Returns the records of the site and the cluster zones of a host.
 pub(super) fn published(records: &Records, host: &str) -> Vec<Arc<Record>> {
     ["site", "zone"].iter().flat_map(|kind| records.list(&format!("{kind}/{host}/"))).collect()
+}
+
+/// Returns those, and the records of the cluster zones that have the host as an alias.
+fn uses(records: &Records, host: &str) -> Vec<Arc<Record>> {
+    let mut all = records.list("zone/");
+    all.retain(|zone| {
+        let aliases = zone_option(zone, "aliases").unwrap_or_default();
+        aliases.as_array().is_some_and(|names| names.iter().any(|name| name.as_str() == Some(host)))
+    });
+    all.extend(published(records, host));
+    all
+}
+
+/// Returns whether a record is that of a zone with access entries.
+fn has_entries(record: &Record) -> bool {
+    zone_option(record, "access").is_some()
+}
+
+fn zone_option(record: &Record, name: &str) -> Option<Value> {
+    serde_json::from_slice::<Value>(&record.value).ok()?.get("options")?.get(name).cloned()
+}
+
+/// Returns a removal for each deleted site that has older users, unless a member has handled the deletion.
+fn implied(records: &Records) -> Vec<HostRemoval> {
+    let users = records.list(super::FOLDER);
+    let mut oldest = BTreeMap::<&str, Stamp>::new();
+    for user in &users {
+        let stamp = oldest.entry(user.key.split('/').nth(1).unwrap_or_default()).or_insert(user.stamp);
+        *stamp = user.stamp.min(*stamp);
+    }
+    let of_host = |(host, oldest): (&str, Stamp)| {
+        let record = Sites::site_removal_after(records, host, oldest)?;
+        let stamp = record.stamp.to_string();
+        let is_handled = records.list(&format!("{HANDLED}{host}/")).iter().any(|marker| {
+            marker.key.ends_with(&stamp)
+                || marker.stamp.to_string().get(TIME_DIGITS..) == stamp.get(TIME_DIGITS..)
+        });
+        (!is_handled).then(|| HostRemoval {
+            host: host.to_owned(),
+            implied_by: Some(record.stamp),
+            record,
+            folder: String::new(),
+            writer: String::new(),
+        })
+    };
+    oldest.into_iter().filter_map(of_host).collect()
+}
+
+fn new_key(host: &str, own: &str) -> String {
+    let number: u64 = rand::random();
+    format!("{FOLDER}{host}/{number:016x}/{own}")
 }

@@ -5,6 +5,7 @@
 use pop_records::Update;
 use pop_task::Pool;
 use pop_testkit::random_bytes;
+use serde_json::json;
 
 use super::*;
 
@@ -23,6 +24,20 @@ enum Step {
     Receive(usize),
     /// Goes back to the records from before the partition.
     Restore,
+}
+
+/// A write that concerns the host.
+#[derive(Clone, Copy, Debug)]
+enum Change {
+    /// Adds the version with this number.
+    Deploy(u64),
+    Shorten,
+    RemoveSite,
+    /// Precedes the removal of a site, except in an earlier release.
+    Announce,
+    Zone,
+    LoginZone,
+    Alias,
 }
 
 struct Member {
@@ -60,10 +75,43 @@ impl Member {
         }
     }
 
-    async fn receive(&self, records: Vec<Arc<Record>>) {
+    /// Gets records as an earlier release, which does not answer.
+    async fn store(&self, records: Vec<Arc<Record>>) {
         let update = Update { records, is_complete: true, is_current: true };
+        self.users.records.receive("member", update).await.unwrap();
+    }
+
+    fn restart(&mut self) {
+        self.users = Arc::new(Users::new(self.users.records.clone(), self.store.clone()));
+    }
+
+    async fn write(&self, change: Change) {
         let records = &self.users.records;
-        records.receive("member", update).await.unwrap();
+        let site = format!("site/{HOST}/");
+        let zone = |options: serde_json::Value| json!({ "options": options }).to_string().into_bytes();
+        match change {
+            Change::Deploy(number) => {
+                records.append(&site, json!({ "number": number }).to_string().into_bytes()).await.unwrap();
+            }
+            Change::Shorten => records.trim(&site, 1).await.unwrap(),
+            Change::RemoveSite => records.delete(&site).await.unwrap(),
+            Change::Announce => self.users.before_site_removal(HOST).await,
+            Change::Zone => self.publish().await,
+            Change::LoginZone => {
+                let options = json!({ "access": [{ "path": "/*", "login": true }] });
+                records.put(&self.zone_key(), zone(options)).await.unwrap();
+            }
+            Change::Alias => {
+                let key = format!("zone/b.example/{}", self.id);
+                records.put(&key, zone(json!({ "aliases": [HOST] }))).await.unwrap();
+            }
+        }
+    }
+
+    async fn receive(&self, records: Vec<Arc<Record>>) {
+        self.store(records).await;
+        let records = &self.users.records;
+        removals::record_implied(records, self.id).await.unwrap();
         for removal in removals::all(records) {
             self.users.answer(&removal, self.id, || false).await.unwrap();
             if removal.is_agreed(records, self.id, &IDS.map(str::to_owned)) {
@@ -123,22 +171,66 @@ async fn an_upgraded_member_keeps_the_users_only_for_a_zone_that_it_had_when_it_
 }
 
 #[tokio::test]
-async fn a_site_counts_as_removed_from_its_deletion_until_its_users_are_suspended() {
-    let member = Member::new(IDS[0]);
-    let records = &member.users.records;
-    let folder = format!("site/{HOST}/");
-    records.delete(&folder).await.unwrap();
-    member.users.add(HOST, "ann", u64::MAX, false).await.unwrap();
-    assert!(member.users.removed_sites().is_empty());
-    for _ in 0..2 {
-        records.append(&folder, Vec::new()).await.unwrap();
+async fn users_end_with_their_site_although_no_member_sees_the_states_between() {
+    use Change::*;
+    for (changes, stays) in [
+        (vec![RemoveSite], false),
+        (vec![RemoveSite, Deploy(1)], false),
+        (vec![RemoveSite, Deploy(1), RemoveSite, Deploy(1), Deploy(2)], false),
+        (vec![RemoveSite, Zone], false),
+        (vec![RemoveSite, Alias], false),
+        (vec![Deploy(2), Shorten], true),
+        (vec![RemoveSite, Deploy(2)], true),
+        (vec![Zone, RemoveSite, Deploy(1)], true),
+        (vec![Alias, RemoveSite], true),
+        (vec![LoginZone, RemoveSite, LoginZone], true),
+        (vec![Zone, Announce, RemoveSite, Zone], true),
+    ] {
+        let mut members = IDS.map(Member::new);
+        members[0].write(Deploy(1)).await;
+        let token = members[0].users.add(HOST, "ann", u64::MAX, false).await.unwrap();
+        members[1].store(members[0].records()).await;
+        for change in &changes {
+            members[1].write(*change).await;
+        }
+        members[0].store(members[1].records()).await;
+        assert_eq!(members[0].admits(&token), stays, "{changes:?}");
+        let later = members[0].users.add(HOST, "bob", u64::MAX, false).await.unwrap();
+        members[0].receive(Vec::new()).await;
+        members[1].restart();
+        heal(&members).await;
+        for member in &members {
+            assert_eq!((member.admits(&token), member.admits(&later)), (stays, true), "{changes:?}");
+            assert_eq!(member.users.records.list(FOLDER).len(), 1 + usize::from(stays), "{changes:?}");
+        }
     }
-    records.trim(&folder, 1).await.unwrap();
-    assert!(member.users.removed_sites().is_empty());
-    records.delete(&folder).await.unwrap();
-    assert_eq!(Vec::from_iter(member.users.removed_sites()), [HOST]);
-    removals::begin(records, HOST, member.id).await.unwrap();
-    assert!(member.users.removed_sites().is_empty());
+}
+
+#[tokio::test]
+async fn a_write_that_arrives_after_an_unanswered_removal_keeps_the_users_only_if_it_is_no_reuse() {
+    use Change::*;
+    for (change, stays) in
+        [(Zone, false), (Alias, false), (Deploy(1), false), (Deploy(2), true), (LoginZone, true)]
+    {
+        for is_implied in [false, true] {
+            let mut members = IDS.map(Member::new);
+            let token = members[0].users.add(HOST, "ann", u64::MAX, false).await.unwrap();
+            if !is_implied {
+                members[0].write(Announce).await;
+            }
+            members[0].write(RemoveSite).await;
+            if !is_implied {
+                members[0].remove().await;
+            }
+            members[0].receive(Vec::new()).await;
+            members[1].store(members[0].records()).await;
+            members[1].write(change).await;
+            members[1].restart();
+            heal(&members).await;
+            let admitted = members.each_ref().map(|member| member.admits(&token));
+            assert_eq!(admitted, [stays; 3], "{change:?}, {is_implied}");
+        }
+    }
 }
 
 #[tokio::test]

@@ -270,13 +270,14 @@ pub async fn website_report(
     params: HistoryParams,
     has_paths: bool,
 ) -> Result<(History, WebsiteReport)> {
-    recorder
+    let (history, report, websites) = recorder
         .with_current_timeline(move |state, timeline| {
             let history = state.period(timeline, params)?;
             let report = state.websites.lock().as_ref().map(|own| own.report(&websites, &history, has_paths));
-            Ok((history, report.unwrap_or_default()))
+            Ok((history, report.unwrap_or_default(), websites))
         })
-        .await
+        .await?;
+    Ok((history, report.with_names(&websites)))
 }
 
 impl RecorderState {

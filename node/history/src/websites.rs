@@ -60,6 +60,26 @@ pub(crate) struct WebsiteHistory {
     paths_since: u64,
 }
 
+/// A report whose totals have no names yet. These are added outside of the pool, each of whose many threads would keep their memory.
+#[derive(Default)]
+pub(crate) struct KeyedReport {
+    report: WebsiteReport,
+    /// In the order of the keys.
+    totals: Vec<(u64, Numbers)>,
+}
+
+impl KeyedReport {
+    pub(crate) fn with_names(mut self, websites: &[Website]) -> WebsiteReport {
+        let total = |website: &Website| {
+            let at = self.totals.binary_search_by_key(&website.key(), |(key, _)| *key).ok()?;
+            Some((website.name.clone(), RequestCounts::from_all_numbers(self.totals[at].1)))
+        };
+        // `collect` would sort a further copy.
+        self.report.totals.extend(websites.iter().filter_map(total));
+        self.report
+    }
+}
+
 impl Website {
     /// Returns its key in the rows.
     fn key(&self) -> u64 {
@@ -134,7 +154,7 @@ impl WebsiteHistory {
     }
 
     /// Returns the report on some sites and zones for the period of a history, whose steps show when the node ran.
-    pub(crate) fn report(&self, websites: &[Website], history: &History, has_paths: bool) -> WebsiteReport {
+    pub(crate) fn report(&self, websites: &[Website], history: &History, has_paths: bool) -> KeyedReport {
         let (period, step_s) =
             (history.from_s..history.to_s, history.step_s.unwrap_or(history.step.seconds()));
         let mut totals: Vec<_> = websites.iter().map(|website| (website.key(), Numbers::default())).collect();
@@ -167,17 +187,11 @@ impl WebsiteHistory {
             .range(period.clone())
             .filter(|_| step_s == FINE_STEP)
             .for_each(|(start, row)| add(*start, row));
-        let total = |website: &Website| {
-            let at = totals.binary_search_by_key(&website.key(), |(key, _)| *key).ok()?;
-            Some((website.name.clone(), RequestCounts::from_all_numbers(totals[at].1)))
-        };
         let mut report = WebsiteReport { rows, is_damaged, ..WebsiteReport::default() };
-        // `collect` would sort a further copy, whose memory each thread of the pool then keeps.
-        report.totals.extend(websites.iter().filter_map(total));
         if let Some(website) = websites.first().filter(|_| has_paths) {
             self.add_paths(&mut report, website, period);
         }
-        report
+        KeyedReport { report, totals }
     }
 
     fn add_paths(&self, report: &mut WebsiteReport, website: &Website, period: Range<u64>) {

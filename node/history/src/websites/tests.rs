@@ -39,7 +39,11 @@ fn result(history: &WebsiteHistory, website: &Website, step: HistoryStep, times:
     let (mut period, mut result) = (History::default(), Websites::default());
     (period.step, period.from_s, period.to_s) = (step, times.start, times.end);
     let websites = std::slice::from_ref(website);
-    history.report(websites, &period, true).fill(&mut result, websites, Some(&find_rule));
+    history.report(websites, &period, true).with_names(websites).fill(
+        &mut result,
+        websites,
+        Some(&find_rule),
+    );
     result
 }
 
@@ -185,7 +189,7 @@ fn advice_proposes_no_rule_for_responses_that_differ_or_are_unknown_at_any_membe
             for digests in members {
                 let zone = [website("a.example")];
                 miss(&zone[0], cause, path, digests);
-                sum.merge(&history.report(&zone, &period, true));
+                sum.merge(&history.report(&zone, &period, true).with_names(&zone));
             }
             sum.fill(&mut result, &[website("a.example")], Some(&find_rule));
             let found = result.top.unwrap().causes.remove(0);

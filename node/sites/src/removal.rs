@@ -179,6 +179,10 @@ impl Sites {
         if store.ref_meta(&cid)?.is_none() {
             // The backing store can still have it.
             if !store.is_withheld(&cid) {
+                // A member with an earlier release keeps the files of a lost preview in its cache.
+                if !store.has(&root)? && self.check_unused(&root).is_ok() {
+                    store.withhold(&root, store)?;
+                }
                 store.withhold(&cid, store)?;
             }
         } else if store.get_annotation(&cid, OWNER_PIN)?.is_none() {

@@ -130,6 +130,19 @@ impl ContentLists {
         self.configured_lists().try_for_each(ContentList::load)
     }
 
+    /// Checks that both lists can be loaded, without the memory for their rules. Blocks the thread.
+    ///
+    /// # Errors
+    /// That of [`Self::load`].
+    pub fn validate(&self) -> Result<(), ListError> {
+        self.configured_lists().try_for_each(|list| {
+            let file = list.file.lock().unwrap_or_else(PoisonError::into_inner);
+            read_lines(file.path(), |line| {
+                add_line_or_row(&mut ListRules::default(), line, list.kind).map(|_| None)
+            })
+        })
+    }
+
     /// Reloads the deny and allow lists whose files have changed. If one cannot be loaded, its previous version still applies.
     /// Blocks the thread.
     pub fn reload_changed(&self) {
@@ -249,15 +262,25 @@ impl ContentList {
     }
 }
 
-/// Reads a list line by line, and logs the lines that may not do what their author expects.
 fn read_rules(path: &Path, kind: ListKind) -> Result<ListRules, ListError> {
+    let mut rules = ListRules::default();
+    read_lines(path, |line| add_line_or_row(&mut rules, line, kind))?;
+    rules.sort();
+    Ok(rules)
+}
+
+/// Reads a list line by line, and logs the lines that may not do what their author expects.
+fn read_lines(
+    path: &Path,
+    mut add: impl FnMut(Line<'_>) -> Result<Option<&'static str>, String>,
+) -> Result<(), ListError> {
     let unreadable = |source| ListError::Read { path: path.to_owned(), source };
     let file = pop_text::open(path, MAX_SIZE.get()).map_err(unreadable)?;
     let mut lines = LineReader::new(file).with_max_line(MAX_LINE);
-    let (mut rules, mut doubts) = (ListRules::default(), 0);
+    let mut doubts = 0;
     while let Some(line) = lines.next_line().map_err(unreadable)? {
         let invalid = |reason| ListError::Line { path: path.to_owned(), line: line.number(), reason };
-        if let Some(doubt) = add_line_or_row(&mut rules, line, kind).map_err(invalid)? {
+        if let Some(doubt) = add(line).map_err(invalid)? {
             doubts += 1;
             if doubts <= MAX_WARNINGS {
                 tracing::warn!(list = %path.display(), line = line.number(), "{doubt}");
@@ -267,8 +290,7 @@ fn read_rules(path: &Path, kind: ListKind) -> Result<ListRules, ListError> {
     if doubts > MAX_WARNINGS {
         tracing::warn!(list = %path.display(), lines = doubts - MAX_WARNINGS, "more lines are doubtful");
     }
-    rules.sort();
-    Ok(rules)
+    Ok(())
 }
 
 /// Like [`add_line`], but reads an invalid line as a row of a spreadsheet.

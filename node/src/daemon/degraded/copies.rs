@@ -1,17 +1,15 @@
 //! The last valid content of the lists and certificates of a service, which a running node has in its memory.
 
-use std::io;
+use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use pop_config::Config;
 use pop_config::internal::copy_value;
-use pop_config::repo::write_private_file;
 use pop_serving::internal::ContentLists;
 use pop_task::error_chain;
 use pop_task::internal::check_answers;
-use pop_text::internal::read_file;
 
 use super::{is_pipe, read_error};
 use crate::daemon::check_start::check_appendable;
@@ -52,7 +50,7 @@ impl CopiedFiles {
             return Some(format!("{} has become a pipe", path.display()));
         }
         let first = paths.first().filter(|_| !paths.iter().any(|path| is_pipe(path)))?;
-        let list_error = |deny, allow| Some(error_chain(&ContentLists::new(deny, allow).load().err()?));
+        let list_error = |deny, allow| Some(error_chain(&ContentLists::new(deny, allow).validate().err()?));
         match self {
             Self::DenyList => list_error(Some(first.clone()), None),
             Self::AllowList => list_error(None, Some(first.clone())),
@@ -120,20 +118,45 @@ impl CopiedFiles {
         // The check reads these, because the originals can change after it.
         let staged = |path: &Path| self.copy_of(path, repo).with_extension("next");
         std::fs::DirBuilder::new().recursive(true).mode(0o700).create(repo.join(FOLDER))?;
-        let read = |path: &Path| read_file(path, MAX_SIZE).map_err(io::Error::other);
-        let is_copied = |path: &PathBuf| {
-            read(path).is_ok_and(|own| read(&self.copy_of(path, repo)).is_ok_and(|copy| copy == own))
-        };
+        let is_copied = |path: &PathBuf| are_equal(path, &self.copy_of(path, repo)).unwrap_or(false);
         if paths.iter().all(is_copied) {
             return Ok(());
         }
-        paths.iter().try_for_each(|path| write_private_file(&staged(path), &read(path)?))?;
+        paths.iter().try_for_each(|path| copy_privately(path, &staged(path)))?;
         if self.find_error(&self.with_paths(config, staged), repo).is_some() {
             return paths.iter().try_for_each(|path| std::fs::remove_file(staged(path)));
         }
         paths.iter().try_for_each(|path| std::fs::rename(staged(path), self.copy_of(path, repo)))?;
         std::fs::File::open(repo.join(FOLDER))?.sync_all()
     }
+}
+
+/// Compares two files piece by piece, because a list can be large. Blocks the thread.
+fn are_equal(one: &Path, other: &Path) -> io::Result<bool> {
+    let mut one = BufReader::new(pop_text::open(one, MAX_SIZE)?);
+    let mut other = pop_text::open(other, MAX_SIZE)?;
+    let mut piece = Vec::new();
+    loop {
+        let expected = one.fill_buf()?;
+        if expected.is_empty() {
+            return Ok(other.read(&mut [0])? == 0);
+        }
+        piece.resize(expected.len(), 0);
+        other.read_exact(&mut piece)?;
+        if piece != expected {
+            return Ok(false);
+        }
+        one.consume(piece.len());
+    }
+}
+
+/// Makes a durable copy that only its owner can read. A failure leaves none. Blocks the thread.
+fn copy_privately(from: &Path, to: &Path) -> io::Result<()> {
+    let mut original = pop_text::open(from, MAX_SIZE)?;
+    let mut copy = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(to)?;
+    io::copy(&mut original, &mut copy)
+        .and_then(|_| copy.sync_all())
+        .inspect_err(|_| drop(std::fs::remove_file(to)))
 }
 
 /// Returns whether a regular file has more than white space. Blocks the thread.

@@ -227,6 +227,8 @@ fn a_deny_list_of_a_million_lines_needs_less_than_128_mib() {
     let line = |number: u32| format!("/ipfs/f01701220{number:064x}/site/{number}.txt\n");
     let list: String = (0..1_000_000).map(line).collect();
     node.start_daemon().unwrap();
+    // As in a service, the node then keeps a copy of the list.
+    fs::create_dir_all(node.repo().join("config.last-files")).unwrap();
     let idle = node.peak_memory().unwrap() >> 20;
     for last in [1_000_000, 1_000_001] {
         fs::write(node.file("file"), format!("{list}{}", line(last))).unwrap();

@@ -20,6 +20,7 @@ use crate::console::{self, Console};
 use crate::login_file::{LoginFile, lock};
 use crate::logins::{Access, CODE_LIFETIME};
 use crate::server::Server;
+use crate::site_files::ComparePaths;
 use crate::source::NodeSource;
 
 /// A handle to the dashboard of a node. It has no listener until a setting, a link or an earlier login needs one.
@@ -88,15 +89,21 @@ impl Dashboard {
 
     /// Returns the task that serves the pages with the results of `api`, until `stop` is cancelled.
     pub fn run(&self, api: impl Api, stop: CancellationToken) -> BoxFuture<'static, ()> {
-        self.run_boxed(Box::new(api), stop)
+        self.run_boxed(Box::new(api), None, stop)
     }
 
     /// The part of [`Self::run`] that is compiled in this crate, and not in that of the caller.
-    fn run_boxed(&self, calls: Box<dyn Calls>, stop: CancellationToken) -> BoxFuture<'static, ()> {
+    fn run_boxed(
+        &self,
+        calls: Box<dyn Calls>,
+        sites: Option<ComparePaths>,
+        stop: CancellationToken,
+    ) -> BoxFuture<'static, ()> {
         let server = Server {
             file: self.file.clone(),
             hosts: self.hosts.clone(),
             source: NodeSource::new(calls),
+            sites,
             console: Console::new(&self.repo, stop.clone()),
         };
         let receiver = lock(&self.receiver).take();
@@ -139,6 +146,16 @@ impl Dashboard {
         *bound = Some(address);
         Ok(address)
     }
+}
+
+/// Like [`Dashboard::run`], with what the form for an upload needs.
+pub fn run_with_sites(
+    dashboard: &Dashboard,
+    api: impl Api,
+    sites: ComparePaths,
+    stop: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    dashboard.run_boxed(Box::new(api), Some(sites), stop)
 }
 
 /// Like [`Dashboard::open`], with the socket that `binder` provides.

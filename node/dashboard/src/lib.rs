@@ -15,6 +15,7 @@ mod origin;
 mod pages;
 mod query;
 mod server;
+mod site_files;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -28,5 +29,6 @@ pub mod internal {
     pub use crate::binder::Binder;
     pub use crate::console::forms::MIRROR_SERVICES;
     pub use crate::console::set_console_program;
-    pub use crate::handle::open_with_binder;
+    pub use crate::handle::{open_with_binder, run_with_sites};
+    pub use crate::site_files::ComparePaths;
 }

@@ -19,6 +19,7 @@ use crate::login_file::LoginFile;
 use crate::logins::Access;
 use crate::origin::{has_known_host, has_own_origin};
 use crate::query::field;
+use crate::site_files::{self, ComparePaths};
 use crate::source::NodeSource;
 use crate::view::{Action, View};
 
@@ -35,7 +36,7 @@ const TEXT: &str = "text/plain; charset=utf-8";
 /// The header with the number of warnings in the outcome of an action. The page does not hide such an outcome.
 const WARNINGS: HeaderName = HeaderName::from_static("pop-warnings");
 /// The files that need no login: path, type and content.
-const FILES: [(&str, &str, &str); 12] = [
+const FILES: [(&str, &str, &str); 13] = [
     ("/", HTML, include_str!("assets/frame.html")),
     ("/style.css", "text/css; charset=utf-8", include_str!("assets/style.css")),
     ("/dashboard.js", SCRIPT, include_str!("assets/dashboard.js")),
@@ -46,11 +47,12 @@ const FILES: [(&str, &str, &str); 12] = [
     ("/archive.js", SCRIPT, include_str!("assets/archive.js")),
     ("/ignore.js", SCRIPT, include_str!("assets/ignore.js")),
     ("/excluded.js", SCRIPT, include_str!("assets/excluded.js")),
+    ("/changes.js", SCRIPT, include_str!("assets/changes.js")),
     ("/review.js", SCRIPT, include_str!("assets/review.js")),
     ("/icon.svg", "image/svg+xml", include_str!("assets/icon.svg")),
 ];
 /// The paths that only an admin may use.
-const ADMIN_PATHS: [&str; 4] = ["/command", "/check", "/run", "/why"];
+const ADMIN_PATHS: [&str; 5] = ["/command", "/check", "/compare", "/run", "/why"];
 /// The headers of all responses.
 const HEADERS: [(&str, &str); 6] = [
     ("cache-control", "no-store"),
@@ -71,6 +73,7 @@ pub(crate) struct Server {
     pub(crate) file: Arc<LoginFile>,
     pub(crate) hosts: Vec<String>,
     pub(crate) source: NodeSource,
+    pub(crate) sites: Option<ComparePaths>,
     pub(crate) console: Console,
 }
 
@@ -93,7 +96,7 @@ impl Server {
         preparing.console.close().await;
     }
 
-    /// Answers a request. Only the body of an admin's upload is read.
+    /// Answers a request. Only the bodies of an admin are read.
     async fn respond(&self, request: &Parts, body: Incoming) -> Response<String> {
         let (path, query) = (request.uri.path(), request.uri.query().unwrap_or_default());
         let is_change = request.method == Method::POST;
@@ -135,6 +138,11 @@ impl Server {
             }
             (false, "/check") => self.check_form(query).await,
             (false, "/why") => Ok(response(StatusCode::OK, HTML, self.source.why(query).await.into_string())),
+            (true, "/compare") => {
+                let host = field(query, "host").unwrap_or_default();
+                let found = site_files::compare(self.sites.as_ref(), host, body).await;
+                found.map(|json| response(StatusCode::OK, "application/json", json))
+            }
             (true, "/run") => self.run_form(query, body, secret).await,
             (false, _) => Err(Error::new(ErrorCode::NotFound, "no such page")),
             (true, "/logout") => {

@@ -155,6 +155,28 @@ impl Sites {
     }
 }
 
+/// Returns the `paths` that the current version of a site lacks, and those that only it has, unless it hides them. A version that
+/// cannot be read lacks all. Returns `None` if no site has the name or alias `host`. Cancel safe.
+///
+/// # Errors
+/// The store fails.
+pub async fn compare_paths(
+    sites: &Sites,
+    host: &str,
+    mut paths: Vec<String>,
+) -> Result<Option<[Vec<String>; 2]>> {
+    let history = sites.load(sites.aliases().get(host).map_or(host, String::as_str));
+    let Some(Version { bundle, .. }) = history.current() else {
+        return Ok((!history.versions.is_empty()).then(|| [paths, Vec::new()]));
+    };
+    let compare = move |store: &Store| {
+        let mut files = VersionFiles::read(store, bundle)?.map(|version| version.files).unwrap_or_default();
+        paths.retain(|path| files.remove(&stored_name(bundle.key, path)).is_none());
+        Ok(Some([paths, files.into_keys().filter(|_| bundle.key.is_none()).collect()]))
+    };
+    sites.with_store(compare).await
+}
+
 /// Returns the root of a stored bundle, if `tree` has all of its paths. Blocks the thread.
 pub(crate) fn extended_root(store: &Store, bundle: Bundle, tree: &FileTree<'_>) -> Option<CidText> {
     let old = VersionFiles::read(store, bundle).ok()??;

@@ -91,7 +91,7 @@ pub(super) async fn start_servers(
         }
         None => (None, None),
     };
-    tasks.spawn("dashboard", node.dashboard.run(node.clone(), tasks.calls.clone()));
+    tasks.spawn("dashboard", super::dashboard::run(node, tasks.calls.clone()));
     // Last, so that the other servers are already running for its clients.
     let serving = if blueprint.has_control_api {
         Some(start_control_api(node, repo, &tasks.calls).await?)

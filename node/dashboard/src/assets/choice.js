@@ -1,5 +1,6 @@
 // The folder or archive of a form, and which of its files the user publishes.
 
+import { findChanges } from "./changes.js";
 import { element } from "./common.js";
 import { findExposed, recallExcluded, rememberExcluded } from "./excluded.js";
 import { fromDrop, fromFiles, fromHandle, topEntry } from "./files.js";
@@ -14,7 +15,10 @@ import { review } from "./review.js";
  * @property {() => Upload | Promise<Upload>} source
  * @property {Upload & import("./review.js").Review} [shown]
  * @property {Decisions} decisions Those in this form, which override the remembered ones.
- * @property {Set<string>} used The files that need no question.
+ * @property {import("./changes.js").Changes} [changes]
+ * @property {Promise<void>} [comparing]
+ * @property {Set<string>} used The files that are ticked without a decision.
+ * @property {Set<string>} doubtful The files that were private, or are like such ones. Each needs a tick of its own.
  * @property {string[]} asked The files in the question.
  * @property {Set<string>} ticked The files that are published. The boxes show this set, and it alone decides what is sent.
  */
@@ -27,6 +31,7 @@ const choices = new WeakMap();
 const input = (/** @type {string} */ selector) => /** @type {HTMLInputElement} */ (view.querySelector(selector));
 const storageKey = (/** @type {Choice} */ choice) => `ticks/${hostOf(choice)}`;
 const isPreview = (/** @type {Choice} */ { form }) => !!new FormData(form).get("preview");
+const isLatest = (/** @type {Choice} */ choice) => choice.form.isConnected && choices.get(choice.form) === choice;
 const pathsIn = (/** @type {Choice} */ { shown }, folder = "") => [...(shown?.listed.keys() ?? [])].filter((path) => path.startsWith(folder));
 
 /** @param {Choice} choice */
@@ -68,9 +73,8 @@ function remember(choice) {
 function addBoxes(choice, list, paths) {
   for (const value of new Set(paths)) {
     const row = list.appendChild(document.createElement("div"));
-    const reason = choice.shown?.listed.get(value);
     const box = Object.assign(document.createElement("input"), { type: "checkbox", value });
-    row.appendChild(document.createElement("label")).append(box, reason ? `${value} (${reason})` : value);
+    row.appendChild(document.createElement("label")).append(box, document.createElement("span"));
     if (!value.endsWith("/")) continue;
     const folder = row.appendChild(document.createElement("details"));
     folder.append(document.createElement("summary"));
@@ -96,7 +100,7 @@ function askAbout(choice, paths) {
   }
   choice.asked = paths;
   element("unused").hidden = paths.length === 0;
-  if (input("[value=publish]").checked && paths.some((path) => !choice.ticked.has(path))) input("[value=skip]").checked = true;
+  if (input("[value=publish]").checked && paths.some((path) => !choice.ticked.has(path) && !choice.doubtful.has(path))) input("[value=skip]").checked = true;
   for (const answer of document.getElementsByName("unused")) Object.assign(answer, { required: paths.length > 0 }, hasNew && { checked: false });
 }
 
@@ -122,7 +126,9 @@ function findMoved(paths, privatePaths) {
  * @param {Choice} choice
  */
 function refresh(choice) {
-  const remembered = recall(choice);
+  const { added = new Set(), lost = [] } = choice.changes ?? {};
+  // The node can have left out a ticked file.
+  const remembered = new Map([...recall(choice)].filter(([path, tick]) => !(tick && added.has(path))));
   const decisions = new Map([...remembered, ...choice.decisions]);
   const originalsOf = (/** @type {string} */ path) => [path.replace(DERIVED, "")].filter((plain) => plain !== path && choice.shown?.listed.has(plain));
   const isLocked = (/** @type {string} */ path) =>
@@ -132,11 +138,15 @@ function refresh(choice) {
   const excluded = recallExcluded(hostOf(choice));
   const unticked = [...decisions.keys()].filter((path) => decisions.get(path) === false);
   const doubtful = new Set([...findMoved(paths, [...unticked, ...excluded.paths]), ...(choice.shown ? findExposed(excluded, choice.shown) : [])]);
-  for (const path of paths) if (originalsOf(path).some((plain) => doubtful.has(plain))) doubtful.add(path);
-  choice.used = choice.shown?.used(hostOf(choice), (path) => isLocked(path) || !(decisions.get(path) ?? !doubtful.has(path))) ?? new Set();
+  for (const path of paths) if (originalsOf(path).some((plain) => doubtful.has(plain) || choice.shown?.listed.get(plain))) doubtful.add(path);
+  choice.doubtful = doubtful;
+  const isUnticked = (/** @type {string} */ path) => isLocked(path) || !(decisions.get(path) ?? !doubtful.has(path));
+  choice.used = choice.shown?.used(hostOf(choice), isUnticked, (path) => added.has(path) && !decisions.get(path)) ?? new Set();
   for (const path of doubtful) choice.used.delete(path);
   choice.ticked = new Set(free.filter((path) => decisions.get(path) ?? choice.used.has(path)));
-  askAbout(choice, free.filter((path) => !choice.used.has(path) && !remembered.has(path)));
+  askAbout(choice, free.filter((path) => (added.has(path) || !choice.used.has(path)) && !remembered.has(path)));
+  element("lost").hidden = lost.length === 0;
+  element("lost-paths").textContent = lost.join("\n");
   const [totals, ticks] = [paths, [...choice.ticked]].map((files) => {
     return files.flatMap((path) => [...foldersOf(path), path]).reduce((counts, path) => counts.set(path, (counts.get(path) ?? 0) + 1), new Map());
   });
@@ -144,6 +154,8 @@ function refresh(choice) {
     if (box.type !== "checkbox") continue;
     const count = ticks.get(box.value) ?? 0;
     Object.assign(box, { checked: count > 0, indeterminate: count > 0 && count < totals.get(box.value), disabled: isLocked(box.value) });
+    const reason = choice.shown?.listed.get(box.value) || (doubtful.has(box.value) && "private");
+    box.nextElementSibling?.replaceChildren(reason ? `${box.value} (${reason})` : box.value);
     box.closest("div")?.querySelector("summary")?.replaceChildren(`${count} of ${totals.get(box.value)} ticked`);
   }
 }
@@ -154,9 +166,9 @@ function refresh(choice) {
  * @param {HTMLInputElement} clicked
  */
 function decide(choice, { type, value, checked }) {
-  const tick = (/** @type {string} */ path) => choice.decisions.set(path, choice.used.has(path) ? null : true);
+  const tick = (/** @type {string} */ path) => choice.decisions.set(path, choice.used.has(path) && !choice.changes?.added.has(path) ? null : true);
   if (type === "radio") {
-    if (value === "publish") choice.asked.forEach(tick);
+    if (value === "publish") choice.asked.filter((path) => !choice.doubtful.has(path)).forEach(tick);
   } else if (!checked) choice.decisions.set(value, false);
   else if (!value.endsWith("/")) tick(value);
   else {
@@ -201,6 +213,26 @@ function show(choice) {
   refresh(choice);
 }
 
+/**
+ * Compares the files with the site of the host that the form has by the end. One request runs at a time.
+ * @param {Choice} choice
+ */
+function compare(choice) {
+  const ask = async () => {
+    for (let host; choice.shown && host !== hostOf(choice); ) {
+      host = hostOf(choice);
+      choice.changes = await findChanges(host, choice.shown);
+    }
+    if (isLatest(choice)) refresh(choice);
+  };
+  choice.form.ariaBusy = "true";
+  choice.comparing ??= ask().finally(() => {
+    choice.comparing = undefined;
+    choice.form.ariaBusy = null;
+  });
+  return choice.comparing;
+}
+
 /** @param {Choice["source"]} source */
 async function choose(source) {
   const name = view.querySelector("#drop [name=folder]");
@@ -209,20 +241,20 @@ async function choose(source) {
   // A tick was meant for the earlier files, but an untick lasts.
   const decisions = new Map([...(choices.get(form)?.decisions ?? [])].filter(([, tick]) => tick === false));
   /** @type {Choice} */
-  const choice = { form, source, decisions, used: new Set(), asked: [], ticked: new Set() };
-  const isLatest = () => form.isConnected && choices.get(form) === choice;
+  const choice = { form, source, decisions, used: new Set(), doubtful: new Set(), asked: [], ticked: new Set() };
   choices.set(form, choice);
   name.value = "";
   show(choice);
   try {
     const upload = await source();
     const found = await review(upload.entries);
-    if (!isLatest()) return;
     choice.shown = { ...upload, ...found };
+    await compare(choice);
+    if (!isLatest(choice)) return;
     show(choice);
     name.value = upload.name;
   } catch (error) {
-    if (isLatest()) element("chosen").textContent = `Cannot use these files: ${error instanceof Error ? error.message : error}`;
+    if (isLatest(choice)) element("chosen").textContent = `Cannot use these files: ${error instanceof Error ? error.message : error}`;
   }
   view.dispatchEvent(new Event("input"));
 }
@@ -234,6 +266,8 @@ async function choose(source) {
 export async function readChoice(form) {
   const choice = choices.get(form);
   if (!choice?.shown) return undefined;
+  await compare(choice);
+  if (!input("[value=skip]").checkValidity()) throw new Error("some files are new on this site; choose which of them to publish");
   const skipped = skippedPaths(choice);
   remember(choice);
   const known = new Set(choice.shown.entries.map(([path]) => path));
@@ -254,6 +288,8 @@ view.addEventListener("input", ({ target }) => {
     const unticked = [...recall(choice)].flatMap(([path, tick]) => (tick === false ? [path] : []));
     const exposed = choice.shown ? findExposed(recallExcluded(hostOf(choice)), choice.shown) : [];
     for (const path of [...unticked, ...exposed]) if (choice.decisions.get(path) !== false) choice.decisions.delete(path);
+    // The upload compares again, and reports an error.
+    compare(choice).then(() => view.dispatchEvent(new Event("input")), () => {});
   }
   refresh(choice);
 });

@@ -5,8 +5,8 @@
 export const IGNORE_FILE = ".popignore";
 /** The reason for a name with a dot at its start. The node reads some such files. */
 export const HIDDEN = "hidden";
-/** The files whose modes do not count. */
-const ALWAYS_OPEN = /^index\.html$|(^|\/)(_headers|_middleware\.|_redirects|_routes\.json|_worker\.|middleware\.|netlify\.toml|vercel\.json|wrangler\.)[^/]*$/;
+/** The first page, and the files with rules, which the node must see. Their modes do not count. */
+export const ESSENTIAL = /^index\.html$|(^|\/)(_headers|_middleware\.|_redirects|_routes\.json|_worker\.|middleware\.|netlify\.toml|vercel\.json|wrangler\.)[^/]*$/;
 /** @type {Record<string, string>} */
 const WILDCARDS = { "**/": "(.*/)?", "/**": "/.+", "*": "[^/]*", "?": "[^/]" };
 
@@ -60,7 +60,7 @@ function closedPaths(entries) {
   const files = entries.filter(([path, , unix]) => !/\/$|(^|\/)\.git\//.test(path) && !unix?.target);
   const open = files.filter((file) => !isClosed(file));
   const hasModes = open.some(([path]) => path === "index.html") || 2 * open.length > files.length;
-  return new Set(entries.filter(isClosed).map(([path]) => path).filter((path) => hasModes && !ALWAYS_OPEN.test(path)));
+  return new Set(entries.filter(isClosed).map(([path]) => path).filter((path) => hasModes && !ESSENTIAL.test(path)));
 }
 
 /**
@@ -97,4 +97,14 @@ export function findExclusions(entries, texts) {
   };
   const paths = entries.map(([path]) => path).filter((path) => !path.endsWith("/"));
   return new Map(paths.sort().map((path) => [path, [...foldersOf(path), path].reduce((reason, part) => reason || reasonFor(part), "")]));
+}
+
+/**
+ * Returns the files in the top `.gitignore`, if the ignore file may be a symlink to that, which browsers hide.
+ * @param {Entry[]} entries
+ */
+export async function findGitIgnored(entries) {
+  const [, file, unix] = entries.find(([path]) => path === ".gitignore") ?? [];
+  if (!file || unix || entries.some(([path]) => path === IGNORE_FILE)) return [];
+  return [...findExclusions(entries, new Map([["", await readText(file)]]))].flatMap(([path, reason]) => (reason ? [path] : []));
 }

@@ -1,6 +1,6 @@
 // The links of an upload show which of its files are for visitors, and what is missing.
 
-import { findExclusions, foldersOf, HIDDEN, readRules } from "./ignore.js";
+import { findExclusions, findGitIgnored, foldersOf, HIDDEN, readRules } from "./ignore.js";
 
 /** @typedef {import("./files.js").Entry} Entry */
 /** @typedef {{ path: string, host: string }} Link */
@@ -24,6 +24,8 @@ const TAG = /<!--.*?(?:-->|$)|<(script|style|textarea)\b([^>]*)(.*?)(?:<\/\1|$)|
 const ATTRIBUTE = /([^\s="']+)(?:\s*=\s*(?:"([^"]*)"|'([^']*)'|(\S+)))?/g;
 /** A string or a regular expression, in a group, or a comment. */
 const CODE_TOKEN = /("(?:\\.|[^"\\\n])*"|'(?:\\.|[^'\\\n])*'|`(?:\\.|[^`\\])*`|url\([^"'()]*\)|[(,=:&|!?] ?\/(?![*/])(?:\\.|[^/\\\n]){1,200}\/)|\/\*[\s\S]*?(?:\*\/|$)|(?<!https?:)\/\/.*/g;
+/** What a link can leave out. */
+const PAGE_ENDS = ["", ".html", "/index.html"];
 /** The host of links that name none. */
 const LOCAL = "site.invalid";
 /** The numbers of files, and of bytes of each, that are read. */
@@ -131,7 +133,7 @@ export async function review(entries) {
   const starts = new Set(standard);
   // A link without an extension can be a route of a script.
   const isMissing = (/** @type {Link} */ { path, host }) =>
-    host === LOCAL && /(\/|\.\w+)$/.test(path) && !["", ".html", "/index.html"].some((end) => files.has(realPath(path.replace(/\/$/, "") + end, symlinks)));
+    host === LOCAL && /(\/|\.\w+)$/.test(path) && !PAGE_ENDS.some((end) => files.has(realPath(path.replace(/\/$/, "") + end, symlinks)));
   /** @type {Map<string, Link[]>} */
   const uses = new Map();
   /** @type {Set<string>} */
@@ -140,7 +142,8 @@ export async function review(entries) {
   for (const path of queue) {
     const text = (await files.get(path)?.slice(0, MAX_BYTES).text()) ?? "";
     const { all, needed } = linksOf(text, path);
-    const links = all.map(({ path, host }) => ({ path: realPath(path, symlinks), host })).filter(({ path }) => listed.get(path) === "");
+    const pages = all.flatMap(({ path, host }) => PAGE_ENDS.map((end) => ({ path: path.replace(/\/$/, "") + end, host })));
+    const links = pages.map(({ path, host }) => ({ path: realPath(path, symlinks), host })).filter(({ path }) => listed.get(path) === "");
     for (const { path } of links) if ((INDEX.test(path) || HAS_LINKS.test(path)) && queue.size < MAX_FILES) queue.add(path);
     for (const link of needed.filter(isMissing)) missing.add(link.path);
     if (/\.m?js$/i.test(path) && (USES_PACKAGES.test(text) || SERVER_PATH.test(path))) starts.delete(path);
@@ -150,18 +153,23 @@ export async function review(entries) {
     /** The files that get a box, each with the reason why it cannot be published, or with an empty text. */
     listed,
     rules,
+    symlinks,
+    // An invalid pattern is no reason to refuse the upload.
+    gitIgnored: await findGitIgnored(entries).catch(() => []),
     missing: [...missing].sort(),
     /**
      * Returns the files that are for visitors by their type, or by a link from a published file. A symlink only repeats published files.
      * @param {string} host
      * @param {(path: string) => boolean} isUnticked
+     * @param {(path: string) => boolean} needsLink Whether the type of a file is not enough.
      */
-    used(host, isUnticked) {
-      const reached = new Set(starts);
+    used(host, isUnticked, needsLink) {
+      const byType = standard.filter((path) => !needsLink(path) || GENERATED.test(path));
+      const reached = new Set(byType.filter((path) => starts.has(path)));
       for (const path of reached) {
         if (!isUnticked(path)) for (const link of uses.get(path) ?? []) if ([LOCAL, host].includes(link.host)) reached.add(link.path);
       }
-      return new Set([...reached, ...standard, ...symlinks.keys()]);
+      return new Set([...reached, ...byType, ...symlinks.keys()]);
     },
   };
 }

@@ -103,10 +103,14 @@ fn file_choice() -> Markup {
             p { "Untick what must stay private. A folder loses its file modes and symlinks; a tar archive keeps both." }
             div #file-list {}
             div #unused hidden role="group" aria-labelledby="unused-title" {
-                p.warn #unused-title { "No published page links to these files, or you have kept such files private before. Are they for visitors?" }
+                p.warn #unused-title { "These files are new on the site, or may be private. Are they for visitors?" }
                 div #unused-paths {}
                 label { input type="radio" name="unused" value="skip"; "Publish only the ticked ones" }
-                label { input type="radio" name="unused" value="publish"; "Publish all of them" }
+                label { input type="radio" name="unused" value="publish"; "Publish all of them, except those marked private" }
+            }
+            details #lost hidden {
+                summary.warn { "The site has files that this upload lacks" }
+                pre #lost-paths tabindex="0" {}
             }
             div #missing hidden {
                 p.warn { "Pages link to these paths, which are missing. If they are behind symlinks, upload a tar archive." }

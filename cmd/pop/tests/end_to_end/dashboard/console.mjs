@@ -11,6 +11,7 @@ import { audit, execute, pop, pressWithKeyboard, runSteps } from "./session.mjs"
 const SITE = "www.localhost";
 const APP = "app.localhost";
 const LONG_NAME = `${"größe/".repeat(30)}a b.txt`;
+const UNTICKED = "#unused-paths label:not(:has(:checked))";
 /** The URLs of the forms that were sent. */
 const posts = [];
 
@@ -79,7 +80,7 @@ function takeClicks(page) {
 }
 
 async function logIn(page) {
-  page.on("request", (request) => request.url().includes("/run?") && posts.push(request.url()));
+  page.on("request", (request) => /\/(compare|run)\?/.test(request.url()) && posts.push(request.url()));
   await page.goto((await pop("dashboard", "--admin")).url);
   await page.locator("#health.idle").waitFor();
   await auditSizes(page, "the empty node");
@@ -131,10 +132,11 @@ async function reviewFolder(page) {
   await drop(page, "linked");
   await page.getByText("Choose a folder").click();
   await page.getByText("linked: 11 files").waitFor();
-  assert.deepEqual(await page.locator("#unused-paths label, #missing-paths").allInnerTexts(), [...asked, "latest/a.html"]);
+  for (const path of ["late.html", "v2/a.html"]) await box(page, path).check();
+  assert.deepEqual(await page.locator(`${UNTICKED}, #missing-paths, #lost-paths`).allTextContents(), [...asked, LONG_NAME, "latest/a.html"]);
   await page.getByLabel("ticked.txt").check();
   await page.getByLabel("index.html").uncheck();
-  assert.equal(await page.locator("#unused-paths label").count(), asked.length + 3);
+  assert.equal(await page.locator(UNTICKED).count(), asked.length + 2);
   await page.getByLabel("index.html").check();
   write({ "linked/.popignore": "late.html" });
   assert.equal(await page.locator("form[data-run]:invalid").count(), 1);
@@ -152,8 +154,8 @@ async function dropAndPromote(page) {
   await follow(page, "Go to its page", "Upload a version");
   await drop(page, "two");
   await page.getByText("two: 252 files").waitFor();
-  await page.getByLabel("notes.html").uncheck();
   await page.getByLabel("Publish all of them").check();
+  await page.getByLabel("notes.html").first().uncheck();
   await submit(page, { preview: "draft" });
   assert.match(await curl(SITE, "/"), /first$/);
   await follow(page, "Go to its page");
@@ -171,6 +173,7 @@ async function offer(page, upload, host) {
   await drop(page, upload);
   await page.locator("#chosen").getByText(`${upload}: `).waitFor();
   await page.locator("[name=host]").fill(host);
+  await page.locator("form[data-run]:not([aria-busy])").waitFor();
 }
 
 const box = (page, path) => page.locator(`#drop [value="${path}"]`).last();
@@ -230,6 +233,7 @@ async function keepUnticks(page) {
   const name = "Kündigung.html";
   write(Object.fromEntries(["index.html", name, `${name}.gz`, `${name}.map`, "team/a.html"].flatMap((path) => [[`built/${path}`, ""], [`up/built/${path}`, ""]])));
   await offer(page, "built", "b.localhost");
+  await page.getByLabel("Publish all of them").check();
   for (const path of [name, "team/"]) await box(page, path).uncheck();
   await submit(page);
   await assertServed("b.localhost", [""], [`${name}.gz`, `${name}.map`]);
@@ -237,7 +241,7 @@ async function keepUnticks(page) {
   write({ "up.tgz": Buffer.concat([readFileSync("up.tgz"), Buffer.alloc(9000)]), "mac/index.html": "", [`mac/${name.normalize("NFD")}`]: "" });
   for (const [upload, count] of [["up.tgz", 4], ["mac", 1]]) {
     await offer(page, upload, "b.localhost");
-    assert.equal(await page.locator("#unused-paths input:not(:checked)").count(), count, upload);
+    assert.equal(await page.locator(UNTICKED, { hasText: "(private)" }).count(), count, upload);
   }
 }
 
@@ -245,15 +249,34 @@ async function askAfterLostRules(page) {
   // Earlier uploads to the host had modes for the first two, and a rule for the others.
   const kept = ["closed.html", "own/new.html", "drafts/a.html", "drafts/a.html.gz", "drafts/new.html"];
   write({ "bare.zip": zipOf(Object.fromEntries(["index.html", "drafts/kept.html", ...kept].map((path) => [path, ""]))) });
-  for (const [answer, served, absent] of [["only the ticked ones", ["drafts/kept.html"], kept], ["all of them", kept, []]]) {
+  for (const ticked of [[], kept]) {
     await offer(page, "bare.zip", "b.localhost");
-    assert.deepEqual(await page.locator("#unused-paths label").allInnerTexts(), kept.toSorted());
-    await page.getByLabel(`Publish ${answer}`).check();
+    await page.getByLabel("Publish all of them").check();
+    assert.deepEqual(await page.locator(UNTICKED).allInnerTexts(), kept.toSorted().map((path) => `${path} (private)`));
+    for (const path of ticked) await box(page, path).check();
     await submit(page);
-    await assertServed("b.localhost", served, absent);
+    await assertServed("b.localhost", ["drafts/kept.html", ...ticked], kept);
   }
   await offer(page, "bare.zip", "b.localhost");
   assert(await page.locator("#unused").isHidden());
+}
+
+async function askAboutNewFiles(page) {
+  write({ "cli/index.html": '<a href="/new/">', "cli/old.html": "", "cli/config.js": "", "cli/.gitignore": "config.js", password: "a long password" });
+  await offer(page, "cli", "c.localhost");
+  assert.deepEqual(await page.locator(UNTICKED).allInnerTexts(), ["config.js"]);
+  // The browser knows nothing of these deploys.
+  await pop("site", "deploy", "c.localhost", "cli", "--skip-private-files");
+  await pop("site", "deploy", "d.localhost", "cli", "--skip-private-files", "--password-file", "password");
+  write({ "cli/.gitignore": "", "cli/new/index.html": "", "cli/.popignore": "x.html", "cli/x.html": "", "cli/x.html.gz": "" });
+  for (const host of ["d.localhost", "c.localhost"]) {
+    await offer(page, "cli", host);
+    assert.deepEqual(await page.locator("#unused-paths label").allInnerTexts(), ["config.js", "new/index.html", "x.html.gz (private)"], host);
+  }
+  await page.getByLabel("Publish only the ticked ones").check();
+  await submit(page);
+  await assertServed("c.localhost", ["old.html", "new/"], ["config.js", "x.html.gz"]);
+  for (const host of ["c.localhost", "d.localhost"]) await pop("site", "rm", host);
 }
 
 async function keepModesAndRefuseDamage(page) {
@@ -263,6 +286,7 @@ async function keepModesAndRefuseDamage(page) {
   for (const path of ["unix/closed.html", "unix/own"]) chmodSync(path, 0o700);
   await execute("tar", "czf", "unix.tgz", "unix");
   await offer(page, "unix.tgz", "b.localhost");
+  await box(page, "copy.html").check();
   await page.getByLabel("Publish only the ticked ones").check();
   await submit(page);
   await assertServed("b.localhost", ["", "latest/a.pdf", "copy.html"], ["b.pdf", "closed.html", "own/a.html"]);
@@ -393,5 +417,5 @@ async function repeatWithoutRights(page) {
   assert.deepEqual(await pop("site", "list"), []);
 }
 
-await runSteps(logIn, publishFolder, reviewFolder, dropAndPromote, uploadArchive, addApplication, changeRulesAndAccess, watchRequests, addMirror, reviewEachKind, keepModesAndRefuseDamage, askAfterLostRules, keepUnticks, removeAndInvite, repeatWithoutRights);
+await runSteps(logIn, publishFolder, reviewFolder, dropAndPromote, uploadArchive, addApplication, changeRulesAndAccess, watchRequests, addMirror, reviewEachKind, keepModesAndRefuseDamage, askAfterLostRules, askAboutNewFiles, keepUnticks, removeAndInvite, repeatWithoutRights);
 origin.closeAllConnections();

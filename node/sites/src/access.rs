@@ -184,7 +184,7 @@ pub fn is_restricted(sites: &Sites, host: &str) -> bool {
 }
 
 /// Returns whether a site has signed URLs or a password with which an earlier release serves it, whatever its entries are.
-pub(crate) fn has_older_credentials(sites: &Sites, site: &str) -> bool {
+pub fn has_older_credentials(sites: &Sites, site: &str) -> bool {
     let terms = sites.load(site).terms();
     terms.is_some_and(|terms| terms.key.is_some() && check_fails_closed(site, terms.password).is_err())
 }

@@ -72,7 +72,10 @@ pub(crate) async fn delete_left_entries(records: &Records, site: &str) -> Result
 
 /// Deletes the entries of each removed site whose name a new site has, because a long history no longer shows the removal.
 /// If the future is dropped, the next call continues.
-pub(crate) async fn delete_entries_of_replaced_sites(records: &Records) -> Result<(), RecordError> {
+///
+/// # Errors
+/// The records cannot be written.
+pub async fn delete_entries_of_replaced_sites(records: &Records) -> Result<(), RecordError> {
     let all = records.last_of_each(ACCESS);
     let sites: BTreeSet<_> = all.iter().filter_map(|record| record.key.split('/').nth(1)).collect();
     for site in sites {

@@ -79,9 +79,11 @@ mod zone_paths;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::access::{
-        change_access, is_private, is_restricted, is_site, private_sites, set_earlier_private_sites,
-        set_outdated_members, site_guards,
+        change_access, has_older_credentials, is_private, is_restricted, is_site, private_sites,
+        set_earlier_private_sites, set_outdated_members, site_guards,
     };
+    pub use crate::access_records::delete_entries_of_replaced_sites;
+    pub use crate::access_records::removed_site::{is_site_continued, site_removal_after};
     pub use crate::archive_file::{is_archive, open_archive};
     pub use crate::denied_variants::variant_search;
     pub use crate::deploy::deploy_beside_zones;

@@ -1,16 +1,12 @@
 //! The removal of a whole site, or of an alias.
 
-use std::sync::Arc;
-
 use pop_api_error::{ApiError, Result};
 use pop_records::internal::ClusterRecords;
-use pop_records::{Confirmations, Record, RecordError, Records, Stamp};
+use pop_records::{Confirmations, RecordError};
 use pop_rpc::{ErrorCode, SiteRemoval};
 
-use crate::access::{has_older_credentials, is_site};
-use crate::access_records::{
-    access_folder, delete_entries_of_replaced_sites, has_stored_restriction, read_entries, removed_site,
-};
+use crate::access::is_site;
+use crate::access_records::{access_folder, has_stored_restriction, read_entries};
 use crate::history::{folder, removals, unknown_site};
 use crate::sites::{Sites, parse_name, record_error};
 
@@ -82,29 +78,6 @@ impl Sites {
         }
         let Confirmations { confirmed, missing } = records.replicated().await;
         Ok(SiteRemoval { site, confirmed, missing })
-    }
-}
-
-// These are only for the crates of this workspace.
-impl Sites {
-    #[doc(hidden)]
-    pub fn site_removal_after(records: &Records, site: &str, stamp: Stamp) -> Option<Arc<Record>> {
-        removed_site::site_removal_after(records, site, stamp)
-    }
-
-    #[doc(hidden)]
-    pub fn is_site_continued(records: &Records, site: &str, stamp: Stamp) -> bool {
-        removed_site::is_site_continued(records, site, stamp)
-    }
-
-    #[doc(hidden)]
-    pub async fn delete_entries_of_replaced_sites(records: &Records) -> Result<(), RecordError> {
-        delete_entries_of_replaced_sites(records).await
-    }
-
-    #[doc(hidden)]
-    pub fn has_older_credentials(&self, site: &str) -> bool {
-        has_older_credentials(self, site)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The deletion of the users and entries that an earlier release leaves when it removes a site. Readers already ignore them.
 
-use pop_sites::Sites;
+use pop_sites::internal::delete_entries_of_replaced_sites;
 
 use super::unused_hosts::{RETRY, may_write};
 use crate::node::NodeState;
@@ -14,7 +14,7 @@ pub(super) async fn follow(node: NodeState) {
     loop {
         if may_write(&node) {
             let users = removals::record_implied(&node.records, &own).await;
-            let entries = Sites::delete_entries_of_replaced_sites(&node.records).await;
+            let entries = delete_entries_of_replaced_sites(&node.records).await;
             if let Err(error) = users.and(entries) {
                 tracing::debug!(%error, "cannot remove the users and entries of a removed site");
             }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use pop_records::internal::ClusterRecords;
 use pop_records::{Record, RecordError, Records, Stamp};
-use pop_sites::Sites;
+use pop_sites::internal::{is_site_continued, site_removal_after};
 use serde_json::Value;
 
 /// The folder of the records. A key goes on with `HOST/RANDOM/PEER`. A confirmation is empty.
@@ -52,7 +52,7 @@ impl HostRemoval {
     pub(super) fn has_moved(&self, records: &Records) -> bool {
         let is_unknown = |found: &Record| self.implied_by.is_some() || !found.key.ends_with(&self.writer);
         uses(records, &self.host).iter().any(|found| found.stamp < self.stamp() && is_unknown(found))
-            || Sites::is_site_continued(records, &self.host, self.stamp())
+            || is_site_continued(records, &self.host, self.stamp())
     }
 
     /// Returns the keys of the sites and zones that an earlier release on this node may have written when it knew of the removal.
@@ -195,7 +195,7 @@ fn implied(records: &Records) -> Vec<HostRemoval> {
         *stamp = user.stamp.min(*stamp);
     }
     let of_host = |(host, oldest): (&str, Stamp)| {
-        let record = Sites::site_removal_after(records, host, oldest)?;
+        let record = site_removal_after(records, host, oldest)?;
         let stamp = record.stamp.to_string();
         let is_handled = records.list(&format!("{HANDLED}{host}/")).iter().any(|marker| {
             marker.key.ends_with(&stamp)

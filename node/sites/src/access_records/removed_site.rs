@@ -18,7 +18,7 @@ struct NumberedVersion {
 }
 
 /// Returns the deletion that has ended a site after `stamp`, even if a new site has its name.
-pub(crate) fn site_removal_after(records: &Records, site: &str, stamp: Stamp) -> Option<Arc<Record>> {
+pub fn site_removal_after(records: &Records, site: &str, stamp: Stamp) -> Option<Arc<Record>> {
     let deletion = ClusterRecords(records).deletion(&folder(site)).filter(|found| stamp < found.stamp)?;
     let versions = records.list(&folder(site));
     // Two members can both write a first version, so a shortened history can begin at 1.
@@ -26,7 +26,7 @@ pub(crate) fn site_removal_after(records: &Records, site: &str, stamp: Stamp) ->
 }
 
 /// Returns whether a site has a version that builds on those which were deleted by the time of `stamp`.
-pub(crate) fn is_site_continued(records: &Records, site: &str, stamp: Stamp) -> bool {
+pub fn is_site_continued(records: &Records, site: &str, stamp: Stamp) -> bool {
     let cluster = ClusterRecords(records);
     cluster.deletion(&folder(site)).is_some_and(|deletion| deletion.stamp <= stamp)
         && has_gap(&records.list(&folder(site)))

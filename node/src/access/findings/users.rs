@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use pop_gateway::internal::{AccessGuard, LoginScheme};
 use pop_rpc::CheckStatus;
-use pop_sites::internal::is_restricted;
+use pop_sites::internal::{has_older_credentials, is_restricted};
 
 use super::AccessFindings;
 use crate::node::NodeState;
@@ -32,7 +32,7 @@ impl AccessFindings {
             let next_step = "`pop access user add` makes a new link";
             self.add(CheckStatus::Warning, host, format!("all users of {host} have expired"), next_step);
         }
-        if guard.has_login() && is_restricted(&node.sites, host) && node.sites.has_older_credentials(host) {
+        if guard.has_login() && is_restricted(&node.sites, host) && has_older_credentials(&node.sites, host) {
             let message = format!(
                 "{host} needs a login besides its password or signed URLs, except on earlier releases"
             );

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Subcommand;
@@ -96,6 +97,11 @@ pub(crate) async fn run(command: ConfigCommand, context: &Context) -> Result<(),
             check(file, context).await?;
         }
         ConfigCommand::Set { key, value, strict } => {
+            match check_local_names(&key, &value, context).await {
+                Err(error) if strict => return Err(error),
+                Err(error) => print_warning(&error.message, context.output),
+                Ok(()) => {}
+            }
             if strict {
                 set_if_usable(&key, &value, context).await?;
             } else {
@@ -125,6 +131,20 @@ pub(crate) async fn run(command: ConfigCommand, context: &Context) -> Result<(),
                 .map_err(|error| write_error(&error))?;
             show_value(&key, &list, context).await;
         }
+    }
+    Ok(())
+}
+
+/// Fails if a value opens the gateway of a running node to other machines, although it has a name that is only for this one.
+async fn check_local_names(key: &str, value: &str, context: &Context) -> Result<(), Error> {
+    let key = key.replace('-', "_");
+    let is_open = |address: SocketAddr| !address.ip().is_loopback();
+    if ["gateway_listen", "tls_listen"].contains(&key.as_str())
+        && canonical_value(&key, value).trim().parse().is_ok_and(is_open)
+        && !context.load_config().is_ok_and(|config| config.gateway_listen.is_some_and(is_open))
+        && let Ok(client) = Client::open(&context.repo).await
+    {
+        return crate::serve::check_none_is_local(&client, "this address").await;
     }
     Ok(())
 }

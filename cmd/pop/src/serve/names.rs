@@ -45,14 +45,14 @@ pub(super) async fn list(client: &Client) -> Result<Vec<Served>, Error> {
     Ok(served)
 }
 
-/// Fails if the node has a name that is only for this machine.
-pub(super) async fn check_none_is_local(client: &Client) -> Result<(), Error> {
+/// Fails if the node has a name that is only for this machine. `change` is what would expose it.
+pub(crate) async fn check_none_is_local(client: &Client, change: &str) -> Result<(), Error> {
     let served = list(client).await?;
     let Some(Served { host, removal, .. }) = served.iter().find(|entry| entry.host.ends_with(".localhost"))
     else {
         return Ok(());
     };
-    let message = format!("a public name would let other machines read {host} too");
+    let message = format!("{change} would let other machines read {host} too");
     let hint = format!("{removal} while the node runs, or use another repo with --repo");
     Err(Error::new(ErrorCode::Refused, message).with_hint(hint))
 }

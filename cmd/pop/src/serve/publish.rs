@@ -166,7 +166,7 @@ pub(super) async fn add_name(
         settings::missing_for(named, &current, &hosts)?
     };
     if named.join.is_some() || settings::opens_to_others(&missing) {
-        names::check_none_is_local(client).await?;
+        names::check_none_is_local(client, "a public name").await?;
     }
     if let Some(ticket) = &named.join {
         join(client, ticket, context).await?;

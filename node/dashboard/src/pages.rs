@@ -99,7 +99,10 @@ impl PageContext {
 
     /// Returns the links to the settings without which no other machine can use a mirror.
     fn mirror_links(&self) -> Markup {
-        let gateway = self.node.gateway.is_none().then_some(&forms::GATEWAY);
+        let is_local = |url: &String| url.starts_with("http://127.") || url.starts_with("http://[::1]");
+        let is_closed =
+            self.node.gateway_network.is_none() && self.node.gateway.as_ref().is_none_or(is_local);
+        let gateway = is_closed.then_some(&forms::GATEWAY);
         html! { @for form in gateway.into_iter().chain([&forms::CLIENTS]) { (self.form_link(form.title, form, &[])) } }
     }
 

@@ -143,7 +143,7 @@ pub(crate) const MIRROR: Form = Form::new(
 pub(crate) const GATEWAY: Form = Form::new(
     "gateway",
     "Open the gateway",
-    "Clients that reach this address can read the sites of the node, and its public content by CID.",
+    "Clients that reach this address can read the sites and applications of the node, and its public content by CID.",
     "config set --strict gateway_listen",
     &[argument("address", "Address and port", "0.0.0.0:8080")],
 );
@@ -277,6 +277,14 @@ pub(crate) const REMOVE_USER: Form = Form::new(
     &[HOST, USER_NAME],
 )
 .with_effect(Effect::Records);
+pub(crate) const REMOVE_FILE: Form = Form::new(
+    "remove-file",
+    "Remove a file",
+    "It is deleted from all versions and previews of the site.",
+    "site rm --file",
+    &[argument("path", "Path of the file", "notes.txt"), HOST],
+)
+.with_effect(Effect::Records);
 pub(crate) const REMOVE_SITE: Form = Form::new(
     "remove-site",
     "Remove the name",
@@ -295,7 +303,7 @@ pub(crate) const REMOVE_ZONE: Form = Form::new(
 
 /// The forms with which a job begins.
 pub(crate) const FIRST: [&Form; 4] = [&SITE, &APPLICATION, &MIRROR, &INVITE];
-pub(crate) const ALL: [&Form; 18] = [
+pub(crate) const ALL: [&Form; 19] = [
     &GATEWAY,
     &CLIENTS,
     &SITE,
@@ -312,6 +320,7 @@ pub(crate) const ALL: [&Form; 18] = [
     &REMOVE_RULE,
     &REMOVE_ACCESS,
     &REMOVE_USER,
+    &REMOVE_FILE,
     &REMOVE_SITE,
     &REMOVE_ZONE,
 ];

@@ -100,7 +100,8 @@ fn file_choice() -> Markup {
             input #whole type="checkbox"; "Publish all files of this archive without seeing their list, even those that you have unticked before"
         }
         div #file-choice hidden {
-            p { "Untick what must stay private. A folder loses its file modes and symlinks; a tar archive keeps both." }
+            p { "Untick what must stay private. Earlier versions and previews keep a file, until you use “Remove a file” on the page of the site." }
+            p { "A folder loses its file modes and symlinks; a tar archive keeps both." }
             div #file-list {}
             div #unused hidden role="group" aria-labelledby="unused-title" {
                 p.warn #unused-title { "These files are new on the site, or may be private. Are they for visitors?" }

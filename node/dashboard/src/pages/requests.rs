@@ -40,7 +40,7 @@ pub(crate) fn request_page(lines: &Result<RequestLines>, context: &PageContext) 
                 }
             }
         }
-        p.foot { "The list stands still while a row is open. Requests are only in memory, and only while this page is open." }
+        p.foot { "The list stands still while a row is open. Requests are only in memory, and only while this page is open, a command follows them, or a name is being checked." }
     };
     card("Live requests", "at this node, the latest first", &body)
 }

@@ -41,7 +41,7 @@ impl HostSetup {
             (fixed_setup_note(context))
             p.buttons #host-actions {
                 @if let Some(parent) = parent { (promotion(host, parent, context)) }
-                @else if zone.is_none() { (context.host_link(&forms::DEPLOY, host)) }
+                @else if zone.is_none() { (context.host_link(&forms::DEPLOY, host)) (context.host_link(&forms::REMOVE_FILE, host)) }
                 a.button href=(url("", &[("page", "live"), filter])) { "Live requests" }
                 @if known.is_some_and(|zone| zone.saved_pulls.is_some()) { (context.mirror_links()) }
                 @if is_whole_name { (context.host_link(&forms::CHECK, host)) }

@@ -276,6 +276,10 @@ async function askAboutNewFiles(page) {
   await page.getByLabel("Publish only the ticked ones").check();
   await submit(page);
   await assertServed("c.localhost", ["old.html", "new/"], ["config.js", "x.html.gz"]);
+  await follow(page, "Go to its page", "Remove a file");
+  await submit(page, { path: "old.html" });
+  await pop("site", "rollback", "c.localhost");
+  await assertServed("c.localhost", [""], ["old.html"]);
   for (const host of ["c.localhost", "d.localhost"]) await pop("site", "rm", host);
 }
 
@@ -386,6 +390,9 @@ async function addMirror(page) {
   await page.getByLabel("Service").selectOption("pypi");
   await submit(page, { origin: `http://127.0.0.1:${origin.address().port}` });
   assert.match(await curl("localhost", "/pypi/simple/a/"), /origin \/simple\/a\//);
+  await follow(page, "Open the gateway");
+  await submit(page, { address: "192.0.2.1:8080" }, "failed");
+  assert.match(await page.locator("#notes").innerText(), /other machines read \S*\.localhost/);
 }
 
 async function removeAndInvite(page) {

@@ -33,6 +33,7 @@ mod mirror;
 mod name;
 mod output;
 mod overview;
+mod own_hosts;
 mod paths;
 mod pay;
 mod peers;

@@ -25,7 +25,6 @@ use pop_rpc::socket::is_locked;
 use pop_rpc::{Client, Error, ErrorCode};
 
 use self::foreground::Job;
-pub(crate) use self::names::check_none_is_local;
 use self::observer::Observer;
 use self::publish::Redeploy;
 use self::request::{Named, PathKind, Request, Target};

@@ -11,11 +11,12 @@ use tokio_util::sync::CancellationToken;
 use super::observer::{CHECK_PATH, Observer};
 use super::publish::{self, Endpoint, Redeploy};
 use super::request::{Named, Target};
-use super::{names, place, report, settings};
+use super::{place, report, settings};
 use crate::context::Context;
 use crate::errors::commands_with_repo;
 use crate::logs::request_line;
 use crate::output::{self, Output, print_warning};
+use crate::own_hosts;
 use crate::start::{self, StartArgs};
 
 /// The pause between two reads of the requests.
@@ -92,7 +93,7 @@ async fn publish_and_follow(job: &Job, context: &Context) -> Result<(), Error> {
             "everyone who can reach this machine can read it; Ctrl-C ends, and nothing is kept".to_owned(),
         ),
         Job::Publish(named) => {
-            let is_known = names::list(&client).await?.iter().any(|served| served.host == named.name);
+            let is_known = own_hosts::list(&client).await?.iter().any(|served| served.host == named.name);
             let redeploy = if is_known { Redeploy::IfChanged } else { Redeploy::Always };
             let published = publish::add_name(&client, named, redeploy, context).await;
             crate::restart::add_flag_at_restart("--restarted");
@@ -116,7 +117,7 @@ async fn publish_and_follow(job: &Job, context: &Context) -> Result<(), Error> {
     if let Job::Publish(named) = job {
         // The sites of a cluster are served without this node too, and the command would delete them for all members.
         let is_alone = publish::other_members(&client).await?.is_empty();
-        let mut others = names::list(&client).await?;
+        let mut others = own_hosts::list(&client).await?;
         others.retain(|other| other.host != named.name && (is_alone || !other.is_site));
         for other in others {
             let warning = format!("the node also serves {}; to remove it, {}", other.host, other.removal);

@@ -8,54 +8,10 @@ use pop_rpc::{AccessList, Client, Error, ErrorCode, NoParams, ZoneEntry};
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
+use crate::own_hosts::list;
+
 /// The longest wait for the cluster's response for a name that is not published yet.
 const VISIT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// A site, or a zone in the node's own settings.
-#[derive(Debug)]
-pub(super) struct Served {
-    pub(super) host: String,
-    pub(super) is_site: bool,
-    /// The step that removes it.
-    pub(super) removal: String,
-}
-
-/// Returns the sites of a node and its own zones.
-pub(super) async fn list(client: &Client) -> Result<Vec<Served>, Error> {
-    let mut served = Vec::new();
-    let declared = super::settings::text(&client.config_show(NoParams {}).await?, "sites");
-    for entry in client.site_list(NoParams {}).await? {
-        let site = entry.site;
-        let removal = if declared.split(' ').any(|folder| folder.split('=').next() == Some(&site)) {
-            format!("take {site} out of the setting sites and run `pop reload`")
-        } else {
-            format!("run `pop site rm {site}`")
-        };
-        served.push(Served { removal, host: site, is_site: true });
-    }
-    for entry in client.zone_list(NoParams {}).await? {
-        if entry.holders.is_empty() {
-            served.push(Served {
-                removal: format!("run `pop zone rm {}`", entry.label),
-                host: entry.zone,
-                is_site: false,
-            });
-        }
-    }
-    Ok(served)
-}
-
-/// Fails if the node has a name that is only for this machine. `change` is what would expose it.
-pub(crate) async fn check_none_is_local(client: &Client, change: &str) -> Result<(), Error> {
-    let served = list(client).await?;
-    let Some(Served { host, removal, .. }) = served.iter().find(|entry| entry.host.ends_with(".localhost"))
-    else {
-        return Ok(());
-    };
-    let message = format!("{change} would let other machines read {host} too");
-    let hint = format!("{removal} while the node runs, or use another repo with --repo");
-    Err(Error::new(ErrorCode::Refused, message).with_hint(hint))
-}
 
 /// Returns whether a zone has all paths of a host. One for a part of them can stay beside the target.
 pub(super) fn has_whole_host(zone: &ZoneEntry, host: &str) -> bool {

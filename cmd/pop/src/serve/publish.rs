@@ -17,6 +17,7 @@ use crate::context::Context;
 use crate::errors::commands_with_repo;
 use crate::last_folder::Fingerprint;
 use crate::output::print_warning;
+use crate::own_hosts;
 use crate::zone::quiet;
 
 /// A published target, and the way of its visitors.
@@ -162,11 +163,12 @@ pub(super) async fn add_name(
     let missing = if is_through_cluster {
         settings::missing_for_member(named, &current)
     } else {
-        let hosts: Vec<String> = names::list(client).await?.into_iter().map(|served| served.host).collect();
+        let hosts: Vec<String> =
+            own_hosts::list(client).await?.into_iter().map(|served| served.host).collect();
         settings::missing_for(named, &current, &hosts)?
     };
     if named.join.is_some() || settings::opens_to_others(&missing) {
-        names::check_none_is_local(client, "a public name").await?;
+        own_hosts::check_none_is_local(client, "a public name").await?;
     }
     if let Some(ticket) = &named.join {
         join(client, ticket, context).await?;
@@ -314,7 +316,7 @@ async fn find_replaced(client: &Client, named: &Named, context: &Context) -> Res
         Some(Target::Application(_)) => {
             quiet::check_changeable(context).await?;
             if let Some(site) =
-                names::list(client).await?.iter().find(|site| site.is_site && site.host == *name)
+                own_hosts::list(client).await?.iter().find(|site| site.is_site && site.host == *name)
             {
                 let error =
                     Error::new(ErrorCode::Refused, format!("{name} is a site, whose versions would be lost"));

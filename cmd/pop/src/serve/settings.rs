@@ -8,11 +8,11 @@ use std::sync::OnceLock;
 
 use pop_node::config::{ZonePolicies, ZonePolicy};
 use pop_rpc::{EffectiveConfig, Error, ErrorCode};
-use serde_json::Value;
 use url::Url;
 
 use super::request::{Named, TEMPORARY_NAME, Target};
 use crate::errors::file_error;
+pub(super) use crate::own_hosts::setting_text as text;
 use crate::restart::kept_sockets;
 
 /// Keys of settings with their values.
@@ -226,14 +226,6 @@ pub(super) fn has_https(current: &EffectiveConfig) -> bool {
     // `POP_ACME` can be on before there is a gateway.
     (text(current, "acme") == "on" && !text(current, "gateway_listen").is_empty())
         || ["domains", "tls_cert_file"].iter().any(|key| !text(current, key).is_empty())
-}
-
-/// Returns the value of a setting, with spaces between the elements of a list.
-pub(super) fn text(current: &EffectiveConfig, key: &str) -> String {
-    match current.0.get(key).map(|setting| &setting.value) {
-        Some(Value::Array(values)) => values.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(" "),
-        value => value.and_then(Value::as_str).unwrap_or_default().to_owned(),
-    }
 }
 
 fn address(current: &EffectiveConfig, key: &str) -> Option<SocketAddr> {

@@ -51,6 +51,7 @@ struct NodeIdentity {
     version: String,
     addresses: Vec<String>,
     gateway: Option<String>,
+    gateway_network: Option<String>,
     price: Option<String>,
     has_play_money: bool,
 }
@@ -64,9 +65,18 @@ impl PageContext {
         pong: Option<Pong>,
     ) -> Self {
         let node = match pong {
-            Some(Pong::Own { peer_id, version, addresses, gateway, price, chain_id, .. }) => {
+            Some(Pong::Own {
+                peer_id,
+                version,
+                addresses,
+                gateway,
+                gateway_network,
+                price,
+                chain_id,
+                ..
+            }) => {
                 let has_play_money = chain_id.is_some_and(|chain| chain.starts_with("local:"));
-                NodeIdentity { peer_id, version, addresses, gateway, price, has_play_money }
+                NodeIdentity { peer_id, version, addresses, gateway, gateway_network, price, has_play_money }
             }
             Some(Pong::Peer { .. }) | None => NodeIdentity::default(),
         };

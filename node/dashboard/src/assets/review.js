@@ -146,6 +146,7 @@ export async function review(entries) {
     const links = pages.map(({ path, host }) => ({ path: realPath(path, symlinks), host })).filter(({ path }) => listed.get(path) === "");
     for (const { path } of links) if ((INDEX.test(path) || HAS_LINKS.test(path)) && queue.size < MAX_FILES) queue.add(path);
     for (const link of needed.filter(isMissing)) missing.add(link.path);
+    for (const { path, host } of needed) if (host === LOCAL && listed.get(path)) missing.add(`${path} (${listed.get(path)})`);
     if (/\.m?js$/i.test(path) && (USES_PACKAGES.test(text) || SERVER_PATH.test(path))) starts.delete(path);
     uses.set(path, links);
   }

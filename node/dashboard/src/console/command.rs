@@ -78,13 +78,18 @@ impl FormCommand {
                 .split([' ', ','])
                 .filter(|word| !word.is_empty())
                 .for_each(|word| self.push_option(name, word)),
+            (FieldKind::Lines, Some(value)) => value
+                .lines()
+                .map(str::trim)
+                .filter(|line| !line.is_empty())
+                .for_each(|line| self.push_option(name, line)),
             (FieldKind::Flag { .. }, Some(_)) if !field.example.is_empty() => {
                 self.push_option(name, field.example)
             }
             (FieldKind::Flag { .. }, Some(_)) | (FieldKind::Fixed, _) => {
                 self.push(format!("--{name}"), &format!("--{name}"))
             }
-            (FieldKind::Value | FieldKind::List | FieldKind::Flag { .. }, None) => {}
+            (FieldKind::Value | FieldKind::List | FieldKind::Lines | FieldKind::Flag { .. }, None) => {}
         }
     }
 
@@ -105,9 +110,10 @@ fn find_fault(kind: FieldKind, value: Option<&str>) -> Option<&'static str> {
     let Some(value) = value else {
         return (is_argument || kind == FieldKind::Upload).then_some("must not be empty");
     };
+    let is_invalid = |letter| is_unprintable(letter) && !(kind == FieldKind::Lines && letter == '\n');
     if value.len() > MAX_VALUE {
         Some("is too long")
-    } else if kind != FieldKind::Upload && value.contains(is_unprintable) {
+    } else if kind != FieldKind::Upload && value.contains(is_invalid) {
         Some("has an invisible character; type it again")
     } else if is_argument && value.starts_with('-') {
         Some("must not begin with a dash")
@@ -144,6 +150,11 @@ mod tests {
                 "form=access&host=a&path=$(x)&deny=DE,+FR",
                 "pop access add a '$(x)' --deny DE --deny FR",
                 "access|add|a|$(x)|--deny=DE|--deny=FR",
+            ),
+            (
+                "form=rule&host=a&path=/&set-header=A:+1,+2%0A%0AB:+3",
+                "pop zone rule add a / --set-header 'A: 1, 2' --set-header 'B: 3'",
+                "zone|rule|add|a|/|--set-header=A: 1, 2|--set-header=B: 3",
             ),
             ("form=invite&role=all", "pop cluster invite --role serve", "cluster|invite|--role=serve"),
         ] {

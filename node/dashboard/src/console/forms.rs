@@ -47,6 +47,8 @@ pub(crate) enum FieldKind {
     Value,
     /// An option that is repeated for each word.
     List,
+    /// The same for each line.
+    Lines,
     /// An option with a checkbox. An example is its value.
     Flag { is_default: bool },
     /// An option that is always given.
@@ -210,7 +212,10 @@ pub(crate) const RULE: Form = Form::new(
         option("stale-if-error", "Serve stale responses during errors for", "1d"),
         list("bypass-cookie", "Cookies that bypass the cache", "session*"),
         list("ignore-param", "Parameters to ignore", "utm_* fbclid"),
-        option("set-header", "Header to set", "X-Frame-Options: DENY"),
+        with_kind(
+            FieldKind::Lines,
+            option("set-header", "Headers to set, one on each line", "X-Frame-Options: DENY"),
+        ),
         list("remove-header", "Headers to remove", "Server"),
         flag("bypass", "Bypass the cache"),
         flag("ignore-cookies", "Remove the cookies from requests"),

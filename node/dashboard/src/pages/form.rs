@@ -76,6 +76,9 @@ fn input(form: &Form, field: &Field, value: Option<&String>) -> Markup {
                     autocomplete="off" autocapitalize="off" spellcheck="false";
             }
         }
+        FieldKind::Lines => {
+            label { span { (label) span.soft { " optional" } } textarea name=(name) placeholder=(example) autocapitalize="off" spellcheck="false" {} }
+        }
         FieldKind::OneOf(values) => { label { span { (label) } select name=(name) { @for value in *values { option { (value) } } } } }
         FieldKind::Flag { is_default } => { label.check { input type="checkbox" name=(name) checked[*is_default]; (label) } }
         FieldKind::Upload => {
@@ -114,7 +117,7 @@ fn file_choice() -> Markup {
                 pre #lost-paths tabindex="0" {}
             }
             div #missing hidden {
-                p.warn { "Pages link to these paths, which are missing. If they are behind symlinks, upload a tar archive." }
+                p.warn { "Pages link to these paths, which are missing or left out. If they are behind symlinks, upload a tar archive." }
                 pre #missing-paths tabindex="0" {}
             }
         }

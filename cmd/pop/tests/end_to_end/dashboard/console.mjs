@@ -284,12 +284,13 @@ async function askAboutNewFiles(page) {
 }
 
 async function keepModesAndRefuseDamage(page) {
-  write({ "unix/index.html": '<a href="latest/a.pdf">', "unix/v1/a.pdf": "", "unix/b.pdf": "", "unix/closed.html": '<a href="b.pdf">', "unix/own/a.html": "" });
+  write({ "unix/index.html": '<a href="latest/a.pdf"><a href="closed.html">', "unix/v1/a.pdf": "", "unix/b.pdf": "", "unix/closed.html": '<a href="b.pdf">', "unix/own/a.html": "" });
   symlinkSync("v1", "unix/latest");
   linkSync("unix/index.html", "unix/copy.html");
   for (const path of ["unix/closed.html", "unix/own"]) chmodSync(path, 0o700);
   await execute("tar", "czf", "unix.tgz", "unix");
   await offer(page, "unix.tgz", "b.localhost");
+  assert.equal(await page.locator("#missing-paths").innerText(), "closed.html (closed to other users)");
   await box(page, "copy.html").check();
   await page.getByLabel("Publish only the ticked ones").check();
   await submit(page);
@@ -359,7 +360,7 @@ async function changeRulesAndAccess(page) {
   await follow(page, "Go to its page", "Set a rule");
   await submit(page, { path: "/open/*", ttl: "soon" }, "failed");
   assert.match(await page.locator("#notes").innerText(), /error: .*soon/);
-  await submit(page, { ttl: "", "set-header": "X-Note: <img src=x>" });
+  await submit(page, { ttl: "", "set-header": "X-First: 1\nX-Note: <img src=x>" });
   assert.match(await curl(APP, "/open/a"), /x-note: <img src=x>.*origin \/open\/a/is);
   await follow(page, "Go to its page");
   await page.locator("#origins").getByText("has answered").waitFor();

@@ -236,14 +236,13 @@ impl AccessGuard {
         headers: &HeaderMap,
     ) -> Result<bool, HttpError> {
         let requested = SpelledPath::new(requested);
-        let folder = file.strip_suffix("index.html").filter(|folder| folder.ends_with('/'));
-        let names: Vec<_> = [Some(file), file.strip_suffix(".html"), folder]
-            .into_iter()
-            .flatten()
-            .map(SpelledPath::new)
-            .collect();
+        let names = paths_of(file);
+        // The entries of an original only add restrictions.
+        let plain = [".br", ".gz", ".zst"].iter().find_map(|end| file.strip_suffix(end));
+        let originals = [plain, plain.unwrap_or(file).strip_suffix(".map")];
+        let originals: Vec<_> = originals.into_iter().flatten().flat_map(paths_of).collect();
         let mut further: Vec<_> = self.rules.all().iter().enumerate().collect();
-        further.retain(|(_, rule)| names.iter().any(|name| rule.matches(name)));
+        further.retain(|(_, rule)| names.iter().chain(&originals).any(|name| rule.matches(name)));
         let login = further.iter().find(|(index, rule)| {
             rule.entry.login && !names.iter().any(|name| self.rules.is_lifted(*index, name))
         });
@@ -261,6 +260,12 @@ impl AccessGuard {
         error.is_declined = true;
         error
     }
+}
+
+/// Returns the paths under which a site serves a file.
+fn paths_of(file: &str) -> Vec<SpelledPath<'_>> {
+    let folder = file.strip_suffix("index.html").filter(|folder| folder.ends_with('/'));
+    [Some(file), file.strip_suffix(".html"), folder].into_iter().flatten().map(SpelledPath::new).collect()
 }
 
 /// Returns where a visitor comes from, without the country.

@@ -76,6 +76,8 @@ fn an_entry_applies_to_all_urls_of_its_file_and_a_backup_has_the_users() {
     {
         fs::write(node.file("site").join(name), text).unwrap();
     }
+    let copies = ["a.html.gz", "a.html.map.br", "own/index.html.zst"];
+    copies.iter().for_each(|name| fs::write(node.file("site").join(name), "secret").unwrap());
     deploy(&node, "a.example", "open");
     pop(&node, "access add a.example /own/ --login");
     (0..3).for_each(|_| assert_eq!(status(&node, "a.example/a", &[]), 200));
@@ -96,6 +98,10 @@ fn an_entry_applies_to_all_urls_of_its_file_and_a_backup_has_the_users() {
             (0..3).for_each(|_| assert_eq!(visit(node, &url, &[&guest]).text(), "secret", "{url}"));
             assert_eq!(status(node, &url, &[]), 401, "{url}");
         }
+    }
+    for url in copies.map(|name| format!("a.example/{name}")) {
+        (0..3).for_each(|_| assert_eq!(status(&node, &url, &[&guest]), 200, "{url}"));
+        assert_eq!(status(&node, &url, &[]), 401, "{url}");
     }
     pop(&node, "access add a.example /* --login");
     pop(&node, "access add a.example /en/* --public");

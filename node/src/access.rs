@@ -121,7 +121,7 @@ pub(crate) async fn list(node: &NodeState, params: AccessListParams) -> Result<A
     }
     list.published = node.cluster_zones.entries_of_others();
     list.published.retain(|label, _| label.split('/').next().is_some_and(|host| is_wanted(&host.to_owned())));
-    list.published_aliases = node.cluster_zones.published_aliases(false);
+    list.published_aliases = node.cluster_zones.published_aliases();
     list.published_aliases.retain(|_, label| list.published.contains_key(label.as_str()));
     list.users = node.users.list();
     list.users.retain(|user| is_wanted(&user.host));

@@ -270,7 +270,7 @@ pub(crate) const REMOVE_RULE: Form = Form::new(
 pub(crate) const REMOVE_ACCESS: Form = Form::new(
     "remove-access",
     "Remove the entry",
-    "Paths that no other entry restricts become public.",
+    "Paths that no other entry restricts become public. Without an exemption, a wider login applies again.",
     "access rm",
     &[HOST, PATH],
 );

@@ -203,10 +203,10 @@ impl ClusterZones {
             || published::all(&self.zones.cache.records).iter().any(|zone| has(&zone.policy))
     }
 
-    /// Returns the aliases of the zones that this node has published, or the other members, each with the shortest label that has it.
-    pub fn published_aliases(&self, is_own: bool) -> BTreeMap<String, String> {
+    /// Returns the label of the zone for each alias that another member publishes.
+    pub fn published_aliases(&self) -> BTreeMap<String, String> {
         let mut holders = Vec::from_iter(self.holders_by_label().into_values().flatten());
-        holders.retain(|holder| (holder.id == self.own) == is_own);
+        holders.retain(|holder| holder.id != self.own);
         holders.sort_by_key(|holder| holder.zone.path().len());
         let mut aliases = BTreeMap::new();
         for Holder { zone, policy, .. } in &holders {

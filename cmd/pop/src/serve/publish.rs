@@ -156,6 +156,10 @@ pub(super) async fn add_name(
 ) -> Result<Endpoint, Error> {
     if named.is_local() {
         check_stays_alone(client, &named.name).await?;
+        // A saved address can wait for a restart.
+        if let Ok(saved) = context.load_config() {
+            settings::check_stays_local(named, &saved.show())?;
+        }
     }
     let replaced = find_replaced(client, named, context).await?;
     let current = client.config_show(NoParams {}).await?;

@@ -93,6 +93,16 @@ pub(super) fn for_new_repo(mut needed: Settings) -> Settings {
     needed
 }
 
+/// Fails if other machines could ask for a local name with these settings.
+pub(super) fn check_stays_local(named: &Named, current: &EffectiveConfig) -> Result<(), Error> {
+    if named.is_local() && is_reachable(current) {
+        let message = format!("other machines reach this node, and could read {} too", named.name);
+        let hint = "use another repo with --repo, whose gateway is only for this machine";
+        return Err(Error::new(ErrorCode::Refused, message).with_hint(hint));
+    }
+    Ok(())
+}
+
 /// Returns the settings that a node lacks to serve a name itself, in an order in which each step exposes nothing. `hosts` has
 /// the names of the node's sites and zones.
 ///
@@ -103,11 +113,7 @@ pub(super) fn missing_for(
     current: &EffectiveConfig,
     hosts: &[String],
 ) -> Result<Settings, Error> {
-    if named.is_local() && is_reachable(current) {
-        let message = format!("other machines reach this node, and could read {} too", named.name);
-        let hint = "use another repo with --repo, whose gateway is only for this machine";
-        return Err(Error::new(ErrorCode::Refused, message).with_hint(hint));
-    }
+    check_stays_local(named, current)?;
     let mut missing = Settings::new();
     let gateway = address(current, "gateway_listen");
     let serves_cids = text(current, "gateway_serve") != "none";

@@ -109,7 +109,9 @@ impl PageContext {
 
     /// Returns the links to the settings without which no other machine can use a mirror.
     fn mirror_links(&self) -> Markup {
-        let is_local = |url: &String| url.starts_with("http://127.") || url.starts_with("http://[::1]");
+        let is_local = |url: &String| {
+            ["http://localhost", "http://127.", "http://[::1]"].iter().any(|start| url.starts_with(start))
+        };
         let is_closed =
             self.node.gateway_network.is_none() && self.node.gateway.as_ref().is_none_or(is_local);
         let gateway = is_closed.then_some(&forms::GATEWAY);

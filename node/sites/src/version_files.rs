@@ -167,7 +167,8 @@ pub async fn compare_paths(
 ) -> Result<Option<[Vec<String>; 2]>> {
     let history = sites.load(sites.aliases().get(host).map_or(host, String::as_str));
     let Some(Version { bundle, .. }) = history.current() else {
-        return Ok((!history.versions.is_empty()).then(|| [paths, Vec::new()]));
+        let exists = !history.versions.is_empty() || !sites.previews_of(host).is_empty();
+        return Ok(exists.then(|| [paths, Vec::new()]));
     };
     let compare = move |store: &Store| {
         let mut files = VersionFiles::read(store, bundle)?.map(|version| version.files).unwrap_or_default();

@@ -5,7 +5,7 @@ import { element } from "./common.js";
 import { findExposed, recallExcluded, rememberExcluded } from "./excluded.js";
 import { fromDrop, fromFiles, fromHandle, topEntry } from "./files.js";
 import { foldersOf } from "./ignore.js";
-import { review } from "./review.js";
+import { CHUNK, review } from "./review.js";
 
 /** @typedef {import("./files.js").Upload} Upload */
 /** @typedef {Map<string, boolean | null>} Decisions The user's ticks and unticks, by path. `null` leaves a file to the links. */
@@ -18,7 +18,6 @@ import { review } from "./review.js";
  * @property {import("./changes.js").Changes} [changes]
  * @property {Promise<void>} [comparing]
  * @property {Set<string>} used The files that are ticked without a decision.
- * @property {Set<string>} doubtful The files that were private, or are like such ones. Each needs a tick of its own.
  * @property {string[]} asked The files in the question.
  * @property {Set<string>} ticked The files that are published. The boxes show this set, and it alone decides what is sent.
  */
@@ -29,20 +28,20 @@ const view = element("view");
 /** @type {WeakMap<Element, Choice>} The latest choice in each form. */
 const choices = new WeakMap();
 const input = (/** @type {string} */ selector) => /** @type {HTMLInputElement} */ (view.querySelector(selector));
-const storageKey = (/** @type {Choice} */ choice) => `ticks/${hostOf(choice)}`;
-const isPreview = (/** @type {Choice} */ { form }) => !!new FormData(form).get("preview");
+const storageKey = (/** @type {{ form: HTMLFormElement }} */ choice) => `ticks/${hostOf(choice)}`;
+const isPreview = (/** @type {{ form: HTMLFormElement }} */ { form }) => !!new FormData(form).get("preview");
 const isLatest = (/** @type {Choice} */ choice) => choice.form.isConnected && choices.get(choice.form) === choice;
 const pathsIn = (/** @type {Choice} */ { shown }, folder = "") => [...(shown?.listed.keys() ?? [])].filter((path) => path.startsWith(folder));
 
-/** @param {Choice} choice */
+/** @param {{ form: HTMLFormElement }} choice */
 function hostOf({ form }) {
   const url = `http://${String(new FormData(form).get("host")).trim().replace(/^\w+:\/\//, "")}`;
   return URL.canParse(url) ? new URL(url).hostname.replace(/\.$/, "") : "";
 }
 
 /**
- * Returns the decisions of earlier uploads to the host.
- * @param {Choice} choice
+ * Returns the unticks of earlier uploads to the host.
+ * @param {{ form: HTMLFormElement }} choice
  * @returns {Decisions}
  */
 function recall(choice) {
@@ -50,18 +49,23 @@ function recall(choice) {
 }
 
 /**
- * Keeps each untick, also while its file is absent, and the ticks of the published files. A tick for a preview is not meant for the site.
- * @param {Choice} choice
+ * Keeps each untick, also while its file is absent, until a tick that is not for a preview.
+ * @param {Pick<Choice, "form" | "decisions">} choice
  */
 function remember(choice) {
   const lasting = [...choice.decisions].filter(([, tick]) => tick === false || !isPreview(choice));
-  const kept = [...new Map([...recall(choice), ...lasting])].filter(([path, tick]) => tick === false || (tick && choice.ticked.has(path)));
-  try {
-    localStorage.setItem(storageKey(choice), JSON.stringify(kept));
-  } catch {
-    // The storage is full. A lost tick only repeats the question.
-    localStorage.setItem(storageKey(choice), JSON.stringify(kept.filter(([, tick]) => !tick)));
-  }
+  const kept = [...new Map([...recall(choice), ...lasting])].filter(([, tick]) => tick === false);
+  localStorage.setItem(storageKey(choice), JSON.stringify(kept));
+}
+
+/**
+ * Counts the file that a form removes as unticked, because the node leaves it out only until it changes.
+ * @param {HTMLFormElement} form
+ */
+export function rememberRemoval(form) {
+  const values = new FormData(form);
+  const path = String(values.get("path")).trim().replace(/^\//, "");
+  if (values.get("form") === "remove-file") remember({ form, decisions: new Map([[path, false]]) });
 }
 
 /**
@@ -100,12 +104,11 @@ function askAbout(choice, paths) {
   }
   choice.asked = paths;
   element("unused").hidden = paths.length === 0;
-  if (input("[value=publish]").checked && paths.some((path) => !choice.ticked.has(path) && !choice.doubtful.has(path))) input("[value=skip]").checked = true;
   for (const answer of document.getElementsByName("unused")) Object.assign(answer, { required: paths.length > 0 }, hasNew && { checked: false });
 }
 
 /**
- * Returns the files that can be private ones in another spelling, or below another top.
+ * Returns the files that can be private ones in another spelling, with another hash, or below another top.
  * @param {string[]} paths
  * @param {string[]} privatePaths
  */
@@ -117,7 +120,9 @@ function findMoved(paths, privatePaths) {
   const absent = privatePaths.filter((path) => !present.has(path));
   const whole = new Set(absent.map(fold));
   const ends = new Set(absent.flatMap(endsOf));
-  const isSimilar = (/** @type {string} */ part) => ends.has(fold(part)) || endsOf(part).some((end) => whole.has(end));
+  // A name that is only a number or a hash tells nothing.
+  const chunks = new Set(absent.map((path) => path.replace(CHUNK, "#")).filter((name) => /[^/]#/.test(name)));
+  const isSimilar = (/** @type {string} */ part) => chunks.has(part.replace(CHUNK, "#")) || ends.has(fold(part)) || endsOf(part).some((end) => whole.has(end));
   return new Set(paths.filter((path) => absent.length > 0 && path !== "index.html" && partsOf(path).some(isSimilar)));
 }
 
@@ -126,9 +131,8 @@ function findMoved(paths, privatePaths) {
  * @param {Choice} choice
  */
 function refresh(choice) {
-  const { added = new Set(), lost = [] } = choice.changes ?? {};
-  // The node can have left out a ticked file.
-  const remembered = new Map([...recall(choice)].filter(([path, tick]) => !(tick && added.has(path))));
+  const { added = new Set(), live = new Set(), lost = [] } = choice.changes ?? {};
+  const remembered = recall(choice);
   const decisions = new Map([...remembered, ...choice.decisions]);
   const originalsOf = (/** @type {string} */ path) => [path.replace(DERIVED, "")].filter((plain) => plain !== path && choice.shown?.listed.has(plain));
   const isLocked = (/** @type {string} */ path) =>
@@ -139,12 +143,16 @@ function refresh(choice) {
   const unticked = [...decisions.keys()].filter((path) => decisions.get(path) === false);
   const doubtful = new Set([...findMoved(paths, [...unticked, ...excluded.paths]), ...(choice.shown ? findExposed(excluded, choice.shown) : [])]);
   for (const path of paths) if (originalsOf(path).some((plain) => doubtful.has(plain) || choice.shown?.listed.get(plain))) doubtful.add(path);
-  choice.doubtful = doubtful;
+  for (const path of live) doubtful.delete(path);
   const isUnticked = (/** @type {string} */ path) => isLocked(path) || !(decisions.get(path) ?? !doubtful.has(path));
   choice.used = choice.shown?.used(hostOf(choice), isUnticked, (path) => added.has(path) && !decisions.get(path)) ?? new Set();
   for (const path of doubtful) choice.used.delete(path);
-  choice.ticked = new Set(free.filter((path) => decisions.get(path) ?? choice.used.has(path)));
+  for (const path of live) choice.used.add(path);
   askAbout(choice, free.filter((path) => (added.has(path) || !choice.used.has(path)) && !remembered.has(path)));
+  const answer = input("[name=unused]:checked")?.value;
+  const answered = new Set(choice.asked.filter((path) => answer === "reveal" || (answer === "publish" && !doubtful.has(path))));
+  choice.ticked = new Set(free.filter((path) => decisions.get(path) ?? (choice.used.has(path) || answered.has(path))));
+  element("reveal").hidden = !choice.asked.some((path) => doubtful.has(path));
   element("lost").hidden = lost.length === 0;
   element("lost-paths").textContent = lost.join("\n");
   const [totals, ticks] = [paths, [...choice.ticked]].map((files) => {
@@ -154,22 +162,20 @@ function refresh(choice) {
     if (box.type !== "checkbox") continue;
     const count = ticks.get(box.value) ?? 0;
     Object.assign(box, { checked: count > 0, indeterminate: count > 0 && count < totals.get(box.value), disabled: isLocked(box.value) });
-    const reason = choice.shown?.listed.get(box.value) || (doubtful.has(box.value) && "private");
+    const reason = choice.shown?.listed.get(box.value) || ((doubtful.has(box.value) || decisions.get(box.value) === false) && "private");
     box.nextElementSibling?.replaceChildren(reason ? `${box.value} (${reason})` : box.value);
     box.closest("div")?.querySelector("summary")?.replaceChildren(`${count} of ${totals.get(box.value)} ticked`);
   }
 }
 
 /**
- * Records a click on a box or on an answer.
+ * Records a click on a box.
  * @param {Choice} choice
  * @param {HTMLInputElement} clicked
  */
-function decide(choice, { type, value, checked }) {
+function decide(choice, { value, checked }) {
   const tick = (/** @type {string} */ path) => choice.decisions.set(path, choice.used.has(path) && !choice.changes?.added.has(path) ? null : true);
-  if (type === "radio") {
-    if (value === "publish") choice.asked.filter((path) => !choice.doubtful.has(path)).forEach(tick);
-  } else if (!checked) choice.decisions.set(value, false);
+  if (!checked) choice.decisions.set(value, false);
   else if (!value.endsWith("/")) tick(value);
   else {
     // A folder gets back the ticks that it had. Without any, the click means all its files.
@@ -241,7 +247,7 @@ async function choose(source) {
   // A tick was meant for the earlier files, but an untick lasts.
   const decisions = new Map([...(choices.get(form)?.decisions ?? [])].filter(([, tick]) => tick === false));
   /** @type {Choice} */
-  const choice = { form, source, decisions, used: new Set(), doubtful: new Set(), asked: [], ticked: new Set() };
+  const choice = { form, source, decisions, used: new Set(), asked: [], ticked: new Set() };
   choices.set(form, choice);
   name.value = "";
   show(choice);
@@ -274,7 +280,7 @@ export async function readChoice(form) {
   const upload = choice.shown.isArchive ? choice.shown : await choice.source();
   const added = upload.entries.find(([path]) => !known.has(path) && !/(^|\/)\.(?!well-known\/)/.test(path));
   if (added) throw new Error(`${added[0]} is new in the folder; choose the folder again`);
-  await rememberExcluded(hostOf(choice), upload.entries, choice.ticked, isPreview(choice));
+  await rememberExcluded(hostOf(choice), upload.entries, choice, isPreview(choice));
   return upload.read(skipped);
 }
 
@@ -282,12 +288,11 @@ view.addEventListener("input", ({ target }) => {
   if (!(target instanceof HTMLInputElement && target.form && target.matches("[name=host], #file-choice *"))) return;
   const choice = choices.get(target.form);
   if (!choice) return;
-  if (target.name !== "host") decide(choice, target);
-  else {
+  if (target.type === "checkbox") decide(choice, target);
+  else if (target.name === "host") {
     // The ticks so far were made without seeing what is private on this host.
-    const unticked = [...recall(choice)].flatMap(([path, tick]) => (tick === false ? [path] : []));
     const exposed = choice.shown ? findExposed(recallExcluded(hostOf(choice)), choice.shown) : [];
-    for (const path of [...unticked, ...exposed]) if (choice.decisions.get(path) !== false) choice.decisions.delete(path);
+    for (const path of [...recall(choice).keys(), ...exposed]) if (choice.decisions.get(path) !== false) choice.decisions.delete(path);
     // The upload compares again, and reports an error.
     compare(choice).then(() => view.dispatchEvent(new Event("input")), () => {});
   }

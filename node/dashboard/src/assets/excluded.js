@@ -1,4 +1,4 @@
-// What rules and modes have kept private in earlier uploads to a host. Archives and copies easily lose both.
+// What rules, modes and answers have kept private in earlier uploads to a host. Archives and copies easily lose the first two.
 
 import { findExclusions, foldersOf, HIDDEN, readRules } from "./ignore.js";
 
@@ -20,10 +20,10 @@ export function recallExcluded(host) {
  * Adds what an upload leaves out, and forgets what the user publishes as a whole. A preview only adds.
  * @param {string} host
  * @param {Entry[]} entries
- * @param {Set<string>} ticked
+ * @param {{ ticked: Set<string>, asked: string[] }} choice
  * @param {boolean} isPreview
  */
-export async function rememberExcluded(host, entries, ticked, isPreview) {
+export async function rememberExcluded(host, entries, { ticked, asked }, isPreview) {
   const texts = await readRules(entries);
   const reasons = findExclusions(entries, texts);
   const files = [...reasons.keys()].filter((path) => reasons.get(path) !== HIDDEN);
@@ -33,7 +33,7 @@ export async function rememberExcluded(host, entries, ticked, isPreview) {
   const added = files.filter((path) => reasons.get(path)).map((path) => foldersOf(path).find((folder) => !open.has(folder)) ?? path);
   const earlier = recallExcluded(host);
   const kept = earlier.paths.filter((path) => isPreview || !open.has(path) || unticked.has(path));
-  const paths = [...new Set([...added, ...kept])].slice(0, MAX_PATHS);
+  const paths = [...new Set([...added, ...kept, ...asked.filter((path) => !ticked.has(path))])].slice(0, MAX_PATHS);
   const rules = [...new Map(isPreview ? [...texts, ...earlier.rules] : [...earlier.rules, ...texts])];
   try {
     localStorage.setItem(`excluded/${host}`, JSON.stringify({ paths, rules }));

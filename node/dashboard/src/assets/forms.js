@@ -1,6 +1,6 @@
 // The forms of an admin: their commands, their uploads, and the start of their jobs.
 
-import { hasUnticked, readChoice } from "./choice.js";
+import { hasUnticked, readChoice, rememberRemoval } from "./choice.js";
 import { element, notify, queryOf, send, sentence, TOKEN } from "./common.js";
 
 const view = element("view");
@@ -78,6 +78,7 @@ export async function run(form, go) {
     const checked = await send(`check${query}&size=${body?.size ?? 0}`, {});
     const { ok, text } = checked.ok ? await post(`run${query}`, body, signal) : checked;
     if (!ok) return notify(sentence(text), "bad");
+    rememberRemoval(form);
     place.set("job", text);
     await go(`?${place}`);
     document.getElementById("job")?.focus({ preventScroll: true });

@@ -16,6 +16,10 @@ const FOR_BROWSERS = /\.(x?html?|css|m?js|map|wasm|webmanifest|ico|svg|eot|[ot]t
 const WELL_KNOWN = /^(_headers|_redirects|_publish|netlify\.toml|CNAME|BingSiteAuth\.xml|apple-touch-icon[^/]*|(ads|app-ads|humans|llms|robots)\.txt|sitemap[^/]*\.xml(\.gz)?)$|(^|\/)\./;
 /** The feeds and search indexes of site generators, whose URLs no file has in one piece. */
 const GENERATED = /(^|\/)objects\.inv$|(^|[./])(atom|feed|rss)(\.xml)?$|\.(pagefind|pf_[a-z]+)$/;
+/** The files that browsers get without a link. */
+const CONVENTIONAL = /^index\.html$|(^|\/)(404\.html|favicon\.\w+)$/;
+/** The number or the hash in the name of a bundler's chunk, whose URL is often computed. */
+export const CHUNK = /(?<=^|[./-])(\d+|(?=[\w-]*[\dA-Z])([\w-]{8}|[\da-f]{9,}))(?=(\.\w+)?\.(css|m?js|wasm|woff2?)(\.\w+)*$)/;
 /** The signs of a script for a server or a build, which the node may leave out. Its links count only if a page loads it. */
 const USES_PACKAGES = /\b(require\(|from)\s*["'][\w@][\w@/:.-]*["']|\b(Bun|Deno)\.serve/;
 const SERVER_PATH = /^(api|functions|netlify)\/|(^|\/)(_worker|config|credentials|secrets)\.js/;
@@ -36,6 +40,7 @@ const MAX_SYMLINKS = 40;
 
 const captures = (/** @type {string} */ text, /** @type {RegExp} */ pattern) => [...text.matchAll(pattern)].map((match) => match.slice(1).join(""));
 const encodePath = (/** @type {string} */ path) => path.split("/").map(encodeURIComponent).join("/");
+const isExpected = (/** @type {string} */ path) => !/\.map\b/.test(path) && [CHUNK, CONVENTIONAL, GENERATED, WELL_KNOWN].some((kind) => kind.test(path));
 const withoutComments = (/** @type {string} */ markup) => markup.replace(/<!--.*?-->/gs, "");
 
 /**
@@ -79,7 +84,7 @@ function markupLinks(text) {
       if (/^<base\s/i.test(tag) && /^href$/i.test(name)) base ||= value;
       else if (/^(href|src)$/i.test(name) && !/[{}]|^javascript:/.test(value)) plain.push(value);
       else if (/srcset$/i.test(name)) others.push(value.split(/[\s,]+/));
-      else if (/^(on|data|(background|content|poster|style|url)$)|(href|src)$/i.test(name)) others.push([value.replace(/^\d+;\s*url=/i, "")], codeLinks(value));
+      else if (/^(on|data|(action|background|content|hx-get|poster|style)$)|(href|src|url)$/i.test(name)) others.push([value.replace(/^\d+;\s*url=/i, "")], codeLinks(value));
     }
   }
   return { plain, others: others.flat(), base };
@@ -148,7 +153,8 @@ export async function review(entries) {
     for (const link of needed.filter(isMissing)) missing.add(link.path);
     for (const { path, host } of needed) if (host === LOCAL && listed.get(path)) missing.add(`${path} (${listed.get(path)})`);
     if (/\.m?js$/i.test(path) && (USES_PACKAGES.test(text) || SERVER_PATH.test(path))) starts.delete(path);
-    uses.set(path, links);
+    const through = pages.flatMap(({ path, host }) => foldersOf(`${path}/_`).map((folder) => ({ path: folder.slice(0, -1), host })));
+    uses.set(path, [...links, ...through.filter(({ path }) => symlinks.has(path))]);
   }
   return {
     /** The files that get a box, each with the reason why it cannot be published, or with an empty text. */
@@ -165,12 +171,12 @@ export async function review(entries) {
      * @param {(path: string) => boolean} needsLink Whether the type of a file is not enough.
      */
     used(host, isUnticked, needsLink) {
-      const byType = standard.filter((path) => !needsLink(path) || GENERATED.test(path));
+      const byType = standard.filter((path) => !needsLink(path) || isExpected(path));
       const reached = new Set(byType.filter((path) => starts.has(path)));
       for (const path of reached) {
         if (!isUnticked(path)) for (const link of uses.get(path) ?? []) if ([LOCAL, host].includes(link.host)) reached.add(link.path);
       }
-      return new Set([...reached, ...byType, ...symlinks.keys()]);
+      return new Set([...reached, ...byType, ...[...symlinks.keys()].filter((path) => !needsLink(path))]);
     },
   };
 }

@@ -9,7 +9,7 @@ use crate::query::field;
 /// The name of an upload in the folder of its command. The node tells the kind of archive from the content.
 pub(super) const UPLOAD: &str = "upload.tar";
 /// The length of the longest value in bytes.
-const MAX_VALUE: usize = 2048;
+const MAX_VALUE: usize = 8192;
 
 /// The command for the values of a form.
 #[derive(Debug)]

@@ -149,6 +149,13 @@ pub(crate) const GATEWAY: Form = Form::new(
     "config set --strict gateway_listen",
     &[argument("address", "Address and port", "0.0.0.0:8080")],
 );
+pub(crate) const RESTART: Form = Form::new(
+    "restart",
+    "Restart the node",
+    "It applies the settings that need a restart. Visitors wait meanwhile.",
+    "restart",
+    &[],
+);
 pub(crate) const CLIENTS: Form = Form::new(
     "clients",
     "Admit a network",
@@ -308,8 +315,9 @@ pub(crate) const REMOVE_ZONE: Form = Form::new(
 
 /// The forms with which a job begins.
 pub(crate) const FIRST: [&Form; 4] = [&SITE, &APPLICATION, &MIRROR, &INVITE];
-pub(crate) const ALL: [&Form; 19] = [
+pub(crate) const ALL: [&Form; 20] = [
     &GATEWAY,
+    &RESTART,
     &CLIENTS,
     &SITE,
     &APPLICATION,

@@ -43,7 +43,9 @@ pub(crate) fn form_page(context: &PageContext) -> Markup {
     let job = context.console.job.as_ref();
     let is_hidden = job.is_some_and(|job| job.state != JobState::Failed);
     html! {
-        @if let Some(job) = job { (job_panel(job, context)) } @else if context.view.job.is_some() {
+        @if let Some(job) = job { (job_panel(job, context)) } @else if context.view.job.is_some() && *form == forms::RESTART {
+            p.sheet #restarted { "The node runs again." }
+        } @else if context.view.job.is_some() {
             p.sheet.warn #forgotten { "The node no longer has the outcome of this command. The overview shows what exists now." }
         }
         form.card.sheet id={ "form-" (form.key) } data-run hidden[is_hidden] {
@@ -103,7 +105,7 @@ fn file_choice() -> Markup {
             input #whole type="checkbox"; "Publish all files of this archive without seeing their list, even those that you have unticked before"
         }
         div #file-choice hidden {
-            p { "Untick what must stay private. Earlier versions and previews keep a file, until you use “Remove a file” on the page of the site." }
+            p { "Untick what must stay private. A feed or a search index can still have its text. Earlier versions and previews keep a file, until you use “Remove a file” on the page of the site." }
             p { "A folder loses its file modes and symlinks; a tar archive keeps both." }
             div #file-list {}
             div #unused hidden role="group" aria-labelledby="unused-title" {
@@ -111,6 +113,7 @@ fn file_choice() -> Markup {
                 div #unused-paths {}
                 label { input type="radio" name="unused" value="skip"; "Publish only the ticked ones" }
                 label { input type="radio" name="unused" value="publish"; "Publish all of them, except those marked private" }
+                label #reveal { input type="radio" name="unused" value="reveal"; "Also publish those that were private before" }
             }
             details #lost hidden {
                 summary.warn { "The site has files that this upload lacks" }

@@ -85,6 +85,7 @@ fn next_steps(job: &JobReport, context: &PageContext) -> Markup {
         .or_else(|| job.host.clone())
         .filter(|_| ![forms::REMOVE_SITE, forms::REMOVE_ZONE].contains(job.form));
     html! {
+        @if *job.form == forms::GATEWAY { (context.form_link(forms::RESTART.title, &forms::RESTART, &[])) }
         @if [forms::MIRROR, forms::GATEWAY].contains(job.form) { (context.mirror_links()) }
         @if let Some(host) = host {
             @if job.has_login { (context.host_link(&forms::USER, &host)) }

@@ -203,7 +203,7 @@ impl ClusterZones {
             || published::all(&self.zones.cache.records).iter().any(|zone| has(&zone.policy))
     }
 
-    /// Returns the label of the zone for each alias that another member publishes.
+    /// Returns the aliases of the zones that other members have published, each with the shortest label that has it.
     pub fn published_aliases(&self) -> BTreeMap<String, String> {
         let mut holders = Vec::from_iter(self.holders_by_label().into_values().flatten());
         holders.retain(|holder| holder.id != self.own);

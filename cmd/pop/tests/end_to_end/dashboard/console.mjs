@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { chmodSync, linkSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
+import { chmodSync, linkSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { dirname, resolve } from "node:path";
 import { gzipSync } from "node:zlib";
@@ -154,8 +154,11 @@ async function dropAndPromote(page) {
   await follow(page, "Go to its page", "Upload a version");
   await drop(page, "two");
   await page.getByText("two: 252 files").waitFor();
-  await page.getByLabel("Publish all of them").check();
-  await page.getByLabel("notes.html").first().uncheck();
+  for (const isTicked of [true, false]) await page.getByLabel("notes.html").first().setChecked(isTicked);
+  for (const [answer, unticked] of [["all of them", 1], ["only the ticked ones", 251], ["all of them", 1]]) {
+    await page.getByLabel(`Publish ${answer}`).check();
+    assert.equal(await page.locator(UNTICKED).count(), unticked);
+  }
   await submit(page, { preview: "draft" });
   assert.match(await curl(SITE, "/"), /first$/);
   await follow(page, "Go to its page");
@@ -210,7 +213,7 @@ async function reviewEachKind(page) {
   await page.getByLabel("Publish all of them").check();
   for (const folder of await page.locator("#file-list > * > * > summary").all()) await folder.click();
   for (const path of ["d/inner.html", "team/", asked[0]]) await box(page, path).uncheck();
-  assert.equal(await page.locator(`:is([value="${asked[0]}"], [value="drafts/a.html"], [value=publish]):checked`).count(), 0);
+  assert.equal(await page.locator(`:is([value="${asked[0]}"], [value="drafts/a.html"]):checked`).count(), 0);
   await auditSizes(page, "the open folders");
   await submit(page);
   const absent = [asked[0], "d/inner.html", "team/a.html", "team/new.html", "drafts/a.html"];
@@ -253,7 +256,7 @@ async function askAfterLostRules(page) {
     await offer(page, "bare.zip", "b.localhost");
     await page.getByLabel("Publish all of them").check();
     assert.deepEqual(await page.locator(UNTICKED).allInnerTexts(), kept.toSorted().map((path) => `${path} (private)`));
-    for (const path of ticked) await box(page, path).check();
+    if (ticked.length > 0) await page.getByLabel("Also publish those").check();
     await submit(page);
     await assertServed("b.localhost", ["drafts/kept.html", ...ticked], kept);
   }
@@ -262,7 +265,7 @@ async function askAfterLostRules(page) {
 }
 
 async function askAboutNewFiles(page) {
-  write({ "cli/index.html": '<a href="/new/">', "cli/old.html": "", "cli/config.js": "", "cli/.gitignore": "config.js", password: "a long password" });
+  write({ "cli/index.html": '<a href="/new/">', "cli/old.html": "", "cli/unlinked.pdf": "", "cli/admin-3fa9c2d1.js": "", "cli/config.js": "", "cli/.gitignore": "config.js", password: "a long password" });
   await offer(page, "cli", "c.localhost");
   assert.deepEqual(await page.locator(UNTICKED).allInnerTexts(), ["config.js"]);
   // The browser knows nothing of these deploys.
@@ -273,13 +276,21 @@ async function askAboutNewFiles(page) {
     await offer(page, "cli", host);
     assert.deepEqual(await page.locator("#unused-paths label").allInnerTexts(), ["config.js", "new/index.html", "x.html.gz (private)"], host);
   }
+  await box(page, "admin-3fa9c2d1.js").uncheck();
   await page.getByLabel("Publish only the ticked ones").check();
   await submit(page);
-  await assertServed("c.localhost", ["old.html", "new/"], ["config.js", "x.html.gz"]);
+  await assertServed("c.localhost", ["unlinked.pdf", "old.html", "new/"], ["config.js", "x.html.gz"]);
   await follow(page, "Go to its page", "Remove a file");
   await submit(page, { path: "old.html" });
   await pop("site", "rollback", "c.localhost");
   await assertServed("c.localhost", [""], ["old.html"]);
+  rmSync("cli/admin-3fa9c2d1.js");
+  write({ "cli/old.html": "changed", "cli/admin-77ab01ce.js": "", "cli/899.0a1b2c3d4e5f.js": "", "cli/robots.txt": "" });
+  symlinkSync("new", "cli/staff");
+  await execute("tar", "cf", "cli.tar", "cli");
+  await offer(page, "cli.tar", "c.localhost");
+  assert.deepEqual(await page.locator(UNTICKED).allInnerTexts(), ["admin-77ab01ce.js (private)", "config.js (private)", "staff", "x.html.gz (private)"]);
+  assert(!(await box(page, "old.html").isChecked()));
   for (const host of ["c.localhost", "d.localhost"]) await pop("site", "rm", host);
 }
 
@@ -412,6 +423,13 @@ async function removeAndInvite(page) {
   await auditSizes(page, "the map");
 }
 
+async function restart(page) {
+  await page.goto(new URL("?form=restart", page.url()).href);
+  await page.locator("form[data-run] .primary").click();
+  await page.getByText("The node runs again").waitFor();
+  assert.match(await curl("localhost", "/pypi/simple/b/"), /origin \/simple\/b\//);
+}
+
 async function repeatWithoutRights(page) {
   const post = (url, token, from) => fetch(url, { method: "POST", headers: { Authorization: `Bearer ${token}`, Origin: from } });
   const link = new URL((await pop("dashboard")).url);
@@ -425,5 +443,5 @@ async function repeatWithoutRights(page) {
   assert.deepEqual(await pop("site", "list"), []);
 }
 
-await runSteps(logIn, publishFolder, reviewFolder, dropAndPromote, uploadArchive, addApplication, changeRulesAndAccess, watchRequests, addMirror, reviewEachKind, keepModesAndRefuseDamage, askAfterLostRules, askAboutNewFiles, keepUnticks, removeAndInvite, repeatWithoutRights);
+await runSteps(logIn, publishFolder, reviewFolder, dropAndPromote, uploadArchive, addApplication, changeRulesAndAccess, watchRequests, addMirror, reviewEachKind, keepModesAndRefuseDamage, askAfterLostRules, askAboutNewFiles, keepUnticks, removeAndInvite, repeatWithoutRights, restart);
 origin.closeAllConnections();

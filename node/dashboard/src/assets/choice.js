@@ -127,11 +127,26 @@ function findMoved(paths, privatePaths) {
 }
 
 /**
+ * Lists the files that the site loses, and the links that will fail.
+ * @param {Choice} choice
+ */
+function showGaps({ shown, changes, ticked }) {
+  const linked = [...ticked].flatMap((path) => shown?.uses.get(path) ?? []).map(({ path }) => path);
+  const unticked = (/** @type {Iterable<string>} */ paths) => [...new Set(paths)].filter((path) => !ticked.has(path)).map((path) => `${path} (unticked)`);
+  const lost = [...unticked(changes?.live ?? []), ...(changes?.lost ?? [])];
+  const missing = [...(shown?.missing ?? []), ...unticked(linked)];
+  for (const [id, paths] of Object.entries({ lost, missing })) {
+    element(id).hidden = paths.length === 0;
+    element(`${id}-paths`).textContent = paths.join("\n");
+  }
+}
+
+/**
  * Works out which files are published, and shows that in all boxes.
  * @param {Choice} choice
  */
 function refresh(choice) {
-  const { added = new Set(), live = new Set(), lost = [] } = choice.changes ?? {};
+  const { added = new Set(), live = new Set() } = choice.changes ?? {};
   const remembered = recall(choice);
   const decisions = new Map([...remembered, ...choice.decisions]);
   const originalsOf = (/** @type {string} */ path) => [path.replace(DERIVED, "")].filter((plain) => plain !== path && choice.shown?.listed.has(plain));
@@ -153,8 +168,7 @@ function refresh(choice) {
   const answered = new Set(choice.asked.filter((path) => answer === "reveal" || (answer === "publish" && !doubtful.has(path))));
   choice.ticked = new Set(free.filter((path) => decisions.get(path) ?? (choice.used.has(path) || answered.has(path))));
   element("reveal").hidden = !choice.asked.some((path) => doubtful.has(path));
-  element("lost").hidden = lost.length === 0;
-  element("lost-paths").textContent = lost.join("\n");
+  showGaps(choice);
   const [totals, ticks] = [paths, [...choice.ticked]].map((files) => {
     return files.flatMap((path) => [...foldersOf(path), path]).reduce((counts, path) => counts.set(path, (counts.get(path) ?? 0) + 1), new Map());
   });
@@ -206,7 +220,7 @@ export function hasUnticked(form) {
 
 /** @param {Choice} choice */
 function show(choice) {
-  const { summary = "Reading…", entries, missing = [] } = choice.shown ?? {};
+  const { summary = "Reading…", entries } = choice.shown ?? {};
   const isUnlisted = entries?.length === 0;
   element("chosen").textContent = summary;
   element("unlisted").hidden = !isUnlisted;
@@ -214,8 +228,6 @@ function show(choice) {
   element("file-choice").hidden = !entries?.length;
   element("file-list").replaceChildren();
   addBoxes(choice, element("file-list"), pathsIn(choice).map(topEntry));
-  element("missing").hidden = missing.length === 0;
-  element("missing-paths").textContent = missing.join("\n");
   refresh(choice);
 }
 

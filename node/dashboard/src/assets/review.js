@@ -35,6 +35,8 @@ const LOCAL = "site.invalid";
 /** The numbers of files, and of bytes of each, that are read. */
 const MAX_FILES = 2000;
 const MAX_BYTES = 2 ** 20;
+/** The number of bytes of a script that are searched for imports. */
+const MAX_SCRIPT = 2 ** 24;
 /** The number of symlinks that a path can lead through, as on Linux. */
 const MAX_SYMLINKS = 40;
 
@@ -110,6 +112,16 @@ function linksOf(text, file) {
 }
 
 /**
+ * Returns the dynamic imports of a script that is too large for `linksOf`.
+ * @param {string} path
+ */
+async function importsOfBundle(path, file = new Blob()) {
+  if (file.size <= MAX_BYTES || !/\.m?js$/i.test(path)) return [];
+  const text = await file.slice(0, MAX_SCRIPT).text();
+  return captures(text, /\bimport\(["'`]([^"'`]{1,999})/g).flatMap((link) => resolve(link, path));
+}
+
+/**
  * Returns the path without symlinks that a path leads to.
  * @param {string} path
  * @param {Map<string, string>} symlinks
@@ -147,7 +159,7 @@ export async function review(entries) {
   for (const path of queue) {
     const text = (await files.get(path)?.slice(0, MAX_BYTES).text()) ?? "";
     const { all, needed } = linksOf(text, path);
-    const pages = all.flatMap(({ path, host }) => PAGE_ENDS.map((end) => ({ path: path.replace(/\/$/, "") + end, host })));
+    const pages = [...all, ...(await importsOfBundle(path, files.get(path)))].flatMap(({ path, host }) => PAGE_ENDS.map((end) => ({ path: path.replace(/\/$/, "") + end, host })));
     const links = pages.map(({ path, host }) => ({ path: realPath(path, symlinks), host })).filter(({ path }) => listed.get(path) === "");
     for (const { path } of links) if ((INDEX.test(path) || HAS_LINKS.test(path)) && queue.size < MAX_FILES) queue.add(path);
     for (const link of needed.filter(isMissing)) missing.add(link.path);
@@ -161,6 +173,8 @@ export async function review(entries) {
     listed,
     rules,
     symlinks,
+    /** The links of each file to those that can be published. */
+    uses,
     // An invalid pattern is no reason to refuse the upload.
     gitIgnored: await findGitIgnored(entries).catch(() => []),
     missing: [...missing].sort(),

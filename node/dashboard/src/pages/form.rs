@@ -115,8 +115,8 @@ fn file_choice() -> Markup {
                 label { input type="radio" name="unused" value="publish"; "Publish all of them, except those marked private" }
                 label #reveal { input type="radio" name="unused" value="reveal"; "Also publish those that were private before" }
             }
-            details #lost hidden {
-                summary.warn { "The site has files that this upload lacks" }
+            div #lost hidden {
+                p.warn { "The site has these files, but this upload does not." }
                 pre #lost-paths tabindex="0" {}
             }
             div #missing hidden {

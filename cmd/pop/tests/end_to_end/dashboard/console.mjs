@@ -267,7 +267,7 @@ async function askAfterLostRules(page) {
 async function askAboutNewFiles(page) {
   write({ "cli/index.html": '<a href="/new/">', "cli/old.html": "", "cli/unlinked.pdf": "", "cli/admin-3fa9c2d1.js": "", "cli/config.js": "", "cli/.gitignore": "config.js", password: "a long password" });
   await offer(page, "cli", "c.localhost");
-  assert.deepEqual(await page.locator(UNTICKED).allInnerTexts(), ["config.js"]);
+  assert.deepEqual(await page.locator(UNTICKED).allInnerTexts(), ["config.js", "unlinked.pdf"]);
   // The browser knows nothing of these deploys.
   await pop("site", "deploy", "c.localhost", "cli", "--skip-private-files");
   await pop("site", "deploy", "d.localhost", "cli", "--skip-private-files", "--password-file", "password");
@@ -277,6 +277,7 @@ async function askAboutNewFiles(page) {
     assert.deepEqual(await page.locator("#unused-paths label").allInnerTexts(), ["config.js", "new/index.html", "x.html.gz (private)"], host);
   }
   await box(page, "admin-3fa9c2d1.js").uncheck();
+  assert.equal(await page.locator("#lost-paths").innerText(), "admin-3fa9c2d1.js (unticked)");
   await page.getByLabel("Publish only the ticked ones").check();
   await submit(page);
   await assertServed("c.localhost", ["unlinked.pdf", "old.html", "new/"], ["config.js", "x.html.gz"]);
@@ -286,6 +287,7 @@ async function askAboutNewFiles(page) {
   await assertServed("c.localhost", [""], ["old.html"]);
   rmSync("cli/admin-3fa9c2d1.js");
   write({ "cli/old.html": "changed", "cli/admin-77ab01ce.js": "", "cli/899.0a1b2c3d4e5f.js": "", "cli/robots.txt": "" });
+  write({ "cli/big-12345678.js": `${"a=1;".repeat(300_000)}import("./lazy.js")`, "cli/lazy.js": "" });
   symlinkSync("new", "cli/staff");
   await execute("tar", "cf", "cli.tar", "cli");
   await offer(page, "cli.tar", "c.localhost");

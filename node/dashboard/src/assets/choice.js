@@ -160,9 +160,10 @@ function refresh(choice) {
   for (const path of paths) if (originalsOf(path).some((plain) => doubtful.has(plain) || choice.shown?.listed.get(plain))) doubtful.add(path);
   for (const path of live) doubtful.delete(path);
   const isUnticked = (/** @type {string} */ path) => isLocked(path) || !(decisions.get(path) ?? !doubtful.has(path));
+  for (const path of choice.shown?.excerpts(isUnticked) ?? []) doubtful.add(path);
   choice.used = choice.shown?.used(hostOf(choice), isUnticked, (path) => added.has(path) && !decisions.get(path)) ?? new Set();
-  for (const path of doubtful) choice.used.delete(path);
   for (const path of live) choice.used.add(path);
+  for (const path of doubtful) choice.used.delete(path);
   askAbout(choice, free.filter((path) => (added.has(path) || !choice.used.has(path)) && !remembered.has(path)));
   const answer = input("[name=unused]:checked")?.value;
   const answered = new Set(choice.asked.filter((path) => answer === "reveal" || (answer === "publish" && !doubtful.has(path))));

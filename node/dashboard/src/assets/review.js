@@ -16,6 +16,8 @@ const FOR_BROWSERS = /\.(x?html?|css|m?js|map|wasm|webmanifest|ico|svg|eot|[ot]t
 const WELL_KNOWN = /^(_headers|_redirects|_publish|netlify\.toml|CNAME|BingSiteAuth\.xml|apple-touch-icon[^/]*|(ads|app-ads|humans|llms|robots)\.txt|sitemap[^/]*\.xml(\.gz)?)$|(^|\/)\./;
 /** The feeds and search indexes of site generators, whose URLs no file has in one piece. */
 const GENERATED = /(^|\/)objects\.inv$|(^|[./])(atom|feed|rss)(\.xml)?$|\.(pagefind|pf_[a-z]+)$/;
+/** The files with the text of all pages. */
+const SEARCH_INDEX = /\.pf_(fragment|index)$|(^|\/)search([_-]?index\.js(on)?|\.json)$/;
 /** The files that browsers get without a link. */
 const CONVENTIONAL = /^index\.html$|(^|\/)(404\.html|favicon\.\w+)$/;
 /** The number or the hash in the name of a bundler's chunk, whose URL is often computed. */
@@ -178,6 +180,15 @@ export async function review(entries) {
     // An invalid pattern is no reason to refuse the upload.
     gitIgnored: await findGitIgnored(entries).catch(() => []),
     missing: [...missing].sort(),
+    /**
+     * Returns the search indexes and feeds that can have the text of a private page.
+     * @param {(path: string) => boolean} isPrivate
+     */
+    excerpts(isPrivate) {
+      const pages = new Set(paths.filter((path) => PAGE.test(path) && isPrivate(path)));
+      const quotes = (/** @type {string} */ file) => (GENERATED.test(file) || file.endsWith("index.xml")) && uses.get(file)?.some(({ path }) => pages.has(path));
+      return paths.filter((path) => pages.size > 0 && (SEARCH_INDEX.test(path) || quotes(path)));
+    },
     /**
      * Returns the files that are for visitors by their type, or by a link from a published file. A symlink only repeats published files.
      * @param {string} host

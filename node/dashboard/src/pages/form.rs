@@ -105,7 +105,7 @@ fn file_choice() -> Markup {
             input #whole type="checkbox"; "Publish all files of this archive without seeing their list, even those that you have unticked before"
         }
         div #file-choice hidden {
-            p { "Untick what must stay private. A feed or a search index can still have its text. Earlier versions and previews keep a file, until you use “Remove a file” on the page of the site." }
+            p { "Untick what must stay private. Other files can still quote it. Earlier versions and previews keep a file, until you use “Remove a file” on the page of the site." }
             p { "A folder loses its file modes and symlinks; a tar archive keeps both." }
             div #file-list {}
             div #unused hidden role="group" aria-labelledby="unused-title" {
@@ -113,7 +113,7 @@ fn file_choice() -> Markup {
                 div #unused-paths {}
                 label { input type="radio" name="unused" value="skip"; "Publish only the ticked ones" }
                 label { input type="radio" name="unused" value="publish"; "Publish all of them, except those marked private" }
-                label #reveal { input type="radio" name="unused" value="reveal"; "Also publish those that were private before" }
+                label #reveal { input type="radio" name="unused" value="reveal"; "Also publish those marked private that you have not unticked" }
             }
             div #lost hidden {
                 p.warn { "The site has these files, but this upload does not." }

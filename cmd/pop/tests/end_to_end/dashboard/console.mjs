@@ -288,10 +288,12 @@ async function askAboutNewFiles(page) {
   rmSync("cli/admin-3fa9c2d1.js");
   write({ "cli/old.html": "changed", "cli/admin-77ab01ce.js": "", "cli/899.0a1b2c3d4e5f.js": "", "cli/robots.txt": "" });
   write({ "cli/big-12345678.js": `${"a=1;".repeat(300_000)}import("./lazy.js")`, "cli/lazy.js": "" });
+  write({ "cli/a.pf_fragment": "", "cli/atom.xml": "<link>/old</link>", "cli/rss.xml": "<link>/new/</link>" });
   symlinkSync("new", "cli/staff");
   await execute("tar", "cf", "cli.tar", "cli");
   await offer(page, "cli.tar", "c.localhost");
-  assert.deepEqual(await page.locator(UNTICKED).allInnerTexts(), ["admin-77ab01ce.js (private)", "config.js (private)", "staff", "x.html.gz (private)"]);
+  const marked = ["a.pf_fragment", "admin-77ab01ce.js", "atom.xml", "config.js"].map((path) => `${path} (private)`);
+  assert.deepEqual(await page.locator(UNTICKED).allInnerTexts(), [...marked, "staff", "x.html.gz (private)"]);
   assert(!(await box(page, "old.html").isChecked()));
   for (const host of ["c.localhost", "d.localhost"]) await pop("site", "rm", host);
 }

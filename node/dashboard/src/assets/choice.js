@@ -164,6 +164,8 @@ function refresh(choice) {
   choice.used = choice.shown?.used(hostOf(choice), isUnticked, (path) => added.has(path) && !decisions.get(path)) ?? new Set();
   for (const path of live) choice.used.add(path);
   for (const path of doubtful) choice.used.delete(path);
+  // The answer decides on these together with their pages.
+  for (const path of choice.shown?.excerpts((page) => !(decisions.get(page) ?? choice.used.has(page))) ?? []) choice.used.delete(path);
   askAbout(choice, free.filter((path) => (added.has(path) || !choice.used.has(path)) && !remembered.has(path)));
   const answer = input("[name=unused]:checked")?.value;
   const answered = new Set(choice.asked.filter((path) => answer === "reveal" || (answer === "publish" && !doubtful.has(path))));

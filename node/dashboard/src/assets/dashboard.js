@@ -1,7 +1,7 @@
 // Logs in, keeps the page current, and sends its actions. The node renders all HTML.
 
 import { element, notify, queryOf, send, sentence, TOKEN } from "./common.js";
-import { currentForm, run, showCommand } from "./forms.js";
+import { currentForm, prepareForm, run, showCommand } from "./forms.js";
 
 /** The time between two requests while the node does not answer, in milliseconds. */
 const RETRY = 2000;
@@ -126,6 +126,8 @@ async function refresh() {
     const { ok, status, text } = await send(`view${location.search}`, { signal: limited });
     if (status === 401) return show("");
     if (ok) {
+      await prepareForm();
+      signal.throwIfAborted();
       show(text);
       pause = Number(view.querySelector("main")?.dataset.refreshMs ?? RETRY);
     } else {

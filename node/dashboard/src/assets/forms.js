@@ -1,11 +1,17 @@
 // The forms of an admin: their commands, their uploads, and the start of their jobs.
 
-import { hasUnticked, readChoice, rememberRemoval } from "./choice.js";
 import { element, notify, queryOf, send, sentence, TOKEN } from "./common.js";
 
 const view = element("view");
 /** @type {Map<Element | null, AbortController>} The forms that are being sent. */
 const sending = new Map();
+/** @type {typeof import("./choice.js") | undefined} */
+let uploads;
+
+/** Loads the scripts for uploads before a form is shown. No other page needs them. */
+export async function prepareForm() {
+  if (new URLSearchParams(location.search).has("form")) uploads ??= await import("./choice.js");
+}
 
 /** @returns {HTMLFormElement | null} */
 export function currentForm() {
@@ -14,7 +20,7 @@ export function currentForm() {
 
 /** @param {HTMLFormElement} form */
 function valuesOf(form) {
-  return queryOf(form) + (hasUnticked(form) ? "&skips=on" : "");
+  return queryOf(form) + (uploads?.hasUnticked(form) ? "&skips=on" : "");
 }
 
 /** Shows the command for the values that the form has now. */
@@ -73,12 +79,12 @@ export async function run(form, go) {
   sending.set(form, request);
   try {
     if (upload) notify("Reading the files…");
-    const body = await readChoice(form).catch((/** @type {Error} */ error) => error);
+    const body = await uploads?.readChoice(form).catch((/** @type {Error} */ error) => error);
     if (body instanceof Error) return notify(sentence(body.message), "bad");
     const checked = await send(`check${query}&size=${body?.size ?? 0}`, {});
     const { ok, text } = checked.ok ? await post(`run${query}`, body, signal) : checked;
     if (!ok) return notify(sentence(text), "bad");
-    rememberRemoval(form);
+    uploads?.rememberRemoval(form);
     place.set("job", text);
     await go(`?${place}`);
     document.getElementById("job")?.focus({ preventScroll: true });

@@ -144,7 +144,7 @@ async fn check_local_names(key: &str, value: &str, context: &Context) -> Result<
         && !context.load_config().is_ok_and(|config| config.gateway_listen.is_some_and(is_open))
         && let Ok(client) = Client::open(&context.repo).await
     {
-        return crate::own_hosts::check_none_is_local(&client, "this address").await;
+        return crate::local_names::check_none(&client, "this address").await;
     }
     Ok(())
 }

@@ -28,6 +28,7 @@ mod init;
 mod input;
 mod interrupt;
 mod last_folder;
+mod local_names;
 mod logs;
 mod mirror;
 mod name;

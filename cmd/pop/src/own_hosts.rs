@@ -1,6 +1,8 @@
-//! The sites and the own zones of a running node.
+//! What a running node serves, and where: its sites and own zones, its listeners, and the other members.
 
-use pop_rpc::{Client, EffectiveConfig, Error, ErrorCode, NoParams};
+use std::net::SocketAddr;
+
+use pop_rpc::{Client, EffectiveConfig, Error, NamedMember, NoParams, PingParams, Pong};
 use serde_json::Value;
 
 /// A site, or a zone in the node's own settings.
@@ -37,16 +39,14 @@ pub(crate) async fn list(client: &Client) -> Result<Vec<Served>, Error> {
     Ok(served)
 }
 
-/// Fails if the node has a name that is only for this machine. `change` is what would expose it.
-pub(crate) async fn check_none_is_local(client: &Client, change: &str) -> Result<(), Error> {
-    let served = list(client).await?;
-    let Some(Served { host, removal, .. }) = served.iter().find(|entry| entry.host.ends_with(".localhost"))
-    else {
-        return Ok(());
-    };
-    let message = format!("{change} would let other machines read {host} too");
-    let hint = format!("{removal} while the node runs, or use another repo with --repo");
-    Err(Error::new(ErrorCode::Refused, message).with_hint(hint))
+/// Returns the other members of the node's cluster.
+pub(crate) async fn other_members(client: &Client) -> Result<Vec<NamedMember>, Error> {
+    let cluster = client.cluster_with(NoParams {}).await?.options;
+    let mut members = cluster.roster.filter(|_| cluster.removed.is_none()).unwrap_or_default();
+    if let Pong::Own { peer_id, .. } = client.ping(PingParams::default()).await? {
+        members.retain(|member| member.peer_id != peer_id);
+    }
+    Ok(members)
 }
 
 /// Returns the value of a setting, with spaces between the elements of a list.
@@ -55,4 +55,16 @@ pub(crate) fn setting_text(current: &EffectiveConfig, key: &str) -> String {
         Some(Value::Array(values)) => values.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(" "),
         value => value.and_then(Value::as_str).unwrap_or_default().to_owned(),
     }
+}
+
+/// Returns whether a node has certificates, or orders them.
+pub(crate) fn has_https(current: &EffectiveConfig) -> bool {
+    // `POP_ACME` can be on before there is a gateway.
+    (setting_text(current, "acme") == "on" && !setting_text(current, "gateway_listen").is_empty())
+        || ["domains", "tls_cert_file"].iter().any(|key| !setting_text(current, key).is_empty())
+}
+
+/// Returns the value of a setting that is a socket address.
+pub(crate) fn setting_address(current: &EffectiveConfig, key: &str) -> Option<SocketAddr> {
+    setting_text(current, key).parse().ok()
 }

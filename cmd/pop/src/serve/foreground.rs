@@ -116,7 +116,7 @@ async fn publish_and_follow(job: &Job, context: &Context) -> Result<(), Error> {
     };
     if let Job::Publish(named) = job {
         // The sites of a cluster are served without this node too, and the command would delete them for all members.
-        let is_alone = publish::other_members(&client).await?.is_empty();
+        let is_alone = own_hosts::other_members(&client).await?.is_empty();
         let mut others = own_hosts::list(&client).await?;
         others.retain(|other| other.host != named.name && (is_alone || !other.is_site));
         for other in others {

@@ -5,9 +5,7 @@ use std::path::{Path, PathBuf};
 
 use pop_node::config::{Zone, ZonePolicy};
 use pop_rpc::internal::unconfirmed_warning;
-use pop_rpc::{
-    Client, ClusterJoinParams, EffectiveConfig, Error, ErrorCode, NamedMember, NoParams, PingParams, Pong,
-};
+use pop_rpc::{Client, ClusterJoinParams, EffectiveConfig, Error, ErrorCode, NoParams, PingParams, Pong};
 use url::Url;
 
 use super::request::{Named, Target};
@@ -16,8 +14,9 @@ use crate::client::finish;
 use crate::context::Context;
 use crate::errors::commands_with_repo;
 use crate::last_folder::Fingerprint;
+use crate::local_names;
 use crate::output::print_warning;
-use crate::own_hosts;
+use crate::own_hosts::{self, other_members};
 use crate::zone::quiet;
 
 /// A published target, and the way of its visitors.
@@ -82,16 +81,6 @@ fn ip_of(multiaddr: &str) -> Option<IpAddr> {
     multiaddr.split('/').nth(2).filter(|_| !multiaddr.contains("/p2p-circuit"))?.parse().ok()
 }
 
-/// Returns the other members of the node's cluster.
-pub(super) async fn other_members(client: &Client) -> Result<Vec<NamedMember>, Error> {
-    let cluster = client.cluster_with(NoParams {}).await?.options;
-    let mut members = cluster.roster.filter(|_| cluster.removed.is_none()).unwrap_or_default();
-    if let Pong::Own { peer_id, .. } = client.ping(PingParams::default()).await? {
-        members.retain(|member| member.peer_id != peer_id);
-    }
-    Ok(members)
-}
-
 /// Returns the addresses of the connected members that have a gateway, or `None` if there is no such member.
 pub(super) async fn member_addresses(client: &Client) -> Result<Option<Vec<IpAddr>>, Error> {
     let mut members = other_members(client).await?;
@@ -154,13 +143,7 @@ pub(super) async fn add_name(
     redeploy: Redeploy,
     context: &Context,
 ) -> Result<Endpoint, Error> {
-    if named.is_local() {
-        check_stays_alone(client, &named.name).await?;
-        // A saved address can wait for a restart.
-        if let Ok(saved) = context.load_config() {
-            settings::check_stays_local(named, &saved.show())?;
-        }
-    }
+    local_names::check_stays_local(client, &named.name, context).await?;
     let replaced = find_replaced(client, named, context).await?;
     let current = client.config_show(NoParams {}).await?;
     let is_through_cluster = is_through_cluster(client, named, &current).await?;
@@ -172,7 +155,7 @@ pub(super) async fn add_name(
         settings::missing_for(named, &current, &hosts)?
     };
     if named.join.is_some() || settings::opens_to_others(&missing) {
-        own_hosts::check_none_is_local(client, "a public name").await?;
+        local_names::check_none(client, "a public name").await?;
     }
     if let Some(ticket) = &named.join {
         join(client, ticket, context).await?;
@@ -213,23 +196,6 @@ pub(super) async fn add_name(
         addresses: listeners.addresses,
         roots: roots.map(PathBuf::from),
     })
-}
-
-/// Fails if the node has other members, or can get one without a further command.
-async fn check_stays_alone(client: &Client, name: &str) -> Result<(), Error> {
-    let cluster = client.cluster_with(NoParams {}).await?.options;
-    let settings = client.config_show(NoParams {}).await?;
-    let has_seed = settings::text(&settings, "shared_cache") == "on"
-        && !settings::text(&settings, "identity_seed_file").is_empty();
-    let members = if has_seed || !other_members(client).await?.is_empty() {
-        "the other members of this node's cluster"
-    } else if cluster.invitations.is_some() {
-        "a node that joins with the open ticket"
-    } else {
-        return Ok(());
-    };
-    let message = format!("{members} would serve {name} too");
-    Err(Error::new(ErrorCode::Refused, message).with_hint("use another repo with --repo"))
 }
 
 /// Returns whether other members receive the visitors of a name. A node at home can have HTTPS from an attempt without them.

@@ -50,7 +50,7 @@ pub(super) struct Named {
 impl Named {
     /// Returns whether the name always leads to the visitor's own machine (RFC 6761, section 6.3).
     pub(super) fn is_local(&self) -> bool {
-        self.name.ends_with(".localhost")
+        crate::local_names::is_local(&self.name)
     }
 }
 

@@ -12,7 +12,9 @@ use url::Url;
 
 use super::request::{Named, TEMPORARY_NAME, Target};
 use crate::errors::file_error;
-pub(super) use crate::own_hosts::setting_text as text;
+use crate::local_names;
+use crate::own_hosts::setting_address as address;
+pub(super) use crate::own_hosts::{has_https, setting_text as text};
 use crate::restart::kept_sockets;
 
 /// Keys of settings with their values.
@@ -93,16 +95,6 @@ pub(super) fn for_new_repo(mut needed: Settings) -> Settings {
     needed
 }
 
-/// Fails if other machines could ask for a local name with these settings.
-pub(super) fn check_stays_local(named: &Named, current: &EffectiveConfig) -> Result<(), Error> {
-    if named.is_local() && is_reachable(current) {
-        let message = format!("other machines reach this node, and could read {} too", named.name);
-        let hint = "use another repo with --repo, whose gateway is only for this machine";
-        return Err(Error::new(ErrorCode::Refused, message).with_hint(hint));
-    }
-    Ok(())
-}
-
 /// Returns the settings that a node lacks to serve a name itself, in an order in which each step exposes nothing. `hosts` has
 /// the names of the node's sites and zones.
 ///
@@ -113,7 +105,7 @@ pub(super) fn missing_for(
     current: &EffectiveConfig,
     hosts: &[String],
 ) -> Result<Settings, Error> {
-    check_stays_local(named, current)?;
+    local_names::check_unreachable(&named.name, current)?;
     let mut missing = Settings::new();
     let gateway = address(current, "gateway_listen");
     let serves_cids = text(current, "gateway_serve") != "none";
@@ -212,30 +204,11 @@ fn with_overrides(mut missing: Settings, current: &EffectiveConfig) -> Settings 
     kept.map(|(key, _)| (key, text(current, key))).chain(missing).collect()
 }
 
-/// Returns whether other machines can reach the gateway of a node, with plain HTTP or with HTTPS.
-fn is_reachable(current: &EffectiveConfig) -> bool {
-    let gateway = address(current, "gateway_listen");
-    let https = address(current, "tls_listen");
-    gateway.is_some_and(|gateway| !gateway.ip().is_loopback())
-        || (has_https(current) && !https.is_some_and(|https| https.ip().is_loopback()))
-}
-
 /// Returns whether these settings open a listener to other machines.
 pub(super) fn opens_to_others(missing: &Settings) -> bool {
     missing
         .iter()
         .any(|(_, value)| value.parse::<SocketAddr>().is_ok_and(|listen| !listen.ip().is_loopback()))
-}
-
-/// Returns whether a node has certificates, or orders them.
-pub(super) fn has_https(current: &EffectiveConfig) -> bool {
-    // `POP_ACME` can be on before there is a gateway.
-    (text(current, "acme") == "on" && !text(current, "gateway_listen").is_empty())
-        || ["domains", "tls_cert_file"].iter().any(|key| !text(current, key).is_empty())
-}
-
-fn address(current: &EffectiveConfig, key: &str) -> Option<SocketAddr> {
-    text(current, key).parse().ok()
 }
 
 /// Returns the port that this process has kept over a restart, or the first free one. It is never that of the application,

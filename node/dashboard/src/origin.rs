@@ -7,10 +7,14 @@ use http::{HeaderMap, HeaderName, header};
 
 /// Returns whether a request is addressed to a loopback name or one of `names`. Tunnels and proxies change the port.
 pub(crate) fn has_known_host(headers: &HeaderMap, names: &[String]) -> bool {
-    single(headers, &header::HOST).and_then(host_of).is_some_and(|host| {
-        let address = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
-        host == "localhost" || address.is_ok_and(|address| address.is_loopback()) || is_named(&host, names)
-    })
+    let host = single(headers, &header::HOST).and_then(host_of);
+    host.is_some_and(|host| is_loopback(&host) || is_named(&host, names))
+}
+
+/// Returns whether the host of a URL in lower case is this machine.
+pub(crate) fn is_loopback(host: &str) -> bool {
+    let address = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
+    host == "localhost" || address.is_ok_and(|address| address.is_loopback())
 }
 
 /// Returns whether a request comes from a page of the dashboard. Proxies may replace `Host`, so HTTPS pages under one of

@@ -110,7 +110,7 @@ impl PageContext {
     /// Returns the links to the settings without which no other machine can use a mirror.
     fn mirror_links(&self) -> Markup {
         let is_local = |url: &String| {
-            ["http://localhost", "http://127.", "http://[::1]"].iter().any(|start| url.starts_with(start))
+            url.parse::<http::Uri>().is_ok_and(|url| url.host().is_some_and(crate::origin::is_loopback))
         };
         let is_closed =
             self.node.gateway_network.is_none() && self.node.gateway.as_ref().is_none_or(is_local);

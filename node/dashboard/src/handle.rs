@@ -20,7 +20,7 @@ use crate::console::{self, Console};
 use crate::login_file::{LoginFile, lock};
 use crate::logins::{Access, CODE_LIFETIME};
 use crate::server::Server;
-use crate::site_files::ComparePaths;
+use crate::site_files::CompareUpload;
 use crate::source::NodeSource;
 
 /// A handle to the dashboard of a node. It has no listener until a setting, a link or an earlier login needs one.
@@ -96,7 +96,7 @@ impl Dashboard {
     fn run_boxed(
         &self,
         calls: Box<dyn Calls>,
-        sites: Option<ComparePaths>,
+        sites: Option<CompareUpload>,
         stop: CancellationToken,
     ) -> BoxFuture<'static, ()> {
         let server = Server {
@@ -152,7 +152,7 @@ impl Dashboard {
 pub fn run_with_sites(
     dashboard: &Dashboard,
     api: impl Api,
-    sites: ComparePaths,
+    sites: CompareUpload,
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     dashboard.run_boxed(Box::new(api), Some(sites), stop)

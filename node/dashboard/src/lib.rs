@@ -30,5 +30,5 @@ pub mod internal {
     pub use crate::console::forms::MIRROR_SERVICES;
     pub use crate::console::set_console_program;
     pub use crate::handle::{open_with_binder, run_with_sites};
-    pub use crate::site_files::ComparePaths;
+    pub use crate::site_files::CompareUpload;
 }

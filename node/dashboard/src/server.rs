@@ -19,7 +19,7 @@ use crate::login_file::LoginFile;
 use crate::logins::Access;
 use crate::origin::{has_known_host, has_own_origin};
 use crate::query::field;
-use crate::site_files::{self, ComparePaths};
+use crate::site_files::{self, CompareUpload};
 use crate::source::NodeSource;
 use crate::view::{Action, View};
 
@@ -73,7 +73,7 @@ pub(crate) struct Server {
     pub(crate) file: Arc<LoginFile>,
     pub(crate) hosts: Vec<String>,
     pub(crate) source: NodeSource,
-    pub(crate) sites: Option<ComparePaths>,
+    pub(crate) sites: Option<CompareUpload>,
     pub(crate) console: Console,
 }
 

@@ -6,6 +6,7 @@
 mod access;
 mod body_key;
 mod cid;
+mod derived_files;
 mod header_fields;
 mod host_name;
 mod lists;
@@ -31,6 +32,7 @@ pub mod internal {
     };
     pub use crate::body_key::BodyKey;
     pub use crate::cid::{MAX_LABEL, is_ipns_label, is_ipns_name, parse_any_base};
+    pub use crate::derived_files::{derived_from, with_derived};
     pub use crate::header_fields::{RequestCookie, coding_weight, cookies, if_range_holds, remove_cookie};
     pub use crate::host_name::is_host_name;
     pub use crate::lists::{ContentLists, Denied};

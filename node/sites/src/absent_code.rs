@@ -12,7 +12,7 @@ use pop_content::site::hidden_warning;
 use pop_serving::internal::decode_rules;
 
 use crate::browser_code::is_installed;
-use crate::file_tree::{FileTree, split};
+use crate::file_tree::{FileTree, originals, split};
 use crate::git_ignored::GIT_IGNORE;
 use crate::host_settings::NamedCode;
 use crate::server_signs::{
@@ -33,13 +33,15 @@ pub(crate) struct AbsentFiles {
     pub(crate) servers: BTreeMap<String, String>,
     /// The paths of the hidden files and folders of tools, of which an import does not warn.
     pub(crate) tool_files: BTreeSet<String>,
+    /// The paths of the imported files that are copies or source maps of absent ones.
+    pub(crate) copies: BTreeSet<String>,
     /// The text of the `.gitignore` at the top.
     pub(crate) git_ignore: String,
 }
 
 impl AbsentFiles {
     pub(crate) fn is_empty(&self) -> bool {
-        self.servers.is_empty() && self.tool_files.is_empty()
+        self.servers.is_empty() && self.tool_files.is_empty() && self.copies.is_empty()
     }
 }
 
@@ -91,7 +93,15 @@ pub(crate) fn find(
     // A pipe would block.
     let git_ignore =
         Some(directory.join(GIT_IGNORE)).filter(|path| path.is_file()).and_then(|path| read_start(&path));
-    AbsentFiles { servers, tool_files, git_ignore: git_ignore.unwrap_or_default() }
+    let copies = find_copies(tree, |original| directory.join(original).is_file());
+    AbsentFiles { servers, tool_files, copies, git_ignore: git_ignore.unwrap_or_default() }
+}
+
+/// Returns the copies and source maps whose originals `tree` lacks, although its source has them.
+pub(crate) fn find_copies(tree: &FileTree<'_>, is_in_source: impl Fn(&str) -> bool) -> BTreeSet<String> {
+    let is_absent =
+        |path: &str| !tree.has(path) && !tree.listing.links.contains_key(path) && is_in_source(path);
+    tree.below("").filter(|path| originals(path).any(is_absent)).map(str::to_owned).collect()
 }
 
 /// Finds the server code among the files of an archive that its patterns exclude. Blocks the thread.

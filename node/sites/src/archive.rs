@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::gzip::GzipMembers;
 use crate::absent_code::{self, AbsentFiles};
-use crate::file_tree::{FileTree, Listing, folders, split};
+use crate::file_tree::{FileTree, Listing, folders, originals, split};
 use crate::host_files::{IGNORE_FILES, ignore_warning};
 use crate::host_settings::SETTINGS;
 use crate::summary::first_warnings;
@@ -144,6 +144,13 @@ impl Unpacked {
         self.closed = self.closed.iter().filter_map(strip).collect();
     }
 
+    /// Returns the paths of the files of which the archive also has a copy or a source map.
+    pub(crate) fn copied_files(&self) -> BTreeSet<String> {
+        let files = &self.listing.files;
+        let all = files.keys().flat_map(|path| originals(path));
+        all.filter(|original| files.contains_key(*original)).map(str::to_owned).collect()
+    }
+
     /// Returns the texts of the settings of other hosts at the top, by their names. Blocks the thread.
     pub(crate) fn settings(&self, blocks: &dyn BlockSource) -> Result<BTreeMap<String, String>> {
         let mut listing = Listing::default();
@@ -219,6 +226,7 @@ impl Unpacked {
             git_ignore: pop_serving::internal::decode_rules(&tree.bytes(crate::git_ignored::GIT_IGNORE)?),
             servers: absent_code::find_ignored(&tree, is_ignored)?,
             tool_files: hidden.into_iter().filter(|path| absent_code::is_for_tools(path)).collect(),
+            copies: BTreeSet::new(),
         };
         tree.retain(|path| find_left_out(path).is_none());
         tree.listing.links.retain(|path, _| find_left_out(path).is_none());

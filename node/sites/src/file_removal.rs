@@ -14,6 +14,7 @@ use pop_api_error::{ApiError, Result};
 use pop_dag::Cid;
 use pop_records::Confirmations;
 use pop_rpc::{ErrorCode, Reporter, SiteFileRemoval, SiteVersionName};
+use pop_serving::internal::with_derived;
 use pop_store::{Staging, Store};
 use pop_task::{Cancel, NameLock, unix_seconds};
 use pop_trade::MemberLinks;
@@ -21,7 +22,7 @@ use pop_trade::MemberLinks;
 use crate::deploy::PackedBundle;
 use crate::file_tree::{FileTree, join};
 use crate::history::{Bundle, History, Inheritance, LeakedFile, Removal, Version, unknown_site};
-use crate::leftovers::{Leftovers, with_compressed};
+use crate::leftovers::Leftovers;
 use crate::removed_files::RemovedFile;
 use crate::repair::drop_damaged;
 use crate::seen::Seen;
@@ -38,8 +39,8 @@ const RULE_FILES: [&str; 2] = ["_headers", "_redirects"];
 /// One run of the removal.
 struct FileRemoval<'a> {
     sites: &'a Sites,
-    /// The path of the file, and those of the compressed copies that a site can have for it.
-    paths: [String; 3],
+    /// The path of the file, and those that its source map and compressed copies can have.
+    paths: Vec<String>,
     progress: Reporter,
     result: SiteFileRemoval,
 }
@@ -77,7 +78,7 @@ pub async fn remove_file(
     let mut result = SiteFileRemoval::default();
     result.site = parse_name(site)?;
     result.file = join("", file);
-    let paths = with_compressed(&result.file);
+    let paths = with_derived(&result.file);
     FileRemoval { sites, paths, progress, result }.run().await
 }
 

@@ -200,11 +200,16 @@ pub(crate) fn extension(path: &str) -> &str {
     split(path).1.rsplit_once('.').unwrap_or_default().1
 }
 
-/// Returns the name of the file of which a file is a backup, a compressed copy or a source map, or its own.
-pub(crate) fn original_name(name: &str) -> &str {
-    let ends = [
+/// Returns the names of the files of which a file can be a backup, a compressed copy or a source map, the longest first.
+pub(crate) fn originals(name: &str) -> impl Iterator<Item = &str> {
+    const ENDS: [&str; 16] = [
         "~", ".1", ".2", ".backup", ".bak", ".old", ".orig", ".save", ".br", ".bz2", ".gz", ".xz", ".tar",
         ".zip", ".zst", ".map",
     ];
-    ends.iter().find_map(|end| name.strip_suffix(end)).map_or(name, original_name)
+    std::iter::successors(Some(name), |name| ENDS.iter().find_map(|end| name.strip_suffix(end))).skip(1)
+}
+
+/// Returns the last of the [`originals`] of a file, or its own name.
+pub(crate) fn original_name(name: &str) -> &str {
+    originals(name).last().unwrap_or(name)
 }

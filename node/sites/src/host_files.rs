@@ -92,6 +92,8 @@ pub(crate) struct HostFiles {
     declared: BTreeSet<String>,
     /// The data that git ignores, and that no page uses. It is private in a working folder.
     git_ignored: BTreeSet<String>,
+    /// The copies and source maps of files that the import has left out. They are private in a working folder.
+    copies: BTreeSet<String>,
     /// The hidden files and folders of tools that pages use.
     missed: Vec<String>,
     /// The warnings about the file that publishes such paths.
@@ -138,7 +140,11 @@ impl HostFiles {
             found.git_ignored = git_ignored::find(tree, &surroundings.absent.git_ignore);
             found.git_ignored.retain(|path| !code.may_use(path) && !is_within(path, &found.private));
             publish_list::apply(tree, &code, &mut found.git_ignored)?;
+            found.copies.clone_from(&surroundings.absent.copies);
+            found.copies.retain(|path| !is_within(path, &found.private));
+            publish_list::apply(tree, &code, &mut found.copies)?;
             if surroundings.is_working_folder {
+                found.private.extend(found.copies.iter().cloned());
                 found.private.extend(git_ignored::unlisted(tree, &code, &found.git_ignored)?);
                 found.doubtful.retain(|path| !found.private.contains(path));
             }
@@ -166,6 +172,8 @@ impl HostFiles {
                 format!("left out {path}, which has the name of settings for another host; they do not apply here. {step}")
             } else if NEVER_SERVED.contains(&path.trim_end_matches('/')) {
                 format!("left out {path}, which is server code for another host; it does not run here")
+            } else if self.copies.contains(path) {
+                format!("left out {path}, which is a copy or the source map of a file that is left out. {step}")
             } else if self.git_ignored.contains(path) {
                 format!("left out {path}, which .gitignore lists and no page uses. {step}")
             } else if is_within(path, &self.guessed) {
@@ -209,6 +217,14 @@ impl HostFiles {
             .chain(doubtful)
             .chain(git_ignored)
             .chain(missed)
+    }
+
+    /// Returns a warning if copies of files that the import has left out are public.
+    pub(crate) fn public_copies_warning(&self) -> Option<String> {
+        (!self.copies.is_subset(&self.private)).then(|| {
+            let paths = summarize(self.copies.difference(&self.private).cloned());
+            format!("these files are public, but are copies or source maps of files that are left out: {paths}; leave them out with --skip-private-files or .popignore, or list them in {PUBLISH_FILE} if that is meant")
+        })
     }
 
     /// Adds the server code in the folders for functions, and what it imports. Takes out what is for browsers.

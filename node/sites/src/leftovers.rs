@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use pop_api_error::Result;
 use pop_dag::Cid;
 use pop_dag::unixfs::{EntryKind, resolve};
+use pop_serving::internal::with_derived;
 use pop_store::{Batch, Store};
 use pop_units::ByteCount;
 
@@ -64,9 +65,9 @@ impl Sites {
         Ok(())
     }
 
-    /// Searches the roots that no history lists for a file and its compressed copies. Blocks the thread.
+    /// Searches the roots that no history lists for a file and its derived files. Blocks the thread.
     pub(crate) fn find_leftovers(&self, store: &Store, site: &str, path: &str) -> Result<Leftovers> {
-        let (listed, paths) = (self.listed_roots(), with_compressed(path));
+        let (listed, paths) = (self.listed_roots(), with_derived(path));
         let mut leftovers = Leftovers::default();
         for found in store.ref_metas()? {
             if listed.contains(&found.root) {
@@ -129,7 +130,7 @@ impl Sites {
             for bundle in self.load(&site).listed().map(|version| version.bundle) {
                 for file in files {
                     if file_at(store, &bundle.root.0, &file.path) == Some(file.cid.0) {
-                        let paths = with_compressed(&file.path);
+                        let paths = with_derived(&file.path);
                         cids.extend(paths.iter().filter_map(|path| file_at(store, &bundle.variants.0, path)));
                     }
                 }
@@ -152,11 +153,6 @@ impl Sites {
 pub(crate) fn mark(store: &Store, root: &Cid, host: &str) -> Result<()> {
     store.set_annotation(root, &mark_name(site_of(host).unwrap_or(host)), Some(&[][..]))?;
     Ok(())
-}
-
-/// Returns a path, and those of the compressed copies that a site can have for its file.
-pub(crate) fn with_compressed(path: &str) -> [String; 3] {
-    ["", ".br", ".gz"].map(|suffix| format!("{path}{suffix}"))
 }
 
 /// Returns the name of the annotation of the roots that were deployed to a site.

@@ -18,6 +18,7 @@ mod archive;
 mod archive_file;
 mod browser_code;
 mod bundle;
+mod comparison;
 mod confirmation;
 mod conflicts;
 mod denied_variants;
@@ -85,6 +86,7 @@ pub mod internal {
     pub use crate::access_records::delete_entries_of_replaced_sites;
     pub use crate::access_records::removed_site::{is_site_continued, site_removal_after};
     pub use crate::archive_file::{is_archive, open_archive};
+    pub use crate::comparison::{UploadComparison, compare_upload};
     pub use crate::denied_variants::variant_search;
     pub use crate::deploy::deploy_beside_zones;
     pub use crate::file_removal::remove_file;
@@ -101,7 +103,6 @@ pub mod internal {
     pub use crate::routes::{SiteRoute, is_from_member, served_names, site_route, subscribe_served};
     pub use crate::site_removal::check_token_deploy;
     pub use crate::sites::{site_access, site_counters, site_history, site_roots};
-    pub use crate::version_files::compare_paths;
     pub use crate::zone_paths::{ZonePath, hidden_folders};
 }
 

@@ -7,6 +7,7 @@ use pop_dag::BlockSink;
 use pop_rpc::{ErrorCode, SiteDeployOptions};
 use pop_serving::internal::decode_rules;
 
+use crate::absent_code::find_copies;
 use crate::archive::Unpacked;
 use crate::archive_file::leave_out_keys;
 use crate::file_tree::{FileTree, is_within};
@@ -61,12 +62,14 @@ impl Preparation {
         }
         self.surroundings.is_working_folder = self.options.skip_private_files == Some(true);
         self.surroundings.settings = unpacked.settings(blocks)?;
+        let copied = unpacked.copied_files();
         let (mut tree, mut warnings, absent) =
             unpacked.into_tree(blocks, self.surroundings.is_working_folder)?;
         self.surroundings.absent = absent;
         if self.surroundings.is_working_folder {
             warnings.extend(leave_out_keys(&mut tree)?);
         }
+        self.surroundings.absent.copies = find_copies(&tree, |original| copied.contains(original));
         Ok((tree, warnings))
     }
 
@@ -138,7 +141,8 @@ impl Preparation {
         if self.options.strict == Some(true) && !warnings.is_empty() {
             return Err(invalid(format!("a strict deploy allows no warning: {}", warnings.join("; "))));
         }
-        // This is only a guess, so it fails no strict deploy.
+        // These are only guesses, so they fail no strict deploy.
+        warnings.extend(found.public_copies_warning());
         if !self.surroundings.is_working_folder
             && let Some(path) = tree.below("").find(|path| has_php_name(path))
             && is_server(path, &tree.text(path)?)

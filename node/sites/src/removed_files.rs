@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use pop_api_error::{ApiError, Result};
 use pop_dag::unixfs::ImportedRoot;
 use pop_rpc::{CidText, ErrorCode};
+use pop_serving::internal::with_derived;
 use pop_units::ByteCount;
 use serde::{Deserialize, Serialize};
 
 use crate::file_tree::FileTree;
 use crate::history::Bundle;
-use crate::leftovers::with_compressed;
 use crate::sealing::plain_cid;
 use crate::sites::{Sites, record_error};
 use crate::summary::first_warnings;
@@ -26,7 +26,7 @@ pub(crate) struct RemovedFile {
     pub(crate) path: String,
     /// The CID of the plain bytes.
     pub(crate) cid: Option<CidText>,
-    /// The size, if the bytes were unreadable. Any bytes of this size then match.
+    /// The size, if it is known. Any bytes of this size match if the CID is not.
     pub(crate) size: Option<ByteCount>,
 }
 
@@ -36,12 +36,21 @@ pub(crate) struct RemovedFiles(BTreeMap<String, RemovedFile>);
 
 impl RemovedFile {
     fn matches(&self, cid: Option<CidText>, size: ByteCount) -> bool {
-        self.size == Some(size) || (cid.is_some() && self.cid == cid)
+        self.cid.map_or(self.size == Some(size), |own| cid == Some(own))
     }
 }
 
 impl RemovedFiles {
-    /// Takes these files and their compressed copies out of a deploy, and returns the warnings.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns whether a file can be one of these, changed or renamed.
+    pub(crate) fn may_be(&self, path: &str, size: ByteCount) -> bool {
+        self.0.values().any(|file| file.path == path || (file.size == Some(size) && size != ByteCount::ZERO))
+    }
+
+    /// Takes these files and their derived files out of a deploy, and returns the warnings.
     pub(crate) fn leave_out(&self, tree: &mut FileTree<'_>) -> Vec<String> {
         let is_present = |removed: &&RemovedFile| {
             let file = tree.listing.files.get(&removed.path);
@@ -49,7 +58,7 @@ impl RemovedFiles {
         };
         let found: BTreeSet<&str> =
             self.0.values().filter(is_present).map(|removed| removed.path.as_str()).collect();
-        let paths: BTreeSet<String> = found.iter().copied().flat_map(with_compressed).collect();
+        let paths: BTreeSet<String> = found.iter().copied().flat_map(with_derived).collect();
         tree.retain(|path| !paths.contains(path));
         let warnings = found.iter().map(|path| {
             format!("left out {path}, which `pop site rm --file` has removed; to publish it again, change or rename it")
@@ -78,11 +87,7 @@ impl Sites {
             Some(key) => self.with_store(move |store| Ok(plain_cid(store, file.cid, key).ok())).await?,
             None => Some(file.cid),
         };
-        Ok(RemovedFile {
-            path: path.to_owned(),
-            cid: cid.map(CidText),
-            size: cid.is_none().then_some(file.size),
-        })
+        Ok(RemovedFile { path: path.to_owned(), cid: cid.map(CidText), size: Some(file.size) })
     }
 
     /// Records removed files. If the future is dropped, some may be recorded.
@@ -106,7 +111,7 @@ impl Sites {
 
     /// Deletes the records of those `known` files that a command has published in `bundle`. If the future is dropped, some may stay.
     pub(crate) async fn admit_files(&self, known: &RemovedFiles, bundle: Bundle) -> Result<()> {
-        if known.0.is_empty() {
+        if known.is_empty() {
             return Ok(());
         }
         let Some(files) = self.files_of(bundle).await? else { return Ok(()) };

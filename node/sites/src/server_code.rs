@@ -390,5 +390,5 @@ impl<'a> SiteCode<'a> {
 
 /// Returns the path of the file of which a file is the source map or a compressed copy, or its own.
 fn without_encoding(path: &str) -> &str {
-    [".map", ".br", ".gz"].iter().find_map(|end| path.strip_suffix(end)).unwrap_or(path)
+    pop_serving::internal::derived_from(path).next().unwrap_or(path)
 }

@@ -96,6 +96,11 @@ impl VersionFiles {
         self.files.get(&stored_name(self.key, path)).copied()
     }
 
+    /// Returns the sizes of the files by their stored names.
+    pub(crate) fn into_sizes(self) -> BTreeMap<String, ByteCount> {
+        self.files.into_iter().map(|(name, file)| (name, file.size)).collect()
+    }
+
     /// Describes the files that have the bytes of one of `contents`, or may have them.
     pub(crate) fn describe_copies(&self, contents: &Contents) -> Option<String> {
         let is_public = self.key.is_none();
@@ -153,29 +158,6 @@ impl Sites {
         }
         versions
     }
-}
-
-/// Returns the `paths` that the current version of a site lacks, and those that only it has, unless it hides them. A version that
-/// cannot be read lacks all. Returns `None` if no site has the name or alias `host`. Cancel safe.
-///
-/// # Errors
-/// The store fails.
-pub async fn compare_paths(
-    sites: &Sites,
-    host: &str,
-    mut paths: Vec<String>,
-) -> Result<Option<[Vec<String>; 2]>> {
-    let history = sites.load(sites.aliases().get(host).map_or(host, String::as_str));
-    let Some(Version { bundle, .. }) = history.current() else {
-        let exists = !history.versions.is_empty() || !sites.previews_of(host).is_empty();
-        return Ok(exists.then(|| [paths, Vec::new()]));
-    };
-    let compare = move |store: &Store| {
-        let mut files = VersionFiles::read(store, bundle)?.map(|version| version.files).unwrap_or_default();
-        paths.retain(|path| files.remove(&stored_name(bundle.key, path)).is_none());
-        Ok(Some([paths, files.into_keys().filter(|_| bundle.key.is_none()).collect()]))
-    };
-    sites.with_store(compare).await
 }
 
 /// Returns the root of a stored bundle, if `tree` has all of its paths. Blocks the thread.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use pop_config::Config;
 use pop_dashboard::Dashboard;
-use pop_dashboard::internal::{Binder, ComparePaths, open_with_binder, run_with_sites};
+use pop_dashboard::internal::{Binder, CompareUpload, open_with_binder, run_with_sites};
 use pop_platform::internal::KeptSockets;
 use tokio_util::sync::CancellationToken;
 
@@ -32,9 +32,11 @@ pub(super) fn open(repo: &Path, config: &Config, sockets: KeptSockets) -> Result
 /// Returns the task that serves the pages until `stop` is cancelled.
 pub(super) fn run(node: &NodeState, stop: CancellationToken) -> BoxFuture<'static, ()> {
     let sites = node.sites.clone();
-    let compare: ComparePaths = Arc::new(move |host, paths| {
+    let compare: CompareUpload = Arc::new(move |host, files| {
         let sites = sites.clone();
-        Box::pin(async move { Ok(pop_sites::internal::compare_paths(&sites, &host, paths).await?) })
+        Box::pin(async move {
+            Ok(serde_json::json!(pop_sites::internal::compare_upload(&sites, &host, files).await?))
+        })
     });
     run_with_sites(&node.dashboard, node.clone(), compare, stop)
 }

@@ -1,30 +1,48 @@
 // What an upload changes at its site. Only the node knows which files it has published.
 
 import { send } from "./common.js";
+import { findRenamed } from "./excluded.js";
+import { topEntry } from "./files.js";
 import { ESSENTIAL, foldersOf } from "./ignore.js";
+import { CHUNK } from "./review.js";
 
-/** @typedef {{ added: Set<string>, live: Set<string>, lost: string[] }} Changes */
+/** @typedef {{ added: Set<string>, live: Set<string>, lost: string[], renamed: string[] }} Changes */
 
 /**
- * Returns the files that are new on a site, that it keeps, and that it loses. Of a first upload, only the files that git ignores count as new.
+ * Takes out the chunks of bundlers, which get a new name with the same size in each build, unless their folder has other such files.
+ * @param {string[]} paths
+ */
+function withoutChunks(paths) {
+  const tops = new Set(paths.filter((path) => !CHUNK.test(path)).map(topEntry));
+  return paths.filter((path) => tops.has(topEntry(path)));
+}
+
+/**
+ * Returns the files that are new on a site, that it keeps, that it loses, and that can be private ones under another name.
+ * Of a first upload, only the files that git ignores count as new.
  * @param {string} host
- * @param {import("./review.js").Review} upload
+ * @param {import("./review.js").Review & import("./files.js").Upload} upload
  * @returns {Promise<Changes>}
  */
-export async function findChanges(host, { listed, symlinks, gitIgnored }) {
-  const { ok, text } = await send(`compare?${new URLSearchParams({ host })}`, { method: "POST", body: JSON.stringify([...listed.keys()]) });
+export async function findChanges(host, { entries, listed, symlinks, gitIgnored }) {
+  const files = entries.filter(([path]) => listed.has(path));
+  const body = JSON.stringify(Object.fromEntries(files.map(([path, file]) => [path, file.size])));
+  const { ok, text } = await send(`compare?${new URLSearchParams({ host })}`, { method: "POST", body });
   if (!ok) throw new Error(`cannot compare the files with those of the site: ${text}`);
-  /** @type {string[][] | null} */
-  const lists = JSON.parse(text);
-  const [lacking, others] = lists ?? [gitIgnored, []];
+  /** @type {{ added: string[], lost: string[], doubtful: string[] } | null} */
+  const site = JSON.parse(text);
+  const { added, lost, doubtful } = site ?? { added: gitIgnored, lost: [], doubtful: [] };
   // The site has copies of the files below a symlink.
   const linksIn = (/** @type {string} */ path) => foldersOf(path).map((folder) => folder.slice(0, -1)).filter((part) => symlinks.has(part));
-  const copied = new Set(others.flatMap(linksIn));
-  const absent = new Set(lacking.filter((path) => !copied.has(path)));
+  const copied = new Set(lost.flatMap(linksIn));
+  const absent = new Set(added.filter((path) => !copied.has(path)));
+  const live = new Set([...listed.keys()].filter((path) => site && !absent.has(path)));
+  const renamed = [...withoutChunks(doubtful), ...(await findRenamed(host, files.filter(([path]) => !live.has(path))))];
   return {
     added: new Set([...absent].filter((path) => path === "index.html" || !ESSENTIAL.test(path))),
-    live: new Set([...listed.keys()].filter((path) => lists && !absent.has(path))),
+    live,
     // The node makes files of rules from this one.
-    lost: others.filter((path) => linksIn(path).length === 0 && !(listed.has("netlify.toml") && path.startsWith("_") && ESSENTIAL.test(path))),
+    lost: lost.filter((path) => linksIn(path).length === 0 && !(listed.has("netlify.toml") && path.startsWith("_") && ESSENTIAL.test(path))),
+    renamed: renamed.filter((path) => path === "index.html" || !ESSENTIAL.test(path)),
   };
 }

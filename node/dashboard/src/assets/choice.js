@@ -146,7 +146,7 @@ function showGaps({ shown, changes, ticked }) {
  * @param {Choice} choice
  */
 function refresh(choice) {
-  const { added = new Set(), live = new Set() } = choice.changes ?? {};
+  const { added = new Set(), live = new Set(), renamed = [] } = choice.changes ?? {};
   const remembered = recall(choice);
   const decisions = new Map([...remembered, ...choice.decisions]);
   const originalsOf = (/** @type {string} */ path) => [path.replace(DERIVED, "")].filter((plain) => plain !== path && choice.shown?.listed.has(plain));
@@ -156,7 +156,7 @@ function refresh(choice) {
   const free = paths.filter((path) => !isLocked(path));
   const excluded = recallExcluded(hostOf(choice));
   const unticked = [...decisions.keys()].filter((path) => decisions.get(path) === false);
-  const doubtful = new Set([...findMoved(paths, [...unticked, ...excluded.paths]), ...(choice.shown ? findExposed(excluded, choice.shown) : [])]);
+  const doubtful = new Set([...renamed, ...findMoved(paths, [...unticked, ...excluded.paths]), ...(choice.shown ? findExposed(excluded, choice.shown) : [])]);
   for (const path of paths) if (originalsOf(path).some((plain) => doubtful.has(plain) || choice.shown?.listed.get(plain))) doubtful.add(path);
   for (const path of live) doubtful.delete(path);
   const isUnticked = (/** @type {string} */ path) => isLocked(path) || !(decisions.get(path) ?? !doubtful.has(path));

@@ -6,14 +6,37 @@ import { findExclusions, foldersOf, HIDDEN, readRules } from "./ignore.js";
 
 /** The number of paths that are kept for a host. Its rules cover further ones. */
 const MAX_PATHS = 5000;
+/** The number of fingerprints that are kept for a host, and the number of first bytes from which each is made. */
+const MAX_FINGERPRINTS = 1000;
+const FINGERPRINT_BYTES = 2 ** 16;
 
 /**
- * Returns the files and whole folders that were left out, and the last rules of each folder.
+ * Returns the size of a file with the FNV-1a hash of its start. A page without HTTPS has no `crypto.subtle`.
+ * @param {Blob} file
+ */
+async function fingerprintOf(file) {
+  const bytes = new Uint8Array(await file.slice(0, FINGERPRINT_BYTES).arrayBuffer());
+  return `${file.size} ${bytes.reduce((hash, byte) => Math.imul(hash ^ byte, 0x1000193), 0x811c9dc5)}`;
+}
+
+/**
+ * Returns the paths of files, each with its fingerprint. Empty and unreadable files have none.
+ * @param {Entry[]} files
+ * @returns {Promise<[string, string][]>}
+ */
+async function fingerprintsOf(files) {
+  const read = async (/** @type {Entry} */ [path, file]) => /** @type {[string, string]} */ ([path, await fingerprintOf(file)]);
+  const results = await Promise.allSettled(files.filter(([, file]) => file.size > 0).map(read));
+  return results.flatMap((result) => (result.status === "fulfilled" ? [result.value] : []));
+}
+
+/**
+ * Returns the files and whole folders that were left out, the fingerprints of such files, and the last rules of each folder.
  * @param {string} host
- * @returns {{ paths: string[], rules: [string, string][] }}
+ * @returns {{ paths: string[], fingerprints: [string, string][], rules: [string, string][] }}
  */
 export function recallExcluded(host) {
-  return { paths: [], rules: [], ...JSON.parse(localStorage.getItem(`excluded/${host}`) ?? "{}") };
+  return { paths: [], fingerprints: [], rules: [], ...JSON.parse(localStorage.getItem(`excluded/${host}`) ?? "{}") };
 }
 
 /**
@@ -35,8 +58,13 @@ export async function rememberExcluded(host, entries, { ticked, asked }, isPrevi
   const kept = earlier.paths.filter((path) => isPreview || !open.has(path) || unticked.has(path));
   const paths = [...new Set([...added, ...kept, ...asked.filter((path) => !ticked.has(path))])].slice(0, MAX_PATHS);
   const rules = [...new Map(isPreview ? [...texts, ...earlier.rules] : [...earlier.rules, ...texts])];
+  const isPrivate = (/** @type {string} */ path) => unticked.has(path) && !path.includes("node_modules/");
+  // Files that only the user keeps private come first.
+  const own = entries.filter(([path]) => isPrivate(path)).sort(([a], [b]) => Number(!!reasons.get(a)) - Number(!!reasons.get(b)));
+  const lasting = earlier.fingerprints.filter(([path]) => !isPrivate(path) && (isPreview || !ticked.has(path)));
+  const fingerprints = [...(await fingerprintsOf(own.slice(0, MAX_FINGERPRINTS))), ...lasting].slice(0, MAX_FINGERPRINTS);
   try {
-    localStorage.setItem(`excluded/${host}`, JSON.stringify({ paths, rules }));
+    localStorage.setItem(`excluded/${host}`, JSON.stringify({ paths, fingerprints, rules }));
   } catch {
     // The storage is full.
     localStorage.setItem(`excluded/${host}`, JSON.stringify({ paths: kept, rules }));
@@ -53,4 +81,16 @@ export function findExposed(earlier, { entries, rules }) {
   const all = new Map([...earlier.rules, ...rules]);
   const reasons = all.size > rules.size ? findExclusions(entries, all) : new Map();
   return entries.map(([path]) => path).filter((path) => reasons.get(path) || [...foldersOf(path), path].some((part) => paths.has(part)));
+}
+
+/**
+ * Returns the paths of the files that have the bytes of one that an earlier upload has left out.
+ * @param {string} host
+ * @param {Entry[]} files
+ */
+export async function findRenamed(host, files) {
+  const known = new Set(recallExcluded(host).fingerprints.map(([, fingerprint]) => fingerprint));
+  const sizes = new Set([...known].map((fingerprint) => Number.parseInt(fingerprint, 10)));
+  const found = await fingerprintsOf(files.filter(([, file]) => sizes.has(file.size)));
+  return found.filter(([, fingerprint]) => known.has(fingerprint)).map(([path]) => path);
 }

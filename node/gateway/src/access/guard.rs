@@ -8,7 +8,7 @@ use std::time::Instant;
 use http::{HeaderMap, StatusCode};
 use pop_limiter::{RateLimiter, client_network, is_public_address};
 use pop_rpc::AccessEntry;
-use pop_serving::internal::{AccessRule, AccessRules, ClientOrigin, SpelledPath};
+use pop_serving::internal::{AccessRule, AccessRules, ClientOrigin, SpelledPath, derived_from, encode_path};
 use tokio::sync::watch;
 
 use super::login_page;
@@ -148,6 +148,20 @@ impl AccessGuard {
         self.is_closed || self.entries().any(AccessEntry::restricts)
     }
 
+    /// Returns the indexes of the entries that keep content from some visitors.
+    pub fn restrictions(&self) -> impl Iterator<Item = usize> {
+        self.entries().enumerate().filter(|(_, entry)| entry.restricts()).map(|(index, _)| index)
+    }
+
+    /// Returns whether the entry with an index applies to a file of a site, whose path is like `docs/a.html`.
+    pub fn covers_file(&self, index: usize, path: &str) -> bool {
+        let file = encode_path(path.split('/'), false);
+        let names: Vec<_> =
+            [file.as_str()].into_iter().chain(derived_from(&file)).flat_map(paths_of).collect();
+        self.rules.all().get(index).is_some_and(|rule| names.iter().any(|name| rule.matches(name)))
+            && !names.iter().any(|name| self.rules.is_lifted(index, name))
+    }
+
     /// Notes the address of a request for which that matters.
     pub fn note_address(&self, address: IpAddr) {
         let mut run = self.addresses.lock().unwrap_or_else(PoisonError::into_inner);
@@ -238,9 +252,7 @@ impl AccessGuard {
         let requested = SpelledPath::new(requested);
         let names = paths_of(file);
         // The entries of an original only add restrictions.
-        let plain = [".br", ".gz", ".zst"].iter().find_map(|end| file.strip_suffix(end));
-        let originals = [plain, plain.unwrap_or(file).strip_suffix(".map")];
-        let originals: Vec<_> = originals.into_iter().flatten().flat_map(paths_of).collect();
+        let originals: Vec<_> = derived_from(file).flat_map(paths_of).collect();
         let mut further: Vec<_> = self.rules.all().iter().enumerate().collect();
         further.retain(|(_, rule)| names.iter().chain(&originals).any(|name| rule.matches(name)));
         let login = further.iter().find(|(index, rule)| {

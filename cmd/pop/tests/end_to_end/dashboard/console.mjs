@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { chmodSync, linkSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { chmodSync, linkSync, mkdirSync, readFileSync, renameSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { dirname, resolve } from "node:path";
 import { gzipSync } from "node:zlib";
@@ -298,6 +298,36 @@ async function askAboutNewFiles(page) {
   for (const host of ["c.localhost", "d.localhost"]) await pop("site", "rm", host);
 }
 
+async function recognizeRenamedFiles(page) {
+  const host = "e.localhost";
+  const links = (...paths) => ({ "moved/index.html": paths.map((path) => `<a href="${path}">`).join("") });
+  const markedPrivate = async () => (await page.locator(UNTICKED, { hasText: "(private)" }).allInnerTexts()).map((text) => text.split(" ")[0]);
+  const upload = async (expected) => {
+    await offer(page, "moved", host);
+    assert.deepEqual(await markedPrivate(), expected);
+    await page.getByLabel("Publish all of them").check();
+    await submit(page);
+    await assertServed(host, [""], expected);
+  };
+  write({ ...links("pay.csv", "team/", "board/a.pdf"), "moved/notes.txt": "unticked", "moved/pay.csv": "removed file" });
+  write({ "moved/team/index.html": "for the team", "moved/board/a.pdf": "for the board only", "moved/board/b.html": "", "moved/js/a-1a2b3c4d.js": "1" });
+  await offer(page, "moved", host);
+  await page.getByLabel("Publish only the ticked ones").check();
+  await submit(page);
+  await pop("site", "rm", host, "--file", "pay.csv");
+  for (const path of ["/team/*", "/board/*"]) await pop("access", "add", host, path, "--login");
+  const renames = { "notes.txt": "a.txt", "pay.csv": "b.csv", "board/a.pdf": "c.pdf", "js/a-1a2b3c4d.js": "js/a-5e6f7a8b.js" };
+  for (const [from, to] of Object.entries(renames)) renameSync(`moved/${from}`, `moved/${to}`);
+  write({ ...links("a.txt", "b.csv", "c.pdf", "d.txt"), "moved/d.txt": "any text" });
+  await upload(["a.txt", "b.csv", "c.pdf"]);
+  await assertServed(host, ["d.txt", "js/a-5e6f7a8b.js"], []);
+  for (const path of ["a.txt", "b.csv", "c.pdf"]) rmSync(`moved/${path}`);
+  renameSync("moved/team", "moved/staff");
+  write({ ...links("staff/"), "moved/staff/index.html": "renamed and changed" });
+  await upload(["staff/index.html"]);
+  await pop("site", "rm", host);
+}
+
 async function keepModesAndRefuseDamage(page) {
   write({ "unix/index.html": '<a href="latest/a.pdf"><a href="closed.html">', "unix/v1/a.pdf": "", "unix/b.pdf": "", "unix/closed.html": '<a href="b.pdf">', "unix/own/a.html": "" });
   symlinkSync("v1", "unix/latest");
@@ -447,5 +477,5 @@ async function repeatWithoutRights(page) {
   assert.deepEqual(await pop("site", "list"), []);
 }
 
-await runSteps(logIn, publishFolder, reviewFolder, dropAndPromote, uploadArchive, addApplication, changeRulesAndAccess, watchRequests, addMirror, reviewEachKind, keepModesAndRefuseDamage, askAfterLostRules, askAboutNewFiles, keepUnticks, removeAndInvite, repeatWithoutRights, restart);
+await runSteps(logIn, publishFolder, reviewFolder, dropAndPromote, uploadArchive, addApplication, changeRulesAndAccess, watchRequests, addMirror, reviewEachKind, keepModesAndRefuseDamage, askAfterLostRules, askAboutNewFiles, recognizeRenamedFiles, keepUnticks, removeAndInvite, repeatWithoutRights, restart);
 origin.closeAllConnections();

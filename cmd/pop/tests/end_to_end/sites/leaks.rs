@@ -1,5 +1,6 @@
 //! Protected sites stay protected, and leaked files can be removed.
 
+mod copies;
 mod damage;
 mod deny_list;
 

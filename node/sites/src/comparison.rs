@@ -1,0 +1,99 @@
+//! The comparison of an upload with its site, by which the dashboard asks about each new file before it sends any.
+//!
+//! A browser cannot compute CIDs, and a restricted version hides its paths. So a renamed file is recognized by its size, which
+//! only causes a question.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pop_api_error::Result;
+use pop_gateway::internal::AccessGuard;
+use pop_store::Store;
+use pop_units::ByteCount;
+use serde::Serialize;
+
+use crate::history::Version;
+use crate::sites::Sites;
+use crate::version_files::{VersionFiles, stored_name};
+
+/// What an upload changes at its site.
+#[derive(Debug, Default, Serialize)]
+pub struct UploadComparison {
+    /// The paths that the current version lacks.
+    added: Vec<String>,
+    /// The paths that only the current version has, unless it hides them.
+    lost: Vec<String>,
+    /// The added paths that can have a removed file, or one that an access entry covers under its present name.
+    doubtful: BTreeSet<String>,
+}
+
+/// Compares files, given as sizes in bytes by their paths, with the current version of a site. A version that cannot be read lacks
+/// all files. Returns `None` if no site has the name or alias `host`. Cancel safe.
+///
+/// # Errors
+/// The store fails.
+pub async fn compare_upload(
+    sites: &Sites,
+    host: &str,
+    upload: BTreeMap<String, u64>,
+) -> Result<Option<UploadComparison>> {
+    let site = sites.aliases().get(host).map_or(host, String::as_str).to_owned();
+    let history = sites.load(&site);
+    let removed = sites.removed_files(&site);
+    if history.versions.is_empty() && sites.previews_of(&site).is_empty() && removed.is_empty() {
+        return Ok(None);
+    }
+    let bundle = history.current().map(|Version { bundle, .. }| bundle);
+    let guard = sites.current_under(&site).map(|current| current.guard);
+    let compare = move |store: &Store| {
+        let key = bundle.and_then(|bundle| bundle.key);
+        let current = bundle.map(|bundle| VersionFiles::read(store, bundle)).transpose()?.flatten();
+        let mut lost = current.map(VersionFiles::into_sizes).unwrap_or_default();
+        let mut added = Vec::new();
+        for (path, size) in &upload {
+            if lost.remove(&stored_name(key, path)).is_none() {
+                added.push((path.as_str(), ByteCount::new(*size)));
+            }
+        }
+        let escapes = guard.as_deref().map(|guard| Escapes::new(guard, &upload, &lost));
+        let is_doubtful = |path: &str, size: ByteCount| {
+            removed.may_be(path, size) || escapes.as_ref().is_some_and(|escapes| escapes.may_be(path, size))
+        };
+        let doubtful = added.iter().filter(|(path, size)| is_doubtful(path, *size));
+        Ok(Some(UploadComparison {
+            doubtful: doubtful.map(|(path, _)| (*path).to_owned()).collect(),
+            added: added.iter().map(|(path, _)| (*path).to_owned()).collect(),
+            lost: lost.into_keys().filter(|_| key.is_none()).collect(),
+        }))
+    };
+    sites.with_store(compare).await
+}
+
+/// The signs that files of an upload were moved away from an access entry.
+struct Escapes<'a> {
+    guard: &'a AccessGuard,
+    /// The sizes of the files that the site loses, except the empty ones.
+    lost_sizes: BTreeSet<ByteCount>,
+    /// Whether the site loses files, and a restriction covers no file of the upload.
+    has_vacant_entry: bool,
+}
+
+impl<'a> Escapes<'a> {
+    fn new(
+        guard: &'a AccessGuard,
+        upload: &BTreeMap<String, u64>,
+        lost: &BTreeMap<String, ByteCount>,
+    ) -> Self {
+        let is_vacant = |index: usize| !upload.keys().any(|path| guard.covers_file(index, path));
+        Self {
+            guard,
+            lost_sizes: lost.values().copied().filter(|size| *size != ByteCount::ZERO).collect(),
+            has_vacant_entry: !lost.is_empty() && guard.restrictions().any(is_vacant),
+        }
+    }
+
+    /// Returns whether a new file can be such a file.
+    fn may_be(&self, path: &str, size: ByteCount) -> bool {
+        (self.has_vacant_entry || self.lost_sizes.contains(&size))
+            && self.guard.restrictions().any(|index| !self.guard.covers_file(index, path))
+    }
+}

@@ -16,9 +16,6 @@ jobs:
   checks:
     runs-on: ubuntu-24.04
     timeout-minutes: 150
-    env:
-      # Incremental builds only fill the disk of a machine that builds once.
-      CARGO_INCREMENTAL: 0
     steps:
       - uses: actions/checkout@v6
         with:

@@ -22,6 +22,8 @@ pub struct UploadComparison {
     added: Vec<String>,
     /// The paths that only the current version has, unless it hides them.
     lost: Vec<String>,
+    /// The paths whose files have another size in the current version.
+    resized: Vec<String>,
     /// The added paths that can have a removed file, or one that an access entry covers under its present name.
     doubtful: BTreeSet<String>,
 }
@@ -49,9 +51,12 @@ pub async fn compare_upload(
         let current = bundle.map(|bundle| VersionFiles::read(store, bundle)).transpose()?.flatten();
         let mut lost = current.map(VersionFiles::into_sizes).unwrap_or_default();
         let mut added = Vec::new();
+        let mut resized = Vec::new();
         for (path, size) in &upload {
-            if lost.remove(&stored_name(key, path)).is_none() {
-                added.push((path.as_str(), ByteCount::new(*size)));
+            let size = ByteCount::new(*size);
+            match lost.remove(&stored_name(key, path)) {
+                None => added.push((path.as_str(), size)),
+                Some(old) => resized.extend((old != size).then(|| path.clone())),
             }
         }
         let escapes = guard.as_deref().map(|guard| Escapes::new(guard, &upload, &lost));
@@ -63,18 +68,19 @@ pub async fn compare_upload(
             doubtful: doubtful.map(|(path, _)| (*path).to_owned()).collect(),
             added: added.iter().map(|(path, _)| (*path).to_owned()).collect(),
             lost: lost.into_keys().filter(|_| key.is_none()).collect(),
+            resized,
         }))
     };
     sites.with_store(compare).await
 }
 
-/// The signs that files of an upload were moved away from an access entry.
+/// The signs that files of an upload were moved or copied out of an access entry.
 struct Escapes<'a> {
     guard: &'a AccessGuard,
-    /// The sizes of the files that the site loses, except the empty ones.
-    lost_sizes: BTreeSet<ByteCount>,
-    /// Whether the site loses files, and a restriction covers no file of the upload.
-    has_vacant_entry: bool,
+    /// For the index of each private entry, the sizes of the uploaded files that it covers.
+    covered: BTreeMap<usize, BTreeSet<ByteCount>>,
+    /// The sizes of the files that the site loses, which any entry may have covered.
+    lost: BTreeSet<ByteCount>,
 }
 
 impl<'a> Escapes<'a> {
@@ -83,17 +89,23 @@ impl<'a> Escapes<'a> {
         upload: &BTreeMap<String, u64>,
         lost: &BTreeMap<String, ByteCount>,
     ) -> Self {
-        let is_vacant = |index: usize| !upload.keys().any(|path| guard.covers_file(index, path));
+        let sizes_below = |index: usize| {
+            let files = upload.iter().filter(|(path, _)| guard.covers_file(index, path));
+            (index, files.map(|(_, size)| ByteCount::new(*size)).collect())
+        };
         Self {
             guard,
-            lost_sizes: lost.values().copied().filter(|size| *size != ByteCount::ZERO).collect(),
-            has_vacant_entry: !lost.is_empty() && guard.restrictions().any(is_vacant),
+            covered: guard.private_entries().map(sizes_below).collect(),
+            lost: lost.values().copied().collect(),
         }
     }
 
     /// Returns whether a new file can be such a file.
     fn may_be(&self, path: &str, size: ByteCount) -> bool {
-        (self.has_vacant_entry || self.lost_sizes.contains(&size))
-            && self.guard.restrictions().any(|index| !self.guard.covers_file(index, path))
+        self.covered.iter().any(|(index, sizes)| {
+            let has_lost_all = sizes.is_empty() && !self.lost.is_empty();
+            let has_size = size != ByteCount::ZERO && (sizes.contains(&size) || self.lost.contains(&size));
+            (has_lost_all || has_size) && !self.guard.covers_file(*index, path)
+        })
     }
 }

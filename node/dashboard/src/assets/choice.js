@@ -2,7 +2,7 @@
 
 import { findChanges } from "./changes.js";
 import { element } from "./common.js";
-import { findExposed, recallExcluded, rememberExcluded } from "./excluded.js";
+import { addExcluded, findExposed, recallExcluded, rememberExcluded } from "./excluded.js";
 import { fromDrop, fromFiles, fromHandle, topEntry } from "./files.js";
 import { foldersOf } from "./ignore.js";
 import { CHUNK, review } from "./review.js";
@@ -22,8 +22,8 @@ import { CHUNK, review } from "./review.js";
  * @property {Set<string>} ticked The files that are published. The boxes show this set, and it alone decides what is sent.
  */
 
-/** The endings of source maps and compressed copies, which stay private with their original. */
-const DERIVED = /(\.map)?(\.(br|gz|zst))?$/;
+/** The endings of source maps, compressed copies and backups, which stay private with their original. */
+const DERIVED = /(~|\.(map|br|bz2|gz|xz|zst|backup|bak|old|orig|save))*$/;
 const view = element("view");
 /** @type {WeakMap<Element, Choice>} The latest choice in each form. */
 const choices = new WeakMap();
@@ -50,7 +50,7 @@ function recall(choice) {
 
 /**
  * Keeps each untick, also while its file is absent, until a tick that is not for a preview.
- * @param {Pick<Choice, "form" | "decisions">} choice
+ * @param {Choice} choice
  */
 function remember(choice) {
   const lasting = [...choice.decisions].filter(([, tick]) => tick === false || !isPreview(choice));
@@ -59,13 +59,13 @@ function remember(choice) {
 }
 
 /**
- * Counts the file that a form removes as unticked, because the node leaves it out only until it changes.
+ * Counts the file that a form removes as left out, so that later uploads ask about it, also under a similar name.
  * @param {HTMLFormElement} form
  */
 export function rememberRemoval(form) {
   const values = new FormData(form);
   const path = String(values.get("path")).trim().replace(/^\//, "");
-  if (values.get("form") === "remove-file") remember({ form, decisions: new Map([[path, false]]) });
+  if (values.get("form") === "remove-file") addExcluded(hostOf({ form }), path);
 }
 
 /**
@@ -146,7 +146,7 @@ function showGaps({ shown, changes, ticked }) {
  * @param {Choice} choice
  */
 function refresh(choice) {
-  const { added = new Set(), live = new Set(), renamed = [] } = choice.changes ?? {};
+  const { added = new Set(), live = new Set(), unchanged = new Set(), renamed = [] } = choice.changes ?? {};
   const remembered = recall(choice);
   const decisions = new Map([...remembered, ...choice.decisions]);
   const originalsOf = (/** @type {string} */ path) => [path.replace(DERIVED, "")].filter((plain) => plain !== path && choice.shown?.listed.has(plain));
@@ -160,12 +160,17 @@ function refresh(choice) {
   for (const path of paths) if (originalsOf(path).some((plain) => doubtful.has(plain) || choice.shown?.listed.get(plain))) doubtful.add(path);
   for (const path of live) doubtful.delete(path);
   const isUnticked = (/** @type {string} */ path) => isLocked(path) || !(decisions.get(path) ?? !doubtful.has(path));
-  for (const path of choice.shown?.excerpts(isUnticked) ?? []) doubtful.add(path);
+  // An index that has not changed quotes no new page.
+  const excerptsOf = (/** @type {(page: string) => boolean} */ isPrivate) => [
+    ...(choice.shown?.excerpts(isPrivate).filter((path) => !unchanged.has(path)) ?? []),
+    ...(choice.shown?.excerpts((page) => live.has(page) && isPrivate(page)) ?? []),
+  ];
+  for (const path of excerptsOf(isUnticked)) doubtful.add(path);
   choice.used = choice.shown?.used(hostOf(choice), isUnticked, (path) => added.has(path) && !decisions.get(path)) ?? new Set();
   for (const path of live) choice.used.add(path);
   for (const path of doubtful) choice.used.delete(path);
   // The answer decides on these together with their pages.
-  for (const path of choice.shown?.excerpts((page) => !(decisions.get(page) ?? choice.used.has(page))) ?? []) choice.used.delete(path);
+  for (const path of excerptsOf((page) => !(decisions.get(page) ?? choice.used.has(page)))) choice.used.delete(path);
   askAbout(choice, free.filter((path) => (added.has(path) || !choice.used.has(path)) && !remembered.has(path)));
   const answer = input("[name=unused]:checked")?.value;
   const answered = new Set(choice.asked.filter((path) => answer === "reveal" || (answer === "publish" && !doubtful.has(path))));

@@ -40,6 +40,16 @@ export function recallExcluded(host) {
 }
 
 /**
+ * Adds one file to those that were left out.
+ * @param {string} host
+ * @param {string} path
+ */
+export function addExcluded(host, path) {
+  const earlier = recallExcluded(host);
+  localStorage.setItem(`excluded/${host}`, JSON.stringify({ ...earlier, paths: [path, ...earlier.paths].slice(0, MAX_PATHS) }));
+}
+
+/**
  * Adds what an upload leaves out, and forgets what the user publishes as a whole. A preview only adds.
  * @param {string} host
  * @param {Entry[]} entries

@@ -13,7 +13,7 @@ const INDEX = /\.(json|md|svg|xml|m3u8)$/i;
 /** The types of code and fonts, also compressed. */
 const FOR_BROWSERS = /\.(x?html?|css|m?js|map|wasm|webmanifest|ico|svg|eot|[ot]tf|woff2?)(\.(br|gz|zst))?$/i;
 /** The files that are read without a link. A hidden one gets here only if it is meant to be public. */
-const WELL_KNOWN = /^(_headers|_redirects|_publish|netlify\.toml|CNAME|BingSiteAuth\.xml|apple-touch-icon[^/]*|(ads|app-ads|humans|llms|robots)\.txt|sitemap[^/]*\.xml(\.gz)?)$|(^|\/)\./;
+const WELL_KNOWN = /^(_headers|_redirects|_publish|netlify\.toml|CNAME|BingSiteAuth\.xml|(google|yandex_)[\da-f]{16}\.html|apple-touch-icon[^/]*|(ads|app-ads|humans|llms|robots)\.txt|sitemap[^/]*\.xml(\.gz)?)$|(^|\/)\./;
 /** The feeds and search indexes of site generators, whose URLs no file has in one piece. */
 const GENERATED = /(^|\/)objects\.inv$|(^|[./])(atom|feed|rss)(\.xml)?$|\.(pagefind|pf_[a-z]+)$/;
 /** The files with the text of all pages. */

@@ -207,12 +207,18 @@ fn purge(entry: &WebsiteEntry, context: &PageContext) -> Markup {
 fn version_table(versions: &[Extended<SiteEntry, SiteDetails>], context: &PageContext) -> Markup {
     let current = versions.first().map(|current| &current.params);
     let access = versions.first().and_then(|current| current.options.access);
+    let is_restricted = versions.iter().any(|version| version.options.restricted.is_some());
+    let entries = if is_restricted {
+        " Today's access entries apply to its paths, also if you have renamed a folder since."
+    } else {
+        ""
+    };
     let row = |Extended { params: entry, options }: &Extended<SiteEntry, SiteDetails>| {
         let SiteEntry { site, version, .. } = entry;
         // The current version may have a private file.
         let action = Action::Rollback { site: site.clone(), version: *version, no_fallback: true };
         let question = format!(
-            "Serve the files of version {version} on {} again?{}",
+            "Serve the files of version {version} on {} again?{}{entries}",
             text(site),
             access_after_rollback(access, options.access)
         );

@@ -234,15 +234,15 @@ async function reviewEachKind(page) {
 
 async function keepUnticks(page) {
   const name = "Kündigung.html";
-  write(Object.fromEntries(["index.html", name, `${name}.gz`, `${name}.map`, "team/a.html"].flatMap((path) => [[`built/${path}`, ""], [`up/built/${path}`, ""]])));
+  write(Object.fromEntries(["index.html", name, `${name}.gz`, `${name}.map`, `${name}~`, "team/a.html"].flatMap((path) => [[`built/${path}`, ""], [`up/built/${path}`, ""]])));
   await offer(page, "built", "b.localhost");
   await page.getByLabel("Publish all of them").check();
   for (const path of [name, "team/"]) await box(page, path).uncheck();
   await submit(page);
-  await assertServed("b.localhost", [""], [`${name}.gz`, `${name}.map`]);
+  await assertServed("b.localhost", [""], [`${name}.gz`, `${name}.map`, `${name}~`]);
   await execute("tar", "czf", "up.tgz", "up");
   write({ "up.tgz": Buffer.concat([readFileSync("up.tgz"), Buffer.alloc(9000)]), "mac/index.html": "", [`mac/${name.normalize("NFD")}`]: "" });
-  for (const [upload, count] of [["up.tgz", 4], ["mac", 1]]) {
+  for (const [upload, count] of [["up.tgz", 5], ["mac", 1]]) {
     await offer(page, upload, "b.localhost");
     assert.equal(await page.locator(UNTICKED, { hasText: "(private)" }).count(), count, upload);
   }
@@ -292,9 +292,8 @@ async function askAboutNewFiles(page) {
   symlinkSync("new", "cli/staff");
   await execute("tar", "cf", "cli.tar", "cli");
   await offer(page, "cli.tar", "c.localhost");
-  const marked = ["a.pf_fragment", "admin-77ab01ce.js", "atom.xml", "config.js"].map((path) => `${path} (private)`);
+  const marked = ["a.pf_fragment", "admin-77ab01ce.js", "atom.xml", "config.js", "old.html"].map((path) => `${path} (private)`);
   assert.deepEqual(await page.locator(UNTICKED).allInnerTexts(), [...marked, "staff", "x.html.gz (private)"]);
-  assert(!(await box(page, "old.html").isChecked()));
   for (const host of ["c.localhost", "d.localhost"]) await pop("site", "rm", host);
 }
 
@@ -318,13 +317,31 @@ async function recognizeRenamedFiles(page) {
   for (const path of ["/team/*", "/board/*"]) await pop("access", "add", host, path, "--login");
   const renames = { "notes.txt": "a.txt", "pay.csv": "b.csv", "board/a.pdf": "c.pdf", "js/a-1a2b3c4d.js": "js/a-5e6f7a8b.js" };
   for (const [from, to] of Object.entries(renames)) renameSync(`moved/${from}`, `moved/${to}`);
-  write({ ...links("a.txt", "b.csv", "c.pdf", "d.txt"), "moved/d.txt": "any text" });
-  await upload(["a.txt", "b.csv", "c.pdf"]);
+  write({ ...links("a.txt", "b.csv", "c.pdf", "copy.html", "d.txt"), "moved/copy.html": "for the team", "moved/d.txt": "any text" });
+  await upload(["a.txt", "b.csv", "c.pdf", "copy.html"]);
   await assertServed(host, ["d.txt", "js/a-5e6f7a8b.js"], []);
-  for (const path of ["a.txt", "b.csv", "c.pdf"]) rmSync(`moved/${path}`);
+  for (const path of ["a.txt", "b.csv", "c.pdf", "copy.html"]) rmSync(`moved/${path}`);
   renameSync("moved/team", "moved/staff");
   write({ ...links("staff/"), "moved/staff/index.html": "renamed and changed" });
   await upload(["staff/index.html"]);
+  await pop("site", "rm", host);
+}
+
+async function keepPublicFilesPublic(page) {
+  const host = "f.localhost";
+  write({ "open/index.html": '<a href="blog/">', "open/blog/index.html": "a post", "open/search_index.json": "[]" });
+  await pop("site", "deploy", host, "open");
+  await pop("access", "add", host, "/wp-login.php", "--deny", "192.0.2.0/24");
+  renameSync("open/blog", "open/news");
+  write({ "open/index.html": '<a href="news/">', "open/draft.html": "", "open/google0123456789abcdef.html": "" });
+  await offer(page, "open", host);
+  assert.deepEqual(await page.locator(UNTICKED).allInnerTexts(), ["draft.html"]);
+  await page.getByLabel("Publish only the ticked ones").check();
+  await submit(page);
+  await assertServed(host, ["news/", "search_index.json", "google0123456789abcdef.html"], ["draft.html"]);
+  write({ "open/search_index.json": '["draft"]' });
+  await offer(page, "open", host);
+  assert.deepEqual(await page.locator(UNTICKED).allInnerTexts(), ["draft.html (private)", "search_index.json (private)"]);
   await pop("site", "rm", host);
 }
 
@@ -477,5 +494,5 @@ async function repeatWithoutRights(page) {
   assert.deepEqual(await pop("site", "list"), []);
 }
 
-await runSteps(logIn, publishFolder, reviewFolder, dropAndPromote, uploadArchive, addApplication, changeRulesAndAccess, watchRequests, addMirror, reviewEachKind, keepModesAndRefuseDamage, askAfterLostRules, askAboutNewFiles, recognizeRenamedFiles, keepUnticks, removeAndInvite, repeatWithoutRights, restart);
+await runSteps(logIn, publishFolder, reviewFolder, dropAndPromote, uploadArchive, addApplication, changeRulesAndAccess, watchRequests, addMirror, reviewEachKind, keepModesAndRefuseDamage, askAfterLostRules, askAboutNewFiles, recognizeRenamedFiles, keepPublicFilesPublic, keepUnticks, removeAndInvite, repeatWithoutRights, restart);
 origin.closeAllConnections();

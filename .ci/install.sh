@@ -65,6 +65,12 @@ install_basics() {
     rustup component add clippy rustfmt
 }
 
+# Installs what the linters need, so that no two installations run at once. A step that lacks its tool reports that itself.
+install_linters() {
+    need shellcheck=shellcheck || true
+    need_javascript_tools || true
+}
+
 # Installs what the ignored tests need, and sets their variables.
 install_for_ignored_tests() {
     [ "$(id -u)" -eq 0 ] || fail "root, to mount disks and to create network namespaces"

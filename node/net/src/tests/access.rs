@@ -58,8 +58,12 @@ async fn run_until_closed<B: NetworkBehaviour>(
         if is_start(&event) {
             start.get_or_insert_with(Instant::now);
         }
-        if let SwarmEvent::ConnectionClosed { .. } = event {
-            return start.expect("the connection was closed too early");
+        match event {
+            SwarmEvent::ConnectionClosed { .. } => {
+                return start.expect("the connection was closed too early");
+            }
+            SwarmEvent::OutgoingConnectionError { error, .. } => panic!("{error:?}"),
+            _ => {}
         }
     }
 }
@@ -134,6 +138,7 @@ async fn a_peer_whose_identify_message_never_arrives_is_disconnected() {
             match other.select_next_some().await {
                 SwarmEvent::Behaviour(inbound) => streams.push(inbound),
                 SwarmEvent::ConnectionClosed { .. } => return,
+                SwarmEvent::OutgoingConnectionError { error, .. } => panic!("{error:?}"),
                 _ => {}
             }
         }

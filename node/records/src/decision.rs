@@ -31,7 +31,8 @@ pub(crate) struct DecisionContent {
     pub(crate) action: MemberAction,
 }
 
-/// What a decision does. `known` has the last decisions of the member that the writer knew. All others lose their effect.
+/// What a decision does. `known` has decisions of the member that the writer knew. All but these and their predecessors lose
+/// their effect.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum MemberAction {

@@ -1,5 +1,6 @@
 //! Who is a member of the cluster, and which records each member may write, without I/O.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::{Duration, SystemTime};
 
@@ -12,7 +13,7 @@ use crate::writers::{EndOfRights, Writers};
 
 /// The number of decisions without an effect that are kept. They show that the records of their members do not count.
 const MAX_VOID: usize = 256;
-/// The number of a member's last decisions that fit into a revocation. A member has one, and a further one for each restore.
+/// The number of a member's decisions that fit into a revocation.
 const MAX_KNOWN: usize = 64;
 /// How long a revocation can be contested after its arrival: as long as an absent member is waited for.
 const CONTEST_TIME: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -259,13 +260,14 @@ impl Membership {
             .max_by_key(|decision| decision.stamp)
     }
 
-    /// Returns the IDs that stand for all effective decisions of a member.
+    /// Returns the IDs that stand for all effective decisions of a member: the last ones, and then the newest of those before them.
+    /// A node that has refused the last ones cannot follow them back.
     pub(crate) fn known_decisions(&self, member: &str) -> Vec<DecisionId> {
-        let of_member =
-            self.effective_decisions().filter(|one| one.writers.all().any(|writer| writer == member));
-        let earlier: HashSet<_> =
-            of_member.clone().filter_map(|decision| decision.content.previous).collect();
-        of_member.map(|decision| decision.id).filter(|id| !earlier.contains(id)).take(MAX_KNOWN).collect()
+        let is_of_member = |one: &&Decision| one.writers.all().any(|writer| writer == member);
+        let mut known: Vec<_> = self.effective_decisions().filter(is_of_member).collect();
+        let earlier: HashSet<_> = known.iter().filter_map(|decision| decision.content.previous).collect();
+        known.sort_by_key(|decision| (earlier.contains(&decision.id), Reverse(decision.stamp)));
+        known.iter().map(|decision| decision.id).take(MAX_KNOWN).collect()
     }
 
     /// Returns the decision because of which this node only serves.

@@ -397,3 +397,45 @@ fn a_member_that_has_missed_a_limit_and_its_end_keeps_what_it_writes_afterwards(
     cluster.settle(&ALL);
     assert_eq!(["site/during", "site/after"].map(|key| cluster.get(HOME, key).is_some()), [false, true]);
 }
+
+#[test]
+fn a_removal_holds_at_a_member_that_refuses_the_last_decisions_that_it_names() {
+    let mut cluster = SimulatedCluster::default();
+    let [founder, restored, remover, guest] = [(); 4].map(|()| cluster.add_node(false));
+    cluster.join(founder, restored, All);
+    cluster.join(restored, remover, All);
+    cluster.settle(&[founder, restored, remover]);
+    let backup = cluster.nodes[restored].disk.clone();
+    cluster.join(restored, guest, Serve);
+    cluster.send(restored, remover, usize::MAX);
+
+    // The acceptance of the limit does not name the invitation of the guest, so the founder will never store that.
+    cluster.nodes[restored].disk = backup;
+    cluster.restart(restored);
+    cluster.set_role(founder, restored, Serve);
+    cluster.settle(&[founder, restored]);
+    cluster.remove(remover, restored);
+    cluster.settle(&[founder, remover]);
+
+    for at in [founder, remover] {
+        let roles = [founder, restored, remover, guest].map(|member| cluster.role(at, member));
+        assert_eq!(roles, [Some(All), None, Some(All), None], "at node {at}");
+    }
+}
+
+#[test]
+fn a_removal_keeps_more_invitations_than_it_can_name() {
+    let mut cluster = cluster([false; 3]);
+    let guests = Vec::from_iter((0..70).map(|guest| format!("{guest:052}")));
+    for guest in &guests {
+        cluster.add(US, |replica, now| replica.admission(guest, All, None, now));
+    }
+    cluster.settle(&ALL);
+    cluster.remove(EU, US);
+    cluster.settle(&[EU, HOME]);
+
+    let replica = &cluster.nodes[HOME].replica;
+    assert_eq!(cluster.role(HOME, US), None);
+    assert!(guests.iter().all(|guest| replica.membership.has_all_rights(guest)));
+    assert!(replica.roster().all(|record| record.check().is_ok()));
+}

@@ -1,5 +1,6 @@
 //! The HTTP client for origins. Except for a mirror, it sends URLs unchanged, follows no redirects and decompresses nothing.
 
+mod body_hasher;
 mod bucket;
 mod checks;
 mod connection;
@@ -87,6 +88,7 @@ pub(crate) struct OriginClient {
     buckets: Buckets,
     tokens: follow::Tokens,
     mismatches: verify::Mismatches,
+    hashing_threads: Arc<Semaphore>,
     edits: Semaphore,
     pub(crate) shaper: RwLock<Shaper>,
     pub(crate) proxies: RwLock<Arc<Proxies>>,
@@ -111,6 +113,7 @@ impl OriginClient {
             buckets: Buckets::default(),
             tokens: follow::Tokens::new(follow::MAX_TOKENS),
             mismatches: verify::Mismatches::new(verify::MAX_MISMATCHES),
+            hashing_threads: Arc::new(Semaphore::new(body_hasher::MAX_THREADS)),
             edits: Semaphore::new(MAX_EDITS),
             shaper: RwLock::default(),
             proxies: RwLock::default(),

@@ -1,11 +1,11 @@
 //! A body that ends only if it matches its digest.
 
-use aws_lc_rs::digest::Context;
 use bytes::Bytes;
 use futures::stream;
 use pop_gateway::hosts::Body;
 use pop_rpc::OriginCause;
 
+use super::body_hasher::BodyHasher;
 use super::continued::ContinuedBody;
 use super::follow::MirrorRequest;
 use super::report;
@@ -23,14 +23,14 @@ struct Verifier {
     body: ContinuedBody,
     digest: ContentDigest,
     /// `None` after the end.
-    hasher: Option<Context>,
+    hasher: Option<BodyHasher>,
     /// The last bytes that have arrived.
     held: Bytes,
 }
 
 /// Returns a body that holds back its last bytes until all match the digest, and fails otherwise.
 pub(super) fn verified(request: MirrorRequest, body: ContinuedBody, digest: ContentDigest) -> Body {
-    let hasher = Some(Context::new(digest.algorithm));
+    let hasher = Some(BodyHasher::new(digest.algorithm, &request.origins.hashing_threads));
     let verifier = Verifier { request, body, digest, hasher, held: Bytes::new() };
     Body::from_stream(stream::try_unfold(Box::new(verifier), |mut verifier| async move {
         Ok::<_, Failure>(verifier.next().await?.map(|data| (data, verifier)))
@@ -41,14 +41,14 @@ impl Verifier {
     async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
         let Some(mut hasher) = self.hasher.take() else { return Ok(None) };
         while let Some(data) = self.body.next().await? {
-            hasher.update(&data);
+            hasher = hasher.update(&data).await.map_err(|_| Failure::Busy)?;
             let earlier = std::mem::replace(&mut self.held, data);
             if !earlier.is_empty() {
                 self.hasher = Some(hasher);
                 return Ok(Some(earlier));
             }
         }
-        if hasher.finish().as_ref() != self.digest.bytes {
+        if hasher.finish().await.map_err(|_| Failure::Busy)?.as_ref() != self.digest.bytes {
             self.request.origins.mismatches.insert(self.digest.bytes.clone(), ());
             report(
                 &self.request.zone,

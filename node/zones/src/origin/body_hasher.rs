@@ -102,7 +102,8 @@ mod tests {
     async fn only_bodies_with_a_thread_keep_bytes() {
         let threads = Arc::new(Semaphore::new(1));
         let begin = || BodyHasher::new(&SHA256, &threads).update(b"abc");
-        let (first, second) = (begin().await.unwrap(), begin().await.unwrap());
+        let first = begin().await.unwrap();
+        let second = begin().await.unwrap();
         assert_eq!((first.batch.len(), second.batch.len()), (3, 0));
         drop(first);
         assert_eq!(begin().await.unwrap().batch.len(), 3);

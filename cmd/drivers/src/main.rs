@@ -25,6 +25,7 @@ mod backing_store;
 mod bench;
 mod binary;
 mod bitswap;
+mod cargo_test;
 mod cdn;
 mod clients;
 mod crash;

@@ -1,12 +1,12 @@
 //! `cargo drivers bench routing`: the time from a query to the first offer, among nodes in one process.
 //!
-//! The measurement is a test of `pop-node`, because it needs the search without a retrieval.
+//! The measurement is a test of `pop-trade`, because it needs the search without a retrieval.
 
 use std::collections::BTreeMap;
-use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 
+use crate::cargo_test::{TestSelection, run_tests};
 use crate::flags::Flags;
 use crate::table::{self, MeasurementRow, RowLimit};
 
@@ -26,12 +26,11 @@ const fn latency_limit(nodes: u32) -> RowLimit {
 pub(crate) fn run(args: &[&str]) -> Result<bool> {
     let flags = Flags::parse(args, &["--repeat"], &["--json"])?;
     let repeat = flags.parse_count("--repeat", "5")?;
-    let mut command = Command::new("cargo");
-    command.args(["test", "--quiet", "--release", "--package", "pop-node", "--lib", "--"]);
-    command.args(["--ignored", "--nocapture", "first_offer_benchmark"]);
-    let output = command.env("POP_ROUTING_ROUNDS", repeat.to_string()).output().context("cargo test")?;
-    ensure!(output.status.success(), "the benchmark failed:\n{}", String::from_utf8_lossy(&output.stderr));
-    let rows = parse_rows(&String::from_utf8_lossy(&output.stdout))?;
+    let mut command = TestSelection::FIRST_OFFER.command(&["--release"]);
+    command.arg("--ignored").env("POP_ROUTING_ROUNDS", repeat.to_string());
+    let mut lines = Vec::new();
+    run_tests(command, |line| lines.push(line.to_owned()))?;
+    let rows = parse_rows(&lines.join("\n"))?;
     ensure!(!rows.is_empty(), "the benchmark printed no results");
     table::print_rows(&rows, flags.has_switch("--json"));
     Ok(true)

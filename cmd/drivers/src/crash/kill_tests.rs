@@ -1,20 +1,19 @@
 //! `cargo drivers crash store|power|full|wallet`: runs the crash tests of `pop-store` and `pop-wallet` with more rounds,
 //! and on any disk.
 
-use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 
+use crate::cargo_test::{TestSelection, run_tests};
 use crate::flags::Flags;
 
 /// Kills the processes of a payer and a payee. Fails if money was lost or duplicated.
 pub(super) fn run_wallet(args: &[&str]) -> Result<bool> {
     let flags = Flags::parse(args, &["--kills", "--dir"], &[])?;
     let kills = flags.parse_count("--kills", "1000")?;
-    let filter = "no_money_is_lost_or_duplicated_when_wallets_are_killed";
-    let mut command = test_command("pop-wallet", filter, &flags)?;
+    let mut command = test_command(TestSelection::KILLED_WALLETS, &flags)?;
     command.env("POP_WALLET_KILLS", kills.to_string());
     print_lines(command, "kills ")?;
     println!("{kills} kills: no money lost or duplicated");
@@ -24,16 +23,16 @@ pub(super) fn run_wallet(args: &[&str]) -> Result<bool> {
 /// Runs one of the tests of the store. Fails if a check is violated.
 pub(super) fn run(test: &str, args: &[&str]) -> Result<bool> {
     let flags = Flags::parse(args, &["--rounds", "--dir"], &[])?;
-    let (filter, default_rounds, needs_mount) = match test {
-        "store" => ("every_reported_commit_survives_a_kill", "20", false),
-        "power" => ("every_reported_commit_survives_a_power_cut", "10", true),
-        _ => ("full::", "1", true),
+    let (selection, default_rounds, needs_mount) = match test {
+        "store" => (TestSelection::KILLED_STORE, "20", false),
+        "power" => (TestSelection::POWER_CUTS, "10", true),
+        _ => (TestSelection::FULL_DISKS, "1", true),
     };
     let rounds = flags.parse_count("--rounds", default_rounds)?;
     if needs_mount {
         check_can_mount()?;
     }
-    let mut command = test_command("pop-store", filter, &flags)?;
+    let mut command = test_command(selection, &flags)?;
     command.args(needs_mount.then_some("--ignored"));
     command.env("POP_STORE_ROUNDS", rounds.to_string());
     let finished = print_lines(command, "round ")?;
@@ -48,11 +47,9 @@ pub(super) fn run(test: &str, args: &[&str]) -> Result<bool> {
     Ok(true)
 }
 
-/// Returns the command that runs a test of the target `kill`.
-fn test_command(package: &str, filter: &str, flags: &Flags) -> Result<Command> {
-    let mut command = Command::new("cargo");
-    command.args(["test", "--quiet", "--package", package, "--test", "kill", "--", "--nocapture"]);
-    command.args([filter, "--test-threads", "1"]);
+/// Returns the command that runs the tests on the disk of `--dir`.
+fn test_command(selection: TestSelection, flags: &Flags) -> Result<Command> {
+    let mut command = selection.command(&[]);
     if let Some(folder) = flags.value("--dir") {
         command.env("TMPDIR", std::path::absolute(folder)?);
     }
@@ -60,19 +57,14 @@ fn test_command(package: &str, filter: &str, flags: &Flags) -> Result<Command> {
 }
 
 /// Runs a test and prints the lines that start with `prefix`. Returns their number.
-fn print_lines(mut command: Command, prefix: &str) -> Result<u32> {
-    let mut child = command.stdout(Stdio::piped()).spawn().context("cargo test")?;
-    let stdout = child.stdout.take().context("no stdout")?;
+fn print_lines(command: Command, prefix: &str) -> Result<u32> {
     let mut printed = 0u32;
-    for line in BufReader::new(stdout).lines() {
-        let line = line?;
+    run_tests(command, |line| {
         if line.starts_with(prefix) {
             printed += 1;
             println!("{line}");
         }
-    }
-    let status = child.wait()?;
-    ensure!(status.success(), "a check failed, see above: {status}");
+    })?;
     Ok(printed)
 }
 

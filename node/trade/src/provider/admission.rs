@@ -158,7 +158,7 @@ async fn check_channel(
     let funds = funds.map_err(|error| {
         let is_full = matches!(error, PaymentError::TooManyPayers(_));
         let code = if is_full || error.is_chain_down() { RefusalCode::Busy } else { RefusalCode::Channel };
-        DealAborted::new(code, error_chain(&error))
+        DealAborted::from_payment(code, &error)
     })?;
     // A client that has paid before learns from the vouchers that this node shows why its channel is empty.
     if funds.is_zero() && !has_paid {

@@ -60,7 +60,7 @@ pub(super) async fn record_earlier_vouchers(
                 state.debts.table.lock().on_payment(&channel, amount);
             }
             Err(error @ PaymentError::Failed(_)) => {
-                return Err(DealAborted::new(RefusalCode::Voucher, error_chain(&error)));
+                return Err(DealAborted::from_payment(RefusalCode::Voucher, &error));
             }
             Err(error) => {
                 tracing::debug!(%channel, error = %error_chain(&error), "ignored an invalid voucher of an earlier deal")

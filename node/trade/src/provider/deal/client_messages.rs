@@ -4,7 +4,6 @@ use std::time::Instant;
 
 use pop_exchange::deal::TransferError;
 use pop_keys::Address;
-use pop_task::error_chain;
 use pop_wire::transfer::{ClientMessage, RefusalCode};
 
 use super::ServedDeal;
@@ -80,7 +79,8 @@ impl ServedDeal<'_> {
         let (payments, details) = (&self.state.payments, Some(self.sale_details()));
         let accepted =
             payments.with_wallet(move |wallet| wallet.accept_voucher(&channel, &voucher, unpaid, details));
-        let amount = accepted.await?.map_err(|e| DealAborted::new(RefusalCode::Voucher, error_chain(&e)))?;
+        let amount =
+            accepted.await?.map_err(|error| DealAborted::from_payment(RefusalCode::Voucher, &error))?;
         {
             let mut provider = self.provider.lock();
             provider.on_payment(amount, Instant::now())?;

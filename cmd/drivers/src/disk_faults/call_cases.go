@@ -55,6 +55,7 @@ func faultsOf(call fileCall, count int, code errorCode) map[string]fault {
 	faults := map[string]fault{"first": {call: call, ordinal: 1, code: code, extent: oneCall}}
 	if count > 1 {
 		faults["last"] = fault{call: call, ordinal: count, code: code, extent: oneCall}
+		faults["rest"] = fault{call: call, ordinal: count, code: code, extent: allCalls}
 	}
 	if count > 2 {
 		faults["second"] = fault{call: call, ordinal: 2, code: code, extent: oneCall}

@@ -68,8 +68,8 @@ type confirmed struct {
 	pinned, removed []addedFile
 	// Both by URL.
 	sites, responses map[string]versionRange
-	// In attoFIL.
-	earned uint64
+	// What the buyer has signed, and the part of it that the node has accepted, in attoFIL.
+	spent, earned uint64
 	// The number of names that were used.
 	names int
 }
@@ -238,16 +238,25 @@ func (s *session) checkIdentity() error {
 	return nil
 }
 
-func (s *session) checkSales() error {
+// sumVouchers returns the value of the vouchers that the node lists.
+func (s *session) sumVouchers() (uint64, error) {
 	var channels []struct {
 		Voucher uint64 `json:"best_voucher_atto,string"`
 	}
 	if err := s.node.call("payList", params{}, &channels); err != nil {
-		return err
+		return 0, err
 	}
-	var earned uint64
+	var sum uint64
 	for _, channel := range channels {
-		earned += channel.Voucher
+		sum += channel.Voucher
+	}
+	return sum, nil
+}
+
+func (s *session) checkSales() error {
+	earned, err := s.sumVouchers()
+	if err != nil {
+		return err
 	}
 	if earned < s.confirmed.earned {
 		return fmt.Errorf("vouchers for %d instead of %d attoFIL", earned, s.confirmed.earned)

@@ -73,6 +73,13 @@ func (d *disk) failedCalls() int {
 	return d.failures
 }
 
+// isFailing reports whether a fault has begun, and was not disarmed.
+func (d *disk) isFailing() bool {
+	d.mutex.Lock()
+	defer d.mutex.Unlock()
+	return d.fault != nil && d.failures > 0
+}
+
 // idleTime returns the time since the last call.
 func (d *disk) idleTime() time.Duration {
 	d.mutex.Lock()

@@ -205,12 +205,25 @@ func (s *session) sell() error {
 		Spent uint64 `json:"spent_atto,string"`
 	}
 	if err := fetch(s.buyer, *file, params{"peer": s.sellerAddress, "timeout": "20s"}, &result); err != nil {
+		if strings.Contains(err.Error(), s.node.repo()) {
+			return violation("the buyer has learned the path of the repo: " + err.Error())
+		}
 		return err
 	}
 	if result.Spent == 0 {
 		return errors.New("the buyer has paid nothing")
 	}
-	s.confirmed.earned += result.Spent
+	s.confirmed.spent += result.Spent
+	accepted := s.confirmed.spent
+	// A buyer that has all blocks succeeds even if the node refuses the last voucher. It sends it again with the next sale.
+	if s.disk != nil && s.disk.isFailing() {
+		listed, err := s.sumVouchers()
+		if err != nil {
+			return err
+		}
+		accepted = min(accepted, listed)
+	}
+	s.confirmed.earned = max(s.confirmed.earned, accepted)
 	return nil
 }
 

@@ -44,6 +44,8 @@ pub(crate) enum MemberAction {
     Remove { member: String, known: Vec<DecisionId> },
     /// A member agrees to its limit, so that a later thief of its key cannot contest that.
     Accept { limit: DecisionId },
+    /// Directly precedes a limit or a removal of the member, and has a part of `known` that does not fit into that.
+    List { member: String, known: Vec<DecisionId> },
 }
 
 impl Decision {
@@ -55,13 +57,13 @@ impl Decision {
         Some(Self { id, stamp: record.stamp, received: record.received, writers, content })
     }
 
-    /// Returns the member that it concerns, unless that is its writer's acceptance.
+    /// Returns the member whose standing it changes.
     pub(crate) fn member(&self) -> Option<&str> {
         match &self.content.action {
             MemberAction::Grant { member, .. }
             | MemberAction::Limit { member, .. }
             | MemberAction::Remove { member, .. } => Some(member),
-            MemberAction::Accept { .. } => None,
+            MemberAction::Accept { .. } | MemberAction::List { .. } => None,
         }
     }
 
@@ -75,7 +77,9 @@ impl Decision {
         let (member, term) = match &self.content.action {
             MemberAction::Limit { member, term, .. } => (member, *term),
             MemberAction::Remove { member, .. } => (member, u32::MAX),
-            MemberAction::Grant { .. } | MemberAction::Accept { .. } => return None,
+            MemberAction::Grant { .. } | MemberAction::Accept { .. } | MemberAction::List { .. } => {
+                return None;
+            }
         };
         Some(EndOfRights { member: member.clone(), term, time: self.stamp.time })
     }

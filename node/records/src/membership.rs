@@ -1,6 +1,5 @@
 //! Who is a member of the cluster, and which records each member may write, without I/O.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::{Duration, SystemTime};
 
@@ -13,8 +12,6 @@ use crate::writers::{EndOfRights, Writers};
 
 /// The number of decisions without an effect that are kept. They show that the records of their members do not count.
 const MAX_VOID: usize = 256;
-/// The number of a member's decisions that fit into a revocation.
-const MAX_KNOWN: usize = 64;
 /// How long a revocation can be contested after its arrival: as long as an absent member is waited for.
 const CONTEST_TIME: Duration = Duration::from_secs(7 * 24 * 3600);
 
@@ -188,8 +185,9 @@ impl Membership {
     /// Returns whether an earlier revocation has ended the same rights. Only the first one says which records stay, because the
     /// writer of a later one can have taken what a thief has written since.
     pub(crate) fn has_earlier(&self, end: &EndOfRights) -> bool {
-        // The writer can have believed in a term that the thief has granted to itself.
-        let term = end.term.min(self.term(&end.member));
+        // The writer can have believed in a term that the thief has granted to itself. Its own limit then names that term too.
+        let granted = self.standings.get(&end.member).and_then(|standing| standing.granted);
+        let term = end.term.min(granted.unwrap_or(0));
         self.ends
             .iter()
             .any(|other| other.member == end.member && other.term >= term && other.time < end.time)
@@ -260,14 +258,11 @@ impl Membership {
             .max_by_key(|decision| decision.stamp)
     }
 
-    /// Returns the IDs that stand for all effective decisions of a member: the last ones, and then the newest of those before them.
-    /// A node that has refused the last ones cannot follow them back.
+    /// Returns the IDs of all effective decisions of a member. The last ones would not do, because a node that has refused these
+    /// cannot follow them back.
     pub(crate) fn known_decisions(&self, member: &str) -> Vec<DecisionId> {
         let is_of_member = |one: &&Decision| one.writers.all().any(|writer| writer == member);
-        let mut known: Vec<_> = self.effective_decisions().filter(is_of_member).collect();
-        let earlier: HashSet<_> = known.iter().filter_map(|decision| decision.content.previous).collect();
-        known.sort_by_key(|decision| (earlier.contains(&decision.id), Reverse(decision.stamp)));
-        known.iter().map(|decision| decision.id).take(MAX_KNOWN).collect()
+        self.effective_decisions().filter(is_of_member).map(|decision| decision.id).collect()
     }
 
     /// Returns the decision because of which this node only serves.
@@ -340,7 +335,7 @@ impl Membership {
                 MemberAction::Grant { term, .. } => standing.granted = standing.granted.max(Some(term)),
                 MemberAction::Limit { term, .. } => standing.limited = standing.limited.max(Some(term)),
                 MemberAction::Remove { .. } => standing.is_removed = true,
-                MemberAction::Accept { .. } => {}
+                MemberAction::Accept { .. } | MemberAction::List { .. } => {}
             }
         }
         self.effective = effective;

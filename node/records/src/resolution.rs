@@ -50,10 +50,12 @@ pub(crate) fn effective(own: &str, founders: &BTreeSet<&str>, decisions: &[Decis
     resolution.apply_acceptances(&revocations);
     let valid = resolution.choose(revocations.iter().collect());
     let ranks = resolution.ranks(&valid);
-    let grants = decisions.iter().filter(|decision| decision.as_grant().is_some());
-    effective.extend(
-        grants.filter(|grant| resolution.rank_of(grant, &ranks, &valid).is_some()).map(|grant| grant.id),
-    );
+    let needs_only_rights = |one: &&Decision| {
+        matches!(one.content.action, MemberAction::Grant { .. } | MemberAction::List { .. })
+    };
+    let others = decisions.iter().filter(needs_only_rights);
+    effective
+        .extend(others.filter(|one| resolution.rank_of(one, &ranks, &valid).is_some()).map(|one| one.id));
     effective.extend(valid.iter().map(|revocation| revocation.decision.id));
     effective
 }
@@ -89,12 +91,23 @@ fn with_earlier(last: &[DecisionId], by_id: &HashMap<DecisionId, &Decision>) -> 
 
 impl<'a> Revocation<'a> {
     fn of(decision: &'a Decision, by_id: &HashMap<DecisionId, &Decision>) -> Option<Self> {
-        let (member, term, last_known) = match &decision.content.action {
+        let (member, term, known) = match &decision.content.action {
             MemberAction::Limit { member, term, known } => (member, *term, known),
             MemberAction::Remove { member, known } => (member, u32::MAX, known),
-            MemberAction::Grant { .. } | MemberAction::Accept { .. } => return None,
+            MemberAction::Grant { .. } | MemberAction::Accept { .. } | MemberAction::List { .. } => {
+                return None;
+            }
         };
-        Some(Self { decision, member, term, known: with_earlier(last_known, by_id) })
+        let previous = |one: &Decision| by_id.get(&one.content.previous?).copied();
+        let lists =
+            std::iter::successors(previous(decision), |one| previous(one)).map_while(|one| {
+                match &one.content.action {
+                    MemberAction::List { member: listed, known } if listed == member => Some(known),
+                    _ => None,
+                }
+            });
+        let known: Vec<_> = lists.flatten().chain(known).copied().collect();
+        Some(Self { decision, member, term, known: with_earlier(&known, by_id) })
     }
 
     fn strikes(&self, decision: &Decision, writer: &str, term: u32) -> bool {

@@ -3,10 +3,13 @@
 use std::time::SystemTime;
 
 use super::Replica;
-use crate::decision::{Decision, DecisionContent, MemberAction};
+use crate::decision::{Decision, DecisionContent, DecisionId, MemberAction};
 use crate::membership::MemberRole;
 use crate::record::{DECISION_FOLDER, REMOVED_FOLDER, Record, RecordError, Stamp};
 use crate::writers::Writers;
+
+/// The number of IDs of decisions that fit into a record.
+const MAX_KNOWN: usize = 64;
 
 impl Replica {
     /// Returns a stamp that is greater than those of all records that one with this key should replace.
@@ -48,13 +51,15 @@ impl Replica {
     /// Returns the records that give a member another role.
     pub(crate) fn role_change(&self, member: &str, role: MemberRole, now: SystemTime) -> Vec<Record> {
         let term = self.membership.term(member);
-        let known = self.membership.known_decisions(member);
-        let member = member.to_owned();
         match role {
             MemberRole::All => {
-                self.decide([MemberAction::Grant { member, term: term.saturating_add(1) }], None, now)
+                let grant = MemberAction::Grant { member: member.to_owned(), term: term.saturating_add(1) };
+                self.decide([grant], None, now)
             }
-            MemberRole::Serve => self.revocation(MemberAction::Limit { member, term, known }, None, now),
+            MemberRole::Serve => {
+                let limit = |member, known| MemberAction::Limit { member, term, known };
+                self.revocation(member, limit, None, now)
+            }
         }
     }
 
@@ -66,9 +71,8 @@ impl Replica {
         if !self.is_signing() {
             return vec![note];
         }
-        let known = self.membership.known_decisions(member);
         let mut records =
-            self.revocation(MemberAction::Remove { member: member.to_owned(), known }, sender, now);
+            self.revocation(member, |member, known| MemberAction::Remove { member, known }, sender, now);
         records.push(self.sign(note, sender));
         records
     }
@@ -106,14 +110,24 @@ impl Replica {
 
     /// Returns a revocation, after which no record of its member counts. Before it come the visible records that would be lost,
     /// with the signature of this node. So exactly what this node knew of the member stays, unless another revocation was earlier.
-    fn revocation(&self, action: MemberAction, sender: Option<&str>, now: SystemTime) -> Vec<Record> {
-        let decisions = self.decide([action], sender, now);
+    fn revocation(
+        &self,
+        member: &str,
+        action: impl FnOnce(String, Vec<DecisionId>) -> MemberAction,
+        sender: Option<&str>,
+        now: SystemTime,
+    ) -> Vec<Record> {
+        let known = self.membership.known_decisions(member);
+        let mut parts = known.chunks(MAX_KNOWN).map(<[_]>::to_vec);
+        let action = action(member.to_owned(), parts.next_back().unwrap_or_default());
+        let lists = parts.map(|known| MemberAction::List { member: member.to_owned(), known });
+        let decisions = self.decide(lists.chain([action]), sender, now);
         let mut after = self.membership.clone();
         after.learn(&decisions);
         let visible =
             self.view.list("").filter(|record| !record.is_purge() && self.membership.counts(record));
         let lost = visible.filter(|record| !self.has_signed_copy(record, &after));
-        let end = decisions.first().and_then(|record| self.membership.known_end(&Decision::parse(record)?));
+        let end = decisions.last().and_then(|record| self.membership.known_end(&Decision::parse(record)?));
         let copies = lost.filter_map(|record| {
             let kept_by = end.clone().filter(|_| record.signature.is_some()).map(Box::new);
             let writers = Writers { kept_by, ..self.own_writers(sender)? };

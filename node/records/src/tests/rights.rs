@@ -337,9 +337,13 @@ fn a_second_revocation_keeps_nothing_that_the_first_has_ended() {
     let revoke = |cluster: &mut SimulatedCluster, at, is_removal| {
         if is_removal { cluster.remove(at, US) } else { cluster.set_role(at, US, Serve) }
     };
-    for [first, second] in [[true, true], [true, false], [false, true], [false, false]] {
+    for case in 0..8 {
+        let [first, second, has_new_term] = [1, 2, 4].map(|bit| case & bit != 0);
         let mut cluster = cluster([false; 3]);
         revoke(&mut cluster, EU, first);
+        if has_new_term {
+            cluster.set_role(US, US, All);
+        }
         cluster.put(US, "site/", None);
         cluster.put(US, "early/1", Some("stolen"));
         cluster.send(US, HOME, usize::MAX);
@@ -400,31 +404,39 @@ fn a_member_that_has_missed_a_limit_and_its_end_keeps_what_it_writes_afterwards(
 
 #[test]
 fn a_removal_holds_at_a_member_that_refuses_the_last_decisions_that_it_names() {
-    let mut cluster = SimulatedCluster::default();
-    let [founder, restored, remover, guest] = [(); 4].map(|()| cluster.add_node(false));
-    cluster.join(founder, restored, All);
-    cluster.join(restored, remover, All);
-    cluster.settle(&[founder, restored, remover]);
-    let backup = cluster.nodes[restored].disk.clone();
-    cluster.join(restored, guest, Serve);
-    cluster.send(restored, remover, usize::MAX);
+    for refused in [1, 62, 63, 64, 65, 200] {
+        let mut cluster = SimulatedCluster::default();
+        let [founder, restored, remover, earlier] = [(); 4].map(|()| cluster.add_node(false));
+        cluster.join(founder, restored, All);
+        cluster.join(restored, earlier, All);
+        cluster.join(restored, remover, All);
+        cluster.settle(&[founder, restored, remover]);
+        let backup = cluster.nodes[restored].disk.clone();
+        let guests = Vec::from_iter((0..refused).map(|guest| format!("{guest:052}")));
+        for guest in &guests {
+            cluster.add(restored, |replica, now| replica.admission(guest, All, None, now));
+        }
+        cluster.send(restored, remover, usize::MAX);
 
-    // The acceptance of the limit does not name the invitation of the guest, so the founder will never store that.
-    cluster.nodes[restored].disk = backup;
-    cluster.restart(restored);
-    cluster.set_role(founder, restored, Serve);
-    cluster.settle(&[founder, restored]);
-    cluster.remove(remover, restored);
-    cluster.settle(&[founder, remover]);
+        // The acceptance of the limit does not name the invitations of the guests, so the founder will never store these.
+        cluster.nodes[restored].disk = backup;
+        cluster.restart(restored);
+        cluster.set_role(founder, restored, Serve);
+        cluster.settle(&[founder, restored]);
+        cluster.remove(remover, restored);
+        cluster.settle(&[founder, remover]);
 
-    for at in [founder, remover] {
-        let roles = [founder, restored, remover, guest].map(|member| cluster.role(at, member));
-        assert_eq!(roles, [Some(All), None, Some(All), None], "at node {at}");
+        for at in [founder, remover] {
+            let roles = [founder, restored, remover, earlier].map(|member| cluster.role(at, member));
+            assert_eq!(roles, [Some(All), None, Some(All), Some(All)], "{refused} refused, at node {at}");
+            let membership = &cluster.nodes[at].replica.membership;
+            assert!(guests.iter().all(|guest| membership.role(guest).is_none()));
+        }
     }
 }
 
 #[test]
-fn a_removal_keeps_more_invitations_than_it_can_name() {
+fn a_removal_keeps_more_invitations_than_fit_into_a_record() {
     let mut cluster = cluster([false; 3]);
     let guests = Vec::from_iter((0..70).map(|guest| format!("{guest:052}")));
     for guest in &guests {

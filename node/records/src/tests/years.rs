@@ -34,6 +34,8 @@ struct Life {
     is_stolen: bool,
     /// Whether members get tickets of those that they do not know yet.
     has_returns: bool,
+    /// Whether the thief also writes lists of decisions.
+    has_lists: bool,
     off: BTreeSet<usize>,
     /// The links that are lost in one direction.
     cut: BTreeSet<(usize, usize)>,
@@ -68,6 +70,7 @@ impl Life {
             thief,
             is_stolen: false,
             has_returns: !is_old && seed.is_multiple_of(5),
+            has_lists: seed.is_multiple_of(4),
             off: BTreeSet::new(),
             cut: BTreeSet::new(),
             backups: BTreeMap::new(),
@@ -222,11 +225,12 @@ impl Life {
         if !is_old && random.random_bool(0.5) {
             let known = decisions.iter().copied().filter(|_| random.random_bool(0.7)).collect();
             let term = random.random_range(0..2);
-            let action = match random.random_range(0..4) {
+            let action = match random.random_range(0..4 + i32::from(self.has_lists)) {
                 0 => MemberAction::Grant { member, term },
                 1 => MemberAction::Limit { member, term, known },
                 2 => MemberAction::Remove { member, known },
-                _ => MemberAction::Accept { limit: *decisions.choose(random).unwrap() },
+                3 => MemberAction::Accept { limit: *decisions.choose(random).unwrap() },
+                _ => MemberAction::List { member, known },
             };
             let content = DecisionContent { previous: decisions.choose(random).copied(), action };
             let value = serde_ipld_dagcbor::to_vec(&content).unwrap();

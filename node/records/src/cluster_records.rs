@@ -9,7 +9,7 @@ use pop_task::Pool;
 
 use crate::members::BACKING_STORE;
 use crate::membership::MemberRole;
-use crate::record::{REMOVED_FOLDER, Record, RecordError, Stamp, Update};
+use crate::record::{REMOVED_FOLDER, Record, RecordError, Stamp, Update, is_same_process};
 use crate::records::{MAX_RECORDS, Records};
 use crate::replica::{ChangeContext, MissedChange, RecordSender, Replica};
 use crate::signature::MemberIdentity;
@@ -84,6 +84,11 @@ impl ClusterRecords<'_> {
     /// Returns whether this node remembers a connection to a holder.
     pub fn has_met(self, name: &str) -> bool {
         self.0.0.holders.borrow().has_met(name)
+    }
+
+    /// Returns when a holder had last sent an update before this start, however long ago that is.
+    pub fn earlier_contact(self, name: &str) -> Option<SystemTime> {
+        self.0.0.holders.borrow().earlier_contact(name)
     }
 
     /// Sets the holders that are reported as missing however long they are away.
@@ -171,9 +176,34 @@ impl ClusterRecords<'_> {
         self.read(|replica| replica.view.get(key).filter(|record| record.is_deleted).cloned())
     }
 
+    /// Returns the deletions of the keys below a folder.
+    pub fn deletions(self, folder: &str) -> Vec<Arc<Record>> {
+        self.read(|replica| replica.view.list(folder).filter(|record| record.is_deleted).cloned().collect())
+    }
+
+    /// Returns whether the process that has made a stamp has also written a record below a folder. Purges count for each writer.
+    pub fn has_from_process(self, folder: &str, stamp: Stamp) -> bool {
+        self.read(|replica| {
+            let mut all = replica.view.list(folder).flat_map(|last| replica.view.get_all(&last.key));
+            all.any(|record| !record.is_deleted && is_same_process(record.stamp, stamp))
+        })
+    }
+
     /// Deletes the records in a folder up to a stamp. Later ones stay, also those that this node does not know yet.
     pub async fn delete_until(self, folder: String, stamp: Stamp) -> Result<(), RecordError> {
         self.adopt(vec![Arc::new(Record::new(folder, stamp, None))]).await
+    }
+
+    /// Like [`Records::append`], but directly after the record with a stamp. So all later ones follow it, also unknown ones.
+    pub async fn insert_after(
+        self,
+        folder: &str,
+        earlier: Stamp,
+        value: Vec<u8>,
+    ) -> Result<Arc<Record>, RecordError> {
+        let stamp = Stamp { time: earlier.time.saturating_add(1), ..earlier };
+        let record = Arc::new(Record::new(format!("{folder}{stamp}"), stamp, Some(value)));
+        self.adopt(vec![Arc::clone(&record)]).await.map(|()| record)
     }
 
     /// Writes records from elsewhere as those of this node, with their stamps.

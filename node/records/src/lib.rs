@@ -48,8 +48,9 @@ pub mod internal {
     pub use crate::cluster_records::{ClusterRecords, open_as_member};
     pub use crate::feed::omit_signatures;
     pub use crate::long_value::LongValue;
+    pub use crate::members::FORGET_AFTER;
     pub use crate::membership::MemberRole;
-    pub use crate::record::{MEMBER_FOLDER, REMOVED_FOLDER};
+    pub use crate::record::{MEMBER_FOLDER, REMOVED_FOLDER, is_same_process};
     pub use crate::replica::{MissedChange, RecordSender};
     pub use crate::signature::{MemberIdentity, MemberKeys};
 }

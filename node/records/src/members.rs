@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// The name of the backing store among the holders.
 pub const BACKING_STORE: &str = "backing store";
 /// How long an absent member is reported as missing. After that, the cluster has probably been made smaller.
-const FORGET_AFTER: Duration = Duration::from_secs(7 * 24 * 3600);
+pub const FORGET_AFTER: Duration = Duration::from_secs(7 * 24 * 3600);
 /// How exactly the time of the last contact is kept, as each change of it is written to disk.
 const CONTACT_PRECISION: Duration = Duration::from_secs(3600);
 
@@ -38,6 +38,8 @@ struct Holder {
 #[derive(Debug, Default)]
 pub(crate) struct Holders {
     known: BTreeMap<String, Holder>,
+    /// The last contacts of earlier runs, also those with forgotten holders.
+    earlier: BTreeMap<String, SystemTime>,
     /// The holders that are reported as missing also after [`FORGET_AFTER`], and before the first contact.
     pub(crate) required: BTreeSet<String>,
     /// Whether this node has learned what was written while it was away. It never becomes false again.
@@ -49,6 +51,7 @@ pub(crate) struct Holders {
 impl Holders {
     /// Adds a holder from an earlier run.
     pub(crate) fn remember(&mut self, name: String, last_contact: SystemTime, now: SystemTime) {
+        self.earlier.insert(name.clone(), last_contact);
         let holder = Holder { last_contact: Some(last_contact), ..Holder::default() };
         if !holder.is_forgotten(now) {
             self.known.insert(name, holder);
@@ -61,6 +64,10 @@ impl Holders {
 
     pub(crate) fn has_met(&self, name: &str) -> bool {
         self.known.contains_key(name)
+    }
+
+    pub(crate) fn earlier_contact(&self, name: &str) -> Option<SystemTime> {
+        self.earlier.get(name).copied()
     }
 
     pub(crate) fn has_members(&self) -> bool {

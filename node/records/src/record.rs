@@ -113,6 +113,11 @@ impl Stamp {
     }
 }
 
+/// Returns whether one process has made both stamps.
+pub const fn is_same_process(first: Stamp, second: Stamp) -> bool {
+    first.writer == second.writer
+}
+
 impl fmt::Display for Stamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}{:08x}", self.time, self.writer)

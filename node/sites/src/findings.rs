@@ -8,6 +8,7 @@ use pop_rpc::internal::SubjectFinding;
 use pop_rpc::{CheckStatus, ErrorCode, Finding};
 use pop_store::Store;
 
+use crate::access::is_restricted;
 use crate::file_tree::FileTree;
 use crate::host_files::{HostFiles, Surroundings};
 use crate::sites::Sites;
@@ -55,6 +56,7 @@ impl Sites {
         if !self.is_halted(site) {
             findings.extend(crate::conflicts::finding(site, &self.load(site)));
         }
+        findings.extend(self.check_password(site));
         for (at, version) in self.load(site).kept_versions().into_iter().enumerate() {
             let Some(leak) = self.leak(site, version.bundle.root.0).await else { continue };
             let (number, first) = (version.number, if at == 0 { "deploy again, " } else { "" });
@@ -68,6 +70,18 @@ impl Sites {
             });
         }
         findings
+    }
+
+    /// Returns a finding if members of an earlier release cannot check the password of a site. Access entries have their own.
+    pub(crate) fn check_password(&self, site: &str) -> Option<Finding> {
+        let outdated = self.outdated_members().join(", ");
+        let is_slow = self.load(site).current()?.bundle.password?.is_slow();
+        (is_slow && !outdated.is_empty() && !is_restricted(self, site)).then(|| Finding {
+            check: "sites".to_owned(),
+            status: CheckStatus::Warning,
+            message: format!("the release on {outdated} refuses the right password of {site}"),
+            next_step: Some("upgrade these members, or deploy again with --password-file".to_owned()),
+        })
     }
 
     /// Returns a finding if the backing store has sites of other nodes.

@@ -287,6 +287,7 @@ fn decode(site: &str, versions: &[Arc<Record>], removals: &[Arc<Record>]) -> Hos
     let mut host = HostRecords::default();
     for record in versions {
         match decode_version(record.stamp.to_string(), &record.value) {
+            Ok(version) if version.value.is_placeholder() => {}
             Ok(version) => host.versions.push(version),
             Err(error) => tracing::warn!(site, %error, "cannot read a version of a site"),
         }

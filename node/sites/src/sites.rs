@@ -29,6 +29,7 @@ use crate::announced::AnnouncedBundle;
 use crate::bundle;
 use crate::folder_state::Folders;
 use crate::history::{Bundle, FOLDER, History, Version, folder, seen, site_of};
+use crate::older_members::OlderHolders;
 use crate::seen::Seen;
 
 /// Maximum number of archives that are received at the same time. Each occupies a thread while its client sends.
@@ -71,6 +72,7 @@ pub(crate) struct SharedSites {
     pub(crate) archives: Pool,
     pub(crate) temp_dir: OnceLock<PathBuf>,
     pub(crate) outdated_members: OnceLock<Box<dyn Fn() -> Vec<String> + Send + Sync>>,
+    pub(crate) older_holders: OnceLock<OlderHolders>,
     /// The private sites whose histories were lost with the store.
     pub(crate) lost_private: RwLock<BTreeSet<String>>,
     pub(crate) updates: Semaphore,
@@ -142,6 +144,7 @@ impl Sites {
             temp_dir: OnceLock::new(),
             lost_private: RwLock::default(),
             outdated_members: OnceLock::new(),
+            older_holders: OnceLock::new(),
             updates: Semaphore::new(MAX_UPDATES),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),

@@ -1,6 +1,7 @@
 //! Who may read the next version of a site.
 
 use std::collections::HashSet;
+use std::time::Duration;
 
 use pop_api_error::{ApiError, Result};
 use pop_rpc::{ErrorCode, SiteDeployOptions};
@@ -12,6 +13,8 @@ use crate::sites::Sites;
 
 /// The length of the shortest password. A client with many addresses can still guess often.
 const MIN_PASSWORD: usize = 12;
+/// How long a member of a seed can be away with an earlier release, and still check the passwords of sites when it returns.
+const EXPECTED_ABSENCE: Duration = Duration::from_secs(90 * 24 * 3600);
 
 impl Sites {
     /// Returns whether `files` need credentials, but would need neither those nor a login under these `terms` of a site.
@@ -95,13 +98,21 @@ impl Sites {
     }
 
     /// Returns the hash that the site or a preview has for a password, or a new one. Another hash would end these previews.
-    async fn hash_password(&self, host: &str, site: &str, password: String) -> Result<PasswordHash> {
+    pub(crate) async fn hash_password(
+        &self,
+        host: &str,
+        site: &str,
+        password: String,
+    ) -> Result<PasswordHash> {
         let previews = if host == site { self.previews_of(site) } else { Vec::new() };
         let names = [host, site].into_iter().chain(previews.iter().map(String::as_str));
         let mut known: Vec<_> = names.filter_map(|name| self.load(name).terms()?.password).collect();
-        let is_slow = self.outdated_members().is_empty();
+        let is_restricted = has_restriction(&self.0.parts.records, site);
+        // A restricted site needs the slow hash, so a member that has probably left must not prevent it.
+        let is_slow = self.outdated_members().is_empty()
+            && (is_restricted || self.older_holders(EXPECTED_ABSENCE).is_empty());
         // An earlier release cannot check the slow hash, and the site matters more than its previews.
-        let needs_fast = !is_slow && !has_restriction(&self.0.parts.records, site);
+        let needs_fast = !is_slow && !is_restricted;
         let may_change = host == site && (previews.is_empty() || needs_fast);
         let mut distinct = HashSet::new();
         known.retain(|hash| distinct.insert(*hash) && (hash.is_slow() == is_slow || !may_change));

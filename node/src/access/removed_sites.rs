@@ -2,7 +2,7 @@
 
 use pop_sites::internal::delete_entries_of_replaced_sites;
 
-use super::unused_hosts::{RETRY, may_write};
+use super::unused_hosts::{RETRY, has_own_login, may_write};
 use crate::node::NodeState;
 use crate::users::removals;
 
@@ -13,7 +13,8 @@ pub(super) async fn follow(node: NodeState) {
     node.records.caught_up().await;
     loop {
         if may_write(&node) {
-            let users = removals::record_implied(&node.records, &own).await;
+            let users =
+                removals::record_implied(&node.records, &own, |host| has_own_login(&node, host)).await;
             let entries = delete_entries_of_replaced_sites(&node.records).await;
             if let Err(error) = users.and(entries) {
                 tracing::debug!(%error, "cannot remove the users and entries of a removed site");

@@ -33,11 +33,9 @@ pub(super) async fn answer(node: NodeState) {
     let mut changes = node.records.subscribe_lasting();
     loop {
         for removal in pending(&node) {
-            let has_own_login = || {
-                guards(&node)
-                    .any(|guard| guard.realm.is_own && guard.realm.host == removal.host && guard.has_login())
-            };
-            if let Err(error) = node.users.answer(&removal, &own, has_own_login).await {
+            if let Err(error) =
+                node.users.answer(&removal, &own, || has_own_login(&node, &removal.host)).await
+            {
                 tracing::debug!(%error, "cannot answer the removal of a host");
             }
         }
@@ -72,6 +70,11 @@ fn is_agreed(node: &NodeState, removal: &HostRemoval) -> bool {
 
 fn pending(node: &NodeState) -> Vec<HostRemoval> {
     if may_write(node) { removals::all(&node.records) } else { Vec::new() }
+}
+
+/// Returns whether a zone of a host that only this node serves has a login.
+pub(super) fn has_own_login(node: &NodeState, host: &str) -> bool {
+    guards(node).any(|guard| guard.realm.is_own && guard.realm.host == host && guard.has_login())
 }
 
 pub(super) fn may_write(node: &NodeState) -> bool {

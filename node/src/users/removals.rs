@@ -8,9 +8,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use pop_records::internal::ClusterRecords;
+use pop_records::internal::{ClusterRecords, is_same_process};
 use pop_records::{Record, RecordError, Records, Stamp};
 use pop_sites::internal::{is_site_continued, site_removal_after};
+use pop_zones::internal::has_lost_entries;
 use serde_json::Value;
 
 /// The folder of the records. A key goes on with `HOST/RANDOM/PEER`. A confirmation is empty.
@@ -20,8 +21,6 @@ const REMOVED: &[u8] = b"removed";
 /// The folder of the empty records which say that the deletion of a site implies nothing more. A key goes on with `HOST/STAMP`.
 /// It covers the deletion with that stamp, and those by the process that has written it.
 const HANDLED: &str = "unused-site/";
-/// The length of the time in the text of a stamp. The number of the writing process follows.
-const TIME_DIGITS: usize = 16;
 
 /// The pending removal of the older users of a host.
 pub(crate) struct HostRemoval {
@@ -112,7 +111,9 @@ impl HostRemoval {
 
     /// Returns whether the host of an implied removal stays in use. A change gives an older zone a later stamp.
     fn is_needless(&self, records: &Records) -> bool {
-        self.has_moved(records) || uses(records, &self.host).iter().any(|found| has_entries(found))
+        self.has_moved(records)
+            || uses(records, &self.host).iter().any(|found| has_entries(found))
+            || has_lost_entries(records, &self.host)
     }
 
     fn stamp(&self) -> Stamp {
@@ -129,10 +130,15 @@ pub(crate) async fn begin(records: &Records, host: &str, own: &str) -> Result<()
     records.put(&new_key(host, own), REMOVED.to_vec()).await.map(drop)
 }
 
-/// Records the implied removals as the member `own`. If the future is dropped, the next call continues.
-pub(crate) async fn record_implied(records: &Records, own: &str) -> Result<(), RecordError> {
+/// Records the implied removals as the member `own`, which then counts as having confirmed them. So it skips the hosts for which
+/// it has an own zone with a login. If the future is dropped, the next call continues.
+pub(crate) async fn record_implied(
+    records: &Records,
+    own: &str,
+    has_own_login: impl Fn(&str) -> bool,
+) -> Result<(), RecordError> {
     for removal in implied(records) {
-        if !removal.is_needless(records) {
+        if !removal.is_needless(records) && !has_own_login(&removal.host) {
             let mut value = REMOVED.to_vec();
             value.extend(serde_json::to_vec(&removal.stamp()).unwrap_or_default());
             records.put(&new_key(&removal.host, own), value).await?;
@@ -197,10 +203,10 @@ fn implied(records: &Records) -> Vec<HostRemoval> {
     let of_host = |(host, oldest): (&str, Stamp)| {
         let record = site_removal_after(records, host, oldest)?;
         let stamp = record.stamp.to_string();
-        let is_handled = records.list(&format!("{HANDLED}{host}/")).iter().any(|marker| {
-            marker.key.ends_with(&stamp)
-                || marker.stamp.to_string().get(TIME_DIGITS..) == stamp.get(TIME_DIGITS..)
-        });
+        let is_handled = records
+            .list(&format!("{HANDLED}{host}/"))
+            .iter()
+            .any(|marker| marker.key.ends_with(&stamp) || is_same_process(marker.stamp, record.stamp));
         (!is_handled).then(|| HostRemoval {
             host: host.to_owned(),
             implied_by: Some(record.stamp),

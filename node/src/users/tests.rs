@@ -37,6 +37,10 @@ enum Change {
     Announce,
     Zone,
     LoginZone,
+    /// Publishes a zone with a login, and then without, as a holder does that goes back to an earlier release.
+    LostLogin,
+    /// Changes that zone there.
+    OldZone,
     Alias,
 }
 
@@ -44,6 +48,8 @@ struct Member {
     id: &'static str,
     users: Arc<Users>,
     store: Store,
+    /// Whether it has a zone of the host with a login, which it does not publish.
+    has_own_login: bool,
     _repo: tempfile::TempDir,
 }
 
@@ -52,7 +58,13 @@ impl Member {
         let repo = tempfile::tempdir().unwrap();
         let store = Store::open(repo.path(), pop_store::Options::default()).unwrap();
         let records = Records::open(store.state(), Pool::new(), false).unwrap();
-        Self { id, users: Arc::new(Users::new(records, store.clone())), store, _repo: repo }
+        Self {
+            id,
+            users: Arc::new(Users::new(records, store.clone())),
+            store,
+            has_own_login: false,
+            _repo: repo,
+        }
     }
 
     fn zone_key(&self) -> String {
@@ -101,6 +113,15 @@ impl Member {
                 let options = json!({ "access": [{ "path": "/*", "login": true }] });
                 records.put(&self.zone_key(), zone(options)).await.unwrap();
             }
+            Change::LostLogin => {
+                let options = json!({ "access": [{ "path": "/*", "login": true }] });
+                records.put(&format!("zone-access/0/{}", self.id), whole_zone(options)).await.unwrap();
+                records.put(&self.zone_key(), whole_zone(json!({ "cluster": true }))).await.unwrap();
+            }
+            Change::OldZone => {
+                let options = json!({ "cluster": true, "compress": true });
+                records.put(&self.zone_key(), whole_zone(options)).await.unwrap();
+            }
             Change::Alias => {
                 let key = format!("zone/b.example/{}", self.id);
                 records.put(&key, zone(json!({ "aliases": [HOST] }))).await.unwrap();
@@ -111,9 +132,9 @@ impl Member {
     async fn receive(&self, records: Vec<Arc<Record>>) {
         self.store(records).await;
         let records = &self.users.records;
-        removals::record_implied(records, self.id).await.unwrap();
+        removals::record_implied(records, self.id, |_| self.has_own_login).await.unwrap();
         for removal in removals::all(records) {
-            self.users.answer(&removal, self.id, || false).await.unwrap();
+            self.users.answer(&removal, self.id, || self.has_own_login).await.unwrap();
             if removal.is_agreed(records, self.id, &IDS.map(str::to_owned)) {
                 self.users.complete(&removal).await.unwrap();
             }
@@ -123,6 +144,12 @@ impl Member {
     fn admits(&self, token: &str) -> bool {
         self.users.find(token.as_bytes()).is_some()
     }
+}
+
+fn whole_zone(options: serde_json::Value) -> Vec<u8> {
+    let zone =
+        json!({ "name": HOST, "path": "/", "share": false, "origin": null, "source": 0, "options": options });
+    zone.to_string().into_bytes()
 }
 
 /// Passes the records around for a removal, its answers and its completion.
@@ -185,6 +212,9 @@ async fn users_end_with_their_site_although_no_member_sees_the_states_between() 
         (vec![Alias, RemoveSite], true),
         (vec![LoginZone, RemoveSite, LoginZone], true),
         (vec![Zone, Announce, RemoveSite, Zone], true),
+        (vec![LostLogin, RemoveSite, OldZone], true),
+        // A zone that was removed and added again leaves the same record, and neither has a login.
+        (vec![OldZone, RemoveSite, OldZone], false),
     ] {
         let mut members = IDS.map(Member::new);
         members[0].write(Deploy(1)).await;
@@ -203,6 +233,24 @@ async fn users_end_with_their_site_although_no_member_sees_the_states_between() 
             assert_eq!((member.admits(&token), member.admits(&later)), (stays, true), "{changes:?}");
             assert_eq!(member.users.records.list(FOLDER).len(), 1 + usize::from(stays), "{changes:?}");
         }
+    }
+}
+
+#[tokio::test]
+async fn the_users_of_an_own_zone_outlast_a_site_that_an_earlier_release_removes() {
+    for first_to_learn in [vec![0], vec![2], vec![0, 2]] {
+        let mut members = IDS.map(Member::new);
+        members[0].has_own_login = true;
+        members[0].write(Change::Deploy(1)).await;
+        let token = members[0].users.add(HOST, "ann", u64::MAX, true).await.unwrap();
+        members[1].store(members[0].records()).await;
+        members[1].write(Change::RemoveSite).await;
+        for at in &first_to_learn {
+            members[*at].receive(members[1].records()).await;
+        }
+        heal(&members).await;
+        assert!(members[0].admits(&token), "{first_to_learn:?}");
+        assert!(removals::all(&members[0].users.records).is_empty(), "{first_to_learn:?}");
     }
 }
 

@@ -15,6 +15,7 @@ pub(crate) mod message;
 mod pieces;
 pub(crate) mod profile;
 mod record_sync;
+mod releases;
 pub(crate) mod rights;
 pub(crate) mod roster;
 mod serve;

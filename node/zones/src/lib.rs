@@ -97,6 +97,7 @@ pub mod internal {
     pub use crate::claim::ZoneClaim;
     pub use crate::endless::{end_endless_on_stop, is_endless_for_member};
     pub use crate::members::{Asker, ClusterLinks, KnownMember};
+    pub use crate::restrictions::has_lost_entries;
     pub use crate::unused_rules::{UnusedRule, ZonesByPath, lost_bypasses, unused_rules};
     pub use crate::zones::buckets::{test_bucket, test_doubtful_buckets};
     pub use crate::zones::cluster::ClusterZones;

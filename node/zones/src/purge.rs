@@ -198,7 +198,7 @@ fn storage_error(error: RecordError) -> ApiError {
     ApiError::of(ErrorCode::Storage, &error).with_hint("`pop doctor` checks the disk")
 }
 
-fn folder(name: &str) -> String {
+pub(crate) fn folder(name: &str) -> String {
     format!("{CACHE_FOLDER}{name}/")
 }
 

@@ -4,7 +4,8 @@
 //! has a record whose key is its hash, and which only a node that knows it can delete. One without its zone is lost, and still applies.
 //! A zone has up to two: its access entries, which apply to its hosts, and its need for signed URLs, which applies to its label.
 //!
-//! A holder with a release before 0.1.2 deletes no such record. Readers conclude from its later zone that it has lifted one.
+//! A holder with a release before 0.1.2 deletes no such record. Readers conclude from its later zone that it has lifted one, and from
+//! its removal of the last zone that an upgraded holder may begin again.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -22,8 +23,11 @@ use crate::published::{self, Holder, Publication};
 /// The folder of the records. A key goes on with a hash of the value, a slash and the peer ID of the holder.
 const FOLDER: &str = "zone-access/";
 /// The folder of the records which say that an owner has removed the last zone of such a record. A key goes on with that of the other.
-/// If the value is not empty, it is the stamp of the record, and says that this is lifted.
+/// A value that is the stamp of the record says that this is lifted.
 const RETIRED: &str = "retired/";
+/// The value there if a release before 0.1.2 has removed the zone. A later zone of such a release lifts nothing, because it
+/// cannot have entries.
+const BY_OLD_RELEASE: &[u8] = b"old release";
 
 /// A restriction that no published zone has.
 struct Unpublished {
@@ -59,6 +63,13 @@ impl Unpublished {
         });
         is_opened || is_reused
     }
+
+    /// Returns whether a release before 0.1.2 has since removed its last zone, and no record says so yet.
+    fn is_newly_retired(&self, records: &Records, published: &[Holder]) -> bool {
+        records.get(&retired_key(&self.zone)).is_none()
+            && !published.iter().any(|zone| applies(&self.zone, zone))
+            && published::is_removed_by_old_release_after(records, &self.zone.zone, &self.record)
+    }
 }
 
 /// Returns the restrictions that the `published` zones lack, also those that the removal of their holder has undone.
@@ -68,15 +79,28 @@ pub(crate) fn lost(records: &Records, published: &[Holder]) -> Vec<Holder> {
     all.into_iter().map(|found| found.zone).chain(undone(records)).collect()
 }
 
-/// Keeps restrictions lifted when the zones that have lifted them change. A deletion would also end a renewal that this node has missed.
-pub(crate) async fn mark_lifted(records: &Records) -> Result<(), RecordError> {
+/// Returns whether a zone of a host is served with access entries that its holder no longer publishes.
+pub fn has_lost_entries(records: &Records, host: &str) -> bool {
     let published = published::all(records);
-    let mut all = Unpublished::list(records, &published);
-    all.retain(|found| {
-        found.is_lifted(records, &published) && ClusterRecords(records).check_rights().is_ok()
-    });
-    for lifted in all {
-        records.put(&retired_key(&lifted.zone), lifted.mark()).await?;
+    let zones: Vec<_> = published.iter().filter(|zone| zone.names().any(|name| name == host)).collect();
+    lost(records, &published)
+        .iter()
+        .any(|lost| lost.policy.is_restricted() && zones.iter().any(|zone| applies(lost, zone)))
+}
+
+/// Records what a release before 0.1.2 has lifted or removed, because the next change of the zone hides that. A deletion would also
+/// end a renewal that this node has missed.
+pub(crate) async fn mark_old_changes(records: &Records) -> Result<(), RecordError> {
+    if ClusterRecords(records).check_rights().is_err() {
+        return Ok(());
+    }
+    let published = published::all(records);
+    for found in Unpublished::list(records, &published) {
+        if found.is_lifted(records, &published) {
+            records.put(&retired_key(&found.zone), found.mark()).await?;
+        } else if found.is_newly_retired(records, &published) {
+            records.put(&retired_key(&found.zone), BY_OLD_RELEASE.to_vec()).await?;
+        }
     }
     Ok(())
 }
@@ -142,8 +166,9 @@ pub(crate) async fn drop_obsolete(records: &Records, own: &str, added: &[Holder]
     let published = published::all(records);
     for lost in lost(records, &published) {
         let users: Vec<_> = published.iter().filter(|zone| applies(&lost, zone)).collect();
-        let begins_again =
-            retirement(records, &lost).is_some() && users.iter().all(|zone| added.contains(zone));
+        let is_retired = retirement(records, &lost).is_some()
+            || records.get(&retired_key(&lost)).is_some_and(|record| record.value == BY_OLD_RELEASE);
+        let begins_again = is_retired && users.iter().all(|zone| added.contains(zone));
         // Two holders that have both lost it must not rely on each other's outdated zones.
         let has_own = published
             .iter()
@@ -246,7 +271,7 @@ async fn delete_key(records: &Records, key: &str) -> Result<(), RecordError> {
     Ok(())
 }
 
-/// Returns the record which says that the last zone of a restriction was removed.
+/// Returns the record which says that an upgraded holder has removed the last zone of a restriction.
 fn retirement(records: &Records, zone: &Holder) -> Option<Arc<Record>> {
     records.get(&retired_key(zone)).filter(|record| record.value.is_empty())
 }

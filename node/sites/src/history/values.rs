@@ -1,8 +1,10 @@
 //! The values of the records of a site: its versions and their removals.
 
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 use std::time::{Duration, UNIX_EPOCH};
 
+use pop_dag::{Block, Codec};
 use pop_gateway::hosts::{FallbackRoot, SiteVersion};
 use pop_rpc::{CidText, SiteAccess};
 use pop_serving::internal::{BodyKey, PasswordHash};
@@ -13,6 +15,11 @@ use serde::{Deserialize, Serialize};
 const MAX_SEARCHED: usize = 80;
 /// How long the files of the previous version are served, for pages that are still open.
 pub(super) const FALLBACK: Duration = Duration::from_secs(24 * 3600);
+
+/// The CID of a block that no node stores.
+static NO_FILES: LazyLock<CidText> = LazyLock::new(|| {
+    CidText(*Block::of(Codec::Raw, b"the placeholder of a lost preview".to_vec().into()).cid())
+});
 
 /// The roots of a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -143,6 +150,25 @@ impl Bundle {
 }
 
 impl Version {
+    /// Returns a version without files that follows this one, and that only earlier releases read.
+    pub(crate) fn placeholder(self) -> Self {
+        let cid = *NO_FILES;
+        let bundle =
+            Bundle { cid, root: cid, variants: cid, size: ByteCount::ZERO, key: None, password: None };
+        Self {
+            number: self.number.saturating_add(1),
+            bundle,
+            fallback: None,
+            extends: None,
+            rollback_to: None,
+            ..self
+        }
+    }
+
+    pub(crate) fn is_placeholder(&self) -> bool {
+        self.bundle.cid == *NO_FILES
+    }
+
     /// Returns what the gateway needs to serve this version.
     pub(crate) fn to_served(self) -> SiteVersion {
         let until = UNIX_EPOCH.checked_add(Duration::from_secs(self.time).saturating_add(FALLBACK));

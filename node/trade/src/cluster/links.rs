@@ -6,7 +6,6 @@ use std::collections::{HashMap, HashSet};
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -33,10 +32,10 @@ use super::link::{
 use super::liveness::Liveness;
 use super::message::{MemberBody, seal_request, unseal_response};
 use super::pieces::in_pieces;
-use super::record_sync::{RecordLink, load_release, receive_records};
+use super::record_sync::{RecordLink, receive_records};
 use super::source::EveryMember;
 use super::upload::{cancel_unless_complete, cancellable_body};
-use super::{MEMBERS, SharedCache};
+use super::{MEMBERS, SharedCache, releases};
 use crate::router::{InboundProtocol, Router};
 use crate::shared::RemotePeer;
 
@@ -91,7 +90,7 @@ impl MemberLinks {
             spawner,
         }));
         for link in links.0.links.read().values() {
-            load_release(cache, &links.0.records, link);
+            releases::load(cache, &links.0.records, link);
         }
         let (filter, observer) = (Arc::clone(cache), links.clone());
         let protocol = InboundProtocol::new(PLAIN.protocol, MEMBERS)
@@ -118,6 +117,7 @@ impl MemberLinks {
 
     /// Waits until the node stops and the tasks of the links have ended. Then drops the services, which refer to the node.
     pub async fn run(self) {
+        self.0.spawner.stop.run_until_cancelled(releases::share_earlier(&self)).await;
         self.0.spawner.stop.cancelled().await;
         self.0.spawner.tasks.close();
         self.0.spawner.tasks.wait().await;
@@ -290,11 +290,6 @@ impl MemberLinks {
 
     pub(super) fn link(&self, member: &PeerId) -> Option<Arc<MemberLink>> {
         self.0.links.read().get(member).cloned()
-    }
-
-    /// Returns whether a member was last reached with the protocols of a release before 0.1.2.
-    pub(crate) fn is_outdated(&self, member: &PeerId) -> bool {
-        self.link(member).is_some_and(|link| link.is_outdated.load(Ordering::Relaxed))
     }
 
     /// Returns the link to a member if it is connected and confirms records.

@@ -9,18 +9,15 @@ use pop_exchange::deal::TransferError;
 use pop_net::{OpenError, Stream};
 use pop_records::internal::{ClusterRecords, RecordSender, omit_signatures};
 use pop_records::{Feed, Records, Update};
-use pop_store::Batch;
 use pop_task::error_chain;
 use pop_wire::{RECORDS, SIGNED_RECORDS};
 use tokio::time::{Instant, timeout};
 
-use super::SharedCache;
 use super::link::MemberLink;
 use super::liveness::{Liveness, MemberSilent};
+use super::{SharedCache, releases};
 use crate::shared::split_stream;
 
-/// The table with an empty row for each member of the seed that took signed records when it was last reached, by its peer ID.
-const UPGRADED_TABLE: &str = "cluster-upgraded";
 /// The interval of empty updates, by which both sides notice a dead substream.
 const HEARTBEAT: Duration = Duration::from_secs(2);
 /// The least part of that interval for each connected member, so that the idle traffic does not grow with the cluster.
@@ -101,39 +98,15 @@ impl RecordLink {
             liveness.within(CONFIRM_TIMEOUT, reader.read_message::<()>(Duration::MAX)).await??;
             // A stream can open before the member has agreed to its protocol.
             if std::mem::take(&mut is_first) {
-                self.save_release(is_outdated).await;
+                releases::save(&self.cache, &self.link, is_outdated).await;
             }
             feed.on_confirmed();
+            releases::correct_record(&self.cache, &self.records, &self.link).await;
             let members = u32::try_from(self.cache.members.lock().connected().count()).unwrap_or(u32::MAX);
             let heartbeat = HEARTBEAT_PER_MEMBER.saturating_mul(members).clamp(HEARTBEAT, MAX_HEARTBEAT);
             // After the timeout, the update is empty.
             let _ = timeout(heartbeat, feed.changed()).await;
         }
-    }
-
-    /// Notes the release of the member, for one of the seed also beyond a restart.
-    async fn save_release(&self, is_outdated: bool) {
-        self.link.is_outdated.store(is_outdated, Ordering::Relaxed);
-        if !self.cache.seed.contains(&self.link.peer) {
-            return;
-        }
-        let row = if is_outdated {
-            Batch::new().delete(UPGRADED_TABLE, &self.link.id)
-        } else {
-            Batch::new().put(UPGRADED_TABLE, &self.link.id, [])
-        };
-        let shared = &self.cache.client.shared;
-        let state = shared.store.state();
-        // After a failure, the next substream writes it again.
-        let _ = shared.pool.run(move || state.apply_unsynced(row)).await;
-    }
-}
-
-/// Takes a member of the seed from an earlier run for outdated, unless it has shown otherwise. Blocks the thread.
-pub(super) fn load_release(cache: &SharedCache, records: &Records, link: &MemberLink) {
-    if ClusterRecords(records).has_met(&link.name) {
-        let row = cache.client.shared.store.state().get(UPGRADED_TABLE, link.id.as_bytes());
-        link.is_outdated.store(!matches!(row, Ok(Some(_))), Ordering::Relaxed);
     }
 }
 

@@ -1,11 +1,16 @@
 //! The commands that remove a member or change its role.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use pop_api_error::{ApiError, Result};
-use pop_records::internal::MemberRole;
+use pop_records::internal::{FORGET_AFTER, MemberRole};
 use pop_records::{Confirmations, RecordError};
 use pop_rpc::ErrorCode;
 
+use super::link::MemberLink;
 use super::profile::MemberProfile;
+use super::releases;
 use super::roster::{Roster, RosterEntry};
 
 /// The folder of the records of zones. Each key ends with the peer ID of the holder.
@@ -62,16 +67,31 @@ impl Roster {
         self.members_without(|profile| profile.checks_access)
     }
 
+    /// Like [`Self::members_without_access`], but as holders of records are named, and with the members of a seed that are away
+    /// for up to `max_absence`.
+    pub fn holders_without_access(&self, max_absence: Duration) -> Vec<String> {
+        let links = self.links_without(|profile| profile.checks_access, max_absence);
+        links.iter().map(|link| link.name.clone()).collect()
+    }
+
     fn members_without(&self, has_feature: fn(&MemberProfile) -> bool) -> Vec<String> {
+        self.links_without(has_feature, FORGET_AFTER).iter().map(|link| link.member_name.clone()).collect()
+    }
+
+    fn links_without(
+        &self,
+        has_feature: fn(&MemberProfile) -> bool,
+        max_absence: Duration,
+    ) -> Vec<Arc<MemberLink>> {
         let mut links = Vec::from_iter(self.links().0.links.read().values().cloned());
         links.retain(|link| match self.profile(&link.peer) {
             _ if link.peer == self.own_id() => false,
             Some(profile) => !has_feature(&profile),
             // A cluster with only a seed has no profiles.
-            None => self.links().is_outdated(&link.peer),
+            None => releases::is_outdated(self.records(), link, max_absence),
         });
         links.sort_by_key(|link| link.number);
-        links.iter().map(|link| link.member_name.clone()).collect()
+        links
     }
 
     /// Checks that this node may change the cluster.

@@ -89,8 +89,9 @@ impl ClusterZones {
         let wanted = self.publications();
         let to_zone = |publication: &Publication| publication.clone().into_holder(&self.own);
         let own: Vec<_> = wanted.values().filter_map(to_zone).collect();
-        restrictions::mark_lifted(records).await.map_err(failed)?;
+        restrictions::mark_old_changes(records).await.map_err(failed)?;
         restrictions::record(records, &own).await.map_err(failed)?;
+        self.forget_published(|key| !wanted.contains_key(key) && !known.contains_key(key));
         let mut has_changed = false;
         let mut added = Vec::new();
         for (key, publication) in wanted {
@@ -123,7 +124,7 @@ impl ClusterZones {
             has_changed = true;
         }
         for (key, old) in &known {
-            records.delete(key).await.map_err(failed)?;
+            published::delete(records, key).await.map_err(failed)?;
             if self.set_published(key, None) == Some(short_hash(&old.value))
                 && let Some(removed) = Holder::parse(records, old)
             {
@@ -151,6 +152,16 @@ impl ClusterZones {
         earlier.into_iter().for_each(|hash| _ = self.zones.published.set(format!("{key} {hash}"), false));
         hash.into_iter().for_each(|hash| _ = self.zones.published.set(format!("{key} {hash}"), true));
         earlier
+    }
+
+    /// Drops the hashes of some keys. A release before 0.1.2 leaves them when it removes a zone, whose return would then look
+    /// like that from a backup.
+    fn forget_published(&self, is_gone: impl Fn(&str) -> bool) {
+        for entry in self.zones.published.all_after("") {
+            if entry.rsplit_once(' ').is_some_and(|(key, _)| is_gone(key)) {
+                self.zones.published.set(entry, false);
+            }
+        }
     }
 
     /// Returns the values that this node's records must have, by their keys.

@@ -9,6 +9,7 @@ use hyper::body::Frame;
 use pop_records::Records;
 
 use super::*;
+use crate::cluster::roster::Roster;
 
 /// A node with its records and links.
 pub(super) struct LinkedNode {
@@ -183,11 +184,66 @@ async fn a_member_of_a_seed_shows_its_release_by_its_protocols() {
             }
         })
         .await;
-        assert_eq!(node.links.is_outdated(&other.node.shared.net.local_peer_id()), is_outdated);
         assert!(node.records.received_from("member 1").await);
         let names = outdated_after_restart(&node.records, &node.node).await;
         assert_eq!(names, Vec::from_iter(is_outdated.then_some("1")));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_has_never_met_an_outdated_one_learns_of_it_and_of_its_upgrade() {
+    let node = LinkedNode::start(member(0));
+    let mut changes = node.records.subscribe_lasting();
+    for is_outdated in [true, false] {
+        let mut setup = member(1);
+        setup.protocols.retain(|id| !is_outdated || id != pop_wire::SIGNED_RECORDS);
+        let other = LinkedNode::start(setup);
+        node.node.join(&other.node).await;
+        let key = format!("older-member/{}", other.node.shared.net.local_peer_id());
+        while node.records.get(&key).is_some() != is_outdated {
+            within(changes.changed()).await.unwrap();
+        }
+        let (records, roster) = new_member();
+        records.receive("member 0", node.records.lasting()).await.unwrap();
+        assert_eq!(roster.members_without_access().contains(&"1".to_owned()), is_outdated);
+        other.node.shared.stop.cancel();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_outdated_member_that_is_away_for_months_blocks_nothing_but_counts_as_uninformed() {
+    let node = LinkedNode::start(member(0));
+    let absent = Node::idle(member(1)).shared.net.local_peer_id();
+    let long_ago = std::time::UNIX_EPOCH + Duration::from_secs(pop_task::unix_seconds() - 100 * 24 * 3600);
+    let micros = u64::try_from(long_ago.duration_since(std::time::UNIX_EPOCH).unwrap().as_micros()).unwrap();
+    let state = node.node.shared.store.state();
+    state.apply(pop_store::Batch::new().put("records/holders", "member 1", micros.to_be_bytes())).unwrap();
+    let stored = Records::open(state, Pool::new(), true).unwrap();
+    let mut unused = Node::idle(member(0));
+    let restarted =
+        Roster::register(&node.node.trade, &stored, None, Arc::get_mut(&mut unused.router).unwrap());
+    let update = pop_records::Update { records: Vec::new(), is_complete: true, is_current: true };
+    stored.receive("member 2", update).await.unwrap();
+    let mut changes = stored.subscribe_lasting();
+    tokio::spawn(restarted.links().clone().run());
+    while stored.get(&format!("older-member/{absent}")).is_none() {
+        within(changes.changed()).await.unwrap();
+    }
+    let (records, new) = new_member();
+    records.receive("member 0", stored.lasting()).await.unwrap();
+    for roster in [restarted, new] {
+        assert!(roster.members_without_access().is_empty());
+        assert!(roster.holders_without_access(Duration::from_secs(99 * 24 * 3600)).is_empty());
+        assert_eq!(roster.holders_without_access(Duration::MAX), ["member 1"]);
+    }
+}
+
+/// Returns the records and the roster of member 2, which has met no other.
+fn new_member() -> (Records, Roster) {
+    let mut node = Node::idle(member(2));
+    let records = Records::open(node.shared.store.state(), Pool::new(), false).unwrap();
+    let roster = Roster::register(&node.trade, &records, None, Arc::get_mut(&mut node.router).unwrap());
+    (records, roster)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -202,7 +258,7 @@ async fn outdated_after_restart(records: &Records, node: &Node) -> Vec<String> {
     let stored = Records::open(node.shared.store.state(), Pool::new(), true).unwrap();
     let mut unused = Node::idle(member(0));
     let router = Arc::get_mut(&mut unused.router).unwrap();
-    crate::cluster::roster::Roster::register(&node.trade, &stored, None, router).members_without_access()
+    Roster::register(&node.trade, &stored, None, router).members_without_access()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -108,3 +108,62 @@ async fn an_inherited_need_for_signed_urls_is_published_as_the_released_option()
     let value: serde_json::Value = serde_json::from_slice(&record.value).unwrap();
     assert_eq!(value["options"], serde_json::json!({"cluster": true, "signed": true}));
 }
+
+/// Returns a member that has seen how a holder went back to 0.1.1, and how that deleted its zone. Also returns the holder.
+async fn remove_as_old(settings: [bool; 2], is_by_command: bool) -> (Member, Member) {
+    let holder = holder(settings).await;
+    publish_as_old(&holder, 0, settings[0]).await;
+    holder.zones.cache.records.delete(&zone_key(0)).await.unwrap();
+    if is_by_command {
+        holder.zones.purge_removed("a.example").await.unwrap();
+    }
+    (Member::restore(1, Backup { records: all_records(&holder), ..Backup::default() }).await, holder)
+}
+
+fn all_records(member: &Member) -> Vec<Arc<Record>> {
+    let records = &member.zones.cache.records;
+    [records.lasting().records, records.list(pop_records::CACHE_FOLDER)].concat()
+}
+
+#[tokio::test]
+async fn an_upgraded_holder_can_reuse_a_name_that_was_removed_there() {
+    for settings in [SIGNED, [false, true], BOTH] {
+        let (mut other, holder) = remove_as_old(settings, true).await;
+        let records = all_records(&holder);
+        let published = holder.zones.published.all_after("");
+        let mut upgraded = Member::restore(0, Backup { settings: None, records, published }).await;
+        for member in [&mut other, &mut upgraded] {
+            change(member, Some(OPEN)).await;
+            assert_eq!(member.served(), Some(OPEN), "{settings:?}");
+            assert!(member.cluster.holder_conflicts().is_empty());
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_login_outlasts_a_zone_that_a_holder_removes_and_adds_after_it_has_gone_back() {
+    let (other, _) = remove_as_old(BOTH, true).await;
+    assert!(!crate::internal::has_lost_entries(&other.zones.cache.records, "a.example"));
+    publish_as_old(&other, 0, false).await;
+    other.publish().await;
+    assert_eq!(other.served(), Some([false, true]));
+    assert!(crate::internal::has_lost_entries(&other.zones.cache.records, "a.example"));
+    assert_eq!(start_open(0, &other).await.served(), Some([false, true]));
+}
+
+#[tokio::test]
+async fn a_holder_that_goes_back_to_a_backup_without_the_zone_removes_nothing() {
+    let (mut other, _) = remove_as_old(BOTH, false).await;
+    change(&mut other, Some(OPEN)).await;
+    assert_eq!(other.served(), Some(BOTH));
+}
+
+#[tokio::test]
+async fn an_upgraded_holder_that_deletes_a_zone_from_another_run_removes_nothing() {
+    let records = all_records(&holder(BOTH).await);
+    let restored = Member::restore(0, Backup { records, ..Backup::default() }).await;
+    restored.zones.purge_removed("a.example").await.unwrap();
+    assert_eq!(restored.served(), None);
+    let backup = Backup { settings: Some(OPEN), records: all_records(&restored), published: Vec::new() };
+    assert_eq!(Member::restore(1, backup).await.served(), Some(BOTH));
+}

@@ -34,11 +34,8 @@ pub(crate) struct AccessComponent;
 
 impl Component for AccessComponent {
     async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError> {
-        let [first, second] = [node.roster.clone(), node.roster.clone()];
-        pop_sites::internal::set_outdated_members(&node.sites, move || first.members_without_access());
-        pop_sites::internal::set_older_holders(&node.sites, move |absence| {
-            second.holders_without_access(absence)
-        });
+        let roster = node.roster.clone();
+        pop_sites::internal::set_outdated_members(&node.sites, move || roster.members_without_access());
         tasks.spawn_endless("users", Arc::clone(&node.users).follow());
         tasks.spawn_endless("geo_file", Arc::clone(&node.geo).follow(node.config.geo_file.clone()));
         crate::protected_sites::load(node).await;

@@ -125,6 +125,10 @@ impl Component for SitesComponent {
 
     async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError> {
         declare(node);
+        let roster = node.roster.clone();
+        pop_sites::internal::set_older_holders(&node.sites, move |absence| {
+            roster.holders_without_access(absence)
+        });
         tasks.spawn("sites", node.sites.clone().run(tasks.workers.clone()));
         tasks.spawn_endless("late folders", deploy_late_folders(node.sites.clone()));
         Ok(())

@@ -14,6 +14,7 @@ use crate::access_records::{
     put_entry, read_entries, split_public,
 };
 use crate::history::Bundle;
+use crate::older_members::EXPECTED_ABSENCE;
 use crate::sites::{Sites, parse_name, record_error};
 
 impl Sites {
@@ -46,7 +47,7 @@ impl Sites {
         if edit != AccessEdit::Remove && restricts {
             let previews = self.previews_of(site).into_iter().filter_map(|host| self.load(&host).terms());
             let mut private = previews.chain([bundle]).filter(|terms| terms.key.is_some());
-            private.try_for_each(|terms| check_fails_closed(site, terms.password))?;
+            private.try_for_each(|terms| self.check_fails_closed(site, terms.password))?;
         } else if edit != AccessEdit::Remove {
             self.check_no_member_ignores_entries(site)?;
         }
@@ -80,7 +81,20 @@ impl Sites {
             return Ok(());
         }
         let message = format!("{outdated} would serve {site} without its access entries");
-        Err(ApiError::new(ErrorCode::Refused, message).with_hint("upgrade these members first"))
+        Err(ApiError::new(ErrorCode::Refused, message)
+            .with_hint("upgrade these members first, or run `pop cluster remove` for those that are gone"))
+    }
+
+    /// Like [`check_fails_closed`], and names the members that prevent the slow hash.
+    pub(crate) fn check_fails_closed(&self, site: &str, password: Option<PasswordHash>) -> Result<()> {
+        let older = self.older_holders(EXPECTED_ABSENCE).join(", ");
+        check_fails_closed(site, password).map_err(|error| match password {
+            Some(_) if !older.is_empty() => error.with_hint(format!(
+                "upgrade {older}, or run `pop cluster remove` for one that is gone; then remove the previews, and deploy with \
+                 --password-file first"
+            )),
+            _ => error,
+        })
     }
 
     /// Fails if a private site has lost its history, so that a deploy without options would be public.

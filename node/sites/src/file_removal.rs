@@ -23,6 +23,7 @@ use crate::deploy::PackedBundle;
 use crate::file_tree::{FileTree, join};
 use crate::history::{Bundle, History, Inheritance, LeakedFile, Removal, Version, unknown_site};
 use crate::leftovers::Leftovers;
+use crate::older_members::EXPECTED_ABSENCE;
 use crate::removed_files::RemovedFile;
 use crate::repair::drop_damaged;
 use crate::seen::Seen;
@@ -175,7 +176,12 @@ impl FileRemoval<'_> {
             let warning = sites.with_store(move |store| check_store(&own, store, &file)).await?;
             self.result.warnings.extend(warning);
         }
-        let advice = sites.with_store(move |store| advise_denial(store, &cids)).await?;
+        let older = sites.older_holders(EXPECTED_ABSENCE).join(", ");
+        let may_be_elsewhere = !older.is_empty() && !cids.is_empty();
+        self.result.warnings.extend(may_be_elsewhere.then(|| {
+            format!("until its upgrade, {older} serves the file by CID if a preview that has ended had it")
+        }));
+        let advice = sites.with_store(move |store| advise_denial(store, &cids, may_be_elsewhere)).await?;
         self.result.warnings.extend(advice);
         Ok(true)
     }
@@ -444,9 +450,9 @@ fn check_store(sites: &Sites, store: &Store, file: &LeakedFile) -> Result<Option
 }
 
 /// Returns the advice to deny all forms of a file, if the store still has one of them. Blocks the thread.
-fn advise_denial(store: &Store, cids: &BTreeSet<Cid>) -> Result<Option<String>> {
+fn advise_denial(store: &Store, cids: &BTreeSet<Cid>, may_be_elsewhere: bool) -> Result<Option<String>> {
     for cid in cids {
-        if store.has(cid)? {
+        if may_be_elsewhere || store.has(cid)? {
             let all = cids.iter().map(Cid::to_string).collect::<Vec<_>>().join(", ");
             return Ok(Some(format!(
                 "to refuse the file and its compressed variants, add each of these CIDs to `gateway_deny_file` on all \

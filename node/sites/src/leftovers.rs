@@ -1,6 +1,7 @@
 //! The cached roots that have a leaked file but are in no history, such as those of expired previews.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use pop_api_error::Result;
 use pop_dag::Cid;
@@ -13,6 +14,7 @@ use crate::history::{LeakedFile, Removal, removals, site_of};
 use crate::sites::Sites;
 
 /// The table with the keys of the records whose leftovers this node has deleted. Later content with the file stays.
+/// A value has the members with an earlier release at that time, one in each line.
 const SWEPT: &str = "sites/swept";
 
 /// What the roots outside of all histories have at the path of a leaked file.
@@ -25,13 +27,20 @@ pub(crate) struct Leftovers {
 }
 
 impl Sites {
-    /// Deletes the leftovers that a record of a site names, unless this node has done so. Cancel safe.
+    /// Deletes the leftovers that a record of a site names, unless this node has done so. An earlier release keeps its own, and
+    /// this node can fetch them from there, so the upgrade of such a member repeats that. Cancel safe.
     pub(crate) async fn sweep_once(&self, site: &str, record_key: String, removal: Removal) -> Result<()> {
         let (sites, site) = (self.clone(), site.to_owned());
         self.with_store(move |store| {
-            if store.state().get(SWEPT, record_key.as_bytes())?.is_some() {
+            let older = sites.older_holders(Duration::MAX);
+            let has_no_upgrade = |row: &[u8]| {
+                String::from_utf8_lossy(row).lines().all(|member| older.iter().any(|other| other == member))
+            };
+            if store.state().get(SWEPT, record_key.as_bytes())?.is_some_and(|row| has_no_upgrade(&row)) {
                 return Ok(());
             }
+            // Only a file can be recognized in a root that this node has not deployed.
+            let row = if matches!(removal, Removal::File(_)) { older.join("\n") } else { String::new() };
             let files = match removal {
                 Removal::File(file) => vec![file],
                 Removal::Path { path } => sites.find_leftovers(store, &site, &path)?.files,
@@ -46,7 +55,7 @@ impl Sites {
             for file in &files {
                 sites.sweep(store, file)?;
             }
-            store.state().apply(Batch::new().put(SWEPT, record_key, []).use_reserve())?;
+            store.state().apply(Batch::new().put(SWEPT, record_key, row).use_reserve())?;
             Ok(())
         })
         .await

@@ -11,6 +11,8 @@ use crate::sites::{Sites, record_error};
 
 /// The pause between two checks for absent members, which read only memory.
 const RETRY: Duration = Duration::from_secs(2);
+/// How long a member of a seed can be away with such a release, and still check the passwords of sites when it returns.
+pub(crate) const EXPECTED_ABSENCE: Duration = Duration::from_secs(90 * 24 * 3600);
 /// How long the placeholder of a lost preview waits for absent members. The others report that they cannot fetch it.
 const PLACEHOLDER_TIME: Duration = Duration::from_secs(600);
 

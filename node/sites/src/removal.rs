@@ -2,6 +2,8 @@
 //!
 //! A removal is a record outside of the history, so it cannot bring back a site that another member removes meanwhile.
 
+use std::time::Duration;
+
 use pop_api_error::{ApiError, Result};
 use pop_content::remove::remove_root;
 use pop_records::Confirmations;
@@ -14,6 +16,9 @@ use crate::pins::OWNER_PIN;
 use crate::seen::{Seen, encode};
 use crate::sites::{Sites, parse_name, record_error};
 use crate::version_files::{LackingFiles, version_name};
+
+/// The interval of checks for upgraded members, because an upgrade need not change a record.
+const UPGRADE_CHECK: Duration = Duration::from_secs(10);
 
 impl Sites {
     /// Removes an earlier version, and all others with the same files, from the history and the stores of all members.
@@ -152,7 +157,12 @@ impl Sites {
         let records = &self.0.parts.records;
         let (mut changed, mut cursor) = (records.subscribe_lasting(), 0);
         records.caught_up().await;
+        let mut older = Vec::new();
         loop {
+            let now_older = self.older_holders(Duration::MAX);
+            if std::mem::replace(&mut older, now_older).iter().any(|member| !older.contains(member)) {
+                cursor = 0;
+            }
             for record in records.changes(&mut cursor) {
                 if let Some((site, _)) = record.key.strip_prefix(REMOVALS).and_then(|key| key.split_once('/'))
                 {
@@ -166,7 +176,11 @@ impl Sites {
                 }
             }
             // Cannot fail, because the records own the sender.
-            let _ = changed.changed().await;
+            let _ = tokio::time::timeout(
+                if older.is_empty() { Duration::MAX } else { UPGRADE_CHECK },
+                changed.changed(),
+            )
+            .await;
         }
     }
 

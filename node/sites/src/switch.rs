@@ -78,7 +78,9 @@ impl Sites {
         let extends = extends.filter(|_| !ends_hold);
         let next = next.map(|next| Version { extends, rollback_to, expires, ..next });
         if let Some(next) = next {
-            warnings.extend(self.remove_open_previews(&site, &history, bundle).await?);
+            let ended = self.remove_open_previews(&site, &history, bundle).await?;
+            let was_public = history.terms().is_some_and(|old| old.key.is_none()) || !ended.is_empty();
+            warnings.extend(ended);
             if opens {
                 warnings.push(format!(
                     "version {} needs no signed URLs and no password, so {site} is public again",
@@ -86,6 +88,13 @@ impl Sites {
                 ));
             }
             drop(self.append(lock, next, &seen, inheritance).await?);
+            if was_public
+                && expires.is_none()
+                && bundle.needs_credentials()
+                && let Err(error) = self.remove_unlisted(&site).await
+            {
+                warnings.push(format!("the files of ended previews may stay public by their CIDs: {error}"));
+            }
         } else {
             self.sign_current(&site, &history, inheritance).await?;
         }

@@ -1,7 +1,6 @@
 //! Who may read the next version of a site.
 
 use std::collections::HashSet;
-use std::time::Duration;
 
 use pop_api_error::{ApiError, Result};
 use pop_rpc::{ErrorCode, SiteDeployOptions};
@@ -9,12 +8,11 @@ use pop_serving::internal::PasswordHash;
 
 use crate::access_records::{has_full_login, has_restriction, is_opened};
 use crate::history::{Bundle, site_of};
+use crate::older_members::EXPECTED_ABSENCE;
 use crate::sites::Sites;
 
 /// The length of the shortest password. A client with many addresses can still guess often.
 const MIN_PASSWORD: usize = 12;
-/// How long a member of a seed can be away with an earlier release, and still check the passwords of sites when it returns.
-const EXPECTED_ABSENCE: Duration = Duration::from_secs(90 * 24 * 3600);
 
 impl Sites {
     /// Returns whether `files` need credentials, but would need neither those nor a login under these `terms` of a site.
@@ -92,7 +90,7 @@ impl Sites {
             }
         };
         if is_restricted && (options.password.is_some() || options.signed == Some(true)) {
-            crate::access::check_fails_closed(site, terms.1)?;
+            self.check_fails_closed(site, terms.1)?;
         }
         Ok(if is_restricted && !terms.0 { (true, Some(PasswordHash::NO_PASSWORD)) } else { terms })
     }

@@ -1,18 +1,21 @@
 //! Tests of the records that a member writes for one with an earlier release, which is only a feed here.
 
+use std::sync::Arc;
+
 use pop_content::private::PrivateContent;
+use pop_dag::unixfs::{Entry, Profile, write_directory};
 use pop_dag::{Block, Codec};
 use pop_records::{Feed, Records, Update};
 use pop_retrieval::Retriever;
 use pop_retrieval::staging::Stagings;
 use pop_serving::internal::BodyKey;
-use pop_store::{Options, Store};
+use pop_store::{Options, Ref, Store};
 use pop_task::{Pool, unix_seconds};
 use pop_units::ByteCount;
 use tempfile::TempDir;
 
 use super::*;
-use crate::history::removals;
+use crate::history::{LeakedFile, removals};
 use crate::seen::encode;
 use crate::sites::Parts;
 
@@ -21,8 +24,7 @@ const PREVIEW: &str = "new.preview.www.example";
 const OLDER: &str = "member 1";
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Returns the sites of a member, beside an older one of its seed that is away.
-fn open(absence: Duration) -> (Sites, TempDir) {
+fn open_alone() -> (Sites, TempDir) {
     let folder = tempfile::tempdir().unwrap();
     let store = Store::open(&folder.path().join("store"), Options::default()).unwrap();
     let pool = Pool::new();
@@ -35,6 +37,12 @@ fn open(absence: Duration) -> (Sites, TempDir) {
         store,
         pool,
     });
+    (sites, folder)
+}
+
+/// Returns the sites of a member, beside an older one of its seed that is away.
+fn open(absence: Duration) -> (Sites, TempDir) {
+    let (sites, folder) = open_alone();
     set_older_holders(&sites, move |max| Vec::from_iter((absence <= max).then(|| OLDER.to_owned())));
     (sites, folder)
 }
@@ -134,4 +142,28 @@ async fn a_password_is_one_that_a_returning_member_can_check() {
         crate::access::set_outdated_members(&sites, || vec!["1".to_owned()]);
         assert_eq!(sites.check_password(SITE).is_some(), is_slow, "after {days_away} days");
     }
+}
+
+#[tokio::test]
+async fn a_removed_file_that_came_back_from_an_older_member_is_deleted_at_its_upgrade() {
+    let (sites, _folder) = open_alone();
+    let older = Arc::new(parking_lot::Mutex::new(vec![OLDER.to_owned(), "member 2".to_owned()]));
+    let list = Arc::clone(&older);
+    set_older_holders(&sites, move |_| list.lock().clone());
+    let store = &sites.0.parts.store;
+    let file = Block::of(Codec::Raw, b"a leaked file".to_vec().into());
+    let leaked = LeakedFile { path: "leaked.txt".to_owned(), cid: (*file.cid()).into() };
+    let sweep = || sites.sweep_once(SITE, "key".to_owned(), Removal::File(leaked.clone()));
+    sweep().await.unwrap();
+
+    let mut staging = store.stage("request").unwrap();
+    staging.put(&file).unwrap();
+    let entry = Entry { name: leaked.path.clone(), cid: *file.cid(), tsize: ByteCount::ZERO };
+    let root = *write_directory(vec![entry], &Profile::default(), &mut staging).unwrap().0.cid();
+    staging.commit(Ref::new(root)).unwrap();
+    sweep().await.unwrap();
+    assert!(store.ref_meta(&root).unwrap().is_some());
+    older.lock().pop();
+    sweep().await.unwrap();
+    assert!(store.ref_meta(&root).unwrap().is_none() && store.is_withheld(&root));
 }

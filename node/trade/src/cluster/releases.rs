@@ -5,8 +5,8 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
-use pop_records::Records;
 use pop_records::internal::ClusterRecords;
+use pop_records::{RecordError, Records};
 use pop_store::Batch;
 
 use super::SharedCache;
@@ -85,6 +85,13 @@ pub(super) fn is_outdated(records: &Records, link: &MemberLink, max_absence: Dur
     let cluster = ClusterRecords(records);
     let contact = last_contact(records, link).max(cluster.earlier_contact(&link.name));
     (cluster.has_met(&link.name) || is_within(contact, max_absence)) && may_be_outdated(records, link)
+}
+
+/// Tells all members that an absent one has left. If the future is dropped, that may still happen.
+pub(super) async fn forget(records: &Records, link: &MemberLink) -> Result<(), RecordError> {
+    records.delete(&key(link)).await?;
+    records.forget_holder(&link.name).await;
+    Ok(())
 }
 
 async fn share(records: &Records, link: &MemberLink, contact: SystemTime) {

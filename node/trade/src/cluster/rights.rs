@@ -23,6 +23,10 @@ impl Roster {
     /// # Errors
     /// There is no such member, it is this node, this node only serves, or the store fails.
     pub async fn remove(&self, member: &str) -> Result<(String, Confirmations)> {
+        if let Some(link) = self.find_departed(member) {
+            releases::forget(self.records(), &link).await.map_err(record_error)?;
+            return Ok((link.member_name.clone(), self.records().replicated().await));
+        }
         let found = self.find(member)?;
         if found.is_own {
             return Err(refusal("a member cannot remove itself", "run the command on another member"));
@@ -72,6 +76,16 @@ impl Roster {
     pub fn holders_without_access(&self, max_absence: Duration) -> Vec<String> {
         let links = self.links_without(|profile| profile.checks_access, max_absence);
         links.iter().map(|link| link.name.clone()).collect()
+    }
+
+    /// Finds a member of the seed that this node knows only as one with an earlier release. Such a member leaves without a
+    /// removal, and a larger cluster needs its ordinal again.
+    fn find_departed(&self, member: &str) -> Option<Arc<MemberLink>> {
+        let listed = self.members();
+        self.links_without(|profile| profile.checks_access, Duration::MAX).into_iter().find(|link| {
+            (link.member_name == member || link.id == member)
+                && listed.iter().all(|entry| entry.peer != link.peer)
+        })
     }
 
     fn members_without(&self, has_feature: fn(&MemberProfile) -> bool) -> Vec<String> {

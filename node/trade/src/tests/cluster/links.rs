@@ -203,7 +203,7 @@ async fn a_member_that_has_never_met_an_outdated_one_learns_of_it_and_of_its_upg
         while node.records.get(&key).is_some() != is_outdated {
             within(changes.changed()).await.unwrap();
         }
-        let (records, roster) = new_member();
+        let (records, roster, _node) = new_member();
         records.receive("member 0", node.records.lasting()).await.unwrap();
         assert_eq!(roster.members_without_access().contains(&"1".to_owned()), is_outdated);
         other.node.shared.stop.cancel();
@@ -229,21 +229,28 @@ async fn an_outdated_member_that_is_away_for_months_blocks_nothing_but_counts_as
     while stored.get(&format!("older-member/{absent}")).is_none() {
         within(changes.changed()).await.unwrap();
     }
-    let (records, new) = new_member();
+    let (records, new, _node) = new_member();
     records.receive("member 0", stored.lasting()).await.unwrap();
-    for roster in [restarted, new] {
+    for roster in [&restarted, &new] {
         assert!(roster.members_without_access().is_empty());
         assert!(roster.holders_without_access(Duration::from_secs(99 * 24 * 3600)).is_empty());
         assert_eq!(roster.holders_without_access(Duration::MAX), ["member 1"]);
     }
+
+    assert_eq!(new.remove("1").await.unwrap().0, "1");
+    stored.receive("member 2", records.lasting()).await.unwrap();
+    for (roster, records) in [(restarted, stored), (new, records)] {
+        assert!(roster.holders_without_access(Duration::MAX).is_empty());
+        assert!(!pop_records::internal::ClusterRecords(&records).is_excluded(&absent.to_string()));
+    }
 }
 
 /// Returns the records and the roster of member 2, which has met no other.
-fn new_member() -> (Records, Roster) {
+fn new_member() -> (Records, Roster, Node) {
     let mut node = Node::idle(member(2));
     let records = Records::open(node.shared.store.state(), Pool::new(), false).unwrap();
     let roster = Roster::register(&node.trade, &records, None, Arc::get_mut(&mut node.router).unwrap());
-    (records, roster)
+    (records, roster, node)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,0 +1,31 @@
+//! A password also closes the previews that no history lists any more.
+
+use super::*;
+
+#[test]
+fn a_password_deletes_the_files_of_public_previews_also_of_an_absent_member() {
+    let (_folder, mut members) = start_cluster(&[["--capacity", "1GiB"]; 2]);
+    let version = deploy_leak(&members[0], 2, "");
+    let own = [deploy_leak(&members[0], 3, "--preview gone"), deploy_leak(&members[0], 4, "--preview pr-1")];
+    call(&members[0], "site rm gone.preview.SITE");
+    members[1].stop().unwrap();
+    fs::write(members[0].file("password"), "twelve letters").unwrap();
+    build(&members[0], 5, &[]);
+    call(&members[0], "site deploy SITE dist --password-file password");
+    for path in &own {
+        assert_ne!(status(&members[0], "127.0.0.1", path), 200, "{path}");
+    }
+    // The deploy names the command that removes an earlier version.
+    assert_eq!(status(&members[0], "127.0.0.1", &version), 200);
+
+    members[0].stop().unwrap();
+    members[1].start_daemon().unwrap();
+    let missed = deploy_leak(&members[1], 6, "--preview late");
+    call(&members[1], "site rm late.preview.SITE");
+    assert_eq!(status(&members[1], "127.0.0.1", &missed), 200);
+    members[0].start_daemon().unwrap();
+    connect(&members[0], &members[1..]);
+    wait_for(&missed, TIMEOUT, || Ok((status(&members[1], "127.0.0.1", &missed) != 200).then_some(())))
+        .unwrap();
+    assert_ne!(status(&members[0], "127.0.0.1", &missed), 200);
+}

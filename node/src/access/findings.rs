@@ -307,7 +307,7 @@ impl AccessFindings {
         for other in zones.iter().filter(|other| !other.is_remote && server_of(other.zone.origin()) == server)
         {
             let label = other.zone.label();
-            let message = if other.zone.name() != host && !other.guard.restricts() {
+            let message = if other.zone.name() != host && !other.guard.restricts() && !other.is_signed {
                 format!("the zone {label} has the origin of {host}, but no restriction")
             } else if other.zone.name() == host
                 && other.zone.path() != own.zone.path()

@@ -335,3 +335,19 @@ fn doctor_names_a_host_whose_users_have_expired_and_a_mistyped_default_host() {
     add_user(&node, "a.example", "ann");
     assert!(!is_told("have expired"));
 }
+
+#[test]
+fn doctor_names_an_open_zone_with_the_origin_of_a_closed_one_but_no_signed_one() {
+    let (origin, _) = start_origin();
+    let key = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&key, "k".repeat(32)).unwrap();
+    let flags = [&GATEWAY[..], &["--signing-key-file", key.path().to_str().unwrap()]].concat();
+    let node = Node::start(&flags).unwrap();
+    for zone in ["closed.example --login", "signed.example --signed", "open.example"] {
+        pop(&node, &format!("zone add {zone} --origin {}", origin.url()));
+    }
+    let report = crate::alerts::doctor(&node);
+    let is_named =
+        |zone| report.contains(&format!("the zone {zone}.example has the origin of closed.example"));
+    assert_eq!(["open", "signed"].map(is_named), [true, false], "{report}");
+}

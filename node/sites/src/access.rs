@@ -47,7 +47,7 @@ impl Sites {
         if edit != AccessEdit::Remove && restricts {
             let previews = self.previews_of(site).into_iter().filter_map(|host| self.load(&host).terms());
             let mut private = previews.chain([bundle]).filter(|terms| terms.key.is_some());
-            private.try_for_each(|terms| self.check_fails_closed(site, terms.password))?;
+            private.try_for_each(|terms| self.check_restrictable(site, terms.password))?;
         } else if edit != AccessEdit::Remove {
             self.check_no_member_ignores_entries(site)?;
         }
@@ -86,7 +86,7 @@ impl Sites {
     }
 
     /// Like [`check_fails_closed`], and names the members that prevent the slow hash.
-    pub(crate) fn check_fails_closed(&self, site: &str, password: Option<PasswordHash>) -> Result<()> {
+    pub(crate) fn check_restrictable(&self, site: &str, password: Option<PasswordHash>) -> Result<()> {
         let older = self.older_holders(EXPECTED_ABSENCE).join(", ");
         check_fails_closed(site, password).map_err(|error| match password {
             Some(_) if !older.is_empty() => error.with_hint(format!(

@@ -16,9 +16,6 @@ pub(crate) const EXPECTED_ABSENCE: Duration = Duration::from_secs(90 * 24 * 3600
 /// How long the placeholder of a lost preview waits for absent members. The others report that they cannot fetch it.
 const PLACEHOLDER_TIME: Duration = Duration::from_secs(600);
 
-/// Names the holders of records that may run such a release, without the members of a seed that are away for longer than a time.
-pub(crate) type OlderHolders = Box<dyn Fn(Duration) -> Vec<String> + Send + Sync>;
-
 /// Sets the function that names the holders of records which may run such a release. Only the first call has an effect.
 pub fn set_older_holders(sites: &Sites, list: impl Fn(Duration) -> Vec<String> + Send + Sync + 'static) {
     sites.0.older_holders.get_or_init(|| Box::new(list));

@@ -62,11 +62,10 @@ impl Sites {
         }
         let hosts =
             if is_alias { Vec::new() } else { [self.previews_of(&site), vec![site.clone()]].concat() };
+        let mut last_removals = Vec::new();
         for host in &hosts {
             records.delete(&folder(host)).await.map_err(record_error)?;
-            if records.last(&removals(host)).is_some() {
-                records.delete(&removals(host)).await.map_err(record_error)?;
-            }
+            last_removals.extend(records.last(&removals(host)).map(|last| (removals(host), last.stamp)));
         }
         if records.last(&access_folder(&site)).is_some() {
             records.delete(&access_folder(&site)).await.map_err(record_error)?;
@@ -77,6 +76,10 @@ impl Sites {
             self.release(host).await?;
         }
         let Confirmations { confirmed, missing } = records.replicated().await;
+        // An absent member needs them to delete a removed file from its cache, and can have written further ones.
+        for (folder, stamp) in last_removals.into_iter().filter(|_| missing.is_empty()) {
+            ClusterRecords(records).delete_until(folder, stamp).await.map_err(record_error)?;
+        }
         Ok(SiteRemoval { site, confirmed, missing })
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
-use std::time::{Instant, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::RwLock;
 use pop_api_error::{ApiError, Result};
@@ -29,7 +29,6 @@ use crate::announced::AnnouncedBundle;
 use crate::bundle;
 use crate::folder_state::Folders;
 use crate::history::{Bundle, FOLDER, History, Version, folder, seen, site_of};
-use crate::older_members::OlderHolders;
 use crate::seen::Seen;
 
 /// Maximum number of archives that are received at the same time. Each occupies a thread while its client sends.
@@ -58,6 +57,9 @@ pub struct Parts {
 /// A handle to the sites of a node. Clones share them.
 #[derive(Clone)]
 pub struct Sites(pub(crate) Arc<SharedSites>);
+
+/// Names the holders of records that may run an earlier release, without the members of a seed that are away for longer than a time.
+type OlderHolders = Box<dyn Fn(Duration) -> Vec<String> + Send + Sync>;
 
 pub(crate) struct SharedSites {
     pub(crate) parts: Parts,

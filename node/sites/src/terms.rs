@@ -90,7 +90,7 @@ impl Sites {
             }
         };
         if is_restricted && (options.password.is_some() || options.signed == Some(true)) {
-            self.check_fails_closed(site, terms.1)?;
+            self.check_restrictable(site, terms.1)?;
         }
         Ok(if is_restricted && !terms.0 { (true, Some(PasswordHash::NO_PASSWORD)) } else { terms })
     }

@@ -22,6 +22,7 @@ mod comparison;
 mod compress;
 mod compression_memory;
 mod crawl;
+mod deletions;
 mod detached;
 mod disk_access;
 mod download;

@@ -7,7 +7,7 @@ use pop_config::internal::{AUTH_AT_HOLDER, matches_wildcard, published_options, 
 use pop_config::{Zone, ZonePolicies, ZonePolicy};
 use pop_limiter::is_public_address;
 use pop_records::internal::{ClusterRecords, LongValue, MemberRole};
-use pop_records::{Record, RecordError, Records};
+use pop_records::{Record, Records};
 use pop_serving::internal::AccessRules;
 use serde::{Deserialize, Serialize};
 
@@ -15,8 +15,6 @@ use crate::key::short_hash;
 
 /// The folder of the records. A key goes on with the label of the zone, a slash and the peer ID of its holder.
 pub(crate) const FOLDER: &str = "zone/";
-/// The beginning of the key of an empty record that precedes the deletion of a zone, except in a release before 0.1.2.
-const DELETING: &str = "deleting/";
 /// The folder of the entries with long lists. A key goes on with their hash, the peer ID of the holder and the number of a part.
 const LONG_ENTRIES: &str = "zone-entries/";
 /// The origin of a zone that only its holders reach. It is never dialled.
@@ -225,24 +223,6 @@ impl Holder {
 /// Returns a key that is least for the options that give visitors the fewest responses of others.
 pub(crate) fn laxness(zone: &Zone, policy: &ZonePolicy) -> [bool; 4] {
     [!policy.signed, !policy.is_restricted(), !policy.app, zone.is_shared()]
-}
-
-/// Deletes the record of a zone. If the future is dropped, that may still happen.
-pub(crate) async fn delete(records: &Records, key: &str) -> Result<(), RecordError> {
-    records.put(&format!("{DELETING}{key}"), Vec::new()).await?;
-    records.delete(key).await
-}
-
-/// Returns whether the owner has removed the last zone with this label on a release before 0.1.2, after the write of another record.
-pub(crate) fn is_removed_by_old_release_after(records: &Records, zone: &Zone, other: &Record) -> bool {
-    let (cluster, folder) = (ClusterRecords(records), key(zone, ""));
-    let mut deletions = cluster.deletions(&folder);
-    deletions.retain(|record| !record.key[folder.len()..].contains('/') && other.stamp < record.stamp);
-    deletions.iter().max_by_key(|record| record.stamp).is_some_and(|last| {
-        // A node that has only lost the zone with its settings deletes the record too, but purges nothing.
-        cluster.has_from_process(&crate::purge::folder(zone.name()), last.stamp)
-            && !cluster.has_from_process(&format!("{DELETING}{}", last.key), last.stamp)
-    })
 }
 
 /// Returns the key of a record.

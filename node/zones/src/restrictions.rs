@@ -16,6 +16,7 @@ use pop_records::{Record, RecordError, Records};
 use pop_rpc::internal::SubjectFinding;
 use pop_rpc::{CheckStatus, Finding};
 
+use crate::deletions::is_removed_by_old_release_after;
 use crate::host_entries::allows_public;
 use crate::key::short_hash;
 use crate::published::{self, Holder, Publication};
@@ -68,7 +69,7 @@ impl Unpublished {
     fn is_newly_retired(&self, records: &Records, published: &[Holder]) -> bool {
         records.get(&retired_key(&self.zone)).is_none()
             && !published.iter().any(|zone| applies(&self.zone, zone))
-            && published::is_removed_by_old_release_after(records, &self.zone.zone, &self.record)
+            && is_removed_by_old_release_after(records, &self.zone.zone, &self.record)
     }
 }
 

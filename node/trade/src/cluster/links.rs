@@ -117,7 +117,9 @@ impl MemberLinks {
 
     /// Waits until the node stops and the tasks of the links have ended. Then drops the services, which refer to the node.
     pub async fn run(self) {
-        self.0.spawner.stop.run_until_cancelled(releases::share_earlier(&self)).await;
+        let links = Vec::from_iter(self.0.links.read().values().cloned());
+        let share = releases::share_earlier(&self.0.cache, &self.0.records, &links);
+        self.0.spawner.stop.run_until_cancelled(share).await;
         self.0.spawner.stop.cancelled().await;
         self.0.spawner.tasks.close();
         self.0.spawner.tasks.wait().await;

@@ -2,6 +2,7 @@
 //!
 //! A record tells it to the members that have not met them, and outlasts any absence.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
@@ -11,7 +12,6 @@ use pop_store::Batch;
 
 use super::SharedCache;
 use super::link::MemberLink;
-use super::links::MemberLinks;
 
 /// The table with an empty row for each member of the seed that took signed records when it was last reached, by its peer ID.
 const UPGRADED_TABLE: &str = "cluster-upgraded";
@@ -59,11 +59,9 @@ pub(super) fn load(cache: &SharedCache, records: &Records, link: &MemberLink) {
 }
 
 /// Writes the records for the outdated members from an earlier run, of which no member knows more. Cancel safe.
-pub(super) async fn share_earlier(links: &MemberLinks) {
-    let records = &links.0.records;
-    let all = Vec::from_iter(links.0.links.read().values().cloned());
+pub(super) async fn share_earlier(cache: &SharedCache, records: &Records, links: &[Arc<MemberLink>]) {
     records.caught_up().await;
-    for link in all.iter().filter(|link| links.0.cache.seed.contains(&link.peer)) {
+    for link in links.iter().filter(|link| cache.seed.contains(&link.peer)) {
         if let Some(contact) = ClusterRecords(records).earlier_contact(&link.name)
             && may_be_outdated(records, link)
             && !is_recorded(records, link)

@@ -21,7 +21,7 @@ use crate::members::ClusterLinks;
 use crate::published::{self, FOLDER, Holder, Publication};
 use crate::request::MEMBER_HEADER;
 use crate::zone::Role;
-use crate::{holder_conflicts, purge, restrictions};
+use crate::{deletions, holder_conflicts, purge, restrictions};
 
 /// A handle to the zones of a node as a member of a cluster. Clones share them.
 #[derive(Clone)]
@@ -124,7 +124,7 @@ impl ClusterZones {
             has_changed = true;
         }
         for (key, old) in &known {
-            published::delete(records, key).await.map_err(failed)?;
+            deletions::delete(records, key).await.map_err(failed)?;
             if self.set_published(key, None) == Some(short_hash(&old.value))
                 && let Some(removed) = Holder::parse(records, old)
             {

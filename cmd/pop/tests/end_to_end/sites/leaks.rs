@@ -3,7 +3,7 @@
 mod copies;
 mod damage;
 mod deny_list;
-mod ended_previews;
+mod unlisted;
 
 use super::durability::{cluster_folder, connect, start_cluster, start_member};
 use super::*;

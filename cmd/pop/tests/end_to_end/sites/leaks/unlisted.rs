@@ -1,4 +1,4 @@
-//! A password also closes the previews that no history lists any more.
+//! A restriction also reaches the files that no history lists any more.
 
 use super::*;
 
@@ -28,4 +28,24 @@ fn a_password_deletes_the_files_of_public_previews_also_of_an_absent_member() {
     wait_for(&missed, TIMEOUT, || Ok((status(&members[1], "127.0.0.1", &missed) != 200).then_some(())))
         .unwrap();
     assert_ne!(status(&members[0], "127.0.0.1", &missed), 200);
+}
+
+#[test]
+fn a_removed_file_leaves_an_absent_member_although_its_site_is_removed() {
+    for remover in [0, 1] {
+        let (_folder, mut members) = start_cluster(&[["--capacity", "1GiB"]; 2]);
+        let leak = deploy_leak(&members[1], 2, "");
+        call(&members[1], "site rm SITE 1");
+        members[1].stop().unwrap();
+        call(&members[0], &format!("site rm SITE --file /{LEAK}"));
+        if remover == 1 {
+            members[0].stop().unwrap();
+            members[1].start_daemon().unwrap();
+        }
+        call(&members[remover], "site rm SITE");
+        members[1 - remover].start_daemon().unwrap();
+        connect(&members[1 - remover], &members[remover..=remover]);
+        wait_for(&leak, TIMEOUT, || Ok((status(&members[1], "127.0.0.1", &leak) != 200).then_some(())))
+            .unwrap();
+    }
 }

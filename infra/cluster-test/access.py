@@ -52,7 +52,8 @@ def check_first_steps(cluster, report):
     """Runs the commands of the README that follow the installation."""
     block = re.findall(r"```console\n(.*?)```", (CHART / "README.md").read_text(), re.DOTALL)[1].splitlines()
     output = run_shell(cluster, [line[2:] for line in block if line.startswith("$ ")])
-    report.add("output of the first steps in the README", output, block[-1], output == block[-1])
+    expected = [line for line in block if not line.startswith("$ ")][-1]
+    report.add("output of the first steps in the README", output, expected, output == expected)
     path = add_only_to(cluster, f"{RELEASE}-0")
     request = f"curl -s --retry 5 --retry-connrefused -o /dev/null -w '%{{http_code}}' http://127.0.0.1:8080{path}"
     code = run_shell(cluster, [f"kubectl port-forward pod/{RELEASE}-1 8080:http >/dev/null &", request])

@@ -118,9 +118,9 @@ pub(crate) struct CurrentVersion {
 }
 
 impl SiteState {
-    /// Returns the version for the gateway. A node without members serves no substitute.
-    pub(crate) fn to_serve(&self, history: &History, has_members: bool) -> Option<Version> {
-        history.to_serve(|bundle| !has_members || self.ready.contains(&bundle.0))
+    /// Returns the version for the gateway.
+    pub(crate) fn to_serve(&self, history: &History, may_substitute: bool) -> Option<Version> {
+        history.to_serve(|bundle| !may_substitute || self.ready.contains(&bundle.0))
     }
 
     /// Returns the announced bundle, unless the deploy has ended or must fail.
@@ -243,12 +243,12 @@ impl Sites {
     }
 
     fn load_current(&self, site: &str) -> Option<CurrentVersion> {
-        let has_members = self.has_members();
+        let may_substitute = self.may_substitute();
         // The lock comes first, so that a history which a record has just outdated is not kept.
         let mut states = self.0.states.write();
         let history = self.load(site);
         let state = states.entry(site.to_owned()).or_default();
-        let current = state.to_serve(&history, has_members)?;
+        let current = state.to_serve(&history, may_substitute)?;
         let mut version = current.to_served();
         let Bundle { key, password, .. } = current.bundle;
         let expires = current.expires;

@@ -7,9 +7,19 @@ use pop_store::Store;
 use crate::sites::Sites;
 
 impl Sites {
+    /// Returns whether this node is a member that does not stop. One that stops takes no announcement, so it would be behind
+    /// after each deploy, although the sender has the files.
+    pub(crate) fn may_substitute(&self) -> bool {
+        self.0
+            .parts
+            .members
+            .as_ref()
+            .is_some_and(|links| links.has_members() && !links.draining().is_cancelled())
+    }
+
     /// Records whether this node can serve a bundle of a site, and switches the version if necessary.
     pub(crate) fn set_ready(&self, site: &str, bundle: Cid, is_ready: bool) {
-        let has_members = self.has_members();
+        let may_substitute = self.may_substitute();
         let mut states = self.0.states.write();
         let state = states.entry(site.to_owned()).or_default();
         if is_ready {
@@ -17,7 +27,7 @@ impl Sites {
         } else {
             state.ready.remove(&bundle);
         }
-        let chosen = state.to_serve(&self.load(site), has_members).map(|version| version.bundle.cid.0);
+        let chosen = state.to_serve(&self.load(site), may_substitute).map(|version| version.bundle.cid.0);
         let is_outdated = state.served.take_if(|served| Some(served.bundle) != chosen).is_some();
         drop(states);
         if is_outdated {

@@ -258,8 +258,8 @@ impl Membership {
             .max_by_key(|decision| decision.stamp)
     }
 
-    /// Returns the IDs of all effective decisions of a member. The last ones would not do, because a node that has refused these
-    /// cannot follow them back.
+    /// Returns the IDs of all effective decisions of a member. A node that has refused the last ones cannot follow
+    /// them back to the others.
     pub(crate) fn known_decisions(&self, member: &str) -> Vec<DecisionId> {
         let is_of_member = |one: &&Decision| one.writers.all().any(|writer| writer == member);
         self.effective_decisions().filter(is_of_member).map(|decision| decision.id).collect()

@@ -449,7 +449,7 @@ fn check_store(sites: &Sites, store: &Store, file: &LeakedFile) -> Result<Option
     Ok(Some(format!("{path} stays public as /ipfs/{cid}, because {holders}; remove that content too")))
 }
 
-/// Returns the advice to deny all forms of a file, if the store still has one of them. Blocks the thread.
+/// Returns the advice to deny all forms of a file, if the store or a member may still have one of them. Blocks the thread.
 fn advise_denial(store: &Store, cids: &BTreeSet<Cid>, may_be_elsewhere: bool) -> Result<Option<String>> {
     for cid in cids {
         if may_be_elsewhere || store.has(cid)? {

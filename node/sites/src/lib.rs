@@ -69,6 +69,8 @@ mod summary;
 mod switch;
 mod symlinks;
 mod terms;
+#[cfg(test)]
+mod test_sites;
 mod undone;
 mod unprotected;
 mod variants;

@@ -1,18 +1,13 @@
 //! Tests of what a member keeps of the bundle of an abandoned deploy.
 
 use futures::FutureExt;
-use pop_content::private::PrivateContent;
 use pop_dag::{Block, Codec};
-use pop_records::Records;
-use pop_retrieval::Retriever;
-use pop_retrieval::staging::Stagings;
-use pop_store::{BlockHolders, Options, Staging, Store};
-use pop_task::Pool;
+use pop_store::{BlockHolders, Staging};
 use pop_units::ByteCount;
 use tempfile::TempDir;
 
 use super::*;
-use crate::sites::Parts;
+use crate::test_sites::open_alone;
 
 const SITE: &str = "www.example";
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -28,18 +23,7 @@ struct Member {
 
 impl Member {
     async fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let store = Store::open(&folder.path().join("store"), Options::default()).unwrap();
-        let pool = Pool::new();
-        let sites = Sites::new(Parts {
-            private: PrivateContent::open(folder.path().join("private"), Options::default()).unwrap(),
-            records: Records::open(store.state(), pool.clone(), false).unwrap(),
-            retriever: Retriever::new(Stagings::new(&store, &pool)),
-            members: None,
-            backed: None,
-            store,
-            pool,
-        });
+        let (sites, folder) = open_alone();
         let block = |number: u8| Block::of(Codec::Raw, vec![number; 100].into());
         let bundle = Bundle {
             cid: (*block(0).cid()).into(),

@@ -2,43 +2,24 @@
 
 use std::sync::Arc;
 
-use pop_content::private::PrivateContent;
 use pop_dag::unixfs::{Entry, Profile, write_directory};
 use pop_dag::{Block, Codec};
 use pop_records::{Feed, Records, Update};
-use pop_retrieval::Retriever;
-use pop_retrieval::staging::Stagings;
 use pop_serving::internal::BodyKey;
-use pop_store::{Options, Ref, Store};
-use pop_task::{Pool, unix_seconds};
+use pop_store::Ref;
+use pop_task::unix_seconds;
 use pop_units::ByteCount;
 use tempfile::TempDir;
 
 use super::*;
 use crate::history::{LeakedFile, removals};
 use crate::seen::encode;
-use crate::sites::Parts;
+use crate::test_sites::open_alone;
 
 const SITE: &str = "www.example";
 const PREVIEW: &str = "new.preview.www.example";
 const OLDER: &str = "member 1";
 const TIMEOUT: Duration = Duration::from_secs(120);
-
-fn open_alone() -> (Sites, TempDir) {
-    let folder = tempfile::tempdir().unwrap();
-    let store = Store::open(&folder.path().join("store"), Options::default()).unwrap();
-    let pool = Pool::new();
-    let sites = Sites::new(Parts {
-        private: PrivateContent::open(folder.path().join("private"), Options::default()).unwrap(),
-        records: Records::open(store.state(), pool.clone(), false).unwrap(),
-        retriever: Retriever::new(Stagings::new(&store, &pool)),
-        members: None,
-        backed: None,
-        store,
-        pool,
-    });
-    (sites, folder)
-}
 
 /// Returns the sites of a member, beside an older one of its seed that is away.
 fn open(absence: Duration) -> (Sites, TempDir) {

@@ -1,0 +1,28 @@
+//! Sites for tests.
+
+use pop_content::private::PrivateContent;
+use pop_records::Records;
+use pop_retrieval::Retriever;
+use pop_retrieval::staging::Stagings;
+use pop_store::{Options, Store};
+use pop_task::Pool;
+use tempfile::TempDir;
+
+use crate::sites::{Parts, Sites};
+
+/// Returns the sites of a node without members and without a backing store.
+pub(crate) fn open_alone() -> (Sites, TempDir) {
+    let folder = tempfile::tempdir().unwrap();
+    let store = Store::open(&folder.path().join("store"), Options::default()).unwrap();
+    let pool = Pool::new();
+    let sites = Sites::new(Parts {
+        private: PrivateContent::open(folder.path().join("private"), Options::default()).unwrap(),
+        records: Records::open(store.state(), pool.clone(), false).unwrap(),
+        retriever: Retriever::new(Stagings::new(&store, &pool)),
+        members: None,
+        backed: None,
+        store,
+        pool,
+    });
+    (sites, folder)
+}

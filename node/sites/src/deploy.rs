@@ -28,7 +28,7 @@ use crate::switch::Switch;
 use crate::unprotected::explain_unprotected;
 use crate::version_files::extended_root;
 use crate::zone_paths::ZonePath;
-use crate::{bundle, leftovers, symlinks};
+use crate::{bundle, deployed_roots, symlinks};
 
 /// The files of a deploy.
 pub enum DeploySource {
@@ -238,7 +238,7 @@ impl Sites {
             });
             let evicted = room.settle();
             let (bundle, _guard) = packed?;
-            leftovers::mark(store, &root.cid, lock.name())?;
+            deployed_roots::add(store, lock.name(), &root.cid)?;
             Ok(PackedBundle { bundle, _guard, evicted, lock })
         };
         self.with_store(pack).await

@@ -10,12 +10,15 @@ use pop_serving::internal::with_derived;
 use pop_store::{Batch, Store};
 use pop_units::ByteCount;
 
+use crate::deployed_roots;
 use crate::history::{LeakedFile, Removal, removals, site_of};
 use crate::sites::Sites;
 
 /// The table with the keys of the records whose leftovers this node has deleted. Later content with the file stays.
 /// A value has the members with an earlier release at that time, one in each line.
 const SWEPT: &str = "sites/swept";
+/// The number of roots that fit into a record.
+const ROOTS_PER_RECORD: usize = 24;
 
 /// What the roots outside of all histories have at the path of a leaked file.
 #[derive(Default)]
@@ -30,53 +33,92 @@ impl Sites {
     /// Deletes the leftovers that a record of a site names, unless this node has done so. An earlier release keeps its own, and
     /// this node can fetch them from there, so the upgrade of such a member repeats that. Cancel safe.
     pub(crate) async fn sweep_once(&self, site: &str, record_key: String, removal: Removal) -> Result<()> {
-        let (sites, site) = (self.clone(), site.to_owned());
-        self.with_store(move |store| {
-            let older = sites.older_holders(Duration::MAX);
-            let has_no_upgrade = |row: &[u8]| {
-                String::from_utf8_lossy(row).lines().all(|member| older.iter().any(|other| other == member))
-            };
-            if store.state().get(SWEPT, record_key.as_bytes())?.is_some_and(|row| has_no_upgrade(&row)) {
-                return Ok(());
-            }
-            // Only a file can be recognized in a root that this node has not deployed.
-            let row = if matches!(removal, Removal::File(_)) { older.join("\n") } else { String::new() };
-            let files = match removal {
-                Removal::File(file) => vec![file],
-                Removal::Path { path } => sites.find_leftovers(store, &site, &path)?.files,
-                Removal::Unlisted { .. } => sites.sweep_unlisted(store, &site).map(|()| Vec::new())?,
-                Removal::Root(_)
-                | Removal::Replacement { .. }
-                | Removal::Searched { .. }
-                | Removal::Tracked { .. }
-                | Removal::Delivered { .. }
-                | Removal::Announced { .. } => return Ok(()),
-            };
-            for file in &files {
-                sites.sweep(store, file)?;
-            }
-            store.state().apply(Batch::new().put(SWEPT, record_key, row).use_reserve())?;
-            Ok(())
-        })
-        .await
+        // Only a file can be recognized in a root that this node has not deployed.
+        let older = match removal {
+            Removal::File(_) => self.older_holders(Duration::MAX),
+            Removal::Path { .. } | Removal::Unlisted { .. } | Removal::Copies { .. } => Vec::new(),
+            Removal::Root(_)
+            | Removal::Replacement { .. }
+            | Removal::Searched { .. }
+            | Removal::Tracked { .. }
+            | Removal::Delivered { .. }
+            | Removal::Announced { .. } => return Ok(()),
+        };
+        let key = record_key.clone();
+        let row = self.with_store(move |store| Ok(store.state().get(SWEPT, key.as_bytes())?)).await?;
+        let has_no_upgrade = |row: Vec<u8>| {
+            String::from_utf8_lossy(&row).lines().all(|member| older.iter().any(|other| other == member))
+        };
+        if row.is_some_and(has_no_upgrade) {
+            return Ok(());
+        }
+        let (sites, name, named) = (self.clone(), site.to_owned(), removal.clone());
+        self.with_store(move |store| sites.sweep_named(store, &name, named)).await?;
+        match removal {
+            Removal::Path { path } => self.sweep_deployed(site, Some(path)).await?,
+            Removal::Unlisted { .. } => self.sweep_deployed(site, None).await?,
+            _ => {}
+        }
+        let row = Batch::new().put(SWEPT, record_key, older.join("\n")).use_reserve();
+        self.with_store(move |store| Ok(store.state().apply(row)?)).await
     }
 
-    /// Deletes the cached roots that were deployed to a site, and that no history lists. Blocks the thread.
-    pub(crate) fn sweep_unlisted(&self, store: &Store, site: &str) -> Result<()> {
-        let listed = self.listed_roots();
-        for found in
-            store.ref_metas()?.into_iter().filter(|found| !found.pinned && !listed.contains(&found.root))
-        {
-            if store.get_annotation(&found.root, &mark_name(site))?.is_some() {
-                store.remove(&found.root)?;
+    /// Deletes the leftovers that a record names by a file, a path or their roots. Blocks the thread.
+    fn sweep_named(&self, store: &Store, site: &str, removal: Removal) -> Result<()> {
+        let files = match removal {
+            Removal::File(file) => vec![file],
+            Removal::Path { path } => self.find_leftovers(store, site, &path)?.files,
+            Removal::Copies { copies } => {
+                return self.delete_unlisted(store, copies.into_iter().map(|root| root.0)).map(drop);
+            }
+            _ => Vec::new(),
+        };
+        files.iter().try_for_each(|file| self.sweep(store, file).map(drop))
+    }
+
+    /// Deletes the roots that this node has deployed to a site and that no history lists, and names them to the other members,
+    /// which can have cached them. With a path, spares those that are known to have no file there. If the future is dropped, the
+    /// next call continues.
+    pub(crate) async fn sweep_deployed(&self, site: &str, path: Option<String>) -> Result<()> {
+        let (sites, name) = (self.clone(), site.to_owned());
+        let delete = move |store: &Store| {
+            let mut roots = deployed_roots::list(store, &name)?;
+            roots.retain(|root| path.as_ref().is_none_or(|path| may_have_file(store, root, path)));
+            sites.delete_unlisted(store, roots)
+        };
+        let deleted = self.with_store(delete).await?;
+        if self.check_rights().is_ok() {
+            let mut seen = self.seen(site);
+            for roots in deleted.chunks(ROOTS_PER_RECORD) {
+                let copies = roots.iter().copied().map(Into::into).collect();
+                self.record_removal(site, &Removal::Copies { copies }, &mut seen).await?;
             }
         }
-        Ok(())
+        let site = site.to_owned();
+        self.with_store(move |store| deployed_roots::forget(store, &site, &deleted)).await
+    }
+
+    /// Deletes and withholds those of some roots that are neither pinned nor in a history, and returns them. Blocks the thread.
+    fn delete_unlisted(&self, store: &Store, roots: impl IntoIterator<Item = Cid>) -> Result<Vec<Cid>> {
+        let (listed, mut deleted) = (self.listed_roots(), Vec::new());
+        for root in roots.into_iter().filter(|root| !listed.contains(root)) {
+            if store.ref_meta(&root)?.is_some_and(|found| found.pinned) {
+                continue;
+            }
+            // Otherwise, a request could fetch the root from a member that has not deleted it yet.
+            store.withhold(&root, store)?;
+            match store.remove(&root) {
+                Ok(_) | Err(pop_store::Error::NoRef { .. }) => deleted.push(root),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(deleted)
     }
 
     /// Searches the roots that no history lists for a file and its derived files. Blocks the thread.
     pub(crate) fn find_leftovers(&self, store: &Store, site: &str, path: &str) -> Result<Leftovers> {
         let (listed, paths) = (self.listed_roots(), with_derived(path));
+        let deployed = BTreeSet::from_iter(deployed_roots::list(store, site)?);
         let mut leftovers = Leftovers::default();
         for found in store.ref_metas()? {
             if listed.contains(&found.root) {
@@ -85,7 +127,7 @@ impl Sites {
             for path in &paths {
                 let Some(cid) = file_at(store, &found.root, path) else { continue };
                 let file = LeakedFile { path: path.clone(), cid: cid.into() };
-                if store.get_annotation(&found.root, &mark_name(site))?.is_none() {
+                if !deployed.contains(&found.root) {
                     leftovers.unmarked.extend((!found.pinned).then_some(found.root));
                 } else if !leftovers.files.contains(&file) {
                     leftovers.files.push(file);
@@ -158,15 +200,10 @@ impl Sites {
     }
 }
 
-/// Marks a cached root as deployed to a site or a preview, because the root can outlast their records. Blocks the thread.
-pub(crate) fn mark(store: &Store, root: &Cid, host: &str) -> Result<()> {
-    store.set_annotation(root, &mark_name(site_of(host).unwrap_or(host)), Some(&[][..]))?;
-    Ok(())
-}
-
-/// Returns the name of the annotation of the roots that were deployed to a site.
-fn mark_name(site: &str) -> String {
-    format!("deployed to {site}")
+/// Returns whether a root has a file or one of its derived files, or is no longer stored. Blocks the thread.
+fn may_have_file(store: &Store, root: &Cid, path: &str) -> bool {
+    !matches!(store.ref_meta(root), Ok(Some(_)))
+        || with_derived(path).iter().any(|path| file_at(store, root, path).is_some())
 }
 
 /// Returns the file at a path below a root, unless it is empty or cannot be read. Blocks the thread.

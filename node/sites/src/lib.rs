@@ -23,6 +23,7 @@ mod confirmation;
 mod conflicts;
 mod denied_variants;
 mod deploy;
+mod deployed_roots;
 mod expiry;
 mod fallback;
 mod file_removal;

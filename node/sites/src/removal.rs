@@ -167,8 +167,7 @@ impl Sites {
                 if let Some((site, _)) = record.key.strip_prefix(REMOVALS).and_then(|key| key.split_once('/'))
                 {
                     self.update_pins(site);
-                    if let Ok(removal @ (Removal::File(_) | Removal::Path { .. } | Removal::Unlisted { .. })) =
-                        serde_json::from_slice::<Removal>(&record.value)
+                    if let Ok(removal) = serde_json::from_slice::<Removal>(&record.value)
                         && let Err(error) = self.sweep_once(site, record.key.clone(), removal).await
                     {
                         tracing::warn!(site, %error, "cannot delete the cached roots with a removed file");

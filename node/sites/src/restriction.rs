@@ -123,10 +123,9 @@ impl Sites {
 
     /// Makes all members delete what they still cache of expired previews, and of versions that the history no longer has.
     pub(crate) async fn remove_unlisted(&self, site: &str) -> Result<()> {
-        let lock = self.lock(site).await;
+        let _lock = self.lock(site).await;
         self.record_removal(site, &Removal::Unlisted { unlisted: true }, &mut self.seen(site)).await?;
-        let sites = self.clone();
-        self.with_store(move |store| sites.sweep_unlisted(store, lock.name())).await
+        self.sweep_deployed(site, None).await
     }
 
     /// Switches a site or a preview to an encrypted copy of its current version, if that is public.

@@ -78,6 +78,8 @@ pub(crate) enum Removal {
     Path { path: String },
     /// All of those are deleted, because the site has got a restriction.
     Unlisted { unlisted: bool },
+    /// The writer has deployed these roots, and deleted them for one of the last two records. The others delete their copies.
+    Copies { copies: Vec<CidText> },
     /// No version or preview that the writer knows has the file at this path. The others may have it.
     Searched {
         searched: String,
@@ -114,6 +116,7 @@ impl Removal {
             Self::File(_)
             | Self::Path { .. }
             | Self::Unlisted { .. }
+            | Self::Copies { .. }
             | Self::Searched { .. }
             | Self::Tracked { .. }
             | Self::Delivered { .. }

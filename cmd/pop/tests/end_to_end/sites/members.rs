@@ -6,7 +6,7 @@ use pop_testkit::{Node, random_bytes, wait_for};
 use serde_json::json;
 
 use super::durability::{connect, start_cluster};
-use super::{GATEWAY, SITE, build, deploy, get, served};
+use super::{GATEWAY, SITE, build, deploy, get, request, served};
 use crate::MIB;
 use crate::daemon::TIMEOUT;
 use crate::members::{join, wait_for_members};
@@ -112,4 +112,19 @@ fn a_deploy_advises_a_gateway_only_if_no_member_has_one() {
         let has_warning = String::from_utf8_lossy(&output.stderr).contains("no gateway");
         assert_eq!((output.status.success(), has_warning), (true, flags.is_empty()), "{output:?}");
     }
+}
+
+#[test]
+fn a_member_that_stops_serves_each_new_version_when_its_deploy_returns() {
+    let (_folder, mut members) = start_cluster(&[["--capacity", "1GiB"], ["--shutdown-delay", "1h"]]);
+    let gateway = members[1].gateway().unwrap();
+    members[1].call(&["off", "--no-wait"]).unwrap();
+    for version in 2..=4 {
+        // The member cannot have the whole version yet.
+        build(&members[0], version, &[]);
+        fs::write(members[0].file("dist/film.bin"), random_bytes(20 * MIB, version.into())).unwrap();
+        members[0].call(&["site", "deploy", SITE, "dist"]).unwrap();
+        assert_eq!(request(gateway, "GET / HTTP/1.1", b"").text(), version.to_string());
+    }
+    members[1].kill();
 }

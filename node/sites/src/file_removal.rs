@@ -143,13 +143,8 @@ impl FileRemoval<'_> {
             self.result.warnings.push(format!("cannot keep the file out of later deploys: {error}"));
         }
         // The variants cannot be found once their versions are deleted.
-        let own = sites.clone();
-        let files = leaked.clone();
-        let cids = sites.with_store(move |store| Ok(own.with_variants(store, &files))).await?;
+        let cids = sites.record_leaked(&site, &self.result.file, &leaked, &mut seen).await?;
         self.result.cids = cids.iter().map(|cid| (*cid).into()).collect();
-        for file in &leaked {
-            sites.record_removal(&site, &Removal::File(file.clone()), &mut seen).await?;
-        }
         let hosts = [vec![site.clone()], sites.previews_of(&site)].concat();
         // A failure for one host must not leave the file on the others.
         let mut outcome = Ok(());

@@ -79,7 +79,12 @@ pub(crate) enum Removal {
     /// All of those are deleted, because the site has got a restriction.
     Unlisted { unlisted: bool },
     /// The writer has deployed these roots, and deleted them for one of the last two records. The others delete their copies.
-    Copies { copies: Vec<CidText> },
+    Copies {
+        copies: Vec<CidText>,
+        /// The path of the leaked file, if that is the reason.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        leaked: Option<String>,
+    },
     /// No version or preview that the writer knows has the file at this path. The others may have it.
     Searched {
         searched: String,
@@ -96,7 +101,7 @@ pub(crate) enum Removal {
 }
 
 /// A public file that the owner has removed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct LeakedFile {
     pub(crate) path: String,
     pub(crate) cid: CidText,

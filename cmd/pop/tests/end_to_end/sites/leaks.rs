@@ -3,6 +3,7 @@
 mod copies;
 mod damage;
 mod deny_list;
+mod sequences;
 mod unlisted;
 
 use super::durability::{cluster_folder, connect, start_cluster, start_member};

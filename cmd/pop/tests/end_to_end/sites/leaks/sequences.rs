@@ -1,0 +1,258 @@
+//! A search in sequences of commands at three members that come and go: once all have met, none serves what a restriction has closed.
+//!
+//! `POP_LEAK_SEEDS` sets the seeds, as in `1-100`. A failure prints the seed and the steps.
+
+#![expect(clippy::print_stderr, reason = "the harness shows the steps of a failed test")]
+
+use pop_testkit::random_bytes;
+
+use super::*;
+
+const MEMBERS: usize = 3;
+const STEPS_BEFORE: usize = 9;
+const STEPS_AFTER: usize = 6;
+const RESTRICTIONS: [Restriction; 3] = [Restriction::FileRemoval, Restriction::Password, Restriction::Login];
+const PREVIEWS: [&str; 2] = ["pr-0", "pr-1"];
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Restriction {
+    FileRemoval,
+    Password,
+    Login,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Deploy,
+    DeployPreview(usize),
+    RemovePreview(usize),
+    Promote(usize),
+    Rollback,
+    RemoveSite,
+    /// Requests each root by CID, so that the member may cache it.
+    Read,
+    /// Deletes the cached roots of a member.
+    Evict,
+    Kill,
+    /// Stops all other members.
+    Isolate,
+    Restrict,
+}
+
+/// A root with the file.
+struct Published {
+    address: String,
+    /// The paths of the file by its own CID and by that of its directory, if no other root has the same bytes.
+    parts: Vec<String>,
+    /// Whether a password leaves it readable, as it does with the earlier versions of a site.
+    outlasts_password: bool,
+}
+
+struct Cluster {
+    members: Vec<Node>,
+    is_running: [bool; MEMBERS],
+    restriction: Restriction,
+    is_restricted: bool,
+    builds: u32,
+    published: Vec<Published>,
+}
+
+impl Cluster {
+    /// Starts a member unless it runs, and connects it to the others.
+    fn start(&mut self, at: usize) {
+        if std::mem::replace(&mut self.is_running[at], true) {
+            return;
+        }
+        self.members[at].start_daemon().unwrap();
+        for other in (0..MEMBERS).filter(|other| *other != at && self.is_running[*other]) {
+            connect(&self.members[at], &self.members[other..=other]);
+        }
+    }
+
+    /// Runs a command that may not apply to the member's state.
+    fn try_call(&self, at: usize, line: &str) -> Option<Value> {
+        let line = line.replace("SITE", SITE);
+        let result = self.members[at].call(&Vec::from_iter(line.split_whitespace()));
+        result.inspect_err(|error| eprintln!("    // {error}")).ok()
+    }
+
+    fn deploy(&mut self, at: usize, options: &str) -> Option<String> {
+        self.builds += 1;
+        // A deploy after the removal would publish the file again.
+        let has_file = !(self.is_restricted && self.restriction == Restriction::FileRemoval);
+        let has_own_bytes = self.builds.is_multiple_of(2);
+        let text = format!("{}{}", if has_own_bytes { self.builds } else { 0 }, secret());
+        build(&self.members[at], self.builds, &[(LEAK, text.as_str())][..usize::from(has_file)]);
+        let address = address(&self.try_call(at, &format!("site deploy SITE dist {options}"))?);
+        let outlasts_password = options.is_empty() && !self.is_restricted;
+        // Only the removal of a file names it to the members that have cached it alone.
+        let parts = if has_file && has_own_bytes && self.restriction == Restriction::FileRemoval {
+            part_addresses(&self.members[at], &address)
+        } else {
+            Vec::new()
+        };
+        self.published.push(Published { address: address.clone(), parts, outlasts_password });
+        Some(address)
+    }
+
+    fn restrict(&mut self, at: usize) {
+        // The member needs a site with the file.
+        self.deploy(at, "").unwrap();
+        let member = &self.members[at];
+        fs::write(member.file("password"), "twelve letters").unwrap();
+        match self.restriction {
+            Restriction::FileRemoval => call(member, &format!("site rm SITE --file /{LEAK}")),
+            Restriction::Password => call(member, "site deploy SITE dist --password-file password"),
+            Restriction::Login => call(member, "access add SITE /* --login"),
+        };
+        self.is_restricted = true;
+    }
+
+    fn apply(&mut self, at: usize, step: Step) {
+        eprintln!("({at}, {step:?}),");
+        self.start(at);
+        match step {
+            Step::Deploy => drop(self.deploy(at, "")),
+            Step::DeployPreview(preview) => {
+                drop(self.deploy(at, &format!("--preview {}", PREVIEWS[preview])))
+            }
+            Step::RemovePreview(preview) => {
+                self.try_call(at, &format!("site rm SITE --preview {}", PREVIEWS[preview]));
+            }
+            Step::Promote(preview) => {
+                let promoted = self.try_call(at, &format!("site promote SITE {}", PREVIEWS[preview]));
+                let promoted = promoted.filter(|_| !self.is_restricted).map(|change| address(&change));
+                for root in self.published.iter_mut().filter(|root| Some(&root.address) == promoted.as_ref())
+                {
+                    root.outlasts_password = true;
+                }
+            }
+            Step::Rollback => drop(self.try_call(at, "site rollback SITE --keep-access")),
+            // A password and a login end with their site.
+            Step::RemoveSite if self.restriction != Restriction::FileRemoval => {}
+            Step::RemoveSite => drop(self.try_call(at, "site rm SITE")),
+            Step::Read => drop(readable(&self.members[at], &self.addresses(|_| true))),
+            Step::Evict => {
+                let list = call(&self.members[at], "list");
+                for found in list.as_array().unwrap().iter().filter(|found| found["pinned"] == false) {
+                    self.try_call(at, &format!("rm {}", found["root"].as_str().unwrap()));
+                }
+            }
+            Step::Kill => {
+                self.members[at].kill();
+                self.is_running[at] = false;
+            }
+            Step::Isolate => {
+                for other in (0..MEMBERS).filter(|other| *other != at) {
+                    if std::mem::take(&mut self.is_running[other]) {
+                        self.members[other].stop().unwrap();
+                    }
+                }
+            }
+            Step::Restrict => self.restrict(at),
+        }
+    }
+
+    /// Returns the host and the path of the file in the chosen roots.
+    fn addresses(&self, is_chosen: impl Fn(&Published) -> bool) -> Vec<(String, String)> {
+        let chosen = self.published.iter().filter(|root| is_chosen(root));
+        let paths = chosen.flat_map(|root| root.parts.iter().chain([&root.address]));
+        paths.map(|path| ("127.0.0.1".to_owned(), path.clone())).collect()
+    }
+
+    fn assert_closed(&self) {
+        let mut closed =
+            self.addresses(|root| !(root.outlasts_password && self.restriction == Restriction::Password));
+        let previews = PREVIEWS.map(|name| format!("{name}.preview.{SITE}"));
+        closed.extend(previews.into_iter().chain([SITE.to_owned()]).map(|host| (host, format!("/{LEAK}"))));
+        let open = || Vec::from_iter(self.members.iter().map(|member| readable(member, &closed)));
+        wait_for("end of the leak", TIMEOUT, || Ok(open().iter().all(Vec::is_empty).then_some(())))
+            .unwrap_or_else(|error| panic!("{error}: {:?}", open()));
+    }
+}
+
+/// Returns the path of the file below the root of a version.
+fn address(version: &Value) -> String {
+    format!("/ipfs/{}/{LEAK}", version["root"].as_str().unwrap())
+}
+
+/// Returns the paths of a file by the CIDs of its directory and of itself.
+fn part_addresses(member: &Node, address: &str) -> Vec<String> {
+    let response = fetch(member, "127.0.0.1", address, "");
+    let roots = Vec::from_iter(response.head.header("x-ipfs-roots").unwrap_or_default().split(','));
+    // A simultaneous change on another member can have removed the version.
+    let [_, directory, file] = roots[..] else { return Vec::new() };
+    vec![format!("/ipfs/{directory}/pay.csv"), format!("/ipfs/{file}")]
+}
+
+/// Returns the hosts and paths at which a member serves a file. It asks for all at once, because each miss waits for other nodes.
+fn readable(member: &Node, addresses: &[(String, String)]) -> Vec<String> {
+    std::thread::scope(|scope| {
+        let requests = Vec::from_iter(addresses.iter().map(|(host, path)| {
+            scope.spawn(move || (status(member, host, path) == 200).then(|| format!("{host}{path}")))
+        }));
+        requests.into_iter().filter_map(|request| request.join().unwrap()).collect()
+    })
+}
+
+fn run(restriction: Restriction, steps: impl IntoIterator<Item = (usize, Step)>) {
+    let (_folder, members) = start_cluster(&[["--capacity", "1GiB"]; MEMBERS]);
+    let mut cluster = Cluster {
+        members,
+        is_running: [true; MEMBERS],
+        restriction,
+        is_restricted: false,
+        builds: 2,
+        published: Vec::new(),
+    };
+    let first = cluster.deploy(0, "").unwrap();
+    assert_eq!(part_addresses(&cluster.members[1], &first).len(), 2);
+    steps.into_iter().for_each(|(at, step)| cluster.apply(at, step));
+    (0..MEMBERS).for_each(|at| cluster.start(at));
+    cluster.assert_closed();
+}
+
+#[test]
+fn each_restriction_deletes_an_ended_preview_that_only_another_member_still_has() {
+    use Step::*;
+    for restriction in RESTRICTIONS {
+        run(
+            restriction,
+            [(0, DeployPreview(0)), (0, RemovePreview(0)), (1, Read), (0, Evict), (2, Restrict)],
+        );
+    }
+}
+
+#[test]
+fn no_generated_sequence_leaves_a_restricted_file_readable() {
+    use Step::*;
+    let kinds = [
+        Deploy,
+        DeployPreview(0),
+        DeployPreview(0),
+        DeployPreview(1),
+        RemovePreview(0),
+        RemovePreview(0),
+        Promote(0),
+        Promote(1),
+        Rollback,
+        RemoveSite,
+        Read,
+        Read,
+        Evict,
+        Kill,
+        Isolate,
+        Isolate,
+    ];
+    let seeds = std::env::var("POP_LEAK_SEEDS").unwrap_or_else(|_| "1-3".to_owned());
+    let (first, last) = seeds.split_once('-').unwrap();
+    for seed in first.parse::<u64>().unwrap()..=last.parse().unwrap() {
+        let restriction = RESTRICTIONS[usize::try_from(seed).unwrap() % RESTRICTIONS.len()];
+        eprintln!("seed {seed}: {restriction:?}");
+        let numbers = random_bytes(STEPS_BEFORE + 1 + STEPS_AFTER, seed).into_iter().map(usize::from);
+        let mut steps =
+            Vec::from_iter(numbers.map(|number| (number % MEMBERS, kinds[number / MEMBERS % kinds.len()])));
+        steps[STEPS_BEFORE].1 = Restrict;
+        run(restriction, steps);
+    }
+}

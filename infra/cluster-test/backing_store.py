@@ -59,8 +59,10 @@ def check_hits(cluster, report):
     status = cluster.pop(f"{RELEASE}-0", "cluster")
     answering = sum("statistics" in member for member in status["members"])
     total = status["total"]
-    text = f"{status['hit_ratio']:.3f} of {total['requests']} requests, {total['from_members']} of them by another node"
-    passed = answering == len(cluster.pods(RELEASE)) and status["hit_ratio"] >= 0.95
+    # Without requests, there is no ratio.
+    ratio = status["hit_ratio"] or 0
+    text = f"{ratio:.3f} of {total['requests']} requests, {total['from_members']} of them by another node"
+    passed = answering == len(cluster.pods(RELEASE)) and ratio >= 0.95
     report.add(f"hit ratio of all {answering} nodes together", text, "≥ 0.95", passed)
 
 
@@ -84,8 +86,9 @@ def check_backing_store(cluster, report, add_files):
     cluster.wait_until_ready(RELEASE)
     with Load(cluster, RELEASE, files, connections=4, seconds=10) as client:
         client.process.wait()
-    text = f"{client.result['failed']} of {client.result['requests']} failed"
-    passed = uploaded and client.result["failed"] == 0
+    result = client.result
+    text = ", ".join([f"{result['failed']} of {result['requests']} failed", *result["errors"]])
+    passed = uploaded and result["failed"] == 0 and result["requests"] > 0
     report.add("requests after the loss of all volumes, with a backing store", text, "0 failed", passed)
     check_hits(cluster, report)
     pinned = wait_for_roots(cluster, len(files), lambda store, count: store["pinned_refs"] >= count)

@@ -16,6 +16,8 @@ import sys
 import time
 
 TIMEOUT = 15
+# Shorter, so that an error tells the network from the server.
+CONNECT_TIMEOUT = 14
 RETRY_DELAY = 0.2
 
 
@@ -84,7 +86,10 @@ class Client:
         is_reused = connection is not None
         if not is_reused:
             self.counts["connections"] += 1
-            connection = await asyncio.open_connection(self.host, self.port, **self.tls)
+            try:
+                connection = await asyncio.wait_for(asyncio.open_connection(self.host, self.port, **self.tls), CONNECT_TIMEOUT)
+            except asyncio.TimeoutError:
+                raise ConnectionError(f"no connection after {CONNECT_TIMEOUT} s") from None
         reader, writer = connection
         try:
             writer.write(f"GET {path} HTTP/1.1\r\nHost: {self.name}\r\n\r\n".encode())

@@ -1,4 +1,4 @@
-//! Remembers the roots that this node has deployed to each site. They outlast their records in the caches of all members.
+//! Remembers the roots that this node has deployed to each site. Members can cache them after no history lists them.
 
 use pop_api_error::Result;
 use pop_dag::Cid;

@@ -18,7 +18,7 @@ use crate::sites::Sites;
 /// The table with the keys of the records whose leftovers this node has deleted. Later content with the file stays.
 /// A value has the members with an earlier release at that time, one in each line.
 const SWEPT: &str = "sites/swept";
-/// The number of roots that fit into a record.
+/// The number of roots in one record. It leaves room for a path and for what the writer has seen.
 const ROOTS_PER_RECORD: usize = 16;
 
 /// What the roots outside of all histories have at the path of a leaked file.

@@ -78,7 +78,7 @@ pub(crate) enum Removal {
     Path { path: String },
     /// All of those are deleted, because the site has got a restriction.
     Unlisted { unlisted: bool },
-    /// The writer has deployed these roots, and deleted them for one of the last two records. The others delete their copies.
+    /// The writer has deployed these roots, and deleted them for a `Path` or an `Unlisted`. The others delete their copies.
     Copies {
         copies: Vec<CidText>,
         /// The path of the leaked file, if that is the reason.

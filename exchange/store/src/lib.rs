@@ -98,6 +98,8 @@ pub mod internal {
     pub use crate::store::objects::Objects;
     pub use crate::store::repair::{PinCorrections, StateRepair, repair_state};
     pub use crate::store::staging::{refusal, set_refusal};
+    pub use crate::store::withhold::{fingerprint_of, fingerprints_from, withhold_absent};
+    pub use crate::withheld::Fingerprint;
 }
 
 pub use crate::error::{Error, KeyValueError, OpenError, SpaceLimit};

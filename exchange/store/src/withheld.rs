@@ -18,7 +18,7 @@ pub(crate) const BLOCKS: (&str, usize) = ("withheld-blocks", 400_000);
 const ROW: usize = VALUE_LIMIT / size_of::<Fingerprint>();
 
 /// The start of the SHA-256 digest of a multihash.
-pub(crate) type Fingerprint = [u8; 8];
+pub type Fingerprint = [u8; 8];
 
 /// The withheld roots and blocks of a store.
 pub(crate) struct WithheldBlocks {

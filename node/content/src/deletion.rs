@@ -37,6 +37,14 @@ pub fn abort_retrievals(store: &Store, root: &Cid) -> Result<()> {
     Ok(())
 }
 
+/// Returns the root of each interrupted retrieval.
+pub fn interrupted_roots(store: &Store) -> Vec<Cid> {
+    let root = |name: &str| {
+        name.strip_prefix(FETCH)?.split(|sign: char| !sign.is_alphanumeric()).next()?.parse().ok()
+    };
+    store.idle_stagings().iter().filter_map(|idle| root(&idle.name)).collect()
+}
+
 /// Returns the staging areas of interrupted retrievals whose names begin with `prefix`.
 pub(crate) fn unfinished_retrievals(store: &Store, prefix: &str) -> Vec<IdleStaging> {
     store.idle_stagings().into_iter().filter(|idle| idle.name.starts_with(prefix)).collect()

@@ -46,7 +46,7 @@ pub mod internal {
 
     pub use crate::block_spool::{SPOOL_ARCHIVE, SPOOL_REQUEST};
     pub use crate::caller_output::CallerOutput;
-    pub use crate::deletion::{abort_retrievals, delete_root};
+    pub use crate::deletion::{abort_retrievals, delete_root, interrupted_roots};
     pub use crate::omissions::{Omissions, has_private_key, may_have_rules};
     pub use crate::output_check::OutputCheck;
     pub use crate::output_disk::{Outline, OutputDisk};

@@ -17,6 +17,7 @@ use tokio::runtime::Handle;
 
 use crate::access_records::has_restriction;
 use crate::archive::{self, Archive, BodyReader};
+use crate::deployed_roots::Deployer;
 use crate::file_tree::FileTree;
 use crate::history::{Bundle, Inheritance};
 use crate::host_files::{IGNORE_FILES, ignore_warning};
@@ -238,7 +239,7 @@ impl Sites {
             });
             let evicted = room.settle();
             let (bundle, _guard) = packed?;
-            deployed_roots::add(store, lock.name(), &root.cid)?;
+            deployed_roots::add(store, lock.name(), &root.cid, Deployer::ThisNode)?;
             Ok(PackedBundle { bundle, _guard, evicted, lock })
         };
         self.with_store(pack).await

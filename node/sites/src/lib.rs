@@ -23,7 +23,9 @@ mod confirmation;
 mod conflicts;
 mod denied_variants;
 mod deploy;
+mod deployed_blocks;
 mod deployed_roots;
+mod ended_roots;
 mod expiry;
 mod fallback;
 mod file_removal;
@@ -76,6 +78,7 @@ mod undone;
 mod unprotected;
 mod variants;
 mod version_files;
+mod withdrawn_blocks;
 mod working_folder;
 mod zone_paths;
 

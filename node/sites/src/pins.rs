@@ -15,6 +15,8 @@ use pop_store::{Batch, Store};
 use pop_trade::MemberLinks;
 use tokio_util::sync::CancellationToken;
 
+use crate::deployed_blocks;
+use crate::ended_roots::Cause;
 use crate::history::{Bundle, FOLDER, HOLDS, History, REMOVALS, folder, site_of};
 use crate::sites::Sites;
 
@@ -164,6 +166,7 @@ impl Sites {
 
     /// Like [`Self::pin`], with the cause of a failure.
     pub(crate) async fn try_pin(&self, site: &str, bundle: Bundle) -> Result<(), PinFailure> {
+        let files = bundle;
         let size = bundle.size;
         let bundle = bundle.cid.0;
         let key = format!("{site}/{bundle}");
@@ -203,6 +206,14 @@ impl Sites {
             self.with_store(move |store| Ok(store.set_pinned(&bundle, true)?)).await?;
         }
         self.set_ready(site, bundle, true);
+        let sites = self.clone();
+        let host = site.to_owned();
+        // The next check tries again.
+        if let Err(error) =
+            self.with_store(move |store| sites.0.deployed_blocks.add(store, &host, files)).await
+        {
+            tracing::warn!(site, %error, "cannot remember the blocks of a version");
+        }
         Ok(())
     }
 
@@ -222,10 +233,12 @@ impl Sites {
             history = self.load(site);
         }
         let wanted: BTreeSet<_> = self.wanted(site, &history).iter().map(|bundle| bundle.cid.0).collect();
+        let mut removed = history.removed();
+        removed.retain(|bundle| !wanted.contains(&bundle.cid.0));
         let sites = self.clone();
-        self.with_store(move |store| {
-            for bundle in history.removed().into_iter().filter(|bundle| !wanted.contains(&bundle.cid.0)) {
-                sites.withdraw(store, bundle)?;
+        let release = move |store: &Store| {
+            for bundle in &removed {
+                sites.withdraw(store, *bundle)?;
             }
             let pins = load_pins(store, &format!("{}/", lock.name()))?;
             let mut bundles: BTreeSet<_> = pins.into_iter().map(|(_, bundle)| bundle).collect();
@@ -237,9 +250,22 @@ impl Sites {
             for bundle in bundles.difference(&wanted) {
                 sites.release_bundle(store, lock.name(), &history, bundle)?;
             }
-            Ok(())
-        })
-        .await
+            deployed_blocks::outlast(store, lock.name(), &removed)
+        };
+        if self.with_store(release).await? {
+            self.withdraw_ended(site_of(site).unwrap_or(site), Cause::RemovedVersion).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes the bundles of the previews that have ended. Cancel safe.
+    pub(crate) async fn release_ended_previews(&self) -> Result<()> {
+        for (host, _) in self.with_store(|store| load_pins(store, "")).await? {
+            if site_of(&host).is_some() && self.0.parts.records.last(&folder(&host)).is_none() {
+                self.release(&host).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Deletes a bundle that is not wanted, and its row. The caller must hold the lock of the site. Blocks the thread.

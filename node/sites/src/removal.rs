@@ -16,6 +16,7 @@ use crate::pins::OWNER_PIN;
 use crate::seen::{Seen, encode};
 use crate::sites::{Sites, parse_name, record_error};
 use crate::version_files::{LackingFiles, version_name};
+use crate::withdrawn_blocks::WITHDRAWN;
 
 /// The interval of checks for upgraded members, because an upgrade need not change a record.
 const UPGRADE_CHECK: Duration = Duration::from_secs(10);
@@ -163,7 +164,13 @@ impl Sites {
             if std::mem::replace(&mut older, now_older).iter().any(|member| !older.contains(member)) {
                 cursor = 0;
             }
-            for record in records.changes(&mut cursor) {
+            let changes = records.changes(&mut cursor);
+            if changes.iter().any(|record| record.key.starts_with(WITHDRAWN))
+                && let Err(error) = self.delete_named_blocks().await
+            {
+                tracing::warn!(%error, "cannot delete the cached copies of a site's withdrawn files");
+            }
+            for record in changes {
                 if let Some((site, _)) = record.key.strip_prefix(REMOVALS).and_then(|key| key.split_once('/'))
                 {
                     self.update_pins(site);

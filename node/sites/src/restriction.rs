@@ -9,6 +9,7 @@ use pop_task::{Cancel, NameLock, unix_seconds};
 
 use crate::access_records::has_restriction;
 use crate::deploy::PackedBundle;
+use crate::ended_roots::Cause;
 use crate::history::{Bundle, Inheritance, Removal, Version, folder};
 use crate::sealing::seal;
 use crate::sites::Sites;
@@ -125,7 +126,7 @@ impl Sites {
     pub(crate) async fn remove_unlisted(&self, site: &str) -> Result<()> {
         let _lock = self.lock(site).await;
         self.record_removal(site, &Removal::Unlisted { unlisted: true }, &mut self.seen(site)).await?;
-        self.sweep_deployed(site, None).await
+        self.sweep_ended(site, Cause::Restriction).await
     }
 
     /// Switches a site or a preview to an encrypted copy of its current version, if that is public.

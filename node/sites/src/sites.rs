@@ -27,6 +27,7 @@ use tokio_util::task::TaskTracker;
 use crate::access_records::{has_restriction, is_opened, read_entries};
 use crate::announced::AnnouncedBundle;
 use crate::bundle;
+use crate::deployed_blocks::DeployedBlocks;
 use crate::folder_state::Folders;
 use crate::history::{Bundle, FOLDER, History, Version, folder, seen, site_of};
 use crate::seen::Seen;
@@ -77,6 +78,9 @@ pub(crate) struct SharedSites {
     pub(crate) older_holders: OnceLock<OlderHolders>,
     /// The private sites whose histories were lost with the store.
     pub(crate) lost_private: RwLock<BTreeSet<String>>,
+    pub(crate) deployed_blocks: DeployedBlocks,
+    /// Held while blocks are withdrawn, so that this node names none twice.
+    pub(crate) withdrawing: tokio::sync::Mutex<()>,
     pub(crate) updates: Semaphore,
     pub(crate) tasks: TaskTracker,
     /// Cancelled when the node stops.
@@ -147,6 +151,8 @@ impl Sites {
             lost_private: RwLock::default(),
             outdated_members: OnceLock::new(),
             older_holders: OnceLock::new(),
+            deployed_blocks: DeployedBlocks::default(),
+            withdrawing: tokio::sync::Mutex::default(),
             updates: Semaphore::new(MAX_UPDATES),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),

@@ -4,6 +4,7 @@
 //! that content is withheld when it is complete again after another commit, or after a retrieval with a
 //! [`RetrievalPermit`].
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -43,15 +44,7 @@ impl Store {
                 below.push(fingerprint(&key));
             }
         }
-        let _ops = self.inner.ops.lock();
-        self.inner.check_open()?;
-        {
-            let [roots, blocks] = &mut self.inner.withheld.lock().queues;
-            roots.add(&[fingerprint(&block_key(root))]);
-            blocks.add(&below);
-            self.inner.withheld_version.fetch_add(1, Ordering::Release);
-        }
-        self.inner.save_withheld()
+        self.inner.add_withheld(&[fingerprint_of(root)], &below)
     }
 
     /// Returns whether a root or block is withheld. Does not access the disk.
@@ -59,28 +52,68 @@ impl Store {
         if self.inner.withheld_version.load(Ordering::Acquire) == 0 {
             return false;
         }
-        let wanted = fingerprint(&block_key(cid));
+        let wanted = fingerprint_of(cid);
         self.inner.withheld.lock().contains(&wanted)
     }
 
     /// Lets retrievals commit a withheld root until the permit is dropped, because the owner has asked for it. Does not
     /// access the disk.
     pub fn permit_retrieval(&self, root: &Cid) -> RetrievalPermit {
-        let root = fingerprint(&block_key(root));
+        let root = fingerprint_of(root);
         self.inner.withheld.lock().permits.push(root);
         RetrievalPermit { inner: self.inner.clone(), root }
     }
 }
 
+/// Returns the fingerprint of a block, which is the same for all of its CIDs and does not reveal them.
+pub fn fingerprint_of(cid: &Cid) -> Fingerprint {
+    fingerprint(&block_key(cid))
+}
+
+/// Returns the fingerprints of some roots, and of the stored blocks below them. Blocks the thread.
+///
+/// # Errors
+/// An I/O error occurs.
+pub fn fingerprints_from(store: &Store, roots: &[Cid]) -> Result<HashSet<Fingerprint>, Error> {
+    let blocks = ReachableBlocks::find(roots, &*store.inner)?.blocks;
+    Ok(blocks.keys().map(|key| fingerprint(key)).chain(roots.iter().map(fingerprint_of)).collect())
+}
+
+/// Durably withholds those of some blocks that no ref contains, and returns them. Reads the whole index, and blocks the thread.
+///
+/// # Errors
+/// An I/O error occurs.
+pub fn withhold_absent(store: &Store, blocks: &HashSet<Fingerprint>) -> Result<HashSet<Fingerprint>, Error> {
+    let mut absent = blocks.clone();
+    for (key, _) in store.inner.index.blocks().filter(|(_, entry)| entry.refs > 0) {
+        absent.remove(&fingerprint(&key));
+    }
+    store.inner.add_withheld(&[], &Vec::from_iter(absent.iter().copied()))?;
+    Ok(absent)
+}
+
 impl StoreInner {
+    /// Durably withholds roots and blocks.
+    fn add_withheld(&self, roots: &[Fingerprint], blocks: &[Fingerprint]) -> Result<(), Error> {
+        let _ops = self.ops.lock();
+        self.check_open()?;
+        {
+            let [root_queue, block_queue] = &mut self.withheld.lock().queues;
+            root_queue.add(roots);
+            block_queue.add(blocks);
+            self.withheld_version.fetch_add(1, Ordering::Release);
+        }
+        self.save_withheld()
+    }
+
     /// Returns whether a root has a [`RetrievalPermit`].
     pub(crate) fn is_permitted(&self, root: &Cid) -> bool {
-        self.withheld.lock().permits.contains(&fingerprint(&block_key(root)))
+        self.withheld.lock().permits.contains(&fingerprint_of(root))
     }
 
     /// Returns whether a retrieval must not commit a root.
     pub(crate) fn is_refused(&self, root: &Cid) -> bool {
-        let is_withheld = self.withheld.lock().contains(&fingerprint(&block_key(root)));
+        let is_withheld = self.withheld.lock().contains(&fingerprint_of(root));
         is_withheld && !self.is_permitted(root)
     }
 

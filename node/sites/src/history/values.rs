@@ -78,13 +78,6 @@ pub(crate) enum Removal {
     Path { path: String },
     /// All of those are deleted, because the site has got a restriction.
     Unlisted { unlisted: bool },
-    /// The writer has deployed these roots, and deleted them for a `Path` or an `Unlisted`. The others delete their copies.
-    Copies {
-        copies: Vec<CidText>,
-        /// The path of the leaked file, if that is the reason.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        leaked: Option<String>,
-    },
     /// No version or preview that the writer knows has the file at this path. The others may have it.
     Searched {
         searched: String,
@@ -121,7 +114,6 @@ impl Removal {
             Self::File(_)
             | Self::Path { .. }
             | Self::Unlisted { .. }
-            | Self::Copies { .. }
             | Self::Searched { .. }
             | Self::Tracked { .. }
             | Self::Delivered { .. }

@@ -31,6 +31,8 @@ enum Step {
     RemoveSite,
     /// Requests each root by CID, so that the member may cache it.
     Read,
+    /// Requests only the directories and files by their own CIDs, so that the member caches them without their roots.
+    ReadParts,
     /// Deletes the cached roots of a member.
     Evict,
     Kill,
@@ -55,6 +57,7 @@ struct Cluster {
     is_restricted: bool,
     builds: u32,
     published: Vec<Published>,
+    _folder: tempfile::TempDir,
 }
 
 impl Cluster {
@@ -85,12 +88,8 @@ impl Cluster {
         build(&self.members[at], self.builds, &[(LEAK, text.as_str())][..usize::from(has_file)]);
         let address = address(&self.try_call(at, &format!("site deploy SITE dist {options}"))?);
         let outlasts_password = options.is_empty() && !self.is_restricted;
-        // Only the removal of a file names it to the members that have cached it alone.
-        let parts = if has_file && has_own_bytes && self.restriction == Restriction::FileRemoval {
-            part_addresses(&self.members[at], &address)
-        } else {
-            Vec::new()
-        };
+        let parts =
+            if has_file && has_own_bytes { part_addresses(&self.members[at], &address) } else { Vec::new() };
         self.published.push(Published { address: address.clone(), parts, outlasts_password });
         Some(address)
     }
@@ -132,6 +131,7 @@ impl Cluster {
             Step::RemoveSite if self.restriction != Restriction::FileRemoval => {}
             Step::RemoveSite => drop(self.try_call(at, "site rm SITE")),
             Step::Read => drop(readable(&self.members[at], &self.addresses(|_| true))),
+            Step::ReadParts => drop(readable(&self.members[at], &self.part_addresses())),
             Step::Evict => {
                 let list = call(&self.members[at], "list");
                 for found in list.as_array().unwrap().iter().filter(|found| found["pinned"] == false) {
@@ -160,12 +160,23 @@ impl Cluster {
         paths.map(|path| ("127.0.0.1".to_owned(), path.clone())).collect()
     }
 
+    fn part_addresses(&self) -> Vec<(String, String)> {
+        let paths = self.published.iter().flat_map(|root| &root.parts);
+        paths.map(|path| ("127.0.0.1".to_owned(), path.clone())).collect()
+    }
+
     fn assert_closed(&self) {
         let mut closed =
             self.addresses(|root| !(root.outlasts_password && self.restriction == Restriction::Password));
         let previews = PREVIEWS.map(|name| format!("{name}.preview.{SITE}"));
         closed.extend(previews.into_iter().chain([SITE.to_owned()]).map(|host| (host, format!("/{LEAK}"))));
-        let open = || Vec::from_iter(self.members.iter().map(|member| readable(member, &closed)));
+        self.assert_unreadable(&closed);
+    }
+
+    /// Waits until no running member serves a file at any of the addresses.
+    fn assert_unreadable(&self, addresses: &[(String, String)]) {
+        let running = || self.members.iter().zip(self.is_running).filter(|(_, is_running)| *is_running);
+        let open = || Vec::from_iter(running().map(|(member, _)| readable(member, addresses)));
         wait_for("end of the leak", TIMEOUT, || Ok(open().iter().all(Vec::is_empty).then_some(())))
             .unwrap_or_else(|error| panic!("{error}: {:?}", open()));
     }
@@ -195,7 +206,8 @@ fn readable(member: &Node, addresses: &[(String, String)]) -> Vec<String> {
     })
 }
 
-fn run(restriction: Restriction, steps: impl IntoIterator<Item = (usize, Step)>) {
+/// Starts a cluster whose site has the file, and applies some steps.
+fn start(restriction: Restriction, steps: impl IntoIterator<Item = (usize, Step)>) -> Cluster {
     let (_folder, members) = start_cluster(&[["--capacity", "1GiB"]; MEMBERS]);
     let mut cluster = Cluster {
         members,
@@ -204,10 +216,16 @@ fn run(restriction: Restriction, steps: impl IntoIterator<Item = (usize, Step)>)
         is_restricted: false,
         builds: 2,
         published: Vec::new(),
+        _folder,
     };
     let first = cluster.deploy(0, "").unwrap();
     assert_eq!(part_addresses(&cluster.members[1], &first).len(), 2);
     steps.into_iter().for_each(|(at, step)| cluster.apply(at, step));
+    cluster
+}
+
+fn run(restriction: Restriction, steps: impl IntoIterator<Item = (usize, Step)>) {
+    let mut cluster = start(restriction, steps);
     (0..MEMBERS).for_each(|at| cluster.start(at));
     cluster.assert_closed();
 }
@@ -221,6 +239,61 @@ fn each_restriction_deletes_an_ended_preview_that_only_another_member_still_has(
             [(0, DeployPreview(0)), (0, RemovePreview(0)), (1, Read), (0, Evict), (2, Restrict)],
         );
     }
+}
+
+/// Lets member 1 cache the file and its directory from a preview that ended while it was away.
+fn cache_parts(restriction: Restriction) -> Cluster {
+    use Step::*;
+    let cluster =
+        start(restriction, [(1, Kill), (0, DeployPreview(0)), (0, RemovePreview(0)), (1, ReadParts)]);
+    let parts = cluster.part_addresses();
+    let has_both = || Ok((readable(&cluster.members[1], &parts).len() == 2).then_some(()));
+    wait_for("copies of the parts", TIMEOUT, has_both).unwrap();
+    cluster
+}
+
+#[test]
+fn each_restriction_deletes_files_that_were_cached_alone_although_their_deployer_stays_away() {
+    for restriction in RESTRICTIONS {
+        let mut cluster = cache_parts(restriction);
+        cluster.apply(0, Step::Kill);
+        cluster.apply(2, Step::Restrict);
+        cluster.assert_closed();
+    }
+}
+
+#[test]
+fn a_mistyped_path_keeps_the_copies_of_an_ended_preview() {
+    let cluster = cache_parts(Restriction::FileRemoval);
+    assert!(cluster.try_call(2, "site rm SITE --file /docs/pay.cvs").is_none());
+    // This waits until each member has the records of the removal.
+    deploy(&cluster.members[2], 9);
+    let all = cluster.addresses(|_| true);
+    for member in &cluster.members {
+        assert_eq!(readable(member, &all).len(), all.len());
+    }
+}
+
+#[test]
+fn the_removal_of_a_version_deletes_its_files_that_a_member_has_cached_alone() {
+    use Step::*;
+    let mut cluster = start(Restriction::FileRemoval, [(0, Deploy)]);
+    let removed = cluster.addresses(|root| !root.parts.is_empty());
+    let number = call(&cluster.members[0], "site history SITE")[0]["version"].clone();
+    // The members pin five versions.
+    for version in 10..15 {
+        deploy(&cluster.members[0], version);
+    }
+    let is_cached = || {
+        readable(&cluster.members[1], &cluster.part_addresses());
+        let roots = column(&call(&cluster.members[1], "list"), "root");
+        let is_directory = |root: &Value| removed[0].1.contains(root.as_str().unwrap());
+        Ok(roots.as_array().unwrap().iter().any(is_directory).then_some(()))
+    };
+    wait_for("copy of the directory", TIMEOUT, is_cached).unwrap();
+    cluster.apply(0, Evict);
+    call(&cluster.members[2], &format!("site rm SITE {number}"));
+    cluster.assert_unreadable(&removed);
 }
 
 #[test]
@@ -238,7 +311,7 @@ fn no_generated_sequence_leaves_a_restricted_file_readable() {
         Rollback,
         RemoveSite,
         Read,
-        Read,
+        ReadParts,
         Evict,
         Kill,
         Isolate,

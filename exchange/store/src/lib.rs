@@ -98,7 +98,7 @@ pub mod internal {
     pub use crate::store::objects::Objects;
     pub use crate::store::repair::{PinCorrections, StateRepair, repair_state};
     pub use crate::store::staging::{refusal, set_refusal};
-    pub use crate::store::withhold::{fingerprint_of, fingerprints_from, withhold_absent};
+    pub use crate::store::withhold::{fingerprint_of, fingerprints_from, is_permitted, withhold_absent};
     pub use crate::withheld::Fingerprint;
 }
 

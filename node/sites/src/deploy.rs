@@ -11,13 +11,14 @@ use pop_dag::Buf;
 use pop_dag::unixfs::ImportedRoot;
 use pop_rpc::{AccessEntry, CidText, ErrorCode, Reporter, SiteChange, SiteDeployOptions};
 use pop_serving::internal::AccessEdit;
-use pop_store::{EvictionGuard, Ref, Staging, Store};
+use pop_store::{EvictionGuard, Ref, RetrievalPermit, Staging, Store};
 use pop_task::{Cancel, NameLock};
 use tokio::runtime::Handle;
 
 use crate::access_records::has_restriction;
 use crate::archive::{self, Archive, BodyReader};
 use crate::deployed_roots::Deployer;
+use crate::ended_roots::Cause;
 use crate::file_tree::FileTree;
 use crate::history::{Bundle, Inheritance};
 use crate::host_files::{IGNORE_FILES, ignore_warning};
@@ -39,20 +40,20 @@ pub enum DeploySource {
     Archive(Archive),
 }
 
-/// The checked and committed files of a deploy.
+/// The checked and committed files of a deploy. The permit keeps the withdrawal of an earlier copy from deleting them.
 struct ImportedFiles {
     files: SiteFiles,
     /// The paths of the private files that are left out.
     left_out: Vec<String>,
     /// As [`Switch::extends`].
     extends: Option<CidText>,
-    _guard: EvictionGuard,
+    _guard: (EvictionGuard, RetrievalPermit),
 }
 
 /// A bundle that is committed and protected, but not pinned yet.
 pub(crate) struct PackedBundle {
     pub(crate) bundle: Bundle,
-    _guard: EvictionGuard,
+    _guard: (EvictionGuard, [RetrievalPermit; 2]),
     /// A warning for each version that was evicted for it.
     pub(crate) evicted: Vec<String>,
     pub(crate) lock: NameLock,
@@ -74,7 +75,17 @@ pub async fn deploy_beside_zones(
     let site = parse_name(site)?;
     let (host, _) = Sites::deploy_target(&site, &options)?;
     let is_first_restriction = options.login == Some(true) && !has_restriction(&sites.0.parts.records, &site);
-    let outcome = sites.deploy_to(site, source, no_fallback, options.clone(), zones, progress.clone()).await;
+    let was_closed = sites.is_closed(&site);
+    let outcome =
+        sites.deploy_to(site.clone(), source, no_fallback, options.clone(), zones, progress.clone()).await;
+    // A restriction may have come before this node knew the root.
+    if outcome.is_err()
+        && !was_closed
+        && sites.is_closed(&site)
+        && let Err(error) = sites.sweep_ended(&site, Cause::AllEnded).await
+    {
+        tracing::warn!(site, %error, "cannot delete the public files of a failed deploy");
+    }
     let mut change =
         outcome.map_err(|error| explain_unprotected(error, &host, &sites.load(&host), &options))?;
     change.warnings.extend(Box::pin(sites.encrypt_if_restricted(&host, &progress)).await?);
@@ -85,6 +96,12 @@ pub async fn deploy_beside_zones(
 }
 
 impl Sites {
+    /// Returns whether the next deploy of a site would be encrypted.
+    fn is_closed(&self, site: &str) -> bool {
+        has_restriction(&self.0.parts.records, site)
+            || self.load(site).terms().is_some_and(|terms| terms.key.is_some())
+    }
+
     /// Makes files the current version of a site, which is created if necessary. If the future is dropped, the site has
     /// the old or the new version.
     ///
@@ -238,7 +255,8 @@ impl Sites {
                 bundle::pack(store, staging, lock.name(), root, previous.copied(), &cancel, &progress)
             });
             let evicted = room.settle();
-            let (bundle, _guard) = packed?;
+            let (bundle, guard) = packed?;
+            let _guard = (guard, [bundle.cid, bundle.root].map(|cid| store.permit_retrieval(&cid.0)));
             deployed_roots::add(store, lock.name(), &root.cid, Deployer::ThisNode)?;
             Ok(PackedBundle { bundle, _guard, evicted, lock })
         };
@@ -271,6 +289,7 @@ impl Sites {
         let is_working_folder = preparation.options.skip_private_files == Some(true);
         // `pop serve` and the setting `sites` ask for no fallback, even if they withdraw no file.
         let previous = self.load(site).current().filter(|_| is_working_folder && self.has_members());
+        let site = site.to_owned();
         let import = move || {
             let imported = commit_new(&store, |staging: &mut Staging| {
                 let (mut tree, imported, mut warnings) = match source {
@@ -314,9 +333,14 @@ impl Sites {
                     files.root = keys.seal(staging, files.root, sink, &cancel)?;
                 }
                 let root = files.root.cid;
+                let _guard = (store.protect(&root), store.permit_retrieval(&root));
+                // The root stays cached if the deploy fails.
+                if keys.is_none() {
+                    deployed_roots::add(&store, &site, &root, Deployer::ThisNode)?;
+                }
                 Ok((
                     Ref { keys: ref_entries(&root, staging), ..Ref::new(root) },
-                    ImportedFiles { files, left_out, extends, _guard: store.protect(&root) },
+                    ImportedFiles { files, left_out, extends, _guard },
                 ))
             });
             let evicted = room.settle();

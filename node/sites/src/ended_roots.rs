@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use pop_api_error::Result;
 use pop_dag::Cid;
-use pop_store::internal::{Fingerprint, fingerprint_of, fingerprints_from};
+use pop_store::internal::{Fingerprint, fingerprint_of, fingerprints_from, is_permitted};
 use pop_store::{Batch, Store};
 
 use crate::deployed_blocks;
@@ -22,12 +22,21 @@ const SWEPT: &str = "sites/swept";
 
 /// Why files are withdrawn.
 pub(crate) enum Cause {
-    /// The site has got a restriction, which applies to all ended roots.
-    Restriction,
+    /// The site has got a restriction or lost a version, which applies to all ended roots.
+    AllEnded,
     /// The file at this path has leaked, which applies to the ended roots that may have it.
     LeakedPath(String),
-    /// A version was removed. The ended roots stay.
-    RemovedVersion,
+    /// The bundle of a removed or replaced version has left the store. The ended roots stay.
+    DeletedBundle,
+}
+
+/// How far a withdrawal has got.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Sweep {
+    #[default]
+    Finished,
+    /// It has spared the root of a running deploy, which may still fail.
+    Postponed,
 }
 
 /// What a node withdraws.
@@ -38,30 +47,31 @@ struct Withdrawal {
     files: BTreeSet<LeakedFile>,
     /// The remembered blocks that no remaining root of the site has in this store.
     blocks: HashSet<Fingerprint>,
+    sweep: Sweep,
 }
 
 impl Sites {
     /// Deletes the leftovers that a record of a site names, unless this node has done so. An earlier release keeps its own, and
     /// this node can fetch them from there, so the upgrade of such a member repeats that for a file. Cancel safe.
-    pub(crate) async fn sweep_once(&self, site: &str, record_key: String, removal: Removal) -> Result<()> {
+    pub(crate) async fn sweep_once(&self, site: &str, record_key: String, removal: Removal) -> Result<Sweep> {
         match removal {
             Removal::File(file) => {
                 let sites = self.clone();
-                let sweep = self.with_store(move |store| sites.sweep(store, &file).map(drop));
+                let sweep = self.with_store(move |store| sites.sweep(store, &file).map(|_| Sweep::Finished));
                 self.run_once(record_key, self.older_holders(Duration::MAX), sweep).await
             }
             Removal::Path { path } => {
                 self.run_once(record_key, Vec::new(), self.sweep_ended(site, Cause::LeakedPath(path))).await
             }
             Removal::Unlisted { .. } => {
-                self.run_once(record_key, Vec::new(), self.sweep_ended(site, Cause::Restriction)).await
+                self.run_once(record_key, Vec::new(), self.sweep_ended(site, Cause::AllEnded)).await
             }
             Removal::Root(_)
             | Removal::Replacement { .. }
             | Removal::Searched { .. }
             | Removal::Tracked { .. }
             | Removal::Delivered { .. }
-            | Removal::Announced { .. } => Ok(()),
+            | Removal::Announced { .. } => Ok(Sweep::Finished),
         }
     }
 
@@ -70,37 +80,40 @@ impl Sites {
         &self,
         record_key: String,
         older: Vec<String>,
-        sweep: impl Future<Output = Result<()>>,
-    ) -> Result<()> {
+        sweep: impl Future<Output = Result<Sweep>>,
+    ) -> Result<Sweep> {
         let key = record_key.clone();
         let row = self.with_store(move |store| Ok(store.state().get(SWEPT, key.as_bytes())?)).await?;
         let has_no_upgrade = |row: Vec<u8>| {
             String::from_utf8_lossy(&row).lines().all(|member| older.iter().any(|other| other == member))
         };
         if row.is_some_and(has_no_upgrade) {
-            return Ok(());
+            return Ok(Sweep::Finished);
         }
-        sweep.await?;
-        let row = Batch::new().put(SWEPT, record_key, older.join("\n")).use_reserve();
-        self.with_store(move |store| Ok(store.state().apply(row)?)).await
+        let sweep = sweep.await?;
+        if sweep == Sweep::Finished {
+            let row = Batch::new().put(SWEPT, record_key, older.join("\n")).use_reserve();
+            self.with_store(move |store| Ok(store.state().apply(row)?)).await?;
+        }
+        Ok(sweep)
     }
 
     /// Like [`Self::withdraw_ended`], but first removes the bundles of ended previews, whose blocks would not be withheld.
-    pub(crate) async fn sweep_ended(&self, site: &str, cause: Cause) -> Result<()> {
+    pub(crate) async fn sweep_ended(&self, site: &str, cause: Cause) -> Result<Sweep> {
         let released = self.release_ended_previews().await;
         released.and(self.withdraw_ended(site, cause).await)
     }
 
     /// Deletes and withholds the blocks of a site to which a cause applies, and names them to the other members. If the future is
     /// dropped, the next call continues.
-    pub(crate) async fn withdraw_ended(&self, site: &str, cause: Cause) -> Result<()> {
+    pub(crate) async fn withdraw_ended(&self, site: &str, cause: Cause) -> Result<Sweep> {
         let _turn = self.0.withdrawing.lock().await;
         let sites = self.clone();
         let name = site.to_owned();
-        let Withdrawal { roots, files, blocks } =
+        let Withdrawal { roots, files, blocks, sweep } =
             self.with_store(move |store| sites.select(store, &name, &cause)).await?;
         if blocks.is_empty() {
-            return Ok(());
+            return Ok(sweep);
         }
         let may_tell = self.has_members() && self.check_rights().is_ok();
         // A failure must not keep the files on this node.
@@ -121,7 +134,8 @@ impl Sites {
             let gone =
                 Vec::from_iter(roots.into_iter().filter(|root| absent.contains(&fingerprint_of(root))));
             deployed_roots::forget(store, &site, &gone)?;
-            sites.0.deployed_blocks.forget(store, &site, &absent)
+            sites.0.deployed_blocks.forget(store, &site, &absent)?;
+            Ok(sweep)
         })
         .await
     }
@@ -140,11 +154,12 @@ impl Sites {
         let listed = BTreeSet::from_iter(self.listed_bundles().iter().map(|bundle| bundle.root.0));
         let bundles = self.all_versions(site).into_iter().map(|(_, version)| version.bundle);
         let mut remaining = Vec::from_iter(bundles.flat_map(|bundle| [bundle.cid.0, bundle.root.0]));
+        let arriving = self.arriving(store, site)?;
         let mut withdrawal = Withdrawal::default();
         for (root, deployer) in deployed_roots::list(store, site)? {
             let is_withdrawn = match cause {
                 _ if listed.contains(&root) => false,
-                Cause::Restriction => true,
+                Cause::AllEnded => true,
                 Cause::LeakedPath(path) => {
                     let files = files_at(store, &root, path);
                     let is_evicted = deployer == Deployer::ThisNode && store.ref_meta(&root)?.is_none();
@@ -152,10 +167,18 @@ impl Sites {
                     withdrawal.files.extend(files);
                     may_have_file
                 }
-                Cause::RemovedVersion => false,
+                Cause::DeletedBundle => false,
             };
-            if is_withdrawn { &mut withdrawal.roots } else { &mut remaining }.push(root);
+            if !is_withdrawn {
+                remaining.push(root);
+            } else if arriving.contains(&root) || is_permitted(store, &root) {
+                remaining.push(root);
+                withdrawal.sweep = Sweep::Postponed;
+            } else {
+                withdrawal.roots.push(root);
+            }
         }
+        remaining.extend(arriving);
         // The path may be mistyped.
         if matches!(cause, Cause::LeakedPath(_)) && withdrawal.roots.is_empty() {
             return Ok(withdrawal);

@@ -11,6 +11,7 @@ use pop_content::internal::{abort_retrievals, delete_root};
 use pop_dag::Cid;
 use pop_retrieval::{ContentSource, FetchRequest, RetrievalJob, SourceChoice, SourceFailure};
 use pop_rpc::{ErrorCode, EventCause};
+use pop_store::internal::is_permitted;
 use pop_store::{Batch, Store};
 use pop_trade::MemberLinks;
 use tokio_util::sync::CancellationToken;
@@ -179,6 +180,8 @@ impl Sites {
             }
             Ok((guard, stored))
         };
+        // A deploy can bring back the files of a removed version.
+        let _permit = self.0.parts.store.permit_retrieval(&bundle);
         let (_guard, stored) = self.with_store(prepare).await?;
         if stored.is_none() {
             let (parts, capacity) = (&self.0.parts, self.0.parts.store.capacity());
@@ -197,8 +200,6 @@ impl Sites {
                 )
                 .into());
             }
-            // A deploy can bring back the files of a removed version.
-            let _permit = parts.store.permit_retrieval(&bundle);
             let request = FetchRequest::whole_root(bundle, FETCH_TIMEOUT);
             parts.retriever.retrieve(RetrievalJob::new(request, SourceChoice::Only(sources))).await?;
         }
@@ -253,7 +254,7 @@ impl Sites {
             deployed_blocks::outlast(store, lock.name(), &removed)
         };
         if self.with_store(release).await? {
-            self.withdraw_ended(site_of(site).unwrap_or(site), Cause::RemovedVersion).await?;
+            self.withdraw_ended(site_of(site).unwrap_or(site), Cause::DeletedBundle).await?;
         }
         Ok(())
     }
@@ -268,6 +269,19 @@ impl Sites {
         Ok(())
     }
 
+    /// Returns the bundles and roots that running changes are about to add to a site or to its previews. Blocks the thread.
+    pub(crate) fn arriving(&self, store: &Store, site: &str) -> Result<Vec<Cid>> {
+        let mut arriving = Vec::new();
+        for (host, bundle) in load_pins(store, "")? {
+            if site_of(&host).unwrap_or(&host) == site {
+                let announced = self.announced(&host, &self.load(&host));
+                arriving.extend(announced.iter().flat_map(|next| [next.cid.0, next.root.0]));
+                arriving.extend(is_permitted(store, &bundle).then_some(bundle));
+            }
+        }
+        Ok(arriving)
+    }
+
     /// Deletes a bundle that is not wanted, and its row. The caller must hold the lock of the site. Blocks the thread.
     fn release_bundle(&self, store: &Store, site: &str, history: &History, bundle: &Cid) -> Result<()> {
         // The retrieval could stage or pin the bundle again. Its end starts another release, which needs the row.
@@ -275,6 +289,7 @@ impl Sites {
             return Ok(());
         }
         self.set_ready(site, *bundle, false);
+        self.0.states.write().get_mut(site).map(|state| state.permits.remove(bundle));
         if store.get_annotation(bundle, OWNER_PIN)?.is_none() {
             // A request could commit the staged blocks of a removed file. The staging area of a retrieval that has just
             // been cancelled is in use until its last write returns.

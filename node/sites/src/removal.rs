@@ -2,24 +2,28 @@
 //!
 //! A removal is a record outside of the history, so it cannot bring back a site that another member removes meanwhile.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use pop_api_error::{ApiError, Result};
 use pop_content::remove::remove_root;
-use pop_records::Confirmations;
+use pop_records::{Confirmations, Record};
 use pop_rpc::{ErrorCode, SiteChange};
 use pop_store::Store;
 use pop_task::unix_seconds;
 
-use crate::history::{Bundle, Inheritance, REMOVALS, Removal, Version, folder, removals, unknown_site};
+use crate::ended_roots::Sweep;
+use crate::history::{
+    Bundle, Inheritance, REMOVALS, Removal, Version, folder, removals, site_of, unknown_site,
+};
 use crate::pins::OWNER_PIN;
 use crate::seen::{Seen, encode};
 use crate::sites::{Sites, parse_name, record_error};
 use crate::version_files::{LackingFiles, version_name};
 use crate::withdrawn_blocks::WITHDRAWN;
 
-/// The interval of checks for upgraded members, because an upgrade need not change a record.
-const UPGRADE_CHECK: Duration = Duration::from_secs(10);
+/// The interval of further attempts, and of checks for upgraded members, because an upgrade need not change a record.
+const RETRY: Duration = Duration::from_secs(10);
 
 impl Sites {
     /// Removes an earlier version, and all others with the same files, from the history and the stores of all members.
@@ -70,6 +74,8 @@ impl Sites {
             None => drop(lock),
         }
         self.release(&site).await?;
+        // An ended preview can have the same files.
+        self.remove_unlisted(site_of(&site).filter(|_| reported.expires.is_some()).unwrap_or(&site)).await?;
         let others = self.all_versions(&site);
         let is_in_preview = others.iter().any(|(_, other)| other.bundle.root == bundle.root);
         let remaining = move |store: &Store| {
@@ -159,35 +165,49 @@ impl Sites {
         let (mut changed, mut cursor) = (records.subscribe_lasting(), 0);
         records.caught_up().await;
         let mut older = Vec::new();
+        let mut unfinished = Vec::new();
         loop {
             let now_older = self.older_holders(Duration::MAX);
             if std::mem::replace(&mut older, now_older).iter().any(|member| !older.contains(member)) {
                 cursor = 0;
+                unfinished.clear();
             }
             let changes = records.changes(&mut cursor);
-            if changes.iter().any(|record| record.key.starts_with(WITHDRAWN))
-                && let Err(error) = self.delete_named_blocks().await
-            {
-                tracing::warn!(%error, "cannot delete the cached copies of a site's withdrawn files");
-            }
-            for record in changes {
-                if let Some((site, _)) = record.key.strip_prefix(REMOVALS).and_then(|key| key.split_once('/'))
-                {
-                    self.update_pins(site);
-                    if let Ok(removal) = serde_json::from_slice::<Removal>(&record.value)
-                        && let Err(error) = self.sweep_once(site, record.key.clone(), removal).await
-                    {
-                        tracing::warn!(site, %error, "cannot delete the cached roots with a removed file");
-                    }
+            changes
+                .iter()
+                .filter_map(|record| site_with_removal(record))
+                .for_each(|site| self.update_pins(site));
+            unfinished.extend(changes);
+            unfinished = self.apply_records(unfinished).await;
+            let pause = if older.is_empty() && unfinished.is_empty() { Duration::MAX } else { RETRY };
+            // Cannot fail, because the records own the sender.
+            let _ = tokio::time::timeout(pause, changed.changed()).await;
+        }
+    }
+
+    /// Deletes the cached roots that some records withdraw, and returns the records that need another attempt. Cancel safe.
+    async fn apply_records(&self, records: Vec<Arc<Record>>) -> Vec<Arc<Record>> {
+        let mut unfinished = Vec::new();
+        // One call applies all of these.
+        if let Some(record) = records.iter().find(|record| record.key.starts_with(WITHDRAWN))
+            && let Err(error) = self.delete_named_blocks().await
+        {
+            tracing::warn!(%error, "cannot delete the cached copies of a site's withdrawn files");
+            unfinished.push(Arc::clone(record));
+        }
+        for record in &records {
+            let Some(site) = site_with_removal(record) else { continue };
+            let Ok(removal) = serde_json::from_slice::<Removal>(&record.value) else { continue };
+            match self.sweep_once(site, record.key.clone(), removal).await {
+                Ok(Sweep::Finished) => continue,
+                Ok(Sweep::Postponed) => {}
+                Err(error) => {
+                    tracing::warn!(site, %error, "cannot delete the cached roots with a removed file")
                 }
             }
-            // Cannot fail, because the records own the sender.
-            let _ = tokio::time::timeout(
-                if older.is_empty() { Duration::MAX } else { UPGRADE_CHECK },
-                changed.changed(),
-            )
-            .await;
+            unfinished.push(Arc::clone(record));
         }
+        unfinished
     }
 
     /// Deletes the files of a removed version as `pop rm` does, so that no request fetches them again. Blocks the thread.
@@ -210,4 +230,9 @@ impl Sites {
         }
         Ok(())
     }
+}
+
+/// Returns the site of a record, if that is a removal.
+fn site_with_removal(record: &Record) -> Option<&str> {
+    Some(record.key.strip_prefix(REMOVALS)?.split_once('/')?.0)
 }

@@ -126,7 +126,7 @@ impl Sites {
     pub(crate) async fn remove_unlisted(&self, site: &str) -> Result<()> {
         let _lock = self.lock(site).await;
         self.record_removal(site, &Removal::Unlisted { unlisted: true }, &mut self.seen(site)).await?;
-        self.sweep_ended(site, Cause::Restriction).await
+        self.sweep_ended(site, Cause::AllEnded).await.map(drop)
     }
 
     /// Switches a site or a preview to an encrypted copy of its current version, if that is public.

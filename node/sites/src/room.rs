@@ -144,6 +144,8 @@ impl Sites {
         if outcome.as_ref().is_err_and(|failure| failure.error.0.code == pop_rpc::ErrorCode::Storage) {
             // A member without room fetches the files that clients ask for.
             self.set_ready(site, bundle.cid.0, true);
+            let permit = self.0.parts.store.permit_retrieval(&bundle.cid.0);
+            self.0.states.write().entry(site.to_owned()).or_default().permits.insert(bundle.cid.0, permit);
         }
         let warnings = self.with_store(move |_| Ok(room.settle())).await?;
         outcome.map(|()| warnings).map_err(|failure| failure.error)

@@ -17,7 +17,7 @@ use pop_records::internal::ClusterRecords;
 use pop_records::{RecordError, Records, Stamp};
 use pop_retrieval::Retriever;
 use pop_rpc::{AccessEntry, ErrorCode, Extended, SiteAccess, SiteDetails, SiteEntry};
-use pop_store::Store;
+use pop_store::{RetrievalPermit, Store};
 use pop_task::{NameLocks, Pool, unix_seconds};
 use pop_trade::MemberLinks;
 use tokio::sync::{Semaphore, watch};
@@ -102,6 +102,8 @@ pub(crate) struct SiteState {
     pub(crate) known_expiry: Option<(u64, Instant)>,
     /// The bundles that are pinned, and those without room, of which this node fetches the files that clients ask for.
     pub(crate) ready: BTreeSet<Cid>,
+    /// The permits for those without room, which are withheld if the same files were removed earlier.
+    pub(crate) permits: HashMap<Cid, RetrievalPermit>,
     counters: Arc<HostCounters>,
     /// The last access entries, whose state outlasts a deploy.
     guard: Arc<AccessGuard>,

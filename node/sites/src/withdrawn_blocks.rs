@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, HashSet};
 use pop_api_error::Result;
 use pop_content::internal::{delete_root, interrupted_roots};
 use pop_records::MAX_VALUE;
-use pop_store::internal::{Fingerprint, fingerprint_of, withhold_absent};
+use pop_store::internal::{Fingerprint, fingerprint_of, is_permitted, withhold_absent};
 use pop_store::{Batch, Store};
 
 use crate::sites::{Sites, record_error};
@@ -36,7 +36,7 @@ impl Sites {
     /// Applies the records that are new to this node. If the future is dropped, the next call continues.
     pub(crate) async fn delete_named_blocks(&self) -> Result<()> {
         // Blocks that a bundle still holds would not be withheld.
-        self.release_ended_previews().await?;
+        let released = self.release_ended_previews().await;
         let _turn = self.0.withdrawing.lock().await;
         let sites = self.clone();
         let records = self.0.parts.records.list(WITHDRAWN);
@@ -55,10 +55,11 @@ impl Sites {
                 .apply(applied.into_iter().fold(batch, |batch, gone| batch.delete(APPLIED, gone)))?)
         })
         .await
+        .and(released)
     }
 
-    /// Deletes the roots among some blocks that are neither pinned nor in a history. Withholds the blocks that no other root
-    /// contains, and returns them. Blocks the thread.
+    /// Deletes the roots among some blocks unless they are pinned, in a history, or being deployed or fetched for the owner.
+    /// Withholds the blocks that no other root contains, and returns them. Blocks the thread.
     pub(crate) fn delete_blocks(
         &self,
         store: &Store,
@@ -77,7 +78,7 @@ impl Sites {
         roots.extend(interrupted_roots(store));
         roots.retain(|root| blocks.contains(&fingerprint_of(root)));
         for root in &roots {
-            if store.ref_meta(root)?.is_none_or(|found| !found.pinned) {
+            if !is_permitted(store, root) && store.ref_meta(root)?.is_none_or(|found| !found.pinned) {
                 store.withhold(root, store)?;
                 delete_root(store, root)?;
             }

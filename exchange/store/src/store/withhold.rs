@@ -65,6 +65,11 @@ impl Store {
     }
 }
 
+/// Returns whether a root has a [`RetrievalPermit`]. Does not access the disk.
+pub fn is_permitted(store: &Store, root: &Cid) -> bool {
+    store.inner.is_permitted(root)
+}
+
 /// Returns the fingerprint of a block, which is the same for all of its CIDs and does not reveal them.
 pub fn fingerprint_of(cid: &Cid) -> Fingerprint {
     fingerprint(&block_key(cid))

@@ -76,7 +76,7 @@ pub(crate) enum Removal {
     File(LeakedFile),
     /// Those that were deployed to this site are deleted if they have any file at this path.
     Path { path: String },
-    /// All of those are deleted, because the site has got a restriction.
+    /// All of those are deleted, because the site has got a restriction or lost a version.
     Unlisted { unlisted: bool },
     /// No version or preview that the writer knows has the file at this path. The others may have it.
     Searched {

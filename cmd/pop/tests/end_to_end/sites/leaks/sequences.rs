@@ -297,6 +297,23 @@ fn the_removal_of_a_version_deletes_its_files_that_a_member_has_cached_alone() {
 }
 
 #[test]
+fn the_removal_of_a_version_deletes_an_ended_preview_and_a_deploy_can_publish_it_again_at_once() {
+    let mut cluster = cache_parts(Restriction::FileRemoval);
+    deploy(&cluster.members[2], 9);
+    call(&cluster.members[2], "site rm SITE 2");
+    let all = cluster.addresses(|_| true);
+    cluster.assert_unreadable(&all);
+    for _ in 0..3 {
+        // The files of the first version.
+        cluster.builds = 2;
+        let address = cluster.deploy(0, "").unwrap();
+        assert!(cluster.members.iter().all(|member| status(member, "127.0.0.1", &address) == 200));
+        let next = deploy(&cluster.members[0], 9)["version"].as_u64().unwrap();
+        call(&cluster.members[0], &format!("site rm SITE {}", next - 1));
+    }
+}
+
+#[test]
 fn no_generated_sequence_leaves_a_restricted_file_readable() {
     use Step::*;
     let kinds = [

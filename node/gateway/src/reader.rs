@@ -208,6 +208,11 @@ impl ContentReader {
         &self.0.request
     }
 
+    /// Returns whether the reader is from [`Self::for_site`].
+    pub(crate) fn is_for_site(&self) -> bool {
+        self.0.policy == RetrievalPolicy::Site
+    }
+
     /// Returns the gateway's shared state.
     pub(crate) fn state(&self) -> &Arc<GatewayState> {
         &self.0.gateway
@@ -391,9 +396,9 @@ impl ContentReader {
         let bytes = self.0.request.bytes.filter(|_| is_first);
         let start = slot.get_or_init(async || {
             let request = RetrievalRequest { bytes, ..self.0.request.clone() };
-            let is_site = self.0.policy == RetrievalPolicy::Site;
             let retrieval =
-                if is_site { content.retrieve_site(request) } else { content.retrieve(request) }.await?;
+                if self.is_for_site() { content.retrieve_site(request) } else { content.retrieve(request) }
+                    .await?;
             // There is no third retrieval, even if the second one also fetches more than is needed.
             Ok(Arc::new(Retrieval { is_wider: retrieval.is_wider && is_first, ..retrieval }))
         });

@@ -97,7 +97,7 @@ pub async fn deploy_beside_zones(
 
 impl Sites {
     /// Returns whether the next deploy of a site would be encrypted.
-    fn is_closed(&self, site: &str) -> bool {
+    pub(crate) fn is_closed(&self, site: &str) -> bool {
         has_restriction(&self.0.parts.records, site)
             || self.load(site).terms().is_some_and(|terms| terms.key.is_some())
     }

@@ -105,7 +105,7 @@ pub mod internal {
     };
     pub use crate::late_folders::deploy_late_folders;
     pub use crate::older_members::set_older_holders;
-    pub use crate::restriction::has_public_versions;
+    pub use crate::restriction::{encrypted_copy, has_public_versions};
     pub use crate::rollback::rollback_keeping_access;
     pub use crate::routes::{SiteRoute, is_from_member, served_names, site_route, subscribe_served};
     pub use crate::site_removal::check_token_deploy;

@@ -1,6 +1,10 @@
 //! Encrypts the public versions of a site that has got a restriction, so that no CID leads to their files.
 
+use std::sync::Arc;
+
 use pop_api_error::Result;
+use pop_dag::Cid;
+use pop_records::Record;
 use pop_records::internal::ClusterRecords;
 use pop_rpc::{ErrorCode, Reporter};
 use pop_serving::internal::{BodyKey, PasswordHash};
@@ -10,7 +14,7 @@ use pop_task::{Cancel, NameLock, unix_seconds};
 use crate::access_records::has_restriction;
 use crate::deploy::PackedBundle;
 use crate::ended_roots::Cause;
-use crate::history::{Bundle, Inheritance, Removal, Version, folder};
+use crate::history::{Bundle, Inheritance, REMOVALS, Removal, Version, folder};
 use crate::sealing::seal;
 use crate::sites::Sites;
 use crate::switch::Switch;
@@ -112,14 +116,27 @@ impl Sites {
     /// Records that the files of the public previews of a site are removed, which the members then delete.
     pub(crate) async fn remove_public_preview_files(&self, site: &str) -> Result<()> {
         for host in self.previews_of(site) {
-            let mut seen = self.seen(&host);
-            for bundle in self.public_bundles(&host) {
-                self.record_removal(&host, &Removal::Root(bundle.root), &mut seen).await?;
-            }
-            self.release(&host).await?;
+            self.remove_public_files(&host).await?;
         }
         self.0.parts.records.replicated().await;
         Ok(())
+    }
+
+    /// Records that the files of the public versions of a preview are removed.
+    async fn remove_public_files(&self, preview: &str) -> Result<()> {
+        let mut seen = self.seen(preview);
+        for bundle in self.public_bundles(preview) {
+            self.record_removal(preview, &Removal::Root(bundle.root), &mut seen).await?;
+        }
+        self.release(preview).await
+    }
+
+    /// Deletes the public files that no rollback can reach, after a site or one of its previews has got a password or signed URLs.
+    pub(crate) async fn remove_ended_files(&self, site: &str, host: &str) -> Result<()> {
+        if host != site {
+            self.remove_public_files(host).await?;
+        }
+        self.remove_unlisted(site).await
     }
 
     /// Makes all members delete what they still cache of expired previews, and of versions that the history no longer has.
@@ -232,4 +249,16 @@ pub fn has_public_versions(sites: &Sites, site: &str) -> bool {
         .map(String::as_str)
         .chain([site])
         .any(|host| !sites.public_bundles(host).is_empty())
+}
+
+/// Returns the root and the key of the last encrypted copy that has replaced a public root. Does not block.
+pub fn encrypted_copy(sites: &Sites, root: &Cid) -> Option<(Cid, BodyKey)> {
+    let copy = |record: &Arc<Record>| match serde_json::from_slice(&record.value).ok()? {
+        Removal::Replacement { replaced, by, without: None } if replaced.0 == *root => {
+            Some((record.stamp, by.root.0, by.key?))
+        }
+        _ => None,
+    };
+    let last = sites.0.parts.records.list(REMOVALS).iter().filter_map(copy).max_by_key(|(stamp, ..)| *stamp);
+    last.map(|(_, root, key)| (root, key))
 }

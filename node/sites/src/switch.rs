@@ -79,7 +79,11 @@ impl Sites {
         let next = next.map(|next| Version { extends, rollback_to, expires, ..next });
         if let Some(next) = next {
             let ended = self.remove_open_previews(&site, &history, bundle).await?;
-            let was_public = history.terms().is_some_and(|old| old.key.is_none()) || !ended.is_empty();
+            // A new site or preview can follow a public one that was removed.
+            let was_public = !ended.is_empty()
+                || history
+                    .terms()
+                    .map_or_else(|| !self.is_closed(parent) || parent == site, |old| old.key.is_none());
             warnings.extend(ended);
             if opens {
                 warnings.push(format!(
@@ -89,9 +93,8 @@ impl Sites {
             }
             drop(self.append(lock, next, &seen, inheritance).await?);
             if was_public
-                && expires.is_none()
                 && bundle.needs_credentials()
-                && let Err(error) = self.remove_unlisted(&site).await
+                && let Err(error) = self.remove_ended_files(parent, &site).await
             {
                 warnings.push(format!("the files of ended previews may stay public by their CIDs: {error}"));
             }

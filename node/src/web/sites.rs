@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use pop_api_error::ApiError;
+use pop_dag::Cid;
 use pop_gateway::hosts::{DeployBody, HostError, HostService, ServedSite, SiteAction, SiteCommand};
 use pop_gateway::{Retrieval, RetrievalError, RetrievalRequest, UploadError};
 use pop_retrieval::shared::RetrievalManager;
 use pop_rpc::{Api, ErrorCode, Reporter, SiteDeployOptions, SiteParams, SitePromoteParams};
-use pop_sites::internal::check_token_deploy;
+use pop_serving::internal::BodyKey;
+use pop_sites::internal::{check_token_deploy, encrypted_copy};
 use pop_sites::{Archive, DeploySource};
 use pop_units::{AttoFil, PricePerByte};
 use pop_wire::cluster::RetrievalTerms;
@@ -24,6 +26,10 @@ const TIMEOUT_S: u16 = 30;
 impl HostService for NodeState {
     fn site(&self, host: &str) -> Option<ServedSite> {
         self.sites.served_with_key(host)
+    }
+
+    fn encrypted_copy(&self, root: &Cid) -> Option<(Cid, BodyKey)> {
+        encrypted_copy(&self.sites, root)
     }
 
     fn signing_key_file(&self) -> Option<PathBuf> {

@@ -24,7 +24,7 @@ use crate::extensions::SentFile;
 use crate::filters::private_caching::CDN_CACHE_HEADERS;
 use crate::headers::{self, REVALIDATE};
 use crate::hosts::ServedSite;
-use crate::request::content_request::{ContentRequest, Format, QueryParameters, UrlStyle};
+use crate::request::content_request::{ContentRequest, Format, QueryParameters, RequestTarget, UrlStyle};
 use crate::request::host::RequestHost;
 use crate::request::visitor::Visitor;
 use crate::request::{self, redirect};
@@ -73,7 +73,7 @@ pub(super) async fn respond(
     let encoded_path = encode_path(path.segments.iter().map(String::as_str), path.has_trailing_slash);
     let mut request = ContentRequest {
         client: visitor.client,
-        target: files::target(site.version.root, path.segments, path.has_trailing_slash),
+        target: RequestTarget::in_site(site.version.root, path.segments, path.has_trailing_slash),
         query: QueryParameters { raw: head.uri.query().map(str::to_owned), ..QueryParameters::default() },
         origin: host.gateway_origin(&[], UrlStyle::Path),
         method: head.method,

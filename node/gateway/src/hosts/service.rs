@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use pop_dag::Cid;
 use pop_serving::internal::{BodyKey, PasswordHash};
 use pop_units::HumanDuration;
 
@@ -17,6 +18,11 @@ use crate::request::host_command::SiteAction;
 pub trait HostService: Send + Sync {
     /// Returns the site with this name. Must not block.
     fn site(&self, host: &str) -> Option<ServedSite>;
+
+    /// Returns the root and the key of the encrypted copy that has replaced a public root, with the same files. Must not block.
+    fn encrypted_copy(&self, _root: &Cid) -> Option<(Cid, BodyKey)> {
+        None
+    }
 
     /// Returns the file with the keys for signed URLs, if one is set. Must not block.
     fn signing_key_file(&self) -> Option<PathBuf>;

@@ -45,6 +45,21 @@ pub(crate) struct RequestTarget {
     pub(crate) url_style: UrlStyle,
 }
 
+impl RequestTarget {
+    /// Returns the target for a path below a root of a site.
+    pub(crate) const fn in_site(root: Cid, segments: Vec<String>, has_trailing_slash: bool) -> Self {
+        Self {
+            root,
+            root_text: String::new(),
+            name: None,
+            segments,
+            has_trailing_slash,
+            raw_path: String::new(),
+            url_style: UrlStyle::Subdomain,
+        }
+    }
+}
+
 /// An IPNS name or a domain that stands for the root of a request and the start of its path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NameMount {

@@ -254,3 +254,32 @@ fn a_deploy_warns_of_a_login_that_only_a_zone_of_its_host_has() {
     let warnings = pop(&node, "site deploy a.example site")["warnings"].to_string();
     assert!(warnings.contains("the site a.example lacks the entry /*"), "{warnings}");
 }
+
+#[test]
+fn downloads_continue_after_the_first_restriction_has_deleted_their_blocks() {
+    use std::io::{BufRead, BufReader, Read, Write};
+
+    let node = Node::start(&GATEWAY).unwrap();
+    // The buffers of a connection hold less.
+    let file = pop_testkit::random_bytes(16 << 20, 1);
+    fs::create_dir_all(node.file("site/d")).unwrap();
+    fs::write(node.file("site/d/large.bin"), &file).unwrap();
+    let root = deploy(&node, "a.example", "page")["root"].as_str().unwrap().to_owned();
+    // The second and the fourth request get prepared responses.
+    let downloads = [0, 0, 1001, 1001].map(|start| {
+        let mut stream = std::net::TcpStream::connect(node.gateway().unwrap()).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        let range = if start > 0 { format!("Range: bytes={start}-\r\n") } else { String::new() };
+        write!(stream, "GET /d/large.bin HTTP/1.1\r\nHost: a.example\r\n{range}\r\n").unwrap();
+        let mut stream = BufReader::new(stream);
+        assert!(stream.by_ref().lines().any(|line| line.unwrap().is_empty()));
+        (start, stream)
+    });
+    pop(&node, "access add a.example /admin* --login");
+    assert_eq!(status(&node, &format!("127.0.0.1/ipfs/{root}/d/large.bin"), &[]), 404);
+    for (start, mut stream) in downloads {
+        let mut body = vec![0; file.len() - start];
+        stream.read_exact(&mut body).unwrap();
+        assert!(body == file[start..], "other bytes from {start}");
+    }
+}

@@ -19,7 +19,7 @@ use crate::error::HttpError;
 use crate::headers;
 use crate::hosts::{HeaderRules, SiteVersion};
 use crate::reader::{ContentReader, resolve};
-use crate::request::content_request::{ContentRequest, RequestTarget, UrlStyle};
+use crate::request::content_request::{ContentRequest, RequestTarget};
 use crate::response::directory::INDEX_PAGE;
 use crate::response::{body, redirects};
 use crate::state::GatewayState;
@@ -193,7 +193,8 @@ impl<'a> SiteFiles<'a> {
         if self.state.sites.missing.get(&key).is_some() {
             return Ok(None);
         }
-        let (reader, target) = (self.reader(root, stored.clone()), target(root, stored, false));
+        let (reader, target) =
+            (self.reader(root, stored.clone()), RequestTarget::in_site(root, stored, false));
         match resolve::resolve(&reader, &target).await {
             Ok(resolved) if matches!(resolved.kind, ContentKind::File(_)) => {
                 return Ok(Some(SiteFile { root, path, resolved, reader, key: file_key }));
@@ -205,20 +206,6 @@ impl<'a> SiteFiles<'a> {
             Ok(_) | Err(_) => self.state.sites.missing.insert(key, ()),
         }
         Ok(None)
-    }
-}
-
-/// Returns the target for a path of a site, which has a web origin of its own.
-pub(super) fn target(root: Cid, segments: Vec<String>, has_trailing_slash: bool) -> RequestTarget {
-    let (root_text, raw_path) = (String::new(), String::new());
-    RequestTarget {
-        root,
-        root_text,
-        name: None,
-        segments,
-        has_trailing_slash,
-        raw_path,
-        url_style: UrlStyle::Subdomain,
     }
 }
 

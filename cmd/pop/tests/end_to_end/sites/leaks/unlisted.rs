@@ -49,3 +49,26 @@ fn a_removed_file_leaves_an_absent_member_although_its_site_is_removed() {
             .unwrap();
     }
 }
+
+#[test]
+fn a_password_deletes_the_public_files_of_a_removed_site_and_of_a_preview() {
+    for (preview, removal) in [
+        ("", Some("site rm SITE")),
+        (" --preview x", None),
+        (" --preview x", Some("site rm SITE --preview x")),
+    ] {
+        let node = Node::start(&GATEWAY).unwrap();
+        deploy(&node, 1);
+        let address = deploy_leak(&node, 2, preview.trim());
+        let head = fetch(&node, "127.0.0.1", &address, "").head;
+        let by_own_cid = format!("/ipfs/{}", head.header("etag").unwrap().trim_matches('"'));
+        if let Some(removal) = removal {
+            call(&node, removal);
+        }
+        let statuses = || [&address, &by_own_cid].map(|path| status(&node, "127.0.0.1", path));
+        assert_eq!(statuses(), [200, 200]);
+        fs::write(node.file("password"), "twelve letters").unwrap();
+        call(&node, &format!("site deploy SITE dist --password-file password{preview}"));
+        assert_eq!(statuses(), [404, 404], "{preview} {removal:?}");
+    }
+}

@@ -11,7 +11,8 @@ use super::*;
 const MEMBERS: usize = 3;
 const STEPS_BEFORE: usize = 9;
 const STEPS_AFTER: usize = 6;
-const RESTRICTIONS: [Restriction; 3] = [Restriction::FileRemoval, Restriction::Password, Restriction::Login];
+const RESTRICTIONS: [Restriction; 4] =
+    [Restriction::FileRemoval, Restriction::Password, Restriction::Login, Restriction::VersionRemoval];
 const PREVIEWS: [&str; 2] = ["pr-0", "pr-1"];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -19,6 +20,8 @@ enum Restriction {
     FileRemoval,
     Password,
     Login,
+    /// The removal of all previews, and of each version with the file.
+    VersionRemoval,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -72,6 +75,34 @@ impl Cluster {
         }
     }
 
+    /// Starts all members, and lets each send its records to the others.
+    fn meet(&mut self) {
+        (0..MEMBERS).for_each(|at| self.start(at));
+        for at in 0..MEMBERS {
+            let confirmed =
+                || self.try_call(at, "site deploy SITE dist").map(|change| change["confirmed"].clone());
+            build(&self.members[at], 1, &[]);
+            let has_all = |names: Value| names.as_array().unwrap().len() + 1 == MEMBERS;
+            wait_for("members", TIMEOUT, || Ok(confirmed().is_some_and(has_all).then_some(()))).unwrap();
+        }
+    }
+
+    fn remove_versions(&mut self, at: usize) {
+        self.meet();
+        self.apply((at + 1) % MEMBERS, Step::Kill);
+        for preview in 0..PREVIEWS.len() {
+            self.apply(at, Step::RemovePreview(preview));
+        }
+        let current = deploy(&self.members[at], 1)["root"].clone();
+        let earlier = || {
+            let history = call(&self.members[at], "site history SITE");
+            history.as_array().unwrap().iter().find(|version| version["root"] != current).cloned()
+        };
+        while let Some(version) = earlier() {
+            call(&self.members[at], &format!("site rm SITE {}", version["version"]));
+        }
+    }
+
     /// Runs a command that may not apply to the member's state.
     fn try_call(&self, at: usize, line: &str) -> Option<Value> {
         let line = line.replace("SITE", SITE);
@@ -82,7 +113,8 @@ impl Cluster {
     fn deploy(&mut self, at: usize, options: &str) -> Option<String> {
         self.builds += 1;
         // A deploy after the removal would publish the file again.
-        let has_file = !(self.is_restricted && self.restriction == Restriction::FileRemoval);
+        let is_removal = matches!(self.restriction, Restriction::FileRemoval | Restriction::VersionRemoval);
+        let has_file = !(self.is_restricted && is_removal);
         let has_own_bytes = self.builds.is_multiple_of(2);
         let text = format!("{}{}", if has_own_bytes { self.builds } else { 0 }, secret());
         build(&self.members[at], self.builds, &[(LEAK, text.as_str())][..usize::from(has_file)]);
@@ -95,15 +127,20 @@ impl Cluster {
     }
 
     fn restrict(&mut self, at: usize) {
-        // The member needs a site with the file.
-        self.deploy(at, "").unwrap();
+        // Only a password can come with a new site.
+        if self.restriction == Restriction::Password {
+            build(&self.members[at], 1, &[(LEAK, &secret())]);
+        } else {
+            self.deploy(at, "").unwrap();
+        }
         let member = &self.members[at];
         fs::write(member.file("password"), "twelve letters").unwrap();
         match self.restriction {
-            Restriction::FileRemoval => call(member, &format!("site rm SITE --file /{LEAK}")),
-            Restriction::Password => call(member, "site deploy SITE dist --password-file password"),
-            Restriction::Login => call(member, "access add SITE /* --login"),
-        };
+            Restriction::FileRemoval => drop(call(member, &format!("site rm SITE --file /{LEAK}"))),
+            Restriction::Password => drop(call(member, "site deploy SITE dist --password-file password")),
+            Restriction::Login => drop(call(member, "access add SITE /* --login")),
+            Restriction::VersionRemoval => self.remove_versions(at),
+        }
         self.is_restricted = true;
     }
 
@@ -127,9 +164,16 @@ impl Cluster {
                 }
             }
             Step::Rollback => drop(self.try_call(at, "site rollback SITE --keep-access")),
+            Step::RemoveSite if self.restriction == Restriction::FileRemoval => {
+                drop(self.try_call(at, "site rm SITE"))
+            }
             // A password and a login end with their site.
-            Step::RemoveSite if self.restriction != Restriction::FileRemoval => {}
-            Step::RemoveSite => drop(self.try_call(at, "site rm SITE")),
+            Step::RemoveSite if self.is_restricted => {}
+            Step::RemoveSite => {
+                self.meet();
+                call(&self.members[at], "site rm SITE");
+                self.published.iter_mut().for_each(|root| root.outlasts_password = false);
+            }
             Step::Read => drop(readable(&self.members[at], &self.addresses(|_| true))),
             Step::ReadParts => drop(readable(&self.members[at], &self.part_addresses())),
             Step::Evict => {
@@ -334,7 +378,7 @@ fn no_generated_sequence_leaves_a_restricted_file_readable() {
         Isolate,
         Isolate,
     ];
-    let seeds = std::env::var("POP_LEAK_SEEDS").unwrap_or_else(|_| "1-3".to_owned());
+    let seeds = std::env::var("POP_LEAK_SEEDS").unwrap_or_else(|_| "1-4".to_owned());
     let (first, last) = seeds.split_once('-').unwrap();
     for seed in first.parse::<u64>().unwrap()..=last.parse().unwrap() {
         let restriction = RESTRICTIONS[usize::try_from(seed).unwrap() % RESTRICTIONS.len()];

@@ -32,8 +32,8 @@ use crate::summary::summarize;
 use crate::version_files::{Contents, VersionFiles, stored_name, version_name};
 
 /// The hint for a path that no version has.
-const PATH_HINT: &str =
-    "name a file, not a directory, by its path in the deployed directory, like docs/a.pdf";
+const PATH_HINT: &str = "name a file, not a directory, by its path in the deployed directory, like docs/a.pdf; for a directory, \
+     deploy without it, and remove the earlier versions with `pop site rm SITE VERSION`";
 /// The files that a version must not lose, because it would be served without its rules.
 const RULE_FILES: [&str; 2] = ["_headers", "_redirects"];
 

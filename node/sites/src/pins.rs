@@ -66,6 +66,8 @@ impl Sites {
                 tracing::warn!(%error, "cannot read which versions of sites are stored");
             }
             records.caught_up().await;
+            // The routes need not wait any more.
+            self.0.served_changed.send_replace(());
             match self.with_store(|store| load_pins(store, "")).await {
                 Ok(pins) => pins.iter().for_each(|(site, _)| self.update_pins(site)),
                 Err(error) => tracing::warn!(%error, "cannot read the pins of sites"),

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use pop_api_error::Result;
 use pop_dag::Cid;
+use pop_gateway::hosts::{ServedSite, SiteVersion};
+use pop_gateway::internal::{SiteTerms, served_site};
 use pop_records::Record;
 use pop_records::internal::ClusterRecords;
 use pop_rpc::{ErrorCode, Reporter};
@@ -251,8 +253,8 @@ pub fn has_public_versions(sites: &Sites, site: &str) -> bool {
         .any(|host| !sites.public_bundles(host).is_empty())
 }
 
-/// Returns the root and the key of the last encrypted copy that has replaced a public root. Does not block.
-pub fn encrypted_copy(sites: &Sites, root: &Cid) -> Option<(Cid, BodyKey)> {
+/// Returns the last encrypted copy that has replaced a public root. Does not block.
+pub fn encrypted_copy(sites: &Sites, root: &Cid) -> Option<ServedSite> {
     let copy = |record: &Arc<Record>| match serde_json::from_slice(&record.value).ok()? {
         Removal::Replacement { replaced, by, without: None } if replaced.0 == *root => {
             Some((record.stamp, by.root.0, by.key?))
@@ -260,5 +262,7 @@ pub fn encrypted_copy(sites: &Sites, root: &Cid) -> Option<(Cid, BodyKey)> {
         _ => None,
     };
     let last = sites.0.parts.records.list(REMOVALS).iter().filter_map(copy).max_by_key(|(stamp, ..)| *stamp);
-    last.map(|(_, root, key)| (root, key))
+    let (_, root, key) = last?;
+    let version = SiteVersion { root, variants: None, fallbacks: Vec::new(), headers: None };
+    Some(served_site(Arc::new(version), SiteTerms { key: Some(key), ..SiteTerms::default() }))
 }

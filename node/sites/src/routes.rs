@@ -42,7 +42,22 @@ pub fn site_route(sites: &Sites, host: &str) -> Option<SiteRoute> {
         return Some(SiteRoute { route: Arc::new(route), expires: None });
     }
     let Some(current) = sites.current_under(host) else { return halted_route(sites, host) };
-    Some(SiteRoute { route: Arc::new(Route::to_site(current.site)), expires: current.expires })
+    Some(SiteRoute {
+        route: Arc::new(after_catching_up(sites, Route::to_site(current.site))),
+        expires: current.expires,
+    })
+}
+
+/// Makes the requests of a starting member wait, because it may have missed a restriction or the removal of a file.
+fn after_catching_up(sites: &Sites, route: Route) -> Route {
+    let records = sites.0.parts.records.clone();
+    if records.is_caught_up() || !sites.has_members() {
+        return route;
+    }
+    route.after_update(move || {
+        let records = records.clone();
+        async move { records.caught_up().await }.boxed()
+    })
 }
 
 /// Returns the route of a site of the setting `sites`. Its requests wait for the first deploy, and for a watched directory.
@@ -63,7 +78,7 @@ fn declared_route(sites: &Sites, host: &str) -> Option<Route> {
         None => Route::to_refusal(StatusCode::SERVICE_UNAVAILABLE, "this site could not be deployed"),
     };
     if !delays_requests {
-        return Some(route);
+        return Some(after_catching_up(sites, route));
     }
     let sites = sites.clone();
     let host = host.to_owned();

@@ -10,7 +10,6 @@ use pop_gateway::hosts::{DeployBody, HostError, HostService, ServedSite, SiteAct
 use pop_gateway::{Retrieval, RetrievalError, RetrievalRequest, UploadError};
 use pop_retrieval::shared::RetrievalManager;
 use pop_rpc::{Api, ErrorCode, Reporter, SiteDeployOptions, SiteParams, SitePromoteParams};
-use pop_serving::internal::BodyKey;
 use pop_sites::internal::{check_token_deploy, encrypted_copy};
 use pop_sites::{Archive, DeploySource};
 use pop_units::{AttoFil, PricePerByte};
@@ -28,7 +27,7 @@ impl HostService for NodeState {
         self.sites.served_with_key(host)
     }
 
-    fn encrypted_copy(&self, root: &Cid) -> Option<(Cid, BodyKey)> {
+    fn encrypted_copy(&self, root: &Cid) -> Option<ServedSite> {
         encrypted_copy(&self.sites, root)
     }
 

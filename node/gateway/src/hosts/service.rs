@@ -19,8 +19,8 @@ pub trait HostService: Send + Sync {
     /// Returns the site with this name. Must not block.
     fn site(&self, host: &str) -> Option<ServedSite>;
 
-    /// Returns the root and the key of the encrypted copy that has replaced a public root, with the same files. Must not block.
-    fn encrypted_copy(&self, _root: &Cid) -> Option<(Cid, BodyKey)> {
+    /// Returns the encrypted copy that has replaced a public root, with the same files. Must not block.
+    fn encrypted_copy(&self, _root: &Cid) -> Option<ServedSite> {
         None
     }
 

@@ -132,13 +132,12 @@ impl Search<'_> {
             without.as_deref() == Some(self.path)
         };
         let mut sources = replacements.iter().map(|removal| &removal.provenance).chain([version]);
-        let is_unsearched = !bundles.is_empty()
-            && self
-                .roots
-                .is_some_and(|roots| bundles.iter().all(|bundle| !roots.contains(&short_root(bundle.root))));
+        let lacks_all =
+            |roots: &BTreeSet<String>| bundles.iter().all(|bundle| !roots.contains(&short_root(bundle.root)));
         !version.knows(self.provenance)
             && !replacements.iter().any(removes_file)
-            && (is_unsearched || sources.any(|source| source.is_concurrent(self.provenance)))
+            && ((!bundles.is_empty() && self.roots.is_some_and(lacks_all))
+                || sources.any(|source| source.is_concurrent(self.provenance)))
     }
 }
 

@@ -27,7 +27,6 @@ pub(crate) struct ContinuedBody {
     range: Range<u64>,
 }
 
-#[expect(clippy::large_enum_variant, reason = "nearly all bodies stay in the first")]
 enum Source {
     Original(ReadAheadBody),
     Copy(BoxStream<'static, Result<Buf, BoxError>>),
@@ -81,8 +80,9 @@ fn open_copy(
     original: &ContentReader,
     range: Range<u64>,
 ) -> Option<BoxStream<'static, Result<Buf, BoxError>>> {
-    let (root, key) = original.state().content.hosts()?.encrypted_copy(&original.request().root)?;
-    let (name, key) = key.for_file(&original.request().path.join("/"));
+    let copy = original.state().content.hosts()?.encrypted_copy(&original.request().root)?;
+    let root = copy.version.root;
+    let (name, key) = copy.terms.key?.for_file(&original.request().path.join("/"));
     let request = RetrievalRequest { root, path: vec![name], bytes: None, ..original.request().clone() };
     let reader = ContentReader::for_site(Arc::clone(original.state()), request);
     let open = async move {

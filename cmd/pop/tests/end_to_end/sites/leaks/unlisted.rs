@@ -72,3 +72,19 @@ fn a_password_deletes_the_public_files_of_a_removed_site_and_of_a_preview() {
         assert_eq!(statuses(), [404, 404], "{preview} {removal:?}");
     }
 }
+
+#[test]
+fn a_starting_member_answers_only_when_it_knows_of_a_removed_file() {
+    let (_folder, mut members) = start_cluster(&[["--capacity", "1GiB"]; 2]);
+    deploy_leak(&members[0], 2, "");
+    members[1].kill();
+    call(&members[0], &format!("site rm SITE --file /{LEAK}"));
+    // Its address is a new one, so the members meet only when they are told to.
+    members[0].stop().unwrap();
+    members.iter_mut().for_each(|member| member.start_daemon().unwrap());
+    let mut visitor = std::net::TcpStream::connect(members[1].gateway().unwrap()).unwrap();
+    write!(visitor, "GET /{LEAK} HTTP/1.1\r\nHost: {SITE}\r\nConnection: close\r\n\r\n").unwrap();
+    connect(&members[1], &members[..1]);
+    let response = std::io::read_to_string(visitor).unwrap();
+    assert!(!response.contains("salary") && response.starts_with("HTTP/1.1 "), "{response}");
+}

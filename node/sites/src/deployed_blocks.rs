@@ -78,7 +78,7 @@ pub(crate) fn list(store: &Store, site: &str) -> Result<Vec<Fingerprint>> {
 }
 
 /// Returns whether one of the `removed` bundles of a host has left the store, but is still remembered. Blocks the thread.
-pub(crate) fn outlast(store: &Store, host: &str, removed: &[Bundle]) -> Result<bool> {
+pub(crate) fn has_deleted_bundle(store: &Store, host: &str, removed: &[Bundle]) -> Result<bool> {
     let known = if removed.is_empty() { Vec::new() } else { list(store, site_of(host).unwrap_or(host))? };
     for bundle in removed {
         if known.contains(&fingerprint_of(&bundle.cid.0)) && !store.has(&bundle.cid.0)? {

@@ -253,7 +253,7 @@ impl Sites {
             for bundle in bundles.difference(&wanted) {
                 sites.release_bundle(store, lock.name(), &history, bundle)?;
             }
-            deployed_blocks::outlast(store, lock.name(), &removed)
+            deployed_blocks::has_deleted_bundle(store, lock.name(), &removed)
         };
         if self.with_store(release).await? {
             self.withdraw_ended(site_of(site).unwrap_or(site), Cause::DeletedBundle).await?;

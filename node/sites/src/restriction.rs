@@ -255,6 +255,10 @@ pub fn has_public_versions(sites: &Sites, site: &str) -> bool {
 
 /// Returns the last encrypted copy that has replaced a public root. Does not block.
 pub fn encrypted_copy(sites: &Sites, root: &Cid) -> Option<ServedSite> {
+    // A root that is public again fails for other causes, such as the deny list.
+    if !sites.0.parts.store.is_withheld(root) {
+        return None;
+    }
     let copy = |record: &Arc<Record>| match serde_json::from_slice(&record.value).ok()? {
         Removal::Replacement { replaced, by, without: None } if replaced.0 == *root => {
             Some((record.stamp, by.root.0, by.key?))

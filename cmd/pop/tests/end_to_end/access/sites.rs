@@ -283,3 +283,28 @@ fn downloads_continue_after_the_first_restriction_has_deleted_their_blocks() {
         assert!(body == file[start..], "other bytes from {start}");
     }
 }
+
+#[test]
+fn an_encrypted_copy_does_not_replace_a_denied_block_of_a_site_that_is_public_again() {
+    use std::io::{Read, Write};
+
+    let file = pop_testkit::random_bytes(4 << 20, 1);
+    let last_block = pop_dag::Block::of(pop_dag::Codec::Raw, file[3 << 20..].to_vec().into());
+    let list = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&list, format!("{}\n", last_block.cid())).unwrap();
+    let flags = [&GATEWAY[..], &["--gateway-deny-file", list.path().to_str().unwrap()]].concat();
+    let node = Node::start(&flags).unwrap();
+    fs::create_dir_all(node.file("site")).unwrap();
+    fs::write(node.file("site/large.bin"), &file).unwrap();
+    deploy(&node, "a.example", "page");
+    pop(&node, "access add a.example /admin* --login");
+    pop(&node, "access rm a.example /admin*");
+    deploy(&node, "a.example", "page");
+    let mut stream = std::net::TcpStream::connect(node.gateway().unwrap()).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    write!(stream, "GET /large.bin HTTP/1.1\r\nHost: a.example\r\nConnection: close\r\n\r\n").unwrap();
+    let mut response = Vec::new();
+    // The server may reset the connection.
+    let _ = stream.read_to_end(&mut response);
+    assert!(response.starts_with(b"HTTP/1.1 200") && response.len() < file.len(), "{} bytes", response.len());
+}

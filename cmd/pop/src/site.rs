@@ -56,7 +56,7 @@ pub(crate) enum SiteCommand {
         site: String,
         /// Number of the version whose files are removed [default: the whole site]
         version: Option<u64>,
-        /// Remove only this file, from all versions and previews
+        /// Remove only this file, or this directory if it ends with `/`, from all versions and previews
         #[arg(long, value_name = "PATH", conflicts_with = "version")]
         file: Option<String>,
         /// Remove only the preview that was deployed with this name

@@ -26,9 +26,9 @@ use crate::memory::GatewayMemory;
 use crate::request::visitor::Visitor;
 
 /// The `Retry-After` value of a host that the node cannot serve yet, in seconds.
-const RETRY_AFTER: u64 = 10;
+pub(crate) const RETRY_AFTER: u64 = 10;
 /// How long a request waits for the update of its route.
-const UPDATE_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const UPDATE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A function that brings a site up to date. Its future can be dropped.
 type RouteUpdate = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
@@ -55,6 +55,11 @@ pub trait Router: Send + Sync + 'static {
     /// Returns whether a host is an application that another member publishes. Must not wait for I/O.
     fn is_member_application(&self, _host: &str) -> bool {
         false
+    }
+
+    /// Returns what a request for content must wait for, if the store may have files that are no longer public. Must not block.
+    fn content_update(&self) -> Option<BoxFuture<'static, ()>> {
+        None
     }
 
     /// Returns the gateway's shares of the node's memory, if the node has a budget.

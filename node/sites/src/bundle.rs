@@ -5,31 +5,52 @@ use pop_content::archive::ref_entries;
 use pop_dag::Cid;
 use pop_dag::unixfs::{Entry, ImportedRoot, Profile, write_directory};
 use pop_rpc::Reporter;
+use pop_serving::internal::BodyKey;
 use pop_store::{EvictionGuard, Ref, Staging, Store};
 use pop_task::Cancel;
 
 use crate::history::Bundle;
+use crate::sealing::seal_variants;
 use crate::variants::{Compressor, PreviousTree};
 
 /// The entry of a bundle with the variants. The other entry has the name of the site, which cannot begin with a dot.
 const VARIANTS: &str = ".pop-variants";
 
-/// Stages the bundle for stored files, and returns its ref without a pin, but protected from eviction. `previous` is a
-/// stored bundle whose variants can be used again. Blocks the thread.
+/// A stored bundle whose variants can be used again.
+#[derive(Clone, Copy)]
+pub(crate) struct PreviousBundle {
+    pub(crate) bundle: Bundle,
+    /// The key of the new files, if they are the encrypted copy of this bundle's.
+    pub(crate) copy_key: Option<BodyKey>,
+}
+
+impl From<Bundle> for PreviousBundle {
+    fn from(bundle: Bundle) -> Self {
+        Self { bundle, copy_key: None }
+    }
+}
+
+/// Stages the bundle for stored files, and returns its ref without a pin, but protected from eviction. Blocks the thread.
 pub(crate) fn pack(
     store: &Store,
     staging: &mut Staging,
     site: &str,
     files: ImportedRoot,
-    previous: Option<Bundle>,
+    previous: Option<PreviousBundle>,
     cancel: &Cancel,
     progress: &Reporter,
 ) -> Result<(Ref, (Bundle, EvictionGuard))> {
     // Variants that are used again are not put, so a damaged one would stay.
-    let previous = previous.filter(|bundle| store.is_intact(&bundle.cid.0));
-    let previous =
-        previous.map(|bundle| PreviousTree { files: bundle.root.0, variants: Some(bundle.variants.0) });
-    let entries = Compressor::new(store, staging, cancel, progress).write_variants(&files.cid, previous)?;
+    let previous = previous.filter(|previous| store.is_intact(&previous.bundle.cid.0));
+    let entries = if let Some(PreviousBundle { bundle, copy_key: Some(key) }) = previous {
+        seal_variants(store, bundle.variants.0, key, staging, cancel)?
+    } else {
+        let previous = previous.map(|PreviousBundle { bundle, .. }| PreviousTree {
+            files: bundle.root.0,
+            variants: Some(bundle.variants.0),
+        });
+        Compressor::new(store, staging, cancel, progress).write_variants(&files.cid, previous)?
+    };
     let (variants, tsize) = write_directory(entries, &Profile::default(), staging)?;
     let entries = vec![
         Entry { name: site.to_owned(), cid: files.cid, tsize: files.tsize },

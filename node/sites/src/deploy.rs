@@ -17,6 +17,7 @@ use tokio::runtime::Handle;
 
 use crate::access_records::has_restriction;
 use crate::archive::{self, Archive, BodyReader};
+use crate::bundle::PreviousBundle;
 use crate::deployed_roots::Deployer;
 use crate::ended_roots::Cause;
 use crate::file_tree::FileTree;
@@ -30,7 +31,7 @@ use crate::switch::Switch;
 use crate::unprotected::explain_unprotected;
 use crate::version_files::extended_root;
 use crate::zone_paths::ZonePath;
-use crate::{bundle, deployed_roots, symlinks};
+use crate::{bundle, deployed_roots, pins, symlinks};
 
 /// The files of a deploy.
 pub enum DeploySource {
@@ -166,7 +167,7 @@ impl Sites {
         }
         let (kept, (_, expires)) = (self.load(&host).kept(), Self::deploy_target(&site, &options)?);
         files.warnings.extend(self.audience_warning(&site, is_private, &options));
-        let earlier = [kept, self.load(&site).kept()].concat();
+        let earlier = kept.into_iter().chain(self.load(&site).kept()).map(PreviousBundle::from).collect();
         let packed = self.pack(lock, files.root, earlier, cancel, &progress).await?;
         let bundle = Bundle { key: keys.map(|keys| keys.key_of(files.root.cid)), password, ..packed.bundle };
         let mut warnings = [files.warnings, packed.evicted].concat();
@@ -229,7 +230,8 @@ impl Sites {
             Ok((committed?, evicted))
         };
         let ((root, _files_guard), evicted) = self.with_store(commit).await?;
-        let mut packed = self.pack(lock, root, vec![old], cancel, progress).await?;
+        let previous = PreviousBundle { bundle: old, copy_key: terms.key.filter(|_| old.key.is_none()) };
+        let mut packed = self.pack(lock, root, vec![previous], cancel, progress).await?;
         packed.bundle = Bundle { key: terms.key, password: terms.password, ..packed.bundle };
         packed.evicted.extend(evicted);
         self.pin(packed.lock.name(), packed.bundle).await?;
@@ -241,18 +243,21 @@ impl Sites {
         &self,
         lock: NameLock,
         root: ImportedRoot,
-        mut earlier: Vec<Bundle>,
+        mut earlier: Vec<PreviousBundle>,
         cancel: Cancel,
         progress: &Reporter,
     ) -> Result<PackedBundle> {
         let (mut room, progress) = (Room::new(self, lock.name()), progress.clone());
         let pack = move |store: &Store| {
             earlier
-                .retain(|bundle| matches!(store.ref_meta(&bundle.cid.0), Ok(Some(found)) if found.complete));
-            let previous = earlier.iter().find(|bundle| bundle.root.0 == root.cid).or(earlier.first());
-            let _previous_guard = previous.map(|bundle| store.protect(&bundle.cid.0));
+                .retain(|one| matches!(store.ref_meta(&one.bundle.cid.0), Ok(Some(found)) if found.complete));
+            let previous = earlier.iter().find(|one| one.bundle.root.0 == root.cid).or(earlier.first());
+            let _previous_guard = previous.map(|one| store.protect(&one.bundle.cid.0));
             let packed = room.commit(store, |staging| {
-                bundle::pack(store, staging, lock.name(), root, previous.copied(), &cancel, &progress)
+                let (bundle, packed) =
+                    bundle::pack(store, staging, lock.name(), root, previous.copied(), &cancel, &progress)?;
+                pins::add_row(store, lock.name(), &bundle.root)?;
+                Ok((bundle, packed))
             });
             let evicted = room.settle();
             let (bundle, guard) = packed?;

@@ -20,9 +20,11 @@ use pop_task::{Cancel, NameLock, unix_seconds};
 use pop_trade::MemberLinks;
 
 use crate::deploy::PackedBundle;
-use crate::file_tree::{FileTree, join};
+use crate::ended_roots::Cause;
+use crate::file_tree::{FileTree, is_within, join};
 use crate::history::{Bundle, History, Inheritance, LeakedFile, Removal, Version, unknown_site};
-use crate::leftovers::Leftovers;
+use crate::leaked_directory::{DirectoryFiles, is_directory};
+use crate::leftovers::{Leftovers, files_at};
 use crate::older_members::EXPECTED_ABSENCE;
 use crate::removed_files::RemovedFile;
 use crate::repair::drop_damaged;
@@ -32,8 +34,7 @@ use crate::summary::summarize;
 use crate::version_files::{Contents, VersionFiles, stored_name, version_name};
 
 /// The hint for a path that no version has.
-const PATH_HINT: &str = "name a file, not a directory, by its path in the deployed directory, like docs/a.pdf; for a directory, \
-     deploy without it, and remove the earlier versions with `pop site rm SITE VERSION`";
+const PATH_HINT: &str = "name a file by its path in the deployed directory, like docs/a.pdf, or a directory with a slash at the end, like docs/";
 /// The files that a version must not lose, because it would be served without its rules.
 const RULE_FILES: [&str; 2] = ["_headers", "_redirects"];
 
@@ -65,8 +66,8 @@ struct FoundFile {
     forms: BTreeSet<RemovedFile>,
 }
 
-/// Removes a file from all versions and previews of a site, on all members. If the future is dropped, some versions may still
-/// have the file.
+/// Removes a file from all versions and previews of a site, on all members; or a directory, if the path ends with a slash. If
+/// the future is dropped, some versions may still have the file.
 ///
 /// # Errors
 /// The site does not exist, this node has no root of it with the file, or the file may still be public.
@@ -79,6 +80,9 @@ pub async fn remove_file(
     let mut result = SiteFileRemoval::default();
     result.site = parse_name(site)?;
     result.file = join("", file);
+    if is_directory(file) && !result.file.is_empty() {
+        result.file.push('/');
+    }
     let paths = with_derived(&result.file);
     FileRemoval { sites, paths, progress, result }.run().await
 }
@@ -93,12 +97,16 @@ impl FileRemoval<'_> {
                 "`pop site list` shows the sites; the roots of a removed site stay cached until `pop rm ROOT`",
             ));
         }
+        if is_directory(&self.result.file) {
+            sites.check_listable(&self.result.site).await?;
+        }
         let outcome = self.remove().await;
         let is_found = outcome.map_err(|error| self.still_public(error))?;
         let unmarked = describe_unmarked(&self.leftovers().await?.unmarked);
         if !is_found {
             let SiteFileRemoval { site, file, .. } = &self.result;
-            let message = format!("no stored version or preview of {site} has the file {file:?}");
+            let kind = if is_directory(file) { "directory" } else { "file" };
+            let message = format!("no stored version or preview of {site} has the {kind} {file:?}");
             let hint = unmarked.map_or_else(|| PATH_HINT.to_owned(), |text| format!("{PATH_HINT}; {text}"));
             return Err(ApiError::new(ErrorCode::NotFound, message).with_hint(hint));
         }
@@ -144,7 +152,9 @@ impl FileRemoval<'_> {
         }
         // The variants cannot be found once their versions are deleted.
         let cids = sites.record_leaked(&site, &self.result.file, &leaked, &mut seen).await?;
-        self.result.cids = cids.iter().map(|cid| (*cid).into()).collect();
+        let directories = if is_directory(&self.result.file) { cids.clone() } else { BTreeSet::new() };
+        let below = sites.with_store(move |store| Ok(DirectoryFiles::read(store, &directories))).await?;
+        self.result.cids = cids.iter().copied().chain(below.cids()).map(Into::into).collect();
         let hosts = [vec![site.clone()], sites.previews_of(&site)].concat();
         // A failure for one host must not leave the file on the others.
         let mut outcome = Ok(());
@@ -166,18 +176,28 @@ impl FileRemoval<'_> {
             sites.release(host).await?;
         }
         checked?;
+        if is_directory(&self.result.file) {
+            // Only the roots lead to the files that were cached by their own CIDs, and the next step deletes these roots.
+            sites.sweep_ended(&site, Cause::LeakedPath(self.result.file.clone())).await?;
+        }
         for file in leaked {
             let own = sites.clone();
             let warning = sites.with_store(move |store| check_store(&own, store, &file)).await?;
             self.result.warnings.extend(warning);
         }
+        let directory = self.result.file.clone();
+        let remaining = sites.with_store(move |store| below.describe_remaining(store, &directory)).await?;
+        self.result.warnings.extend(remaining);
         let older = sites.older_holders(EXPECTED_ABSENCE).join(", ");
         let may_be_elsewhere = !older.is_empty() && !cids.is_empty();
         self.result.warnings.extend(may_be_elsewhere.then(|| {
             format!("until its upgrade, {older} serves the file by CID if a preview that has ended had it")
         }));
-        let advice = sites.with_store(move |store| advise_denial(store, &cids, may_be_elsewhere)).await?;
-        self.result.warnings.extend(advice);
+        // The CIDs of a directory are too many for a message.
+        if !is_directory(&self.result.file) {
+            let advice = sites.with_store(move |store| advise_denial(store, &cids, may_be_elsewhere)).await?;
+            self.result.warnings.extend(advice);
+        }
         Ok(true)
     }
 
@@ -193,10 +213,7 @@ impl FileRemoval<'_> {
         let mut leaked = self.leftovers().await?.files;
         let mut contents = Contents::default();
         contents.public.extend(leaked.iter().map(|leaked| leaked.cid.0));
-        let mut forms: BTreeSet<_> = leaked
-            .iter()
-            .map(|file| RemovedFile { path: file.path.clone(), cid: Some(file.cid), size: None })
-            .collect();
+        let mut forms: BTreeSet<_> = leaked.iter().map(RemovedFile::from).collect();
         let mut unknown = Vec::new();
         for (host, version) in self.sites.all_versions(&self.result.site) {
             let files = self.sites.files_of(version.bundle).await?;
@@ -204,6 +221,18 @@ impl FileRemoval<'_> {
                 unknown.push(version_name(&host, &version));
             }
             let Some(files) = files else { continue };
+            let path = &self.result.file;
+            if is_directory(path) {
+                for found in files.find(path) {
+                    forms.insert(RemovedFile::directory(path));
+                    contents.insert(found, &files);
+                }
+                let path = path.clone();
+                let root = version.bundle.root.0;
+                let found = self.sites.with_store(move |store| Ok(files_at(store, &root, &path))).await?;
+                leaked.extend(Vec::from_iter(found.into_iter().filter(|found| !leaked.contains(found))));
+                continue;
+            }
             for path in &self.paths {
                 let Some(found) = files.get(path) else { continue };
                 forms.insert(self.sites.identify_file(version.bundle, path, found).await?);
@@ -352,7 +381,7 @@ impl FileRemoval<'_> {
             // The commit fails if an entry that cannot be read remains.
             let mut tree = FileTree::read_with(store, old.root.0, |_, _| Ok(()))?;
             crate::symlinks::follow(&mut tree.listing)?;
-            tree.retain(|path| !names.contains(path));
+            tree.retain(|path| !is_within(path, &names));
             tree.write(None, staging)
         };
         self.sites.derive(lock, old, old, write, &self.progress).await
@@ -411,10 +440,13 @@ impl FileRemoval<'_> {
 
     /// Fails if a version has the file, and warns of those that have its bytes under another name.
     async fn check_versions(&mut self, contents: &Contents) -> Result<()> {
+        if is_directory(&self.result.file) {
+            self.sites.check_listable(&self.result.site).await?;
+        }
         for (host, version) in self.sites.all_versions(&self.result.site) {
             let Some(files) = self.sites.files_of(version.bundle).await? else { continue };
             let name = version_name(&host, &version);
-            if self.paths.iter().any(|path| files.get(path).is_some()) {
+            if self.paths.iter().any(|path| !files.find(path).is_empty()) {
                 let message = format!("{name} has got {} during the removal", self.result.file);
                 return Err(ApiError::new(ErrorCode::Refused, message)
                     .with_hint("remove the file from what is deployed, and run the command again"));

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 
 use pop_api_error::Result;
 use pop_dag::Cid;
-use pop_dag::unixfs::{EntryKind, resolve};
+use pop_dag::unixfs::{EntryKind, list, resolve};
 use pop_serving::internal::with_derived;
 use pop_store::Store;
 use pop_units::ByteCount;
 
 use crate::deployed_roots;
 use crate::history::{Bundle, LeakedFile, Removal, removals, site_of};
+use crate::leaked_directory::is_directory;
 use crate::seen::Seen;
 use crate::sites::Sites;
 
@@ -151,10 +152,17 @@ fn leads_to(store: &Store, root: &Cid, file: &LeakedFile) -> bool {
     *root == file.cid.0 || paths.any(|path| file_at(store, root, path) == Some(file.cid.0))
 }
 
-/// Returns the file at a path below a root, unless it is empty or cannot be read. Blocks the thread.
+/// Returns the file at a path below a root, unless it is empty or cannot be read. For a path that ends with a slash, returns
+/// the directory. Blocks the thread.
 fn file_at(store: &Store, root: &Cid, path: &str) -> Option<Cid> {
-    let names: Vec<_> = path.split('/').map(str::to_owned).collect();
+    let names: Vec<_> = path.trim_end_matches('/').split('/').map(str::to_owned).collect();
     let entry = resolve(root, &names, store).ok()?;
-    (matches!(entry.kind, EntryKind::File | EntryKind::Raw) && entry.size != ByteCount::ZERO)
-        .then_some(entry.cid)
+    let is_found = match entry.kind {
+        EntryKind::Directory => {
+            is_directory(path) && !list(&entry.cid, store).is_ok_and(|all| all.is_empty())
+        }
+        EntryKind::File | EntryKind::Raw => !is_directory(path) && entry.size != ByteCount::ZERO,
+        EntryKind::Symlink | EntryKind::Value => false,
+    };
+    is_found.then_some(entry.cid)
 }

@@ -1,6 +1,6 @@
 //! Keeps the pins of this node equal to what the records ask for: fetches missing bundles, and removes old ones.
 //!
-//! A row is written before a bundle is pinned, and deleted after the bundle is removed. So a crash leaks no pin.
+//! A row is written before a bundle is committed or pinned, and deleted after the bundle is removed. So a crash leaks no pin.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -359,6 +359,16 @@ impl Sites {
             }
         }
     }
+}
+
+/// Writes the row of a bundle that is about to be committed, so that the bundle is removed if its change is interrupted. Blocks
+/// the thread.
+pub(crate) fn add_row(store: &Store, site: &str, bundle: &Cid) -> Result<()> {
+    let key = format!("{site}/{bundle}");
+    if store.state().get(PINS, key.as_bytes())?.is_none() {
+        store.state().apply(Batch::new().put(PINS, key, []).use_reserve())?;
+    }
+    Ok(())
 }
 
 /// Lets the store evict the bundle of an earlier version. Blocks the thread.

@@ -117,7 +117,7 @@ impl Sites {
             .await?;
         let root =
             ImportedRoot { cid: preview.root.0, size: preview.size, tsize: tsize.unwrap_or(preview.size) };
-        let packed = self.pack(lock, root, vec![preview], cancel, &progress).await?;
+        let packed = self.pack(lock, root, vec![preview.into()], cancel, &progress).await?;
         let bundle = Bundle { key: preview.key, password: preview.password, ..packed.bundle };
         self.pin(&site, bundle).await?;
         let switch = Switch {

@@ -8,13 +8,13 @@ use std::time::Duration;
 use pop_api_error::{ApiError, Result};
 use pop_content::remove::remove_root;
 use pop_records::{Confirmations, Record};
-use pop_rpc::{ErrorCode, SiteChange};
+use pop_rpc::{CidText, ErrorCode, SiteChange};
 use pop_store::Store;
-use pop_task::unix_seconds;
+use pop_task::{NameLock, unix_seconds};
 
 use crate::ended_roots::Sweep;
 use crate::history::{
-    Bundle, Inheritance, REMOVALS, Removal, Version, folder, removals, site_of, unknown_site,
+    Bundle, History, Inheritance, REMOVALS, Removal, Version, folder, removals, site_of, unknown_site,
 };
 use crate::pins::OWNER_PIN;
 use crate::seen::{Seen, encode};
@@ -65,15 +65,11 @@ impl Sites {
                 .with_hint(format!("deploy other files first, or run `pop site rm {site}`")));
         }
         // A site that serves nothing gets no new version, so the removal cannot change who can read it.
-        let next = current.filter(|current| current.fallback == Some(bundle.root)).and_then(|current| {
-            let next = history.next(current.bundle, true, unix_seconds())?;
-            Some(Version { rollback_to: current.rollback_to, ..next })
-        });
-        match next {
-            Some(next) => drop(self.append(lock, next, &seen, Inheritance::FilesOf(reported.number)).await?),
-            None => drop(lock),
-        }
+        let next = self.end_fallback(lock, &history, &[bundle.root], &seen).await?;
         self.release(&site).await?;
+        for preview in self.previews_of(&site) {
+            self.remove_replaced(&preview, bundle, lacking.as_ref()).await?;
+        }
         // An ended preview can have the same files.
         self.remove_unlisted(site_of(&site).filter(|_| reported.expires.is_some()).unwrap_or(&site)).await?;
         let others = self.all_versions(&site);
@@ -106,6 +102,51 @@ impl Sites {
         let Confirmations { confirmed, missing } = self.0.parts.records.replicated().await;
         let current = self.describe(vec![(next.unwrap_or(reported), site)]).await?.remove(0);
         Ok(SiteChange { current, changed: next.is_some(), confirmed, missing, warnings })
+    }
+
+    /// Appends and returns a version without a fallback, if that of the current one is among the `removed` roots.
+    async fn end_fallback(
+        &self,
+        lock: NameLock,
+        history: &History,
+        removed: &[CidText],
+        seen: &Seen,
+    ) -> Result<Option<Version>> {
+        let is_affected = |current: &Version| current.fallback.is_some_and(|root| removed.contains(&root));
+        let Some(current) = history.current().filter(is_affected) else { return Ok(None) };
+        let Some(next) = history.next(current.bundle, true, unix_seconds()) else { return Ok(None) };
+        let next = Version { rollback_to: current.rollback_to, ..next };
+        self.append(lock, next, seen, Inheritance::FilesOf(current.number)).await?;
+        Ok(Some(next))
+    }
+
+    /// Removes the public versions of a preview that later deploys have replaced, if they may have the `lacking` files of
+    /// the `removed` bundle. Like an ended preview, they are only cached.
+    async fn remove_replaced(
+        &self,
+        preview: &str,
+        removed: Bundle,
+        lacking: Option<&LackingFiles>,
+    ) -> Result<()> {
+        let lock = self.lock(preview).await;
+        let mut seen = self.seen(preview);
+        let history = self.load(preview);
+        let Some(current) = history.current() else { return Ok(()) };
+        let mut roots = Vec::new();
+        for bundle in history.listed().map(|version| version.bundle) {
+            if bundle.key.is_some() || bundle.root == current.bundle.root || roots.contains(&bundle.root) {
+                continue;
+            }
+            let files = self.files_of(bundle).await.ok().flatten();
+            let is_clean =
+                files.zip(lacking).is_some_and(|(files, lacking)| files.describe_lacking(lacking).is_none());
+            if !is_clean || bundle.root == removed.root {
+                self.record_removal(preview, &Removal::Root(bundle.root), &mut seen).await?;
+                roots.push(bundle.root);
+            }
+        }
+        self.end_fallback(lock, &history, &roots, &seen).await?;
+        self.release(preview).await
     }
 
     /// Returns the files of `bundle` that `current` lacks, or `None` if either cannot be read.
@@ -164,6 +205,7 @@ impl Sites {
         let records = &self.0.parts.records;
         let (mut changed, mut cursor) = (records.subscribe_lasting(), 0);
         records.caught_up().await;
+        self.release_removed().await;
         let mut older = Vec::new();
         let mut unfinished = Vec::new();
         loop {
@@ -179,6 +221,7 @@ impl Sites {
                 .for_each(|site| self.update_pins(site));
             unfinished.extend(changes);
             unfinished = self.apply_records(unfinished).await;
+            self.0.has_applied_removals.send_replace(true);
             let pause = if older.is_empty() && unfinished.is_empty() { Duration::MAX } else { RETRY };
             // Cannot fail, because the records own the sender.
             let _ = tokio::time::timeout(pause, changed.changed()).await;
@@ -233,6 +276,6 @@ impl Sites {
 }
 
 /// Returns the site of a record, if that is a removal.
-fn site_with_removal(record: &Record) -> Option<&str> {
+pub(crate) fn site_with_removal(record: &Record) -> Option<&str> {
     Some(record.key.strip_prefix(REMOVALS)?.split_once('/')?.0)
 }

@@ -11,8 +11,9 @@ use pop_serving::internal::with_derived;
 use pop_units::ByteCount;
 use serde::{Deserialize, Serialize};
 
-use crate::file_tree::FileTree;
-use crate::history::Bundle;
+use crate::file_tree::{FileTree, is_within};
+use crate::history::{Bundle, LeakedFile};
+use crate::leaked_directory::is_directory;
 use crate::sealing::plain_cid;
 use crate::sites::{Sites, record_error};
 use crate::summary::first_warnings;
@@ -23,6 +24,7 @@ const MAX_FILES: usize = 1000;
 /// The value of a record.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct RemovedFile {
+    /// With a slash at the end, all files below it match.
     pub(crate) path: String,
     /// The CID of the plain bytes.
     pub(crate) cid: Option<CidText>,
@@ -34,7 +36,21 @@ pub(crate) struct RemovedFile {
 #[derive(Clone, Default)]
 pub(crate) struct RemovedFiles(BTreeMap<String, RemovedFile>);
 
+impl From<&LeakedFile> for RemovedFile {
+    fn from(file: &LeakedFile) -> Self {
+        Self { path: file.path.clone(), cid: (!is_directory(&file.path)).then_some(file.cid), size: None }
+    }
+}
+
 impl RemovedFile {
+    pub(crate) fn directory(path: &str) -> Self {
+        Self { path: path.to_owned(), cid: None, size: None }
+    }
+
+    fn is_above(&self, path: &str) -> bool {
+        is_directory(&self.path) && path.starts_with(&self.path)
+    }
+
     fn matches(&self, cid: Option<CidText>, size: ByteCount) -> bool {
         self.cid.map_or(self.size == Some(size), |own| cid == Some(own))
     }
@@ -47,7 +63,9 @@ impl RemovedFiles {
 
     /// Returns whether a file can be one of these, changed or renamed.
     pub(crate) fn may_be(&self, path: &str, size: ByteCount) -> bool {
-        self.0.values().any(|file| file.path == path || (file.size == Some(size) && size != ByteCount::ZERO))
+        self.0.values().any(|file| {
+            file.path == path || file.is_above(path) || (file.size == Some(size) && size != ByteCount::ZERO)
+        })
     }
 
     /// Takes these files and their derived files out of a deploy, and returns the warnings.
@@ -55,13 +73,15 @@ impl RemovedFiles {
         let is_present = |removed: &&RemovedFile| {
             let file = tree.listing.files.get(&removed.path);
             file.is_some_and(|file| removed.matches(Some(CidText(file.cid)), file.size))
+                || tree.below(&removed.path).next().is_some_and(|path| removed.is_above(path))
         };
         let found: BTreeSet<&str> =
             self.0.values().filter(is_present).map(|removed| removed.path.as_str()).collect();
         let paths: BTreeSet<String> = found.iter().copied().flat_map(with_derived).collect();
-        tree.retain(|path| !paths.contains(path));
+        tree.retain(|path| !is_within(path, &paths));
         let warnings = found.iter().map(|path| {
-            format!("left out {path}, which `pop site rm --file` has removed; to publish it again, change or rename it")
+            let way = if is_directory(path) { "rename it" } else { "change or rename it" };
+            format!("left out {path}, which `pop site rm --file` has removed; to publish it again, {way}")
         });
         first_warnings(warnings, "removed files")
     }
@@ -116,8 +136,10 @@ impl Sites {
         }
         let Some(files) = self.files_of(bundle).await? else { return Ok(()) };
         for (key, removed) in &known.0 {
-            let Some(file) = files.get(&removed.path) else { continue };
-            if removed.matches(self.identify_file(bundle, &removed.path, file).await?.cid, file.size) {
+            let Some(file) = files.find(&removed.path).pop() else { continue };
+            if is_directory(&removed.path)
+                || removed.matches(self.identify_file(bundle, &removed.path, file).await?.cid, file.size)
+            {
                 self.0.parts.records.delete(key).await.map_err(record_error)?;
             }
         }

@@ -1,12 +1,6 @@
 //! Encrypts the public versions of a site that has got a restriction, so that no CID leads to their files.
 
-use std::sync::Arc;
-
 use pop_api_error::Result;
-use pop_dag::Cid;
-use pop_gateway::hosts::{ServedSite, SiteVersion};
-use pop_gateway::internal::{SiteTerms, served_site};
-use pop_records::Record;
 use pop_records::internal::ClusterRecords;
 use pop_rpc::{ErrorCode, Reporter};
 use pop_serving::internal::{BodyKey, PasswordHash};
@@ -16,7 +10,7 @@ use pop_task::{Cancel, NameLock, unix_seconds};
 use crate::access_records::has_restriction;
 use crate::deploy::PackedBundle;
 use crate::ended_roots::Cause;
-use crate::history::{Bundle, Inheritance, REMOVALS, Removal, Version, folder};
+use crate::history::{Bundle, Inheritance, Removal, Version, folder};
 use crate::sealing::seal;
 use crate::sites::Sites;
 use crate::switch::Switch;
@@ -127,7 +121,13 @@ impl Sites {
     /// Records that the files of the public versions of a preview are removed.
     async fn remove_public_files(&self, preview: &str) -> Result<()> {
         let mut seen = self.seen(preview);
-        for bundle in self.public_bundles(preview) {
+        let public = self.public_bundles(preview);
+        let history = self.load(preview);
+        if let Some((source, copy)) = history.public_source().zip(history.terms()) {
+            let replacement = Removal::Replacement { replaced: source.root, by: copy.into(), without: None };
+            self.record_removal(preview, &replacement, &mut seen).await?;
+        }
+        for bundle in public {
             self.record_removal(preview, &Removal::Root(bundle.root), &mut seen).await?;
         }
         self.release(preview).await
@@ -251,22 +251,4 @@ pub fn has_public_versions(sites: &Sites, site: &str) -> bool {
         .map(String::as_str)
         .chain([site])
         .any(|host| !sites.public_bundles(host).is_empty())
-}
-
-/// Returns the last encrypted copy that has replaced a public root. Does not block.
-pub fn encrypted_copy(sites: &Sites, root: &Cid) -> Option<ServedSite> {
-    // A root that is public again fails for other causes, such as the deny list.
-    if !sites.0.parts.store.is_withheld(root) {
-        return None;
-    }
-    let copy = |record: &Arc<Record>| match serde_json::from_slice(&record.value).ok()? {
-        Removal::Replacement { replaced, by, without: None } if replaced.0 == *root => {
-            Some((record.stamp, by.root.0, by.key?))
-        }
-        _ => None,
-    };
-    let last = sites.0.parts.records.list(REMOVALS).iter().filter_map(copy).max_by_key(|(stamp, ..)| *stamp);
-    let (_, root, key) = last?;
-    let version = SiteVersion { root, variants: None, fallbacks: Vec::new(), headers: None };
-    Some(served_site(Arc::new(version), SiteTerms { key: Some(key), ..SiteTerms::default() }))
 }

@@ -10,6 +10,7 @@ use pop_records::internal::ClusterRecords;
 use pop_task::unix_seconds;
 use tokio::sync::watch;
 
+use crate::catch_up::after_catching_up;
 use crate::folder_state::Folder;
 use crate::history::{ALIASES, folder};
 use crate::sites::Sites;
@@ -45,18 +46,6 @@ pub fn site_route(sites: &Sites, host: &str) -> Option<SiteRoute> {
     Some(SiteRoute {
         route: Arc::new(after_catching_up(sites, Route::to_site(current.site))),
         expires: current.expires,
-    })
-}
-
-/// Makes the requests of a starting member wait, because it may have missed a restriction or the removal of a file.
-fn after_catching_up(sites: &Sites, route: Route) -> Route {
-    let records = sites.0.parts.records.clone();
-    if records.is_caught_up() || !sites.has_members() {
-        return route;
-    }
-    route.after_update(move || {
-        let records = records.clone();
-        async move { records.caught_up().await }.boxed()
     })
 }
 

@@ -12,6 +12,9 @@ use pop_units::ByteCount;
 use crate::file_tree::FileTree;
 use crate::history::History;
 
+/// The gateway reads a file of up to this size before it answers.
+const READ_AT_ONCE: ByteCount = ByteCount::new(64 << 10);
+
 /// The keys that a deploy chooses from. A key must never encrypt other bytes, so only unchanged files keep theirs.
 #[derive(Clone, Copy)]
 pub(crate) struct DeployKeys {
@@ -106,15 +109,46 @@ pub(crate) fn seal(
     sink: &mut dyn BlockSink,
     cancel: &Cancel,
 ) -> Result<ImportedRoot> {
+    let entries = seal_files(blocks, FileTree::read(blocks, root)?, key, sink, cancel)?;
+    let (block, tsize) = write_directory(entries, &Profile::default(), sink)?;
+    Ok(ImportedRoot { cid: *block.cid(), size, tsize })
+}
+
+/// Writes the encrypted form of the large files among the `variants` of a public version, for the downloads that are running.
+/// `key` is that of the version's copy. Returns the entries. Blocks the thread.
+pub(crate) fn seal_variants(
+    blocks: &dyn BlockSource,
+    variants: Cid,
+    key: BodyKey,
+    sink: &mut dyn BlockSink,
+    cancel: &Cancel,
+) -> Result<Vec<Entry>> {
+    let mut tree = FileTree::read(blocks, variants)?;
+    tree.listing.files.retain(|_, file| file.size > READ_AT_ONCE);
+    seal_files(blocks, tree, variants_key(key, &variants), sink, cancel)
+}
+
+/// Returns the key for the copies of some variants. The same files can have other variants, whose names must then differ. No
+/// path of a file begins with a slash.
+pub(crate) fn variants_key(key: BodyKey, variants: &Cid) -> BodyKey {
+    key.for_file(&format!("/{variants}")).1
+}
+
+fn seal_files(
+    blocks: &dyn BlockSource,
+    tree: FileTree<'_>,
+    key: BodyKey,
+    sink: &mut dyn BlockSink,
+    cancel: &Cancel,
+) -> Result<Vec<Entry>> {
     let mut entries = Vec::new();
-    for (path, file) in FileTree::read(blocks, root)?.listing.files {
+    for (path, file) in tree.listing.files {
         let (name, key) = key.for_file(&path);
         let mut reader = SealingReader { blocks, cancel, file: file.cid, key, offset: 0, piece: Buf::new() };
         let sealed = add_file(&mut reader, &ChunkingOptions::default(), sink, &mut |_| {})?;
         entries.push(Entry { name, cid: sealed.cid, tsize: sealed.tsize });
     }
-    let (block, tsize) = write_directory(entries, &Profile::default(), sink)?;
-    Ok(ImportedRoot { cid: *block.cid(), size, tsize })
+    Ok(entries)
 }
 
 /// Returns the CID that a file had before it was encrypted with its own `key`. Blocks the thread.

@@ -72,6 +72,8 @@ pub(crate) struct SharedSites {
     host_names: watch::Sender<BTreeSet<String>>,
     /// Marked after the version in `states` was dropped for a site, which the table of routes must then read again.
     pub(crate) served_changed: watch::Sender<()>,
+    /// Whether this node has applied the removals that it has missed before its start, or has known no site then.
+    pub(crate) has_applied_removals: watch::Sender<bool>,
     pub(crate) archives: Pool,
     pub(crate) temp_dir: OnceLock<PathBuf>,
     pub(crate) outdated_members: OnceLock<Box<dyn Fn() -> Vec<String> + Send + Sync>>,
@@ -148,6 +150,7 @@ impl Sites {
             roots: watch::Sender::default(),
             host_names: watch::Sender::default(),
             served_changed: watch::Sender::default(),
+            has_applied_removals: watch::Sender::default(),
             archives: Pool::with_limit(MAX_ARCHIVES),
             temp_dir: OnceLock::new(),
             lost_private: RwLock::default(),
@@ -159,6 +162,7 @@ impl Sites {
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
         }));
+        sites.0.has_applied_removals.send_replace(sites.names().is_empty());
         sites.publish_roots();
         sites.serve_members();
         sites.serve_barriers();

@@ -12,8 +12,9 @@ use pop_serving::internal::BodyKey;
 use pop_store::Store;
 use pop_units::ByteCount;
 
-use crate::file_tree::{FileTree, folders};
+use crate::file_tree::{FileTree, below, folders};
 use crate::history::{Bundle, Version};
+use crate::leaked_directory::is_directory;
 use crate::sites::Sites;
 use crate::summary::summarize;
 
@@ -74,10 +75,19 @@ impl VersionFiles {
         Ok(Some(Self { key: bundle.key, files: listing.files, unreadable }))
     }
 
-    /// Returns whether the version has a file at a path, or a directory on that path cannot be read.
+    /// Returns the file at a path, or the files below it if it ends with a slash and the version is public.
+    pub(crate) fn find(&self, path: &str) -> Vec<ImportedRoot> {
+        if is_directory(path) {
+            below(&self.files, path).map(|(_, file)| *file).collect()
+        } else {
+            Vec::from_iter(self.get(path))
+        }
+    }
+
+    /// Returns whether [`Self::find`] has a result, or a directory on the path cannot be read.
     pub(crate) fn may_have(&self, path: &str) -> bool {
         let mut parents = folders(path).filter_map(|folder| self.files.get(folder.strip_suffix('/')?));
-        self.get(path).is_some() || parents.any(|parent| self.unreadable.contains(&parent.cid))
+        !self.find(path).is_empty() || parents.any(|parent| self.unreadable.contains(&parent.cid))
     }
 
     /// Returns whether all directories could be read.

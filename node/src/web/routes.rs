@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use arc_swap::ArcSwap;
+use futures::future::BoxFuture;
 use http::StatusCode;
 use pop_config::Config;
 use pop_gateway::internal::{
@@ -11,7 +12,7 @@ use pop_gateway::internal::{
     Route, Router, VariantSearch, is_local_host,
 };
 use pop_sites::internal::{
-    SiteRoute, is_from_member, served_names, site_route, subscribe_served, variant_search,
+    SiteRoute, is_from_member, missed_removals, served_names, site_route, subscribe_served, variant_search,
 };
 use pop_zones::internal::{ZoneClaim, registries_route, zone_claims};
 use tokio::sync::watch;
@@ -152,6 +153,10 @@ impl Router for Routes {
             return false;
         };
         claim.source() == ClaimSource::MemberZone && claim.is_application()
+    }
+
+    fn content_update(&self) -> Option<BoxFuture<'static, ()>> {
+        missed_removals(&self.node.sites)
     }
 
     fn memory_shares(&self) -> Option<watch::Receiver<GatewayMemory>> {

@@ -16,6 +16,7 @@ use crate::request::content_request::UrlOrigin;
 use crate::request::host_command::HostCommand;
 use crate::request::visitor::Visitor;
 use crate::request::{self, ParsedRequest};
+use crate::route::{RETRY_AFTER, UPDATE_TIMEOUT};
 use crate::state::GatewayState;
 use crate::{headers, pages, upload};
 
@@ -92,6 +93,12 @@ async fn dispatch(
     }
     if !body.is_end_stream() {
         return Err(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, "a GET request cannot have a body"));
+    }
+    if let Some(update) = state.router.content_update() {
+        Box::pin(tokio::time::timeout(UPDATE_TIMEOUT, update)).await.map_err(|_| {
+            HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "this node is catching up with its cluster")
+                .with_retry_after(RETRY_AFTER)
+        })?;
     }
     if let Some(request) = NameRequest::find(state, head, visitor)? {
         // Boxed, so that the future of a request by CID stays small.

@@ -54,7 +54,7 @@ params! {
     pub struct SiteFileParams {
         /// The host name of the site.
         pub site: String,
-        /// The path of the file in the site, like `docs/a.pdf`.
+        /// The path of the file in the site, like `docs/a.pdf`, or of a directory, like `docs/`.
         pub file: String,
         ..new()
     }

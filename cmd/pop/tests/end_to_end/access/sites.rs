@@ -285,6 +285,41 @@ fn downloads_continue_after_the_first_restriction_has_deleted_their_blocks() {
 }
 
 #[test]
+fn compressed_downloads_and_those_of_previews_continue_after_the_first_restriction() {
+    use std::io::{BufRead, BufReader, Read, Write};
+
+    let node = Node::start(&GATEWAY).unwrap();
+    fs::create_dir_all(node.file("site")).unwrap();
+    let mut downloads = Vec::new();
+    for (seed, host, options) in [(1, "a.example", ""), (2, "x.preview.a.example", " --preview x")] {
+        // The buffers of a connection hold less than the compressed form.
+        let text =
+            Vec::from_iter(pop_testkit::random_bytes(12 << 20, seed).iter().map(|byte| b'0' + byte % 64));
+        fs::write(node.file("site/large.csv"), &text).unwrap();
+        fs::write(node.file("site/index.html"), "page").unwrap();
+        let root = pop(&node, &format!("site deploy a.example site{options}"))["root"].clone();
+        for encoding in ["br", "gzip", "identity"] {
+            let header = format!("Accept-Encoding: {encoding}");
+            let expected = visit(&node, &format!("{host}/large.csv"), &[&header]).body;
+            assert_eq!(expected.len() < text.len(), encoding != "identity");
+            let mut stream = std::net::TcpStream::connect(node.gateway().unwrap()).unwrap();
+            stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+            write!(stream, "GET /large.csv HTTP/1.1\r\nHost: {host}\r\n{header}\r\n\r\n").unwrap();
+            let mut stream = BufReader::new(stream);
+            assert!(stream.by_ref().lines().any(|line| line.unwrap().is_empty()));
+            downloads.push((format!("{encoding} from {host}"), root.clone(), stream, expected));
+        }
+    }
+    pop(&node, "access add a.example /admin* --login");
+    for (name, root, mut stream, expected) in downloads {
+        assert_eq!(status(&node, &format!("127.0.0.1/ipfs/{}/large.csv", root.as_str().unwrap()), &[]), 404);
+        let mut body = vec![0; expected.len()];
+        stream.read_exact(&mut body).unwrap_or_else(|error| panic!("{name}: {error}"));
+        assert!(body == expected, "other bytes for {name}");
+    }
+}
+
+#[test]
 fn an_encrypted_copy_does_not_replace_a_denied_block_of_a_site_that_is_public_again() {
     use std::io::{Read, Write};
 

@@ -3,6 +3,7 @@
 mod copies;
 mod damage;
 mod deny_list;
+mod directories;
 mod sequences;
 mod unlisted;
 

@@ -11,8 +11,13 @@ use super::*;
 const MEMBERS: usize = 3;
 const STEPS_BEFORE: usize = 9;
 const STEPS_AFTER: usize = 6;
-const RESTRICTIONS: [Restriction; 4] =
-    [Restriction::FileRemoval, Restriction::Password, Restriction::Login, Restriction::VersionRemoval];
+const RESTRICTIONS: [Restriction; 5] = [
+    Restriction::FileRemoval,
+    Restriction::Password,
+    Restriction::Login,
+    Restriction::VersionRemoval,
+    Restriction::DirectoryRemoval,
+];
 const PREVIEWS: [&str; 2] = ["pr-0", "pr-1"];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -22,6 +27,13 @@ enum Restriction {
     Login,
     /// The removal of all previews, and of each version with the file.
     VersionRemoval,
+    DirectoryRemoval,
+}
+
+impl Restriction {
+    fn removes_path(self) -> bool {
+        matches!(self, Self::FileRemoval | Self::DirectoryRemoval)
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -113,7 +125,7 @@ impl Cluster {
     fn deploy(&mut self, at: usize, options: &str) -> Option<String> {
         self.builds += 1;
         // A deploy after the removal would publish the file again.
-        let is_removal = matches!(self.restriction, Restriction::FileRemoval | Restriction::VersionRemoval);
+        let is_removal = self.restriction.removes_path() || self.restriction == Restriction::VersionRemoval;
         let has_file = !(self.is_restricted && is_removal);
         let has_own_bytes = self.builds.is_multiple_of(2);
         let text = format!("{}{}", if has_own_bytes { self.builds } else { 0 }, secret());
@@ -137,6 +149,7 @@ impl Cluster {
         fs::write(member.file("password"), "twelve letters").unwrap();
         match self.restriction {
             Restriction::FileRemoval => drop(call(member, &format!("site rm SITE --file /{LEAK}"))),
+            Restriction::DirectoryRemoval => drop(call(member, "site rm SITE --file /docs/")),
             Restriction::Password => drop(call(member, "site deploy SITE dist --password-file password")),
             Restriction::Login => drop(call(member, "access add SITE /* --login")),
             Restriction::VersionRemoval => self.remove_versions(at),
@@ -164,9 +177,7 @@ impl Cluster {
                 }
             }
             Step::Rollback => drop(self.try_call(at, "site rollback SITE --keep-access")),
-            Step::RemoveSite if self.restriction == Restriction::FileRemoval => {
-                drop(self.try_call(at, "site rm SITE"))
-            }
+            Step::RemoveSite if self.restriction.removes_path() => drop(self.try_call(at, "site rm SITE")),
             // A password and a login end with their site.
             Step::RemoveSite if self.is_restricted => {}
             Step::RemoveSite => {
@@ -378,7 +389,7 @@ fn no_generated_sequence_leaves_a_restricted_file_readable() {
         Isolate,
         Isolate,
     ];
-    let seeds = std::env::var("POP_LEAK_SEEDS").unwrap_or_else(|_| "1-4".to_owned());
+    let seeds = std::env::var("POP_LEAK_SEEDS").unwrap_or_else(|_| "1-5".to_owned());
     let (first, last) = seeds.split_once('-').unwrap();
     for seed in first.parse::<u64>().unwrap()..=last.parse().unwrap() {
         let restriction = RESTRICTIONS[usize::try_from(seed).unwrap() % RESTRICTIONS.len()];

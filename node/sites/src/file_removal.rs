@@ -146,15 +146,13 @@ impl FileRemoval<'_> {
         }
         let Some(FoundFile { contents, leaked, forms }) = found? else { return Ok(false) };
         sites.track_restrictions(&site).await?;
-        // A failure must not keep the file online.
-        if let Err(error) = sites.record_removed_files(&site, &forms).await {
-            self.result.warnings.push(format!("cannot keep the file out of later deploys: {error}"));
-        }
+        self.keep_out(&Vec::from_iter(forms)).await;
         // The variants cannot be found once their versions are deleted.
         let cids = sites.record_leaked(&site, &self.result.file, &leaked, &mut seen).await?;
         let directories = if is_directory(&self.result.file) { cids.clone() } else { BTreeSet::new() };
         let below = sites.with_store(move |store| Ok(DirectoryFiles::read(store, &directories))).await?;
         self.result.cids = cids.iter().copied().chain(below.cids()).map(Into::into).collect();
+        self.keep_out(&RemovedFile::parts(&self.result.file, below.cids())).await;
         let hosts = [vec![site.clone()], sites.previews_of(&site)].concat();
         // A failure for one host must not leave the file on the others.
         let mut outcome = Ok(());
@@ -199,6 +197,15 @@ impl FileRemoval<'_> {
             self.result.warnings.extend(advice);
         }
         Ok(true)
+    }
+
+    /// Keeps files out of later deploys of working folders. A failure must not keep them online.
+    async fn keep_out(&mut self, files: &[RemovedFile]) {
+        if !files.is_empty()
+            && let Err(error) = self.sites.record_removed_files(&self.result.site, files).await
+        {
+            self.result.warnings.push(format!("cannot keep the file out of later deploys: {error}"));
+        }
     }
 
     /// Searches the roots that no history lists.

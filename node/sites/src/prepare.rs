@@ -117,7 +117,7 @@ impl Preparation {
         }
         warnings.extend(found.warnings());
         if self.surroundings.is_working_folder {
-            warnings.extend(self.removed.leave_out(tree));
+            warnings.extend(self.removed.leave_out(tree, &links.originals));
         }
         if tree.listing.files.is_empty() {
             return Err(invalid(

@@ -5,13 +5,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pop_api_error::{ApiError, Result};
+use pop_dag::Cid;
 use pop_dag::unixfs::ImportedRoot;
 use pop_rpc::{CidText, ErrorCode};
 use pop_serving::internal::with_derived;
+use pop_store::internal::fingerprint_of;
 use pop_units::ByteCount;
 use serde::{Deserialize, Serialize};
 
-use crate::file_tree::{FileTree, is_within};
+use crate::file_tree::{FileTree, below, folders, is_within};
 use crate::history::{Bundle, LeakedFile};
 use crate::leaked_directory::is_directory;
 use crate::sealing::plain_cid;
@@ -21,15 +23,23 @@ use crate::summary::first_warnings;
 /// The maximum number of records of a site. The oldest ones are deleted.
 const MAX_FILES: usize = 1000;
 
+/// The number of fingerprints in a record, which has room for them beside a long path.
+const FINGERPRINTS_PER_RECORD: usize = 100;
+/// The maximum number of records with the fingerprints of one directory.
+const MAX_PARTS: usize = MAX_FILES / 2;
+
 /// The value of a record.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct RemovedFile {
-    /// With a slash at the end, all files below it match.
-    pub(crate) path: String,
+    /// A directory has a slash at the end.
+    path: String,
     /// The CID of the plain bytes.
-    pub(crate) cid: Option<CidText>,
+    cid: Option<CidText>,
     /// The size, if it is known. Any bytes of this size match if the CID is not.
-    pub(crate) size: Option<ByteCount>,
+    size: Option<ByteCount>,
+    /// The fingerprints of some files of a directory. Without any, all of its files match.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    files: BTreeSet<u64>,
 }
 
 /// The removed files of a site at one moment, by the keys of their records.
@@ -38,21 +48,47 @@ pub(crate) struct RemovedFiles(BTreeMap<String, RemovedFile>);
 
 impl From<&LeakedFile> for RemovedFile {
     fn from(file: &LeakedFile) -> Self {
-        Self { path: file.path.clone(), cid: (!is_directory(&file.path)).then_some(file.cid), size: None }
+        let cid = (!is_directory(&file.path)).then_some(file.cid);
+        Self { path: file.path.clone(), cid, ..Self::default() }
     }
 }
 
 impl RemovedFile {
     pub(crate) fn directory(path: &str) -> Self {
-        Self { path: path.to_owned(), cid: None, size: None }
+        Self { path: path.to_owned(), ..Self::default() }
     }
 
-    fn is_above(&self, path: &str) -> bool {
-        is_directory(&self.path) && path.starts_with(&self.path)
+    /// Returns the records for the files of a directory, which stay out if the directory is published with others.
+    pub(crate) fn parts(directory: &str, files: impl Iterator<Item = Cid>) -> Vec<Self> {
+        let all = Vec::from_iter(files.map(|cid| fingerprint(&cid)));
+        let part =
+            |part: &[u64]| Self { files: part.iter().copied().collect(), ..Self::directory(directory) };
+        all.chunks(FINGERPRINTS_PER_RECORD).take(MAX_PARTS).map(part).collect()
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("a record has plain values")
+    }
+
+    fn is_whole_directory(&self) -> bool {
+        is_directory(&self.path) && self.files.is_empty()
     }
 
     fn matches(&self, cid: Option<CidText>, size: ByteCount) -> bool {
         self.cid.map_or(self.size == Some(size), |own| cid == Some(own))
+    }
+
+    /// Returns the paths of what a deploy has of this record.
+    fn find<'a>(&'a self, files: &'a BTreeMap<String, ImportedRoot>) -> Vec<&'a String> {
+        if !is_directory(&self.path) {
+            let file = files.get(&self.path).filter(|file| self.matches(Some(CidText(file.cid)), file.size));
+            return Vec::from_iter(file.map(|_| &self.path));
+        }
+        let mut files = below(files, &self.path);
+        if self.is_whole_directory() {
+            return Vec::from_iter(files.next().map(|_| &self.path));
+        }
+        files.filter(|(_, file)| self.files.contains(&fingerprint(&file.cid))).map(|(path, _)| path).collect()
     }
 }
 
@@ -64,23 +100,33 @@ impl RemovedFiles {
     /// Returns whether a file can be one of these, changed or renamed.
     pub(crate) fn may_be(&self, path: &str, size: ByteCount) -> bool {
         self.0.values().any(|file| {
-            file.path == path || file.is_above(path) || (file.size == Some(size) && size != ByteCount::ZERO)
+            let is_below = is_directory(&file.path) && path.starts_with(&file.path);
+            file.path == path || is_below || (file.size == Some(size) && size != ByteCount::ZERO)
         })
     }
 
-    /// Takes these files and their derived files out of a deploy, and returns the warnings.
-    pub(crate) fn leave_out(&self, tree: &mut FileTree<'_>) -> Vec<String> {
-        let is_present = |removed: &&RemovedFile| {
-            let file = tree.listing.files.get(&removed.path);
-            file.is_some_and(|file| removed.matches(Some(CidText(file.cid)), file.size))
-                || tree.below(&removed.path).next().is_some_and(|path| removed.is_above(path))
-        };
-        let found: BTreeSet<&str> =
-            self.0.values().filter(is_present).map(|removed| removed.path.as_str()).collect();
-        let paths: BTreeSet<String> = found.iter().copied().flat_map(with_derived).collect();
-        tree.retain(|path| !is_within(path, &paths));
-        let warnings = found.iter().map(|path| {
-            let way = if is_directory(path) { "rename it" } else { "change or rename it" };
+    /// Takes these files, their derived files and the copies that symlinks have made of their `originals` out of a deploy.
+    /// Returns the warnings.
+    pub(crate) fn leave_out(
+        &self,
+        tree: &mut FileTree<'_>,
+        originals: &BTreeMap<String, String>,
+    ) -> Vec<String> {
+        let found =
+            BTreeSet::from_iter(self.0.values().flat_map(|file| file.find(&tree.listing.files)).cloned());
+        let paths: BTreeSet<String> = found.iter().flat_map(|path| with_derived(path)).collect();
+        let is_removed = |path: &str| is_within(path, &paths);
+        tree.retain(|path| {
+            !is_removed(path) && !originals.get(path).is_some_and(|original| is_removed(original))
+        });
+        let is_outermost =
+            |path: &&String| !folders(path).any(|folder| folder != *path && found.contains(folder));
+        let warnings = found.iter().filter(is_outermost).map(|path| {
+            let way = if is_directory(path) {
+                "rename it, or deploy it once with `pop site deploy`"
+            } else {
+                "change or rename it"
+            };
             format!("left out {path}, which `pop site rm --file` has removed; to publish it again, {way}")
         });
         first_warnings(warnings, "removed files")
@@ -107,15 +153,19 @@ impl Sites {
             Some(key) => self.with_store(move |store| Ok(plain_cid(store, file.cid, key).ok())).await?,
             None => Some(file.cid),
         };
-        Ok(RemovedFile { path: path.to_owned(), cid: cid.map(CidText), size: Some(file.size) })
+        Ok(RemovedFile {
+            path: path.to_owned(),
+            cid: cid.map(CidText),
+            size: Some(file.size),
+            ..RemovedFile::default()
+        })
     }
 
     /// Records removed files. If the future is dropped, some may be recorded.
-    pub(crate) async fn record_removed_files(&self, site: &str, files: &BTreeSet<RemovedFile>) -> Result<()> {
+    pub(crate) async fn record_removed_files(&self, site: &str, files: &[RemovedFile]) -> Result<()> {
         let records = &self.0.parts.records;
         for file in files {
-            let value = serde_json::to_vec(file).expect("a record has plain values");
-            records.append(&folder(site), value).await.map_err(record_error)?;
+            records.append(&folder(site), file.encode()).await.map_err(record_error)?;
         }
         records.trim(&folder(site), MAX_FILES).await.map_err(record_error)
     }
@@ -135,16 +185,31 @@ impl Sites {
             return Ok(());
         }
         let Some(files) = self.files_of(bundle).await? else { return Ok(()) };
+        let records = &self.0.parts.records;
         for (key, removed) in &known.0 {
-            let Some(file) = files.find(&removed.path).pop() else { continue };
-            if is_directory(&removed.path)
-                || removed.matches(self.identify_file(bundle, &removed.path, file).await?.cid, file.size)
-            {
-                self.0.parts.records.delete(key).await.map_err(record_error)?;
+            let published = files.find(&removed.path);
+            let Some(file) = published.first().copied() else { continue };
+            let mut rest = removed.clone();
+            for file in &published {
+                rest.files.remove(&fingerprint(&file.cid));
+            }
+            let is_admitted = if is_directory(&removed.path) {
+                rest.files.is_empty()
+            } else {
+                removed.matches(self.identify_file(bundle, &removed.path, file).await?.cid, file.size)
+            };
+            if is_admitted {
+                records.delete(key).await.map_err(record_error)?;
+            } else if rest != *removed {
+                records.put(key, rest.encode()).await.map_err(record_error)?;
             }
         }
         Ok(())
     }
+}
+
+fn fingerprint(file: &Cid) -> u64 {
+    u64::from_le_bytes(fingerprint_of(file))
 }
 
 fn folder(site: &str) -> String {

@@ -59,9 +59,32 @@ fn a_working_folder_leaves_a_removed_directory_out_until_a_plain_deploy() {
     let warnings = call(&node, "site deploy SITE dist --skip-private-files")["warnings"].to_string();
     assert!(warnings.contains("left out docs/, which"), "{warnings}");
     assert_eq!(statuses(), [404, 200]);
+
+    build(&node, 2, &[("docs/new.txt", "harmless")]);
+    call(&node, "site deploy SITE dist");
+    build_with_directory(&node, 3);
+    fs::write(node.file("dist/docs/new.txt"), "changed").unwrap();
+    call(&node, "site deploy SITE dist --skip-private-files");
+    assert_eq!((statuses(), status(&node, SITE, "/docs/new.txt")), ([404, 200], 200));
+
     call(&node, "site deploy SITE dist");
     call(&node, "site deploy SITE dist --skip-private-files");
     assert_eq!(statuses(), [200, 200]);
+}
+
+#[test]
+fn a_symlink_in_a_working_folder_brings_no_removed_file_back() {
+    for path in ["docs/", LEAK] {
+        let node = Node::start(&GATEWAY).unwrap();
+        deploy_leak(&node, 1, "");
+        call(&node, &format!("site rm SITE --file {path}"));
+        for (target, link) in [("docs", "data"), (LEAK, "latest.csv"), ("index.html", "home.html")] {
+            std::os::unix::fs::symlink(target, node.file("dist").join(link)).unwrap();
+        }
+        call(&node, "site deploy SITE dist --skip-private-files");
+        let statuses = ["/data/pay.csv", "/latest.csv", "/home.html"].map(|path| status(&node, SITE, path));
+        assert_eq!(statuses, [404, 404, 200], "{path}");
+    }
 }
 
 #[test]

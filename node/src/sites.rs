@@ -5,6 +5,8 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::OptionFuture;
 use pop_api_error::file_error;
 use pop_config::{Config, ConfigCheckError, SiteFolder};
 use pop_gateway::internal::Claim;
@@ -130,6 +132,9 @@ impl Component for SitesComponent {
             roster.holders_without_access(absence)
         });
         tasks.spawn("sites", node.sites.clone().run(tasks.workers.clone()));
+        let missed = OptionFuture::from(pop_sites::internal::missed_removals(&node.sites));
+        let hold = pop_trade::internal::hold_content(&node.trade).clone();
+        tokio::spawn(tasks.workers.clone().run_until_cancelled_owned(missed.map(move |_| hold.cancel())));
         tasks.spawn_endless("late folders", deploy_late_folders(node.sites.clone()));
         Ok(())
     }

@@ -51,7 +51,7 @@ pub(crate) fn after_catching_up(sites: &Sites, route: Route) -> Route {
     })
 }
 
-/// Returns what a request by CID must wait for: the deletion of the files that were withdrawn while this member was away.
+/// Returns what a request for content by CID must wait for: the deletion of the files that were withdrawn while this member was away.
 /// Does not block.
 pub fn missed_removals(sites: &Sites) -> Option<BoxFuture<'static, ()>> {
     if *sites.0.has_applied_removals.borrow() || !sites.has_members() {

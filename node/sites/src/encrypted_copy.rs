@@ -21,7 +21,17 @@ pub fn encrypted_copy(sites: &Sites, directory: &Cid) -> Option<ServedSite> {
     }
     let mut records = sites.0.parts.records.list(REMOVALS);
     records.sort_by_key(|record| record.stamp);
-    let (root, key) = records.iter().rev().find_map(|record| copy_in(sites, record, directory))?;
+    let mut later = records.iter().enumerate().rev();
+    let (at, (mut root, key)) =
+        later.find_map(|(at, record)| Some((at, copy_in(sites, record, directory)?)))?;
+    // The removal of a file replaces the copy, and keeps its key and all other files.
+    for record in &records[at..] {
+        if let Ok(Removal::Replacement { replaced, by, .. }) = serde_json::from_slice(&record.value)
+            && replaced.0 == root
+        {
+            root = by.root.0;
+        }
+    }
     let version = SiteVersion { root, variants: None, fallbacks: Vec::new(), headers: None };
     Some(served_site(Arc::new(version), SiteTerms { key: Some(key), ..SiteTerms::default() }))
 }

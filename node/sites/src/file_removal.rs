@@ -21,13 +21,13 @@ use pop_trade::MemberLinks;
 
 use crate::deploy::PackedBundle;
 use crate::ended_roots::Cause;
-use crate::file_tree::{FileTree, is_within, join};
+use crate::file_tree::{FileTree, is_directory, is_within, join};
 use crate::history::{Bundle, History, Inheritance, LeakedFile, Removal, Version, unknown_site};
-use crate::leaked_directory::{DirectoryFiles, is_directory};
+use crate::leaked_directory::DirectoryFiles;
 use crate::leftovers::{Leftovers, files_at};
 use crate::older_members::EXPECTED_ABSENCE;
+use crate::remaining_copies::{advise_denial, check_store, describe_unmarked};
 use crate::removed_files::RemovedFile;
-use crate::repair::drop_damaged;
 use crate::seen::Seen;
 use crate::sites::{Sites, parse_name};
 use crate::summary::summarize;
@@ -257,7 +257,7 @@ impl FileRemoval<'_> {
         let unknown = summarize(unknown.into_iter());
         let message = format!("this node cannot read {unknown}, and no other version has the file");
         Err(ApiError::new(ErrorCode::Storage, message)
-            .with_hint(format!("{PATH_HINT}; `pop site rm HOST VERSION` removes an earlier version")))
+            .with_hint(format!("{PATH_HINT}; run the command on a member that stores these versions, or remove each with `pop site rm HOST VERSION`")))
     }
 
     /// Returns whether a version has the file, or cannot be searched for it.
@@ -466,37 +466,6 @@ impl FileRemoval<'_> {
     }
 }
 
-/// Deletes the leftovers of a file, and returns a warning if the store still has its bytes. Blocks the thread.
-fn check_store(sites: &Sites, store: &Store, file: &LeakedFile) -> Result<Option<String>> {
-    let LeakedFile { path, cid } = file;
-    let roots = sites.sweep(store, file)?;
-    drop_damaged(store);
-    if !store.has(&cid.0)? {
-        store.withhold(&cid.0, store)?;
-        return Ok(None);
-    }
-    let holders = if roots.is_empty() {
-        "other content of this node has the same bytes".to_owned()
-    } else {
-        format!("you or another site keep {}", summarize(roots.iter().map(Cid::to_string)))
-    };
-    Ok(Some(format!("{path} stays public as /ipfs/{cid}, because {holders}; remove that content too")))
-}
-
-/// Returns the advice to deny all forms of a file, if the store or a member may still have one of them. Blocks the thread.
-fn advise_denial(store: &Store, cids: &BTreeSet<Cid>, may_be_elsewhere: bool) -> Result<Option<String>> {
-    for cid in cids {
-        if may_be_elsewhere || store.has(cid)? {
-            let all = cids.iter().map(Cid::to_string).collect::<Vec<_>>().join(", ");
-            return Ok(Some(format!(
-                "to refuse the file and its compressed variants, add each of these CIDs to `gateway_deny_file` on all \
-                 members: {all}"
-            )));
-        }
-    }
-    Ok(None)
-}
-
 /// Names the damaged files that a host has lost with the rewrite of `old`. A protected version hides their paths.
 fn describe_damaged(host: &str, old: Bundle, damaged: &BTreeSet<String>) -> Option<String> {
     let names = if old.key.is_some() {
@@ -505,12 +474,4 @@ fn describe_damaged(host: &str, old: Bundle, damaged: &BTreeSet<String>) -> Opti
         summarize(damaged.iter().cloned())
     };
     (!damaged.is_empty()).then(|| format!("{host} lacks its damaged files until you deploy again: {names}"))
-}
-
-/// Names the cached roots that have a file at the path, but are not known to belong to the site.
-fn describe_unmarked(roots: &BTreeSet<Cid>) -> Option<String> {
-    let names = summarize(roots.iter().map(Cid::to_string));
-    (!roots.is_empty()).then(|| {
-        format!("other cached roots have a file at this path, and `pop rm ROOT` deletes one: {names}")
-    })
 }

@@ -178,6 +178,11 @@ pub(crate) fn folders(path: &str) -> impl Iterator<Item = &str> {
     [""].into_iter().chain(path.match_indices('/').filter_map(|(at, _)| path.get(..=at)))
 }
 
+/// Returns whether a path names a directory, as the results of [`folders`] do.
+pub(crate) fn is_directory(path: &str) -> bool {
+    path.ends_with('/')
+}
+
 /// Returns whether a path, or one of its folders, is among `paths`.
 pub(crate) fn is_within(path: &str, paths: &BTreeSet<String>) -> bool {
     folders(path).chain([path]).any(|path| paths.contains(path))

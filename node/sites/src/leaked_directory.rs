@@ -20,11 +20,6 @@ use crate::version_files::version_name;
 #[derive(Default)]
 pub(crate) struct DirectoryFiles(BTreeMap<Cid, String>);
 
-/// Returns whether a leaked path is that of a directory.
-pub(crate) fn is_directory(path: &str) -> bool {
-    path.ends_with('/')
-}
-
 impl DirectoryFiles {
     /// Lists the files of some directories, as far as this node can read them. Blocks the thread.
     pub(crate) fn read(store: &Store, directories: &BTreeSet<Cid>) -> Self {

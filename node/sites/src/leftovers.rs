@@ -10,8 +10,8 @@ use pop_store::Store;
 use pop_units::ByteCount;
 
 use crate::deployed_roots;
+use crate::file_tree::is_directory;
 use crate::history::{Bundle, LeakedFile, Removal, removals, site_of};
-use crate::leaked_directory::is_directory;
 use crate::seen::Seen;
 use crate::sites::Sites;
 

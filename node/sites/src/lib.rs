@@ -53,6 +53,7 @@ mod prepare;
 mod previews;
 mod protections;
 mod publish_list;
+mod remaining_copies;
 mod removal;
 mod removed_files;
 mod repair;

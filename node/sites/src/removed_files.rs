@@ -13,9 +13,8 @@ use pop_store::internal::fingerprint_of;
 use pop_units::ByteCount;
 use serde::{Deserialize, Serialize};
 
-use crate::file_tree::{FileTree, below, folders, is_within};
+use crate::file_tree::{FileTree, below, folders, is_directory, is_within};
 use crate::history::{Bundle, LeakedFile};
-use crate::leaked_directory::is_directory;
 use crate::sealing::plain_cid;
 use crate::sites::{Sites, record_error};
 use crate::summary::first_warnings;

@@ -75,6 +75,9 @@ fn declared_route(sites: &Sites, host: &str) -> Option<Route> {
         let sites = sites.clone();
         let host = host.clone();
         async move {
+            if sites.has_members() {
+                sites.0.parts.records.caught_up().await;
+            }
             let end = sites.0.folders.read().served(&host).and_then(Folder::end_of_wait);
             let update = sites.update_folder(&host, false);
             match end.filter(|_| sites.served(&host).is_some()) {

@@ -12,9 +12,8 @@ use pop_serving::internal::BodyKey;
 use pop_store::Store;
 use pop_units::ByteCount;
 
-use crate::file_tree::{FileTree, below, folders};
+use crate::file_tree::{FileTree, below, folders, is_directory};
 use crate::history::{Bundle, Version};
-use crate::leaked_directory::is_directory;
 use crate::sites::Sites;
 use crate::summary::summarize;
 

@@ -92,7 +92,7 @@ pub mod internal {
     pub use crate::cluster::profile::{MemberProfile, to_member_name};
     pub use crate::cluster::rights::record_error;
     pub use crate::cluster::roster::{Roster, RosterEntry};
-    pub use crate::restart::{EndlessResponse, member_requests};
+    pub use crate::restart::{EndlessResponse, hold_content, member_requests};
     pub use crate::shared::MemberRequests;
     pub use crate::sparse::{SparseFetched, fetch_sparse};
 }

@@ -91,10 +91,11 @@ impl ProviderState {
 
     /// Registers the protocols for deals and for small content.
     pub(crate) fn register(self: &Arc<Self>, router: &mut Router) {
-        let deals = InboundProtocol::new(TRANSFER, TRANSFERS);
+        let deals = InboundProtocol::new(TRANSFER, TRANSFERS).sending_content();
         router.serve(deals.with_id(SPARSE), self, sparse::serve);
         router.serve(deals, self, deal::serve_deal);
-        router.serve(InboundProtocol::new(SMALL, SMALL_REQUESTS).with_rate(SMALL_RATE), self, small::serve);
+        let small = InboundProtocol::new(SMALL, SMALL_REQUESTS).with_rate(SMALL_RATE).sending_content();
+        router.serve(small, self, small::serve);
     }
 
     /// Returns whether clients are paying this node at the moment, so that it must slow down its work for other peers.

@@ -3,6 +3,8 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tokio_util::sync::CancellationToken;
+
 use crate::Trade;
 use crate::shared::MemberRequests;
 
@@ -16,6 +18,11 @@ pub struct EndlessResponse;
 /// Returns the requests of members, which a restart pauses and waits for.
 pub fn member_requests(trade: &Trade) -> &MemberRequests {
     &trade.shared.member_requests
+}
+
+/// Makes the requests of peers for content wait until the token is cancelled. Each call returns the same token.
+pub fn hold_content(trade: &Trade) -> &CancellationToken {
+    trade.shared.content_hold.get_or_init(CancellationToken::new)
 }
 
 impl Trade {

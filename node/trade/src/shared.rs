@@ -62,6 +62,8 @@ pub(crate) struct Shared {
     pub(crate) is_restarting: AtomicBool,
     /// The requests of members whose responses have an end, which a restart waits for.
     pub(crate) member_requests: Arc<MemberRequests>,
+    /// If it is set, peers get content only after its cancellation.
+    pub(crate) content_hold: OnceLock<CancellationToken>,
     pub(crate) tasks: TaskTracker,
     /// The running deals in both directions.
     pub(crate) active_deals: Arc<ActiveDeals>,
@@ -104,6 +106,7 @@ impl Shared {
             draining,
             is_restarting: AtomicBool::new(false),
             member_requests: Arc::default(),
+            content_hold: OnceLock::new(),
             tasks,
             active_deals,
             usage_turn: Semaphore::new(1),

@@ -277,7 +277,10 @@ fn downloads_continue_after_the_first_restriction_has_deleted_their_blocks() {
     });
     pop(&node, "access add a.example /admin* --login");
     assert_eq!(status(&node, &format!("127.0.0.1/ipfs/{root}/d/large.bin"), &[]), 404);
-    for (start, mut stream) in downloads {
+    for (at, (start, mut stream)) in downloads.into_iter().enumerate() {
+        if at == 3 {
+            pop(&node, "site rm a.example --file index.html");
+        }
         let mut body = vec![0; file.len() - start];
         stream.read_exact(&mut body).unwrap();
         assert!(body == file[start..], "other bytes from {start}");

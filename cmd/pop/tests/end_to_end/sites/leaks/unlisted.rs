@@ -98,6 +98,27 @@ fn a_starting_member_answers_only_when_it_knows_of_a_removed_file() {
 }
 
 #[test]
+fn a_starting_member_gives_no_removed_file_to_a_peer() {
+    let (_folder, mut members) = start_cluster(&[["--capacity", "1GiB"]; 2]);
+    let stranger = Node::start(&[]).unwrap();
+    let address = deploy_leak(&members[0], 2, "");
+    members[1].kill();
+    call(&members[0], &format!("site rm SITE --file /{LEAK}"));
+    members[0].stop().unwrap();
+    members.iter_mut().for_each(|member| member.start_daemon().unwrap());
+    connect(&stranger, &members[1..]);
+    let root = address.split('/').nth(2).unwrap();
+    // The member waits longer than this for the other one.
+    stranger.call(&["get", root, "--timeout", "2s", "-o", "got"]).unwrap_err();
+    assert!(!stranger.file("got").exists());
+    connect(&members[1], &members[..1]);
+    let current = deploy(&members[1], 3)["root"].clone();
+    members[0].stop().unwrap();
+    call(&stranger, &format!("get {} -o got", current.as_str().unwrap()));
+    assert!(stranger.file("got/index.html").exists() && !stranger.file(&format!("got/{LEAK}")).exists());
+}
+
+#[test]
 fn the_removal_of_a_version_also_removes_its_files_from_the_replaced_versions_of_a_preview() {
     let node = Node::start(&GATEWAY).unwrap();
     deploy_leak(&node, 1, "");

@@ -3,37 +3,56 @@
 use std::sync::Arc;
 
 use pop_dag::Cid;
+use pop_dag::unixfs::lookup;
 use pop_gateway::hosts::{ServedSite, SiteVersion};
 use pop_gateway::internal::{SiteTerms, served_site};
 use pop_records::Record;
 use pop_serving::internal::BodyKey;
+use pop_store::Store;
 
 use crate::history::{Bundle, REMOVALS, Removal};
 use crate::removal::site_with_removal;
-use crate::sealing::variants_key;
+use crate::sealing::{plain_cid, variants_key};
 use crate::sites::Sites;
 
-/// Returns the last encrypted copy that has replaced a public directory with files or with their variants. Does not block.
-pub fn encrypted_copy(sites: &Sites, directory: &Cid) -> Option<ServedSite> {
+/// Returns encrypted files that have the `file` which a withdrawn `directory` had at a path. Cancel safe.
+pub async fn encrypted_copy(sites: &Sites, directory: &Cid, path: &str, file: &Cid) -> Option<ServedSite> {
     // A directory that is public again fails for other causes, such as the deny list.
     if !sites.0.parts.store.is_withheld(directory) {
         return None;
     }
     let mut records = sites.0.parts.records.list(REMOVALS);
     records.sort_by_key(|record| record.stamp);
-    let mut later = records.iter().enumerate().rev();
-    let (at, (mut root, key)) =
-        later.find_map(|(at, record)| Some((at, copy_in(sites, record, directory)?)))?;
-    // The removal of a file replaces the copy, and keeps its key and all other files.
-    for record in &records[at..] {
-        if let Ok(Removal::Replacement { replaced, by, .. }) = serde_json::from_slice(&record.value)
-            && replaced.0 == root
-        {
-            root = by.root.0;
+    let copy = records.iter().rev().find_map(|record| copy_in(sites, record, directory));
+    let (root, key) = match copy.filter(|(root, _)| !sites.0.parts.store.is_withheld(root)) {
+        Some(copy) => copy,
+        None => {
+            let host = records.iter().rev().find_map(|record| host_that_lost(record, directory))?;
+            equal_in_current(sites, host, path, *file).await?
         }
-    }
+    };
     let version = SiteVersion { root, variants: None, fallbacks: Vec::new(), headers: None };
     Some(served_site(Arc::new(version), SiteTerms { key: Some(key), ..SiteTerms::default() }))
+}
+
+/// Returns the site or the preview from which a record removes a root.
+fn host_that_lost<'a>(record: &'a Record, root: &Cid) -> Option<&'a str> {
+    let removal = serde_json::from_slice::<Removal>(&record.value).ok()?;
+    site_with_removal(record).filter(|_| removal == Removal::Root((*root).into()))
+}
+
+/// Returns the current root of a host and its key, if only access entries protect it, and it has the same file at a path. Reads
+/// the whole file. Cancel safe.
+async fn equal_in_current(sites: &Sites, host: &str, path: &str, file: Cid) -> Option<(Cid, BodyKey)> {
+    let bundle = sites.load(host).current().map(|current| current.bundle).filter(Bundle::has_only_entries)?;
+    let root = bundle.root.0;
+    let key = bundle.key?;
+    let (name, file_key) = key.for_file(path);
+    let compare = move |store: &Store| {
+        let Some(entry) = lookup(&root, &name, store)? else { return Ok(false) };
+        Ok(plain_cid(store, entry.cid, file_key)? == file)
+    };
+    sites.with_store(compare).await.ok()?.then_some((root, key))
 }
 
 /// Returns the copy of a directory and its key, if a record names one.

@@ -11,7 +11,6 @@
 use std::collections::BTreeSet;
 
 use pop_api_error::{ApiError, Result};
-use pop_dag::Cid;
 use pop_records::Confirmations;
 use pop_rpc::{ErrorCode, Reporter, SiteFileRemoval, SiteVersionName};
 use pop_serving::internal::with_derived;
@@ -111,6 +110,9 @@ impl FileRemoval<'_> {
             return Err(ApiError::new(ErrorCode::NotFound, message).with_hint(hint));
         }
         self.result.warnings.extend(unmarked);
+        self.result.warnings.extend(sites.preview_details(&self.result.site).map(|(site, _)| {
+            format!("only this preview was searched; `pop site rm {site} --file PATH` also searches the site and its other previews")
+        }));
         if sites.0.parts.backed.is_some() {
             self.result.warnings.push("the backing store keeps the old versions for seven days".to_owned());
         }

@@ -71,7 +71,8 @@ impl Sites {
             self.remove_replaced(&preview, bundle, lacking.as_ref()).await?;
         }
         // An ended preview can have the same files.
-        self.remove_unlisted(site_of(&site).filter(|_| reported.expires.is_some()).unwrap_or(&site)).await?;
+        let whole_site = site_of(&site).filter(|_| reported.expires.is_some()).unwrap_or(&site);
+        self.remove_unlisted(whole_site).await?;
         let others = self.all_versions(&site);
         let is_in_preview = others.iter().any(|(_, other)| other.bundle.root == bundle.root);
         let remaining = move |store: &Store| {
@@ -96,7 +97,7 @@ impl Sites {
             warnings.extend(doubt);
             warnings.extend(copies);
             warnings.push(format!(
-                "`pop site rm {site} --file PATH` removes a file from all versions and previews"
+                "`pop site rm {whole_site} --file PATH` removes a file from all versions and previews"
             ));
         }
         let Confirmations { confirmed, missing } = self.0.parts.records.replicated().await;

@@ -27,8 +27,8 @@ impl HostService for NodeState {
         self.sites.served_with_key(host)
     }
 
-    fn encrypted_copy(&self, root: &Cid) -> Option<ServedSite> {
-        encrypted_copy(&self.sites, root)
+    async fn encrypted_copy(&self, root: &Cid, path: &str, file: &Cid) -> Option<ServedSite> {
+        encrypted_copy(&self.sites, root, path, file).await
     }
 
     fn signing_key_file(&self) -> Option<PathBuf> {

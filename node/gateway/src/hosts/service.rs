@@ -19,8 +19,8 @@ pub trait HostService: Send + Sync {
     /// Returns the site with this name. Must not block.
     fn site(&self, host: &str) -> Option<ServedSite>;
 
-    /// Returns the encrypted copy that has replaced a public root, with the same files. Must not block.
-    fn encrypted_copy(&self, _root: &Cid) -> Option<ServedSite> {
+    /// Returns encrypted files that have the `file` which a withdrawn public root had at a path. The future can be dropped.
+    async fn encrypted_copy(&self, _root: &Cid, _path: &str, _file: &Cid) -> Option<ServedSite> {
         None
     }
 

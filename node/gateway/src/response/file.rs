@@ -183,7 +183,7 @@ pub(crate) async fn file_body(
         let is_for_site = reader.is_for_site();
         let body = ReadAheadBody::for_file(reader, cid, range.clone()).await?.with_spans(cid, spans);
         return Ok(if is_for_site {
-            Body::new(ContinuedBody::new(body, range.clone()))
+            Body::new(ContinuedBody::new(body, cid, range.clone()))
         } else {
             Body::new(body)
         });

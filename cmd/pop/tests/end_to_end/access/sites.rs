@@ -323,6 +323,38 @@ fn compressed_downloads_and_those_of_previews_continue_after_the_first_restricti
 }
 
 #[test]
+fn a_download_from_a_replaced_preview_continues_only_if_its_file_is_unchanged() {
+    use std::io::{BufRead, BufReader, Read, Write};
+
+    let node = Node::start(&GATEWAY).unwrap();
+    deploy(&node, "a.example", "page");
+    let files = [1, 2, 3].map(|seed| pop_testkit::random_bytes(12 << 20, seed));
+    fs::write(node.file("site/same.bin"), &files[0]).unwrap();
+    fs::write(node.file("site/changed.bin"), &files[1]).unwrap();
+    pop(&node, "site deploy a.example site --preview x");
+    let downloads = ["same.bin", "changed.bin"].map(|name| {
+        let mut stream = std::net::TcpStream::connect(node.gateway().unwrap()).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        write!(stream, "GET /{name} HTTP/1.1\r\nHost: x.preview.a.example\r\nConnection: close\r\n\r\n")
+            .unwrap();
+        let mut stream = BufReader::new(stream);
+        assert!(stream.by_ref().lines().any(|line| line.unwrap().is_empty()));
+        stream
+    });
+    fs::write(node.file("site/changed.bin"), &files[2]).unwrap();
+    pop(&node, "site deploy a.example site --preview x");
+    pop(&node, "access add a.example /admin* --login");
+    let [same, changed] = downloads.map(|mut stream| {
+        let mut body = Vec::new();
+        // The server may reset the connection.
+        let _ = stream.read_to_end(&mut body);
+        body
+    });
+    assert!(same == files[0], "{} bytes", same.len());
+    assert!(changed.len() < files[1].len() && files[1].starts_with(&changed), "{} bytes", changed.len());
+}
+
+#[test]
 fn an_encrypted_copy_does_not_replace_a_denied_block_of_a_site_that_is_public_again() {
     use std::io::{Read, Write};
 

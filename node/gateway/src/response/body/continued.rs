@@ -10,7 +10,7 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
-use pop_dag::Buf;
+use pop_dag::{Buf, Cid};
 use pop_serving::RetrievalRequest;
 use pop_serving::internal::BodyKey;
 use pop_units::ByteCount;
@@ -23,6 +23,7 @@ use crate::request::content_request::RequestTarget;
 /// The body of a file of a site.
 pub(crate) struct ContinuedBody {
     source: Source,
+    file: Cid,
     /// The bytes of the file that are still to be sent.
     range: Range<u64>,
 }
@@ -34,8 +35,8 @@ enum Source {
 
 impl ContinuedBody {
     /// Wraps a body that has not sent any of its `range` yet.
-    pub(crate) const fn new(original: ReadAheadBody, range: Range<u64>) -> Self {
-        Self { source: Source::Original(original), range }
+    pub(crate) const fn new(original: ReadAheadBody, file: Cid, range: Range<u64>) -> Self {
+        Self { source: Source::Original(original), file, range }
     }
 }
 
@@ -48,16 +49,14 @@ impl Body for ContinuedBody {
         loop {
             let frame = match &mut body.source {
                 Source::Copy(copy) => ready!(copy.poll_next_unpin(cx)).map(|data| data.map(Frame::data)),
-                Source::Original(original) => {
-                    let frame = ready!(Pin::new(&mut *original).poll_frame(cx));
-                    if matches!(frame, Some(Err(_)))
-                        && let Some(copy) = open_copy(&original.reader, body.range.clone())
-                    {
-                        body.source = Source::Copy(copy);
+                Source::Original(original) => match ready!(Pin::new(&mut *original).poll_frame(cx)) {
+                    Some(Err(error)) => {
+                        let copy = open_copy(original.reader.clone(), body.file, body.range.clone(), error);
+                        body.source = Source::Copy(stream::once(copy).try_flatten().boxed());
                         continue;
                     }
-                    frame
-                }
+                    frame => frame,
+                },
             };
             if let Some(data) = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()) {
                 body.range.start = body.range.start.saturating_add(ByteCount::of(data).get());
@@ -75,22 +74,25 @@ impl Body for ContinuedBody {
     }
 }
 
-/// Returns a range of the reader's file from the encrypted copy of its version; `None` if there is no such copy.
-fn open_copy(
-    original: &ContentReader,
+/// Returns a range of the reader's file from its encrypted copy, or the `error` of the reader if there is no such copy.
+async fn open_copy(
+    original: ContentReader,
+    file: Cid,
     range: Range<u64>,
-) -> Option<BoxStream<'static, Result<Buf, BoxError>>> {
-    let copy = original.state().content.hosts()?.encrypted_copy(&original.request().root)?;
-    let root = copy.version.root;
-    let (name, key) = copy.terms.key?.for_file(&original.request().path.join("/"));
+    error: BoxError,
+) -> Result<impl futures::Stream<Item = Result<Buf, BoxError>>, BoxError> {
+    let path = original.request().path.join("/");
+    let Some(hosts) = original.state().content.hosts() else { return Err(error) };
+    let copy = hosts.encrypted_copy(&original.request().root, &path, &file).await;
+    let Some((root, key)) = copy.and_then(|copy| Some((copy.version.root, copy.terms.key?))) else {
+        return Err(error);
+    };
+    let (name, key) = key.for_file(&path);
     let request = RetrievalRequest { root, path: vec![name], bytes: None, ..original.request().clone() };
     let reader = ContentReader::for_site(Arc::clone(original.state()), request);
-    let open = async move {
-        let start = range.start;
-        let body = open_file(reader, range).await.map_err(|error| BoxError::from(error.message.clone()))?;
-        Ok::<_, BoxError>(decrypt(body, key, start))
-    };
-    Some(stream::once(open).try_flatten().boxed())
+    let start = range.start;
+    let body = open_file(reader, range).await.map_err(|error| BoxError::from(error.message.clone()))?;
+    Ok(decrypt(body, key, start))
 }
 
 /// Opens a range of the file at the reader's path.

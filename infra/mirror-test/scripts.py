@@ -55,9 +55,9 @@ def hf_download(arguments: str) -> str:
     return f"hf download --quiet --local-dir . {arguments} >/dev/null; rm -r .cache"
 
 
-def hf_payload(name: str, digest: str) -> str:
-    """Downloads `team/NAME`, and verifies its large file, which the client does not."""
-    return f"{hf_download(f'team/{name}')}; sha256sum --check <<<'{digest} payload'"
+def hf_payload(name: str, digest: str, files: str = "") -> str:
+    """Downloads `team/NAME` or only its `files`, and verifies its large file, which the client does not."""
+    return f"{hf_download(f'team/{name} {files}')}; sha256sum --check <<<'{digest} payload'"
 
 
 def transformers(model: str) -> str:

@@ -21,7 +21,9 @@ def interrupt(mirror: Mirror, kind: Interruption) -> None:
     # The signed URL expires during the stalls.
     origin.signature_seconds = SIGNATURE_SECONDS
     origin.interruptions = {(number + 1) * 4 * MIB: kind for number in range(INTERRUPTION_COUNT)}
-    done = bed.shell(hf_payload("app", digest) if isinstance(origin, Hub) else skopeo("team/app"), mirror.variables, seconds=240)
+    # Another file, whose first request met the outage, would fail at any mirror.
+    download = hf_payload("app", digest, "payload") if isinstance(origin, Hub) else skopeo("team/app")
+    done = bed.shell(download, mirror.variables, seconds=240)
     copies = origin.file_bytes / (FILE_MIB * MIB)
     result = f"exit {done.returncode}: {tail(done.stderr)}" if done.returncode else f"{copies:.2f}"
     passed = not done.returncode and not origin.interruptions and copies <= MAX_COPIES

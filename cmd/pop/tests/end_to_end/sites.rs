@@ -92,6 +92,11 @@ fn served(node: &Node) -> u32 {
     version
 }
 
+/// Waits until a member that has missed a deploy serves its version. No request may fail meanwhile.
+fn wait_for_switch(node: &Node, version: u32) {
+    wait_for("switch", TIMEOUT, || Ok((served(node) == version).then_some(()))).unwrap();
+}
+
 fn pinned(node: &Node) -> Vec<String> {
     let list = node.call(&["list"]).unwrap();
     let pinned = list.as_array().unwrap().iter().filter(|found| found["pinned"] == true);

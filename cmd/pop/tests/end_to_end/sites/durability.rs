@@ -6,7 +6,7 @@ use pop_testkit::{Node, random_bytes, wait_for};
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::{GATEWAY, SITE, build, deploy, pinned, request, script, served, wait_for_pins};
+use super::{GATEWAY, SITE, build, deploy, pinned, request, script, served, wait_for_pins, wait_for_switch};
 use crate::MIB;
 use crate::backing_store::{finding_of, wait_for_uploads};
 use crate::daemon::TIMEOUT;
@@ -91,8 +91,7 @@ fn all_members_serve_each_version_without_a_failed_request() {
     away.start_daemon().unwrap();
     connect(&away, &members);
     wait_for_version(&away, 5);
-    // No request fails while the member fetches the version.
-    wait_for("switch", TIMEOUT, || Ok((served(&away) == 5).then_some(()))).unwrap();
+    wait_for_switch(&away, 5);
     wait_for_pins(&away, 5);
     away.call(&["site", "rm", SITE]).unwrap();
     wait_for_pins(&members[0], 0);

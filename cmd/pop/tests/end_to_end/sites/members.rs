@@ -6,7 +6,7 @@ use pop_testkit::{Node, random_bytes, wait_for};
 use serde_json::json;
 
 use super::durability::{connect, start_cluster};
-use super::{GATEWAY, SITE, build, deploy, get, request, served};
+use super::{GATEWAY, SITE, build, deploy, get, request, served, wait_for_switch};
 use crate::MIB;
 use crate::daemon::TIMEOUT;
 use crate::members::{join, wait_for_members};
@@ -29,7 +29,9 @@ fn a_member_that_has_lost_its_cluster_is_told_to_join_and_no_site_is_removed() {
     assert!(refusal.contains("join there") && !refusal.contains(&format!("site rm {SITE}")), "{refusal}");
     server.call(&["cluster", "join", &invite(&home)]).unwrap();
     wait_for_members(&server, 2);
-    assert_eq!([served(&server), served(&home)], [2, 2]);
+    // The server has version 1 from the backup, and serves it until it has fetched the newer one.
+    wait_for_switch(&server, 2);
+    assert_eq!(served(&home), 2);
 }
 
 #[test]

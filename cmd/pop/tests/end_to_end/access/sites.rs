@@ -1,6 +1,11 @@
 //! The entries and passwords of sites.
 
 use std::fs;
+use std::io::{BufRead, BufReader, Cursor, Read, Write};
+use std::net::TcpStream;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::Duration;
 
 use pop_testkit::{Node, wait_for};
 
@@ -255,10 +260,30 @@ fn a_deploy_warns_of_a_login_that_only_a_zone_of_its_host_has() {
     assert!(warnings.contains("the site a.example lacks the entry /*"), "{warnings}");
 }
 
+/// Starts a download, and returns a function that gives its whole body. Until that is called, the client reads just enough
+/// not to count as stalled, because a busy machine needs over 30 s to encrypt a site.
+fn start_download(node: &Node, host: &str, path: &str, headers: &str) -> Box<dyn FnOnce() -> Box<dyn Read>> {
+    let mut stream = TcpStream::connect(node.gateway().unwrap()).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: {host}\r\n{headers}\r\n").unwrap();
+    let mut stream = BufReader::new(stream);
+    assert!(stream.by_ref().lines().any(|line| line.unwrap().is_empty()));
+    let (hurry, hurried) = mpsc::channel::<()>();
+    let client = thread::spawn(move || {
+        let mut start = Vec::new();
+        while hurried.recv_timeout(Duration::from_secs(10)) == Err(RecvTimeoutError::Timeout)
+            && stream.by_ref().take(256 << 10).read_to_end(&mut start).is_ok()
+        {}
+        Cursor::new(start).chain(stream)
+    });
+    Box::new(move || {
+        drop(hurry);
+        Box::new(client.join().unwrap())
+    })
+}
+
 #[test]
 fn downloads_continue_after_the_first_restriction_has_deleted_their_blocks() {
-    use std::io::{BufRead, BufReader, Read, Write};
-
     let node = Node::start(&GATEWAY).unwrap();
     // The buffers of a connection hold less.
     let file = pop_testkit::random_bytes(16 << 20, 1);
@@ -267,30 +292,23 @@ fn downloads_continue_after_the_first_restriction_has_deleted_their_blocks() {
     let root = deploy(&node, "a.example", "page")["root"].as_str().unwrap().to_owned();
     // The second and the fourth request get prepared responses.
     let downloads = [0, 0, 1001, 1001].map(|start| {
-        let mut stream = std::net::TcpStream::connect(node.gateway().unwrap()).unwrap();
-        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         let range = if start > 0 { format!("Range: bytes={start}-\r\n") } else { String::new() };
-        write!(stream, "GET /d/large.bin HTTP/1.1\r\nHost: a.example\r\n{range}\r\n").unwrap();
-        let mut stream = BufReader::new(stream);
-        assert!(stream.by_ref().lines().any(|line| line.unwrap().is_empty()));
-        (start, stream)
+        (start, start_download(&node, "a.example", "/d/large.bin", &range))
     });
     pop(&node, "access add a.example /admin* --login");
     assert_eq!(status(&node, &format!("127.0.0.1/ipfs/{root}/d/large.bin"), &[]), 404);
-    for (at, (start, mut stream)) in downloads.into_iter().enumerate() {
+    for (at, (start, download)) in downloads.into_iter().enumerate() {
         if at == 3 {
             pop(&node, "site rm a.example --file index.html");
         }
         let mut body = vec![0; file.len() - start];
-        stream.read_exact(&mut body).unwrap();
+        download().read_exact(&mut body).unwrap();
         assert!(body == file[start..], "other bytes from {start}");
     }
 }
 
 #[test]
 fn compressed_downloads_and_those_of_previews_continue_after_the_first_restriction() {
-    use std::io::{BufRead, BufReader, Read, Write};
-
     let node = Node::start(&GATEWAY).unwrap();
     fs::create_dir_all(node.file("site")).unwrap();
     let mut downloads = Vec::new();
@@ -305,27 +323,21 @@ fn compressed_downloads_and_those_of_previews_continue_after_the_first_restricti
             let header = format!("Accept-Encoding: {encoding}");
             let expected = visit(&node, &format!("{host}/large.csv"), &[&header]).body;
             assert_eq!(expected.len() < text.len(), encoding != "identity");
-            let mut stream = std::net::TcpStream::connect(node.gateway().unwrap()).unwrap();
-            stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-            write!(stream, "GET /large.csv HTTP/1.1\r\nHost: {host}\r\n{header}\r\n\r\n").unwrap();
-            let mut stream = BufReader::new(stream);
-            assert!(stream.by_ref().lines().any(|line| line.unwrap().is_empty()));
-            downloads.push((format!("{encoding} from {host}"), root.clone(), stream, expected));
+            let download = start_download(&node, host, "/large.csv", &format!("{header}\r\n"));
+            downloads.push((format!("{encoding} from {host}"), root.clone(), download, expected));
         }
     }
     pop(&node, "access add a.example /admin* --login");
-    for (name, root, mut stream, expected) in downloads {
+    for (name, root, download, expected) in downloads {
         assert_eq!(status(&node, &format!("127.0.0.1/ipfs/{}/large.csv", root.as_str().unwrap()), &[]), 404);
         let mut body = vec![0; expected.len()];
-        stream.read_exact(&mut body).unwrap_or_else(|error| panic!("{name}: {error}"));
+        download().read_exact(&mut body).unwrap_or_else(|error| panic!("{name}: {error}"));
         assert!(body == expected, "other bytes for {name}");
     }
 }
 
 #[test]
 fn a_download_from_a_replaced_preview_continues_only_if_its_file_is_unchanged() {
-    use std::io::{BufRead, BufReader, Read, Write};
-
     let node = Node::start(&GATEWAY).unwrap();
     deploy(&node, "a.example", "page");
     let files = [1, 2, 3].map(|seed| pop_testkit::random_bytes(12 << 20, seed));
@@ -333,21 +345,15 @@ fn a_download_from_a_replaced_preview_continues_only_if_its_file_is_unchanged() 
     fs::write(node.file("site/changed.bin"), &files[1]).unwrap();
     pop(&node, "site deploy a.example site --preview x");
     let downloads = ["same.bin", "changed.bin"].map(|name| {
-        let mut stream = std::net::TcpStream::connect(node.gateway().unwrap()).unwrap();
-        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-        write!(stream, "GET /{name} HTTP/1.1\r\nHost: x.preview.a.example\r\nConnection: close\r\n\r\n")
-            .unwrap();
-        let mut stream = BufReader::new(stream);
-        assert!(stream.by_ref().lines().any(|line| line.unwrap().is_empty()));
-        stream
+        start_download(&node, "x.preview.a.example", &format!("/{name}"), "Connection: close\r\n")
     });
     fs::write(node.file("site/changed.bin"), &files[2]).unwrap();
     pop(&node, "site deploy a.example site --preview x");
     pop(&node, "access add a.example /admin* --login");
-    let [same, changed] = downloads.map(|mut stream| {
+    let [same, changed] = downloads.map(|download| {
         let mut body = Vec::new();
         // The server may reset the connection.
-        let _ = stream.read_to_end(&mut body);
+        let _ = download().read_to_end(&mut body);
         body
     });
     assert!(same == files[0], "{} bytes", same.len());

@@ -268,16 +268,16 @@ fn start_download(node: &Node, host: &str, path: &str, headers: &str) -> Box<dyn
     write!(stream, "GET {path} HTTP/1.1\r\nHost: {host}\r\n{headers}\r\n").unwrap();
     let mut stream = BufReader::new(stream);
     assert!(stream.by_ref().lines().any(|line| line.unwrap().is_empty()));
-    let (hurry, hurried) = mpsc::channel::<()>();
+    let (stop, stopped) = mpsc::channel::<()>();
     let client = thread::spawn(move || {
-        let mut start = Vec::new();
-        while hurried.recv_timeout(Duration::from_secs(10)) == Err(RecvTimeoutError::Timeout)
-            && stream.by_ref().take(256 << 10).read_to_end(&mut start).is_ok()
+        let mut received = Vec::new();
+        while stopped.recv_timeout(Duration::from_secs(10)) == Err(RecvTimeoutError::Timeout)
+            && stream.by_ref().take(256 << 10).read_to_end(&mut received).is_ok()
         {}
-        Cursor::new(start).chain(stream)
+        Cursor::new(received).chain(stream)
     });
     Box::new(move || {
-        drop(hurry);
+        drop(stop);
         Box::new(client.join().unwrap())
     })
 }

@@ -22,8 +22,14 @@ const PASSPHRASE: &str = "POP_WALLET_PASSPHRASE";
 const WITH_SITES: &str = "repos/repos-80e5e6d.tar.xz";
 /// The repos of a release that also has a cluster by invitation, protected sites and files in place.
 const WITH_CLUSTER: &str = "repos/repos-84cb4a6.tar.xz";
-/// How long its preview and its stored responses are valid.
+/// The repos of a release that also has users, access entries, a removed file and a member that only serves.
+const WITH_ACCESS: &str = "repos/repos-18a2057.tar.xz";
+/// How long the preview with a password is valid. Its users are valid for longer.
+const ACCESS_LIFETIME: Duration = Duration::from_secs(89 * 86_400);
+/// How long the preview and the stored responses of a recorded cluster are valid.
 const LIFETIME: Duration = Duration::from_secs(29 * 86_400);
+/// The header for the login "me:a long site password".
+const SITE_LOGIN: &str = "authorization: Basic bWU6YSBsb25nIHNpdGUgcGFzc3dvcmQ=";
 /// Where its file in place has been added.
 const IN_PLACE: &str = "/tmp/pop-in-place/collection.txt";
 /// The sections of `expected.json`, the commands that print them, and the field by which their lists are sorted.
@@ -83,8 +89,75 @@ fn the_backup_of_84cb4a6_has_its_site_zone_and_name() {
 }
 
 #[test]
+fn repos_of_18a2057_open_whole() {
+    check_release(testdata(WITH_ACCESS));
+}
+
+#[test]
+fn the_site_zone_and_name_of_18a2057_open_whole() {
+    check_web_repo(testdata(WITH_ACCESS));
+}
+
+#[test]
+fn the_backup_of_18a2057_has_its_site_zone_and_name() {
+    check_web_backup(testdata(WITH_ACCESS));
+}
+
+#[test]
 fn the_edge_of_84cb4a6_serves_all_without_its_home_and_its_origin() {
-    let (folder, expected) = unpack(testdata(WITH_CLUSTER));
+    check_edge(testdata(WITH_CLUSTER));
+}
+
+#[test]
+fn the_edge_of_18a2057_serves_all_without_its_home_and_its_origin() {
+    check_edge(testdata(WITH_ACCESS));
+}
+
+#[test]
+fn what_18a2057_has_closed_stays_closed_at_both_members_and_users_keep_their_tokens() {
+    let (folder, expected) = unpack(testdata(WITH_ACCESS));
+    let (door, lent) = (start(web_node(&folder, "door")), start(web_node(&folder, "lent")));
+    // The records have the ports of the earlier run.
+    lent.call(&["connect", &door.address().unwrap()]).unwrap();
+    let user = |host: &str, name: &str| format!("{host}\r\npop-token: {}", text(&expected["door"][name]));
+    let written = fs::metadata(door.repo().join("identity.key")).unwrap().modified().unwrap();
+    let is_valid = written.elapsed().is_ok_and(|age| age < ACCESS_LIFETIME);
+    for node in [&door, &lent] {
+        wait_until_ready(node);
+        let page = |host: &str, path: &str| request(node, &format!("GET {path}"), host);
+        assert_eq!(page("open.test", "/").text().trim_end(), "second");
+        assert_eq!(page("launched.test", "/").text().trim_end(), "launched");
+        assert_eq!(page("open.test", "/leak.csv").head.status, 404);
+        assert_eq!(page("open.test", "/admin").head.status, 403);
+        assert_ne!(page("hidden.preview.open.test", "/").head.status, 200);
+        assert_eq!(page("team.test", "/").head.status, 401);
+        assert_eq!(page(&user("team.test", "gone"), "/").head.status, 401);
+        assert_eq!(page("inner.test", "/inner.txt").head.status, 401);
+        if is_valid {
+            assert_eq!(page(&user("team.test", "anna"), "/").text().trim_end(), "team two");
+            let preview = format!("hidden.preview.open.test\r\n{SITE_LOGIN}");
+            assert_eq!(page(&preview, "/").text().trim_end(), "secret draft");
+        }
+    }
+    for closed in ["salaries", "team", "team two", "secret draft", "before launch", "inner"] {
+        let cid = format!("f01551220{}", sha256(format!("{closed}\n").as_bytes()));
+        let answer = request(&door, &format!("GET /ipfs/{cid}"), "127.0.0.1");
+        assert!([404, 410].contains(&answer.head.status), "{closed}: {}", answer.head.status);
+    }
+    if is_valid {
+        assert_ne!(request(&door, "GET /inner.txt", &user("inner.test", "ben")).head.status, 401);
+    }
+
+    door.call(&["site", "rollback", "open.test", "1"]).unwrap();
+    assert_eq!(request(&door, "GET /", "open.test").text().trim_end(), "first");
+    assert_eq!(request(&door, "GET /leak.csv", "open.test").head.status, 404);
+    fs::create_dir(lent.file("taken")).unwrap();
+    fs::write(lent.file("taken/index.html"), "taken").unwrap();
+    lent.call(&["site", "deploy", "open.test", "taken"]).unwrap_err();
+}
+
+fn check_edge(archive: impl AsRef<Path>) {
+    let (folder, expected) = unpack(archive);
     let edge = start_edge(&folder);
     let page = |host: &str, path: &str| request(&edge, &format!("GET {path}"), host);
     assert_eq!(page("www.test", "/").text().trim_end(), "live");
@@ -92,9 +165,7 @@ fn the_edge_of_84cb4a6_serves_all_without_its_home_and_its_origin() {
     assert!(alias.header("location").is_some_and(|url| url.contains("www.test") && url.ends_with("/x")));
     assert_eq!(page("signed.test", text(&expected["edge"]["signed"])).text().trim_end(), "signed");
     assert_eq!(page("signed.test", "/index.html").head.status, 403);
-    // The login is "me:a long site password".
-    let with_password = "staging.test\r\nauthorization: Basic bWU6YSBsb25nIHNpdGUgcGFzc3dvcmQ=";
-    assert_eq!(page(with_password, "/").text().trim_end(), "staging");
+    assert_eq!(page(&format!("staging.test\r\n{SITE_LOGIN}"), "/").text().trim_end(), "staging");
     assert_eq!(page("staging.test", "/").head.status, 401);
     let written = fs::metadata(edge.repo().join("signing.key")).unwrap().modified().unwrap();
     if written.elapsed().is_ok_and(|age| age < LIFETIME) {
@@ -132,9 +203,13 @@ fn the_home_of_84cb4a6_has_its_rule_and_its_file_in_place_and_is_still_a_member(
 /// Starts the member that has the gateway, and waits until it has stopped waiting for the other one.
 fn start_edge(folder: &TempDir) -> Node {
     let edge = start(web_node(folder, "edge"));
-    let is_ready = || Ok((request(&edge, "GET /.pop/ready", "localhost").head.status == 200).then_some(()));
-    wait_for("the edge", TIMEOUT, is_ready).unwrap();
+    wait_until_ready(&edge);
     edge
+}
+
+fn wait_until_ready(node: &Node) {
+    let is_ready = || Ok((request(node, "GET /.pop/ready", "localhost").head.status == 200).then_some(()));
+    wait_for("the member", TIMEOUT, is_ready).unwrap();
 }
 
 fn check_web_repo(archive: impl AsRef<Path>) {

@@ -4,15 +4,14 @@ use syn::{FnArg, ImplItem, Item, Pat, Signature, TraitItem};
 
 use crate::finding::Finding;
 use crate::modules::Workspace;
-use crate::released::Releases;
 
-/// Returns a finding for each function that takes a tuple apart in its parameters, unless a release has it.
-pub(crate) fn check(workspace: &Workspace, releases: &Releases) -> Vec<Finding> {
+/// Returns a finding for each function that takes a tuple apart in its parameters.
+pub(crate) fn check(workspace: &Workspace) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (module, item) in &workspace.items {
         for signature in signatures(item) {
             let is_hiding = |input: &FnArg| matches!(input, FnArg::Typed(typed) if is_tuple(&typed.pat));
-            if signature.inputs.iter().any(is_hiding) && !releases.has_function(signature) {
+            if signature.inputs.iter().any(is_hiding) {
                 let problem = format!("`{}` hides arguments in a tuple", signature.ident);
                 let fix = "pass them one by one, or as a struct if they belong together";
                 findings.push(Finding::error(&workspace.modules[*module].file, "arguments", problem, fix));
@@ -53,21 +52,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_tuples_in_unreleased_functions_are_rejected() {
-        let releases = Releases(vec![(String::new(), "mod a\n fn old((u8, u8))\n".to_owned())]);
+    fn tuples_in_parameters_are_rejected() {
         for (source, expected) in [
             ("fn f((a, b): (u8, u8)) {}", 1),
             ("fn f(&(a, b): &Pair) {}", 1),
             ("impl A { fn f(&self, c: u8, (a, b): (u8, u8)) {} }", 1),
             ("trait A { fn f((a, b): (u8, u8)) {} }", 1),
-            ("pub fn old((a, b): (u8, u16)) {}", 1),
-            ("pub fn old((a, b): (u8, u8)) {}", 0),
             ("fn f(pair: (u8, u8), State(a): State<u8>, (): ()) { |(a, b): (u8, u8)| a; }", 0),
             ("#[cfg(test)] fn f((a, b): (u8, u8)) {}", 0),
             ("impl A { #[cfg(test)] fn f((a, b): (u8, u8)) {} }", 0),
             ("#[cfg(test)] mod tests { fn f((a, b): (u8, u8)) {} }", 0),
         ] {
-            assert_eq!(check(&Workspace::of(&[("a", source)]), &releases).len(), expected, "{source}");
+            assert_eq!(check(&Workspace::of(&[("a", source)])).len(), expected, "{source}");
         }
     }
 }

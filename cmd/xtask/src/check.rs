@@ -10,7 +10,6 @@ use crate::finding::Finding;
 use crate::layers::{self, DependencyUse, Package, TASK_LAYER};
 use crate::links::{self, Documents};
 use crate::modules::Workspace;
-use crate::released::{Releases, growth};
 use crate::{arguments, circles, manifest, source, tuples};
 
 /// Crates in lower layers that may read clocks and start tasks: one polls an external service, one has the accept loop of
@@ -48,15 +47,12 @@ pub(crate) fn run() -> Result<bool> {
             "add every member to both, so that `cargo test` tests all crates",
         ));
     }
-    findings.extend(growth::check_crates(packages.len()));
     findings.extend(check_manifests(&checkout)?);
     findings.extend(check_sources(&checkout, &packages)?);
     findings.extend(check_documents(&checkout)?);
     let workspace = Workspace::read(&metadata)?;
-    let releases = Releases::read(&checkout)?;
     findings.extend(circles::check(&workspace));
-    findings.extend(arguments::check(&workspace, &releases));
-    findings.extend(releases.check(&workspace));
+    findings.extend(arguments::check(&workspace));
     Ok(report(&findings, packages.len(), checkout.files().count()))
 }
 

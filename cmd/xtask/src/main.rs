@@ -10,15 +10,13 @@ mod layers;
 mod links;
 mod manifest;
 mod modules;
-mod released;
 mod source;
 mod tuples;
 
 use std::process::ExitCode;
 
 const USAGE: &str = "\
-usage: cargo xtask check           check dependencies, imports, arguments, tuples, sizes, tasks, names, links and releases
-       cargo xtask record RELEASE  record the public Rust interface in testdata/released/RELEASE
+usage: cargo xtask check    check dependencies, imports, arguments, tuples, sizes, tasks, names and links
 
 Benchmarks, attacks and crash tests are in `cargo drivers`.";
 
@@ -26,7 +24,6 @@ fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let result = match words.as_slice() {
         [command] if command == "check" => check::run(),
-        [command, release] if command == "record" => released::record(release).map(|()| true),
         _ => {
             eprintln!("{USAGE}");
             return ExitCode::from(2);

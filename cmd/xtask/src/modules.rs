@@ -6,12 +6,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use anyhow::{Context, Result};
 use cargo_metadata::Metadata;
-use syn::{Attribute, ImplItem, Item, UseTree, Visibility, parse_quote};
+use syn::{Attribute, ImplItem, Item, UseTree, Visibility};
 
 use self::macros::Macro;
-
-/// The name of the module in which a library has the items that it does not offer to users.
-pub(crate) const INTERNAL: &str = "internal";
 
 /// A function that returns the text of a file by its path, or `None` if there is no such file.
 type ReadFile<'a> = &'a dyn Fn(&str) -> Option<String>;
@@ -35,8 +32,6 @@ pub(crate) struct Module {
     pub(crate) ancestry: Vec<usize>,
     /// The file with its items, relative to the workspace root.
     pub(crate) file: String,
-    /// Whether it is declared `pub` without `#[doc(hidden)]`.
-    pub(crate) is_documented: bool,
     /// The folder with the files of its child modules.
     folder: String,
     bindings: Vec<Binding>,
@@ -64,11 +59,6 @@ pub(crate) enum Definition {
 }
 
 impl Module {
-    /// Returns whether it has what only the other crates of the workspace may use.
-    pub(crate) fn is_internal(&self) -> bool {
-        self.name == INTERNAL && !self.is_documented
-    }
-
     /// Returns the paths in its `use` declarations.
     pub(crate) fn imports(&self) -> impl Iterator<Item = &Vec<String>> {
         self.bindings.iter().filter_map(|binding| match &binding.source {
@@ -111,7 +101,6 @@ impl Workspace {
             name: name.to_owned(),
             ancestry: vec![root],
             file,
-            is_documented: true,
             folder,
             bindings: Vec::new(),
         });
@@ -136,16 +125,7 @@ impl Workspace {
                         Some((_, items)) => (parent.file.clone(), items),
                         None => parse_module(&folder, read)?,
                     };
-                    let is_documented =
-                        is_public(&child.vis) && !child.attrs.contains(&parse_quote!(#[doc(hidden)]));
-                    self.modules.push(Module {
-                        name,
-                        ancestry,
-                        file,
-                        is_documented,
-                        folder,
-                        bindings: Vec::new(),
-                    });
+                    self.modules.push(Module { name, ancestry, file, folder, bindings: Vec::new() });
                     let source = BindingSource::Defined(Definition::Module(index));
                     self.bind(module, child.ident.to_string(), &child.vis, source);
                     self.add_items(index, items, read)?;
@@ -224,28 +204,6 @@ impl Workspace {
             }
         }
         exports
-    }
-
-    /// Returns the items that only internal modules export. An item with another public path in any library is offered.
-    pub(crate) fn internal_items(&self) -> BTreeSet<usize> {
-        let internal = (0..self.modules.len()).filter(|module| self.modules[*module].is_internal());
-        &self.exported_items(internal.collect())
-            - &self.exported_items(self.libraries.values().copied().collect())
-    }
-
-    /// Returns the items that these modules and their public modules export, without entering an internal one.
-    fn exported_items(&self, mut modules: Vec<usize>) -> BTreeSet<usize> {
-        let mut items = BTreeSet::new();
-        while let Some(module) = modules.pop() {
-            for (_, definition) in self.exports(module) {
-                match definition {
-                    Definition::Module(child) if !self.modules[child].is_internal() => modules.push(child),
-                    Definition::Item(item) => items.extend([item]),
-                    Definition::Module(_) | Definition::External => {}
-                }
-            }
-        }
-        items
     }
 
     /// Returns what a path stands for in a module: a module and a function can have the same name. `followed` are the

@@ -265,52 +265,6 @@ proptest! {
     }
 }
 
-/// The first parts of the names of golden files, each with the protocol ID that the releases have and the present one.
-const FROZEN: [(&[&str], &str, &str); 6] = [
-    (&["up", "down", "block"], "/pop/transfer/1.0.0", crate::TRANSFER),
-    (&["offer"], "/pop/offer/1.0.0", crate::OFFER),
-    (&["dispatch"], "/pop/dispatch/1.0.0", crate::DISPATCH),
-    (&["summary"], "/pop/summary/1.0.0", crate::SUMMARY),
-    (&["cluster"], "/pop/cluster/1.0.0", crate::CLUSTER),
-    (&["query"], "/pop/query/1.0.0/", crate::QUERY_TOPIC),
-];
-
-/// Returns the messages of a release as lines like `NAME.hex:BYTES`.
-fn released(release: &str) -> Vec<String> {
-    let path = format!("{}/../../testdata/released/{release}/wire.txt", env!("CARGO_MANIFEST_DIR"));
-    std::fs::read_to_string(path).unwrap_or_default().lines().map(str::to_owned).collect()
-}
-
-/// A blessed change fails here: it needs a new protocol ID, whose golden files have new names.
-#[test]
-fn the_bytes_of_released_protocol_ids_are_frozen() {
-    let testdata = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testdata");
-    let names = |folder| {
-        let entries = std::fs::read_dir(testdata.join(folder)).unwrap();
-        entries.map(|entry| entry.unwrap().file_name().into_string().unwrap())
-    };
-    let line = |name: String| {
-        format!("{name}:{}", std::fs::read_to_string(testdata.join("wire").join(&name)).unwrap().trim())
-    };
-    let present: Vec<_> = names("wire").filter(|name| name.ends_with(".hex")).map(line).collect();
-    let recorded: Vec<_> =
-        names("released").filter(|name| name != FIRST_RELEASE).flat_map(|name| released(&name)).collect();
-    let protocol = |line: &String| line.split('.').next().unwrap().to_owned();
-    for line in &recorded {
-        assert!(present.contains(line), "a released message has changed or is gone: {line}");
-    }
-    for line in present.iter().filter(|line| recorded.iter().any(|other| protocol(other) == protocol(line))) {
-        assert!(recorded.contains(line), "a new message needs a new protocol ID: {line}");
-    }
-    for (names, released, present) in FROZEN {
-        assert_eq!(present, released);
-        assert!(names.iter().all(|name| recorded.iter().any(|line| protocol(line) == *name)), "{released}");
-    }
-}
-
-/// The release whose record has the messages that differ from the present ones.
-const FIRST_RELEASE: &str = "34a4e02";
-
 #[test]
 fn messages_of_the_first_release_are_still_read_and_written() {
     use crate::legacy::{LegacyAccept, LegacyOffer, LegacyOpen};
@@ -320,9 +274,10 @@ fn messages_of_the_first_release_are_still_read_and_written() {
         let bytes = frame_of(&message);
         (message, bytes)
     }
-    let lines = released(FIRST_RELEASE);
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../testdata/wire-34a4e02/wire.txt");
+    let text = std::fs::read_to_string(path).unwrap();
     let frame = |name: &str| -> Vec<u8> {
-        let hex = lines.iter().find_map(|line| line.strip_prefix(&format!("{name}.hex:"))).unwrap();
+        let hex = text.lines().find_map(|line| line.strip_prefix(&format!("{name}.hex:"))).unwrap();
         (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
     };
     assert_eq!(frame_of(&LegacyAccept::new(DealId::new([2; 16]))), frame("down.accept"));

@@ -1,4 +1,4 @@
-//! Expansion of `macro_rules!` macros, which declare a part of the public items.
+//! Expansion of `macro_rules!` macros, which declare some of the items.
 
 use proc_macro2::{Delimiter, Group, Ident, TokenStream, TokenTree};
 use quote::ToTokens;

@@ -15,7 +15,7 @@ const SIZE: u64 = 2 * MIB + 100;
 
 /// Returns a frame of the recording.
 fn recorded(name: &str) -> Vec<u8> {
-    let text = std::fs::read_to_string(pop_testkit::fixtures::path("released/34a4e02/session.txt")).unwrap();
+    let text = std::fs::read_to_string(pop_testkit::fixtures::path("wire-34a4e02/session.txt")).unwrap();
     let hex = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).expect(name);
     (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
 }

@@ -396,7 +396,7 @@ pub struct ReconciliationServer<D, C, N, S> {
 
 impl<D, C, N, S> ReconciliationServer<D, C, N, S> {
     /// Creates the service in front of `next`. `limits` are those with which packets are written to the ledger.
-    pub fn new((ledger, limits): (Arc<D>, AccountWriteLimits), clock: Arc<C>, node: Arc<N>, next: S) -> Self {
+    pub fn new(ledger: Arc<D>, limits: AccountWriteLimits, clock: Arc<C>, node: Arc<N>, next: S) -> Self {
         let requests = KeyedLimiter::new(MAX_ANSWERS, 1);
         Self { ledger, clock, node, limits, requests, next }
     }

@@ -61,8 +61,8 @@ pub(super) fn handler(parts: ChainParts<'_>) -> Arc<dyn PacketHandler> {
     let expiry = Expiry::new(Arc::clone(&clock), routes(), accounting);
     let receivers = ReceiverAccounts::new(routes(), Arc::clone(connections), expiry);
     let chain = Router::new(routes(), receivers);
-    let compared = (Arc::clone(ledger), balances.write_limits().clone());
-    let chain = ReconciliationServer::new(compared, Arc::clone(&clock), routes(), chain);
+    let limits = balances.write_limits().clone();
+    let chain = ReconciliationServer::new(Arc::clone(ledger), limits, Arc::clone(&clock), routes(), chain);
     let chain = ReconciliationRequests::new(Arc::clone(comparisons), Arc::clone(&clock), routes(), chain);
     let chain = SettlementMessages::new(settlement.engines(), chain);
     let chain = WithdrawalRequests::new(Arc::clone(&settlement.accounting), chain);

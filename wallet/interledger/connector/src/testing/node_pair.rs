@@ -277,7 +277,8 @@ impl<B: TestBackend> NodePair<B> {
         for (node, process) in self.processes.iter().enumerate() {
             let (Some(process), Some(other)) = (process, &self.processes[1 - node]) else { continue };
             let server = ReconciliationServer::new(
-                (Arc::clone(&other.ledger), WRITES.into()),
+                Arc::clone(&other.ledger),
+                WRITES.into(),
                 Arc::clone(&self.clock),
                 Arc::clone(&other.balances),
                 NoRoute,

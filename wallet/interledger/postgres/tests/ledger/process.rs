@@ -140,7 +140,7 @@ fn connect<D: LedgerDatabase>(
     from: &'static str,
 ) -> Connection<impl Service<Incoming> + use<D>> {
     let (node, ledger) = (Arc::new(leased(ledger)), Arc::clone(ledger));
-    let server = ReconciliationServer::new((ledger, LIMITS.into()), Arc::clone(clock), node, NoRoute);
+    let server = ReconciliationServer::new(ledger, LIMITS.into(), Arc::clone(clock), node, NoRoute);
     Connection { server, from }
 }
 

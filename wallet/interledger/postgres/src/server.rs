@@ -1,6 +1,7 @@
 //! Connections to the server: its address, TLS, and the check for connection poolers.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use pop_ledger::PostError;
@@ -62,7 +63,7 @@ impl DatabaseServer {
         }
         // As in libpq, Unix sockets have no TLS in any mode.
         let tls = if config.get_hosts().iter().any(|host| matches!(host, Host::Tcp(_))) {
-            TlsOptions::new(&tls, std::env::home_dir().as_deref())?
+            TlsOptions::new(&tls, is_remote(&config), std::env::home_dir().as_deref())?
         } else {
             TlsOptions::DISABLED
         };
@@ -129,6 +130,18 @@ impl Drop for RunningClient {
     }
 }
 
+/// Returns whether a connection can lead to another machine. With `hostaddr`, `host` is only the name in the certificate.
+fn is_remote(config: &Config) -> bool {
+    let is_local = |address: &IpAddr| address.to_canonical().is_loopback();
+    if !config.get_hostaddrs().is_empty() {
+        return !config.get_hostaddrs().iter().all(is_local);
+    }
+    config.get_hosts().iter().any(|host| {
+        matches!(host, Host::Tcp(name)
+            if !name.eq_ignore_ascii_case("localhost") && !name.parse().is_ok_and(|address| is_local(&address)))
+    })
+}
+
 /// Returns whether a connection that has failed with TLS can succeed without it, or the other way round.
 fn may_depend_on_tls(error: &tokio_postgres::Error) -> bool {
     use std::error::Error as _;
@@ -138,4 +151,25 @@ fn may_depend_on_tls(error: &tokio_postgres::Error) -> bool {
     // The rules of `pg_hba.conf` can differ for both kinds of connections.
     let by_rules = [SqlState::INVALID_AUTHORIZATION_SPECIFICATION, SqlState::INVALID_PASSWORD];
     error.code().map_or(!is_unreachable, |code| by_rules.contains(code))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_loopback_and_sockets_are_on_this_machine() {
+        for (text, expected) in [
+            ("host=localhost", false),
+            ("postgres://[::1]/pop", false),
+            ("host=/run/postgresql,127.0.0.2", false),
+            ("host=db.example hostaddr=127.0.0.1", false),
+            ("host=db.example", true),
+            ("host=localhost.example", true),
+            ("host=localhost,192.0.2.7", true),
+            ("host=localhost hostaddr=192.0.2.7", true),
+        ] {
+            assert_eq!(is_remote(&text.parse().unwrap()), expected, "{text}");
+        }
+    }
 }

@@ -65,10 +65,20 @@ impl TlsOptions {
         Self { mode: TlsMode::Disable, authorities: Authorities::None, client: None };
 
     /// Interprets the TLS options of a connection string. `home` is the folder that contains `.postgresql/root.crt`.
-    pub(crate) fn new(options: &BTreeMap<&str, String>, home: Option<&Path>) -> Result<Self, OpenError> {
+    ///
+    /// The database has the tokens of accounts. So unlike in libpq, a server that `is_remote` is verified by default.
+    pub(crate) fn new(
+        options: &BTreeMap<&str, String>,
+        is_remote: bool,
+        home: Option<&Path>,
+    ) -> Result<Self, OpenError> {
         let option = |name: &str| options.get(name).map(String::as_str).filter(|value| !value.is_empty());
         let roots = option("sslrootcert");
-        let name = option("sslmode").unwrap_or(if roots == Some(SYSTEM) { "verify-full" } else { "prefer" });
+        let name = option("sslmode").unwrap_or(if is_remote || roots == Some(SYSTEM) {
+            "verify-full"
+        } else {
+            "prefer"
+        });
         let mode = parse_mode(name)?;
         let is_verified = matches!(mode, TlsMode::VerifyCa | TlsMode::VerifyFull);
         let default = || Some(home?.join(".postgresql/root.crt"));
@@ -81,8 +91,10 @@ impl TlsOptions {
             _ if mode == TlsMode::Disable => return Ok(Self::DISABLED),
             Some(file) if file.exists() || (is_verified && roots.is_some()) => Authorities::File(file),
             _ if is_verified => {
+                let origin =
+                    if option("sslmode").is_none() { ", the default for another machine," } else { "" };
                 return Err(invalid(format!(
-                    "sslmode={name} needs root certificates: set sslrootcert to their file or to system, or create ~/.postgresql/root.crt"
+                    "sslmode={name}{origin} needs root certificates: set sslrootcert to their file or to system, or create ~/.postgresql/root.crt"
                 )));
             }
             _ => {
@@ -195,7 +207,7 @@ mod tests {
     use crate::connection_string::ConnectionString;
 
     fn options(text: &str, home: &Path) -> Result<TlsOptions, OpenError> {
-        TlsOptions::new(&ConnectionString::new(text).tls, Some(home))
+        TlsOptions::new(&ConnectionString::new(text).tls, false, Some(home))
     }
 
     #[test]
@@ -213,6 +225,16 @@ mod tests {
             let error = options(text, home.path()).and_then(|options| options.connector()).err().unwrap();
             assert!(error.to_string().contains(expected), "{text}: {error}");
         }
+    }
+
+    #[test]
+    fn another_machine_is_verified_unless_the_mode_is_written() {
+        let remote = |text| TlsOptions::new(&ConnectionString::new(text).tls, true, None);
+        assert_eq!(remote("sslrootcert=/ca.pem").unwrap().mode, TlsMode::VerifyFull);
+        assert_eq!(remote("sslmode=prefer").unwrap().mode, TlsMode::Prefer);
+        let error = remote("").unwrap_err().to_string();
+        assert!(error.contains("verify-full, the default for another machine, needs root"), "{error}");
+        assert_eq!(options("", Path::new("/nonexistent")).unwrap().mode, TlsMode::Prefer);
     }
 
     #[test]

@@ -43,7 +43,9 @@ impl Config {
         let mut applied = Vec::new();
         let mut needs_restart = Vec::new();
         for key in SETTINGS.iter().map(|setting| setting.key) {
-            let is_changed = !self.has_same_value(&next, key);
+            // A written `max_price` allows purchases with real money, also if it equals the default.
+            let is_changed = !self.has_same_value(&next, key)
+                || (key == "max_price" && self.is_set(key) != next.is_set(key));
             if self.origin(key) == Origin::Flag || !(self.is_set(key) || next.is_set(key)) {
                 next.copy_setting(self, key);
             } else if is_changed && !is_live(key, &next) {

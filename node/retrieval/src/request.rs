@@ -36,6 +36,9 @@ pub struct FetchRequest {
     pub max_price: PricePerByte,
     /// The maximum amount to pay in total; 10 FIL if `None`.
     pub max_spend: Option<AttoFil>,
+    /// Whether the user has written `max_price` or `max_spend`, as opposed to a default. If not, the node pays real money only
+    /// within a daily limit.
+    pub has_written_limit: bool,
     /// The maximum size of the content; unlimited if `None`.
     pub max_size: Option<ByteCount>,
     /// The peers to ask; all peers if empty. `/p2p/PEER` without an address refers to a connected peer.
@@ -64,6 +67,7 @@ impl FetchRequest {
             depth: None,
             max_price: PricePerByte::FREE,
             max_spend: None,
+            has_written_limit: false,
             max_size: None,
             peers: Vec::new(),
             private: None,

@@ -333,7 +333,8 @@ async fn private_access(node: &NodeState, ticket: &Ticket) -> Result<Option<Priv
 
 /// Converts the parameters of an API call to the request for a retrieval.
 fn build_fetch_request(node: &NodeState, params: &GetParams, what: DagScope) -> Result<FetchRequest> {
-    let max_price = params.max_price.unwrap_or_else(|| node.settings.borrow().max_price);
+    let settings = node.settings.borrow();
+    let max_price = params.max_price.unwrap_or(settings.max_price);
     let strategy = match params.strategy {
         None | Some(pop_rpc::Strategy::First) => OfferStrategy::First,
         Some(pop_rpc::Strategy::Cheapest) => OfferStrategy::Cheapest,
@@ -347,6 +348,9 @@ fn build_fetch_request(node: &NodeState, params: &GetParams, what: DagScope) -> 
         depth: params.depth,
         max_price,
         max_spend: params.max_spend,
+        has_written_limit: params.max_price.is_some()
+            || params.max_spend.is_some()
+            || settings.is_set("max_price"),
         private: None,
         max_size: None,
         peers: params.peer.iter().map(|text| parse_address(text)).collect::<Result<_>>()?,

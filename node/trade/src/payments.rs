@@ -17,6 +17,7 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use pop_interledger::Interledger;
 use pop_keys::{Address, Signature};
+use pop_retrieval::FetchRequest;
 use pop_task::PoolClosed;
 use pop_units::{AttoFil, ByteCount, PricePerByte};
 use pop_wallet::{ChannelHold, Hour, LaneReservation, Reconciliation, SaleDetails};
@@ -67,6 +68,12 @@ impl PaymentState {
     ) -> Result<T, PoolClosed> {
         let wallet = Arc::clone(&self.wallet);
         self.shared.pool.run(move || work(&*wallet)).await
+    }
+
+    /// Returns whether a retrieval would pay real money within no limit that the user has written.
+    pub(crate) fn lacks_limit(&self, request: &FetchRequest) -> bool {
+        let has_limit = request.has_written_limit || self.spending.limit.lock().is_some();
+        !has_limit && !request.max_price.is_free() && self.wallet.chain_id().is_filecoin()
     }
 
     /// Reserves `cost` and up to `max_fees` of the spending limit for 24 hours, so that concurrent deals cannot exceed

@@ -354,6 +354,7 @@ fn request(root: Cid) -> FetchRequest {
         depth: None,
         max_price: PricePerByte::per_gib(AttoFil::from_fil(1)),
         max_spend: None,
+        has_written_limit: false,
         max_size: None,
         peers: Vec::new(),
         private: None,

@@ -16,10 +16,10 @@ use crate::daemon::TIMEOUT;
 
 /// A published test key in the format of `lotus wallet export`, before its conversion to hex, and its address.
 const KEY: &str = r#"{"Type":"secp256k1","PrivateKey":"8VcW07ADswS4BV2cxi5rnIadVsyTDDhY1NfDH19T8Uo="}"#;
-const ADDRESS: &str = "f1d2xrzcslx7xlbbylc5c3d5lvandqw4iwl6epxba";
+pub(crate) const ADDRESS: &str = "f1d2xrzcslx7xlbbylc5c3d5lvandqw4iwl6epxba";
 
 /// Serves a simulated node on which [`ADDRESS`] has 10 FIL. Returns it with its URL.
-fn serve_chain(runtime: &Runtime, kind: NodeKind) -> (Arc<SimulatedNode>, String) {
+pub(crate) fn serve_chain(runtime: &Runtime, kind: NodeKind) -> (Arc<SimulatedNode>, String) {
     let accounts = [(ADDRESS.parse().unwrap(), AttoFil::from_fil(10))];
     let chain = Arc::new(SimulatedNode::new(kind, &accounts));
     let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
@@ -33,7 +33,7 @@ fn serve_chain(runtime: &Runtime, kind: NodeKind) -> (Arc<SimulatedNode>, String
 }
 
 /// Starts a node that uses this chain.
-fn start(chain: &str, flags: &[&str]) -> Node {
+pub(crate) fn start(chain: &str, flags: &[&str]) -> Node {
     let mut node = Node::new(&[&["--chain", chain, "--chain-token-file", "token"], flags].concat()).unwrap();
     fs::write(node.file("token"), "test").unwrap();
     let log = fs::File::create(node.file("log")).unwrap();
@@ -46,7 +46,7 @@ fn start(chain: &str, flags: &[&str]) -> Node {
 }
 
 /// Makes the key with money the default key of a node.
-fn import_key(node: &Node) {
+pub(crate) fn import_key(node: &Node) {
     let hex: String = KEY.bytes().map(|byte| format!("{byte:02x}")).collect();
     fs::write(node.file("key"), hex).unwrap();
     assert_eq!(node.call(&["wallet", "import", "key", "--default"]).unwrap()["address"], ADDRESS);
@@ -194,7 +194,7 @@ fn purchase_whose_fee_exceeds_its_price_is_refused_with_both_amounts() {
     let (chain, url) = serve_chain(&runtime, NodeKind::Lotus);
     chain.set_base_fee(AttoFil::new(1_000_000_000));
     let seller = start(&url, &["--price", "0.01 FIL/GiB"]);
-    let buyer = start(&url, &["--bootstrap", &seller.address().unwrap()]);
+    let buyer = start(&url, &["--bootstrap", &seller.address().unwrap(), "--max-price", "0.01 FIL/GiB"]);
     import_key(&buyer);
     buyer.call(&["wallet", "pay", ADDRESS, &seller.wallet_address().unwrap(), "1 FIL"]).unwrap();
     chain.advance(2);

@@ -40,6 +40,9 @@ pub enum FetchError {
         /// The price of the content, if that is the reason.
         quote: Option<Box<Quote>>,
     },
+    /// The content costs real money, and the user has written no limit.
+    #[error("refused: the content costs {} at {}, and no spending limit is set", .0.cost, .0.price)]
+    NoLimit(Box<Quote>),
     /// A provider has offered the content, but this node cannot connect to it.
     #[error("{peer} has the content, but cannot be reached: {why}")]
     Unreachable {
@@ -96,7 +99,7 @@ impl FetchError {
     /// Returns the cause for clients of the control API.
     pub(super) fn event_cause(&self) -> EventCause {
         match self {
-            Self::Refused { .. } => EventCause::Refused,
+            Self::Refused { .. } | Self::NoLimit(_) => EventCause::Refused,
             Self::Broken { fault, .. } => transfer_cause(fault),
             Self::Store(error) => store_cause(error),
             Self::Payments(_) | Self::Forwarding { .. } => EventCause::Payment,
@@ -219,6 +222,10 @@ impl From<FetchError> for ApiError {
                 .with_hint("that node may be busy or stopping; run the same command again. For an IPFS node, start pop with `--ipfs fetch`"),
             FetchError::Refused { .. } => Self::of(ErrorCode::Refused, &error)
                 .with_hint("check --max-price and --max-spend, and that both nodes use the same chain"),
+            FetchError::NoLimit(ref quote) => Self::of(ErrorCode::Refused, &error).with_hint(format!(
+                "to pay this price, run `pop config set max_price \"{}\"`, or give --max-price to `pop get`",
+                quote.price
+            )),
             FetchError::TooOld { .. } => Self::of(ErrorCode::Refused, &error)
                 .with_hint("ask its operator to install a newer pop, or name another node with --peer"),
             FetchError::Forwarding { .. } => Self::of(ErrorCode::Refused, &error)

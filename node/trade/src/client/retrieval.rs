@@ -70,7 +70,12 @@ pub(crate) async fn buy(
 ) -> (Fetched, Result<Option<Cid>, FetchError>) {
     let root = request.root;
     let mut retrieval = RunningRetrieval::new(RetrievalContext::new(state, request, staged, on_data));
-    let result = retrieval.fetch_missing(staged).await;
+    let result = match retrieval.fetch_missing(staged).await {
+        Err(FetchError::Refused { quote: Some(quote), .. }) if retrieval.buyer.context.lacks_limit => {
+            Err(FetchError::NoLimit(quote))
+        }
+        result => result,
+    };
     let totals = retrieval.buyer.totals.into_fetched();
     if let (Ok(_), Fetched { routing, transfer, vouchers, .. }) = (&result, &totals) {
         tracing::debug!(%root, ?routing, ?transfer, vouchers, "content retrieved");

@@ -56,7 +56,7 @@ impl ContentSource for PeerSource {
         let (deals, result) = retrieval::buy(&self.0, attempt.staged(), request, &|| attempt.on_data()).await;
         // A member can answer the search although it has not sent the content: it was restarting or slow, or was not among the
         // few that are asked. Its price is for strangers.
-        if let Err(FetchError::Refused { quote: Some(quote), .. }) = &result
+        if let Err(FetchError::Refused { quote: Some(quote), .. } | FetchError::NoLimit(quote)) = &result
             && let Some(provider) = quote.provider().filter(|_| named.is_empty() && deals.spent.is_zero())
             && self.1.fetch_stored(attempt, provider).await
         {
@@ -150,19 +150,18 @@ impl From<FetchError> for SourceFailure {
             | FetchError::NoAnswer(_)
             | FetchError::Unreachable { .. }
             | FetchError::Broken { .. } => (FailureKind::Unavailable, None),
-            FetchError::Refused { quote, .. } => (
-                FailureKind::Refused,
-                quote
-                    .as_deref()
-                    .map(|quote| RetrievalError::PaymentRequired(Box::new(to_content_offer(quote.clone())))),
-            ),
+            FetchError::Refused { quote: Some(quote), .. } | FetchError::NoLimit(quote) => {
+                let offer = Box::new(to_content_offer(Quote::clone(quote)));
+                (FailureKind::Refused, Some(RetrievalError::PaymentRequired(offer)))
+            }
             FetchError::Payments(PaymentError::CannotPay { .. }) | FetchError::Forwarding { .. } => {
                 let why = "this node's wallet does not cover the price".to_owned();
                 (FailureKind::Refused, Some(RetrievalError::Rejected { why }))
             }
-            FetchError::TooOld { .. } | FetchError::BadData { .. } | FetchError::Payments(_) => {
-                (FailureKind::Refused, None)
-            }
+            FetchError::Refused { quote: None, .. }
+            | FetchError::TooOld { .. }
+            | FetchError::BadData { .. }
+            | FetchError::Payments(_) => (FailureKind::Refused, None),
             FetchError::NoPath(_) => {
                 (FailureKind::Final, Some(RetrievalError::PathNotFound { why: error_chain(&error) }))
             }

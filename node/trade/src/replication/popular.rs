@@ -160,6 +160,8 @@ async fn fetch_root(
     let request = FetchRequest {
         max_price,
         max_spend: max_price.cost_of(found.size).ok(),
+        // `replicate_max_price` is 0 by default.
+        has_written_limit: true,
         max_size: Some(found.size),
         peers,
         strategy: OfferStrategy::Cheapest,

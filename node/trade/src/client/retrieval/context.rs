@@ -11,7 +11,7 @@ use pop_retrieval::{FetchObserver, FetchRequest};
 use pop_rpc::Reporter;
 use pop_store::internal::set_refusal;
 use pop_store::{Reservation, Staging, Store};
-use pop_units::ByteCount;
+use pop_units::{ByteCount, PricePerByte};
 use pop_wire::AccessKey;
 
 use crate::client::ClientState;
@@ -29,6 +29,8 @@ const RESERVE_STEP: ByteCount = ByteCount::MIB.saturating_mul(64);
 pub(super) struct RetrievalContext<'a> {
     pub(super) state: &'a Arc<ClientState>,
     pub(super) request: FetchRequest,
+    /// Whether the request pays nothing because the user has written no limit.
+    pub(super) lacks_limit: bool,
     /// The store for the content.
     pub(super) store: Store,
     pub(super) staging: Staging,
@@ -41,16 +43,22 @@ pub(super) struct RetrievalContext<'a> {
 }
 
 impl<'a> RetrievalContext<'a> {
+    /// Creates the context, through which every purchase passes. One that lacks a written limit accepts only free offers.
     pub(super) fn new(
         state: &'a Arc<ClientState>,
-        request: FetchRequest,
+        mut request: FetchRequest,
         staged: &StagedRetrieval,
         on_data: &'a (dyn Fn() + Sync),
     ) -> Self {
+        let lacks_limit = state.payments.lacks_limit(&request);
+        if lacks_limit {
+            request.max_price = PricePerByte::FREE;
+        }
         let (store, staging) = (staged.store.clone(), staged.staging.clone());
         Self {
             state,
             request,
+            lacks_limit,
             store,
             staging,
             on_data,

@@ -2,7 +2,7 @@
 //! down.
 //!
 //! [`Running::close`] defines the order of a shutdown: no new calls and deals, responses sent, vouchers on disk, network
-//! closed, store synced. A second signal ends the process immediately; the next start then recovers the state.
+//! closed, vouchers submitted, store synced. A second signal ends the process immediately; the next start then recovers the state.
 
 pub(crate) mod check_running;
 pub(crate) mod check_start;
@@ -21,6 +21,7 @@ mod recovery;
 pub(crate) mod reload;
 mod start;
 pub(crate) mod start_files;
+pub(crate) mod stop_error;
 #[cfg(test)]
 mod tests;
 
@@ -241,6 +242,7 @@ impl Running {
         let substitutes =
             blueprint.has_control_api.then(|| degraded::substitute(&blueprint.repo, &mut config, &is_kept));
         let (repo, lock) = open_repo(&blueprint.repo, &mut config)?;
+        stop_error::forget(repo.path()).await;
         let mut tasks = Tasks::default();
         let (node, identity) = build_node(blueprint, &repo, config, stop, &mut tasks).await?;
         node.substitutes.send_replace(substitutes.unwrap_or_default());
@@ -268,7 +270,7 @@ impl Running {
     async fn restart_or_stop(self, handover: Handover, drain: Duration) -> Result<(), DaemonError> {
         if let Handover::Ready(_starting) = handover {
             self.tasks.probes.cancel();
-            return self.close(RESTART_DRAIN, RESTART_STOP_TIMEOUT).await;
+            return self.close(RESTART_DRAIN, Stopped::Restart).await;
         }
         let drain = self.node.stop.borrow().map_or(drain, |request| request.drain);
         crate::cluster::dns::leave(&self.node).await;
@@ -281,11 +283,12 @@ impl Running {
         tracing::info!(drain = %pop_units::HumanDuration::new(drain), "stopping");
         // Each port then closes with its server, so that clients are refused and do not wait.
         self.node.sockets.close();
-        self.close(limit, STOP_TIMEOUT).await
+        self.close(limit, Stopped::Exit).await
     }
 
-    /// Ends all parts in order. Deals and responses have `limit` to finish, and then the tasks have `stop_timeout`.
-    async fn close(mut self, limit: Duration, stop_timeout: Duration) -> Result<(), DaemonError> {
+    /// Ends all parts in order. Deals and responses have `limit` to finish.
+    async fn close(mut self, limit: Duration, next: Stopped) -> Result<(), DaemonError> {
+        let stop_timeout = if next == Stopped::Restart { RESTART_STOP_TIMEOUT } else { STOP_TIMEOUT };
         self.repo.remove_api_files();
         self.tasks.calls.cancel();
         if let Some(serving) = self.serving {
@@ -317,6 +320,10 @@ impl Running {
             tracing::warn!("stopping without an answer from the chain or from a peer");
             self.tasks.running.abort_all();
         }
+        // After a restart, the node watches the channels again, so a fee would be wasted. A stop can have replaced the restart.
+        let is_final =
+            next == Stopped::Exit || self.node.stop.borrow().is_some_and(|request| !request.restart);
+        let redeemed = if is_final { stop_error::redeem(&self.node).await } else { Ok(()) };
         self.node.upstream.close().await;
         if let Some(backed) = &self.node.backed {
             wait_unless_hanging(self.node.stated_settings(), backed.close()).await;
@@ -337,7 +344,7 @@ impl Running {
             closed => closed.map_err(DaemonError::Close)?,
         }
         tracing::info!("stopped");
-        Ok(())
+        redeemed
     }
 }
 

@@ -53,6 +53,9 @@ pub(crate) struct ChannelRecord {
     pub(crate) has_poll_failed: bool,
     /// For the payee: the estimated cost of submitting a voucher, or zero if it is not known.
     pub(crate) submit_cost: AttoFil,
+    /// For the payee: the epoch of the last daily submission. It begins as that of the last stored read, so a restart does not cause
+    /// a submission.
+    pub(crate) last_submission: ChainEpoch,
     /// Results of reads with lower numbers are ignored.
     pub(crate) min_read: u64,
     /// The epoch in which money at risk was last logged.
@@ -69,6 +72,7 @@ impl ChannelRecord {
         Self {
             last_read,
             last_poll: last_read,
+            last_submission: last_read,
             has_poll_failed: false,
             submit_cost: AttoFil::ZERO,
             row,

@@ -30,7 +30,7 @@ const MAX_PAUSE: u64 = 4;
 /// The number of messages, vouchers and channels that a call of [`Wallet::maintain`] has handled, and the errors.
 #[derive(Debug, Default)]
 pub struct MaintenanceReport {
-    /// The number of vouchers submitted to settling channels.
+    /// The number of submitted vouchers.
     pub submitted: usize,
     /// The number of collected payment channels.
     pub collected: usize,
@@ -44,8 +44,8 @@ pub struct MaintenanceReport {
 
 impl Wallet {
     /// Maintains messages and payment channels: pushes pending messages again, reads open channels, submits
-    /// vouchers to settling channels, and collects channels that have settled. On a Filecoin chain, idle channels take
-    /// turns, so this must be called once in each epoch.
+    /// vouchers to settling channels, and collects channels that have settled. On a Filecoin chain, it also submits vouchers once
+    /// a day, and idle channels take turns, so this must be called once in each epoch.
     ///
     /// Fees that are raised from now on are recorded as spent in the hour `now`. An error with one message or channel does not
     /// affect the others. Cancel safe: the next call continues the work.
@@ -324,14 +324,16 @@ impl Wallet {
         Ok(is_same)
     }
 
-    /// Reads a payment channel. If it is settling, submits its vouchers or collects it.
+    /// Reads a payment channel. Submits its vouchers daily and while it is settling, and then collects it.
     async fn maintain_channel(
         &self,
         channel_id: u64,
         now: ChainEpoch,
         report: &mut MaintenanceReport,
     ) -> Result<(), WalletError> {
-        if self.is_still_idle(channel_id, now).await? {
+        let is_submission_due =
+            self.0.chain.id().is_filecoin() && self.lock_records().begin_daily_submission(channel_id, now);
+        if !is_submission_due && self.is_still_idle(channel_id, now).await? {
             return Ok(());
         }
         self.refresh_channel_at(channel_id, now).await?;
@@ -341,10 +343,13 @@ impl Wallet {
             let found = records.channels.get(&channel_id).filter(|channel| channel.is_on_chain);
             found.map(|channel| channel.row.clone())
         };
-        let Some(row) = row.filter(|row| row.stage == ChannelStage::Open && row.settling_at.get() != 0)
-        else {
+        let Some(row) = row.filter(|row| row.stage == ChannelStage::Open) else { return Ok(()) };
+        if row.settling_at.get() == 0 {
+            if is_submission_due {
+                report.submitted += self.submit_daily(channel_id, now).await?;
+            }
             return Ok(());
-        };
+        }
         if now < row.settling_at {
             if row.direction == Direction::Inbound {
                 let (submitted, error) = self.submit_profitable_vouchers(channel_id).await;

@@ -6,6 +6,7 @@ mod crash;
 mod filecoin;
 mod lifecycle;
 mod nodes;
+mod redemption;
 mod replacement;
 mod restart;
 mod restored;

@@ -14,7 +14,7 @@ use crate::output::{fields, table};
 use crate::paths::{command_for, shell_quote};
 use crate::play_money::chain_text;
 
-/// How long the daemon may take to close its store, after paid transfers have finished.
+/// How long the daemon may take to submit vouchers and close its store, after paid transfers have finished.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The commands for the node itself and its connections to peers.
@@ -59,6 +59,7 @@ pub(crate) async fn run(command: PeersCommand, context: &Context) -> Result<(), 
                 let drain = result.drain.map_or(Duration::ZERO, HumanDuration::as_duration);
                 let pid = client.daemon().and_then(|daemon| daemon.pid());
                 client::wait_until_stopped(&context.repo, pid, drain.saturating_add(CLOSE_TIMEOUT)).await?;
+                pop_node::internal::check_stop(&context.repo)?;
             }
             let text = if no_wait { "stopping" } else { "stopped" };
             context.output.show(&result, |_| text.to_owned());

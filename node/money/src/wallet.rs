@@ -3,6 +3,7 @@
 //! Wallet calls wait for the disk and the chain. They run in a separate thread pool, so that a slow chain does not
 //! delay the store.
 
+mod redeem;
 mod tasks;
 
 use std::any::Any;
@@ -27,6 +28,7 @@ use tokio::sync::{Notify, watch};
 use crate::income::{read_days, read_earnings};
 use crate::{Endpoint, Money};
 
+pub use self::redeem::UnsubmittedVouchers;
 #[doc(hidden)]
 pub use self::tasks::SalesPause;
 

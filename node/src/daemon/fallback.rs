@@ -112,7 +112,8 @@ impl<'a> StartAttempt<'a> {
         // A start that has failed for lack of descriptors still holds them, and the next program inherits the limit.
         let _ = crate::resources::raise_file_limit(None);
         let described = Error::of(error.code(), error).with_hint(error.hint());
-        let is_failed_start = !matches!(error, DaemonError::TaskEnded(_) | DaemonError::Close(_));
+        let is_failed_start =
+            !matches!(error, DaemonError::TaskEnded(_) | DaemonError::Close(_) | DaemonError::Vouchers(_));
         let tried = self.own_failure().filter(|failure| failure.stage == Stage::WentBack);
         let next = match tried.map(|failure| failure.scope) {
             None => Some(Scope::Harmless),

@@ -334,6 +334,11 @@ impl Api for NodeState {
         Ok(interledger::withdraw(interledger_of(self)?, params).await?)
     }
 
+    /// Returns the secret URL for settlement engines.
+    async fn accounts_engine_url(&self, _: NoParams) -> Result<pop_rpc::UrlForEngines> {
+        Ok(interledger::url_for_engines(interledger_of(self)?)?)
+    }
+
     /// Sets an exchange rate, and lists all of them.
     async fn accounts_rate(&self, params: ExchangeRateParams) -> Result<Vec<ExchangeRateEntry>> {
         Ok(interledger::exchange_rates(interledger_of(self)?, params).await?)

@@ -218,6 +218,7 @@ async fn check_all(node: &NodeState) -> Extended<Diagnosis, DiagnosisDetails> {
         component.diagnose(node, &mut diagnosis).await;
     }
     diagnosis.findings.extend(collection);
+    diagnosis.findings.extend(crate::money_checks::diagnose(node, &config).await);
     diagnosis.findings.extend(crate::settings_check::check_waiting(node).await);
     diagnosis.findings.extend(crate::daemon::next_program::diagnose(&node.repo).await);
     diagnosis.extend(https::findings(crate::certificates::list(node)));

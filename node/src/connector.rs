@@ -143,7 +143,7 @@ impl RunningConnector {
         let settle = interledger.clone().run_settlement(None, tasks.workers.clone());
         tasks.spawn("settlement", settle.instrument(tracing::info_span!("settlement")));
         let listen = interledger.listen(config, None, &tasks.workers, &mut tasks.running).await?;
-        let settlement = interledger.listen_for_engines(config, &tasks.workers).await?;
+        let settlement = interledger.listen_for_engines(config, &repo, &tasks.workers).await?;
         let rpc = RpcListen { sockets: repo.sockets()?, group: None, tcp: None, browser: None };
         let connector = Connector { interledger: interledger.clone(), stop };
         let serving = rpc_server::serve(rpc, pop_rpc::methods(connector), tasks.calls.clone()).await?;
@@ -246,6 +246,11 @@ impl Api for Connector {
     /// Asks another node to pay its debt.
     async fn accounts_withdraw(&self, params: AccountNameParams) -> pop_rpc::Result<RequestedWithdrawal> {
         Ok(api::withdraw(&self.interledger, params).await?)
+    }
+
+    /// Returns the secret URL for settlement engines.
+    async fn accounts_engine_url(&self, _: NoParams) -> pop_rpc::Result<pop_rpc::UrlForEngines> {
+        Ok(api::url_for_engines(&self.interledger)?)
     }
 
     /// Sets an exchange rate, and lists all of them.

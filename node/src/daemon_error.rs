@@ -112,6 +112,9 @@ pub enum DaemonError {
     /// No region is configured. Without one, the node would neither send nor answer queries.
     #[error("no region is set")]
     NoRegion,
+    /// The daemon has stopped, and has left vouchers at risk.
+    #[error(transparent)]
+    Vouchers(#[from] pop_money::wallet::UnsubmittedVouchers),
     /// A task of the daemon ended unexpectedly.
     #[error("the {0} task ended")]
     TaskEnded(&'static str),
@@ -125,6 +128,7 @@ impl DaemonError {
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::Repo(_)
+            | Self::Links(LinkServeError::Secret(_))
             | Self::Store(_)
             | Self::Close(_)
             | Self::Traffic(_)
@@ -134,6 +138,8 @@ impl DaemonError {
             Self::BackingStore(pop_backing_store::Error::MissingFolder { .. }) => ErrorCode::Storage,
             Self::Money(PaymentSetupError::Keys(keys)) if requires_passphrase(keys) => ErrorCode::Refused,
             Self::Money(money) if money.is_locked() => ErrorCode::Locked,
+            // Services do not start again after this code.
+            Self::Vouchers(_) => ErrorCode::Refused,
             Self::Money(PaymentSetupError::NotEmbedded(_) | PaymentSetupError::OldApi { .. })
             | Self::NoRegion
             | Self::Bind { .. }
@@ -195,7 +201,7 @@ impl DaemonError {
                 "another program uses this port; stop it, or choose another port"
             }
             Self::Bind { .. } => "choose an address that this machine has, or 0.0.0.0 for all of them",
-            Self::Repo(error) => repo_hint(error),
+            Self::Repo(error) | Self::Links(LinkServeError::Secret(error)) => repo_hint(error),
             Self::Store(OpenError::NewerRecord { .. })
             | Self::Connector(ConnectorError::Postgres(PostgresError::NewerFormat(_))) => {
                 "nothing was changed"
@@ -214,6 +220,9 @@ impl DaemonError {
             | Self::Records(_)
             | Self::Interledger(_)
             | Self::Tx(_) => "check the disk and its free space",
+            Self::Vouchers(_) => {
+                "start the node within twelve hours, or a buyer can take that money back; `pop doctor` then checks the chain"
+            }
             Self::NoRegion => "set at least one, like --regions Global",
             Self::Money(error) => money_hint(error),
             Self::Listen { source, .. } if source.kind() == std::io::ErrorKind::AddrInUse => {

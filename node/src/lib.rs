@@ -32,6 +32,7 @@ mod lost_settings;
 mod lost_stores;
 mod memory;
 mod memory_watch;
+mod money_checks;
 mod monitor;
 mod names;
 mod node;
@@ -64,7 +65,7 @@ mod websites;
 mod zones;
 
 pub use pop_config::{identity_seed, repo};
-pub use pop_interledger::{InvalidAccount, check_account, check_routes};
+pub use pop_interledger::{InvalidAccount, check_account};
 pub use pop_rpc::{Error, ErrorCode};
 
 pub use self::embedded::{Node, NodeBuilder};
@@ -94,6 +95,7 @@ pub mod internal {
     pub use crate::daemon::next_program::{check_program, set_next_program};
     pub use crate::daemon::process::run_with_sockets;
     pub use crate::daemon::start_files::cancelled_restart;
+    pub use crate::daemon::stop_error::check_stop;
     pub use crate::embedded::unwritten_size;
     pub use crate::in_place::DOWNLOAD_FOLDER;
     pub use crate::losses::find_losses;

@@ -3,15 +3,17 @@
 mod add;
 mod change;
 mod import;
+mod terms;
 
 use clap::Subcommand;
 use pop_rpc::{
     AccountDetails, Error, Extended, LimitParams, NoParams, PaymentRoute, PeerAccount, QuoteParams,
-    RouteParams, SettlementParams,
+    RouteParams,
 };
-use pop_units::{AssetAmount, AttoFil, HumanDuration};
+use pop_units::{AssetAmount, AttoFil};
 
 use self::change::ChangeCommand;
+use self::terms::TermsArgs;
 use crate::client;
 use crate::context::Context;
 use crate::output::{fields, table};
@@ -25,17 +27,15 @@ pub(crate) enum AccountsCommand {
         #[command(subcommand)]
         change: Option<ChangeCommand>,
     },
-    /// Open an account with another node, or change how much that node can owe
+    /// Open an account with another node, or change how much that node can owe; omitted options stay as they are
     Limit {
         /// Peer ID of the other node, or name of its account
         peer: String,
-        /// Largest debt of the other node, like "0.5 FIL"; 0 to close the account
-        amount: AssetAmount,
-        /// Largest debt of this node [default: AMOUNT]
-        #[arg(long, value_name = "AMOUNT")]
-        own: Option<AssetAmount>,
+        /// Largest debt of the other node, like "0.5 FIL"; 0 closes an account that has no --own
+        #[arg(required_unless_present_any = ["own", "settle_at", "settle_to", "settle_after", "no_settle", "unset"])]
+        amount: Option<AssetAmount>,
         #[command(flatten)]
-        settlement: SettlementArgs,
+        terms: TermsArgs,
     },
     /// Show the price of a payment through other nodes
     Quote {
@@ -53,33 +53,6 @@ pub(crate) enum AccountsCommand {
     },
 }
 
-/// The options of `pop limit` that determine when this node pays its debt to the other one.
-#[derive(Debug, clap::Args)]
-pub(crate) struct SettlementArgs {
-    /// Debt at which this node pays, with a voucher or through a settlement engine [default: never]
-    #[arg(long, value_name = "AMOUNT")]
-    settle_at: Option<AssetAmount>,
-    /// Debt that is left after a payment [default: 0]
-    #[arg(long, value_name = "AMOUNT")]
-    settle_to: Option<AssetAmount>,
-    /// Also pay debts below --settle-at this long after the last payment, like 24h [default: never]
-    #[arg(long, value_name = "TIME")]
-    settle_after: Option<HumanDuration>,
-    /// Stop paying the other node
-    #[arg(long, conflicts_with_all = ["settle_at", "settle_to", "settle_after"])]
-    no_settle: bool,
-}
-
-impl SettlementArgs {
-    /// Returns the API parameters, or `None` if no option is given, so that nothing changes.
-    fn into_params(self) -> Option<SettlementParams> {
-        let Self { settle_at: threshold, settle_to: target, settle_after: interval, no_settle: stopped } =
-            self;
-        let params = SettlementParams { stopped, threshold, target, interval };
-        (params != SettlementParams::default()).then_some(params)
-    }
-}
-
 /// Runs a command for accounts, or for payments through other nodes.
 pub(crate) async fn run(command: AccountsCommand, context: &Context) -> Result<(), Error> {
     let client = client::connect(&context.repo).await?;
@@ -94,10 +67,10 @@ pub(crate) async fn run(command: AccountsCommand, context: &Context) -> Result<(
                 accounts => accounts_table(accounts),
             });
         }
-        AccountsCommand::Limit { peer, amount, own, settlement } => {
-            let settlement = settlement.into_params();
-            let payable = own.unwrap_or_else(|| amount.clone());
-            let params = LimitParams { peer, receivable: amount, payable, settlement };
+        AccountsCommand::Limit { peer, amount, terms } => {
+            let settlement = terms.settlement();
+            let params =
+                LimitParams { peer, receivable: amount, payable: terms.own, settlement, unset: terms.unset };
             let account = client.limit(params).await?;
             context.output.show(&account, |account| accounts_table(&[account.clone().into()]));
         }

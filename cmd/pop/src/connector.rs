@@ -101,7 +101,12 @@ fn startup_message(ready: &Ready, command: &str) -> String {
         ("listening", listen),
         ("control", ready.socket.display().to_string()),
     ];
-    rows.extend(ready.settlement.iter().map(|address| ("settlement", format!("http://{address}"))));
+    rows.extend(
+        ready
+            .settlement
+            .iter()
+            .map(|address| ("settlement", format!("{address}; `pop accounts engine-url` shows its URL"))),
+    );
     format!(
         "{}\nready; to open an account, run in another terminal: {command} accounts add",
         output::fields(&rows)

@@ -16,11 +16,12 @@ use serde_bytes::ByteBuf;
 use super::{BackupContent, RestoreError};
 
 /// The files and folders of a repo that are in its backup.
-const INCLUDED: [&str; 9] = [
+const INCLUDED: [&str; 10] = [
     "identity.key",
     "config.toml",
     "chain.token",
     "rpc.token",
+    "settlement.token",
     "peers",
     "keystore",
     "acme",
@@ -28,7 +29,7 @@ const INCLUDED: [&str; 9] = [
     RESTORED,
 ];
 /// Those that are backed up in another form, or that only a running node needs.
-const EXCLUDED: [&str; 32] = [
+const EXCLUDED: [&str; 33] = [
     "protected-sites",
     "alerts.json",
     "ipfs-announced",
@@ -50,6 +51,7 @@ const EXCLUDED: [&str; 32] = [
     "config.last-files",
     "start.error",
     "restart.error",
+    "stop.error",
     "update.error",
     RestoreMarker::NAME,
     "tmp",

@@ -256,7 +256,8 @@ settings! {
     price_rate_path: String = "", "POINTER" => LIVE;
     /// Maximum age of a downloaded exchange rate. With an older rate, the node sells nothing until a download succeeds.
     price_rate_max_age: HumanDuration = "1h" => LIVE;
-    /// Highest price that this node pays for content, unless `pop get` has --max-price.
+    /// Highest price that this node pays for content, unless `pop get` has --max-price. On a Filecoin chain, the default applies
+    /// only with max_spend_per_day or --max-spend: without a written limit, the node buys nothing.
     max_price: PricePerByte = "0.01 FIL/GiB" => LIVE;
     /// Spending limit for 24 hours; unlimited when empty.
     max_spend_per_day: Option<AttoFil> = "" => LIVE;
@@ -303,6 +304,7 @@ settings! {
     /// needs a TLS certificate, from domains or tls_cert_file.
     interledger_listen: Option<SocketAddr> = "";
     /// Loopback address where settlement engines of other projects report payments, like 127.0.0.1:7771; off when empty.
+    /// `pop accounts engine-url` shows the secret URL that they need.
     settlement_listen: Option<SocketAddr> = "";
     /// Address of the HTTP gateway; off when empty.
     gateway_listen: Option<SocketAddr> = "" => LIVE;

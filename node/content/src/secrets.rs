@@ -21,7 +21,8 @@ const MIN_UNIQUE: usize = 16;
 /// The levels of directories below a secret one in which files are looked for. A repository has three.
 const MAX_DEPTH: u32 = 4;
 /// The entries of a repository that contain keys.
-const REPO_KEYS: &[&str] = &["identity.key", "chain.token", "rpc.token", "keystore", "acme", "acme.spare"];
+const REPO_KEYS: &[&str] =
+    &["identity.key", "chain.token", "rpc.token", "settlement.token", "keystore", "acme", "acme.spare"];
 /// The other entries of a repository that contain secrets.
 const REPO_STATE: &[&str] = &[
     "config.toml",
@@ -30,6 +31,7 @@ const REPO_STATE: &[&str] = &[
     "config.last-files",
     "start.error",
     "restart.error",
+    "stop.error",
     "update.error",
     "state",
     "private",

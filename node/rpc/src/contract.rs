@@ -279,6 +279,8 @@ contract! {
         accounts_remove = "pop_accountsRemove", AccountNameParams => PeerAccount;
         /// Asks another node to pay what it owes to this one.
         accounts_withdraw = "pop_accountsWithdraw", AccountNameParams => RequestedWithdrawal;
+        /// Returns the secret URL at which settlement engines report payments.
+        accounts_engine_url = "pop_accountsEngineUrl", NoParams => UrlForEngines;
         /// Sets the exchange rate for accounts in another currency, and lists all rates.
         accounts_rate = "pop_accountsRate", ExchangeRateParams => Vec<ExchangeRateEntry>;
         /// Sets the limits of an account with another node. Opens the account of a peer if it does not exist. Zero limits

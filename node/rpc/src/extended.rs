@@ -56,7 +56,7 @@ pub(crate) fn extend_all<P, O: Default>(entries: Vec<P>) -> Vec<Extended<P, O>> 
 #[non_exhaustive]
 pub struct RouteOptions {
     /// For the name of an account, the prefixes of the addresses whose payments are sent to it, such as `g.example`. The other
-    /// accounts of the call have no static routes afterwards.
+    /// accounts of the call keep their static routes.
     #[serde(default)]
     pub routes: BTreeMap<String, Vec<String>>,
 }

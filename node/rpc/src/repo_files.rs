@@ -14,6 +14,7 @@ const OWN_NAMES: &[&str] = &[
     "private",
     "request-stats",
     "rpc",
+    "settlement",
     "state",
 ];
 /// The extensions of these names. Those that begin with `new` are temporary.

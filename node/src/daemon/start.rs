@@ -87,7 +87,7 @@ pub(super) async fn start_servers(
         Some(interledger) => {
             let tls = gateway.as_ref().and_then(Gateway::shared_tls);
             let links = interledger.listen(config, tls, &tasks.workers, &mut tasks.running).await?;
-            (links, interledger.listen_for_engines(config, &tasks.workers).await?)
+            (links, interledger.listen_for_engines(config, repo, &tasks.workers).await?)
         }
         None => (None, None),
     };

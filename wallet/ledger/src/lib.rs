@@ -16,7 +16,7 @@
 //! | `f`, `c`, `r` | `pop-connector`: fulfilled packets, and which of them were compared and reconciled |
 //! | `h` | `pop-connector`: fees and payments of each day |
 //! | `o` | `pop-settlement`: settlements that are not complete |
-//! | `k`, `b`, `i` | `pop-node`: how the nodes with named accounts are reached, their opening balances, the identity of a connector |
+//! | `k`, `b`, `u`, `i` | `pop-node`: how the nodes with named accounts are reached, opening balances, the options that the operator has given, the identity of a connector |
 //! | `x` | `pop-node`: exchange rates |
 //! | `d`, `g` | `pop-node`: the accounts that are connected to each process, and the routes of neighbours |
 

@@ -9,6 +9,7 @@ use pop_rpc::{
 };
 use pop_units::{AssetAmount, Currency};
 
+use super::terms::TermsArgs;
 use crate::context::Context;
 use crate::input::read_token;
 use crate::output::print_note;
@@ -22,9 +23,9 @@ pub(crate) struct AddArgs {
     /// other node to connect
     #[arg(long)]
     url: Option<String>,
-    /// File with the secret token that both nodes use, or - for standard input
+    /// File with the secret token that both nodes use, or - for standard input; a new account needs it
     #[arg(long, value_name = "FILE")]
-    token_file: PathBuf,
+    token_file: Option<PathBuf>,
     /// File with another token for connections from the other node [default: the same token]
     #[arg(long, value_name = "FILE")]
     incoming_token_file: Option<PathBuf>,
@@ -40,19 +41,18 @@ pub(crate) struct AddArgs {
     /// URL of a settlement engine of another project (IL-RFC-38) that pays the debts [default: debts are not paid]
     #[arg(long, value_name = "URL")]
     settlement_engine: Option<String>,
-    /// Largest debt of the other node, like "0.5 FIL" or "10 USD"; the account is in this currency
+    /// Largest debt of the other node, like "0.5 FIL" or "10 USD"; a new account needs it, and is in this currency
     #[arg(long, value_name = "AMOUNT")]
-    limit: AssetAmount,
-    /// Largest debt of this node [default: the same as --limit]
-    #[arg(long, value_name = "AMOUNT")]
-    own: Option<AssetAmount>,
+    limit: Option<AssetAmount>,
+    #[command(flatten)]
+    terms: TermsArgs,
 }
 
 /// An account to open or change.
 #[derive(Debug)]
 pub(super) struct NewAccount {
     pub(super) params: AccountParams,
-    /// The prefixes of the static routes through it.
+    /// The prefixes of the static routes through it, or none if they do not change.
     pub(super) routes: Vec<String>,
 }
 
@@ -84,15 +84,21 @@ impl AddArgs {
             Some(file) => Some(read_token(file).await?),
             None => None,
         };
+        let token = match &self.token_file {
+            Some(file) => Some(read_token(file).await?),
+            None => None,
+        };
         let params = AccountParams {
             name: self.name,
             url: self.url,
-            token: Some(read_token(&self.token_file).await?),
+            token,
             incoming_token,
             relation: self.relation.map(AccountRelation::from),
             scale: self.scale,
             settlement_engine: self.settlement_engine,
-            payable: self.own.unwrap_or_else(|| self.limit.clone()),
+            settlement: self.terms.settlement(),
+            unset: self.terms.unset,
+            payable: self.terms.own,
             receivable: self.limit,
             opening_receivable: None,
             opening_payable: None,
@@ -101,25 +107,31 @@ impl AddArgs {
     }
 }
 
+/// Asks the node to open or change accounts, or only to `check` them.
+pub(super) async fn send_accounts(
+    accounts: &[NewAccount],
+    check: bool,
+    client: &Client,
+) -> Result<AccountsChange, Error> {
+    let mut options = RouteOptions::default();
+    let routed = accounts.iter().filter(|account| !account.routes.is_empty());
+    options.routes = routed.map(|account| (account.params.name.clone(), account.routes.clone())).collect();
+    let accounts = accounts.iter().map(|account| account.params.clone()).collect();
+    client.accounts_add_with(Extended { params: AddAccountsParams { accounts, check }, options }).await
+}
+
 /// Opens or changes accounts, and prints the result. Names the currency of new accounts that are not in FIL.
 pub(super) async fn add_accounts(
     accounts: Vec<NewAccount>,
     client: &Client,
     context: &Context,
 ) -> Result<(), Error> {
-    let mut options = RouteOptions::default();
-    let routed = accounts.iter().filter(|account| !account.routes.is_empty());
-    options.routes = routed.map(|account| (account.params.name.clone(), account.routes.clone())).collect();
-    let accounts: Vec<_> = accounts.into_iter().map(|account| account.params).collect();
-    let params = AddAccountsParams { accounts: accounts.clone() };
-    // A daemon of an earlier version rejects the option, even if it is empty.
-    let change = if options.routes.is_empty() {
-        client.accounts_add(params).await?
-    } else {
-        client.accounts_add_with(Extended { params, options }).await?
-    };
+    let change = send_accounts(&accounts, false, client).await?;
     context.output.show(&change, change_text);
-    let opened = accounts.iter().filter(|account| change.opened.contains(&account.name));
+    let opened = accounts
+        .iter()
+        .map(|account| &account.params)
+        .filter(|account| change.opened.contains(&account.name));
     let currencies: BTreeSet<&str> = opened.filter_map(currency_of).map(Currency::as_str).collect();
     if !currencies.is_empty() && !context.output.json && !context.output.quiet {
         let currencies = currencies.into_iter().collect::<Vec<_>>().join(", ");
@@ -132,7 +144,7 @@ pub(super) async fn add_accounts(
 
 /// Returns the currency of an account, or `None` for FIL.
 pub(super) fn currency_of(account: &AccountParams) -> Option<&Currency> {
-    account.receivable.currency.as_ref().or(account.payable.currency.as_ref())
+    account.receivable.iter().chain(&account.payable).find_map(|limit| limit.currency.as_ref())
 }
 
 /// Describes which accounts were added, changed or removed.

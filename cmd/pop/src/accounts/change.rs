@@ -1,4 +1,4 @@
-//! The subcommands of `accounts`, with `rate`, `remove` and `withdraw`.
+//! The subcommands of `accounts`, with `engine-url`, `rate`, `remove` and `withdraw`.
 
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ use crate::output::table;
 /// The subcommands of `pop accounts`, which change the accounts.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ChangeCommand {
-    /// Open or change an account with a node that uses HTTP or BTP
-    Add(AddArgs),
+    /// Open or change an account with a node that uses HTTP or BTP; omitted options stay as they are
+    Add(Box<AddArgs>),
     /// Open or change the accounts in a CSV or JSON file; a repeated import changes nothing
     Import(ImportAccountsArgs),
     /// Close an HTTP or BTP account, and delete its connection details; the debt remains
@@ -32,6 +32,8 @@ pub(crate) enum ChangeCommand {
         #[arg(long, value_name = "TIME", requires = "rate")]
         valid_for: Option<HumanDuration>,
     },
+    /// Show the secret URL at which settlement engines report payments
+    EngineUrl,
     /// Ask another node to pay its debt to this node
     Withdraw {
         /// Peer ID of the other node, or name of its account
@@ -52,6 +54,10 @@ pub(super) async fn run(command: ChangeCommand, client: &Client, context: &Conte
         ChangeCommand::Rate { rate, valid_for } => {
             let rates = client.accounts_rate(ExchangeRateParams { rate, valid_for }).await?;
             context.output.show(&rates, |rates| rates_text(rates));
+        }
+        ChangeCommand::EngineUrl => {
+            let found = client.accounts_engine_url(pop_rpc::NoParams {}).await?;
+            context.output.show(&found, |found| found.url.clone());
         }
         ChangeCommand::Withdraw { name } => {
             let requested = client.accounts_withdraw(AccountNameParams { name }).await?;

@@ -9,12 +9,12 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum as _};
-use pop_node::check_routes;
-use pop_rpc::{AccountParams, AccountRelation, Client, Error, ErrorCode, NoParams};
+use pop_node::check_account;
+use pop_rpc::{AccountParams, AccountRelation, Client, Error, ErrorCode, NoParams, SettlementParams};
 use pop_units::{AssetAmount, Currency};
 
 use self::table::{may_be_token, read_accounts};
-use super::add::{NewAccount, RelationArg, add_accounts, currency_of};
+use super::add::{NewAccount, RelationArg, add_accounts, currency_of, send_accounts};
 use crate::context::Context;
 use crate::input::{read_text, read_token};
 
@@ -42,17 +42,28 @@ struct ImportedAccount {
     cells: BTreeMap<&'static str, (Option<usize>, String)>,
 }
 
+/// An account that the node has.
+struct KnownAccount {
+    name: String,
+    /// It is valid even if it looks like a typing mistake.
+    currency: Option<Currency>,
+}
+
 /// Runs `pop accounts import`.
 pub(super) async fn run(args: ImportAccountsArgs, client: &Client, context: &Context) -> Result<(), Error> {
     let text = read_text(&args.file, MAX_FILE).await?;
     let folder = args.file.parent().unwrap_or(Path::new("."));
     let known = client.accounts(NoParams {}).await?;
-    let currencies: Vec<Currency> = known.into_iter().filter_map(|account| account.currency).collect();
-    let accounts = parse_accounts(&text, folder, &currencies).await.map_err(|mut error| {
+    let known: Vec<_> = known
+        .into_iter()
+        .map(|account| KnownAccount { name: account.name, currency: account.currency })
+        .collect();
+    let accounts = parse_accounts(&text, folder, &known).await.map_err(|mut error| {
         error.message = format!("{}: {}", args.file.display(), error.message);
         error
     })?;
     if args.check {
+        send_accounts(&accounts, true, client).await?;
         let result = serde_json::json!({ "accounts": accounts.len() });
         context.output.show(&result, |_| format!("{} accounts, no errors", accounts.len()));
         return Ok(());
@@ -60,13 +71,8 @@ pub(super) async fn run(args: ImportAccountsArgs, client: &Client, context: &Con
     add_accounts(accounts, client, context).await
 }
 
-/// Reads and checks the accounts in a file. Relative paths of token files begin at `folder`. `currencies` are those of
-/// the existing accounts, which are valid even if they look like typing mistakes.
-async fn parse_accounts(
-    text: &str,
-    folder: &Path,
-    currencies: &[Currency],
-) -> Result<Vec<NewAccount>, Error> {
+/// Reads and checks the accounts in a file. Relative paths of token files begin at `folder`.
+async fn parse_accounts(text: &str, folder: &Path, known: &[KnownAccount]) -> Result<Vec<NewAccount>, Error> {
     let rows = read_accounts(text)?;
     if rows.is_empty() || rows.len() > MAX_ACCOUNTS {
         let message = format!("the file has {} accounts; expected 1 to {MAX_ACCOUNTS}", rows.len());
@@ -75,16 +81,19 @@ async fn parse_accounts(
     let mut accounts = Vec::with_capacity(rows.len());
     let mut lines = HashMap::new();
     for row in &rows {
-        let new = row.account(folder).await?;
+        let is_new = known.iter().all(|known| row.get("name") != Some(&known.name));
+        let new = row.account(folder, is_new).await?;
         let account = &new.params;
         if let Some(first) = lines.insert(account.name.clone(), row.line) {
             let message = format!("{} is already on line {first}", account.name);
             return Err(row.error("name", &message));
         }
-        if let Some(currency) = currency_of(account).filter(|currency| !currencies.contains(currency))
+        if let Some(currency) = currency_of(account)
+            && known.iter().all(|known| known.currency.as_ref() != Some(currency))
             && let Some(meant) = currency.likely_meaning()
         {
-            let column = if account.receivable.currency.is_some() { "limit" } else { "own" };
+            let is_in_limit = account.receivable.as_ref().is_some_and(|limit| limit.currency.is_some());
+            let column = if is_in_limit { "limit" } else { "own" };
             return Err(row.error(column, &format!("unknown currency {currency}: did you mean {meant}?")));
         }
         accounts.push(new);
@@ -135,9 +144,15 @@ impl ImportedAccount {
     }
 
     /// Checks the values, and returns the account. Relative paths of token files begin at `folder`.
-    async fn account(&self, folder: &Path) -> Result<NewAccount, Error> {
+    async fn account(&self, folder: &Path, is_new: bool) -> Result<NewAccount, Error> {
         let name = self.get("name").ok_or_else(|| self.error("name", "it is empty"))?;
-        let limit = self.parse::<AssetAmount>("limit")?.ok_or_else(|| self.error("limit", "it is empty"))?;
+        let receivable = self.parse("limit")?;
+        let settlement = match self.get("settle_at") {
+            Some(text) if text.eq_ignore_ascii_case("never") => {
+                SettlementParams { stopped: true, ..Default::default() }
+            }
+            Some(_) | None => SettlementParams { threshold: self.parse("settle_at")?, ..Default::default() },
+        };
         let relation = self.get("relation").map(|text| RelationArg::from_str(text, true)).transpose();
         let relation = relation.map_err(|_| self.error("relation", "expected peer, child or parent"))?;
         // What the node owes is a balance of the account's owner.
@@ -158,8 +173,10 @@ impl ImportedAccount {
             relation: relation.map(AccountRelation::from),
             scale: self.parse("scale")?,
             settlement_engine: self.get("settlement_engine").map(str::to_owned),
-            payable: self.parse("own")?.unwrap_or_else(|| limit.clone()),
-            receivable: limit,
+            payable: self.parse("own")?,
+            receivable,
+            settlement: Some(settlement),
+            unset: Vec::new(),
             opening_receivable,
             opening_payable,
         };
@@ -168,10 +185,11 @@ impl ImportedAccount {
             .unwrap_or_default()
             .split(|letter| pop_text::is_blank(letter) || ",;\n".contains(letter));
         let routes: Vec<String> = routes.filter(|prefix| !prefix.is_empty()).map(str::to_owned).collect();
-        check_routes(&params, &routes).map_err(|error| {
+        check_account(&params, Some(&routes), is_new).map_err(|error| {
             let column = match error.field {
                 "receivable" => "limit",
                 "payable" => "own",
+                "settlement" => "settle_at",
                 "opening_receivable" | "opening_payable" => "balance",
                 field => field,
             };

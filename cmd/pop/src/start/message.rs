@@ -51,7 +51,12 @@ fn server_rows(ready: &Ready) -> Vec<(&'static str, String)> {
     rows.extend(ready.admin.iter().map(|address| ("admin", format!("http://{address}"))));
     rows.extend(ready.pages.iter().map(|address| ("pages", format!("ws://{address}"))));
     rows.extend(ready.interledger.iter().map(|address| ("interledger", address.to_string())));
-    rows.extend(ready.settlement.iter().map(|address| ("settlement", format!("http://{address}"))));
+    rows.extend(
+        ready
+            .settlement
+            .iter()
+            .map(|address| ("settlement", format!("{address}; `pop accounts engine-url` shows its URL"))),
+    );
     rows
 }
 

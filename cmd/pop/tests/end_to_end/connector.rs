@@ -118,12 +118,13 @@ fn connector_pays_debts_through_a_settlement_engine() {
     let next_request = || requests.recv_timeout(TIMEOUT).unwrap();
     let mut connector = Connector::start(&node, &[]);
     let file = format!(
-        "name,token,limit,balance,settlement_engine\nalice,{TOKEN}-alice,1 FIL,0.75 FIL,{}\n",
+        "name,token,limit,balance,settle_at,settlement_engine\nalice,{TOKEN}-alice,1 FIL,0.75 FIL,never,{}\n",
         engine.url()
     );
     fs::write(node.file("accounts.csv"), file).unwrap();
     node.call(&["accounts", "import", "accounts.csv"]).unwrap();
     assert_eq!(next_request(), r#"/accounts {"id":"alice"}"#);
+    assert_eq!(node.call(&["accounts"]).unwrap()[0]["settle_at_atto"], json!(null));
     let account = node.call(&["limit", "alice", "1 FIL", "--settle-at", "0.5 FIL"]).unwrap();
     assert_eq!(account["settlement_engine"], engine.url());
     assert_eq!(next_request(), r#"/accounts/alice/settlements {"amount":"750000000","scale":9}"#);

@@ -4,24 +4,28 @@ use pop_units::{AssetAmount, ExchangeRate, HumanDuration};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::text::{with_unit, with_unit_opt};
+use crate::text::with_unit_opt;
 
 params! {
-    /// The limits of an account with another node.
+    /// A change of the limits of an account with another node. Missing values do not change.
+    #[derive(Default)]
     pub struct LimitParams {
         /// The ID of the peer, or the name of the account.
         pub peer: String,
-        /// The largest amount that the peer can owe this node, such as `0.5 FIL`.
-        #[serde(with = "with_unit")]
-        #[schemars(with = "String")]
-        pub receivable: AssetAmount,
-        /// The largest amount that this node can owe the peer.
-        #[serde(with = "with_unit")]
-        #[schemars(with = "String")]
-        pub payable: AssetAmount,
-        /// When this node pays its debt. By default, this does not change, and new accounts are never paid.
+        /// The largest amount that the peer can owe this node, such as `0.5 FIL`. A new account needs it.
+        #[serde(default, with = "with_unit_opt")]
+        #[schemars(with = "Option<String>")]
+        pub receivable: Option<AssetAmount>,
+        /// The largest amount that this node can owe the peer. Until it is given, it equals `receivable`.
+        #[serde(default, with = "with_unit_opt")]
+        #[schemars(with = "Option<String>")]
+        pub payable: Option<AssetAmount>,
+        /// When this node pays its debt. A new account is paid at half of `payable`.
         #[serde(default)]
         pub settlement: Option<SettlementParams>,
+        /// The options that get their defaults again: `own` (for `payable`), `settle-at`, `settle-to`, `settle-after` or `no-settle`.
+        #[serde(default)]
+        pub unset: Vec<String>,
     }
 
     /// At which debt this node pays another node, and how much debt is left then. Missing values do not change.
@@ -48,11 +52,16 @@ params! {
     pub struct AddAccountsParams {
         /// The accounts.
         pub accounts: Vec<AccountParams>,
+        /// Whether the call only reports what it would change.
+        #[serde(default)]
+        pub check: bool,
     }
 
-    /// An account with another node. Nodes of other systems have a name, and connect with a token.
+    /// An account with another node. Nodes of other systems have a name, and connect with a token. Missing values of an existing
+    /// account do not change.
+    #[derive(Default)]
     pub struct AccountParams {
-        /// The name of the account, or the ID of a peer, for which only limits can be set.
+        /// The name of the account, or the ID of a peer, for which only amounts and `settlement` can be set.
         pub name: String,
         /// The URL of the node's server: `https://…` for ILP over HTTP, `btp+wss://…` for BTP. Without it, only the other node
         /// connects.
@@ -75,14 +84,21 @@ params! {
         #[serde(default)]
         pub settlement_engine: Option<String>,
         /// The largest amount that the other node can owe this one, such as `0.5 FIL`. With an amount like `10 USD`, the
-        /// account is in that currency.
-        #[serde(with = "with_unit")]
-        #[schemars(with = "String")]
-        pub receivable: AssetAmount,
-        /// The largest amount that this node can owe the other one.
-        #[serde(with = "with_unit")]
-        #[schemars(with = "String")]
-        pub payable: AssetAmount,
+        /// account is in that currency. A new account needs it.
+        #[serde(default, with = "with_unit_opt")]
+        #[schemars(with = "Option<String>")]
+        pub receivable: Option<AssetAmount>,
+        /// The largest amount that this node can owe the other one. Until it is given, it equals `receivable`.
+        #[serde(default, with = "with_unit_opt")]
+        #[schemars(with = "Option<String>")]
+        pub payable: Option<AssetAmount>,
+        /// When this node pays its debt. A new account of a peer, or with an engine, is paid at half of `payable`.
+        #[serde(default)]
+        pub settlement: Option<SettlementParams>,
+        /// The options that get their defaults again: those of `pop_limit`, `url`, `incoming-token-file`, `relation`, `route` or
+        /// `settlement-engine`.
+        #[serde(default)]
+        pub unset: Vec<String>,
         /// What the other node owed before the account was opened here. It is added to the debt once. If a later call has
         /// another amount, the difference is added.
         #[serde(default, with = "with_unit_opt")]

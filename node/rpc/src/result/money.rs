@@ -188,6 +188,12 @@ results! {
         pub unchanged: Vec<String>,
     }
 
+    /// The URL that a settlement engine needs as that of its connector.
+    pub struct UrlForEngines {
+        /// The URL. It contains a secret, with which a program can credit any account that has an engine.
+        pub url: String,
+    }
+
     /// The response of a node that was asked to pay its debt to this one.
     pub struct RequestedWithdrawal {
         /// The name of the account, or the ID of the peer.

@@ -1,8 +1,7 @@
 //! Deals without a payment channel, for which another node forwards the payments.
 
-use pop_connector::DebtLimits;
 use pop_ilp::Amount;
-use pop_interledger::{SettlementChange, UNIT, to_atto_fil, to_packet_amount};
+use pop_interledger::{UNIT, to_atto_fil, to_packet_amount};
 
 use super::*;
 
@@ -17,11 +16,14 @@ struct Path {
 
 /// Opens the accounts of two nodes with each other, in which each can owe `limit`.
 async fn open_accounts(one: &Node, other: &Node, limit: AttoFil) {
-    let limit = to_packet_amount(limit).unwrap();
+    let receivable = Some(to_atto_fil(to_packet_amount(limit).unwrap()).into());
     for (node, peer) in [(one, other), (other, one)] {
-        let limits = DebtLimits { receivable: limit, payable: limit };
-        let interledger = node.trade.interledger().unwrap();
-        interledger.set_limits(peer.id(), limits, SettlementChange::default()).await.unwrap();
+        let params = pop_rpc::LimitParams {
+            peer: peer.id().to_string(),
+            receivable: receivable.clone(),
+            ..Default::default()
+        };
+        pop_interledger::api::set_limit(node.trade.interledger().unwrap(), params).await.unwrap();
     }
 }
 

@@ -5,7 +5,7 @@ use pop_ledger::{AccountId, PostError};
 use pop_settlement::SettlementError;
 use pop_units::{AssetAmount, Currency};
 
-use super::unit::{InvalidAmount, Unit};
+use super::account_settings::InvalidAccount;
 
 /// The reason why accounts with other nodes were not changed.
 #[derive(Debug, thiserror::Error)]
@@ -14,9 +14,9 @@ pub enum AccountError {
     /// There is no such account.
     #[error("no account {0}")]
     Unknown(AccountId),
-    /// The account already has another unit.
-    #[error("the unit of account {0} is {1}, which cannot change")]
-    Unit(AccountId, Unit),
+    /// A setting does not fit the account, or is missing.
+    #[error("account {0}: {1}")]
+    Invalid(AccountId, InvalidAccount),
     /// The currency of a new account looks like a typing mistake.
     #[error("unknown currency {0}: did you mean {1}?")]
     Currency(Currency, &'static str),
@@ -26,9 +26,6 @@ pub enum AccountError {
     /// Two accounts have the same token.
     #[error("accounts {0} and {1} have the same token, but a token must belong to one account")]
     SharedToken(AccountId, AccountId),
-    /// Nothing can pay the debt on the account.
-    #[error("no settlement engine can pay the debt on account {0}")]
-    NoEngine(AccountId),
     /// The debt can never reach the amount at which it is paid.
     #[error("this node cannot pay at a debt of {threshold}, because it can owe {limit}")]
     Threshold {
@@ -45,9 +42,6 @@ pub enum AccountError {
         /// The debt at which this node pays, or what it can owe.
         highest: AssetAmount,
     },
-    /// The account cannot have an amount.
-    #[error(transparent)]
-    Amount(#[from] InvalidAmount),
     /// The settlement of the account cannot be changed.
     #[error(transparent)]
     Settlement(#[from] SettlementError),

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use pop_connector::{AccountTerms, Clock as _, Debt, DebtLimits, Relation, RenewError, RouteAccount};
 use pop_ilp::{Amount, Withdrawal};
-use pop_ledger::{AccountId, LedgerDatabase, Transaction};
+use pop_ledger::{AccountId, LedgerDatabase, PostError, Transaction};
 use pop_links::SystemClock;
 use pop_net::PeerId;
 use pop_rpc::AccountRelation;
@@ -15,18 +15,19 @@ use pop_settlement::{WithdrawalError, request_withdrawal};
 use pop_task::error_chain;
 
 use super::account_error::AccountError;
-use super::account_settings::{AccountSettings, LinkSettings, is_peer};
+use super::account_settings::{AccountSettings, GivenOptions, LinkSettings, is_peer};
+use super::account_update::AccountUpdate;
 use super::rates::read_rates;
-use super::settlement::{
-    SettlementChange, SettlementStatus, accept_settlements, change_settlement, check_settlement, set_engine,
-};
-use super::unit::{InvalidAmount, Unit};
+use super::settlement::{SettlementStatus, check_settlement, set_engine, set_settlement_terms};
+use super::unit::Unit;
 use super::{Interledger, OWN_ACCOUNT};
 
 /// The first byte in the row keys of links. The table of all modules is in `pop_ledger`.
 const LINKS: u8 = b'k';
 /// The same for the debts with which accounts were opened.
 const OPENING: u8 = b'b';
+/// The same for the options that the operator has given.
+const GIVEN: u8 = b'u';
 /// The account of the double-entry ledger on the other side of these debts.
 const OPENING_ACCOUNT: &str = "ilp-opening";
 
@@ -70,6 +71,19 @@ struct StoredAccount {
     link: Option<LinkSettings>,
     debt: Debt,
     settlement: SettlementStatus,
+}
+
+/// The reason why the transaction of [`Interledger::add_accounts`] is not committed.
+enum Uncommitted {
+    Failed(AccountError),
+    /// The caller only asks for these changes.
+    Checked(Vec<AccountChange>),
+}
+
+impl From<PostError> for Uncommitted {
+    fn from(error: PostError) -> Self {
+        Self::Failed(error.into())
+    }
 }
 
 impl Interledger {
@@ -152,27 +166,32 @@ impl Interledger {
         Ok(stored.into_iter().filter(is_used).map(|account| self.summary(account)).collect())
     }
 
-    /// Opens accounts with other nodes, or changes their settings. Changes all of them or none.
+    /// Opens accounts with other nodes, or changes their settings. Changes all of them or none, and none if this `is_check`.
     pub(crate) async fn add_accounts(
         &self,
-        accounts: Vec<AccountSettings>,
+        updates: Vec<AccountUpdate>,
+        is_check: bool,
     ) -> Result<Vec<AccountChange>, AccountError> {
         let write = move |ledger: &mut Transaction<'_>| {
-            let changes = accounts.iter().map(|account| write_account(ledger, account));
-            let changes = changes.collect::<Result<Vec<_>, AccountError>>()?;
-            accounts.iter().try_for_each(|account| check_account_settlement(ledger, &account.id))?;
-            check_tokens(ledger)?;
-            Ok::<_, AccountError>(changes)
+            let changes = updates.iter().map(|update| write_account(ledger, update));
+            let changes = changes.collect::<Result<Vec<_>, AccountError>>().map_err(Uncommitted::Failed)?;
+            check_tokens(ledger).map_err(Uncommitted::Failed)?;
+            if is_check { Err(Uncommitted::Checked(changes)) } else { Ok(changes) }
         };
-        let changes = self.0.ledger.transact(write).await?;
-        self.update_accounts().await?;
-        Ok(changes)
+        match self.0.ledger.transact(write).await {
+            Ok(changes) => Ok(self.update_accounts().await.map(|()| changes)?),
+            Err(Uncommitted::Checked(changes)) => Ok(changes),
+            Err(Uncommitted::Failed(error)) => Err(error),
+        }
     }
 
     /// Closes an account and deletes the URL and tokens of its node. The debt stays.
     pub(crate) async fn remove_account(&self, id: AccountId) -> Result<AccountSummary, AccountError> {
         let remove = move |ledger: &mut Transaction<'_>| {
             let account = stored_account(ledger, &id)?;
+            // The debt to a peer is still paid on its terms.
+            let threshold = is_peer(&id) && read_settings(ledger, &account)?.given.threshold;
+            ledger.write(&row_key(GIVEN, &id), &GivenOptions { threshold, ..GivenOptions::default() })?;
             write_terms(ledger, &id, DebtLimits::default(), &Unit::of(&account.terms))?;
             if !is_peer(&id) {
                 set_engine(ledger, &id, None)?;
@@ -185,59 +204,15 @@ impl Interledger {
         Ok(self.summary(account))
     }
 
-    /// Changes the limits of a peer, and when this node pays its debt. Opens its account if it has none, and closes it if both
-    /// limits are zero: then packets are neither sent nor accepted, but the debt stays.
-    pub async fn set_limits(
-        &self,
-        peer: PeerId,
-        limits: DebtLimits,
-        change: SettlementChange,
-    ) -> Result<AccountSummary, AccountError> {
-        let id = AccountId::new(peer.to_string());
-        let account = AccountSettings {
-            id: id.clone(),
-            link: None,
-            engine: None,
-            limits,
-            unit: Unit::PEERS,
-            opening: None,
-        };
+    /// Changes an account, or opens that of a peer. It is closed while both limits are zero: then packets are neither sent nor
+    /// accepted, but the debt stays.
+    pub(crate) async fn change_account(&self, update: AccountUpdate) -> Result<AccountSummary, AccountError> {
         let write = move |ledger: &mut Transaction<'_>| {
-            write_account(ledger, &account)?;
-            if change != SettlementChange::default() {
-                change_settlement(ledger, &id, change)?;
+            if !is_peer(&update.id) && stored_account(ledger, &update.id)?.link.is_none() {
+                return Err(AccountError::Unknown(update.id.clone()));
             }
-            check_account_settlement(ledger, &id)?;
-            stored_account(ledger, &id)
-        };
-        let account = self.0.ledger.transact(write).await?;
-        self.update_accounts().await?;
-        Ok(self.summary(account))
-    }
-
-    /// Changes the limits of a named account, and when this node pays its debt. `change` gets the unit of the account. The
-    /// account is closed while both limits are zero.
-    pub(crate) async fn set_named_limits(
-        &self,
-        id: AccountId,
-        change: impl Fn(&Unit) -> Result<(DebtLimits, SettlementChange), InvalidAmount> + Send + Sync + 'static,
-    ) -> Result<AccountSummary, AccountError> {
-        let write = move |ledger: &mut Transaction<'_>| {
-            let account = stored_account(ledger, &id)?;
-            let unit = Unit::of(&account.terms);
-            let (limits, change) = change(&unit)?;
-            if account.link.is_none() {
-                return Err(AccountError::Unknown(id.clone()));
-            }
-            write_terms(ledger, &id, limits, &unit)?;
-            if change != SettlementChange::default() {
-                if account.settlement.engine.is_none() {
-                    return Err(AccountError::NoEngine(id.clone()));
-                }
-                change_settlement(ledger, &id, change)?;
-            }
-            check_account_settlement(ledger, &id)?;
-            stored_account(ledger, &id)
+            write_account(ledger, &update)?;
+            stored_account(ledger, &update.id)
         };
         let account = self.0.ledger.transact(write).await?;
         self.update_accounts().await?;
@@ -320,54 +295,61 @@ fn read_account(
     Ok(StoredAccount { terms, link: ledger.read(&row_key(LINKS, &id))?, debt, settlement, id })
 }
 
-/// Writes the settings of an account to the ledger.
+/// Returns the settings of a stored account.
+fn read_settings(ledger: &Transaction<'_>, account: &StoredAccount) -> Result<AccountSettings, PostError> {
+    let StoredAccount { id, terms, link, settlement, .. } = account;
+    let has_terms = is_peer(id) || settlement.engine.is_some();
+    let given = ledger.read(&row_key(GIVEN, id))?;
+    Ok(AccountSettings {
+        link: link.clone(),
+        engine: settlement.engine.clone(),
+        limits: terms.limits,
+        unit: Unit::of(terms),
+        terms: settlement.terms,
+        given: given.unwrap_or_else(|| GivenOptions::infer(terms.limits, link.as_ref(), has_terms)),
+    })
+}
+
+/// Applies a change to an account in the ledger.
 fn write_account(
     ledger: &mut Transaction<'_>,
-    account: &AccountSettings,
+    update: &AccountUpdate,
 ) -> Result<AccountChange, AccountError> {
-    let AccountSettings { id, link, engine, limits, unit, opening } = account;
+    let id = &update.id;
     let old = match stored_account(ledger, id) {
         Err(AccountError::Unknown(_)) => None,
-        old => Some(old?),
+        old => Some(read_settings(ledger, &old?)?),
     };
-    if let Some(old) = old.as_ref().filter(|old| Unit::of(&old.terms) != *unit) {
-        return Err(AccountError::Unit(id.clone(), Unit::of(&old.terms)));
-    }
+    let invalid = |error| AccountError::Invalid(id.clone(), error);
+    let new = update.apply(old.as_ref()).map_err(invalid)?;
+    let AccountSettings { link, engine, limits, unit, terms, given } = &new;
     if let (None, Some(currency)) = (&old, &unit.currency)
         && let Some(meant) = currency.likely_meaning()
     {
         return Err(AccountError::Currency(currency.clone(), meant));
     }
+    check_settlement(terms, limits.payable, unit)?;
     let known = ledger.read::<i64>(&row_key(OPENING, id))?.unwrap_or_default();
-    let opening = opening.filter(|opening| *opening != known);
-    let is_same = |old: &StoredAccount| {
-        old.link == *link && old.terms.limits == *limits && old.settlement.engine == *engine
-    };
-    if opening.is_none() && old.as_ref().is_some_and(is_same) {
+    let opening = update.opening(unit).map_err(invalid)?.filter(|opening| *opening != known);
+    if opening.is_none() && old.as_ref() == Some(&new) {
         return Ok(AccountChange::Unchanged);
     }
     write_terms(ledger, id, *limits, unit)?;
-    if is_peer(id) {
-        accept_settlements(ledger, id)?;
-    } else {
-        set_engine(ledger, id, engine.as_ref())?;
-    }
+    ledger.write(&row_key(GIVEN, id), given)?;
     if let Some(link) = link {
+        set_engine(ledger, id, engine.as_ref())?;
         ledger.write(&row_key(LINKS, id), link)?;
+    }
+    if is_peer(id) || engine.is_some() {
+        set_settlement_terms(ledger, id, *terms)?;
     }
     if let Some(opening) = opening {
         let change = Debt::from(opening) - Debt::from(known);
         pop_connector::change_debt(ledger, id, change, AccountId::new(OPENING_ACCOUNT))?;
         ledger.write(&row_key(OPENING, id), &opening)?;
     }
-    let is_open = |old: StoredAccount| old.link.is_some() || old.terms.limits != DebtLimits::default();
+    let is_open = |old: AccountSettings| old.link.is_some() || old.limits != DebtLimits::default();
     Ok(if old.is_some_and(is_open) { AccountChange::Changed } else { AccountChange::Opened })
-}
-
-/// Checks that the debt on an account can reach the amount at which this node pays it.
-fn check_account_settlement(ledger: &Transaction<'_>, id: &AccountId) -> Result<(), AccountError> {
-    let StoredAccount { terms, settlement, .. } = stored_account(ledger, id)?;
-    check_settlement(&settlement.terms, terms.limits.payable, &Unit::of(&terms))
 }
 
 /// Checks that no two accounts have the same secret token.

@@ -6,22 +6,24 @@ pub mod webhooks;
 use std::time::Duration;
 
 use pop_api_error::{ApiError, Result};
-use pop_connector::{DebtLimits, QuoteError, RenewError};
+use pop_connector::{QuoteError, RenewError};
 use pop_ilp::{AddressPrefix, Amount, IlpAddress};
 use pop_ledger::AccountId;
 use pop_net::PeerId;
 use pop_rpc::{
-    AccountDetails, AccountNameParams, AccountsChange, AddAccountsParams, ErrorCode, ExchangeRateEntry,
-    ExchangeRateParams, Extended, LimitParams, PaymentQuote, PaymentRoute, PeerAccount, QuoteParams,
-    RequestedWithdrawal, RouteOptions, SettlementParams,
+    AccountDetails, AccountNameParams, AccountParams, AccountsChange, AddAccountsParams, ErrorCode,
+    ExchangeRateEntry, ExchangeRateParams, Extended, LimitParams, PaymentQuote, PaymentRoute, PeerAccount,
+    QuoteParams, RequestedWithdrawal, RouteOptions,
 };
 use pop_settlement::SettlementError;
-use pop_units::{AssetAmount, AttoFil, HumanDuration};
+use pop_units::{AttoFil, HumanDuration};
 
 pub use self::reconcile::reconcile;
+use crate::account_option::AccountOption;
+use crate::account_update::AccountUpdate;
 use crate::{
-    AccountChange, AccountError, AccountSettings, AccountSummary, Interledger, InvalidAccount, InvalidAmount,
-    OWN_ACCOUNT, SettlementChange, Unit, ValidRate, to_atto_fil, to_packet_amount,
+    AccountChange, AccountError, AccountSummary, Interledger, InvalidAccount, OWN_ACCOUNT, ValidRate,
+    to_atto_fil, to_packet_amount,
 };
 
 /// How long an exchange rate is used, unless the operator says otherwise.
@@ -48,17 +50,15 @@ pub async fn add_accounts(
         routes.keys().find(|name| params.accounts.iter().all(|account| account.name != **name))
     {
         let reason = "the account is not in `accounts`".to_owned();
-        return Err(invalid_account(name, &InvalidAccount { field: "routes", reason }));
+        return Err(invalid_account(name, InvalidAccount { field: "routes", reason }));
     }
-    let settings = params.accounts.iter().map(|account| {
-        let routes = routes.get(&account.name).map_or(&[][..], Vec::as_slice);
-        let settings = AccountSettings::new(account).and_then(|settings| settings.with_routes(routes));
-        let settings =
-            settings.and_then(|settings| settings.check_routes_of(interledger.address()).map(|()| settings));
-        settings.map_err(|error| invalid_account(&account.name, &error))
+    let updates = params.accounts.iter().map(|account| {
+        let update =
+            AccountUpdate::new(account, routes.get(&account.name).map(Vec::as_slice), AccountOption::ALL);
+        let update = update.and_then(|update| update.check_routes_of(interledger.address()).map(|()| update));
+        update.map_err(|error| invalid_account(&account.name, error))
     });
-    let settings = settings.collect::<Result<Vec<_>>>()?;
-    let changes = interledger.add_accounts(settings).await?;
+    let changes = interledger.add_accounts(updates.collect::<Result<_>>()?, params.check).await?;
     let with = |wanted| {
         let accounts = params.accounts.iter().zip(&changes).filter(|(_, change)| **change == wanted);
         accounts.map(|(account, _)| account.name.clone()).collect()
@@ -75,39 +75,22 @@ pub async fn remove_account(interledger: &Interledger, params: AccountNameParams
     Ok(account_entry(interledger.remove_account(AccountId::new(params.name)).await?))
 }
 
-/// Sets how much the other node of an account and this one can owe each other.
+/// Changes how much the other node of an account and this one can owe each other, and when this node pays.
 pub async fn set_limit(interledger: &Interledger, params: LimitParams) -> Result<PeerAccount> {
-    let LimitParams { peer: name, receivable, payable, settlement } = params;
-    let change = move |unit: &Unit| {
-        let (receivable, payable) = (unit.to_exact_amount(&receivable)?, unit.to_exact_amount(&payable)?);
-        Ok((DebtLimits { receivable, payable }, settlement_change(settlement.as_ref(), unit)?))
-    };
-    let account = match name.parse::<PeerId>() {
-        Ok(peer) if interledger.address_of(peer).is_ok_and(|address| address == *interledger.address()) => {
-            return Err(ApiError::new(ErrorCode::Usage, "this is the ID of this node"));
+    let LimitParams { peer: name, receivable, payable, settlement, unset } = params;
+    let is_own = |peer| interledger.address_of(peer).is_ok_and(|address| address == *interledger.address());
+    if name.parse::<PeerId>().is_ok_and(is_own) {
+        return Err(ApiError::new(ErrorCode::Usage, "this is the ID of this node"));
+    }
+    let account = AccountParams { name, receivable, payable, settlement, unset, ..AccountParams::default() };
+    let update = match AccountUpdate::new(&account, None, AccountOption::OF_LIMIT) {
+        // For example, a mistyped peer ID.
+        Err(InvalidAccount { field: "name", .. }) => {
+            return Err(AccountError::Unknown(AccountId::new(account.name)).into());
         }
-        Ok(peer) => {
-            let (limits, change) = change(&Unit::PEERS).map_err(AccountError::Amount)?;
-            interledger.set_limits(peer, limits, change).await?
-        }
-        Err(_) => interledger.set_named_limits(AccountId::new(name), change).await?,
+        update => update.map_err(|error| invalid_account(&account.name, error))?,
     };
-    Ok(account_entry(account))
-}
-
-/// Returns the change of when debts are paid. Without parameters, nothing changes.
-fn settlement_change(
-    params: Option<&SettlementParams>,
-    unit: &Unit,
-) -> Result<SettlementChange, InvalidAmount> {
-    let amount = |amount: &AssetAmount| unit.to_exact_amount(amount);
-    let Some(params) = params else { return Ok(SettlementChange::default()) };
-    Ok(SettlementChange {
-        is_stopped: params.stopped,
-        threshold: params.threshold.as_ref().map(amount).transpose()?,
-        target: params.target.as_ref().map(amount).transpose()?,
-        interval: params.interval,
-    })
+    Ok(account_entry(interledger.change_account(update).await?))
 }
 
 /// Sets an exchange rate if there is one, and lists all of them.
@@ -141,6 +124,15 @@ pub async fn withdraw(interledger: &Interledger, params: AccountNameParams) -> R
         currency: unit.currency,
         paid: withdrawal.is_paid,
     })
+}
+
+/// Returns the secret URL at which settlement engines report payments.
+pub fn url_for_engines(interledger: &Interledger) -> Result<pop_rpc::UrlForEngines> {
+    let url = interledger.url_for_engines().ok_or_else(|| {
+        ApiError::new(ErrorCode::NotFound, "this node does not listen for settlement engines")
+            .with_hint("run `pop config set settlement_listen 127.0.0.1:7771`, and start the node again")
+    })?;
+    Ok(pop_rpc::UrlForEngines { url })
 }
 
 /// Returns the price of a payment through other nodes.
@@ -198,8 +190,8 @@ fn packet_amount(amount: AttoFil) -> Result<Amount> {
 }
 
 /// Returns the error for an account with an invalid setting.
-fn invalid_account(name: &str, error: &InvalidAccount) -> ApiError {
-    ApiError::new(ErrorCode::Usage, format!("account {name}: {error}")).with_hint("nothing was changed")
+fn invalid_account(name: &str, error: InvalidAccount) -> ApiError {
+    AccountError::Invalid(AccountId::new(name), error).into()
 }
 
 impl From<AccountError> for ApiError {
@@ -208,7 +200,7 @@ impl From<AccountError> for ApiError {
             AccountError::Unknown(_) => {
                 (ErrorCode::NotFound, "`pop accounts` lists the accounts, and `pop accounts add` opens one")
             }
-            AccountError::Unit(..) => (ErrorCode::Usage, "use another name for the account"),
+            AccountError::Invalid(..) => (ErrorCode::Usage, "nothing was changed"),
             AccountError::Currency(..) => {
                 (ErrorCode::Usage, "the currency of an account cannot be changed later")
             }
@@ -220,17 +212,11 @@ impl From<AccountError> for ApiError {
                 "choose another amount with `--settle-at`, or stop payments with `--no-settle`",
             ),
             AccountError::Target { .. } => (ErrorCode::Usage, "choose a smaller amount with `--settle-to`"),
-            AccountError::NoEngine(_) => (
-                ErrorCode::Usage,
-                "name one with `pop accounts add NAME --settlement-engine URL`; vouchers pay only nodes with a peer ID",
-            ),
             AccountError::Settlement(SettlementError::EngineBusy(_)) => {
                 (ErrorCode::Refused, "start the old engine, or open an account with another name")
             }
             AccountError::SharedToken(..) => (ErrorCode::Usage, "create a token for each account"),
-            AccountError::Amount(_) | AccountError::Ledger(RenewError::TooLarge(_)) => {
-                (ErrorCode::Usage, "choose another amount")
-            }
+            AccountError::Ledger(RenewError::TooLarge(_)) => (ErrorCode::Usage, "choose another amount"),
             AccountError::Settlement(_) | AccountError::Ledger(_) => {
                 (ErrorCode::Storage, "check the disk; then try again")
             }

@@ -5,7 +5,9 @@
 //! are reached over libp2p, and nodes of other systems over HTTP or BTP. Their accounts have names.
 
 mod account_error;
+mod account_option;
 mod account_settings;
+mod account_update;
 mod accounts;
 pub mod api;
 mod chain;
@@ -44,7 +46,7 @@ use pop_ledger::{AccountId, LedgerDatabase as _, PostError};
 use pop_links::stream::StreamConnections;
 use pop_links::{LinkError, PacketHandler, SystemClock};
 use pop_net::{NetHandle, PeerId, Stream};
-use pop_settlement::{NodeWallet, SettlementError};
+use pop_settlement::{EngineAccess, NodeWallet, SettlementError};
 use pop_store::KeyValueStore;
 use pop_task::error_chain;
 use pop_wallet::Wallet;
@@ -54,8 +56,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 pub(crate) use self::account_error::AccountError;
-pub(crate) use self::account_settings::AccountSettings;
-pub use self::account_settings::{InvalidAccount, check_account, check_routes};
+pub use self::account_settings::InvalidAccount;
+pub use self::account_update::check_account;
 pub(crate) use self::accounts::{AccountChange, AccountSummary};
 use self::chain::ChainParts;
 use self::client::{AccountClient, Client};
@@ -68,8 +70,7 @@ pub(crate) use self::rates::ValidRate;
 use self::reconciliation::{CLEAN_INTERVAL, Comparisons, ReconciliationSchedule};
 pub use self::server::LinkServeError;
 use self::settlement::Settlement;
-pub use self::settlement::SettlementChange;
-pub use self::unit::{InvalidAmount, Unit, to_atto_fil, to_packet_amount};
+pub use self::unit::{Unit, to_atto_fil, to_packet_amount};
 use self::webhooks::{PeeringRequests, WebhookStatus};
 
 /// The ID of the chain with real money.
@@ -115,6 +116,8 @@ struct State {
     peering_requests: PeeringRequests,
     /// The address of the server for links.
     listen_address: OnceLock<SocketAddr>,
+    /// How settlement engines reach their server.
+    engine_access: OnceLock<Arc<EngineAccess>>,
     /// The tasks that answer packets, and the server for links.
     answers: TaskTracker,
     /// The number of times that the accounts were read.
@@ -232,6 +235,7 @@ impl Interledger {
             settlement,
             peering_requests: PeeringRequests::default(),
             listen_address: OnceLock::new(),
+            engine_access: OnceLock::new(),
             answers: TaskTracker::new(),
             account_reads: AtomicU64::new(0),
             account_version: Mutex::new(0),

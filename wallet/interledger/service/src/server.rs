@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use pop_config::Config;
+use pop_config::repo::{Repo, RepoError};
 use pop_http_server::internal::{TlsError, tls_from_files};
 use pop_links::{LinkListener, LinkServer, TlsConfig, TlsRequired};
 use pop_settlement::EngineListener;
@@ -14,6 +15,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::Interledger;
 use super::receivers::Receivers;
+
+/// The file in the repo with the secret of the URL for settlement engines.
+const ENGINE_TOKEN: &str = "settlement.token";
 
 /// The reason why the server for Interledger nodes cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -37,6 +41,9 @@ pub enum LinkServeError {
         #[source]
         source: std::io::Error,
     },
+    /// The secret for settlement engines cannot be read or created.
+    #[error(transparent)]
+    Secret(#[from] RepoError),
     /// The certificate cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
@@ -95,14 +102,26 @@ impl Interledger {
     pub async fn listen_for_engines(
         &self,
         config: &Config,
+        repo: &Repo,
         stop: &CancellationToken,
     ) -> Result<Option<SocketAddr>, LinkServeError> {
         let Some(address) = config.settlement_listen else { return Ok(None) };
-        let failed = |source| LinkServeError::Engines { address, source };
-        let listener = EngineListener::bind(address).await.map_err(failed)?;
-        let address = listener.address().map_err(failed)?;
+        let secret = repo.read_or_create_token(ENGINE_TOKEN)?;
+        let listener = EngineListener::bind(address, &secret).await;
+        let listener = listener.map_err(|source| LinkServeError::Engines { address, source })?;
+        let address = self.0.engine_access.get_or_init(|| listener.access()).address();
         let serve = listener.serve(Arc::clone(&self.0.settlement.accounting), stop.clone());
         self.0.answers.spawn(serve.boxed());
         Ok(Some(address))
+    }
+
+    /// Returns the secret URL of the server for settlement engines, if it runs.
+    pub(crate) fn url_for_engines(&self) -> Option<String> {
+        self.0.engine_access.get().map(|access| access.url())
+    }
+
+    /// Returns whether the last request to the server for settlement engines lacked the secret.
+    pub fn is_engine_refused(&self) -> bool {
+        self.0.engine_access.get().is_some_and(|access| access.is_refused())
     }
 }

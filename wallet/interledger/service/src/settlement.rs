@@ -10,7 +10,7 @@ use pop_settlement::{
     PaymentDelivery, PeerMessages, ReceiptDelivery, SettlementError, SettlementTerms, Wake, WebhookDelivery,
     Webhooks, settlement_terms,
 };
-use pop_units::{AssetAmount, AttoUnits, HumanDuration};
+use pop_units::{AssetAmount, AttoUnits};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -33,19 +33,6 @@ pub(super) struct Settlement {
     events: Wake,
     pub(super) settlements: Wake,
     vouchers: EngineWake,
-}
-
-/// A change of when this node pays its debt to a peer. Fields that are `None` stay as they are.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SettlementChange {
-    /// Ends payments, except those that have begun. The other fields are ignored.
-    pub(crate) is_stopped: bool,
-    /// The debt at which this node pays.
-    pub(crate) threshold: Option<Amount>,
-    /// The debt that is left then.
-    pub(crate) target: Option<Amount>,
-    /// The time after which smaller debts are paid as well.
-    pub(crate) interval: Option<HumanDuration>,
 }
 
 impl Settlement {
@@ -153,20 +140,6 @@ impl Settlement {
     }
 }
 
-impl SettlementChange {
-    /// Returns the settlement terms after this change.
-    fn apply(self, terms: SettlementTerms) -> SettlementTerms {
-        if self.is_stopped {
-            return SettlementTerms::RECEIVE_ONLY;
-        }
-        SettlementTerms {
-            threshold: self.threshold.unwrap_or(terms.threshold),
-            target: self.target.unwrap_or(terms.target),
-            interval: self.interval.or(terms.interval),
-        }
-    }
-}
-
 impl Interledger {
     /// Settles debts with other nodes until `stop` is cancelled. `budget` limits what the wallet pays, if there is one.
     /// External settlement engines have limits of their own.
@@ -205,10 +178,7 @@ impl SettlementStatus {
 }
 
 /// Accepts payments for the debt of an account from now on, unless it has settlement terms.
-pub(super) fn accept_settlements(
-    ledger: &mut Transaction<'_>,
-    account: &AccountId,
-) -> Result<(), SettlementError> {
+fn accept_settlements(ledger: &mut Transaction<'_>, account: &AccountId) -> Result<(), SettlementError> {
     match settlement_terms(ledger, account)? {
         Some(_) => Ok(()),
         None => {
@@ -227,15 +197,13 @@ pub(super) fn set_engine(
     pop_settlement::set_engine(ledger, account, engine, pop_connector::Clock::now(&SystemClock))
 }
 
-/// Changes when this node pays its debt on an account.
-pub(super) fn change_settlement(
+/// Sets when this node pays its debt on an account.
+pub(super) fn set_settlement_terms(
     ledger: &mut Transaction<'_>,
     account: &AccountId,
-    change: SettlementChange,
+    terms: SettlementTerms,
 ) -> Result<(), SettlementError> {
-    let terms = settlement_terms(ledger, account)?.unwrap_or(SettlementTerms::RECEIVE_ONLY);
-    let now = pop_connector::Clock::now(&SystemClock);
-    pop_settlement::set_terms(ledger, account, change.apply(terms), now)
+    pop_settlement::set_terms(ledger, account, terms, pop_connector::Clock::now(&SystemClock))
 }
 
 /// Checks that a debt of at most `limit` can reach the amount at which this node pays. Otherwise, it would never pay.

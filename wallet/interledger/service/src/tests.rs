@@ -18,6 +18,7 @@ use pop_ledger::AccountId;
 use pop_links::stream::{PathRate, Payment, PaymentGoal, StreamConnections, pay};
 use pop_net::{Keypair, NetConfig, NetEvent, NetHandle};
 use pop_payments::Chain as _;
+use pop_rpc::{AccountParams, SettlementParams};
 use pop_store::KeyValueStore;
 use pop_wallet::Wallet;
 use pop_wire::INTERLEDGER;
@@ -25,11 +26,46 @@ use tempfile::TempDir;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{Interledger, OWN_ACCOUNT, Parts, SettlementChange, Unit};
+use super::account_option::AccountOption;
+use super::account_update::AccountUpdate;
+use super::{AccountError, AccountSummary, Interledger, OWN_ACCOUNT, Parts, Unit};
 
 const SEED: [u8; 32] = [7; 32];
 const LIMIT: Amount = Amount::new(1_000_000_000);
 const LIMITS: DebtLimits = DebtLimits { receivable: LIMIT, payable: LIMIT };
+
+/// Returns an amount in the unit of peers.
+fn nano(amount: u64) -> Option<pop_units::AssetAmount> {
+    Some(Unit::PEERS.to_asset_amount(Amount::new(amount)))
+}
+
+/// Returns the change that pays a debt of `amount`.
+fn settle_at(amount: u64) -> SettlementParams {
+    SettlementParams { threshold: nano(amount), ..SettlementParams::default() }
+}
+
+fn update(params: &AccountParams) -> AccountUpdate {
+    AccountUpdate::new(params, None, AccountOption::ALL).unwrap()
+}
+
+impl Interledger {
+    /// Sets both limits of an account, and changes when it is paid.
+    async fn set_limits(
+        &self,
+        name: impl ToString,
+        limits: DebtLimits,
+        change: SettlementParams,
+    ) -> Result<AccountSummary, AccountError> {
+        let params = AccountParams {
+            name: name.to_string(),
+            receivable: nano(limits.receivable.get()),
+            payable: nano(limits.payable.get()),
+            settlement: Some(change),
+            ..AccountParams::default()
+        };
+        self.change_account(update(&params)).await
+    }
+}
 
 /// Waits for a future, long enough for tests that run beside a compiler.
 async fn within<T>(work: impl Future<Output = T>) -> T {
@@ -134,7 +170,7 @@ impl TestNode {
         let address = other.net.listeners().await.unwrap().remove(0);
         self.net.dial(address).await.unwrap();
         for (a, b) in [(self, other), (other, self)] {
-            let change = SettlementChange::default();
+            let change = SettlementParams::default();
             a.interledger.set_limits(b.net.local_peer_id(), LIMITS, change).await.unwrap();
         }
     }

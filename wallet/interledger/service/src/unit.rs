@@ -17,7 +17,7 @@ const LEASE: AttoUnits = AttoUnits::new(10_000_000_000_000_000);
 
 /// The reason why an amount cannot be a limit or a balance of an account.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum InvalidAmount {
+pub(crate) enum InvalidAmount {
     /// It does not fit into a packet.
     #[error("{0} is more than an account can have")]
     TooLarge(AssetAmount),

@@ -107,7 +107,7 @@ pub use crate::http_engines::{
     EngineUrl, HttpEngines, InvalidEngineUrl, engine_url, requested_payments, set_engine,
 };
 pub use crate::idempotency::{IdempotencyKey, InvalidKey};
-pub use crate::listener::EngineListener;
+pub use crate::listener::{EngineAccess, EngineListener};
 pub use crate::outbox::{Entry, Outbox};
 pub use crate::peer::{PeerMessages, SettlementMessages};
 pub use crate::quantity::{Quantity, Rescaled};

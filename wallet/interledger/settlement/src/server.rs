@@ -1,6 +1,6 @@
 //! The HTTP API of IL-RFC-38 for accounting systems and settlement engines of other programs.
 //!
-//! It has no authentication. Serve it only on a loopback address or in a private network.
+//! It has no authentication. [`EngineListener`](crate::EngineListener) serves it below a secret path.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 use super::{ImportedAccount, bad_input};
 
 /// The columns of a CSV file and the members of JSON objects.
-const COLUMNS: [&str; 13] = [
+const COLUMNS: [&str; 14] = [
     "name",
     "url",
     "token",
@@ -25,6 +25,7 @@ const COLUMNS: [&str; 13] = [
     "settlement_engine",
     "limit",
     "own",
+    "settle_at",
     "balance",
 ];
 

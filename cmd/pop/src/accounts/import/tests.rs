@@ -54,8 +54,8 @@ async fn exports_of_spreadsheets_and_json_are_the_same() {
         let found = accounts(&file).await.unwrap();
         let [bob] = &found[..] else { panic!("{found:?}") };
         assert_eq!((bob.name.as_str(), bob.token.as_deref()), ("bob", Some(TOKEN)));
-        assert_eq!(bob.receivable.to_string(), "0.5 FIL");
-        assert_eq!(bob.payable.to_string(), "1 FIL");
+        assert_eq!(bob.receivable.as_ref().unwrap().to_string(), "0.5 FIL");
+        assert_eq!(bob.payable.as_ref().unwrap().to_string(), "1 FIL");
         assert_eq!(bob.opening_receivable.as_ref().unwrap().to_string(), "0.25 FIL");
         assert_eq!(bob.opening_payable, None);
     }
@@ -72,7 +72,7 @@ async fn errors_name_the_line_and_the_column() {
         ("name,limit\nbob\n", "line 2: 1 columns, but the header has 2"),
         ("name;limit;\r\nbob;1 FIL;x\r\n", "line 2, column 3: the column has no name"),
         ("name,limit,token_file\nbob,1 FIL,a\n", "line 2, column 3, token_file: "),
-        ("[{\"name\": \"bob\"},\n{}]", "line 1, limit: it is empty"),
+        ("[{\"name\": \"bob\"},\n{}]", "line 1, limit: a new account needs a limit"),
         ("[\n\n{\"nam\": \"bob\"}]", "line 3: unknown member \"nam\""),
         ("[\n1]", "line 2: expected an object"),
         ("[{\"name\": {}}]", "line 1: name is neither a string nor a number"),
@@ -115,7 +115,8 @@ async fn a_misspelt_currency_is_refused_unless_an_account_has_it() {
     let file = format!("name,token,limit\nbob,{TOKEN},0.5 FILS\n");
     let refused = "line 2, column 3, limit: unknown currency FILS: did you mean FIL?";
     assert_eq!(accounts(&file).await.unwrap_err(), refused);
-    let existing = "1 FILS".parse::<AssetAmount>().unwrap().currency.unwrap();
+    let currency = "1 FILS".parse::<AssetAmount>().unwrap().currency;
+    let existing = KnownAccount { name: "alice".to_owned(), currency };
     assert_eq!(parse_accounts(&file, Path::new("."), &[existing]).await.unwrap().len(), 1);
 }
 

@@ -10,7 +10,6 @@ use tokio::sync::mpsc;
 
 use super::named::{add, listen, params, token};
 use super::*;
-use crate::AccountError;
 
 /// An engine that passes on what it was asked, and confirms everything.
 struct Engine {
@@ -39,8 +38,10 @@ impl Engine {
 async fn accounting_of(interledger: &Interledger, stop: &CancellationToken) -> HttpClient {
     let mut config = Config::default();
     config.settlement_listen = Some("127.0.0.1:0".parse().unwrap());
-    let address = interledger.listen_for_engines(&config, stop).await.unwrap().unwrap();
-    HttpClient::new(&format!("http://{address}").parse().unwrap()).unwrap()
+    let folder = tempfile::tempdir().unwrap();
+    let repo = pop_config::repo::Repo::open(folder.path()).unwrap();
+    interledger.listen_for_engines(&config, &repo, stop).await.unwrap();
+    HttpClient::new(&interledger.url_for_engines().unwrap().parse().unwrap()).unwrap()
 }
 
 /// Returns an account that is reached over HTTP.
@@ -75,8 +76,8 @@ async fn engines_of_other_projects_pay_and_are_paid() {
 
         // The node tells its engine to pay.
         let (bob, alice) = (AccountId::new("bob"), AccountId::new("alice"));
-        let change = SettlementChange { threshold: Some(Amount::new(5000)), ..SettlementChange::default() };
-        a.interledger.set_named_limits(bob.clone(), move |_| Ok((LIMITS, change))).await.unwrap();
+        let change = settle_at(5000);
+        a.interledger.set_limits("bob", LIMITS, change).await.unwrap();
         a.interledger.0.settlement.accounting.settle_due().await.unwrap();
         let expected = format!(r#"POST /accounts/bob/settlements {{"amount":"{sent}","scale":9}}"#);
         assert_eq!(a_engine.next().await, expected);
@@ -107,11 +108,12 @@ async fn accounts_without_an_engine_cannot_be_paid() {
     within(async {
         let node = TestNode::start().await;
         add(&node.interledger, &params("bob")).await;
-        let change = SettlementChange { threshold: Some(Amount::new(5000)), ..SettlementChange::default() };
-        let set =
-            |change| node.interledger.set_named_limits(AccountId::new("bob"), move |_| Ok((LIMITS, change)));
-        assert!(matches!(set(change).await, Err(AccountError::NoEngine(_))));
-        assert_eq!(set(SettlementChange::default()).await.unwrap().settlement.engine, None);
+        let change = settle_at(5000);
+        let set = |change| node.interledger.set_limits("bob", LIMITS, change);
+        assert!(
+            matches!(set(change).await, Err(AccountError::Invalid(_, error)) if error.field == "settlement")
+        );
+        assert_eq!(set(SettlementParams::default()).await.unwrap().settlement.engine, None);
     })
     .await;
 }

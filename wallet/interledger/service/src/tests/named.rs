@@ -22,7 +22,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use super::*;
-use crate::{AccountChange, AccountSettings, ValidRate};
+use crate::{AccountChange, ValidRate};
 
 /// Returns the token of an account.
 pub(super) fn token(name: &str) -> String {
@@ -32,22 +32,14 @@ pub(super) fn token(name: &str) -> String {
 pub(super) fn params(name: &str) -> AccountParams {
     AccountParams {
         name: name.to_owned(),
-        url: None,
         token: Some(token(name)),
-        incoming_token: None,
-        relation: None,
-        scale: None,
-        settlement_engine: None,
-        receivable: AttoFil::from_fil(1).into(),
-        payable: AttoFil::from_fil(1).into(),
-        opening_receivable: None,
-        opening_payable: None,
+        receivable: Some(AttoFil::from_fil(1).into()),
+        ..AccountParams::default()
     }
 }
 
 pub(super) async fn add(interledger: &Interledger, params: &AccountParams) -> AccountChange {
-    let settings = AccountSettings::new(params).unwrap();
-    interledger.add_accounts(vec![settings]).await.unwrap().remove(0)
+    interledger.add_accounts(vec![update(params)], false).await.unwrap().remove(0)
 }
 
 /// Starts the server for other systems on loopback.
@@ -154,7 +146,7 @@ async fn payment_pointers_credit_the_account_of_their_receiver() {
 
         // The books of a peer would not have the payment until the next reconciliation.
         let peer = Keypair::generate_ed25519().public().to_peer_id();
-        interledger.set_limits(peer, LIMITS, SettlementChange::default()).await.unwrap();
+        interledger.set_limits(peer, LIMITS, SettlementParams::default()).await.unwrap();
         for path in ["carol", "own", "", "alice/x", &peer.to_string()] {
             let pointer: PaymentPointer = format!("http://{address}/{path}").parse().unwrap();
             assert!(pointer.resolve(&client).await.is_err(), "{path}");
@@ -175,7 +167,7 @@ async fn payments_between_currencies_need_an_exchange_rate() {
         let (interledger, stop) = (&node.interledger, CancellationToken::new());
         let address = listen(interledger, &stop).await;
         add(interledger, &params("alice")).await;
-        let limit = || "10 USD".parse().unwrap();
+        let limit = || "10 USD".parse().ok();
         let bob = AccountParams { scale: Some(2), receivable: limit(), payable: limit(), ..params("bob") };
         add(interledger, &bob).await;
         let (alice, client) = (Wallet::connect("alice", address).await, LinkClient::new(b"").unwrap());
@@ -228,7 +220,7 @@ async fn test_packets_learn_an_amount_that_passes_and_the_asset_of_the_receiver(
         let interledger = &node.interledger;
         let opening_receivable = "0.9 FIL".parse().ok();
         add(interledger, &AccountParams { opening_receivable, ..params("alice") }).await;
-        let bob = AccountParams { scale: Some(6), payable: "0.02 FIL".parse().unwrap(), ..params("bob") };
+        let bob = AccountParams { scale: Some(6), payable: "0.02 FIL".parse().ok(), ..params("bob") };
         add(interledger, &bob).await;
         // What is left of Alice's limit decides, and for Bob what this node can owe him.
         for (name, maximums, asset_scale) in
@@ -260,8 +252,12 @@ async fn quotes_are_refused_for_accounts_in_other_units() {
         let cases =
             [("alice", "1 FIL", 9, None), ("bob", "1 FIL", 6, refused), ("carol", "1 USD", 9, refused)];
         for (name, limit, scale, expected) in cases {
-            let (receivable, payable) = (limit.parse().unwrap(), limit.parse().unwrap());
-            let account = AccountParams { relation, scale: Some(scale), receivable, payable, ..params(name) };
+            let account = AccountParams {
+                relation,
+                scale: Some(scale),
+                receivable: limit.parse().ok(),
+                ..params(name)
+            };
             add(&node.interledger, &account).await;
             let destination = format!("{}.{name}", node.interledger.address());
             let params = QuoteParams { destination, amount: "0.001 FIL".parse().unwrap() };
@@ -342,25 +338,25 @@ async fn opening_balances_are_counted_once() {
 async fn changes_are_complete_or_do_not_happen() {
     within(async {
         let node = TestNode::start().await;
-        let settings = |params: &AccountParams| AccountSettings::new(params).unwrap();
         let copy = AccountParams { token: Some(token("alice")), ..params("bob") };
-        let error = node.interledger.add_accounts(vec![settings(&params("alice")), settings(&copy)]).await;
+        let error = node.interledger.add_accounts(vec![update(&params("alice")), update(&copy)], false).await;
         let message = error.unwrap_err().to_string();
         assert_eq!(
             message,
             "accounts alice and bob have the same token, but a token must belong to one account"
         );
+        let checked = node.interledger.add_accounts(vec![update(&params("alice"))], true).await;
+        assert_eq!(checked.unwrap(), [AccountChange::Opened]);
         assert_eq!(node.interledger.accounts().await.unwrap(), []);
         add(&node.interledger, &params("alice")).await;
         let other_scale = AccountParams { scale: Some(6), ..params("alice") };
-        let limit = || "1 USD".parse().unwrap();
-        let other_asset = AccountParams { receivable: limit(), payable: limit(), ..params("alice") };
-        for other in [other_scale, other_asset] {
-            let error = node.interledger.add_accounts(vec![settings(&other)]).await.unwrap_err();
-            assert_eq!(
-                error.to_string(),
-                "the unit of account alice is 0.000000001 FIL, which cannot change"
-            );
+        let other_asset = AccountParams { receivable: "1 USD".parse().ok(), ..params("alice") };
+        for (other, expected) in [
+            (other_scale, "scale: the unit of the account is 0.000000001 FIL, which cannot change"),
+            (other_asset, "receivable: the account is in FIL, but the amount is 1 USD"),
+        ] {
+            let error = node.interledger.add_accounts(vec![update(&other)], false).await.unwrap_err();
+            assert_eq!(error.to_string(), format!("account alice: {expected}"));
         }
     })
     .await;
@@ -382,15 +378,14 @@ async fn limits_that_an_account_cannot_have_are_refused() {
             ("carol", "20 FIL", Some("20 FIL is more than an account can have")),
             (&peer, "0.5 FIL", Some("this is the ID of this node")),
         ] {
-            let receivable: pop_units::AssetAmount = limit.parse().unwrap();
             let params = LimitParams {
                 peer: name.to_owned(),
-                payable: receivable.clone(),
-                receivable,
-                settlement: None,
+                receivable: Some(limit.parse().unwrap()),
+                ..LimitParams::default()
             };
             let error = crate::api::set_limit(&node.interledger, params).await.err();
-            let error = error.map(|error| (error.0.code, error.0.message));
+            let prefix = format!("account {name}: receivable: ");
+            let error = error.map(|error| (error.0.code, error.0.message.replace(&prefix, "")));
             assert_eq!(
                 error,
                 message.map(|message| (ErrorCode::Usage, message.to_owned())),

@@ -78,13 +78,13 @@ async fn debt_is_paid_once_although_both_nodes_are_killed() {
         b.settle();
         a.wait_for_route(&b).await;
 
-        // Without the operator's decision, nothing is paid.
+        // Less than half of the limit is not paid.
         let mut sent = a.pay(&b, 9000).await.sent.get();
         assert_eq!(a.debt_of(&b).await, -i128::from(sent));
         a.interledger.0.settlement.accounting.settle_due().await.unwrap();
         assert_eq!(a.debt_of(&b).await, -i128::from(sent));
 
-        let change = SettlementChange { threshold: Some(Amount::new(5000)), ..SettlementChange::default() };
+        let change = settle_at(5000);
         let account = a.interledger.set_limits(b.net.local_peer_id(), LIMITS, change).await.unwrap();
         assert_eq!(
             account.settlement.terms,
@@ -127,27 +127,26 @@ async fn debt_is_paid_once_although_both_nodes_are_killed() {
 async fn limits_below_the_paid_debt_are_refused() {
     within(async {
         let (a, b) = (TestNode::start().await, TestNode::start().await);
-        let amount = |amount| Some(Amount::new(amount));
-        let at = |threshold| SettlementChange { threshold, ..SettlementChange::default() };
-        let to = |target| SettlementChange { target, ..SettlementChange::default() };
-        let hour = SettlementChange { interval: "1h".parse().ok(), ..SettlementChange::default() };
-        let stop = SettlementChange { is_stopped: true, ..SettlementChange::default() };
+        let at = |threshold| SettlementParams { threshold, ..SettlementParams::default() };
+        let to = |target| SettlementParams { target, ..SettlementParams::default() };
+        let hour = SettlementParams { interval: "1h".parse().ok(), ..SettlementParams::default() };
+        let stop = SettlementParams { stopped: true, ..SettlementParams::default() };
         for (limit, change, is_valid) in [
-            (100, at(amount(101)), false),
-            (100, at(amount(0)), false),
-            (100, at(amount(80)), true),
-            (79, SettlementChange::default(), false),
-            (100, to(amount(50)), true),
-            (100, at(amount(50)), false),
-            (0, SettlementChange::default(), true),
-            (79, SettlementChange::default(), false),
+            (100, at(nano(101)), false),
+            (100, at(nano(0)), false),
+            (100, at(nano(80)), true),
+            (79, SettlementParams::default(), false),
+            (100, to(nano(50)), true),
+            (100, at(nano(50)), false),
+            (0, SettlementParams::default(), true),
+            (79, SettlementParams::default(), false),
             (79, stop, true),
-            (79, to(amount(79)), true),
-            (79, hour, false),
+            (79, to(nano(79)), true),
+            (79, hour.clone(), false),
             (80, hour, true),
         ] {
             let limits = DebtLimits { receivable: LIMIT, payable: Amount::new(limit) };
-            let changed = a.interledger.set_limits(b.net.local_peer_id(), limits, change).await;
+            let changed = a.interledger.set_limits(b.net.local_peer_id(), limits, change.clone()).await;
             let is_refused =
                 matches!(changed, Err(AccountError::Threshold { .. } | AccountError::Target { .. }));
             assert_eq!((changed.is_ok(), is_refused), (is_valid, !is_valid), "{limit} {change:?}");
@@ -168,10 +167,10 @@ async fn debt_can_be_paid_after_the_account_was_closed() {
         let sent = a.pay(&b, 9000).await.sent.get();
         b.wait_for_debt(&a, i128::from(sent)).await;
         let (closed, peer) = (DebtLimits::default(), a.net.local_peer_id());
-        b.interledger.set_limits(peer, closed, SettlementChange::default()).await.unwrap();
+        b.interledger.set_limits(peer, closed, SettlementParams::default()).await.unwrap();
         a.settle();
         b.settle();
-        let change = SettlementChange { threshold: Some(Amount::new(5000)), ..SettlementChange::default() };
+        let change = settle_at(5000);
         a.interledger.set_limits(b.net.local_peer_id(), LIMITS, change).await.unwrap();
         a.interledger.0.settlement.accounting.settle_due().await.unwrap();
         // Closed accounts without a debt are not listed.

@@ -34,7 +34,7 @@ impl WalletHandle {
             return Ok(());
         }
         tracing::info!(%amount, "submitting the vouchers that are worth their fee");
-        let redeem = async move {
+        let redeem = || async move {
             let why = match tokio::time::timeout(REDEEM_TIMEOUT, wallet.redeem(&mut redemption)).await {
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(error)) => error_chain(&error),
@@ -44,7 +44,7 @@ impl WalletHandle {
         };
         // Not in the wallet's pool, whose threads can all be waiting for the chain.
         let runtime = Handle::current();
-        let redeemed = tokio::task::spawn_blocking(move || runtime.block_on(redeem)).await;
+        let redeemed = tokio::task::spawn_blocking(move || runtime.block_on(redeem())).await;
         redeemed.unwrap_or_else(|error| Err(UnsubmittedVouchers { amount, why: error.to_string() }))
     }
 }

@@ -9,7 +9,7 @@ use pop_rpc::{
     Extended, MemberStatistics, NamedMember, NoParams, PingParams, Pong,
 };
 
-use self::revocation::RevocationArgs;
+use self::revocation::{RevocationArgs, warn_if_alone};
 use crate::client::{self, finish};
 use crate::content::format_span;
 use crate::context::Context;
@@ -104,17 +104,21 @@ pub(crate) async fn run(command: Option<ClusterCommand>, context: &Context) -> R
                 RoleArg::Serve => (ClusterRole::Serve, "only serves"),
             };
             if role == ClusterRole::Serve {
-                revocation.check(&member, &client, output).await?;
+                warn_if_alone(&member, &client, output).await?;
             }
-            let changed = client.cluster_role(ClusterRoleParams::new(member, role)).await?;
+            let mut params = ClusterRoleParams::new(member, role);
+            params.force = revocation.force.then_some(true);
+            let changed = client.cluster_role(params).await?;
             show_change(&changed, &format!("{} {state}", changed.member), output);
             if role == ClusterRole::Serve {
                 output.note("run `pop backup` here: if all members with all rights are lost, the others need new repos");
             }
         }
         Some(ClusterCommand::Remove { member, revocation }) => {
-            revocation.check(&member, &client, output).await?;
-            let removed = client.cluster_remove(ClusterMemberParams::new(member)).await?;
+            warn_if_alone(&member, &client, output).await?;
+            let mut params = ClusterMemberParams::new(member);
+            params.force = revocation.force.then_some(true);
+            let removed = client.cluster_remove(params).await?;
             let text = format!(
                 "removed {}; delete the DNS records that lead to it, and make new backups",
                 removed.member

@@ -131,14 +131,15 @@ pub(super) async fn join(
 
 /// Removes a member for good.
 pub(super) async fn remove(node: &NodeState, params: ClusterMemberParams) -> Result<ClusterChange> {
-    let (name, holders) = node.roster.remove(&params.member).await?;
+    let (name, holders) = node.roster.remove(&params.member, params.force == Some(true)).await?;
     node.cluster_zones.follow();
     Ok(ClusterChange::new(name, holders.confirmed, holders.missing))
 }
 
 /// Gives a member another role.
 pub(super) async fn set_role(node: &NodeState, params: ClusterRoleParams) -> Result<ClusterChange> {
-    let (name, holders) = node.roster.set_role(&params.member, to_role(params.role)).await?;
+    let is_forced = params.force == Some(true);
+    let (name, holders) = node.roster.set_role(&params.member, to_role(params.role), is_forced).await?;
     Ok(ClusterChange::new(name, holders.confirmed, holders.missing))
 }
 

@@ -43,15 +43,17 @@ fn a_removed_member_changes_nothing_through_one_that_was_off() {
     home.stop().unwrap();
     us.stop().unwrap();
     wait_for_members(&eu, 1);
-    assert!(refusal(&eu, &["cluster", "remove", "us", "--if-connected"]).contains("not connected to home"));
-    eu.call(&["cluster", "remove", "us"]).unwrap();
+    for args in [&["remove", "us"][..], &["remove", "us", "--if-connected"], &["role", "us", "serve"]] {
+        assert!(refusal(&eu, &[&["cluster"], args].concat()).contains("not connected to home"), "{args:?}");
+    }
+    eu.call(&["cluster", "remove", "us", "--force"]).unwrap();
     eu.stop().unwrap();
 
     us.start_daemon().unwrap();
     home.start_daemon().unwrap();
     wait_for_members(&us, 2);
     deploy(&us, "a.example", "defaced");
-    us.call(&["cluster", "remove", &eu_id]).unwrap();
+    us.call(&["cluster", "remove", &eu_id, "--force"]).unwrap();
     assert_eq!(page(&home, "a.example"), "defaced");
 
     eu.start_daemon().unwrap();
@@ -208,7 +210,7 @@ fn a_deploy_keeps_neither_the_terms_nor_the_files_of_a_removed_member() {
     }
     home.stop().unwrap();
     us.stop().unwrap();
-    eu.call(&["cluster", "remove", "us"]).unwrap();
+    eu.call(&["cluster", "remove", "us", "--force"]).unwrap();
     eu.stop().unwrap();
 
     us.start_daemon().unwrap();
@@ -289,7 +291,7 @@ fn the_commands_of_an_honest_member_outlast_those_on_which_they_have_built() {
     }
     deploy(&eu, "a.example", "with a leak");
     [&mut home, &mut us].into_iter().for_each(|node| _ = node.stop().unwrap());
-    eu.call(&["cluster", "remove", "us"]).unwrap();
+    eu.call(&["cluster", "remove", "us", "--force"]).unwrap();
     eu.stop().unwrap();
 
     [&mut us, &mut home].into_iter().for_each(|node| node.start_daemon().unwrap());
@@ -335,7 +337,7 @@ fn a_removal_on_a_member_that_was_off_shows_nothing_that_was_hidden() {
         [&mut laptop, &mut eu].into_iter().for_each(|node| _ = node.stop().unwrap());
 
         home.start_daemon().unwrap();
-        home.call(&["cluster", "remove", "laptop"]).unwrap();
+        home.call(&["cluster", "remove", "laptop", "--force"]).unwrap();
         deploy_with(&home, "password.example", "unaware", &[]);
         home.stop().unwrap();
         [&mut laptop, &mut eu].into_iter().for_each(|node| node.start_daemon().unwrap());

@@ -102,7 +102,7 @@ fn a_home_that_was_off_while_its_server_was_replaced_returns_with_a_ticket() {
             .find(|one| one["name"] != "home")
             .unwrap()["name"]
             .clone();
-        let removal = ["cluster", "remove", old.as_str().unwrap()];
+        let removal = ["cluster", "remove", old.as_str().unwrap(), "--force"];
         deploy(&eu, "a.example", "from eu");
         home.stop().unwrap();
         let us = join(&eu, "us", &GATEWAY);
@@ -287,7 +287,7 @@ fn the_name_server_answers_with_the_members_that_are_alive() {
     eu.call(&["cluster", "dns", "--off"]).unwrap();
     wait_until(&[]);
     eu.call(&["cluster", "dns", "cdn.example"]).unwrap();
-    ap.call(&["cluster", "remove", "eu"]).unwrap();
+    ap.call(&["cluster", "remove", "eu", "--force"]).unwrap();
     let has_no_name = || Ok(eu.call(&["cluster", "dns"]).unwrap()["name"].is_null().then_some(()));
     wait_for("the removal", TIMEOUT, has_no_name).unwrap();
     wait_until(&[]);

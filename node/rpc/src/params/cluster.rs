@@ -20,6 +20,8 @@ params! {
         /// Its name or peer ID.
         pub member: String,
         ..new()
+        /// Whether to remove it although another member is not connected, which can undo changes that only that member has.
+        pub force: Option<bool>,
     }
 
     /// The role of the node that joins with a ticket.
@@ -36,6 +38,8 @@ params! {
         /// Its rights.
         pub role: ClusterRole,
         ..new()
+        /// Whether to limit it although another member is not connected, which can undo changes that only that member has.
+        pub force: Option<bool>,
     }
 
     /// A change of the name for which the members answer DNS queries. Without a member, nothing changes.

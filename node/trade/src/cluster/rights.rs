@@ -21,8 +21,9 @@ impl Roster {
     /// the future is dropped, it may still be removed.
     ///
     /// # Errors
-    /// There is no such member, it is this node, this node only serves, or the store fails.
-    pub async fn remove(&self, member: &str) -> Result<(String, Confirmations)> {
+    /// There is no such member, it is this node, this node only serves, another member is absent and the removal is not
+    /// forced, or the store fails.
+    pub async fn remove(&self, member: &str, is_forced: bool) -> Result<(String, Confirmations)> {
         if let Some(link) = self.find_departed(member) {
             releases::forget(self.records(), &link).await.map_err(record_error)?;
             return Ok((link.member_name.clone(), self.records().replicated().await));
@@ -30,6 +31,10 @@ impl Roster {
         let found = self.find(member)?;
         if found.is_own {
             return Err(refusal("a member cannot remove itself", "run the command on another member"));
+        }
+        if !is_forced {
+            self.check_rights()?;
+            self.check_others_connected(&found)?;
         }
         let written = self.cluster().remove(found.peer.to_string()).await;
         self.apply_records();
@@ -43,13 +48,22 @@ impl Roster {
     /// dropped, the role may still change.
     ///
     /// # Errors
-    /// There is no such member, it cannot have the role, this node only serves, or the store fails.
-    pub async fn set_role(&self, member: &str, role: MemberRole) -> Result<(String, Confirmations)> {
+    /// There is no such member, it cannot have the role, this node only serves, another member is absent and a limit is
+    /// not forced, or the store fails.
+    pub async fn set_role(
+        &self,
+        member: &str,
+        role: MemberRole,
+        is_forced: bool,
+    ) -> Result<(String, Confirmations)> {
         self.check_rights()?;
         let found = self.find(member)?;
         if found.role != role {
             if role == MemberRole::Serve {
                 self.check_limit(&found)?;
+                if !is_forced {
+                    self.check_others_connected(&found)?;
+                }
             }
             self.cluster().set_role(found.peer.to_string(), role).await.map_err(record_error)?;
         }
@@ -148,6 +162,29 @@ impl Roster {
             ));
         }
         self.check_all_know_roles()
+    }
+
+    /// Checks that no absent member can have changes of `member` that this node lacks. A removal or a limit would undo them.
+    fn check_others_connected(&self, member: &RosterEntry) -> Result<()> {
+        let is_absent =
+            |other: &RosterEntry| !other.is_own && !other.is_reachable && other.peer != member.peer;
+        let absent: Vec<_> =
+            self.members().into_iter().filter(is_absent).map(|other| other.profile.name).collect();
+        if absent.is_empty() {
+            return Ok(());
+        }
+        let name = &member.profile.name;
+        Err(refusal(
+            format!(
+                "this node is not connected to {}, so the command can undo the deploys, zones and invitations of {name} that \
+                 have arrived only there",
+                absent.join(", ")
+            ),
+            format!(
+                "nothing has changed; run it on a member that is connected to all others, or add --force if {name} is stolen or \
+                 they are gone for good"
+            ),
+        ))
     }
 
     fn check_limit(&self, member: &RosterEntry) -> Result<()> {

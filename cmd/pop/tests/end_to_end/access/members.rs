@@ -98,7 +98,7 @@ fn a_login_outlasts_a_removal_by_a_member_that_has_missed_it() {
     us.stop().unwrap();
     eu.stop().unwrap();
     home.start_daemon().unwrap();
-    pop(&home, "cluster remove us");
+    pop(&home, "cluster remove us --force");
     eu.start_daemon().unwrap();
     for node in [&eu, &home] {
         let is_known = || Ok(crate::alerts::doctor(node).contains("has lost access entries").then_some(()));

@@ -105,7 +105,7 @@ fn apply(step: Step, at: usize, nodes: &mut [Node], origin: &str, model: &mut Mo
         Step::ReplaceMember => {
             let id = pop(node, "ping")["peer_id"].as_str().unwrap().to_owned();
             let other = &nodes[(at + 1) % MEMBERS];
-            pop(other, &format!("cluster remove {id}"));
+            pop(other, &format!("cluster remove {id} --force"));
             nodes[at] = join(other, &format!("m{}", &id[id.len() - 8..]).to_lowercase(), &GATEWAY);
             model.remove_zone(at);
         }

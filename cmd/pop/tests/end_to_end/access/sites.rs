@@ -144,7 +144,7 @@ fn a_removed_user_stays_so_when_the_member_that_has_removed_it_is_removed() {
     pop(&laptop, "access user rm a.example guest");
     [&mut laptop, &mut eu].into_iter().for_each(|node| _ = node.stop().unwrap());
     home.start_daemon().unwrap();
-    pop(&home, "cluster remove laptop");
+    pop(&home, "cluster remove laptop --force");
     eu.start_daemon().unwrap();
     wait_for("the removal", TIMEOUT, || Ok((status(&home, "a.example/", &[&guest]) == 401).then_some(())))
         .unwrap();

@@ -496,13 +496,7 @@ impl Api for NodeState {
         progress: Reporter,
     ) -> Result<ContentBackup> {
         crate::private_tmp::check_backup(self, &call.params.url).await?;
-        let source = content_backup::BackupSource {
-            peer_id: self.net.local_peer_id(),
-            store: &self.store,
-            private: &self.private,
-            pool: &self.pool,
-            shaper: self.traffic.shaper(),
-        };
+        let source = backup::source(self);
         Ok(content_backup::create_with(&source, &call.params.url, call.options, &progress).await?)
     }
 }

@@ -124,7 +124,7 @@ pub mod source {
 
 /// Restoring a repository from a backup.
 pub mod backup {
-    pub use pop_backup::{Backup, Restoration, RestoreError, RestoredRepo, restore_repo};
+    pub use pop_backup::{Backup, ContentChoice, NO_CONTENT, Restoration, RestoreError, RestoredRepo};
 }
 
 /// The settings of a node.

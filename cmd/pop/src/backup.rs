@@ -1,20 +1,28 @@
 //! `backup` and `restore`: copies the keys, payments and settings of a node to another machine or time.
 
+use std::fs::{self, DirBuilder};
+use std::io::ErrorKind;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use pop_node::backup::{Backup, Restoration, RestoreError};
+use pop_node::backup::{Backup, ContentChoice, NO_CONTENT, Restoration, RestoreError};
 use pop_node::config::{Config, SETTINGS};
-use pop_rpc::{BackupContentOptions, BackupContentParams, BackupParams, ContentBackup, Error, ErrorCode};
+use pop_rpc::{
+    BackupContentOptions, BackupContentParams, BackupParams, BackupResult, Client, ContentBackup, Error,
+    ErrorCode,
+};
 use pop_text::Passphrase;
 use serde::Serialize;
 
 use crate::client::{connect, finish};
 use crate::content::format_count;
 use crate::context::Context;
+use crate::errors::file_error;
+use crate::exchange_dir::grant_daemon_access;
 use crate::input::{read_passphrase, read_text};
 use crate::output::{fields, print_note, print_warning};
-use crate::paths::command_for;
+use crate::paths::{command_for, to_absolute};
 use crate::wallet::write_private_file;
 
 /// Maximum size of a backup. The node never creates a larger one.
@@ -23,7 +31,9 @@ const MAX_BACKUP: u64 = 128 << 20;
 const MAX_LISTED: usize = 20;
 /// The next step for private roots whose content was not restored.
 const SHARE_AGAIN: &str =
-    "share their files again with `pop share PATH --private`; the old tickets then work";
+    "share their files again; an old ticket then works if they have kept their modes and times";
+/// How often the content is copied if new roots arrive meanwhile.
+const MAX_PASSES: u32 = 3;
 /// The next step for pinned roots whose content cannot be restored.
 const ADD_AGAIN: &str = "the pins stay: start the node, and add or deploy the same files again, \
     or put their files from another backup into that place";
@@ -40,7 +50,7 @@ pub(crate) struct BackupArgs {
     /// File with the passphrase that encrypts the backup, or - for standard input
     #[arg(long, value_name = "FILE")]
     passphrase_file: PathBuf,
-    /// Bucket or folder for the pinned and the private content, like s3://BUCKET/PREFIX
+    /// Bucket or folder for the pinned and the private content, like s3://BUCKET/PREFIX, or none [default: FILE.content, unless the backing store has it]
     #[arg(long, value_name = "URL")]
     content: Option<String>,
 }
@@ -51,7 +61,7 @@ pub(crate) struct BackupCommand {
     #[command(flatten)]
     args: BackupArgs,
     /// Leave out roots with damaged blocks, instead of failing
-    #[arg(long, requires = "content")]
+    #[arg(long)]
     skip_damaged: bool,
 }
 
@@ -60,11 +70,86 @@ impl BackupArgs {
     /// directory.
     fn content_url(&self) -> Result<Option<String>, Error> {
         let Some(text) = &self.content else { return Ok(None) };
-        if text.contains("://") {
+        if text.contains("://") || text == NO_CONTENT {
             return Ok(Some(text.clone()));
         }
         let path = std::path::absolute(text).map_err(|error| Error::of(ErrorCode::Usage, &error))?;
         Ok(Some(path.to_string_lossy().into_owned()))
+    }
+
+    /// Returns the folder for the content beside the backup file.
+    fn folder_beside(&self) -> Result<PathBuf, Error> {
+        let mut path = to_absolute(&self.file)?.into_os_string();
+        path.push(".content");
+        Ok(path.into())
+    }
+}
+
+/// The calls that make a backup.
+struct BackupCalls<'a> {
+    client: Client,
+    passphrase: &'a str,
+    skip_damaged: Option<bool>,
+    context: &'a Context,
+}
+
+impl BackupCalls<'_> {
+    /// Makes the backup, and copies the content if the node needs that. Dropping the future cancels it.
+    async fn run(&self, args: &BackupArgs) -> Result<(BackupResult, Option<ContentBackup>), Error> {
+        let content = args.content_url()?;
+        if let Some(url) = content.as_ref().filter(|url| *url != NO_CONTENT) {
+            return self.run_with_content(url, None).await;
+        }
+        match self.create_file(content).await {
+            // The node has content without a copy.
+            Err(error) if error.code == ErrorCode::Refused => self.run_beside(&args.folder_beside()?).await,
+            created => Ok((created?, None)),
+        }
+    }
+
+    /// Makes the backup with its content in `folder`. After a failure, the next command continues there.
+    async fn run_beside(&self, folder: &Path) -> Result<(BackupResult, Option<ContentBackup>), Error> {
+        match DirBuilder::new().mode(0o700).create(folder) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+            created => created.and_then(|()| grant_daemon_access(&self.context.repo, folder)),
+        }
+        .map_err(|error| file_error(folder, &error))?;
+        self.run_with_content(&folder.to_string_lossy(), Some(true)).await.map_err(|error| {
+            // This removes only an empty folder.
+            let _ = fs::remove_dir(folder);
+            let step = "the daemon writes the content; --content names another place, and --content none leaves it out";
+            let hint = error.hint.as_ref().map_or_else(|| step.to_owned(), |hint| format!("{hint}\n{step}"));
+            error.with_hint(hint)
+        })
+    }
+
+    async fn run_with_content(
+        &self,
+        url: &str,
+        single_use: Option<bool>,
+    ) -> Result<(BackupResult, Option<ContentBackup>), Error> {
+        let mut options = BackupContentOptions::default();
+        options.skip_damaged = self.skip_damaged;
+        options.single_use = single_use;
+        let mut passes = 0;
+        loop {
+            let copying =
+                self.client.backup_content_with(BackupContentParams { url: url.to_owned() }, options).await?;
+            let content = finish(copying, self.context.output).await?;
+            passes += 1;
+            match self.create_file(Some(url.to_owned())).await {
+                Err(error) if error.code == ErrorCode::Refused && passes < MAX_PASSES => {}
+                Err(error) if error.code == ErrorCode::Refused => {
+                    return Err(error.with_hint("they have arrived during the backup; run the command again"));
+                }
+                created => return Ok((created?, Some(content))),
+            }
+        }
+    }
+
+    async fn create_file(&self, content: Option<String>) -> Result<BackupResult, Error> {
+        let passphrase = self.passphrase.to_owned();
+        self.client.backup(BackupParams { passphrase, content, skip_damaged: self.skip_damaged }).await
     }
 }
 
@@ -91,16 +176,13 @@ pub(crate) async fn run_backup(command: BackupCommand, context: &Context) -> Res
     let passphrase =
         read_passphrase(&args.passphrase_file, Passphrase::MAX_NEW_FILE).await?.text().to_owned();
     let client = connect(&context.repo).await?;
-    let content = match args.content_url()? {
-        Some(url) => {
-            let mut options = BackupContentOptions::default();
-            options.skip_damaged = skip_damaged.then_some(true);
-            let copying = client.backup_content_with(BackupContentParams { url }, options).await?;
-            Some(finish(copying, context.output).await?)
-        }
-        None => None,
-    };
-    let backup = client.backup(BackupParams { passphrase: passphrase.clone() }).await?;
+    if args.file.symlink_metadata().is_ok() {
+        let error = Error::new(ErrorCode::Refused, format!("{} already exists", args.file.display()));
+        return Err(error.with_hint("choose another file name"));
+    }
+    let calls =
+        BackupCalls { client, passphrase: &passphrase, skip_damaged: skip_damaged.then_some(true), context };
+    let (backup, content) = calls.run(&args).await?;
     let read = match Backup::decrypt(&backup.backup, &passphrase) {
         Ok(read) => Some(read),
         // The daemon is newer than this program.
@@ -134,15 +216,19 @@ pub(crate) async fn run_backup(command: BackupCommand, context: &Context) -> Res
         let message = format!("the backup lacks the content of {incomplete_private} of the private roots");
         print_warning(&format!("{message}; {SHARE_AGAIN}"), context.output);
     }
-    context.output.show(&written, written_text);
+    let is_declined = args.content.as_deref() == Some(NO_CONTENT);
+    context.output.show(&written, |written| written_text(written, is_declined));
     Ok(())
 }
 
 /// Formats the result of `backup`.
-fn written_text(written: &WrittenBackup) -> String {
+fn written_text(written: &WrittenBackup, is_declined: bool) -> String {
     let WrittenBackup { file, keys, pinned, private, content, left_out, warnings } = written;
     let (pinned, note) = match content {
-        None => (format!("{pinned}, only their CIDs"), "content is not included; "),
+        None if is_declined => {
+            (format!("{pinned}, only their CIDs"), "sites and other content are not included; ")
+        }
+        None | Some(ContentBackup { roots: 0, incomplete: 0, .. }) => (pinned.to_string(), ""),
         Some(ContentBackup { url, roots, incomplete: 0 }) => (format!("{roots}, with content in {url}"), ""),
         Some(ContentBackup { url, roots, incomplete }) => {
             (format!("{roots}, with content in {url}; {incomplete} others lack blocks"), "")
@@ -150,11 +236,10 @@ fn written_text(written: &WrittenBackup) -> String {
     };
     let mut rows = vec![("wallet keys", keys.to_string()), ("pinned roots", pinned)];
     if *private > 0 {
-        let how = if content.is_some() {
-            "with encrypted content"
-        } else {
-            "only their CIDs and who may fetch them"
-        };
+        let how = content.as_ref().map_or_else(
+            || "only their CIDs and who may fetch them".to_owned(),
+            |content| format!("with encrypted content in {}", content.url),
+        );
         rows.push(("private roots", format!("{private}, {how}")));
     }
     let settings = if warnings.is_empty() { "its settings" } else { "its settings with their faults" };
@@ -167,21 +252,22 @@ fn written_text(written: &WrittenBackup) -> String {
 pub(crate) async fn run_restore(args: BackupArgs, context: &Context) -> Result<(), Error> {
     let passphrase = read_passphrase(&args.passphrase_file, Passphrase::MAX_FILE).await?;
     let backup = read_text(&args.file, MAX_BACKUP).await?;
-    let content = args.content_url()?;
-    if let Some(url) = &content {
-        check_url(url)?;
-    }
+    let content = match args.content_url()? {
+        None => ContentChoice::Recorded { beside: args.folder_beside()? },
+        Some(word) if word == NO_CONTENT => ContentChoice::Declined,
+        Some(url) => check_url(&url).map(|()| ContentChoice::At(url))?,
+    };
     let failed = |error| restore_error(error, &args.file);
     let is_wrong = |error: &RestoreError| matches!(error, RestoreError::Encryption(_));
     let backup =
         passphrase.unlock(|passphrase| Backup::decrypt(&backup, passphrase), is_wrong).map_err(failed)?;
-    let mut restored = backup.restore(&context.repo, content.as_deref()).await.map_err(failed)?;
+    let mut restored = backup.restore(&context.repo, &content).await.map_err(failed)?;
     restored.notes.splice(..0, backup.replaced_sites(&context.repo).await);
-    if let Some(error) = content.as_deref().and_then(|url| missing_content_error(&restored, url)) {
+    if let Some(error) = restored.content.as_deref().and_then(|url| missing_content_error(&restored, url)) {
         restored.notes.iter().for_each(|note| print_note(note));
         return Err(error);
     }
-    context.output.show(&restored, |restored| restored_text(restored, &context.repo, content.is_some()));
+    context.output.show(&restored, |restored| restored_text(restored, &context.repo));
     Ok(())
 }
 
@@ -227,7 +313,7 @@ fn restore_error(error: RestoreError, file: &Path) -> Error {
 }
 
 /// Formats the result of `restore`.
-fn restored_text(restoration: &Restoration, repo: &Path, has_content: bool) -> String {
+fn restored_text(restoration: &Restoration, repo: &Path) -> String {
     let Restoration { repo: restored, private, private_missing, notes, .. } = restoration;
     let roots = |count: usize| format_count(u64::try_from(count).unwrap_or(u64::MAX), "root");
     let mut rows = vec![
@@ -260,7 +346,7 @@ fn restored_text(restoration: &Restoration, repo: &Path, has_content: bool) -> S
             ));
         }
     }
-    if has_content || restored.pinned.is_empty() {
+    if restoration.has_pinned_content || restored.pinned.is_empty() {
         return text;
     }
     text.push_str(if source.is_some() {

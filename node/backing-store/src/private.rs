@@ -110,6 +110,14 @@ impl BackingStore {
         Ok(written)
     }
 
+    /// Returns whether an encrypted copy has been begun here. Cancel safe.
+    ///
+    /// # Errors
+    /// The backing store fails.
+    pub async fn has_private(&self, copy: &PrivateCopy) -> Result<bool, Error> {
+        Ok(!self.bucket().list(&copy.folder).await?.is_empty())
+    }
+
     /// Returns the verified blocks in the CAR with this number of an encrypted copy, or `None` if there is no such CAR.
     /// The numbers start at 0. The caller must check that the root is complete after the last one. Cancel safe.
     ///

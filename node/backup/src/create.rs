@@ -9,21 +9,30 @@ use pop_rpc::{BackupResult, ErrorCode};
 use pop_store::Store;
 
 use super::BackupContent;
+use crate::content_place::ContentPlace;
 
-/// Creates a backup of a running node. The caller checks the keys and the settings, and passes the faults of the settings
-/// as `warnings`. Blocks the thread.
+/// What the checks before a backup have found.
+pub struct BackupNotes {
+    /// The faults of the settings.
+    pub warnings: Vec<String>,
+    /// The place of the content, unless the backup has none.
+    pub place: Option<ContentPlace>,
+}
+
+/// Creates a backup of a running node. The caller checks the keys, the settings and the content. Blocks the thread.
 ///
 /// Payments that are made in the meantime may be missing, as in any older backup: before the next payment, both sides
 /// of a channel exchange their latest vouchers.
-pub fn create_backup_with(
+pub fn create_backup(
     repo: &Path,
     config: &Config,
     store: &Store,
     private: &PrivateContent,
     passphrase: &str,
-    warnings: Vec<String>,
+    notes: BackupNotes,
 ) -> Result<BackupResult> {
-    let mut content = BackupContent { warnings, ..BackupContent::default() };
+    let mut content =
+        BackupContent { warnings: notes.warnings, place: notes.place, ..BackupContent::default() };
     content.add_files(repo, config).map_err(|error| ApiError::of(ErrorCode::Storage, &error))?;
     content.add_public(config, store)?;
     // The content can also be copied after this backup.

@@ -1,9 +1,10 @@
 //! Backups: keys, settings, payments and the lists of pinned and private roots, encrypted with a passphrase. The content
-//! itself is not included.
+//! itself is in a folder or bucket that the backup names.
 //!
 //! A backup is a JSON object with the fields of [`pop_keys::encrypt`] and, since format 2, those of [`FormatVersion`].
 
 pub mod backing_store;
+mod content_place;
 mod create;
 mod files;
 mod newer_sites;
@@ -15,12 +16,13 @@ mod restore;
 pub mod internal {
     pub use crate::backing_store::advice::BackingFacts;
     pub use crate::backing_store::read_only::backing_settings;
-    pub use crate::create::create_backup_with;
+    pub use crate::content_place::ContentPlace;
+    pub use crate::create::{BackupNotes, create_backup};
 }
 
 use std::collections::{BTreeMap, HashSet};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use pop_api_error::Result;
 use pop_config::Config;
@@ -33,8 +35,9 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use serde_json::{Map, Value};
 
+use self::content_place::ContentPlace;
+pub use self::content_place::{ContentChoice, NO_CONTENT};
 use self::files::SavedSetting;
-pub use self::released::create_backup;
 pub use self::restore::Restoration;
 
 /// The format that this program writes. It reads all earlier ones.
@@ -78,9 +81,12 @@ struct BackupContent {
     /// The faults of the settings at the time of the backup.
     #[serde(default)]
     warnings: Vec<String>,
+    /// The place of the content. Earlier releases have not recorded it.
+    #[serde(default)]
+    place: Option<ContentPlace>,
 }
 
-/// The result of [`restore_repo`].
+/// A repo that was created from a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct RestoredRepo {
     /// The path of the repo.
@@ -184,7 +190,12 @@ impl BackupContent {
     fn add_public(&mut self, config: &Config, store: &Store) -> Result<()> {
         // First, so that a root that arrives in the meantime is in one of the lists.
         let mut awaited = backing_store::awaited_roots(config, store)?;
-        let mut pinned: Vec<Cid> = store.pinned_ref_metas()?.into_iter().map(|found| found.root).collect();
+        let metas = store.pinned_ref_metas()?;
+        let partial = metas.iter().filter(|found| !found.complete);
+        self.left_out.extend(
+            partial.map(|found| format!("the content of the pinned root {}, which lacks blocks", found.root)),
+        );
+        let mut pinned: Vec<Cid> = metas.into_iter().map(|found| found.root).collect();
         for root in &pinned {
             awaited.remove(root);
         }
@@ -225,7 +236,7 @@ impl BackupContent {
     fn name_files_in_place(&mut self, store: &Store) -> Result<()> {
         let roots = pop_store::internal::InPlace(store).survey(None)?.roots;
         self.left_out.extend(roots.iter().map(|root| {
-            format!("the paths of the files that were added in place for {root}; add them again after a restore, unless --content has saved them and they fit into the capacity")
+            format!("the paths of the files that were added in place for {root}; add them again after a restore, unless the backup has their content and they fit into the capacity")
         }));
         Ok(())
     }
@@ -238,17 +249,6 @@ impl BackupContent {
         let version = serde_json::to_string(&FormatVersion::new(FORMAT))?;
         Ok(format!("{},{}", version.trim_end_matches('}'), encrypted.trim_start_matches('{')))
     }
-}
-
-/// Creates the repo of a node at `path` from a backup, without its content. Blocks the thread.
-///
-/// # Errors
-/// The repo already contains a node, the passphrase is wrong, or a file cannot be written. No node starts in a repo
-/// that is restored in part, and the next call continues.
-pub fn restore_repo(path: &Path, backup: &str, passphrase: &str) -> Result<RestoredRepo, RestoreError> {
-    let backup = Backup::decrypt(backup, passphrase)?;
-    // Without content, nothing needs a runtime.
-    futures::executor::block_on(backup.restore(path, None)).map(|restoration| restoration.repo)
 }
 
 /// Returns the context of the encryption, which protects the number of the format.
@@ -273,7 +273,15 @@ fn read_rows(state: &KeyValueStore, table: &str) -> Result<Vec<(ByteBuf, ByteBuf
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
+
+    fn restore_repo(path: &Path, backup: &str, passphrase: &str) -> Result<RestoredRepo, RestoreError> {
+        let backup = Backup::decrypt(backup, passphrase)?;
+        let content = ContentChoice::Recorded { beside: path.join("missing") };
+        futures::executor::block_on(backup.restore(path, &content)).map(|restoration| restoration.repo)
+    }
 
     #[test]
     fn a_backup_of_format_1_is_restored() {

@@ -1,30 +1,9 @@
 //! Released forms that the node does not use, as adapters.
 
-use std::path::Path;
-
-use pop_api_error::Result;
-use pop_config::Config;
-use pop_content::private::PrivateContent;
-use pop_rpc::{BackupResult, CheckStatus, Finding};
-use pop_store::Store;
+use pop_rpc::{CheckStatus, Finding};
 
 use crate::backing_store::BackedContent;
 use crate::backing_store::advice::BackingFacts;
-use crate::create::create_backup_with;
-
-/// Creates a backup of a running node, without checking its keys and settings. Blocks the thread.
-///
-/// Payments that are made in the meantime may be missing, as in any older backup: before the next payment, both sides
-/// of a channel exchange their latest vouchers.
-pub fn create_backup(
-    repo: &Path,
-    config: &Config,
-    store: &Store,
-    private: &PrivateContent,
-    passphrase: &str,
-) -> Result<BackupResult> {
-    create_backup_with(repo, config, store, private, passphrase, Vec::new())
-}
 
 impl BackedContent {
     /// Replaces the general advice in the finding of `pop doctor` about the backing store, if the cause is known.

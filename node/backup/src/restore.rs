@@ -20,13 +20,13 @@ use pop_content::private::PrivateContent;
 use pop_dag::Cid;
 use pop_limiter::Shaper;
 use pop_records::internal::MEMBER_FOLDER;
-use pop_rpc::ErrorCode;
 use pop_store::{Batch, KeyValueError, KeyValueStore, Options, Ref, Staging, Store};
 use pop_task::{error_chain, unix_seconds};
 use pop_units::ByteCount;
 use serde::Serialize;
 
 use super::backing_store::{RESTORED_ROOTS, restored_roots_row};
+use super::content_place::{ContentChoice, RestoreSource, missing_error};
 use super::files::{edit_settings, set_setting};
 use super::{Backup, BackupContent, RestoreError, RestoredRepo, Tables};
 
@@ -45,6 +45,12 @@ pub struct Restoration {
     /// The repo, with its keys and pinned roots.
     #[serde(flatten)]
     pub repo: RestoredRepo,
+    /// The folder or bucket from which content is restored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub content: Option<String>,
+    /// Whether the node gets its pinned roots from there.
+    #[serde(skip)]
+    pub has_pinned_content: bool,
     /// The private roots whose content was restored.
     pub private: Vec<String>,
     /// The private roots whose content was not restored.
@@ -62,9 +68,8 @@ impl From<ApiError> for RestoreError {
 }
 
 impl Backup {
-    /// Creates the repo of a node at `path`. `content` is the bucket or folder of `pop backup --content`: the private
-    /// roots are read from there now, and it becomes a backing store that is only read, from which the node gets its
-    /// pinned roots.
+    /// Creates the repo of a node at `path`. The private roots are read from `content` now. If the node needs its pinned
+    /// roots from there too, that place becomes a backing store that is only read.
     ///
     /// Blocks the thread while it writes, so the caller should have no other work. If the call fails or its future is
     /// dropped, no node starts in a repo that it has changed, and the next call continues.
@@ -75,15 +80,21 @@ impl Backup {
     pub fn restore<'a>(
         &'a self,
         path: &'a Path,
-        content: Option<&'a str>,
+        content: &'a ContentChoice,
     ) -> BoxFuture<'a, Result<Restoration, RestoreError>> {
         self.0.restore(path, content).boxed()
     }
 }
 
 impl BackupContent {
-    async fn restore(&self, path: &Path, content: Option<&str>) -> Result<Restoration, RestoreError> {
+    async fn restore(&self, path: &Path, content: &ContentChoice) -> Result<Restoration, RestoreError> {
         check_unused(path)?;
+        let place = content
+            .resolve(self.place.as_ref(), !self.private.is_empty())
+            .await
+            .map_err(|error| early_error(error, path))?;
+        let place = place.filter(|place| place.has_pinned || !self.private.is_empty());
+        let pinned_url = place.as_ref().filter(|place| place.has_pinned).map(|place| place.url.as_str());
         let repo =
             RestoredRepo { repo: path.to_owned(), keys: self.count_keys(), pinned: self.pinned.clone() };
         let notes = self.left_out.iter().map(|what| format!("not in the backup: {what}"));
@@ -92,14 +103,16 @@ impl BackupContent {
         let notes = is_member.then(|| EARLIER_CLUSTER.to_owned()).into_iter().chain(notes).collect();
         let mut result = Restoration {
             repo,
+            content: place.as_ref().map(|place| place.url.clone()),
+            has_pinned_content: pinned_url.is_some(),
             private: Vec::new(),
             private_missing: Vec::new(),
             pinned_missing: Vec::new(),
             notes,
         };
-        let source = match content {
-            Some(url) => {
-                self.open_content(url, &mut result).await.map_err(|error| early_error(error, path))?
+        let source = match &place {
+            Some(place) => {
+                self.open_content(place, &mut result).await.map_err(|error| early_error(error, path))?
             }
             None => None,
         };
@@ -111,7 +124,7 @@ impl BackupContent {
         marker.set()?;
         // First, because it takes long, and a later failure does not undo it.
         self.restore_private(path, source.as_ref(), &mut result).await?;
-        let notes = self.write_repo(&repo, content).inspect_err(|_| {
+        let notes = self.write_repo(&repo, pinned_url).inspect_err(|_| {
             // Errors are ignored, because the caller needs to know the first one.
             let _ = fs::remove_dir_all(repo.state());
             self.files.keys().for_each(|name| _ = fs::remove_file(path.join(name)));
@@ -167,9 +180,14 @@ impl BackupContent {
 
     /// Opens the place of the content, and notes which pinned roots it lacks. Returns `None` if it cannot be read, and
     /// the node can try that later.
-    async fn open_content(&self, url: &str, result: &mut Restoration) -> Result<Option<BackingStore>> {
-        let url: BackingStoreUrl = url.parse()?;
-        let pinned: BTreeSet<Cid> = self.pinned.iter().filter_map(|root| root.parse().ok()).collect();
+    async fn open_content(
+        &self,
+        place: &RestoreSource,
+        result: &mut Restoration,
+    ) -> Result<Option<BackingStore>> {
+        let url: BackingStoreUrl = place.url.parse()?;
+        let pinned = self.pinned.iter().filter(|_| place.has_pinned);
+        let pinned: BTreeSet<Cid> = pinned.filter_map(|root| root.parse().ok()).collect();
         let open = async {
             let source = BackingStore::new(&url, &Shaper::default())?;
             let late = || Error::TimedOut { url: url.clone(), limit: CHECK_TIMEOUT };
@@ -198,10 +216,7 @@ impl BackupContent {
         };
         // Without the file that states it, the format is the first one.
         if !self.private.is_empty() && !has_format && !has_content(&source).await? {
-            let message = format!("{url} has no content of a backup");
-            return Err(ApiError::new(ErrorCode::NotFound, message).with_hint(
-                "mount it, or leave out --content to restore the node without its private roots",
-            ));
+            return Err(missing_error(&url.to_string()));
         }
         match tokio::time::timeout(CHECK_TIMEOUT, source.damaged_roots(&pinned)).await {
             Ok(Ok(damaged)) => note_damage(&source, damaged, result).await,

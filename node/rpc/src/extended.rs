@@ -149,6 +149,10 @@ pub struct BackupContentOptions {
     /// Whether a root that the node cannot read is left out with a note. By default, the call fails after copying the others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skip_damaged: Option<bool>,
+    /// Whether the folder belongs to one backup file. It then gets no pinned roots if the backing store has them all, and may
+    /// be empty although an earlier backup has used its path.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub single_use: Option<bool>,
 }
 
 /// Options for the nodes that get copies.

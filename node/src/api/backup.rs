@@ -1,7 +1,8 @@
 //! The API method for backups, with the checks that a backup restores the same node.
 
 use pop_api_error::{ApiError, Result};
-use pop_backup::internal::create_backup_with;
+use pop_backup::backing_store::content_backup::BackupSource;
+use pop_backup::internal::{BackupNotes, ContentPlace, create_backup};
 use pop_config::Config;
 use pop_rpc::{BackupParams, BackupResult, ErrorCode, Finding};
 use pop_task::error_chain;
@@ -12,15 +13,28 @@ use crate::{daemon, key_files, lost_settings, lost_stores, settings_check};
 
 /// Returns an encrypted backup. Cancel safe.
 ///
-/// A lost key or store is an error, because this backup would replace those that still have it. A fault of the settings is
+/// Content without a copy is an error. So is a lost key or store, because this backup would replace those that still have it. A fault of the settings is
 /// only a warning, so that a typing mistake does not prevent the backup of the wallet and the state.
 pub(super) async fn create(node: &NodeState, params: BackupParams) -> Result<BackupResult> {
+    let place = ContentPlace::verify(&source(node), &params).await?;
     let owned = node.clone();
-    node.pool.run(move || check_and_create(&owned, &params.passphrase)).await?
+    node.pool.run(move || check_and_create(&owned, &params.passphrase, place)).await?
+}
+
+/// Returns the parts of the node that have its content.
+pub(super) fn source(node: &NodeState) -> BackupSource<'_> {
+    BackupSource {
+        peer_id: node.net.local_peer_id(),
+        store: &node.store,
+        private: &node.private,
+        backed: node.backed.as_ref(),
+        pool: &node.pool,
+        shaper: node.traffic.shaper(),
+    }
 }
 
 /// Blocks the thread.
-fn check_and_create(node: &NodeState, passphrase: &str) -> Result<BackupResult> {
+fn check_and_create(node: &NodeState, passphrase: &str, place: Option<ContentPlace>) -> Result<BackupResult> {
     let config = node.stated_settings();
     if let Some((key, error)) = HangingFiles::find(&config)
         .0
@@ -38,7 +52,14 @@ fn check_and_create(node: &NodeState, passphrase: &str) -> Result<BackupResult> 
     for warning in &warnings {
         tracing::warn!(%warning, "a backup has settings with a fault");
     }
-    create_backup_with(&node.repo, &config, &node.store, &node.private, passphrase, warnings)
+    create_backup(
+        &node.repo,
+        &config,
+        &node.store,
+        &node.private,
+        passphrase,
+        BackupNotes { warnings, place },
+    )
 }
 
 /// Returns the first key or store that the backup would lack. Blocks the thread.

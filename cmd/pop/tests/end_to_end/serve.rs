@@ -328,7 +328,7 @@ fn a_start_after_a_restore_supplies_lost_files_but_no_removed_one() {
         assert!(!restored["notes"].to_string().contains("in the repo"), "{restored}");
         start()
     };
-    let serve = restore(start(), &["first"]);
+    let serve = restore(start(), &["first", "--content", "none"]);
     assert_eq!(get(&serve.result, "/").text(), "page");
     user.call(&["site", "rm", "a.localhost", "--file", "leak.txt"]).unwrap();
     let serve = restore(serve, &["second", "--content", "content"]);

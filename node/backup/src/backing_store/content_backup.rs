@@ -1,4 +1,4 @@
-//! `pop backup --content`: copies the pinned roots once, in the format of the backing store, and the private roots
+//! The content of `pop backup`: copies the pinned roots once, in the format of the backing store, and the private roots
 //! encrypted.
 //!
 //! Only the readable copies of roots that have become private are removed. So the copy can also be the backing store of
@@ -18,9 +18,9 @@ use pop_rpc::{BackupContentOptions, ContentBackup, ErrorCode, Reporter};
 use pop_store::{RefMeta, Store};
 use pop_task::{Pool, error_chain};
 
-use super::records;
 use super::sync::StoredBlocks;
 use super::sync_plan::to_v1;
+use super::{BackedContent, records};
 
 /// The number of damaged roots that an error names. The notes name all.
 const MAX_NAMED: usize = 10;
@@ -33,10 +33,31 @@ pub struct BackupSource<'a> {
     pub store: &'a Store,
     /// The private content.
     pub private: &'a PrivateContent,
+    /// The backing store, if the node has one.
+    pub backed: Option<&'a BackedContent>,
     /// The thread pool for blocking work.
     pub pool: &'a Pool,
     /// The limits on traffic.
     pub shaper: &'a Shaper,
+}
+
+impl BackupSource<'_> {
+    /// Returns the pinned roots of which the node has all blocks.
+    pub(crate) async fn complete_pinned_roots(&self) -> Result<BTreeSet<Cid>> {
+        let store = self.store.clone();
+        let pinned = self.pool.run(move || store.pinned_ref_metas()).await??;
+        Ok(pinned.into_iter().filter(|found| found.complete).map(|found| found.root).collect())
+    }
+
+    /// Returns whether the backing store has all of `roots`. An earlier backup does not count, because its owner may delete it.
+    pub(crate) async fn is_backed(&self, roots: &BTreeSet<Cid>) -> bool {
+        match self.backed.filter(|backed| !backed.is_read_only()) {
+            Some(backed) => {
+                backed.verified_status().await.error.is_none() && roots.iter().all(|root| backed.has(root))
+            }
+            None => false,
+        }
+    }
 }
 
 /// Copies the pinned and the private roots to a bucket or folder. If the future is dropped, the next call continues.
@@ -61,8 +82,12 @@ pub async fn create_with(
     let url: BackingStoreUrl = url.parse()?;
     let shaper = node.shaper.clone();
     let state = node.store.state();
-    let backup = node.pool.run(move || records::connect(&url, &shaper, &state)).await??;
-    let copied = copy(node, &backup, progress).await;
+    let is_single_use = options.single_use == Some(true);
+    let connect = move || {
+        if is_single_use { BackingStore::new(&url, &shaper) } else { records::connect(&url, &shaper, &state) }
+    };
+    let backup = node.pool.run(connect).await??;
+    let copied = copy(node, &backup, is_single_use, progress).await;
     backup.close().await;
     let Copied { result, unreadable } = copied?;
     if unreadable.is_empty() || options.skip_damaged == Some(true) {
@@ -91,10 +116,18 @@ fn damage_error(roots: &[Cid]) -> ApiError {
 }
 
 /// Copies the roots that the backup does not have yet, or not completely.
-async fn copy(node: &BackupSource<'_>, backup: &BackingStore, progress: &Reporter) -> Result<Copied> {
+async fn copy(
+    node: &BackupSource<'_>,
+    backup: &BackingStore,
+    is_single_use: bool,
+    progress: &Reporter,
+) -> Result<Copied> {
     let listing = backup.list().await?;
     let store = node.store.clone();
-    let pinned: Vec<RefMeta> = node.pool.run(move || store.pinned_ref_metas()).await??;
+    let mut pinned: Vec<RefMeta> = node.pool.run(move || store.pinned_ref_metas()).await??;
+    if is_single_use && node.is_backed(&node.complete_pinned_roots().await?).await {
+        pinned.clear();
+    }
     let mut lost = find_lost(node, node.store, &pinned, progress).await?;
     let (complete, incomplete): (Vec<_>, Vec<_>) = pinned.into_iter().partition(|found| found.complete);
     let number = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
@@ -124,7 +157,7 @@ async fn copy(node: &BackupSource<'_>, backup: &BackingStore, progress: &Reporte
         done = done.saturating_add(found.size.get());
     }
     let unreadable_private = copy_private(node, backup, &listing, progress).await?;
-    if backup.check_format().await? || !listing.0.is_empty() {
+    if !is_single_use && (backup.check_format().await? || !listing.0.is_empty()) {
         let (state, backup) = (node.store.state(), backup.clone());
         node.pool.run(move || records::add_folder(&state, &backup)).await??;
     }

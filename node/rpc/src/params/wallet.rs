@@ -47,10 +47,18 @@ params! {
         pub passphrase: String,
     }
 
-    /// The passphrase that encrypts a new backup.
+    /// The passphrase of a new backup, and the place of its content.
+    #[derive(Default)]
     pub struct BackupParams {
         /// The passphrase that encrypts it.
         pub passphrase: String,
+        /// The URL to which `pop_backupContent` has copied the content, or `none` for a backup without content. Otherwise, the call
+        /// is refused if a pinned or private root is neither there nor in the backing store.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub content: Option<String>,
+        /// Whether that URL may lack roots, as after `skip_damaged` of `pop_backupContent`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub skip_damaged: Option<bool>,
     }
 
     /// The bucket or folder to which the pinned content is copied.

@@ -82,6 +82,7 @@ fn a_node_that_has_lost_its_identity_is_backed_up_once_the_owner_accepts_that() 
 fn invalid_settings_are_restored_with_the_rest_and_prevent_the_start() {
     let mut node = start_with_seed();
     let id = peer_id(&node);
+    node.publish_bytes("film", b"content").unwrap();
     let path = node.repo().join("config.toml");
     let invalid = "capacity = '1GiB\n";
     fs::write(&path, invalid).unwrap();
@@ -273,8 +274,10 @@ fn a_restore_without_content_names_each_pin() {
         back_up(&node).unwrap();
         node.kill();
         fs::remove_dir_all(node.repo()).unwrap();
-        let output =
-            node.command(&["restore", "backup", "--passphrase-file", "passphrase"]).output().unwrap();
+        let output = node
+            .command(&["restore", "backup", "--passphrase-file", "passphrase", "--content", "none"])
+            .output()
+            .unwrap();
         let text = String::from_utf8_lossy(&output.stdout);
         assert!(roots.iter().all(|root| text.contains(&format!("pin {root}"))), "{output:?}");
     }

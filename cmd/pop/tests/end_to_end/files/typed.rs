@@ -154,7 +154,11 @@ fn a_passphrase_file_opens_keys_and_backups_with_or_without_its_byte_order_mark(
             let client = pop_rpc::Client::open(node.repo()).await.unwrap();
             let new = pop_rpc::WalletPassphraseParams { passphrase: passphrase.into() };
             client.wallet_passphrase(new).await.unwrap();
-            client.backup(pop_rpc::BackupParams { passphrase: passphrase.into() }).await.unwrap().backup
+            client
+                .backup(pop_rpc::BackupParams { passphrase: passphrase.into(), ..Default::default() })
+                .await
+                .unwrap()
+                .backup
         });
         node.stop().unwrap();
         let mut restored = Node::new(&[]).unwrap();

@@ -138,7 +138,7 @@ fn doctor_names_a_site_that_was_restored_without_its_files() {
     let mut node = Node::start(&GATEWAY).unwrap();
     deploy(&node, 1);
     fs::write(node.file("passphrase"), "secret").unwrap();
-    node.call(&["backup", "backup", "--passphrase-file", "passphrase"]).unwrap();
+    node.call(&["backup", "backup", "--passphrase-file", "passphrase", "--content", "none"]).unwrap();
     node.kill();
     fs::remove_dir_all(node.repo()).unwrap();
     node.call(&["restore", "backup", "--passphrase-file", "passphrase"]).unwrap();

@@ -186,7 +186,7 @@ impl PutJob {
             .inspect_err(|_| progress.set_failure_cause(refusal(staging).map(limit_cause)))
     }
 
-    /// Checks that the input is readable and fits, and stages it.
+    /// Checks that the input is readable, has no likely secrets and fits, and stages it.
     fn check_and_stage(
         &self,
         staging: &Staging,
@@ -198,6 +198,7 @@ impl PutJob {
         let mut survey = Survey::new(self.is_site);
         self.paths.iter().try_for_each(|path| survey.add_tree(path, &self.options, &secrets, cancel))?;
         survey.check_readable()?;
+        survey.check_no_secrets()?;
         let [size, entries] = if self.is_in_place { [0; 2] } else { [survey.size.get(), survey.entries] };
         let shortage = space.find_shortage(ByteCount::new(size), entries, |sink| {
             let mut on_chunk = report_chunks(progress, "check", Some(survey.size));

@@ -72,6 +72,10 @@ pub(super) struct Survey {
     links: Warnings,
     hidden: Warnings,
     unreadable: Warnings,
+    /// The likely secrets that no pattern names.
+    likely_secrets: Warnings,
+    /// The step for the first of them.
+    secret_step: String,
     /// Whether the files are those of a site, which follows its symlinks and cannot have special files.
     is_site: bool,
 }
@@ -86,6 +90,12 @@ struct Warnings {
 impl Warnings {
     fn push(&mut self, warning: String) {
         if self.first.len() < MAX_NAMED { self.first.push(warning) } else { self.more += 1 }
+    }
+
+    /// Returns the entries in one line, or `None` if there are none.
+    fn to_line(&self) -> Option<String> {
+        let others = if self.more > 0 { format!(" and {} more", self.more) } else { String::new() };
+        (!self.first.is_empty()).then(|| format!("{}{others}", self.first.join(", ")))
     }
 }
 
@@ -118,7 +128,7 @@ impl Survey {
             warning.into_iter().for_each(|warning| hidden.push(warning));
         };
         SourceTree::new(root, options).visit_all(
-            &mut |path, found| {
+            &mut |path, found, including_pattern| {
                 let shown =
                     root.parent().and_then(|parent| path.strip_prefix(parent).ok()).unwrap_or(path).display();
                 if let Some(kind) = secrets.kind_of(path, found) {
@@ -136,13 +146,11 @@ impl Survey {
                 if self.is_site && !(found.is_file() || found.is_dir() || found.is_symlink()) {
                     self.left_out.push(format!("left out {shown}, which is not a regular file"));
                 }
-                if is_sensitive(path) {
-                    let step = if self.is_site {
-                        "list it in a .popignore file to be sure that it stays private"
-                    } else {
-                        "--exclude or a .popignore file leaves it out"
-                    };
+                if is_sensitive(path) && self.is_site {
+                    let step = "list it in a .popignore file to be sure that it stays private";
                     self.sensitive.push(format!("{shown} may contain secrets; {step}"));
+                } else if is_sensitive(path) && !including_pattern.is_some_and(names_secrets) {
+                    self.on_likely_secret(shown.to_string(), path, path == root);
                 }
                 if let Some(target) =
                     (found.is_symlink() && !self.is_site).then(|| fs::read_link(path).ok()).flatten()
@@ -166,13 +174,16 @@ impl Survey {
 
     /// Fails with the names of the entries that this user may not read.
     pub(super) fn check_readable(&self) -> Result<()> {
-        let Warnings { first, more } = &self.unreadable;
-        if first.is_empty() {
-            return Ok(());
-        }
-        let others = if *more > 0 { format!(" and {more} more") } else { String::new() };
-        Err(ApiError::new(ErrorCode::BadInput, format!("cannot read {}{others}: Permission denied", first.join(", ")))
+        let Some(paths) = self.unreadable.to_line() else { return Ok(()) };
+        Err(ApiError::new(ErrorCode::BadInput, format!("cannot read {paths}: Permission denied"))
             .with_hint("nothing was added; change the permissions, or leave them out with --exclude or a .popignore file"))
+    }
+
+    /// Fails with the names of the likely secrets that no pattern leaves out or includes.
+    pub(super) fn check_no_secrets(&self) -> Result<()> {
+        let Some(paths) = self.likely_secrets.to_line() else { return Ok(()) };
+        Err(ApiError::new(ErrorCode::Refused, format!("{paths} may contain secrets"))
+            .with_hint(format!("nothing was added; {}", self.secret_step)))
     }
 
     /// Returns the warnings, one line each.
@@ -181,6 +192,21 @@ impl Survey {
             first.into_iter().chain((more > 0).then(|| format!("and {more} more of this kind")))
         };
         [self.left_out, self.sensitive, self.links, self.hidden].into_iter().flat_map(lines).collect()
+    }
+
+    /// Notes a likely secret. No `.popignore` file applies to an argument.
+    fn on_likely_secret(&mut self, shown: String, path: &Path, is_argument: bool) {
+        if self.likely_secrets.first.is_empty() {
+            let name = path.file_name().unwrap_or_default().display();
+            self.secret_step = if is_argument {
+                format!("to include it, add --exclude '!{name}'")
+            } else {
+                format!(
+                    "name each in a .popignore file in its folder, or with --exclude: `{name}` leaves it out, and `!{name}` includes it"
+                )
+            };
+        }
+        self.likely_secrets.push(shown);
     }
 
     /// Counts an entry that is added.
@@ -224,6 +250,11 @@ fn is_executable(path: &Path, found: &Metadata) -> bool {
     found.is_file() && found.mode() & 0o100 != 0 && !path.iter().any(|name| name == ".git")
 }
 
+/// Returns whether the last name of a pattern spells out a kind of secret, as `.env*` and `*.pem` do, but not `*` or `.*`.
+fn names_secrets(pattern: &str) -> bool {
+    is_sensitive(Path::new(pattern.trim_end_matches('*')))
+}
+
 /// Returns whether the name of an entry suggests that it contains secrets.
 pub fn is_sensitive(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy().to_ascii_lowercase();
@@ -236,6 +267,30 @@ pub fn is_sensitive(path: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_likely_secret_needs_a_pattern_that_names_it() {
+        for (patterns, is_accepted) in [
+            ("", false),
+            ("!*", false),
+            ("!.*", false),
+            ("!.env", false),
+            (".env\n*.pem", true),
+            ("!.env\n!in/tls.pem", true),
+            ("!.env*\n!*.pem", true),
+        ] {
+            let folder = tempfile::tempdir().unwrap();
+            fs::create_dir(folder.path().join("in")).unwrap();
+            for (name, text) in [(".env", "A=1"), ("in/tls.pem", "key"), (".popignore", patterns)] {
+                fs::write(folder.path().join(name), text).unwrap();
+            }
+            let mut survey = Survey::new(false);
+            survey
+                .add_tree(folder.path(), &AddOptions::default(), &Secrets::default(), &Cancel::default())
+                .unwrap();
+            assert_eq!(survey.check_no_secrets().is_ok(), is_accepted, "{patterns:?}");
+        }
+    }
 
     #[test]
     fn names_of_credentials_are_sensitive() {

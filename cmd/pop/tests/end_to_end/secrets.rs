@@ -95,25 +95,21 @@ fn a_secret_is_refused_by_every_path() {
 }
 
 #[test]
-fn add_and_share_say_who_can_read_and_warn_of_credentials() {
+fn add_and_share_name_likely_secrets_and_the_step() {
     let node = Node::start(&[]).unwrap();
     fs::create_dir_all(node.file("site/.git")).unwrap();
     for name in [".env", "id_rsa", "index.html", ".git/HEAD"] {
         fs::write(node.file("site").join(name), name).unwrap();
     }
-    let text = |args: &[&str]| {
-        let output = node.command(args).output().unwrap();
-        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
-    };
     for command in ["add", "share"] {
-        let text = text(&[command, "site"]);
-        assert!(
-            text.lines().any(|line| line.contains("public: anyone") && line.ends_with(" --private")),
-            "{text}"
-        );
-        assert_eq!(text.matches("may contain secrets").count(), 3, "{text}");
+        let error = node.call(&[command, "site"]).unwrap_err();
+        assert_eq!(error.assert_code(6), "site/.env, site/.git, site/id_rsa may contain secrets");
+        let hint = error.json["error"]["hint"].as_str().unwrap();
+        assert!(hint.contains(".popignore") && hint.contains("`!.env`"), "{hint}");
+        let error = node.call(&[command, "site/id_rsa"]).unwrap_err();
+        assert!(error.json["error"]["hint"].as_str().unwrap().ends_with("--exclude '!id_rsa'"), "{error}");
+        node.call(&[command, "site/id_rsa", "--exclude", "!id_rsa"]).unwrap();
     }
-    assert!(text(&["share", "site", "--private"]).contains("private: only those who have this ticket"));
     let added = node.call(&["add", "site", "--exclude", ".*", "--exclude", "id_*"]).unwrap();
     assert_eq!(added["warnings"], Value::Null);
 }

@@ -123,6 +123,17 @@ impl<'a> ExcludeFilter<'a> {
         let files = self.files.iter().rev().map(|patterns| patterns.matched(path, is_directory));
         decide(std::iter::once(given).chain(files), self.given.is_for_site && is_hidden(path))
     }
+
+    /// Returns the last name of the pattern with `!` that includes an entry of the current directory, or the root.
+    pub(super) fn including_pattern(&self, path: &Path, is_directory: bool) -> Option<&str> {
+        let below = path.strip_prefix(self.root).ok().filter(|below| !below.as_os_str().is_empty());
+        let given = self.given.patterns.matched(below.or(path.file_name().map(Path::new))?, is_directory);
+        let files = self.files.iter().rev().map(|patterns| patterns.matched(path, is_directory));
+        match std::iter::once(given).chain(files).find(|found| !found.is_none())? {
+            Match::Whitelist(glob) => glob.actual().rsplit('/').next(),
+            Match::None | Match::Ignore(_) => None,
+        }
+    }
 }
 
 /// Returns whether a website leaves out an entry because of its name. `.well-known` belongs to it (RFC 8615).

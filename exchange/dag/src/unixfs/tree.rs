@@ -101,16 +101,17 @@ impl<'a> SourceTree<'a> {
     /// # Errors
     /// A directory cannot be read or is nested too deeply, or a `.popignore` file is invalid.
     pub fn visit(self, visit: &mut dyn FnMut(&Path, &Metadata) -> bool) -> Result<(), ImportError> {
-        self.visit_all(visit, &mut |_| {})
+        self.visit_all(&mut |path, found, _| visit(path, found), &mut |_| {})
     }
 
-    /// Like [`Self::visit`], and calls `on_hidden` for each entry that is left out only because it is hidden.
+    /// Like [`Self::visit`], and calls `on_hidden` for each entry that is left out only because it is hidden. `visit` also
+    /// gets the last name of the pattern with `!` that includes the entry, if there is one.
     ///
     /// # Errors
     /// As [`Self::visit`].
     pub fn visit_all(
         self,
-        visit: &mut dyn FnMut(&Path, &Metadata) -> bool,
+        visit: &mut dyn FnMut(&Path, &Metadata, Option<&str>) -> bool,
         on_hidden: &mut dyn FnMut(&Path),
     ) -> Result<(), ImportError> {
         visit_entry(self.path, 0, &mut ExcludeFilter::new(self.path, &self.options.exclude), visit, on_hidden)
@@ -141,7 +142,7 @@ fn visit_entry(
     path: &Path,
     depth: u32,
     filter: &mut ExcludeFilter<'_>,
-    visit: &mut dyn FnMut(&Path, &Metadata) -> bool,
+    visit: &mut dyn FnMut(&Path, &Metadata, Option<&str>) -> bool,
     on_hidden: &mut dyn FnMut(&Path),
 ) -> Result<(), ImportError> {
     // The import reports an entry that has disappeared, unless it is excluded.
@@ -150,7 +151,10 @@ fn visit_entry(
     if left_out == Some(true) {
         on_hidden(path);
     }
-    if left_out.is_some() || !visit(path, &found) || !found.is_dir() {
+    if left_out.is_some()
+        || !visit(path, &found, filter.including_pattern(path, found.is_dir()))
+        || !found.is_dir()
+    {
         return Ok(());
     }
     if depth == MAX_TREE_DEPTH {

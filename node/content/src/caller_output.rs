@@ -38,7 +38,7 @@ impl CallerOutput {
         Self { path, umask, cancel: Cancel::default() }
     }
 
-    /// Writes content from a CAR, and returns the number of skipped symlinks.
+    /// Writes content from a CAR. `replace` and `force` are those of [`pop_rpc::GetParams`].
     ///
     /// # Errors
     /// The archive is invalid, the content cannot fit, the path exists without `replace`, or as for [`write_to_disk`].
@@ -47,8 +47,9 @@ impl CallerOutput {
         archive: &Path,
         target: &CidPath,
         replace: bool,
+        force: bool,
         progress: &Reporter,
-    ) -> Result<u64> {
+    ) -> Result<()> {
         let blocks = BlockSpool::open(archive, self.cancel.clone())?;
         if !replace {
             check_path_unused(&self.path)?;
@@ -60,7 +61,7 @@ impl CallerOutput {
             check.advance(&blocks, 0);
             check.finish()?;
         }
-        write_to_disk(&blocks, target, None, self.destination(), progress)
+        write_to_disk(&blocks, target, None, self.destination(), force, progress)
     }
 
     /// Writes the bytes of a file.
@@ -168,10 +169,10 @@ mod tests {
         crate::block_spool::spool_blocks(&blocks, target.clone(), archive.clone(), &Reporter::mute())
             .unwrap();
         let output = CallerOutput::new(copy.clone(), 0);
-        output.unpack(&archive, &target, false, &Reporter::mute()).unwrap();
+        output.unpack(&archive, &target, false, false, &Reporter::mute()).unwrap();
         drop(output.cancel.cancel_on_drop());
         assert!(
-            output.unpack(&archive, &target, true, &Reporter::mute()).is_err()
+            output.unpack(&archive, &target, true, true, &Reporter::mute()).is_err()
                 && output.copy(&archive).is_err()
         );
         assert!(fs::read_to_string(copy).unwrap() == content);

@@ -25,6 +25,7 @@ use self::blocks::{AbandonOnDrop, WaitingSource};
 use crate::block_spool::{SPOOL_ARCHIVE, SPOOL_REQUEST, spool_blocks};
 use crate::get::{prepare_file, report_skipped, tree_options, write_to_disk};
 use crate::output::{OutputRecord, check_path_unused, follow_link};
+use crate::output_conflicts::check_no_conflicts;
 
 /// The limits of all early outputs of this process.
 static LIMITS: EarlyLimits = EarlyLimits { writers: Semaphore::const_new(4), min_free: ByteCount::GIB };
@@ -50,6 +51,8 @@ pub struct OutputJob {
     pub umask: Option<u32>,
     /// Whether the destination may exist.
     pub replace: bool,
+    /// Whether the entries of a directory may replace other files in it.
+    pub force: bool,
     /// The repo's directory for the [`OutputRecord`].
     pub tmp: PathBuf,
     /// The receiver of progress reports and notes.
@@ -57,25 +60,36 @@ pub struct OutputJob {
 }
 
 impl OutputJob {
-    /// Writes stored content. Returns the number of skipped symlinks. Blocks the thread.
+    /// Fails if the stored part of the content already shows that it would replace files without `force`. Blocks the thread.
+    ///
+    /// # Errors
+    /// It does.
+    pub fn check_no_conflicts(&self, store: &dyn BlockSource) -> Result<()> {
+        match unixfs::resolve(&self.target.cid, &self.target.path, store) {
+            Ok(resolved) if !self.force => check_no_conflicts(store, resolved.cid, &self.path),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Writes stored content. Blocks the thread.
     ///
     /// # Errors
     /// The destination exists and must not be replaced, or as for [`write_to_disk`].
-    pub fn write(&self, store: &dyn BlockSource) -> Result<u64> {
+    pub fn write(&self, store: &dyn BlockSource) -> Result<()> {
         if self.wants_blocks() {
             let archive = self.path.with_file_name(SPOOL_ARCHIVE);
-            return spool_blocks(store, self.target.clone(), archive, &self.progress).map(|()| 0);
+            return spool_blocks(store, self.target.clone(), archive, &self.progress);
         }
         // The path may have been created during the retrieval.
         if !self.replace {
             check_path_unused(&self.path)?;
         }
         let _record = OutputRecord::create(&self.tmp, &self.path);
-        write_to_disk(store, &self.target, self.bytes, self.destination(), &self.progress)
+        write_to_disk(store, &self.target, self.bytes, self.destination(), self.force, &self.progress)
     }
 
     /// Runs a retrieval that reports to `blocks`, and writes large content meanwhile. Returns the result of the retrieval, and
-    /// the number of skipped symlinks if the output is complete. Otherwise, the caller must call [`Self::write`].
+    /// whether the output is complete. Otherwise, the caller must call [`Self::write`].
     ///
     /// If the future is dropped, the temporary output is deleted in the pool.
     ///
@@ -86,7 +100,7 @@ impl OutputJob {
         retrieval: impl Future<Output = Result<T>>,
         blocks: Arc<ArrivingBlocks>,
         pool: &Pool,
-    ) -> Result<(T, Option<u64>)> {
+    ) -> Result<(T, bool)> {
         self.write_limited(retrieval, blocks, pool, &LIMITS).await
     }
 
@@ -97,7 +111,7 @@ impl OutputJob {
         blocks: Arc<ArrivingBlocks>,
         pool: &Pool,
         limits: &'static EarlyLimits,
-    ) -> Result<(T, Option<u64>)> {
+    ) -> Result<(T, bool)> {
         let _guard = AbandonOnDrop(&blocks);
         let retrieval = async {
             let result = retrieval.await;
@@ -115,11 +129,11 @@ impl OutputJob {
             pool.run(write).await.ok()?
         };
         let (retrieved, written) = tokio::join!(retrieval, writing);
-        Ok((retrieved?, written.transpose()?))
+        Ok((retrieved?, written.transpose()?.is_some()))
     }
 
     /// Writes a file or a new directory from arriving blocks. Returns `None` if the destination is unchanged. Blocks the thread.
-    fn write_early(&self, blocks: &ArrivingBlocks, min_free: ByteCount) -> Option<Result<u64>> {
+    fn write_early(&self, blocks: &ArrivingBlocks, min_free: ByteCount) -> Option<Result<()>> {
         let found = DestinationState::read(&self.path);
         if (found.exists && !self.replace) || self.wants_blocks() {
             return None;
@@ -149,7 +163,7 @@ impl OutputJob {
                 )
                 .ok()?;
                 may_appear()?;
-                file.persist().ok().map(|_| Ok(0))
+                file.persist().ok().map(|_| Ok(()))
             }
             // In an existing directory, entries are replaced one by one, which a failed retrieval could not undo.
             EntryKind::Directory if !found.exists && self.bytes.is_none() => {

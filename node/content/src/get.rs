@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use pop_api_error::{ApiError, Result, file_error};
-use pop_dag::internal::Deviations;
+use pop_dag::internal::{Deviation, Deviations, Obstacle};
 use pop_dag::unixfs::{
     self, Attributes, Destination, EntryKind, ExportError, OutsideSymlinks, Resolved, TreeOptions, TreeStats,
 };
@@ -19,6 +19,7 @@ use pop_task::unix_seconds;
 use pop_units::ByteCount;
 
 use super::output::PendingFile;
+use super::output_conflicts::check_no_conflicts;
 use super::output_notes::{find_existing, report_deviations, report_replaced};
 
 /// The size of the write buffer in bytes. Leaves of the usual sizes are at least as large, and are written without a copy.
@@ -125,15 +126,18 @@ fn directory_size(store: &Store, dir: &Cid) -> Result<ByteCount> {
     Ok(sum)
 }
 
-/// Writes a file or directory tree, or the needed bytes of a file. Returns the number of symlinks that were skipped because they
-/// point outside the tree. Blocks the thread.
+/// Writes a file or directory tree, or the needed bytes of a file. Blocks the thread.
+///
+/// # Errors
+/// Entries of a directory would replace other files without `force`, entries were renamed or skipped, or a read or write fails.
 pub fn write_to_disk(
     store: &dyn BlockSource,
     target: &CidPath,
     bytes: Option<ByteRange>,
     destination: Destination<'_>,
+    force: bool,
     progress: &Reporter,
-) -> Result<u64> {
+) -> Result<()> {
     let resolved = unixfs::resolve(&target.cid, &target.path, store)?;
     absolute_range(&resolved, bytes)?;
     let mut done = ByteCount::ZERO;
@@ -144,12 +148,17 @@ pub fn write_to_disk(
     let explain = |error: &ApiError| explain_output_error(error, progress);
     match resolved.kind {
         EntryKind::Directory | EntryKind::Symlink => {
+            // A single symlink has the name of the destination.
+            let overwrite = force || resolved.kind == EntryKind::Symlink;
+            if !overwrite {
+                check_no_conflicts(store, resolved.cid, destination.path())?;
+            }
             let existing = find_existing(store, resolved.cid, destination.path(), progress);
             let deviations = Deviations::default();
             let tree = deviations.allow(destination).write_tree(
                 &resolved.cid,
                 store,
-                &tree_options(),
+                &TreeOptions { overwrite, ..tree_options() },
                 &mut on_piece,
             );
             report_replaced(existing, progress);
@@ -172,12 +181,12 @@ pub fn write_to_disk(
             pending.persist().inspect_err(explain)?;
         }
     }
-    Ok(0)
+    Ok(())
 }
 
 /// Returns the options with which `get` writes directories.
 pub(crate) fn tree_options() -> TreeOptions {
-    TreeOptions { overwrite: true, outside: OutsideSymlinks::LeaveOut, ..TreeOptions::default() }
+    TreeOptions { outside: OutsideSymlinks::LeaveOut, ..TreeOptions::default() }
 }
 
 /// Writes the needed bytes of a file under a temporary name. `progress` gets the cause of an error. Blocks the thread.
@@ -221,7 +230,7 @@ fn explain_export_error(error: &ExportError, progress: &Reporter) {
     }
 }
 
-/// Reports the number of files in a written tree, and the symlinks that were left out. Returns the number of these.
+/// Reports the number of files in a written tree.
 ///
 /// # Errors
 /// Entries were renamed or skipped.
@@ -230,14 +239,14 @@ pub(crate) fn report_skipped(
     deviations: &Deviations,
     output: &Path,
     progress: &Reporter,
-) -> Result<u64> {
-    for (link, target) in &tree.left_out_first {
-        let note =
-            format!("skipped: the symlink {} leads outside of the tree, to {target:?}", link.display());
-        progress.note("write", note);
+) -> Result<()> {
+    for (link, _) in &tree.left_out_first {
+        deviations.push(Deviation { path: link.clone(), obstacle: Obstacle::OutsideSymlink, new_name: None });
     }
+    let count = usize::try_from(tree.left_out).unwrap_or(usize::MAX);
+    deviations.list().skipped += count.saturating_sub(tree.left_out_first.len());
     progress.report("files", tree.files, Some(tree.files));
-    report_deviations(deviations, output, progress).map(|()| tree.left_out)
+    report_deviations(deviations, output, progress)
 }
 
 #[cfg(test)]
@@ -269,16 +278,58 @@ mod tests {
         let mut blocks = pop_dag::MemoryBlocks::new();
         let chunking = unixfs::ChunkingOptions::default();
         let added = unixfs::add_path(&tree, &chunking, &mut blocks, &mut |_| ()).unwrap();
-        let progress = Reporter::with_queue();
-        assert_eq!(
-            write_to_disk(&blocks, &added.cid.into(), None, Destination::new(&copy, None), &progress)
-                .unwrap(),
-            1
-        );
+        let destination = Destination::new(&copy, None);
+        let error = write_to_disk(&blocks, &added.cid.into(), None, destination, false, &Reporter::mute())
+            .unwrap_err()
+            .0;
+        assert_eq!(error.code, ErrorCode::BadInput);
+        assert_eq!(error.hint.unwrap(), "skipped \"outside\": the symlink leads outside of the tree");
         assert_eq!(fs::read(copy.join("inside")).unwrap(), b"content");
         assert!(fs::symlink_metadata(copy.join("outside")).is_err());
-        let notes: String =
-            std::iter::from_fn(|| progress.try_next()).filter_map(|report| report.note).collect();
-        assert!(notes.contains("outside") && notes.contains("../../etc/passwd"), "{notes}");
+    }
+
+    #[test]
+    fn a_merge_replaces_nothing_without_force() {
+        type Prepare = fn(&Path) -> std::io::Result<()>;
+        let cases: [(&str, Prepare, bool); 7] = [
+            ("in/small", |path| fs::write(path, "new"), false),
+            ("in/small", |path| fs::write(path, "old"), true),
+            ("in/small", |path| std::os::unix::fs::symlink("new", path), true),
+            ("large", |path| fs::write(path, vec![1; 3 << 20]), false),
+            ("large", |path| fs::write(path, [vec![1; (3 << 20) - 1], vec![2]].concat()), true),
+            ("link", |path| std::os::unix::fs::symlink("large", path), false),
+            ("link", |path| fs::write(path, "large"), true),
+        ];
+        let tree = tempfile::tempdir().unwrap();
+        fs::create_dir(tree.path().join("in")).unwrap();
+        cases.iter().filter(|case| !case.2).for_each(|case| case.1(&tree.path().join(case.0)).unwrap());
+        for preserve in [false, true] {
+            let mut blocks = pop_dag::MemoryBlocks::new();
+            let options = unixfs::AddOptions { preserve, ..unixfs::AddOptions::default() };
+            let chunking = unixfs::ChunkingOptions::default();
+            let root =
+                unixfs::add_tree(tree.path(), &options, &chunking, &mut blocks, &mut |_| ()).unwrap().0.cid;
+            for (name, prepare, is_conflict) in cases {
+                let out = tempfile::tempdir().unwrap();
+                fs::create_dir(out.path().join("in")).unwrap();
+                prepare(&out.path().join(name)).unwrap();
+                let destination = Destination::new(out.path(), None);
+                let write =
+                    |force| write_to_disk(&blocks, &root.into(), None, destination, force, &Reporter::mute());
+                let count = || {
+                    ["in/small", "large", "link"]
+                        .iter()
+                        .filter(|name| out.path().join(name).symlink_metadata().is_ok())
+                        .count()
+                };
+                let expected = if is_conflict { (Err(ErrorCode::Refused), 1) } else { (Ok(()), 3) };
+                assert_eq!((write(false).map_err(|error| error.0.code), count()), expected, "{name}");
+                write(true).unwrap();
+                assert_eq!(
+                    fs::read(out.path().join(name)).unwrap(),
+                    fs::read(tree.path().join(name)).unwrap()
+                );
+            }
+        }
     }
 }

@@ -20,6 +20,7 @@ mod omissions;
 pub mod open_tx;
 pub mod output;
 mod output_check;
+mod output_conflicts;
 mod output_disk;
 mod output_notes;
 pub mod private;

@@ -20,7 +20,7 @@ const PATH_START: usize = 200;
 
 /// What tells a file or a symlink from one that has replaced it.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum EntryIdentity {
+enum EntryIdentity {
     Inode(u64),
     LinkTo(PathBuf),
 }
@@ -36,6 +36,14 @@ impl EntryIdentity {
     }
 }
 
+/// A file or symlink in the place of an entry of the content.
+pub(crate) struct ExistingEntry {
+    pub(crate) path: PathBuf,
+    /// The entry of the content.
+    pub(crate) cid: Cid,
+    identity: EntryIdentity,
+}
+
 /// Returns the files and symlinks that writing a directory would replace. Warns of existing directories that are more open
 /// than their stored modes.
 pub(crate) fn find_existing(
@@ -43,7 +51,7 @@ pub(crate) fn find_existing(
     root: Cid,
     destination: &Path,
     progress: &Reporter,
-) -> Vec<(PathBuf, EntryIdentity)> {
+) -> Vec<ExistingEntry> {
     let (mut waiting, mut existing) = (vec![(root, destination.to_owned())], Vec::new());
     let mut open_count = 0;
     let mut seen = HashSet::new();
@@ -59,7 +67,12 @@ pub(crate) fn find_existing(
                     let is_new = seen.insert((entry.cid, metadata.ino()));
                     waiting.extend(is_new.then_some((entry.cid, found)));
                 } else {
-                    existing.extend(EntryIdentity::of(&found).map(|own| (found, own)));
+                    let identity = EntryIdentity::of(&found);
+                    existing.extend(identity.map(|identity| ExistingEntry {
+                        path: found,
+                        cid: entry.cid,
+                        identity,
+                    }));
                 }
             }
         }
@@ -78,10 +91,10 @@ fn find_replaced(directory: &Path, name: &str) -> impl Iterator<Item = (PathBuf,
 }
 
 /// Names those of the files that are others now.
-pub(crate) fn report_replaced(mut files: Vec<(PathBuf, EntryIdentity)>, progress: &Reporter) {
-    files.retain(|(path, before)| EntryIdentity::of(path).is_some_and(|now| now != *before));
-    files.sort();
-    for (path, _) in files.iter().take(MAX_NAMED) {
+pub(crate) fn report_replaced(mut files: Vec<ExistingEntry>, progress: &Reporter) {
+    files.retain(|file| EntryIdentity::of(&file.path).is_some_and(|now| now != file.identity));
+    files.sort_by(|one, other| one.path.cmp(&other.path));
+    for ExistingEntry { path, .. } in files.iter().take(MAX_NAMED) {
         let path = path.display().to_string();
         progress.note_with_subject("write", format!("replaced {path}"), EventCause::Replaced, path);
     }
@@ -147,7 +160,11 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let earlier_inode = file.path().metadata().unwrap().ino() + 1;
         let progress = Reporter::with_queue();
-        report_replaced(vec![(file.path().to_owned(), EntryIdentity::Inode(earlier_inode))], &progress);
+        let identity = EntryIdentity::Inode(earlier_inode);
+        report_replaced(
+            vec![ExistingEntry { path: file.path().to_owned(), cid: Cid::default(), identity }],
+            &progress,
+        );
         let note = progress.try_next_explained().unwrap();
         assert_eq!(note.cause, Some(EventCause::Replaced));
         assert_eq!(note.subject.as_deref(), file.path().to_str());

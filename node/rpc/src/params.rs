@@ -292,9 +292,13 @@ params! {
         #[serde(default, with = "crate::path")]
         #[schemars(with = "Option<PathBuf>")]
         pub output: Option<PathBuf>,
-        /// Whether to replace an existing `output`. Otherwise, the call fails before anything is paid.
+        /// Whether `output` may exist: a file is then replaced, and a directory gets the entries that it lacks. Otherwise, the
+        /// call fails before anything is paid.
         #[serde(default = "default_true")]
         pub replace: bool,
+        /// Whether entries of a directory replace other files in `output`. Otherwise, the call fails before it writes.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub force: bool,
         /// The strategy for choosing an offer. By default, the first one is accepted.
         #[serde(default)]
         pub strategy: Option<Strategy>,
@@ -366,8 +370,8 @@ params! {
     pub struct SharePrivateParams {
         /// Local content: a root, or the only entry of a root. Public content becomes private.
         pub cid: CidPath,
-        /// The IDs of peers that may fetch it. If there are any, the ticket is of no use to others; if not, everyone who has
-        /// the ticket may fetch the content.
+        /// The IDs of peers that may fetch it. If there are any, no ticket is of use to others, not even an earlier one;
+        /// if not, everyone who has the ticket may fetch the content.
         #[serde(default)]
         pub to: Vec<String>,
     }
@@ -550,6 +554,7 @@ impl GetParams {
             depth: None,
             output: None,
             replace: true,
+            force: false,
             strategy: None,
             max_price: None,
             max_spend: None,

@@ -103,6 +103,7 @@ async fn try_get(
         path,
         umask: call.options.umask,
         replace: params.replace,
+        force: params.force,
         tmp: node.repo.join("tmp"),
         progress: progress.clone(),
     });
@@ -129,29 +130,29 @@ async fn try_get(
     // The owner asks for it, so it may be content that was removed.
     let _permit = node.store.permit_retrieval(&root);
     let result = match (&job, download) {
-        _ if is_local => get_local(node, &params).await.map(|got| (got, None)),
-        (None, _) => retrieve(node, &params, wanted.what, &progress, None).await.map(|got| (got, None)),
+        _ if is_local => get_local(node, &params).await.map(|got| (got, false)),
+        (None, _) => retrieve(node, &params, wanted.what, &progress, None).await.map(|got| (got, false)),
         (Some(job), download) => {
             Box::pin(retrieve_for(job, node, &params, wanted.what, download, &cancel)).await
         }
     };
-    let (mut got, written) = result
+    let (mut got, is_written) = result
         .map_err(|error| unreadable.filter(|_| error.0.code == ErrorCode::NotFound).unwrap_or(error))?;
     got.path = output;
-    let (cid, size, left_out) = blocking_for(node, &params, move |store| {
-        let left_out = match job.filter(|_| written.is_none()) {
-            Some(job) => job.write(&CancellableStore { store, cancel: &cancel })?,
-            None => written.unwrap_or_default(),
-        };
-        getting::target_and_size(store, &root, &wanted).map(|(cid, size)| (cid, size, left_out))
+    let (cid, size) = blocking_for(node, &params, move |store| {
+        if let Some(job) = job.filter(|_| !is_written) {
+            job.write(&CancellableStore { store, cancel: &cancel })?;
+        }
+        getting::target_and_size(store, &root, &wanted)
     })
     .await?;
-    (got.cid, got.size, got.left_out) = (cid.into(), size, left_out);
+    got.cid = cid.into();
+    got.size = size;
     Ok(got)
 }
 
-/// Retrieves the content of an output. `download` is the store of a temporary node. Also returns the number of skipped symlinks
-/// if the output is already written.
+/// Retrieves the content of an output. `download` is the store of a temporary node. Also returns whether the
+/// output is already written.
 async fn retrieve_for(
     job: &OutputJob,
     node: &NodeState,
@@ -159,13 +160,13 @@ async fn retrieve_for(
     what: DagScope,
     download: Option<Store>,
     cancel: &Cancel,
-) -> Result<(GetResult, Option<u64>)> {
+) -> Result<(GetResult, bool)> {
     let delivery = || Delivery::new(node, params, job, cancel);
     let is_direct = job.bytes.is_none() && !params.output.as_deref().is_some_and(crate::shares::is_spooled);
     let result = if let Some(store) = download {
         in_place::save_during(Box::pin(delivery().download()), &store, &node.pool)
             .await
-            .map(|got| (got, None))
+            .map(|got| (got, false))
     } else {
         if is_direct {
             delivery().check_stored().await?;

@@ -183,16 +183,16 @@ pub(crate) struct ShareArgs {
     /// Relay through which other networks reach the temporary node; implies --standalone; repeatable
     #[arg(long, value_name = "MULTIADDR")]
     pub(crate) relay: Vec<String>,
-    /// Send file modes and modification times too
-    #[arg(long)]
+    /// Send file modes and modification times, which is the default
+    #[arg(long, hide = true)]
     pub(crate) preserve: bool,
-    /// Allow only holders of the ticket to fetch the content [default: with a temporary node]
+    /// Make a published root private; a share of paths is private anyway
     #[arg(long, conflicts_with_all = ["to", "public"])]
     pub(crate) private: bool,
-    /// Allow only the node with this peer ID to fetch the content; repeatable
+    /// Allow only the node with this peer ID to fetch the content, and end its earlier tickets; repeatable
     #[arg(long, value_name = "PEER", value_delimiter = ',', conflicts_with = "public")]
     pub(crate) to: Vec<String>,
-    /// Allow anyone to fetch the content, even if it was private [default: with a daemon, unless the content is private]
+    /// Publish the content, so that anyone can fetch it without a ticket
     #[arg(long)]
     pub(crate) public: bool,
 }
@@ -385,11 +385,11 @@ pub(crate) struct GetArgs {
     /// Content to retrieve: CID, CID/path, /ipns/NAME, ticket, gateway URL, a name that `pop list` shows, or - to read a ticket from standard input. Without a daemon, ipfs://CID and ipns://NAME ask the public IPFS network
     #[arg(value_name = "CID|TICKET")]
     pub(crate) target: TypedTarget,
-    /// Output path, a folder to write into, or - for standard output. Existing files at PATH are replaced [default: the name
+    /// Output path, a folder to write into, or - for standard output. A file at PATH is replaced [default: the name
     /// of the content, in the current directory]
     #[arg(long, short, value_name = "PATH")]
     pub(crate) output: Option<PathBuf>,
-    /// Replace an existing file in the current directory
+    /// Replace files whose names come from the content, in the current directory or in the folder of -o
     #[arg(long)]
     pub(crate) force: bool,
     /// Fetch with a temporary node, and keep only the files [default: for a ticket, if no daemon runs]
@@ -405,13 +405,11 @@ pub(crate) struct GetArgs {
     /// for only the missing blocks
     #[arg(long, value_name = "N", conflicts_with_all = ["output", "force", "range"], hide_short_help = true)]
     pub(crate) depth: Option<u32>,
-    /// End with exit code 7 also if symlinks out of the tree are skipped
-    #[arg(long, conflicts_with_all = ["keep_only", "depth"], hide_short_help = true)]
+    /// End with exit code 7 if an entry is skipped, which is the default
+    #[arg(long, hide = true)]
     pub(crate) strict: bool,
     #[command(flatten)]
     pub(crate) terms: RetrievalArgs,
-    #[arg(skip)]
-    pub(super) merge_answer: super::output_target::MergeAnswer,
 }
 
 /// Options that choose the needed part of a file and the provider, and limit the cost and the time of a retrieval.

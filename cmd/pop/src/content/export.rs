@@ -23,7 +23,14 @@ pub(super) async fn run(args: ExportArgs, context: &Context) -> Result<(), Error
     });
     let mut target = match chosen {
         Some(target) => target,
-        None => OutputTarget::file(&path)?,
+        None => {
+            // The name comes from the content.
+            let target = OutputTarget::file(&path)?;
+            target
+                .check_unused()
+                .map_err(|error| error.with_hint("name the file with -o, which replaces it"))?;
+            target
+        }
     };
     let scope = scope.map(Into::into).unwrap_or_default();
     let output = target.path_for_daemon(&client, None, context)?;

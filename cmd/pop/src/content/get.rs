@@ -15,7 +15,7 @@ use pop_units::{AttoFil, ByteCount, Overflow};
 use super::args::{GetArgs, RetrievalArgs};
 use super::download_dir::{DownloadDir, digest};
 use super::get_progress::GetProgress;
-use super::output_target::{MergeAnswer, OutputTarget};
+use super::output_target::OutputTarget;
 use super::standalone::TemporaryNode;
 use super::{file_name, ls, resolve, standalone, text};
 use crate::client::connect;
@@ -23,7 +23,7 @@ use crate::context::Context;
 use crate::failure::{CommandFailure, without_cause};
 use crate::interrupt::until_interrupted;
 use crate::start::TempDir;
-use crate::{blocking, errors, input, paths, questions};
+use crate::{blocking, errors, input, paths};
 
 /// Maximum size of the input of `get -` in bytes: many times that of a ticket.
 const MAX_INPUT: u64 = 64 << 10;
@@ -48,7 +48,6 @@ pub(super) async fn get_to_stdout(
         depth: None,
         strict: false,
         terms,
-        merge_answer: MergeAnswer::default(),
     };
     if standalone || args.target.has_ipfs_scheme || matches!(args.target.content, Target::Ticket(_)) {
         run(args, context).await
@@ -255,7 +254,8 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), CommandFailure> {
     };
     let has_ticket = ticket.is_some();
     let replace = args.force || args.output.is_some();
-    let mut params = GetParams { ticket, replace, depth: args.depth, ..GetParams::new(cid) };
+    let mut params =
+        GetParams { ticket, replace, force: args.force, depth: args.depth, ..GetParams::new(cid) };
     set_terms(&mut params, args.terms);
     let mut progress = GetProgress::new(&params, context);
     let mut first = None;
@@ -275,9 +275,10 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), CommandFailure> {
         if must_fit {
             let entries = ls::list_directory(&client, &params, &mut progress).await?;
             target.fit(entries.is_some(), &name)?;
-            if let Some(entries) = entries.filter(|_| !args.force && questions::can_ask(context.output)) {
-                progress.end_line();
-                target.confirm_merge(&entries, &name, &args.merge_answer).await?;
+            // The file has got its name from the content.
+            if is_folder && entries.is_none() && !args.force {
+                target.check_unused()?;
+                params.replace = false;
             }
             replaced = (is_folder && target.path().is_file()).then(|| paths::to_display(target.path()));
         }
@@ -301,18 +302,11 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), CommandFailure> {
         return Ok(());
     }
     replaced.inspect(|path| context.output.note(&format!("replaced {path}")));
-    if let Some(error) = renamed.or_else(|| symlink_error(&got).filter(|_| args.strict)) {
+    if let Some(error) = renamed {
         return Err(CommandFailure { cause: Some(EventCause::Incomplete), ..error.into() });
     }
     show_result(&got, has_ticket, files, context);
     Ok(())
-}
-
-/// Returns the error of `--strict`, if symlinks out of the tree were skipped.
-fn symlink_error(got: &GetResult) -> Option<Error> {
-    let message = format!("skipped symlinks that lead outside of the tree: {}", got.left_out);
-    (got.left_out > 0)
-        .then(|| Error::new(ErrorCode::BadInput, message).with_hint("everything else is written"))
 }
 
 fn show_result(got: &GetResult, has_ticket: bool, files: Option<u64>, context: &Context) {
@@ -410,7 +404,7 @@ async fn get_first_block(
 fn add_results(first: Option<GetResult>, mut rest: GetResult) -> Result<GetResult, Overflow> {
     let Some(first) = first else { return Ok(rest) };
     if rest.source == Source::Local {
-        return Ok(GetResult { size: rest.size, left_out: rest.left_out, ..first });
+        return Ok(GetResult { size: rest.size, ..first });
     }
     // The output may have had all other blocks.
     rest.provider = rest.provider.or(first.provider);

@@ -72,11 +72,6 @@ impl GetProgress {
         self.filter(report).into_iter().for_each(|shown| self.display.update(shown));
     }
 
-    /// Ends the current line of the display, so that a question can follow.
-    pub(super) fn end_line(&mut self) {
-        self.display = ProgressDisplay::new(self.output);
-    }
-
     /// Ends the display, and returns the number of files in a written directory.
     pub(super) fn into_file_count(self) -> Option<u64> {
         self.files
@@ -89,7 +84,7 @@ impl GetProgress {
         let cause = failure.cause;
         if cause == Some(EventCause::FileChanged) && self.files.is_some() {
             let skipped = failure.error.hint.clone().unwrap_or_default();
-            let next = "ask the sender to share it again; `pop get TICKET -o FOLDER` with the folder above fetches only the rest";
+            let next = "ask the sender to share it again; `pop get TICKET -o FOLDER --force` with the folder above fetches only the rest";
             failure.with_hint(format!("{skipped}\n{next}"))
         } else if cause == Some(EventCause::FileChanged) {
             failure.with_hint("ask the sender to share it again")

@@ -3,10 +3,9 @@
 mod indirect;
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use pop_node::internal::{OutputDisk, check_receivable, is_name_refused, portable_name};
-use pop_rpc::{Client, DirectoryEntry, Error, ErrorCode, GetParams, GetResult, OutputOptions, Ticket};
+use pop_rpc::{Client, Error, ErrorCode, GetParams, GetResult, OutputOptions, Ticket};
 use rustix::fs::Mode;
 use rustix::process::umask;
 
@@ -17,9 +16,6 @@ use crate::failure::CommandFailure;
 use crate::paths::{self, to_absolute};
 use crate::shared_dir::SharedDir;
 use crate::spool::OutputFile;
-
-/// The answer to the question before a merge. All attempts of a command share it.
-pub(super) type MergeAnswer = Arc<tokio::sync::OnceCell<String>>;
 
 /// Where a command writes content: to a path, or to stdout.
 pub(super) struct OutputTarget {
@@ -80,49 +76,6 @@ impl OutputTarget {
             self.path.file_name()?
         );
         Some(Error::new(ErrorCode::BadInput, message).with_hint("everything is written"))
-    }
-
-    /// Asks on the terminal before the `entries` of the directory `name` replace others, and offers an unused subfolder. A
-    /// question stays open if the future is dropped.
-    pub(super) async fn confirm_merge(
-        &mut self,
-        entries: &[DirectoryEntry],
-        name: &str,
-        answer: &MergeAnswer,
-    ) -> Result<(), Error> {
-        let exists = |name: &str| self.path.join(name).symlink_metadata().is_ok();
-        let common: Vec<_> = entries
-            .iter()
-            .filter(|entry| exists(&entry.name) || exists(&portable_name(entry.name.as_ref())))
-            .collect();
-        let Some(first) = common.first() else { return Ok(()) };
-        let folder = paths::to_display(&self.path);
-        let more = if common.len() > 1 {
-            format!(" and {} more of these names", common.len() - 1)
-        } else {
-            String::new()
-        };
-        let numbered = (2..=u16::MAX).map(|number| format!("{name}-{number}"));
-        let unused = [name.to_owned()].into_iter().chain(numbered).find(|name| !exists(name));
-        let subfolder = unused.unwrap_or_else(|| name.to_owned());
-        let question = format!(
-            "{folder:?} already has {:?}{more}.\nWrite to the new subfolder {subfolder:?} (s), replace files (r), or cancel (c)?",
-            first.name
-        );
-        let check = |text: &str| {
-            ["s", "r", "c"].contains(&text).then_some(()).ok_or_else(|| "answer s, r or c".to_owned())
-        };
-        let ask = || crate::blocking::run_blocking(move || crate::questions::prompt(&question, "s", check));
-        let answer = answer.get_or_try_init(ask).await;
-        match answer.map_err(|error| Error::of(ErrorCode::Internal, &error))?.as_str() {
-            "s" => {
-                self.push(&subfolder);
-                self.check_unused()
-            }
-            "r" => Ok(()),
-            _ => Err(Error::new(ErrorCode::Refused, format!("{folder} was not changed"))
-                .with_hint("choose another path with -o")),
-        }
     }
 
     /// Returns the absolute output path. For stdout, this is the path of the temporary file.

@@ -198,9 +198,6 @@ pub(super) fn format_get(got: &GetResult, files: Option<u64>) -> String {
             ("transport", got.transport.clone().unwrap_or_default()),
         ]),
     }
-    if got.left_out > 0 {
-        rows.push(("skipped", format!("{} symlinks that lead outside of the tree", got.left_out)));
-    }
     fields(&rows)
 }
 

@@ -26,12 +26,15 @@ pub enum Obstacle {
     /// The file system ignores case, or the encoding of accents.
     #[error("the file system does not tell the name apart from another")]
     SameName,
-    /// A directory is in the place of a file, or the other way round.
-    #[error("an entry of another kind already exists")]
+    /// A directory is in the place of a file, or the other way round, or a file that must not be replaced.
+    #[error("another entry is in its place")]
     OtherKind,
     /// The symlink cannot be created, or could lead outside of the changed tree.
     #[error("the target cannot take this symlink")]
     Symlink,
+    /// The target of the symlink could be outside of the tree.
+    #[error("the symlink leads outside of the tree")]
+    OutsideSymlink,
     /// The file exceeds the limit of the file system.
     #[error("it is too large for the file system")]
     TooLarge,

@@ -16,11 +16,12 @@ use rustix::fs::{Mode, OFlags};
 
 use super::deviations::portable_name;
 use super::directory::is_valid_file_name;
-use super::{ByteLocation, FileNode};
+use super::write::Comparison;
+use super::{ByteLocation, ExportError, FileNode, read_range};
 use crate::codec::pb;
 use crate::codec::unixfs::shard::ShardLayout;
 use crate::codec::unixfs::{Attributes, FsNode, UnixFsKind};
-use crate::{Block, Buf, Cid, MAX_BLOCK, is_leaf};
+use crate::{Block, BlockSource, Buf, Cid, MAX_BLOCK, is_leaf};
 
 /// The size of the smallest part of a file that is compared. With tiny parts, a sender could guess a file byte by byte.
 const MIN_PART: u64 = 4 << 10;
@@ -43,6 +44,18 @@ impl Counterpart {
     pub fn children(&self, data: &Buf) -> Vec<Self> {
         let Ok(found) = self.path.symlink_metadata() else { return Vec::new() };
         if found.is_dir() { self.entries(data) } else { self.parts(data, found.len()) }.unwrap_or_default()
+    }
+
+    /// Returns whether the existing entry is not the UnixFS file of `size` bytes whose root is the block. Compares them up to the
+    /// first block that `source` lacks. Blocks the thread.
+    pub fn is_known_to_differ(&self, size: ByteCount, source: &dyn BlockSource) -> bool {
+        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let Ok(file) = rustix::fs::open(&*self.path, flags, Mode::empty()).map(File::from) else {
+            return true;
+        };
+        let compare = || read_range(&self.cid, 0..size.get(), source, &mut Comparison(&file), &mut |_| ());
+        !file.metadata().is_ok_and(|found| found.is_file() && found.len() == size.get())
+            || matches!(compare(), Err(ExportError::Write(_)))
     }
 
     /// Returns the block if it is a leaf that the file has, and the metadata of the file. `stated` are the attributes of the block

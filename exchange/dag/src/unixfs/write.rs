@@ -184,19 +184,25 @@ impl<'a> DiskWriter<'a> {
         }
     }
 
-    /// Returns the existing file at `path` and its size, if it already has this content and no other name.
+    /// Returns the existing file at `path` and its size, if it already has this content. With `overwrite`, it gets new
+    /// attributes, so it must have no other name.
     fn find_identical(&mut self, path: &Path, content: &FileBody) -> Option<(File, ByteCount)> {
         let name = file_name(path);
         let parent = self.directories.last().filter(|parent| parent.unused.contains(name))?;
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let file = File::from(rustix::fs::openat(&parent.fd, name, flags, Mode::empty()).ok()?);
-        let found = file.metadata().ok().filter(|found| found.is_file() && found.nlink() == 1)?;
+        let found = file
+            .metadata()
+            .ok()
+            .filter(|found| found.is_file() && (found.nlink() == 1 || !self.overwrite))?;
         let size = self
             .write_content(content, path, &mut Comparison(&file))
             .ok()
             .filter(|size| size.get() == found.len())?;
-        // This fails for a file of another user, which could not get its mode and time either.
-        file.set_modified(found.modified().ok()?).ok()?;
+        if self.overwrite {
+            // This fails for a file of another user, which could not get its mode and time either.
+            file.set_modified(found.modified().ok()?).ok()?;
+        }
         self.claim_name(path).ok().map(|()| (file, size))
     }
 
@@ -308,7 +314,9 @@ impl DiskWriter<'_> {
             && replaced.is_some_and(|found| found.is_file())
             && let Some((file, size)) = self.find_identical(path, &content)
         {
-            access.apply_to(&file);
+            if self.overwrite {
+                access.apply_to(&file);
+            }
             return Ok(size);
         }
         let finished = match &content {
@@ -357,6 +365,14 @@ impl DiskWriter<'_> {
         target: &str,
         attributes: Attributes,
     ) -> Result<(), ExportError> {
+        let is_identical = |found: PathBuf| *found.as_os_str().as_bytes() == *name::to_bytes(target);
+        if !self.overwrite
+            && self.destination.deviations.is_some()
+            && self.directories.last().is_some_and(|parent| !parent.new)
+            && fs::read_link(path).is_ok_and(is_identical)
+        {
+            return self.claim_name(path);
+        }
         let replaces: &[FileType] =
             if self.directories.is_empty() { &[FileType::Symlink] } else { REPLACEABLE };
         let done = self.create_entry(path, replaces, &mut |_, parent, name| {
@@ -373,7 +389,7 @@ impl DiskWriter<'_> {
 }
 
 /// A writer that fails unless a file has the same bytes.
-struct Comparison<'a>(&'a File);
+pub(super) struct Comparison<'a>(pub(super) &'a File);
 
 impl Write for Comparison<'_> {
     fn write(&mut self, data: &[u8]) -> std::io::Result<usize> {

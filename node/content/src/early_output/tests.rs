@@ -58,6 +58,7 @@ impl Fixture {
             path: path("out/copy"),
             umask: Some(0o022),
             replace: true,
+            force: false,
             tmp: path("tmp"),
             progress: Reporter::with_queue(),
         };
@@ -109,21 +110,21 @@ impl Fixture {
         &self,
         limits: &'static EarlyLimits,
         retrieval: impl Future<Output = Result<()>>,
-    ) -> Result<Option<u64>> {
+    ) -> Result<bool> {
         let result = self.job.write_limited(retrieval, Arc::clone(&self.blocks), &self.pool, limits).await;
         assert_eq!((self.partial_count(), fs::read_dir(&self.job.tmp).unwrap().count()), (0, 0));
         result.map(|((), written)| written)
     }
 
     /// Runs a successful retrieval, and calls `meanwhile` while the temporary output exists.
-    async fn run_with(&self, meanwhile: impl FnOnce(&Path)) -> Option<u64> {
+    async fn run_with(&self, meanwhile: impl FnOnce(&Path)) -> Result<bool> {
         let retrieval = async {
             self.begin_output().await;
             meanwhile(&self.job.path);
             self.commit();
             Ok(())
         };
-        self.run(&UNLIMITED, retrieval).await.unwrap()
+        self.run(&UNLIMITED, retrieval).await
     }
 }
 
@@ -133,7 +134,7 @@ async fn a_file_replaces_the_old_one_only_after_the_commit_and_keeps_its_mode() 
     let path = &fixture.job.path;
     fs::write(path, "old").unwrap();
     fs::set_permissions(path, Permissions::from_mode(0o640)).unwrap();
-    assert_eq!(fixture.run_with(|path| assert_eq!(fs::read(path).unwrap(), b"old")).await, Some(0));
+    assert!(fixture.run_with(|path| assert_eq!(fs::read(path).unwrap(), b"old")).await.unwrap());
     assert!(fs::read(path).unwrap() == large_file());
     assert_eq!(path.metadata().unwrap().mode() & 0o777, 0o640);
 }
@@ -142,7 +143,7 @@ async fn a_file_replaces_the_old_one_only_after_the_commit_and_keeps_its_mode() 
 async fn a_range_is_written_early() {
     let mut fixture = Fixture::new("tree/large");
     fixture.job.bytes = Some("1000:*".parse().unwrap());
-    assert_eq!(fixture.run_with(|path| assert!(!path.exists())).await, Some(0));
+    assert!(fixture.run_with(|path| assert!(!path.exists())).await.unwrap());
     assert!(fs::read(&fixture.job.path).unwrap() == large_file()[1000..]);
 }
 
@@ -150,13 +151,12 @@ async fn a_range_is_written_early() {
 async fn a_directory_appears_after_the_commit_and_reports_what_was_skipped() {
     let fixture = Fixture::new("tree");
     let path = &fixture.job.path;
-    assert_eq!(fixture.run_with(|path| assert!(!path.exists())).await, Some(1));
+    let error = fixture.run_with(|path| assert!(!path.exists())).await.unwrap_err();
+    assert!(error.0.message.ends_with("0 renamed, 1 skipped"), "{error:?}");
     assert!(fs::read(path.join("large")).unwrap() == large_file());
     assert_eq!(fs::read(path.join("below/small")).unwrap(), b"small");
     assert_eq!(path.metadata().unwrap().mode() & 0o777, 0o755);
-    let notes: String =
-        std::iter::from_fn(|| fixture.job.progress.try_next()).filter_map(|report| report.note).collect();
-    assert!(notes.contains("out/copy/outside"), "{notes}");
+    assert!(error.0.hint.unwrap().starts_with("skipped \"outside\""));
 }
 
 #[tokio::test]
@@ -194,7 +194,7 @@ async fn a_path_that_is_created_meanwhile_is_not_replaced() {
     for source in ["tree", "tree/large"] {
         let mut fixture = Fixture::new(source);
         fixture.job.replace = false;
-        assert_eq!(fixture.run_with(|path| fs::write(path, "other").unwrap()).await, None);
+        assert!(!fixture.run_with(|path| fs::write(path, "other").unwrap()).await.unwrap());
         assert_eq!(fixture.job.write(&fixture.store).unwrap_err().0.code, ErrorCode::Refused);
         assert_eq!(fs::read(&fixture.job.path).unwrap(), b"other");
     }
@@ -207,7 +207,7 @@ async fn a_mode_that_is_changed_meanwhile_is_kept() {
         (&fixture.job.path, |path: &Path, mode| fs::set_permissions(path, Permissions::from_mode(mode)));
     fs::write(path, "old").unwrap();
     chmod(path, 0o644).unwrap();
-    assert_eq!(fixture.run_with(|path| chmod(path, 0o600).unwrap()).await, None);
+    assert!(!fixture.run_with(|path| chmod(path, 0o600).unwrap()).await.unwrap());
     fixture.job.write(&fixture.store).unwrap();
     assert_eq!(path.metadata().unwrap().mode() & 0o777, 0o600);
 }
@@ -239,6 +239,6 @@ async fn without_a_free_writer_the_retrieval_runs_alone() {
         fixture.commit();
         Ok(())
     };
-    assert_eq!(fixture.run(&BUSY, retrieval).await, Ok(None));
+    assert_eq!(fixture.run(&BUSY, retrieval).await, Ok(false));
     assert!(!fixture.job.path.exists());
 }

@@ -263,8 +263,7 @@ results! {
         pub routing_s: f64,
         /// The time from the accepted offer to the last verified byte.
         pub transfer_s: f64,
-        /// The number of symlinks that were not written because they point outside the tree. Progress reports list
-        /// them.
+        /// Always zero, because a skipped entry fails the call.
         #[serde(default)]
         pub left_out: u64,
     }

@@ -81,7 +81,7 @@ impl IndirectOutput {
             return got.map_err(|error| progress.explain(error));
         }
         match (got, self.unpack(params, progress).await) {
-            (Ok(got), Ok(left_out)) => Ok(GetResult { left_out, ..got }),
+            (Ok(got), Ok(())) => Ok(got),
             (Err(mut error), Err(skipped))
                 if error.cause == Some(EventCause::FileChanged)
                     && skipped.cause == Some(EventCause::Incomplete) =>
@@ -90,17 +90,17 @@ impl IndirectOutput {
                 error.event.hint = skipped.event.hint;
                 Err(progress.explain(error))
             }
-            (_, Err(error)) | (Err(error), Ok(_)) => Err(progress.explain(error)),
+            (_, Err(error)) | (Err(error), Ok(())) => Err(progress.explain(error)),
         }
     }
 
-    /// Writes the content from the archive, and returns the number of skipped symlinks.
-    async fn unpack(self, params: GetParams, progress: &mut GetProgress) -> Result<u64, Explained<Error>> {
+    /// Writes the content from the archive.
+    async fn unpack(self, params: GetParams, progress: &mut GetProgress) -> Result<(), Explained<Error>> {
         let archive = self.dir.path(SPOOL_ARCHIVE);
         let reports = Reporter::with_queue();
         let reporter = reports.clone();
         let mut writing = Box::pin(self.write(move |output| {
-            output.unpack(&archive, &params.cid, params.replace, &reporter).map_err(Error::from)
+            output.unpack(&archive, &params.cid, params.replace, params.force, &reporter).map_err(Error::from)
         }));
         loop {
             let ended = tokio::time::timeout(REPORT_INTERVAL, &mut writing).await;

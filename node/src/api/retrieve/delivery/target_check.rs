@@ -19,7 +19,7 @@ impl Delivery<'_> {
         self.check_output(self.read_outline(&self.job.target).await?, may_fetch).await
     }
 
-    /// Finds the entries that the output cannot take, and checks that the others can fit.
+    /// Finds the entries that the output cannot take, and checks that the others can fit and replace no files.
     pub(super) async fn check_output(&mut self, outline: Option<Outline>, mut may_fetch: bool) -> Result<()> {
         let Some(outline) = outline else { return Ok(()) };
         let job = self.job.clone();
@@ -52,7 +52,13 @@ impl Delivery<'_> {
                 may_fetch = self.fetch_outlines(&wanted).await?;
             }
         }
-        self.skipped = self.node.pool.run(move || check.finish()).await??;
+        let job = self.job.clone();
+        let cancel = self.cancel.clone();
+        let finish = move |store: &Store| {
+            job.check_no_conflicts(&CancellableStore { store, cancel: &cancel })?;
+            check.finish()
+        };
+        self.skipped = blocking_for(self.node, self.params, finish).await?;
         Ok(())
     }
 

@@ -125,7 +125,7 @@ async fn add(
     replication: &args::ReplicationArgs,
     context: &Context,
 ) -> Result<(), Error> {
-    let (added, _) =
+    let added =
         share::add_content(request, false, replication, context).await.map_err(|failure| failure.error)?;
     let readers = match connect(&context.repo).await {
         Ok(client) => Readers::load(&client, context.output).await,

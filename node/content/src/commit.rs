@@ -15,16 +15,31 @@ use crate::private::PrivateContent;
 pub struct CommitOptions {
     /// Whether to pin the root.
     pub pin: bool,
-    /// For public content, the private content of this node: its roots do not become public without an explicit request.
-    pub private: Option<PrivateContent>,
+    /// The content of this node with the other audience. No root changes its audience without an explicit request.
+    pub other: Option<OtherAudience>,
+}
+
+/// The content that a commit does not write to.
+pub enum OtherAudience {
+    /// The private content, for a public commit.
+    Private(PrivateContent),
+    /// The public store, for a private commit.
+    Public(Store),
 }
 
 impl CommitOptions {
-    /// Fails if the commit would make a private root public.
-    pub(super) fn check_not_private(&self, root: &Cid) -> Result<()> {
-        match &self.private {
-            Some(private) if private.contains(root)? => Err(private_error(root)),
-            Some(_) | None => Ok(()),
+    /// Fails if the node has the root for the other audience.
+    pub(super) fn check_audience(&self, root: &Cid) -> Result<()> {
+        match &self.other {
+            Some(OtherAudience::Private(private)) if private.contains(root)? => Err(private_error(root)),
+            Some(OtherAudience::Public(public)) if public.ref_meta(root)?.is_some() => {
+                Err(ApiError::new(ErrorCode::Refused, format!("this content is public: {root}")).with_hint(
+                    format!(
+                        "`pop share {root}` prints its public ticket, and with --private it becomes private"
+                    ),
+                ))
+            }
+            Some(OtherAudience::Private(_) | OtherAudience::Public(_)) | None => Ok(()),
         }
     }
 }
@@ -32,7 +47,7 @@ impl CommitOptions {
 /// Returns the error for an operation on private content that would make it public.
 pub fn private_error(root: &Cid) -> ApiError {
     ApiError::new(ErrorCode::Refused, format!("this content is private: {root}")).with_hint(format!(
-        "`pop share {root}` with --private or --to PEER shares it with some nodes only, and with --public it becomes public"
+        "`pop share {root}` prints its private ticket, and with --public it becomes public"
     ))
 }
 
@@ -53,7 +68,7 @@ pub fn commit_open_tx(store: &Store, options: &CommitOptions) -> Result<Cid> {
 pub(super) fn commit_tx(tx: &OpenTx, mut staging: Staging, options: &CommitOptions) -> Result<Cid> {
     let block = tx.build_root(&mut staging)?;
     let root = *block.cid();
-    options.check_not_private(&root)?;
+    options.check_audience(&root)?;
     staging.put(&block)?;
     let key = |entry: &NamedRoot| NamedEntry::new(entry.name.as_str(), entry.cid, entry.size);
     let keys = tx.entries().map(key).collect();

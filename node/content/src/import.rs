@@ -158,7 +158,7 @@ fn commit_archive(
     check_complete(&outcome.missing, options, "names roots that it has no block for")?;
     let (mut refs, mut partial, mut hindered) = (Vec::with_capacity(outcome.roots.len()), 0, 0);
     for root in &outcome.roots {
-        options.commit.check_not_private(root)?;
+        options.commit.check_audience(root)?;
         let (missing, obstacle) = check_dag(root, staging)?;
         if let Some(obstacle) = obstacle.filter(|_| hindered < MAX_REPORTED) {
             hindered += 1;

@@ -177,7 +177,6 @@ impl PrivateContent {
     pub fn key(&self, root: &Cid) -> Result<AccessKey> {
         let access = self.update_access(root, |access| {
             access.key.get_or_insert_with(|| AccessKey::new(rand::random()));
-            Ok(())
         })?;
         access.key.ok_or_else(|| pop_store::Error::NoRef { root: *root }.into())
     }
@@ -188,30 +187,22 @@ impl PrivateContent {
     /// # Errors
     /// The key cannot be written.
     pub fn set_key(&self, root: &Cid, key: AccessKey) -> Result<()> {
-        self.update_access(root, |access| {
-            access.key = Some(key);
-            Ok(())
-        })?;
+        self.update_access(root, |access| access.key = Some(key))?;
         Ok(())
     }
 
-    /// Allows peers to fetch a root without a key. Blocks the thread.
+    /// Allows only these peers to fetch a root, which ends its earlier tickets. Blocks the thread.
     ///
     /// # Errors
     /// There are too many peers, or they cannot be written.
     pub fn allow_peers(&self, root: &Cid, peers: &[PeerId]) -> Result<()> {
-        self.update_access(root, |access| {
-            for peer in peers.iter().map(ToString::to_string) {
-                if !access.peers.contains(&peer) {
-                    access.peers.push(peer);
-                }
-            }
-            if access.peers.len() <= MAX_PEERS {
-                return Ok(());
-            }
+        if peers.len() > MAX_PEERS {
             let message = format!("{root} can be shared with at most {MAX_PEERS} named peers");
-            Err(ApiError::new(ErrorCode::Usage, message)
-                .with_hint("share it with --private: everyone who has the ticket can fetch it"))
+            return Err(ApiError::new(ErrorCode::Usage, message)
+                .with_hint("leave out --to: everyone who has the ticket can then fetch it"));
+        }
+        self.update_access(root, |access| {
+            *access = RootAccess { key: None, peers: peers.iter().map(ToString::to_string).collect() };
         })?;
         Ok(())
     }
@@ -258,16 +249,12 @@ impl PrivateContent {
     }
 
     /// Changes who may fetch a private root, and returns the new state.
-    fn update_access(
-        &self,
-        root: &Cid,
-        change: impl FnOnce(&mut RootAccess) -> Result<()>,
-    ) -> Result<RootAccess> {
+    fn update_access(&self, root: &Cid, change: impl FnOnce(&mut RootAccess)) -> Result<RootAccess> {
         let store = self.store().ok_or(pop_store::Error::NoRef { root: *root })?;
         let _changes = self.lock_changes();
         let old = load_access(store, root)?;
         let mut new = old.clone();
-        change(&mut new)?;
+        change(&mut new);
         if new != old {
             let row = serde_json::to_vec(&new).map_err(|error| ApiError::of(ErrorCode::Internal, &error))?;
             store.state().apply(Batch::new().put(TABLE, row_key(root), row))?;
@@ -376,6 +363,20 @@ mod tests {
         assert!(private.store_for_peer(&root, &other, |_| false).is_none());
         private.remove_root(&root).unwrap();
         assert!(private.store_for_peer(&root, &named, |_| true).is_none());
+    }
+
+    #[test]
+    fn naming_peers_ends_the_earlier_key_and_names() {
+        let Stores { private, public, _dir } = stores();
+        let root = add(&public, &["a"]);
+        let [first, second] = [(); 2].map(|()| PeerId::random());
+        private.make_private(&root, &public).unwrap();
+        private.allow_peers(&root, &[first]).unwrap();
+        let key = private.key(&root).unwrap();
+        private.allow_peers(&root, &[second]).unwrap();
+        assert!(private.store_for_peer(&root, &first, |_| true).is_none());
+        assert!(private.store_for_peer(&root, &second, |_| false).is_some());
+        assert_ne!(private.key(&root).unwrap(), key);
     }
 
     #[test]

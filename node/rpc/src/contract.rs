@@ -187,7 +187,7 @@ contract! {
         list = "pop_list", NoParams => Vec<RefEntry>;
         /// Finds local content by name.
         find = "pop_find", FindParams => Vec<FindResult>;
-        /// Creates a ticket that lets other machines get content from this node.
+        /// Creates a ticket that lets other machines get public content from this node.
         share = "pop_share", ShareParams => ShareResult;
         /// Makes content private, and creates a ticket for it: only the named peers, or all who have the ticket, can get it.
         share_private = "pop_sharePrivate", SharePrivateParams => ShareResult;
@@ -221,7 +221,7 @@ contract! {
         /// Checks the node and its machine, and how other nodes can reach it.
         #[doc(hidden)]
         doctor = "pop_doctor", NoParams => Diagnosis;
-        /// Returns an encrypted backup of the keys, payments and settings.
+        /// Returns an encrypted backup of the keys, payments and settings, if the content has a copy too.
         backup = "pop_backup", BackupParams => BackupResult;
         /// Lists the IPNS names that this node publishes or has imported.
         name_list = "pop_nameList", NoParams => Vec<NameEntry>;

@@ -2,7 +2,7 @@
 
 use pop_api_error::{ApiError, Result};
 use pop_content::archive::CarVersion;
-use pop_content::commit::CommitOptions;
+use pop_content::commit::{CommitOptions, OtherAudience};
 use pop_content::output::OutputRecord;
 use pop_content::{
     add as adding, archive, commit as committing, find as finding, import as importing, listing,
@@ -242,7 +242,12 @@ async fn add_root(
         return Err(private_copies_error());
     }
     let private = node.private.clone();
-    let options = CommitOptions { pin: params.pin, private: (!params.private).then(|| private.clone()) };
+    let other = if params.private {
+        OtherAudience::Public(node.store.clone())
+    } else {
+        OtherAudience::Private(private.clone())
+    };
+    let options = CommitOptions { pin: params.pin, other: Some(other) };
     let job = putting::PutJob::from_params(params.put)?.without(node.secret_paths()).in_place(is_in_place);
     let cancel = Cancel::default();
     let guard = cancel.cancel_on_drop();
@@ -284,7 +289,7 @@ pub(super) async fn commit(
     let params = call.params;
     let options = Copies::new(&params.replication(), call.options)?;
     let lock = node.tx.clone().lock_owned().await;
-    let commit = CommitOptions { pin: params.pin, private: Some(node.private.clone()) };
+    let commit = CommitOptions { pin: params.pin, other: Some(OtherAudience::Private(node.private.clone())) };
     let root = run_on_store(node, move |store| {
         let _lock = lock;
         committing::commit_open_tx(store, &commit)
@@ -397,7 +402,7 @@ pub(super) async fn import(
     let cancel = Cancel::default();
     let guard = cancel.cancel_on_drop();
     let ImportParams { path, complete, allow_padding, framed, pin, .. } = params;
-    let commit = CommitOptions { pin, private: Some(node.private.clone()) };
+    let commit = CommitOptions { pin, other: Some(OtherAudience::Private(node.private.clone())) };
     let order =
         importing::ImportOptions { path: node.resolve_path(&path)?, framed, commit, complete, allow_padding };
     let reporter = progress.clone();

@@ -41,7 +41,7 @@ pub(super) async fn share_public(node: &NodeState, params: ShareParams) -> Resul
     share(node, params).await
 }
 
-/// Makes content private, and creates a ticket for the named peers, or for all who have the ticket.
+/// Makes content private, and creates a ticket for all who have it, or for the named peers. Those replace all earlier access.
 pub(super) async fn share_private(node: &NodeState, params: SharePrivateParams) -> Result<ShareResult> {
     let peers = params.to.iter().map(|text| parse_peer(text)).collect::<Result<Vec<_>>>()?;
     let (target, private) = (params.cid, node.private.clone());
@@ -100,7 +100,7 @@ fn check_only_content(store: &Store, target: &CidPath) -> Result<()> {
     let message =
         format!("{target} is only a part of the root {}, which can be private only as a whole", target.cid);
     Err(ApiError::new(ErrorCode::Usage, message)
-        .with_hint("share the file or directory itself: `pop share PATH --private`"))
+        .with_hint("share the file or directory itself: `pop share PATH`"))
 }
 
 /// Fails if the public store has content of a private root, because the content belongs to another root too.

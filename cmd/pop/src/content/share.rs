@@ -4,8 +4,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use pop_rpc::{
-    AddParams, AddResult, CidPath, Client, Error, ErrorCode, EventCause, Extended, ShareParams,
-    SharePrivateParams, ShareResult, Target,
+    AddParams, AddResult, CidPath, Client, Error, ErrorCode, Extended, ShareParams, SharePrivateParams,
+    ShareResult, Target,
 };
 use pop_units::name;
 use serde::Serialize;
@@ -40,14 +40,13 @@ struct Shared {
     warnings: Vec<String>,
 }
 
-/// Adds files and directories as a new root, and replicates it unless it is private. Also returns the first executable file
-/// that has lost its mode.
+/// Adds files and directories as a new root, and replicates it unless it is private.
 pub(super) async fn add_content(
     request: PutRequest,
     is_private: bool,
     replication: &ReplicationArgs,
     context: &Context,
-) -> Result<(AddResult, Option<String>), CommandFailure> {
+) -> Result<AddResult, CommandFailure> {
     let PutRequest { params, pipes, client, is_in_place, .. } = &request;
     let params = AddParams::new(params.clone(), is_private, replication.params(2));
     pipes
@@ -59,15 +58,7 @@ pub(super) async fn add_content(
                 client.add_with(params, options).await?
             };
             let mut display = ProgressDisplay::new(context.output);
-            let mut executable = None;
-            let added = adding.finish_explained(|report| {
-                if report.cause == Some(EventCause::ModeDropped) {
-                    executable = report.subject;
-                } else {
-                    display.update(report.event);
-                }
-            });
-            Ok((added.await?, executable))
+            Ok(adding.finish_explained(|report| display.update(report.event)).await?)
         })
         .await
 }
@@ -97,8 +88,6 @@ pub(super) async fn run(mut args: ShareArgs, context: &Context) -> Result<(), Er
     if let Some(error) = missing {
         return Err(error.with_hint("check the path; stored content can only be shared by its daemon"));
     }
-    // The store of a temporary node is empty, so there is nothing to make public.
-    args.private = !std::mem::take(&mut args.public);
     let dir = TempDir::on_disk()?;
     let temporary = standalone::context_in(dir.path(), context);
     let relays = (!args.relay.is_empty()).then(|| ("bootstrap", args.relay.join(" ")));
@@ -129,7 +118,6 @@ async fn share(
     context: &Context,
     own: &Context,
 ) -> Result<Option<Receivers>, CommandFailure> {
-    let is_private = args.private || !args.to.is_empty();
     let only = if let [only] = &args.what[..] { Some(only) } else { None };
     let stored = only.filter(|_| !args.standalone).and_then(|what| {
         what.to_str()?
@@ -153,43 +141,20 @@ async fn share(
         let error = Error::new(ErrorCode::Usage, format!("--{flag} cannot change stored content"));
         return Err(CommandFailure::from(error).with_hint("share the path of the file or directory"));
     }
-    // This is the first line, so that the user can still interrupt a share with the wrong access.
-    print_access(args, is_private, Readers::load(&client, context.output).await, context);
-    let (cid, warnings) = match stored {
-        Some(cid) => (cid, Vec::new()),
-        None => {
-            let put = only.map_or_else(
-                || Ok(PutArgs { paths: args.what.clone(), ..PutArgs::default() }),
-                |path| follow_link(path),
-            )?;
-            let put = PutArgs {
-                preserve: args.preserve,
-                exclude: args.exclude.clone(),
-                name: args.name.clone().or(put.name),
-                ..put
-            };
-            let has_files = put.paths.iter().any(|path| InputStream::from_path(path).is_none());
-            let request = PutRequest::new(put, args.standalone || args.in_place, context).await?;
-            // The receiver of the ticket fetches the content from this node, so no copies are needed. A path of private
-            // content becomes public only after it was added as private.
-            let (added, executable) =
-                add_content(request, is_private || args.public, &ReplicationArgs::no_copies(), context)
-                    .await?;
-            // A browser gets neither modes nor times in any case.
-            if has_files && !args.preserve && !args.link {
-                print_dropped(executable.as_deref(), context);
-            }
-            let keys = added.entries.into_iter().map(|entry| entry.key).filter(|_| only.is_some()).collect();
-            (CidPath { cid: added.committed.dispatched.root.0, path: keys }, added.committed.warnings)
-        }
-    };
-    let result = match is_private {
-        true => client.share_private(SharePrivateParams { cid, to: args.to.clone() }).await?,
-        false if args.public => client.share_public(ShareParams { cid }).await?,
-        false => client.share(ShareParams { cid }).await?,
+    let readers = Readers::load(&client, context.output).await;
+    let (result, warnings) = if let Some(cid) = stored {
+        let result = create_ticket(&client, cid, args).await?;
+        print_access(args, result.ticket.is_private(), readers, context);
+        (result, Vec::new())
+    } else {
+        // This is the first line, so that the user can still interrupt a share with the wrong access.
+        print_access(args, !args.public, readers, context);
+        let (cid, warnings) = add_paths(args, context).await?;
+        (create_ticket(&client, cid, args).await?, warnings)
     };
     let local_only = pop_node::is_local_ticket(&result.ticket);
-    let mut shared = Shared { result, private: is_private, local_only, link: None, warnings };
+    let private = result.ticket.is_private();
+    let mut shared = Shared { result, private, local_only, link: None, warnings };
     let mut receivers = None;
     if args.standalone || args.link {
         let watched = Receivers::watch(client, shared.result.ticket.target().clone(), args, own).await?;
@@ -200,11 +165,39 @@ async fn share(
     Ok(receivers.filter(|_| output::stdout_error().is_none()))
 }
 
-/// Prints that the receiver gets neither modes nor times.
-fn print_dropped(executable: Option<&str>, context: &Context) {
-    let effect = executable.map(|path| format!(", so {} will not be executable", output::printable(path)));
-    let effect = effect.unwrap_or_default();
-    context.output.note(&format!("note: file modes and times are not sent{effect}; --preserve sends them"));
+/// Adds the paths of a share with their modes and times. Returns the content, and the warnings about its files.
+async fn add_paths(args: &ShareArgs, context: &Context) -> Result<(CidPath, Vec<String>), CommandFailure> {
+    let only = if let [only] = &args.what[..] { Some(only) } else { None };
+    let put = only.map_or_else(
+        || Ok(PutArgs { paths: args.what.clone(), ..PutArgs::default() }),
+        |path| follow_link(path),
+    )?;
+    let put = PutArgs {
+        preserve: true,
+        exclude: args.exclude.clone(),
+        name: args.name.clone().or(put.name),
+        ..put
+    };
+    let request = PutRequest::new(put, args.standalone || args.in_place, context).await?;
+    // The receiver of the ticket fetches the content from this node, so no copies are needed.
+    let added = add_content(request, !args.public, &ReplicationArgs::no_copies(), context).await?;
+    let keys = added.entries.into_iter().map(|entry| entry.key).filter(|_| only.is_some()).collect();
+    Ok((CidPath { cid: added.committed.dispatched.root.0, path: keys }, added.committed.warnings))
+}
+
+/// Creates the ticket for stored content, which keeps its audience unless a flag names another.
+async fn create_ticket(client: &Client, cid: CidPath, args: &ShareArgs) -> Result<ShareResult, Error> {
+    if args.public {
+        return client.share_public(ShareParams { cid }).await;
+    }
+    if !args.private && args.to.is_empty() {
+        match client.share(ShareParams { cid: cid.clone() }).await {
+            // The node refuses a public ticket for private content.
+            Err(error) if error.code == ErrorCode::Refused => {}
+            shared => return shared,
+        }
+    }
+    client.share_private(SharePrivateParams { cid, to: args.to.clone() }).await
 }
 
 /// Prints who can read a share.
@@ -213,7 +206,7 @@ fn print_access(args: &ShareArgs, is_private: bool, readers: Readers, context: &
         (false, _) if args.link && readers.ticket_note().is_some() => {
             format!("those who have this link can read it. Without the link: {}", readers.describe())
         }
-        (false, _) => format!("{}; for a private share, use --private", readers.describe()),
+        (false, _) => readers.describe(),
         (true, []) if args.link => "private: only those who have this link can read it".to_owned(),
         (true, []) => "private: only those who have this ticket can read it".to_owned(),
         (true, _) => "private: only the named nodes can read it".to_owned(),
@@ -231,9 +224,12 @@ fn print_ticket(shared: &Shared, args: &ShareArgs, context: &Context) {
         output::print_note(&format!("warning: {}", output::printable(warning)));
     }
     if !is_standalone {
-        context.output.note(&match shared.private {
-            true => format!("earlier private shares of it stay valid; to end all: {command} rm {root}"),
-            false => format!("to make it private later: {command} share {root} --private"),
+        context.output.note(&if !shared.private {
+            format!("to make it private: {command} share {root} --private")
+        } else if args.to.is_empty() {
+            format!("to end this and earlier shares of it: {command} rm {root}")
+        } else {
+            format!("earlier tickets for {root} have ended; to end this one: {command} rm {root}")
         });
     }
     let until = match (args.once, is_standalone || args.link) {

@@ -52,7 +52,7 @@ fn share_prints_only_the_ticket_and_cat_only_the_content() {
     let shared = String::from_utf8(stdout(&["share", "data"])).unwrap();
     let ticket = shared.strip_suffix('\n').unwrap();
     assert!(
-        ticket.starts_with("popticket1") && ticket.chars().all(|c| c.is_ascii_alphanumeric()),
+        ticket.starts_with("popticket2") && ticket.chars().all(|c| c.is_ascii_alphanumeric()),
         "{shared}"
     );
     assert_eq!(stdout(&["cat", ticket]), b"content");

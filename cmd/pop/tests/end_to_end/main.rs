@@ -19,6 +19,7 @@ mod dashboard;
 mod descriptors;
 mod doctor;
 mod earnings;
+mod entrances_files;
 mod entrances_money;
 mod environment;
 mod failures;

@@ -58,6 +58,9 @@ fn get_replaces_a_file_only_with_a_flag() {
     assert_eq!(receiver.call(&["get", &ticket, "--keep-only"]).unwrap()["path"], serde_json::Value::Null);
     assert_eq!(fs::read(&own).unwrap(), b"old");
 
+    receiver.call(&["get", &ticket, "-o", "."]).unwrap_err().assert_code(6);
+    fs::write(receiver.file("a.txt.car"), "old").unwrap();
+    receiver.call(&["export", &ticket]).unwrap_err().assert_code(6);
     receiver.call(&["get", &ticket, "-o", "b.txt"]).unwrap();
     receiver.call(&["get", &ticket, "--force"]).unwrap();
     assert_eq!((fs::read(&own).unwrap(), fs::read(&other).unwrap()), (b"new".to_vec(), b"new".to_vec()));
@@ -68,7 +71,7 @@ fn ticket_works_after_its_node_has_stopped() {
     let mut maker = Node::start(&[]).unwrap();
     let source = maker.file("a.bin");
     fs::write(&source, random_bytes(2 * MIB, 3)).unwrap();
-    let ticket = share(&maker, text(&source));
+    let ticket = share(&maker, &format!("{}/a.bin", maker.publish(&source).unwrap()));
     let cache = Node::start(&[]).unwrap();
     cache.call(&["get", &ticket, "--keep-only"]).unwrap();
     maker.kill();
@@ -161,7 +164,7 @@ fn remote_directory_is_listed_without_fetching_its_files() {
     let listed = receiver.call(&["ls", &ticket]).unwrap();
     let names: Vec<_> = listed["entries"].as_array().unwrap().iter().map(|entry| &entry["name"]).collect();
     assert_eq!(names, ["large", "small"]);
-    assert!(receiver.call(&["store"]).unwrap()["live"].as_u64().unwrap() < MIB as u64);
+    assert!(receiver.call(&["store"]).unwrap()["private"].as_u64().unwrap() < MIB as u64);
 }
 
 #[test]
@@ -192,10 +195,12 @@ fn private_content_is_fetched_only_with_its_ticket() {
     get(&other, root, &friend.address().unwrap()).unwrap_err();
 
     // It becomes public only with an explicit option.
-    for args in [&["share", "letter.txt"][..], &["add", "letter.txt"], &["dispatch", root]] {
+    for args in
+        [&["share", "letter.txt", "--public"][..], &["add", "letter.txt", "--preserve"], &["dispatch", root]]
+    {
         owner.call(args).unwrap_err().assert_code(6);
     }
-    owner.call(&["share", "letter.txt", "--public"]).unwrap();
+    owner.call(&["share", root, "--public"]).unwrap();
     get(&other, root, &address).unwrap();
 }
 
@@ -211,12 +216,10 @@ fn content_for_named_nodes_needs_their_peer_id() {
     friend.call(&["get", ticket]).unwrap();
     assert_eq!(fs::read(friend.file("letter.txt")).unwrap(), b"for you only");
 
-    // A share adds access, and says how to end that of earlier shares.
-    let ticket = owner.call(&["share", "letter.txt", "--private"]).unwrap()["ticket"].clone();
-    let notes = owner.command(&["share", "letter.txt", "--to", &id]).output().unwrap().stderr;
-    let root = shared["root"].as_str().unwrap();
-    assert!(String::from_utf8(notes).unwrap().contains(&format!("stay valid; to end all: pop rm {root}")));
-    other.call(&["get", ticket.as_str().unwrap()]).unwrap();
+    // Naming a node ends the earlier tickets.
+    let ticket = share(&owner, "letter.txt");
+    owner.call(&["share", "letter.txt", "--to", &id]).unwrap();
+    other.call(&["get", &ticket]).unwrap_err().assert_code(4);
 
     // The settings are named if they are the reason.
     let address = friend.address().unwrap();

@@ -189,9 +189,11 @@ fn a_failing_source_beside_peers_without_the_content_is_not_reported_as_not_foun
 fn a_ticket_whose_creator_is_offline_asks_other_sources_unless_it_is_private() {
     let (mut creator, origin) =
         (Node::start(&[]).unwrap(), Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap());
-    let [public, private] = [("public", &[][..]), ("private", &["--private"])].map(|(name, flags)| {
+    let [public, private] = ["public", "private"].map(|name| {
         std::fs::write(creator.file(name), name).unwrap();
-        creator.call(&[&["share", name], flags].concat()).unwrap()
+        let what =
+            if name == "public" { creator.publish(&creator.file(name)).unwrap() } else { name.to_owned() };
+        creator.call(&["share", &what]).unwrap()
     });
     let root = origin.publish(&creator.file("public")).unwrap();
     assert_eq!(public["root"], root);

@@ -102,8 +102,7 @@ fn one_command_on_each_side_copies_a_directory_and_leaves_nothing_else() {
     fs::set_permissions(sender.file("tools/run"), Permissions::from_mode(0o700)).unwrap();
     // These are meant for the user's own node.
     let variables = [("POP_CAPACITY", "1MiB"), ("POP_PRICE", "1 FIL/GiB"), ("POP_GATEWAY_FETCH", "free")];
-    let mut share =
-        Running::start(pop(&sender, &["share", "--standalone", "--preserve", "tools"]).envs(variables));
+    let mut share = Running::start(pop(&sender, &["share", "--standalone", "tools"]).envs(variables));
     let (ticket, text) = (share.ticket(), share.text());
     assert!(text.starts_with("private: ") && ticket.starts_with("popticket2"), "{text}");
     assert!(text.contains("works in this network only") && text.contains("--relay ADDR"), "{text}");
@@ -179,7 +178,9 @@ fn temporary_nodes_exchange_content_with_daemons() {
 #[test]
 fn the_first_line_of_a_share_with_a_daemon_states_the_access() {
     let node = Node::start(&[]).unwrap();
-    for (name, flag, access) in [("a", "--preserve", "public: "), ("b", "--private", "private: ")] {
+    for (name, flag, access) in
+        [("a", "--public", "public: "), ("b", "--private", "private: "), ("c", "--preserve", "private: ")]
+    {
         fs::write(node.file(name), name).unwrap();
         let (code, notes) = outcome(&mut node.command(&["share", name, flag]));
         assert!(code == 0 && notes.starts_with(access) && notes.contains("config add bootstrap"), "{notes}");
@@ -240,7 +241,7 @@ fn a_share_of_several_paths_ends_after_one_download_whose_merge_is_named() {
     );
     let (code, errors) = outcome(&mut pop(&receiver, &["get", &share.ticket(), "-o", "out/notes"]));
     assert!(code == 7 && errors.contains("is a directory, but") && !errors.contains("again"), "{errors}");
-    let mut get = Running::start(&mut pop(&receiver, &["get", &share.ticket(), "-o", "out/"]));
+    let mut get = Running::start(&mut pop(&receiver, &["get", &share.ticket(), "-o", "out/", "--force"]));
     get.line(|line| line.starts_with("replaced ") && line.ends_with("out/notes"));
     get.line(|line| line.starts_with("wrote ") && line.contains("2 files"));
     assert_eq!([get.wait(), share.wait()], [Some(0); 2]);
@@ -255,7 +256,10 @@ fn a_file_lands_in_a_folder_or_in_a_pipe() {
     fs::write(sender.file("a"), &content).unwrap();
     let share = Running::start(&mut pop(&sender, &["share", "--standalone", "a"]));
     for (target, is_replaced) in [(".", false), ("new/", false), ("new", true)] {
-        let (code, notes) = outcome(&mut pop(&receiver, &["get", &share.ticket(), "-o", target]));
+        let (code, notes) = outcome(
+            &mut pop(&receiver, &["get", &share.ticket(), "-o", target])
+                .args(is_replaced.then_some("--force")),
+        );
         assert!(code == 0 && notes.contains("replaced ") == is_replaced, "{target}: {notes}");
         assert_eq!(notes.matches("receiving").count(), 1, "{notes}");
         assert!(fs::read(receiver.file(target).join("a")).unwrap() == content);

@@ -191,7 +191,7 @@ async fn uploads_do_not_affect_the_open_transaction() {
     upload(&store, Some(Codec::DagPb), file("mine.txt", b"other")).await.unwrap_err();
     assert_eq!(serde_json::to_value(put::tx_status(&store).unwrap()).unwrap(), before);
     assert_eq!(store.staging_names(), ["tx"]);
-    let options = crate::commit::CommitOptions { pin: true, private: None };
+    let options = crate::commit::CommitOptions { pin: true, other: None };
     let root = crate::commit::commit_open_tx(&store, &options).unwrap();
     assert!(store.get_ref(&root).unwrap().unwrap().complete);
     let error = crate::commit::commit_open_tx(&store, &options).unwrap_err();

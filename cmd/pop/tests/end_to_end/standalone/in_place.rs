@@ -49,7 +49,7 @@ fn files_with_the_same_leaves_arrive_whole_and_apart() {
         ("d", &[&two[..], &one[..9000]].concat()),
         ("e", &Vec::new()),
     ];
-    for flag in ["--private", "--preserve"] {
+    for flag in ["--private", "--public"] {
         let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
         fs::create_dir(sender.file("t")).unwrap();
         tree.iter().for_each(|(name, content)| fs::write(sender.file("t").join(name), content).unwrap());

@@ -11,14 +11,21 @@ fn write(user: &Node, name: &str, content: impl AsRef<[u8]>) {
     fs::write(user.file(name), content).unwrap();
 }
 
+/// In the place of a flag: the daemon of the sender shares a root that `add` has made, which has no modes.
+const WITHOUT_MODES: &str = "without modes";
+
 fn share(sender: &Node, flag: &str) -> Running {
+    if flag == WITHOUT_MODES {
+        let content = format!("{}/t", sender.publish(&sender.file("t")).unwrap());
+        return Running::start(&mut pop(sender, &["share", "--private", &content]));
+    }
     Running::start(&mut pop(sender, &["share", "--standalone", flag, "t"]))
 }
 
 /// Receives the folder `t` over an earlier one, compares it, and returns the number of transferred bytes.
 fn receive(sender: &Node, receiver: &Node, flag: &str) -> usize {
     let share = share(sender, flag);
-    let output = pop(receiver, &["--json", "get", &share.ticket(), "-o", "t"]).output().unwrap();
+    let output = pop(receiver, &["--json", "get", &share.ticket(), "-o", "t", "--force"]).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     run(Command::new("diff").arg("-rq").args([sender.file("t"), receiver.file("t")]));
     assert_eq!(files(receiver), ["t"]);
@@ -44,8 +51,8 @@ fn transferred(reports: &str) -> u64 {
 #[test]
 fn one_changed_file_of_a_thousand_costs_at_most_a_hundredth_more() {
     const SIZE: usize = 10_000;
-    for flag in ["--private", "--preserve"] {
-        let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
+    for flag in [WITHOUT_MODES, "--private"] {
+        let [sender, receiver] = [Node::start, Node::new].map(|create| create(&[]).unwrap());
         for (index, content) in random_bytes(999 * SIZE, 1).chunks(SIZE).enumerate() {
             write(&sender, &format!("t/{}/{index}", index % 20), content);
         }
@@ -64,7 +71,7 @@ fn one_changed_file_of_a_thousand_costs_at_most_a_hundredth_more() {
 fn only_the_listings_of_folders_that_differ_are_transferred() {
     const SIZE: usize = 2000;
     const LISTING: usize = 1700;
-    let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
+    let [sender, receiver] = [Node::start, Node::new].map(|create| create(&[]).unwrap());
     for (index, content) in random_bytes(900 * SIZE, 1).chunks(SIZE).enumerate() {
         for user in [&sender, &receiver] {
             write(user, &format!("t/{}/{index}", index % 30), content);
@@ -73,13 +80,13 @@ fn only_the_listings_of_folders_that_differ_are_transferred() {
     write(&sender, "t/0/0", random_bytes(SIZE, 2));
     write(&receiver, "t/15/15", random_bytes(SIZE, 3));
     fs::remove_file(receiver.file("t/7/7")).unwrap();
-    let size = receive(&sender, &receiver, "--private");
+    let size = receive(&sender, &receiver, WITHOUT_MODES);
     assert!((3 * SIZE..3 * SIZE + 4 * LISTING).contains(&size), "{size}");
 }
 
 #[test]
 fn the_other_files_arrive_if_one_has_changed_at_the_sender() {
-    for flag in ["--private", "--preserve"] {
+    for flag in ["--private", "--public"] {
         let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
         for (name, seed) in [("t/a", 1), ("t/in/b", 2), ("t/in/c", 3), ("t/z", 4)] {
             write(&sender, name, random_bytes(3 * MIB, seed));
@@ -154,21 +161,13 @@ fn a_folder_in_the_place_of_a_file_and_an_old_download_are_named() {
 
 #[test]
 #[ignore = "needs the program script"]
-fn a_terminal_is_asked_before_a_folder_replaces_files() {
-    let sender = Node::new(&[]).unwrap();
+fn a_terminal_replaces_no_more_than_a_script() {
+    let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
     write(&sender, "t/a", "new");
+    write(&receiver, "out/a", "old");
     let share = share(&sender, "--private");
-    for (answer, code, content, has_subfolder) in
-        [("\n", 0, "old", true), ("r\n", 0, "new", false), ("c\n", 6, "old", false)]
-    {
-        let receiver = Node::new(&[]).unwrap();
-        write(&receiver, "out/a", "old");
-        write(&receiver, "answer", answer);
-        let mut get = on_terminal(&receiver, &format!("get {} -o out/", share.ticket()));
-        assert_eq!(outcome(get.stdin(File::open(receiver.file("answer")).unwrap())).0, code);
-        assert_eq!(fs::read_to_string(receiver.file("out/a")).unwrap(), content);
-        assert_eq!(receiver.file("out/t/a").exists(), has_subfolder);
-    }
+    assert_eq!(outcome(&mut on_terminal(&receiver, &format!("get {} -o out/", share.ticket()))).0, 6);
+    assert_eq!(fs::read_to_string(receiver.file("out/a")).unwrap(), "old");
 }
 
 /// A file system that is unmounted on drop.

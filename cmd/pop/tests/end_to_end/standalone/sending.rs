@@ -19,7 +19,7 @@ fn share_folder(sender: &Node, flags: &[&str]) -> Running {
 /// Shares and receives the folder `t`, and returns the size of the transferred blocks.
 fn send_folder(sender: &Node, receiver: &Node, flags: &[&str]) -> u64 {
     let share = share_folder(sender, flags);
-    let output = pop(receiver, &["--json", "get", &share.ticket(), "-o", "t"]).output().unwrap();
+    let output = pop(receiver, &["--json", "get", &share.ticket(), "-o", "t", "--force"]).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     assert_same_folders(sender, receiver);
     serde_json::from_slice::<Value>(&output.stdout).unwrap()["providers"][0]["size"].as_u64().unwrap()
@@ -33,7 +33,7 @@ fn assert_same_folders(sender: &Node, receiver: &Node) {
 
 #[test]
 fn the_intact_files_arrive_however_many_are_gone_before_them() {
-    for flags in [&[][..], &["--preserve"], &["--public", "--preserve"]] {
+    for flags in [&[][..], &["--public"]] {
         let sender = Node::new(&[]).unwrap();
         let names = write_folder(&sender, 200, 5000);
         let share = share_folder(&sender, flags);
@@ -63,8 +63,8 @@ fn a_moved_folder_writes_nothing() {
 fn a_file_that_only_the_receiver_still_has_is_not_missed() {
     let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
     let names = write_folder(&sender, 8, 5000);
-    send_folder(&sender, &receiver, &["--preserve"]);
-    let share = share_folder(&sender, &["--preserve"]);
+    send_folder(&sender, &receiver, &[]);
+    let share = share_folder(&sender, &[]);
     let ticket = share.ticket();
     fs::remove_file(sender.file(&names[0])).unwrap();
     fs::remove_file(receiver.file(&names[7])).unwrap();
@@ -76,9 +76,9 @@ fn a_file_that_only_the_receiver_still_has_is_not_missed() {
 fn files_with_other_times_are_reused_and_get_those_of_the_sender() {
     let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
     let names = write_folder(&sender, 20, 50_000);
-    send_folder(&sender, &receiver, &[]);
+    write_folder(&receiver, 20, 50_000);
     fs::write(sender.file(&names[3]), random_bytes(50_000, 2)).unwrap();
-    let again = send_folder(&sender, &receiver, &["--preserve"]);
+    let again = send_folder(&sender, &receiver, &[]);
     assert!((50_000..53_000).contains(&again), "{again}");
     let time = |user: &Node| user.file(&names[9]).metadata().unwrap().modified().unwrap();
     assert_eq!(time(&receiver), time(&sender));
@@ -96,7 +96,7 @@ fn a_daemon_fetches_only_the_changed_file_and_its_listings() {
 }
 
 #[test]
-fn a_checkout_arrives_clean_or_the_sender_learns_why_not() {
+fn a_checkout_arrives_clean() {
     let user = Node::new(&[]).unwrap();
     let shell = |script| {
         let output = Command::new("sh")
@@ -112,13 +112,10 @@ fn a_checkout_arrives_clean_or_the_sender_learns_why_not() {
         "git init -q app; cd app; echo true >run; chmod +x run; ln -s run link; git add .
          git -c user.name=test -c user.email=test@example.org commit -qm first",
     );
-    for (flag, status) in [("--private", " M run\n"), ("--preserve", "")] {
-        let share = Running::start(&mut pop(&user, &["share", "--standalone", flag, "app"]));
-        let (code, errors) = outcome(&mut pop(&user, &["get", &share.ticket(), "-o", "copy"]));
-        assert_eq!(code, 0, "{errors}");
-        assert_eq!(shell("git -C copy status --short; rm -rf copy"), status);
-        assert_eq!(share.text().contains("app/run will not be executable; --preserve"), !status.is_empty());
-    }
+    let share = Running::start(&mut pop(&user, &["share", "--standalone", "--exclude", "!.git", "app"]));
+    let (code, errors) = outcome(&mut pop(&user, &["get", &share.ticket(), "-o", "copy"]));
+    assert_eq!(code, 0, "{errors}");
+    assert_eq!(shell("git -C copy status --short"), "");
 }
 
 #[test]

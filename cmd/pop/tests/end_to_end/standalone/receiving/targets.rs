@@ -8,7 +8,7 @@ use super::*;
 
 /// Runs `get --json`, and returns its exit code and all that it prints.
 fn get(receiver: &Node, ticket: &str, output: &str) -> (i32, String) {
-    let mut get = Running::start(&mut pop(receiver, &["--json", "get", ticket, "-o", output]));
+    let mut get = Running::start(&mut pop(receiver, &["--json", "get", ticket, "-o", output, "--force"]));
     (get.wait().unwrap(), get.text())
 }
 
@@ -57,8 +57,8 @@ fn entries_with_another_kind_in_their_place_are_not_fetched() {
 #[test]
 #[ignore = "needs root and setpriv"]
 fn a_read_only_folder_is_updated_only_if_its_mode_is_shared() {
-    for (flag, expected, content) in [("--preserve", 0, "newer"), ("--private", 7, "old")] {
-        let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
+    for (flag, expected, content) in [("--preserve", 0, "newer"), (WITHOUT_MODES, 7, "old")] {
+        let [sender, receiver] = [Node::start, Node::new].map(|create| create(&[]).unwrap());
         for (user, content) in [(&sender, "newer"), (&receiver, "old")] {
             ["t/in/a", "t/z"].iter().for_each(|name| write(user, name, content));
             fs::set_permissions(user.file("t/in"), Permissions::from_mode(0o555)).unwrap();
@@ -191,7 +191,7 @@ fn exfat_updates_and_names_an_entry_whose_case_has_changed() {
     write(&receiver, "stick/t/Photos/A", "old");
     write(&sender, "t/photos/a", "newer");
     let share = share(&sender, "--private");
-    let (code, errors) = outcome(&mut pop(&receiver, &["get", &share.ticket(), "-o", "stick/t"]));
+    let (code, errors) = outcome(&mut pop(&receiver, &["get", &share.ticket(), "-o", "stick/t", "--force"]));
     assert!(code == 0 && errors.contains("replaced") && !errors.contains("rename"), "{errors}");
     assert_eq!(fs::read_to_string(receiver.file("stick/t/photos/a")).unwrap(), "newer");
 }
@@ -266,10 +266,10 @@ fn a_folder_is_updated_in_the_same_way_through_a_daemon_in_a_container() {
     std::os::unix::fs::symlink("../outside", sender.file("t/link")).unwrap();
     let share = share(&sender, "--preserve");
     let (code, errors) =
-        run_wrapped(&["unshare", "--mount"], &receiver, &["get", &share.ticket(), "-o", "t"]);
+        run_wrapped(&["unshare", "--mount"], &receiver, &["get", &share.ticket(), "-o", "t", "--force"]);
     assert_eq!(code, 2, "{errors}");
     for text in
-        ["replaced ", "replaced ./t/new", "skipped \"kind\"", "keys keeps its mode", "t/link leads outside"]
+        ["replaced ", "replaced ./t/new", "skipped \"kind\"", "keys keeps its mode", "skipped \"link\""]
     {
         assert_eq!(errors.matches(text).count(), 1, "{text}: {errors}");
     }
@@ -280,17 +280,21 @@ fn a_folder_is_updated_in_the_same_way_through_a_daemon_in_a_container() {
 #[test]
 fn an_interrupted_get_continues_with_a_share_that_differs_in_having_modes() {
     for (size, earlier, later) in [
-        (24 * MIB, "--private", "--preserve"),
-        (MIB / 2, "--private", "--preserve"),
-        (MIB / 2, "--preserve", "--private"),
+        (24 * MIB, WITHOUT_MODES, "--private"),
+        (MIB / 2, WITHOUT_MODES, "--private"),
+        (MIB / 2, "--private", WITHOUT_MODES),
     ] {
-        let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
+        let limit: &[&str] = if earlier == WITHOUT_MODES { &["--up-limit", "2MiB/s"] } else { &[] };
+        let sender = Node::start(limit).unwrap();
+        let receiver = Node::new(&[]).unwrap();
         for (index, content) in random_bytes(24 * MIB, 1).chunks(size).enumerate() {
             write(&sender, &format!("t/in/{index}"), content);
         }
-        let slow = Running::start(
-            pop(&sender, &["share", "--standalone", earlier, "t"]).env("POP_UP_LIMIT", "2MiB/s"),
-        );
+        let slow = if earlier == WITHOUT_MODES {
+            share(&sender, earlier)
+        } else {
+            Running::start(pop(&sender, &["share", "--standalone", "t"]).env("POP_UP_LIMIT", "2MiB/s"))
+        };
         let mut first = Running::start(&mut pop(&receiver, &["--json", "get", &slow.ticket()]));
         first.line(|line| transferred(line) > 6 << 20);
         assert_eq!(first.end("-INT"), Some(130));
@@ -299,14 +303,14 @@ fn an_interrupted_get_continues_with_a_share_that_differs_in_having_modes() {
 }
 
 #[test]
-fn a_skipped_symlink_out_of_the_tree_fails_only_a_strict_get() {
+fn a_skipped_symlink_out_of_the_tree_fails_each_get() {
     let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
     write(&sender, "t/a", "text");
     std::os::unix::fs::symlink("../outside", sender.file("t/link")).unwrap();
     let share = share(&sender, "--private");
     let codes =
         ["--strict", "--force"].map(|flag| outcome(&mut pop(&receiver, &["get", flag, &share.ticket()])).0);
-    assert_eq!(codes, [7, 0]);
+    assert_eq!(codes, [7, 7]);
     assert_eq!(files(&receiver), ["t"]);
 }
 

@@ -186,6 +186,7 @@ impl Config {
                 "domains or tls_cert_file",
             ),
             (self.access_log.is_some(), "access_log", gateway, "gateway_listen"),
+            (self.registry_listen.is_some(), "registry_listen", gateway, "gateway_listen"),
             (
                 self.gateway_deny_file.is_some(),
                 "gateway_deny_file",
@@ -251,6 +252,7 @@ impl Config {
         let listeners = [
             ("gateway_listen", self.gateway_listen),
             ("tls_listen", self.tls_listen),
+            ("registry_listen", self.registry_listen),
             ("admin_listen", self.admin_listen),
             ("dashboard_listen", self.dashboard_listen),
             ("chain_listen", self.chain_listen),

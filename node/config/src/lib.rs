@@ -308,6 +308,8 @@ settings! {
     settlement_listen: Option<SocketAddr> = "";
     /// Address of the HTTP gateway; off when empty.
     gateway_listen: Option<SocketAddr> = "" => LIVE;
+    /// Further address of the gateway that serves only the mirrors of registries, over plain HTTP; off when empty.
+    registry_listen: Option<SocketAddr> = "" => LIVE;
     /// What the gateway serves: full, trustless (blocks and CARs only), none (only sites and zones), or auto: full on
     /// loopback, trustless elsewhere.
     gateway_serve: ServeChoice = "auto" => LIVE;

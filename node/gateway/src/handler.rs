@@ -62,7 +62,11 @@ pub(crate) fn handle(
             return if head.method == Method::HEAD { remove_body(response) } else { response };
         }
         let visitor = find_visitor(&state, &head, peer.address);
-        let mut hosted = find_route(&state, &visitor, &head);
+        let mut hosted = if peer.is_for_registries {
+            Some(registries_route(&state, &visitor))
+        } else {
+            find_route(&state, &visitor, &head)
+        };
         if let Some(outdated) = hosted.take_if(|route| route.update.is_some()) {
             hosted =
                 Box::pin(outdated.wait_for_update()).await.or_else(|| find_route(&state, &visitor, &head));
@@ -129,6 +133,12 @@ fn find_route(state: &GatewayState, visitor: &Visitor, head: &Parts) -> Option<A
     // A site has no WebSockets, and its name may be the one under which other nodes reach this one.
     let is_peer = matches!(route.target, Target::Site(_)) && is_web_socket(head, visitor).unwrap_or(false);
     (!is_peer).then_some(route)
+}
+
+/// Returns the route of all requests at the listener for registries. None of them gets the gateway's own paths.
+fn registries_route(state: &GatewayState, visitor: &Visitor) -> Arc<Route> {
+    let refusal = || Route::to_refusal(StatusCode::NOT_FOUND, "this port serves only mirrors of registries");
+    state.router.registries().filter(|_| visitor.host().is_ok()).unwrap_or_else(|| Arc::new(refusal()))
 }
 
 /// Answers a request that the filters have passed, and prepares the response for the next one if it is `plain`.

@@ -62,6 +62,7 @@
 //! blocks.insert(block);
 //!
 //! let settings = GatewaySettings {
+//!     registry_listen: None,
 //!     listen: "127.0.0.1:0".parse()?,
 //!     serves: ServedFormats::Everything,
 //!     hosts: Vec::new(),

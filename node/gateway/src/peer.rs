@@ -14,6 +14,8 @@ use crate::file_spans::FileSpans;
 pub(crate) struct Peer {
     /// The remote address of the connection.
     pub(crate) address: IpAddr,
+    /// Whether it has connected to the listener that leads only to the mirrors of registries.
+    pub(crate) is_for_registries: bool,
     pub(crate) logins: Option<ClientConnection>,
     /// `None` unless the connection can send files from the store.
     pub(crate) spans: Option<Arc<FileSpans>>,
@@ -35,6 +37,6 @@ impl Peer {
 impl Peer {
     /// Returns a peer without a connection.
     pub(crate) fn at(address: impl Into<IpAddr>) -> Self {
-        Self { address: address.into(), logins: None, spans: None }
+        Self { address: address.into(), is_for_registries: false, logins: None, spans: None }
     }
 }

@@ -57,6 +57,11 @@ pub trait Router: Send + Sync + 'static {
         false
     }
 
+    /// Returns the route to the mirrors of registries, if there are any. Must not wait for I/O.
+    fn registries(&self) -> Option<Arc<Route>> {
+        None
+    }
+
     /// Returns what a request for content must wait for, if the store may have files that are no longer public. Must not block.
     fn content_update(&self) -> Option<BoxFuture<'static, ()>> {
         None

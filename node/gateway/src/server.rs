@@ -60,7 +60,7 @@ use crate::request::host;
 use crate::route::Router;
 use crate::server::access_log::AccessLogger;
 use crate::server::client_limits::ClientLimits;
-use crate::server::generation::{HTTP, HTTPS, Newest, Signals, TlsSetup};
+use crate::server::generation::{HTTP, HTTPS, Newest, REGISTRIES, Signals, TlsSetup};
 use crate::server::list_checks::{check_lists, reload_lists};
 use crate::server::metered_stream::request_record::RequestLog;
 use crate::server::request_id::RequestIds;
@@ -103,6 +103,7 @@ pub enum ServeError {
 pub struct GatewayServer {
     gateway: Arc<GatewayState>,
     http: TcpListener,
+    registries: Option<TcpListener>,
     https: Option<TlsListener>,
     /// `None` without TLS, and if an earlier generation renews the certificates.
     renewal: Option<CertificateRenewal>,
@@ -167,6 +168,8 @@ pub fn bind_next(
     gateway.metrics = generations.metrics.clone();
     gateway.lists.load()?;
     let http = generations.listen(HTTP, gateway.settings.listen)?;
+    let registries = gateway.settings.registry_listen.map(|address| generations.listen(REGISTRIES, address));
+    let registries = registries.transpose()?;
     let mut renewal = None;
     let https = match &gateway.settings.tls {
         Some(tls) => {
@@ -197,7 +200,7 @@ pub fn bind_next(
     let log = gateway.settings.access_log.as_ref();
     let log = log.map(|log| AccessLogger::open(log, gateway.metrics.clone()));
     let log = log.transpose().map_err(ServeError::Log)?;
-    Ok(GatewayServer { gateway, http, https, renewal, log })
+    Ok(GatewayServer { gateway, http, registries, https, renewal, log })
 }
 
 impl GatewayServer {
@@ -287,6 +290,9 @@ impl GatewayServer {
         );
         let lists = stop.run_until_cancelled(upkeep);
         let http = accept::serve(Arc::clone(&state), self.http, None);
+        let registries =
+            self.registries.map(|listener| accept::serve_registries(Arc::clone(&state), listener));
+        let http = futures::future::join(http, futures::future::OptionFuture::from(registries));
         let https = async {
             let Some(TlsListener { listener, setup }) = self.https else { return };
             accept::serve(Arc::clone(&state), listener, Some(setup.acceptor)).await;

@@ -14,6 +14,8 @@ use pop_units::ByteCount;
 pub struct GatewaySettings {
     /// The address of the HTTP listener.
     pub listen: SocketAddr,
+    /// The address of a further HTTP listener that leads only to the mirrors of registries.
+    pub registry_listen: Option<SocketAddr>,
     /// The response formats that are served.
     pub serves: ServedFormats,
     /// The host names that have a subdomain for each root, `{cid}.ipfs.{host}`. Without ports.

@@ -58,6 +58,7 @@ impl Content for FakeContent {
 /// Returns the settings of a gateway that serves all formats, with subdomains below `localhost` and `dweb.test`.
 pub(crate) fn settings() -> GatewaySettings {
     GatewaySettings {
+        registry_listen: None,
         listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
         serves: ServedFormats::Everything,
         hosts: vec!["localhost".into(), "dweb.test".into()],

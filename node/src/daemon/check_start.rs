@@ -265,6 +265,7 @@ fn listeners(config: &Config, repo: &Path) -> Vec<Listener> {
     let servers = [
         ("gateway_listen", config.gateway_listen),
         ("tls_listen", tls.map(|tls| tls.listen)),
+        ("registry_listen", config.registry_listen),
         ("admin_listen", config.admin_listen),
         ("dashboard_listen", config.dashboard_listen),
         ("chain_listen", config.chain_listen),

@@ -56,6 +56,7 @@ const RESOURCES: &[Resource] = &[
     Resource::addresses(&["listen"]),
     Resource::addresses(&["dns_listen"]),
     Resource::addresses(&["gateway_listen"]),
+    Resource::addresses(&["registry_listen"]),
     Resource::addresses(&["admin_listen"]),
     Resource::addresses(&["dashboard_listen"]),
     Resource::addresses(&["chain_listen"]),

@@ -155,6 +155,10 @@ impl Router for Routes {
         claim.source() == ClaimSource::MemberZone && claim.is_application()
     }
 
+    fn registries(&self) -> Option<Arc<Route>> {
+        registries_route(&self.node.zones)
+    }
+
     fn content_update(&self) -> Option<BoxFuture<'static, ()>> {
         missed_removals(&self.node.sites)
     }

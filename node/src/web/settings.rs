@@ -36,6 +36,7 @@ pub(crate) fn gateway_settings(config: &Config, repo: &Path) -> Option<GatewaySe
     };
     Some(GatewaySettings {
         listen,
+        registry_listen: config.registry_listen,
         serves,
         hosts: config.gateway_hosts.iter().map(|name| name.to_ascii_lowercase()).collect(),
         proxies: to_ip_nets(&config.gateway_proxies),
@@ -56,7 +57,8 @@ pub(crate) fn gateway_settings(config: &Config, repo: &Path) -> Option<GatewaySe
 pub(crate) fn needs_generation(key: &str) -> bool {
     let is_read_at_each_use = key == "gateway_fetch_spend";
     let prefixes = ["gateway_", "upload_", "access_log", "tls_", "acme", "domains", "https_", "default_host"];
-    !is_read_at_each_use && prefixes.iter().any(|prefix| key.starts_with(prefix))
+    key == "registry_listen"
+        || (!is_read_at_each_use && prefixes.iter().any(|prefix| key.starts_with(prefix)))
 }
 
 /// Returns whether a setting that usually applies at once needs a restart on this node.
@@ -76,6 +78,7 @@ pub(crate) fn needs_restart(key: &str, before: &Config, next: &Config) -> bool {
             overlap(before.gateway_listen, next.gateway_listen)
                 || (shares_certificates && next.gateway_listen.is_none())
         }
+        "registry_listen" => overlap(before.registry_listen, next.registry_listen),
         "tls_listen" => overlap(https(before), https(next)),
         // Another authority or folder replaces all certificates, which a typing mistake must not do at once.
         "acme_directory" | "acme_storage" if orders_certificates(before) => true,

@@ -98,6 +98,20 @@ fn open_socket(
 /// Accepts connections and serves them until the future is dropped. Uses TLS if there is an acceptor. Connections that
 /// have been accepted keep running.
 pub(super) async fn serve(state: Arc<ServerState>, listener: TcpListener, tls: Option<Acceptor>) {
+    accept_all(state, listener, tls, false).await;
+}
+
+/// Like [`serve`], for the listener that leads only to the mirrors of registries.
+pub(super) async fn serve_registries(state: Arc<ServerState>, listener: TcpListener) {
+    accept_all(state, listener, None, true).await;
+}
+
+async fn accept_all(
+    state: Arc<ServerState>,
+    listener: TcpListener,
+    tls: Option<Acceptor>,
+    is_for_registries: bool,
+) {
     let rejections = Arc::new(Semaphore::new(MAX_REJECTIONS));
     let mut may_wait = true;
     state.handler.set_connections(state.client_limits.open.clone());
@@ -112,7 +126,7 @@ pub(super) async fn serve(state: Arc<ServerState>, listener: TcpListener, tls: O
                     .and_then(|()| limits.acquire_connection(peer.ip(), is_proxy))
                 {
                     Ok(permit) => {
-                        let info = ConnectionInfo { peer, is_tls: tls.is_some() };
+                        let info = ConnectionInfo { is_for_registries, peer, is_tls: tls.is_some() };
                         spawn_connection(&state, stream, info, permit, tls.clone());
                     }
                     Err(_) if tls.is_some() || SocketPurpose::Rejection.admit(&stream).is_err() => {

@@ -24,6 +24,7 @@ use crate::tls::{Acceptor, Certificates};
 /// The names of the listeners in [`KeptSockets`].
 pub(super) const HTTP: &str = "http";
 pub(super) const HTTPS: &str = "https";
+pub(super) const REGISTRIES: &str = "registries";
 
 /// The state of the newest generation. Weak, because each replaced state refers to it.
 pub(super) type Newest = Arc<ArcSwap<Weak<ServerState>>>;
@@ -51,6 +52,7 @@ struct Active {
     state: Weak<ServerState>,
     http: SocketAddr,
     https: Option<SocketAddr>,
+    registries: Option<SocketAddr>,
     tls: Option<TlsSetup>,
     signals: Signals,
 }
@@ -101,6 +103,7 @@ impl Generations {
         let mut next = Active {
             state: Arc::downgrade(&state),
             http: settings.listen,
+            registries: settings.registry_listen,
             https: settings.tls.as_ref().map(|tls| tls.listen),
             tls: server.https.as_ref().map(|https| https.setup.clone()),
             signals: Signals::default(),
@@ -129,6 +132,7 @@ impl Generations {
     pub fn close_unused_sockets(&self) {
         self.sockets.retain(HTTP, self.active.as_ref().map(|active| active.http));
         self.sockets.retain(HTTPS, self.active.as_ref().and_then(|active| active.https));
+        self.sockets.retain(REGISTRIES, self.active.as_ref().and_then(|active| active.registries));
     }
 
     fn replace(&mut self, next: Option<Active>) {
@@ -170,7 +174,9 @@ impl Generations {
 
 impl Active {
     fn has_addresses_of(&self, other: &Self) -> bool {
-        self.http == other.http && (other.https.is_none() || self.https == other.https)
+        self.http == other.http
+            && (other.https.is_none() || self.https == other.https)
+            && (other.registries.is_none() || self.registries == other.registries)
     }
 }
 

@@ -44,6 +44,8 @@ const TRAFFIC_RETRY_AFTER: Duration = Duration::from_secs(3600);
 /// The remote address and the transport of a connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ConnectionInfo {
+    /// See [`Peer::is_for_registries`].
+    pub(super) is_for_registries: bool,
     pub(super) peer: SocketAddr,
     pub(super) is_tls: bool,
 }
@@ -205,6 +207,7 @@ impl RequestContext {
         let can_send_files = !self.info.is_tls && self.upgrade.is_some() && cfg!(target_os = "linux");
         Peer {
             address: self.info.peer.ip(),
+            is_for_registries: self.info.is_for_registries,
             logins: Some(logins),
             spans: can_send_files.then(|| Arc::clone(&self.connection_stats.spans)),
         }

@@ -113,4 +113,4 @@ def run(bed: Testbed) -> None:
     models.repository("library/model").push_ollama_model()
     pulls = [Case("ollama pull", ollama("library/model")), Case("ollama, an unknown model", ollama("library/absent"), "not found")]
     # The name of a model has no room for a registry after the host.
-    compare(Mirror(Node(bed), models, "--unnamed", "serve"), models.zone, pulls)
+    compare(Mirror(Node(bed), models, alias="localhost"), models.zone, pulls)

@@ -23,8 +23,8 @@ def read_by_cid(node: Node, digest: str) -> str:
 
 
 def check_cids(mirror: Mirror, public: str, private: str) -> None:
-    mirror.expect_success("a public file by its CID", read_by_cid(mirror.node, public))
-    mirror.expect_error("a private file by its CID", read_by_cid(mirror.node, private), r"error: 4\d\d")
+    for name, digest in (("public", public), ("private", private)):
+        mirror.expect_error(f"a {name} file by its CID", read_by_cid(mirror.node, digest), r"error: 4\d\d")
 
 
 def check_secrecy(mirror: Mirror) -> None:
@@ -59,7 +59,7 @@ def registry(bed: Testbed) -> None:
         origin.publish("private-unlisted")
         if origin is not docker:
             Mirror(Node(bed), origin, login=f"{USER}:expired").expect_success("a public image with an expired login", skopeo("team/app"))
-        mirror = Mirror(Node(bed), origin, "--private-repository", "team/private", login=LOGIN)
+        mirror = Mirror(Node(bed), origin, private="team/private", login=LOGIN)
         mirror.expect_success("a public image", skopeo("team/app"))
         mirror.expect_success("a listed private image", skopeo("team/private"))
         mirror.expect_stored("the same again", skopeo("team/private"))
@@ -108,7 +108,7 @@ def hub(bed: Testbed) -> None:
         for path in ("team/gated/resolve/main/payload", "team/private/resolve/main/config.json", "api/models/team/private"):
             mirror.expect_error(f"{path} without a pattern, {state}", f"curl -fsSL -o file $HF_ENDPOINT/{path}", f"{UNAVAILABLE}|{LIMITED}")
 
-    mirror = Mirror(Node(bed), origin, "--private-repository", "team/*", login=HUB_TOKEN)
+    mirror = Mirror(Node(bed), origin, private="team/*", login=HUB_TOKEN)
     for name in ("gated", "private"):
         mirror.expect_success(f"a listed {name} model", download[name])
         mirror.expect_stored("the same again", download[name])
@@ -137,7 +137,7 @@ def index(bed: Testbed) -> None:
     mirror.expect_success("a public project", pip("app"))
     mirror.expect_error("a private project without a pattern", pip("private-app"), UNAVAILABLE)
 
-    mirror = Mirror(Node(bed), origin, "--private-repository", "private-app", login=LOGIN)
+    mirror = Mirror(Node(bed), origin, private="private-app", login=LOGIN)
     mirror.expect_success("a listed private project", pip("private-app"))
     mirror.expect_stored("the same again", pip("private-app"))
     mirror.expect_error("an unlisted private project", pip("private-unlisted"), UNAVAILABLE)

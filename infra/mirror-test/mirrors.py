@@ -21,7 +21,7 @@ def direct(origin: Service) -> dict[str, str]:
 class Mirror:
     """A mirror from `pop mirror add`, or from `pop zone add` if the service has no word."""
 
-    def __init__(self, node: Node, origin: Service, *flags: str, login: str = "") -> None:
+    def __init__(self, node: Node, origin: Service, *, login: str = "", private: str = "", alias: str = "") -> None:
         self.node, self.origin = node, origin
         # Some clients keep a token beyond its lifetime.
         origin.signature_seconds = 300
@@ -39,7 +39,13 @@ class Mirror:
             file.touch(0o600)
             file.write_text(f"{login}\n")
             command += ["--origin-login-file", str(file)]
-        node.pop(*command, "--origin", origin.url, *flags)
+        node.pop(*command, "--origin", origin.url)
+        if private:
+            node.pop("access", "add", origin.zone, "/*", "--allow", "127.0.0.1")
+            node.pop(*command, "--private-repository", private)
+        if alias:
+            node.pop("zone", "add", origin.zone, "--alias", alias)
+            self.variables["HOST"] = node.host.replace("127.0.0.1", alias)
 
     def purge(self) -> None:
         self.node.pop("zone", "purge", self.origin.zone, "--all")

@@ -37,9 +37,9 @@ def registry(bed: Testbed) -> None:
     origin.repositories.remove("team/withdrawn")
     wait_until_stale()
     mirror.expect_error("401 for one repository", skopeo("team/withdrawn"), NOT_FOUND)
-    origin.refuses_all = True
+    origin.behind_firewall = True
     wait_until_stale()
-    mirror.expect_success("401 for all repositories", skopeo("team/app"))
+    mirror.expect_success("403 of a firewall for all repositories", skopeo("team/app"))
     mirror.expect_error("the withdrawn image meanwhile", skopeo("team/withdrawn"), NOT_FOUND)
     mirror.node.expect_diagnosis("the refusal", r"docker\.io.*(\b401\b|refus)")
     origin.stop()

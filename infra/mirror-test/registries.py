@@ -152,10 +152,12 @@ class DockerHub(Registry):
     def __init__(self, bed: Testbed, site: Site = LOOPBACK) -> None:
         super().__init__(bed, site)
         self.realm = self.listen("auth", self.answer_token) + self.token_path
-        self.pulls, self.limited, self.refuses_all = 0, False, False
+        self.pulls, self.limited, self.behind_firewall = 0, False, False
 
-    def may_pull(self, user: str, repository: str) -> bool:
-        return not self.refuses_all and super().may_pull(user, repository)
+    def answer(self, request: Request) -> Response:
+        if self.behind_firewall:
+            return Response(403, b"<p>Blocked", {"Content-Type": "text/html"})
+        return super().answer(request)
 
     def serve(self, request: Request, route: Route) -> Response:
         response = super().serve(request, route)

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from network import Network
 
-# The longest time for which a mirror serves a tag, a branch or an index without revalidation.
+# The longest time for which a mirror serves a commit of a model without checking its gate.
 FRESH_SECONDS = 10
 
 

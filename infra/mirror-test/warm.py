@@ -56,7 +56,7 @@ def image(bed: Testbed) -> None:
     warm(mirror, 2, "docker.io/nginx:latest", "--pin")
     models = Ollama(bed, NAMED)
     models.repository("library/model").push_ollama_model()
-    model_mirror = Mirror(small_node(bed), models, "--unnamed", "serve")
+    model_mirror = Mirror(small_node(bed), models, alias="localhost")
     warm(model_mirror, 3, f"{models.zone}/library/model:latest", "--pin")
     models.stop()
     origin.publish("moved")

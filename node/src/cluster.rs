@@ -90,7 +90,7 @@ impl Component for ClusterComponent {
                 findings.push(warning(
                     "cluster",
                     message,
-                    "add the zone on a member with all rights, or without --cluster",
+                    "add the zone on a member with all rights, or run `pop zone add ZONE --unset cluster`",
                 ));
             }
         }

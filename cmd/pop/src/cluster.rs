@@ -152,7 +152,7 @@ pub(crate) async fn check_may_publish(client: &Client) -> Result<(), Error> {
             "this member only serves, so it cannot publish a zone for the cluster",
         );
         return Err(
-            error.with_hint("run the command on a member with all rights, or add the zone without --cluster")
+            error.with_hint("run the command on a member with all rights, or give `pop zone add` --unset cluster instead of --cluster")
         );
     }
     Ok(())

@@ -4,22 +4,21 @@ mod services;
 
 use clap::{Args, Subcommand};
 use pop_config::internal::complete_origin;
-use pop_node::config::Zone;
-use pop_rpc::{
-    AccessEntry, Error, ErrorCode, MirrorUnpinParams, MirrorWarmParams, MirroredItem, NoParams, ZoneEntry,
-};
+use pop_rpc::{Error, ErrorCode, MirrorUnpinParams, MirrorWarmParams, MirroredItem, NoParams, ZoneEntry};
 use serde_json::json;
 
 use self::services::Service;
 use crate::client::{connect, finish};
 use crate::context::Context;
 use crate::output::{printable, table};
+use crate::zone::change::ZoneChange;
+use crate::zone::merge::check_unset;
 use crate::zone::mirror::MirrorArgs;
 
 /// The subcommands of `pop mirror`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum MirrorCommand {
-    /// Mirror a well-known service; for others, use `pop zone add --kind`
+    /// Mirror a well-known service, or change the named options of its mirror; for others, use `pop zone add --kind`
     Add(ServiceArgs),
     /// Fetch an image or a model before it is needed
     Warm {
@@ -73,6 +72,9 @@ pub(crate) struct ServiceArgs {
     /// URL of the other host that the index at --origin links to
     #[arg(long, value_name = "URL")]
     files: Option<String>,
+    /// End an option of the mirror, like private-repository; omitted options stay, and lists grow; can be repeated
+    #[arg(long, value_name = "OPTION")]
+    unset: Vec<String>,
 }
 
 /// Runs a subcommand of `pop mirror`.
@@ -110,25 +112,36 @@ pub(crate) async fn run(command: MirrorCommand, context: &Context) -> Result<(),
 }
 
 async fn add(args: ServiceArgs, context: &Context) -> Result<(), Error> {
+    check_unset::<ServiceArgs>(&args.unset)?;
     let known = args.service.describe();
-    let mut policy = known.policy();
-    let origin = args.origin.as_deref().map_or(known.origin.to_owned(), complete_origin);
-    let zone = Zone::new(known.name, &origin, known.path().as_deref(), false)
-        .map_err(|error| Error::of(ErrorCode::Usage, &error))?;
-    policy.files = args.files.or(policy.files);
-    policy.cluster = args.cluster;
-    policy.access.extend(args.login.then(|| AccessEntry::login_below("/")));
-    args.options.apply(&mut policy)?;
-    if args.cluster && zone.host().is_none() {
+    let mut change = ZoneChange {
+        name: known.name.to_owned(),
+        path: known.path(),
+        origin: args.origin.as_deref().map(complete_origin),
+        login: args.login,
+        unset: args.unset,
+        ..ZoneChange::default()
+    };
+    change.options.kind = Some(known.kind);
+    change.options.files = args.files;
+    change.options.cluster = args.cluster;
+    args.options.apply(&mut change)?;
+    if context.load_config()?.zone_policy.get(known.name).is_none_or(|old| old.kind != Some(known.kind)) {
+        change.origin.get_or_insert_with(|| known.origin.to_owned());
+        let files = known.files.filter(|_| !change.ends("files")).map(str::to_owned);
+        change.options.files = change.options.files.or(files);
+    }
+    if args.cluster && known.path().is_some() {
         let hint = format!(
-            "run this command on each member, or `pop zone add HOST --kind {} --origin {origin} --cluster`",
-            known.kind
+            "run this command on each member, or `pop zone add HOST --kind {} --origin {} --cluster`",
+            known.kind,
+            change.origin.as_deref().unwrap_or("URL")
         );
         return Err(
             Error::new(ErrorCode::Usage, "a mirror for the cluster needs a host name").with_hint(hint)
         );
     }
-    crate::zone::add(zone, policy, context).await
+    crate::zone::add(&change, context).await
 }
 
 fn describe(action: &str, item: &MirroredItem) -> String {

@@ -2,18 +2,19 @@
 
 mod add_args;
 mod bucket;
+pub(crate) mod change;
 pub(crate) mod entries;
+pub(crate) mod merge;
 pub(crate) mod mirror;
 pub(crate) mod pins;
 pub(crate) mod quiet;
-mod releases;
 mod rule;
 pub(crate) mod sign;
 mod text;
 
 use clap::{Args, Subcommand};
 use pop_config::internal;
-use pop_node::config::{Config, LockedConfigFile, Origin, Zone, ZonePolicies, ZonePolicy};
+use pop_node::config::{Config, LockedConfigFile, Origin, Zone, ZonePolicy};
 use pop_rpc::internal::{unconfirmed_purge_warning, wildcard_warning};
 use pop_rpc::{
     Client, ConfigValue, EffectiveConfig, Error, ErrorCode, NoParams, PurgeTarget, ZoneExplainParams,
@@ -23,11 +24,9 @@ use pop_units::HumanDuration;
 use serde_json::{Value, json};
 
 use self::add_args::AddArgs;
-use self::releases::excludes_earlier_daemon;
+use self::change::{ChangedZone, ZoneChange};
 use self::rule::RuleCommand;
-use self::text::{
-    explanation_text, member_warnings, option_warnings, origin_text, replaces_options, zones_table,
-};
+use self::text::{explanation_text, member_warnings, option_warnings, origin_text, zones_table};
 use crate::client::connect;
 use crate::config;
 use crate::context::Context;
@@ -38,7 +37,7 @@ use crate::paths::command_for;
 /// The subcommands of `pop zone`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ZoneCommand {
-    /// Cache an HTTP server under a host name, or change a zone
+    /// Cache an HTTP server under a host name, or change the named options of a zone
     Add(Box<AddArgs>),
     /// Manage the per-path rules of a zone: TTLs, cookies, query strings and headers
     #[command(subcommand)]
@@ -103,10 +102,7 @@ struct RunningDaemon {
 pub(crate) async fn run(command: ZoneCommand, context: &Context) -> Result<(), Error> {
     let output = context.output;
     match command {
-        ZoneCommand::Add(args) => {
-            let (zone, policy) = args.into_zone()?;
-            add(zone, policy, context).await?;
-        }
+        ZoneCommand::Add(args) => add(&args.into_change()?, context).await?,
         ZoneCommand::Sign { url, expires } => sign::run(&url, expires, context).await?,
         ZoneCommand::Rule(command) => rule::run(command, context).await?,
         ZoneCommand::Rm { zone } => remove(&zone, context).await?,
@@ -137,36 +133,33 @@ pub(crate) async fn run(command: ZoneCommand, context: &Context) -> Result<(), E
     Ok(())
 }
 
-/// Adds a zone, or replaces the one with its name and path, whose rules and access entries stay.
-pub(crate) async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<(), Error> {
-    internal::check_secret_file(&zone, &policy).map_err(|why| Error::new(ErrorCode::BadInput, why))?;
+/// Adds a zone, or changes the named options of the one with its name and path.
+pub(crate) async fn add(change: &ZoneChange, context: &Context) -> Result<(), Error> {
     let daemon = find_daemon(context).await?;
     let client = daemon.as_ref().map(|daemon| &daemon.client);
+    let mut config = context.load_config()?;
+    let has_gateway = match &daemon {
+        Some(daemon) => !is_empty(&find_setting(&daemon.settings, "gateway_listen")?.value),
+        None => config.gateway_listen.is_some(),
+    };
+    // These checks ask the daemon, so they get a draft instead of holding the lock of the file.
+    let ChangedZone { zone, policy, .. } = change.apply(&mut config, None)?;
+    internal::check_secret_file(&zone, &policy).map_err(|why| Error::new(ErrorCode::BadInput, why))?;
     if let Some(client) = client {
         check_name(client, &zone, &policy).await?;
     }
-    if policy.signed {
+    if change.options.signed {
         sign::key_file(context).await?;
-    } else {
-        sign::confirm_end(&zone.label(), context).await?;
     }
-    let has_gateway = match &daemon {
-        Some(daemon) => !is_empty(&find_setting(&daemon.settings, "gateway_listen")?.value),
-        None => context.load_config()?.gateway_listen.is_some(),
-    };
     let published = entries::published_for(client, &zone, &policy).await;
-    let change = |config: &mut Config| {
-        let old = config.zone_policy.get(&zone.label()).cloned().unwrap_or_default();
-        policy.rules.clone_from(&old.rules);
-        entries::keep(&mut policy, &old, published.as_ref())?;
-        let replaced = insert_with_policy(config, &zone, &policy)?;
-        Ok((
-            replaced,
-            old,
-            [rule::host_warnings(&zone, config), mirror::warnings(&zone, &policy, config)].concat(),
-        ))
+    let apply = |config: &mut Config| {
+        let changed = change.apply(config, published.as_ref())?;
+        mirror::check_named(change, &changed, config)?;
+        let warnings = rule::host_warnings(&changed.zone, config);
+        Ok((changed, warnings))
     };
-    let (replaced, old_policy, rule_warnings) = change_zones(daemon.as_ref(), context, change).await?;
+    let (ChangedZone { zone, policy, old_zone: replaced, old_policy }, rule_warnings) =
+        change_zones(daemon.as_ref(), context, apply).await?;
     let members = match client.filter(|_| policy.cluster) {
         Some(client) => client.cluster_with(NoParams {}).await?.options.roster.unwrap_or_default(),
         None => Vec::new(),
@@ -183,8 +176,9 @@ pub(crate) async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -
     let state = match replaced {
         None => String::new(),
         Some(old) if old == zone && old_policy == policy => ", as before".to_owned(),
-        Some(old) if old == zone => "; this replaces its options".to_owned(),
-        Some(old) => format!("; this replaces {old}"),
+        Some(old) if old.origin() != zone.origin() => format!("; this replaces {old}"),
+        Some(_) if policy.summary().is_empty() => String::new(),
+        Some(_) => format!(", with {}", policy.summary()),
     };
     context.output.show(&shown, |_| match &clients {
         Some(clients) => format!("{} is a mirror of {}/{state}\n{clients}", zone.label(), zone.origin()),
@@ -193,7 +187,6 @@ pub(crate) async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -
     option_warnings(&zone, &policy, &old_policy).for_each(|warning| print_warning(warning, context.output));
     rule_warnings.iter().for_each(|warning| print_warning(warning, context.output));
     bucket::warn_if_unreadable(client.filter(|_| policy.s3), &zone, context).await;
-    warn_of_replaced_options(&old_policy, &policy, context);
     if let Some(client) = client.filter(|_| policy.cluster) {
         member_warnings(&members, zone.name()).for_each(|warning| print_warning(&warning, context.output));
         warn_of_other_holders(client, &zone, context).await;
@@ -207,15 +200,6 @@ pub(crate) async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -
     }
     warn_if_unserved(has_gateway, daemon.is_some(), context);
     Ok(())
-}
-
-fn warn_of_replaced_options(old: &ZonePolicy, policy: &ZonePolicy, context: &Context) {
-    if replaces_options(old, policy) {
-        print_warning(
-            &format!("`zone add` sets all options at once; the zone had: {}", old.summary()),
-            context.output,
-        );
-    }
 }
 
 /// Fails if a site has a name of the zone, or if this node may not publish it.
@@ -382,7 +366,6 @@ async fn change_zones<T>(
     context: &Context,
     change: impl FnOnce(&mut Config) -> Result<T, Error>,
 ) -> Result<T, Error> {
-    let knows_policies = daemon.is_none_or(|daemon| daemon.settings.0.contains_key("zone_policy"));
     let file = LockedConfigFile::lock(&config::config_path(context)?);
     let file = file.map_err(|error| write_error(&error))?;
     let loaded = context.load_config()?;
@@ -407,54 +390,20 @@ async fn change_zones<T>(
     if let Some(daemon) = daemon {
         pins::check_kept(&daemon.client, &before, &config).await?;
     }
-    if !knows_policies && config.zone_policy != ZonePolicies::default() {
-        return Err(too_old());
-    }
     file.set_zones(&config.zones, &config.zone_policy).map_err(|error| write_error(&error))?;
     let Some(daemon) = daemon else { return Ok(result) };
     // The lock stays, so that restoring the file undoes no change of another command.
     if let Err(error) = daemon.client.reload(NoParams {}).await {
-        let is_new_option = excludes_earlier_daemon(&config) && !excludes_earlier_daemon(&before);
         // Only a refusal shows that the daemon has applied nothing.
-        if !is_new_option && (error.code != ErrorCode::Usage || config.check_consistency().is_err()) {
+        if error.code != ErrorCode::Usage || config.check_consistency().is_err() {
             return Err(error.with_hint("the change is saved; remove the cause, then run `pop reload`"));
         }
         // A saved change would apply at the next reload, which an unrelated command can cause.
         file.set_zones(&before.zones, &before.zone_policy).map_err(|error| write_error(&error))?;
-        let step = if is_new_option {
-            "if the node runs an earlier release, run `pop restart`"
-        } else {
-            "correct that setting or its file"
-        };
-        return Err(error.with_hint(format!("the change is not saved; {step}, and repeat the command")));
+        return Err(error
+            .with_hint("the change is not saved; correct that setting or its file, and repeat the command"));
     }
     drop(file);
     crate::reload::warn_of_other_settings(context).await;
     Ok(result)
-}
-
-/// Like [`insert`], for the settings. Other zones keep the entries that they had through its aliases.
-fn insert_with_policy(config: &mut Config, zone: &Zone, policy: &ZonePolicy) -> Result<Option<Zone>, Error> {
-    let entries = entries::in_effect(zone, config);
-    config.zone_policy.set(&zone.label(), policy.clone()).map_err(|error| usage_error(&error))?;
-    let replaced = insert(&mut config.zones, zone)?;
-    entries::hand_over(entries, config)?;
-    Ok(replaced)
-}
-
-/// Adds a zone to a list. Returns the zone with the same name and path that it replaces.
-fn insert(zones: &mut Vec<Zone>, zone: &Zone) -> Result<Option<Zone>, Error> {
-    let name = zone.name();
-    let label = zone.label();
-    let replaced = zones.iter().position(|other| other.label() == label).map(|index| zones.remove(index));
-    if let Some(other) = replaced.as_ref().filter(|other| other.path() != zone.path()) {
-        let message =
-            format!("the zone {name} already serves {}, and a zone has only one path", other.path());
-        let hint = format!(
-            "give the new zone another name; to replace the old zone, first run `pop zone rm {name}`"
-        );
-        return Err(Error::new(ErrorCode::Refused, message).with_hint(hint));
-    }
-    zones.push(zone.clone());
-    Ok(replaced)
 }

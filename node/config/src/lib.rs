@@ -65,7 +65,7 @@ pub use setting::{
 pub use reload::SettingsChange;
 pub use site_folder::SiteFolder;
 pub use zone::{ParseZoneError, Zone};
-pub use zone_policy::{MirrorKind, UnnamedRequests, ZonePolicies, ZonePolicy, ZonePolicyError, ZoneRule};
+pub use zone_policy::{MirrorKind, ZonePolicies, ZonePolicy, ZonePolicyError, ZoneRule};
 
 use layer::Layers;
 use setting::Setting;
@@ -540,7 +540,8 @@ pub mod internal {
         AUTH_AT_HOLDER, LOGIN_PAGES, budget_percent, server_of, with_shared_access,
     };
     pub use crate::zone_policy::fingerprint::parse_fingerprint;
-    pub use crate::zone_policy::mirror::{DOCKER_HUB, is_docker_hub, matches_glob};
+    pub use crate::zone_policy::migrate::without_former_options;
+    pub use crate::zone_policy::mirror::{DOCKER_HUB, is_docker_hub, matches_glob, mirrors_docker_hub};
     pub use crate::zone_policy::origin_login::{LoginFile, OriginLogin, check_secret_file};
     pub use crate::zone_policy::request_headers::read_request_headers;
     pub use crate::zone_policy::{is_outside, published_options, without_origins};

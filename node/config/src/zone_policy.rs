@@ -6,6 +6,7 @@
 pub(crate) mod access;
 mod check;
 pub(crate) mod fingerprint;
+pub(crate) mod migrate;
 pub(crate) mod mirror;
 pub(crate) mod origin_login;
 pub(crate) mod request_headers;
@@ -25,7 +26,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-pub use self::mirror::{MirrorKind, UnnamedRequests};
+pub use self::mirror::MirrorKind;
 pub use self::rule::{ZoneRule, is_outside};
 use super::zone::{Zone, normalize_label};
 
@@ -71,14 +72,8 @@ pub struct ZonePolicy {
     pub origin_login_file: Option<PathBuf>,
     /// The repositories or projects, like `team/*`, that a mirror stores even if only its login can read them.
     pub private_repositories: Vec<String>,
-    /// Whether a mirror takes a refusal for an outage, unless the origin serves another repository.
-    pub stale_if_refused: bool,
-    /// Whether the mirror of a hub serves a stored commit only while the hub does not refuse it.
-    pub revalidate_commits: bool,
     /// How long the client of a mirror waits for the origin if there is a stored answer.
     pub stale_after: Option<HumanDuration>,
-    /// What the mirror of a registry does with requests that name no registry.
-    pub unnamed: Option<UnnamedRequests>,
     /// Whether requests are spread over all origins. This includes the checks of [`Self::health_path`].
     pub balance: bool,
     /// The path at which the origins are checked. With it, a read that gets 502, 503 or 504 goes to the next origin.
@@ -272,6 +267,11 @@ impl ZonePolicy {
         request_headers::parse("header", (1..).zip(self.request_headers.iter().map(String::as_str)))
     }
 
+    /// Returns the rule that has the same paths as another one.
+    pub fn find_rule(&self, like: &ZoneRule) -> Option<&ZoneRule> {
+        self.rules.iter().find(|rule| rule.covers(like) && like.covers(rule))
+    }
+
     /// Adds a rule before the first one that would hide it, or replaces the one with its path. Returns its index.
     pub fn add_rule(&mut self, rule: ZoneRule) -> usize {
         let index = self.rules.iter().position(|other| other.covers(&rule)).unwrap_or(self.rules.len());
@@ -295,8 +295,6 @@ impl ZonePolicy {
                 )
             }));
         }
-        let replaced = before.rules.iter().find(|old| !self.rules.contains(old));
-        warnings.extend(replaced.map(|old| format!("this replaces the options of {}: {old}", old.path)));
         if !added.bypass_cookies.is_empty() && !before.rules.contains(added) {
             warnings.push(
                 "stored responses stay; if one may be personal, run `pop zone purge ZONE --all`".to_owned(),
@@ -306,6 +304,7 @@ impl ZonePolicy {
     }
 
     fn from_json(policy: Value) -> Result<Self, ZonePolicyError> {
+        let policy = migrate::without_former_options(policy);
         let rules = policy.get("rules").and_then(Value::as_array).into_iter().flatten();
         for (index, rule) in rules.enumerate() {
             read_table::<ZoneRule>(rule.clone()).map_err(|error| error.in_rule(index))?;

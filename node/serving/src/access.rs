@@ -81,6 +81,13 @@ impl AccessRules {
         self.in_force(path, |entry| entry.login).next().map(|(index, _)| index)
     }
 
+    /// Returns whether only users or listed networks get a path.
+    pub fn names_clients_of(&self, path: &str) -> bool {
+        let path = SpelledPath::new(path);
+        self.login_rule(&path).is_some()
+            || self.rules.iter().any(|rule| !rule.entry.allow.is_empty() && rule.matches(&path))
+    }
+
     /// Returns the URLs of the servers that must admit a request, with the indexes of their rules.
     pub fn auth_servers(&self, path: &str) -> Vec<(usize, &str)> {
         let path = SpelledPath::new(path);

@@ -10,7 +10,7 @@ pub(super) fn crawl_finding(zone: &str) -> Finding {
         message: format!(
             "the origin of {zone} is slow, and most pages are requested only once, as in a crawl"
         ),
-        next_step: Some("repeat `pop zone add` with its options and --protect".to_owned()),
+        next_step: Some("run `pop zone add ZONE --protect`".to_owned()),
     }
 }
 
@@ -64,7 +64,7 @@ const fn certificate_advice(zone: &ZoneEntry) -> &'static str {
     if zone.saved_pulls.is_some() {
         return "add its authority to the certificates of the system, and restart the node";
     }
-    "if that is the origin's own certificate, repeat `pop zone add` with `--pin-certificate FINGERPRINT`; \
+    "if that is the origin's own certificate, run `pop zone add ZONE --pin-certificate FINGERPRINT`; \
      or add its authority to the certificates of the system, and restart the node"
 }
 

@@ -57,8 +57,7 @@ impl Handler {
             Ok(request) => match self.zone.source.as_mirror() {
                 Some(mirror) => {
                     let headers = request.conditions.clone();
-                    let reads =
-                        MirrorReads { handler: self, mirror, headers: &headers, context: None, login: None };
+                    let reads = MirrorReads::new(self, mirror, &headers, None);
                     Box::pin(mirror::hub_access::send_for_member(&reads, request)).await
                 }
                 None => self.read(request).await,

@@ -158,6 +158,7 @@ impl<'a> Lookup<'a> {
     /// Decides how an entry can answer the request. One that may be the page of a user is validated first.
     fn reuse(&self, entry: &Entry, now: SystemTime) -> Reuse {
         match entry.freshness.reuse(self.request.traits, now) {
+            Reuse::Fresh if self.is_unconfirmed(entry) => Reuse::Stale,
             Reuse::Fresh | Reuse::WhileRevalidating if self.is_suspect(entry) => Reuse::Stale,
             // The signature would not hold for a validation in the background.
             Reuse::WhileRevalidating if self.request.is_signed() => Reuse::Stale,
@@ -172,6 +173,12 @@ impl<'a> Lookup<'a> {
     /// Returns whether the credentials and the preconditions of the request allow an entry.
     fn may_use(&self, entry: &Entry) -> bool {
         entry.freshness.applies_to(self.request.traits) && self.request.accepts(|| entry.headers())
+    }
+
+    /// Returns whether a name of a mirror may have moved between the fetch of its entry and the request.
+    fn is_unconfirmed(&self, entry: &Entry) -> bool {
+        self.request.confirmed_after.is_some_and(|time| entry.freshness.times.requested < time)
+            && entry.freshness.lifetime <= crate::mirror::NAME_LIFETIME
     }
 
     /// Answers from an entry that another request has caused.
@@ -279,7 +286,9 @@ impl<'a> Lookup<'a> {
             entry.as_ref().map(Arc::as_ptr) == found.entry.as_ref().map(Arc::as_ptr)
         };
         // Waiting is useless for a response that is stale on arrival, or is not stored.
-        let was_stale_on_arrival = self.waits > 0 && found.entry.is_some() && !is_found(&self.waited_with);
+        let was_stale_on_arrival = self.waits > 0
+            && found.entry.as_ref().is_some_and(|entry| !self.is_unconfirmed(entry))
+            && !is_found(&self.waited_with);
         if !may_wait
             || was_stale_on_arrival
             || self.waits >= MAX_WAITS
@@ -423,7 +432,10 @@ impl<'a> Lookup<'a> {
 /// Waits as long as the client of a mirror does before it gets a stored answer. Later clients then do not wait. Cancel safe.
 pub(crate) async fn wait_for_slow_origin(cache: &Cache, zone: &crate::zone::ActiveZone) {
     let started = std::time::Instant::now();
-    let wait = zone.policy.stale_after.map(|limit| zone.state.mirror.lock().silence(limit.as_duration()));
+    // A program asks a hub at each start.
+    let usual = (zone.policy.kind == Some(pop_config::MirrorKind::HuggingFace)).then_some(cache.limits.hang);
+    let least = zone.policy.stale_after.map(pop_units::HumanDuration::as_duration).or(usual);
+    let wait = least.map(|least| zone.state.mirror.lock().silence(least));
     sleep(wait.unwrap_or(cache.limits.hang * SLOW_FACTOR)).await;
     zone.state.mirror.lock().on_silence();
     zone.state.health.lock().on_long_wait(started, std::time::Instant::now());

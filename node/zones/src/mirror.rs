@@ -73,6 +73,8 @@ const KEPT: [&str; 18] = [
 const FOR_EVER: &str = "max-age=2147483647, immutable";
 /// `Age` has no fractions, so each of two members on the way can add a second.
 pub(crate) const FOR_TEN_SECONDS: &str = "max-age=8, stale-if-error=2147483647";
+/// The `max-age` in that header. Only what has a longer one is served without asking the origin.
+pub(crate) const NAME_LIFETIME: std::time::Duration = std::time::Duration::from_secs(8);
 
 /// The settings of a mirror.
 #[derive(Debug)]

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use http::Uri;
-use pop_config::internal::{AUTH_AT_HOLDER, matches_wildcard, published_options, without_origins};
+use pop_config::internal::{
+    AUTH_AT_HOLDER, matches_wildcard, published_options, without_former_options, without_origins,
+};
 use pop_config::{Zone, ZonePolicies, ZonePolicy};
 use pop_limiter::is_public_address;
 use pop_records::internal::{ClusterRecords, LongValue, MemberRole};
@@ -136,7 +138,7 @@ impl Publication {
 
     /// Returns the zone as another member serves it. Whatever the record says, it gets no file and no credential of that member.
     pub(crate) fn into_holder(self, id: &str) -> Option<Holder> {
-        let mut policy = without_origins(&serde_json::from_value(self.options).ok()?);
+        let mut policy = without_origins(&serde_json::from_value(without_former_options(self.options)).ok()?);
         policy.signed &= !self.inherits;
         ZonePolicies::default().set(&self.name, policy.clone()).ok()?;
         let origin = self.origin.filter(|origin| !policy.s3 && looks_public(origin));

@@ -219,7 +219,7 @@ fn signing_finding(label: &str, holder: &str) -> SubjectFinding {
         "{label} has lost the option --signed that {holder} had, and all upgraded members still require signed URLs; earlier releases may serve it to all"
     );
     let next_step =
-        Some("add the zone again with --signed; adding it without that then makes it public".to_owned());
+        Some("run `pop zone add ZONE --signed`; after that, --unset signed makes it public".to_owned());
     SubjectFinding::about(
         label,
         Finding { check: "holders".to_owned(), status: CheckStatus::Error, message, next_step },

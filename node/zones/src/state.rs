@@ -92,7 +92,7 @@ pub(crate) struct MirrorState {
     pub(crate) failed: RecentNames,
     /// The last repositories for which a hub has not told whether it refuses them.
     pub(crate) unconfirmed: RecentNames,
-    /// When a request that named no registry last came here, only because there is no other mirror.
+    /// When a request that named no registry last got 404. The first mirror of a registry notes that for all.
     pub(crate) unnamed: Option<Instant>,
     /// Whether an index has had a page at the most probable of its URLs.
     pub(crate) knows_layout: bool,

@@ -1,8 +1,8 @@
 //! The table of the well-known services. The chart has the same one.
 
 use clap::ValueEnum;
+use pop_config::MirrorKind;
 use pop_config::internal::DOCKER_HUB;
-use pop_config::{MirrorKind, UnnamedRequests, ZonePolicy};
 
 /// A service that one word names.
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -26,7 +26,7 @@ pub(super) struct ServiceZone {
     pub(super) name: &'static str,
     pub(super) kind: MirrorKind,
     pub(super) origin: &'static str,
-    files: Option<&'static str>,
+    pub(super) files: Option<&'static str>,
 }
 
 impl Service {
@@ -57,19 +57,6 @@ impl ServiceZone {
     pub(super) fn path(&self) -> Option<String> {
         (self.kind != MirrorKind::Oci).then(|| format!("/{}/", self.name))
     }
-
-    pub(super) fn policy(&self) -> ZonePolicy {
-        let mut policy = ZonePolicy::default();
-        policy.kind = Some(self.kind);
-        policy.files = self.files.map(str::to_owned);
-        // A public service refuses all repositories only by mistake.
-        policy.stale_if_refused = true;
-        policy.revalidate_commits = self.kind == MirrorKind::HuggingFace;
-        // A program asks the hub at each start.
-        policy.stale_after = "1s".parse().ok().filter(|_| self.kind == MirrorKind::HuggingFace);
-        policy.unnamed = (policy.is_registry() && self.name != DOCKER_HUB).then_some(UnnamedRequests::Refuse);
-        policy
-    }
 }
 
 #[cfg(test)]
@@ -95,7 +82,9 @@ mod tests {
             let own = Service::from_str(&word, false).unwrap().describe();
             assert_eq!([&row["name"], &row["origin"]], [own.name, own.origin]);
             assert_eq!(row["path"].as_str(), own.path().as_deref());
-            assert_eq!(serde_json::from_value::<ZonePolicy>(row["policy"].clone()).unwrap(), own.policy());
+            let mut policy = serde_json::json!({"kind": own.kind});
+            own.files.into_iter().for_each(|files| policy["files"] = files.into());
+            assert_eq!(row["policy"], policy);
         }
     }
 }

@@ -46,7 +46,7 @@ fn check_no_alias(name: &str, zones: &[ZoneEntry], others: &AccessList) -> Resul
         (None, None) => return Ok(()),
     };
     Err(Error::new(ErrorCode::Refused, message)
-        .with_hint("choose another name, or first repeat `pop zone add` for that zone without the alias"))
+        .with_hint("choose another name, or first run `pop zone add ZONE --unset alias`, with --alias for those that stay"))
 }
 
 /// Returns whether the running zone of a name has access entries, or other options than the `plain` ones. The cluster can apply

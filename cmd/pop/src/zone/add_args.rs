@@ -1,15 +1,16 @@
-//! The arguments of `zone add`, and the zone that they describe.
+//! The arguments of `zone add`, and the change that they describe.
 
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use pop_config::internal::complete_origin;
-use pop_node::config::{MirrorKind, Zone, ZonePolicy};
+use pop_node::config::{MirrorKind, ZonePolicy};
 use pop_rpc::{Error, ErrorCode};
 use pop_units::HumanDuration;
 
-use super::usage_error;
+use super::change::ZoneChange;
+use super::merge::check_unset;
 use crate::paths::to_absolute;
 
 /// The arguments of `pop zone add`.
@@ -21,8 +22,8 @@ use crate::paths::to_absolute;
 pub(crate) struct AddArgs {
     /// Host name that clients ask for, like assets.example.org or '*.example.org'; with a --path other than /, a name without a dot applies to all hosts
     zone: String,
-    /// URL of the origin, like https://origin.example.org, localhost:3000 or unix:/run/app.sock; repeat for failover, in order
-    #[arg(long, value_name = "URL", required = true)]
+    /// URL of the origin, like https://origin.example.org, localhost:3000 or unix:/run/app.sock; repeat for failover, in order. A new zone needs one
+    #[arg(long, value_name = "URL")]
     origin: Vec<String>,
     /// Spread requests over all origins, instead of using them in order
     #[arg(long, hide_short_help = true)]
@@ -46,16 +47,13 @@ pub(crate) struct AddArgs {
     #[arg(long, value_parser = PossibleValuesParser::new(["oci", "huggingface", "pypi"]).try_map(|name| name.parse::<MirrorKind>()))]
     kind: Option<MirrorKind>,
     /// With --kind pypi: URL of the other host that the index links to, like https://files.example.org
-    #[arg(long, value_name = "URL", requires = "kind", hide_short_help = true)]
+    #[arg(long, value_name = "URL", hide_short_help = true)]
     files: Option<String>,
     #[command(flatten)]
     mirror: super::mirror::MirrorArgs,
-    /// With --kind: take 401 and 403 for an outage, unless the origin serves another repository
-    #[arg(long, requires = "kind", hide_short_help = true)]
-    stale_if_refused: bool,
-    /// With --kind huggingface: stop serving the stored commits of a model that becomes gated or private
-    #[arg(long, requires = "kind", hide_short_help = true)]
-    revalidate_commits: bool,
+    /// Has no effect, because each mirror does this
+    #[arg(long = "stale-if-refused", alias = "revalidate-commits", action = clap::ArgAction::Count, hide = true)]
+    _mirror_defaults: u8,
     /// Serve this name too, like example.org or '*.example.org'; can be repeated
     #[arg(long, value_name = "NAME")]
     alias: Vec<String>,
@@ -109,10 +107,10 @@ pub(crate) struct AddArgs {
     #[arg(long)]
     s3: bool,
     /// With --s3: use the credentials of this AWS profile
-    #[arg(long, value_name = "NAME", requires = "s3", hide_short_help = true)]
+    #[arg(long, value_name = "NAME", hide_short_help = true)]
     s3_profile: Option<String>,
     /// With --s3: region of the bucket, like eu-west-1
-    #[arg(long, value_name = "REGION", requires = "s3", hide_short_help = true)]
+    #[arg(long, value_name = "REGION", hide_short_help = true)]
     s3_region: Option<String>,
     /// Serve only URLs signed with `pop zone sign`
     #[arg(long)]
@@ -126,21 +124,20 @@ pub(crate) struct AddArgs {
     /// Let all members of the cluster serve the zone; they reach the origin through this node
     #[arg(long)]
     cluster: bool,
+    /// End an option of the zone, like signed or alias; omitted options stay, and lists grow; can be repeated
+    #[arg(long, value_name = "OPTION")]
+    unset: Vec<String>,
 }
 
 impl AddArgs {
-    /// Returns the zone, and its policy without rules.
-    pub(super) fn into_zone(self) -> Result<(Zone, ZonePolicy), Error> {
+    /// Returns what the arguments name.
+    pub(super) fn into_change(self) -> Result<ZoneChange, Error> {
+        check_unset::<Self>(&self.unset)?;
         self.origin.iter().map(String::as_str).try_for_each(refuse_nginx_socket)?;
         let origins = self.origin.iter().map(|origin| with_absolute_socket(complete_origin(origin)));
         let mut origins = origins.collect::<Result<Vec<_>, _>>()?.into_iter();
-        let origin = origins.next().unwrap_or_default();
-        let zone = Zone::new(&self.zone, &origin, self.path.as_deref(), self.share).map_err(|error| {
-            let hint = "write https://BUCKET.s3.REGION.amazonaws.com or https://SERVER/BUCKET, and add --s3";
-            if origin.starts_with("s3:") { usage_error(&error).with_hint(hint) } else { usage_error(&error) }
-        })?;
+        let origin = origins.next();
         let mut policy = ZonePolicy::default();
-        policy.fallback_origins = origins.collect();
         policy.aliases =
             self.alias.iter().map(|name| name.trim_end_matches('.').to_ascii_lowercase()).collect();
         policy.host = self.host;
@@ -169,12 +166,20 @@ impl AddArgs {
         policy.accept_purge = self.accept_purge;
         policy.signed = self.signed;
         policy.protect = self.protect;
-        policy.access.extend(self.login.then(|| pop_rpc::AccessEntry::login_below(zone.path())));
         policy.cluster = self.cluster;
-        policy.revalidate_commits = self.revalidate_commits;
-        policy.stale_if_refused = self.stale_if_refused;
-        self.mirror.apply(&mut policy)?;
-        Ok((zone, policy))
+        let mut change = ZoneChange {
+            name: self.zone,
+            path: self.path,
+            fallback_origins: origin.is_some().then(|| origins.collect()),
+            origin,
+            share: self.share,
+            login: self.login,
+            options: policy,
+            unset: self.unset,
+            unnamed: None,
+        };
+        self.mirror.apply(&mut change)?;
+        Ok(change)
     }
 }
 
@@ -220,7 +225,7 @@ mod tests {
                     --accept-purge --s3 --s3-profile media --s3-region auto --title-case-headers \
                     --forward-multi-range \
                     --cache-dot-segments";
-        let (_, policy) = AddCommand::try_parse_from(line.split(' ')).unwrap().args.into_zone().unwrap();
+        let policy = AddCommand::try_parse_from(line.split(' ')).unwrap().args.into_change().unwrap().options;
         let expected = json!({
             "balance": true, "health_path": "/up", "http2": true, "pinned_certificates": ["ab"], "buffer": true,
             "compress_unstored": true, "set_headers": ["A:1"], "remove_headers": ["B"], "client_address_header": "C",
@@ -234,9 +239,9 @@ mod tests {
     #[test]
     fn each_origin_may_be_a_port() {
         let line = "add a.example --origin 3000 --origin app:3001";
-        let (zone, policy) = AddCommand::try_parse_from(line.split(' ')).unwrap().args.into_zone().unwrap();
-        assert_eq!(zone.origin(), "http://127.0.0.1:3000");
-        assert_eq!(policy.fallback_origins, ["http://app:3001"]);
+        let change = AddCommand::try_parse_from(line.split(' ')).unwrap().args.into_change().unwrap();
+        assert_eq!(change.origin.unwrap(), "http://127.0.0.1:3000");
+        assert_eq!(change.fallback_origins.unwrap(), ["http://app:3001"]);
     }
 
     #[test]
@@ -248,7 +253,7 @@ mod tests {
             ("http://unix:80/x.sock --origin http://unix/x.sock --origin unix:/x.sock", None),
         ] {
             let line = format!("add a.example --origin {origins}");
-            let error = AddCommand::try_parse_from(line.split(' ')).unwrap().args.into_zone().err();
+            let error = AddCommand::try_parse_from(line.split(' ')).unwrap().args.into_change().err();
             assert_eq!(error.map(|error| error.hint.unwrap()).as_deref(), expected, "{origins}");
         }
     }

@@ -155,17 +155,6 @@ pub(super) fn check_stays_closed(
         .with_hint("first run `pop access add` there, or `pop access rm` here"))
 }
 
-/// Gives a new policy the earlier entries, and adds its own to them. A new holder begins with those that the others have published.
-pub(super) fn keep(
-    policy: &mut ZonePolicy,
-    old: &ZonePolicy,
-    published: Option<&Vec<AccessEntry>>,
-) -> Result<(), Error> {
-    let earlier = published.filter(|_| !old.cluster && old.access.is_empty()).unwrap_or(&old.access);
-    let own = std::mem::replace(&mut policy.access, earlier.clone());
-    own.into_iter().try_for_each(|entry| AccessEdit::Add.apply(&mut policy.access, entry))
-}
-
 /// Returns the policies with all entries that apply to each zone, if a change of this one can take any from another.
 pub(super) fn in_effect(changed: &Zone, config: &Config) -> Option<ZonePolicies> {
     config.zone_policy.get(&changed.label()).filter(|policy| !policy.access.is_empty())?;

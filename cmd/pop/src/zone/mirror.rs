@@ -1,14 +1,16 @@
-//! The options of mirrors, their warnings, and the settings that send clients to one.
+//! The options of mirrors, their checks, and the settings that send clients to one.
 
 use std::path::PathBuf;
 
 use clap::Args;
-use pop_config::UnnamedRequests;
-use pop_config::internal::{is_docker_hub, orders_certificates};
+use pop_config::internal::{is_docker_hub, mirrors_docker_hub, orders_certificates, with_shared_access};
 use pop_node::config::{Config, MirrorKind, Zone, ZonePolicy};
-use pop_rpc::{CertificateEntry, CertificateState, Client, Error, NoParams, PingParams, Pong};
+use pop_rpc::{
+    AccessEntry, CertificateEntry, CertificateState, Client, Error, ErrorCode, NoParams, PingParams, Pong,
+};
 use url::Url;
 
+use super::change::{ChangedZone, ZoneChange};
 use crate::context::Context;
 use crate::paths::{command_for, to_absolute};
 
@@ -18,13 +20,13 @@ pub(crate) struct MirrorArgs {
     /// Log in at the origin of a mirror to lift its rate limit; the file has USER:PASSWORD, a token, or Docker's config.json
     #[arg(long, value_name = "FILE")]
     origin_login_file: Option<PathBuf>,
-    /// Also cache what only that login can read here, like 'team/*', for all clients of the mirror; can be repeated
-    #[arg(long, value_name = "PATTERN", requires = "origin_login_file", value_delimiter = ',')]
+    /// Also cache what only that login can read here, like 'team/*', for the clients that a login or an allow entry admits; can be repeated
+    #[arg(long, value_name = "PATTERN", value_delimiter = ',')]
     private_repository: Vec<String>,
-    /// Serve or refuse pulls that name no registry, as those of Docker's daemon and ollama
-    #[arg(long, value_name = "ACTION", value_parser = ["serve", "refuse"], hide_short_help = true)]
+    /// Only confirms what the name of the mirror decides
+    #[arg(long, value_name = "ACTION", value_parser = ["serve", "refuse"], hide = true)]
     unnamed: Option<String>,
-    /// Send a stored answer if the origin of a mirror is silent for this long [default: 5s; 1s for the service huggingface]
+    /// Send a stored answer if the origin of a mirror is silent for this long [default: 5s; 1s for the kind huggingface]
     #[arg(long, value_name = "DURATION", hide_short_help = true)]
     stale_after: Option<pop_units::HumanDuration>,
 }
@@ -49,38 +51,40 @@ impl MirrorAddress {
 }
 
 impl MirrorArgs {
-    pub(crate) fn apply(self, policy: &mut ZonePolicy) -> Result<(), Error> {
-        policy.origin_login_file = self.origin_login_file.as_deref().map(to_absolute).transpose()?;
-        policy.private_repositories = self.private_repository;
-        policy.stale_after = self.stale_after.or(policy.stale_after);
-        if let Some(action) = self.unnamed {
-            policy.unnamed =
-                Some(if action == "serve" { UnnamedRequests::Serve } else { UnnamedRequests::Refuse });
-        }
+    pub(crate) fn apply(self, change: &mut ZoneChange) -> Result<(), Error> {
+        change.options.origin_login_file = self.origin_login_file.as_deref().map(to_absolute).transpose()?;
+        change.options.private_repositories = self.private_repository;
+        change.options.stale_after = self.stale_after;
+        change.unnamed = self.unnamed.map(|action| action == "serve");
         Ok(())
     }
 }
 
-/// Returns who can get something from a mirror that its operator may not expect.
-pub(super) fn warnings(zone: &Zone, policy: &ZonePolicy, config: &Config) -> Vec<String> {
+/// Fails if the mirror would not do what the command names. `config` has the change.
+pub(super) fn check_named(change: &ZoneChange, changed: &ChangedZone, config: &Config) -> Result<(), Error> {
+    let zone = &changed.zone;
     let name = zone.name();
-    let mut warnings = Vec::new();
-    let is_only = config.zone_policy.iter().filter(|(_, other)| other.is_registry()).count() == 1;
-    let gets_unnamed = policy.unnamed.map_or(is_only, |action| action == UnnamedRequests::Serve);
-    if policy.is_registry() && gets_unnamed && !is_docker_hub(name) {
-        warnings.push(format!(
-            "a Docker daemon with this node in registry-mirrors gets the images of {name} instead of Docker Hub's; --unnamed refuse prevents that"
-        ));
+    if change.unnamed.is_some_and(|is_served| is_served != mirrors_docker_hub(zone)) {
+        let message = "the mirror of Docker Hub, and no other, answers pulls that name no registry";
+        return Err(Error::new(ErrorCode::Usage, message).with_hint(format!(
+            "leave out --unnamed; for such clients, give the mirror a host of its own: `pop zone add {name} --alias HOST`"
+        )));
     }
-    if !policy.private_repositories.is_empty() && !policy.is_restricted() {
-        warnings.push(format!(
-            "all clients in gateway_fetch_for get the private repositories; `pop access add {name} '/*' --login` admits only users"
-        ));
+    if change.options.private_repositories.is_empty() {
+        return Ok(());
     }
-    if policy.origin_login_file.is_some() && zone.origin().starts_with("http:") {
-        warnings.push("the origin has no HTTPS, so the network sees the login".to_owned());
+    let shared = with_shared_access(&config.zones, &config.zone_policy);
+    if shared
+        .get(&zone.label())
+        .is_some_and(|policy| policy.access.iter().any(AccessEntry::names_its_clients))
+    {
+        return Ok(());
     }
-    warnings
+    let message =
+        format!("{name} has no login and no allow entry, so it would refuse its private repositories");
+    Err(Error::new(ErrorCode::Usage, message).with_hint(format!(
+        "add --login; or add the mirror without them, run `pop access add {name} '/*' --allow NETWORK`, and repeat the command"
+    )))
 }
 
 /// Returns the lines for the clients of a zone, if it is a mirror.

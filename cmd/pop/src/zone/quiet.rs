@@ -1,9 +1,10 @@
 //! Changes of zones that print no result, for `serve`.
 
-use pop_node::config::{Config, LockedConfigFile, Zone, ZonePolicy};
+use pop_node::config::{Config, LockedConfigFile, ZonePolicy};
 use pop_rpc::{Error, ErrorCode};
 
-use super::{change_zones, find_daemon, insert, usage_error};
+use super::change::ZoneChange;
+use super::{change_zones, find_daemon, usage_error};
 use crate::context::Context;
 use crate::errors::write_error;
 
@@ -26,24 +27,23 @@ pub(crate) async fn put_application(
     if let Some(daemon) = daemon.as_ref().filter(|_| is_for_cluster) {
         crate::cluster::check_may_publish(&daemon.client).await?;
     }
-    let change = |config: &mut Config| {
-        let is_shared = config.zones.iter().any(|zone| zone.label() == name && zone.is_shared());
-        let zone = Zone::new(name, origin, None, is_shared).map_err(|error| usage_error(&error))?;
-        let mut policy = config.zone_policy.get(name).cloned().unwrap_or_default();
-        if policy.s3 || policy.kind.is_some() {
+    let mut change = ZoneChange {
+        name: name.to_owned(),
+        path: Some("/".to_owned()),
+        origin: Some(origin.to_owned()),
+        login: has_login,
+        ..ZoneChange::default()
+    };
+    change.options.app = true;
+    change.options.cluster = is_for_cluster;
+    let apply = |config: &mut Config| {
+        if config.zone_policy.get(name).is_some_and(|policy| policy.s3 || policy.kind.is_some()) {
             let error = Error::new(ErrorCode::Refused, format!("{name} is a zone for a bucket or a mirror"));
             return Err(error.with_hint(format!("to replace it anyway, first run `pop zone rm {name}`")));
         }
-        if has_login {
-            pop_serving::internal::AccessEdit::Add
-                .apply(&mut policy.access, pop_rpc::AccessEntry::login_below("/"))?;
-        }
-        policy.app = true;
-        policy.cluster |= is_for_cluster;
-        config.zone_policy.set(name, policy).map_err(|error| usage_error(&error))?;
-        insert(&mut config.zones, &zone).map(drop)
+        change.apply(config, None).map(drop)
     };
-    change_zones(daemon.as_ref(), context, change).await
+    change_zones(daemon.as_ref(), context, apply).await
 }
 
 /// Removes a zone from the settings of a running node.

@@ -8,7 +8,7 @@ use pop_rpc::{Error, ErrorCode, NoParams};
 use pop_units::HumanDuration;
 use serde_json::json;
 
-use super::releases::{EARLIER_MEMBERS_WARNING, excludes_earlier_members};
+use super::merge::{check_unset, merge, with_unset_hint};
 use super::{change_zones, find_daemon, find_setting, find_zone, usage_error};
 use crate::client::connect;
 use crate::context::Context;
@@ -17,7 +17,7 @@ use crate::output::{print_warning, table};
 /// The subcommands of `pop zone rule`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum RuleCommand {
-    /// Add a rule, or replace the rule for this path
+    /// Add a rule, or change the named options of the rule for this path
     Add {
         /// Name of the zone
         zone: String,
@@ -82,6 +82,9 @@ pub(crate) struct RuleArgs {
     /// In a zone with --protect, spend no budget, as long polls need
     #[arg(long)]
     unprotected: bool,
+    /// End an option of the rule, like ttl or bypass-cookie; omitted options stay, and lists grow; can be repeated
+    #[arg(long, value_name = "OPTION")]
+    unset: Vec<String>,
 }
 
 impl From<RuleArgs> for ZoneRule {
@@ -109,7 +112,9 @@ impl From<RuleArgs> for ZoneRule {
 pub(super) async fn run(command: RuleCommand, context: &Context) -> Result<(), Error> {
     let (zone, policy) = match command {
         RuleCommand::Add { zone, rule } => {
-            let rule = ZoneRule::from(*rule);
+            let unset = rule.unset.clone();
+            check_unset::<RuleArgs>(&unset)?;
+            let mut rule = ZoneRule::from(*rule);
             let mut warnings = Vec::new();
             let changed = change_policy(&zone, context, |zone, policy| {
                 if is_outside(&rule, zone) {
@@ -117,11 +122,12 @@ pub(super) async fn run(command: RuleCommand, context: &Context) -> Result<(), E
                     return Err(Error::new(ErrorCode::Usage, never_applies(&rule, zone)).with_hint(hint));
                 }
                 let before = policy.clone();
+                let old = before.find_rule(&rule).cloned().unwrap_or_default();
+                rule = merge(&old, &rule, &unset)?;
                 policy.add_rule(rule.clone());
+                let checked = ZonePolicies::default().set(&zone.label(), policy.clone());
+                checked.map_err(|error| with_unset_hint(usage_error(&error), &old.to_string()))?;
                 warnings = policy.warnings(&rule, &before);
-                if excludes_earlier_members(policy) && !excludes_earlier_members(&before) {
-                    warnings.push(EARLIER_MEMBERS_WARNING.to_owned());
-                }
                 Ok(())
             });
             let changed = changed.await?;

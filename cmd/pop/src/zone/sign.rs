@@ -54,21 +54,6 @@ pub(crate) async fn key_file(context: &Context) -> Result<PathBuf, Error> {
     })
 }
 
-/// Asks the person at the terminal before a zone that needs signed URLs becomes public. A script is not asked.
-pub(super) async fn confirm_end(label: &str, context: &Context) -> Result<(), Error> {
-    let can_ask = crate::questions::can_ask(context.output);
-    if !can_ask || !context.load_config()?.zone_policy.get(label).is_some_and(|policy| policy.signed) {
-        return Ok(());
-    }
-    let question = format!("{label} needs signed URLs. Make it public?");
-    let answer = crate::blocking::run_blocking(move || crate::questions::confirm(&question)).await;
-    if answer.map_err(|error| Error::of(ErrorCode::Internal, &error))? {
-        return Ok(());
-    }
-    Err(Error::new(ErrorCode::Refused, format!("{label} was not changed"))
-        .with_hint("to keep the signed URLs, repeat the command with --signed"))
-}
-
 /// Returns a path with its query in the normal form of RFC 3986. Clients change other forms, and the signature covers what they send.
 fn normalize(target: &str) -> String {
     let is_unreserved = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);

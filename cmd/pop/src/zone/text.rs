@@ -3,9 +3,7 @@
 use pop_node::config::{Zone, ZonePolicy};
 use pop_rpc::{NamedMember, StoredResponse, ZoneEntry, ZoneExplanation};
 use pop_units::HumanDuration;
-use serde_json::{Value, json};
 
-use super::releases::{EARLIER_MEMBERS_WARNING, excludes_earlier_members};
 use crate::output::fields;
 
 /// Why members do not serve a zone for the cluster.
@@ -18,25 +16,6 @@ pub(super) fn member_warnings(members: &[NamedMember], name: &str) -> impl Itera
             format!("{name} is the own name of member {}, where no other member can publish it", member.name)
         }))
         .chain(members.is_empty().then(|| alone.to_owned()))
-}
-
-/// Returns whether `policy` drops or changes an option that `old` has set.
-pub(super) fn replaces_options(old: &ZonePolicy, policy: &ZonePolicy) -> bool {
-    let unset = option_values(&ZonePolicy::default());
-    let new = option_values(policy);
-    let old = option_values(old);
-    let mut options = old.as_object().into_iter().flatten();
-    options.any(|(key, value)| unset.get(key) != Some(value) && new.get(key) != Some(value))
-}
-
-/// Returns the values of the options that the summary of a policy shows: no origins, rules or values of headers.
-fn option_values(policy: &ZonePolicy) -> Value {
-    let mut shown = policy.clone();
-    shown.fallback_origins.clear();
-    shown.rules.clear();
-    shown.access.clear();
-    shown.request_headers = policy.headers_for_origin().keys().map(ToString::to_string).collect();
-    json!(shown)
 }
 
 /// Returns what the owner should know about the options of a zone that had the policy `old`.
@@ -57,11 +36,9 @@ pub(super) fn option_warnings(
             "the members of the cluster see the traffic of the zone, also with HTTPS",
         ),
         (
-            old.cluster && !policy.cluster,
-            "the other members no longer serve the zone; to keep that, repeat --cluster",
+            policy.origin_login_file.is_some() && zone.origin().starts_with("http:"),
+            "the origin has no HTTPS, so the network sees the login",
         ),
-        (old.app && !policy.app, "the zone is no longer an application; to keep that, repeat --app"),
-        (old.signed && !policy.signed, "the zone no longer needs signed URLs; to keep that, repeat --signed"),
         (
             policy.s3 && !policy.signed && !policy.is_restricted(),
             "everyone who reaches the gateway can read all objects below the origin's URL",
@@ -75,7 +52,6 @@ pub(super) fn option_warnings(
             "the size of a compressed page can reveal a secret in it if the page also repeats a visitor's input (BREACH); \
              use --compress-unstored only if the application masks its tokens",
         ),
-        (excludes_earlier_members(policy), EARLIER_MEMBERS_WARNING),
         (
             has_wildcard,
             "no certificate is ordered for a wildcard by itself; for HTTPS, run `pop certificate add` with it, or set tls_cert_file",
@@ -151,22 +127,9 @@ fn response_text(response: &StoredResponse) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use serde_json::{Value, json};
 
-    #[test]
-    fn only_an_option_that_was_set_counts_as_replaced() {
-        let policy = |options: &Value| serde_json::from_value::<ZonePolicy>(options.clone()).unwrap();
-        for (old, new, expected) in [
-            (json!({}), json!({"app": true}), false),
-            (json!({"app": true}), json!({"app": true, "compress": true}), false),
-            (json!({"app": true}), json!({"host": "app.example.org"}), true),
-            (json!({"host": "example.co"}), json!({"host": "example.com"}), true),
-            (json!({"request_headers": ["X-Key: a"]}), json!({"request_headers": ["X-Key: b"]}), false),
-            (json!({"fallback_origins": ["http://example.org"]}), json!({}), false),
-        ] {
-            assert_eq!(replaces_options(&policy(&old), &policy(&new)), expected, "{old} {new}");
-        }
-    }
+    use super::*;
 
     #[test]
     fn the_options_of_a_proxy_have_their_warnings() {
@@ -177,7 +140,6 @@ mod tests {
             (json!({}), json!({"balance": true, "fallback_origins": ["http://p"]}), ""),
             (json!({}), json!({"compress_unstored": true}), "BREACH"),
             (json!({"compress_unstored": true}), json!({"compress_unstored": true}), ""),
-            (json!({"cluster": true}), json!({"cluster": true, "buffer": true}), "earlier releases"),
             (json!({}), json!({"buffer": true}), ""),
         ] {
             let warnings: String = option_warnings(&zone, &policy(&new), &policy(&old)).collect();

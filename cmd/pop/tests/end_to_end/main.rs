@@ -21,6 +21,7 @@ mod doctor;
 mod earnings;
 mod entrances_files;
 mod entrances_money;
+mod entrances_zones;
 mod environment;
 mod failures;
 mod faults;

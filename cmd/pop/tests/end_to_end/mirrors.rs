@@ -89,6 +89,12 @@ impl Registry {
             ),
         );
     }
+
+    fn add_private_to(&self, node: &Node, pattern: &str) {
+        self.add_to(node, "");
+        pop(node, "access add docker.io /* --allow 127.0.0.1");
+        pop(node, &format!("mirror add docker --private-repository {pattern}"));
+    }
 }
 
 #[test]
@@ -96,7 +102,7 @@ fn a_login_lifts_the_limit_and_stores_only_the_listed_private_repositories() {
     let registry = Registry::start(1);
     registry.state.lock().unwrap().failure = Some(429);
     let node = Node::start(&GATEWAY).unwrap();
-    registry.add_to(&node, " --private-repository team/a*");
+    registry.add_private_to(&node, "team/a*");
     let tags = ["team/app", "team/other", "nginx"]
         .map(|name| status(&node, &format!("node/v2/{name}/manifests/1"), &[]));
     assert_eq!(tags, [200, 404, 200]);
@@ -104,7 +110,8 @@ fn a_login_lifts_the_limit_and_stores_only_the_listed_private_repositories() {
     assert!(visit(&node, &blob_url("team/app", 1), &[]).expect_ok() == layer(1));
     assert_eq!(status(&node, &blob_url("team/other", 1), &[]), 404);
     assert!(!has_block(&node, &layer(1)));
-    registry.add_to(&node, "");
+    pop(&node, "mirror add docker --unset private-repository");
+    pop(&node, "access rm docker.io /*");
     assert_eq!(status(&node, &blob_url("team/app", 1), &[]), 404);
     pop(&node, "mirror warm nginx:1");
     assert!(has_block(&node, &layer(1)));
@@ -117,8 +124,9 @@ fn a_login_lifts_the_limit_and_stores_only_the_listed_private_repositories() {
 fn only_users_get_a_restricted_repository_under_any_name() {
     let registry = Registry::start(1);
     let node = Node::start(&GATEWAY).unwrap();
-    registry.add_to(&node, " --private-repository team/*");
+    registry.add_to(&node, "");
     pop(&node, "access add docker.io /v2/team/* --login");
+    pop(&node, "mirror add docker --private-repository team/*");
     let bearer = add_user(&node, "docker.io", "builds").replace("Pop-Token:", "authorization: Bearer");
     for url in [
         "team/a/manifests/1",
@@ -139,6 +147,40 @@ fn only_users_get_a_restricted_repository_under_any_name() {
     );
     assert_eq!(status(&node, "node/v2/nginx/manifests/1", &[]), 200);
     assert!(!registry.state.lock().unwrap().heads.concat().contains("Bearer"));
+}
+
+#[test]
+fn a_private_repository_is_refused_without_a_login_or_an_allow_entry_for_its_path() {
+    let registry = Registry::start(1);
+    let node = Node::start(&GATEWAY).unwrap();
+    registry.add_to(&node, "");
+    let refusal = node.call(&["mirror", "add", "docker", "--private-repository", "team/*"]).unwrap_err();
+    assert!(refusal.code == Some(2) && refusal.json.to_string().contains("--login"));
+    registry.add_private_to(&node, "team/*");
+    let pull = || {
+        ["node/v2/team/a/manifests/1", &blob_url("team/a", 1), "node/v2/nginx/manifests/1"]
+            .map(|url| status(&node, url, &[]))
+    };
+    assert_eq!(pull(), [200; 3]);
+    pop(&node, "access add docker.io /* --deny 192.0.2.1 --replace");
+    assert_eq!(pull(), [403, 403, 200]);
+    assert!(doctor(&node).contains("docker.io refuses its private repositories"));
+    pop(&node, "access add docker.io /v2/other/* --allow 127.0.0.1");
+    assert_eq!(pull(), [403, 403, 200]);
+}
+
+#[test]
+fn the_listener_for_registries_serves_nothing_else() {
+    let registry = Registry::start(1);
+    let address = std::net::TcpListener::bind("127.0.0.3:0").unwrap().local_addr().unwrap();
+    let node = Node::start(&[&GATEWAY[..], &["--registry-listen", &address.to_string()]].concat()).unwrap();
+    let root = node.publish_bytes("a.txt", b"published").unwrap();
+    pop(&node, &format!("zone add plain --path /plain/ --origin {}", registry.server.url()));
+    let targets = ["/v2/nginx/manifests/1", "/plain/1", &format!("/ipfs/{root}/a.txt")];
+    let statuses = |at| targets.map(|target| pop_testkit::http::get(at, target).unwrap().head.status);
+    assert_eq!(statuses(address), [404; 3]);
+    registry.add_to(&node, "");
+    assert_eq!([statuses(address), statuses(node.gateway().unwrap())], [[200, 404, 404], [200; 3]]);
 }
 
 #[test]
@@ -167,17 +209,13 @@ fn a_pin_outlasts_evictions_a_restart_and_the_origin() {
 }
 
 #[test]
-fn a_proxy_gets_full_urls_and_tunnels_and_a_guessed_registry_a_warning() {
+fn a_proxy_gets_full_urls_and_tunnels() {
     let proxy = Registry::start(1);
     let node = Node::start(&[&GATEWAY[..], &["--origin-proxy", &proxy.server.url()]].concat()).unwrap();
     pop(&node, "zone add a.example --kind oci --origin http://192.0.2.1");
-    assert_eq!(status(&node, "node/v2/app/manifests/1", &[]), 200);
-    assert!(doctor(&node).contains("pulls that name no registry"));
-    pop(&node, "zone add a.example --kind oci --origin https://192.0.2.1 --unnamed refuse");
-    assert_eq!(
-        ["app", "a.example/app"].map(|name| status(&node, &format!("node/v2/{name}/manifests/1"), &[])),
-        [404, 502]
-    );
+    assert_eq!(status(&node, "node/v2/a.example/app/manifests/1", &[]), 200);
+    pop(&node, "zone add a.example --origin https://192.0.2.1");
+    assert_eq!(status(&node, "node/v2/a.example/app/manifests/1", &[]), 502);
     let heads = proxy.state.lock().unwrap().heads.concat();
     assert!(
         heads.contains("HEAD http://192.0.2.1/v2/app/manifests/1 ")

@@ -12,27 +12,9 @@ use super::{Zone, ZonePolicy, ZonePolicyError, changed_keys, mistake};
 /// its clients verify.
 const OPTIONS: [&str; 7] = ["kind", "files", "fallback_origins", "timeout", "cluster", "aliases", "access"];
 /// The further options that only a mirror has.
-const OWN_OPTIONS: [&str; 6] = [
-    "origin_login_file",
-    "private_repositories",
-    "revalidate_commits",
-    "stale_after",
-    "stale_if_refused",
-    "unnamed",
-];
+const OWN_OPTIONS: [&str; 3] = ["origin_login_file", "private_repositories", "stale_after"];
 /// The name of Docker Hub in images. It is the only registry for which Docker's daemon uses a mirror, and it does not name it.
 pub const DOCKER_HUB: &str = "docker.io";
-
-/// What the mirror of a registry does with requests that name no registry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-#[non_exhaustive]
-pub enum UnnamedRequests {
-    /// It answers them, even beside a mirror of Docker Hub.
-    Serve,
-    /// It does not answer them, even as the only mirror.
-    Refuse,
-}
 
 /// The protocol of a zone that is a mirror.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,6 +48,11 @@ pub fn is_docker_hub(host: &str) -> bool {
     matches!(host.strip_suffix(DOCKER_HUB), Some("" | "index." | "registry-1."))
 }
 
+/// Returns whether a mirror of a registry is that of Docker Hub, by its name or its origin.
+pub fn mirrors_docker_hub(zone: &Zone) -> bool {
+    is_docker_hub(zone.name()) || zone.origin().split('/').nth(2).is_some_and(is_docker_hub)
+}
+
 /// Returns whether a name matches a pattern in which `*` stands for any text.
 pub fn matches_glob(pattern: &str, name: &str) -> bool {
     let Some((start, rest)) = pattern.split_once('*') else { return pattern == name };
@@ -87,16 +74,9 @@ pub(super) fn check(policy: &ZonePolicy) -> Result<(), ZonePolicyError> {
             return Err(mistake("files", "only a mirror of the kind pypi has a host for files"));
         }
     }
-    if policy.unnamed.is_some() && !policy.is_registry() {
-        return Err(mistake("unnamed", "it applies only to a mirror of the kind oci"));
-    }
-    if policy.revalidate_commits && policy.kind != Some(MirrorKind::HuggingFace) {
-        return Err(mistake("revalidate_commits", "it applies only to a mirror of the kind huggingface"));
-    }
     if policy.kind.is_none() {
         let has_any = policy.origin_login_file.is_some()
             || policy.stale_after.is_some()
-            || policy.stale_if_refused
             || !policy.private_repositories.is_empty();
         return if has_any {
             Err(mistake("kind", format!("only a mirror has {}", OWN_OPTIONS.join(", "))))

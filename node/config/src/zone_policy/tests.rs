@@ -97,7 +97,6 @@ fn a_rule_that_undoes_a_bypass_causes_a_warning() {
     let always = |path| with(path, |rule| rule.bypass = true);
     for (old, added, expected) in [
         (by_cookie(), with("/account/*", |_| {}), "/account/* lacks the bypass of /*"),
-        (by_cookie(), with("/*", |_| {}), "replaces the options of /*: bypass_cookies"),
         (by_cookie(), rule("/static/*"), ""),
         (by_cookie(), always("/admin/*"), ""),
         (by_cookie(), by_cookie(), ""),

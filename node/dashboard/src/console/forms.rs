@@ -208,7 +208,7 @@ pub(crate) const ALIAS: Form = Form::new(
 pub(crate) const RULE: Form = Form::new(
     "rule",
     "Set a rule",
-    "It replaces all options of the rule that this path has.",
+    "A rule for this path keeps the options that you leave empty.",
     "zone rule add",
     &[
         HOST,
@@ -227,6 +227,7 @@ pub(crate) const RULE: Form = Form::new(
         flag("bypass", "Bypass the cache"),
         flag("ignore-cookies", "Remove the cookies from requests"),
         flag("ignore-query", "Remove the query from requests"),
+        list("unset", "Options to end", "ttl bypass"),
     ],
 );
 pub(crate) const ACCESS: Form = Form::new(

@@ -150,8 +150,7 @@ impl AccessGuard {
 
     /// Returns the indexes of the entries that admit only some users or networks. What others only deny to some is not private.
     pub fn private_entries(&self) -> impl Iterator<Item = usize> {
-        let is_private = |entry: &AccessEntry| entry.login || !entry.allow.is_empty();
-        self.entries().enumerate().filter(move |(_, entry)| is_private(entry)).map(|(index, _)| index)
+        self.entries().enumerate().filter(|(_, entry)| entry.names_its_clients()).map(|(index, _)| index)
     }
 
     /// Returns whether the entry with an index applies to a file of a site, whose path is like `docs/a.html`.

@@ -40,6 +40,11 @@ impl AccessEntry {
     pub const fn restricts(&self) -> bool {
         self.login || self.forward_auth.is_some() || !self.allow.is_empty() || !self.deny.is_empty()
     }
+
+    /// Returns whether it admits only users or listed networks.
+    pub const fn names_its_clients(&self) -> bool {
+        self.login || !self.allow.is_empty()
+    }
 }
 
 /// Writes the options without the path.

@@ -26,7 +26,13 @@ impl AccessEdit {
         if self != Self::Remove {
             AccessRule::parse(entry.clone()).map_err(invalid)?;
         }
-        if self != Self::Remove && !entry.auth_headers.is_empty() && entry.forward_auth.is_none() {
+        let keeps_server =
+            self == Self::Add && entries.iter().any(|old| old.path == path && old.forward_auth.is_some());
+        if self != Self::Remove
+            && !entry.auth_headers.is_empty()
+            && entry.forward_auth.is_none()
+            && !keeps_server
+        {
             return Err(invalid("--auth-header needs --forward-auth".to_owned()));
         }
         let next = match (self, known) {

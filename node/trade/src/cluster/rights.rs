@@ -208,7 +208,9 @@ impl Roster {
         match zones.iter().find_map(|zone| zone.key.strip_prefix(ZONE_FOLDER)?.strip_suffix(&holder)) {
             Some(zone) => Err(refusal(
                 format!("{name} publishes the zone {zone}, which a member that only serves cannot"),
-                format!("first run `pop zone rm {zone}` on {name}, or add the zone there without --cluster"),
+                format!(
+                    "first run `pop zone rm {zone}` on {name}, or `pop zone add {zone} --unset cluster` there"
+                ),
             )),
             None => Ok(()),
         }

@@ -63,7 +63,7 @@ pub(super) async fn respond(
         handler,
         mirror,
         head,
-        reads: MirrorReads { handler, mirror, headers: &head.headers, context: Some(context), login: None },
+        reads: MirrorReads::new(handler, mirror, &head.headers, Some(context)),
         is_redacted: false,
         trace: Trace::default(),
     };
@@ -153,6 +153,12 @@ impl MirrorVisit<'_> {
     /// Asks without the client's login and, after a refusal, with it.
     async fn answer(&mut self, body: Body) -> Result<Response<Body>, Failure> {
         let Parts { method, headers, uri, .. } = self.head;
+        if self.mirror.is_private(uri.path()) && !self.handler.zone.access.rules.names_clients_of(uri.path())
+        {
+            let why =
+                "this repository is private, and the mirror has no login and no allow entry for this path";
+            return Err(Failure::Denied { status: StatusCode::FORBIDDEN, why: why.to_owned() });
+        }
         let is_posted = method == Method::POST && self.mirror.kind.is_posted(self.mirror.path(uri.path()));
         // Such answers depend on the client's login without being a refusal.
         if self.mirror.classify(uri.path()).is_some_and(|resource| resource.class == Class::Relayed)

@@ -97,11 +97,9 @@ pub(crate) fn can_change(path: &str) -> bool {
     !path.split('/').any(|folder| folder.len() >= MIN_DIGEST && is_hex(folder, folder.len()))
 }
 
-/// Returns whether the refusal of its project ends a stored package. For a public one, the mirror must recognize a firewall.
+/// Returns whether the refusal of its project ends a stored package.
 pub(crate) fn ends_with_project(policy: &ZonePolicy, mirror: &Mirror, target: &str) -> bool {
-    policy.kind == Some(MirrorKind::Pypi)
-        && can_change(mirror.path(target))
-        && (policy.stale_if_refused || mirror.is_private(target))
+    policy.kind == Some(MirrorKind::Pypi) && can_change(mirror.path(target))
 }
 
 /// Returns whether a link leads to a package of the project whose page has this path.

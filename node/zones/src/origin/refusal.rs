@@ -1,6 +1,6 @@
 //! Tells a repository that has become private from an origin that refuses all of them.
 
-use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
 use pop_config::{MirrorKind, ZonePolicy};
 
 use super::follow::{Followed, MirrorRequest};
@@ -37,7 +37,6 @@ pub(super) async fn scope(
     is_private: bool,
     answer: &mut Followed,
 ) -> Option<Refused> {
-    let policy = &request.zone.policy;
     let status = answer.response.status();
     let code = text(answer.response.headers(), "x-error-code");
     let is_from_hub = is_from_hub(answer.response.headers());
@@ -55,7 +54,10 @@ pub(super) async fn scope(
     let is_single = status == StatusCode::FORBIDDEN
         && code.is_none()
         && ["/resolve/", "/whl/"].iter().any(|part| request.url.path().contains(part));
-    if policy.stale_if_refused && !is_private && !is_from_hub && !serves_another(request, repository).await {
+    let may_be_firewall = status == StatusCode::FORBIDDEN
+        && !is_private
+        && !has_own_format(&request.zone.policy, answer.response.headers());
+    if may_be_firewall && !serves_another(request, repository).await {
         return Some(Refused::Everything);
     }
     (!is_single).then_some(Refused::Repository)
@@ -63,16 +65,9 @@ pub(super) async fn scope(
 
 /// Returns whether an error is that of a proxy or a load balancer, and so says nothing about the name.
 pub(crate) fn is_from_intermediary<B>(policy: &ZonePolicy, response: &Response<B>, is_stored: bool) -> bool {
-    let headers = response.headers();
-    let has_own_format = match policy.kind {
-        Some(MirrorKind::HuggingFace) => is_from_hub(headers),
-        // The refusal of a registry has become 404.
-        Some(MirrorKind::Oci) => is_json(headers) || Refused::of(headers).is_some(),
-        _ => true,
-    };
     match response.status().as_u16() {
         407 | 408 | 421 => true,
-        400 | 404 => policy.stale_if_refused && is_stored && !has_own_format,
+        400 | 404 => is_stored && !has_own_format(policy, response.headers()),
         _ => false,
     }
 }
@@ -83,6 +78,21 @@ pub(super) fn describe_failure(status: StatusCode) -> String {
         return "the origin limits the rate of requests (429)".to_owned();
     }
     format!("the origin answers {status}")
+}
+
+/// Returns whether an error is in the format of the origin. An index has none, so each error counts as its own.
+fn has_own_format(policy: &ZonePolicy, error: &HeaderMap) -> bool {
+    match policy.kind {
+        Some(MirrorKind::HuggingFace) => is_from_hub(error),
+        // The last one is a refusal that has become 404.
+        Some(MirrorKind::Oci) => {
+            is_json(error)
+                || error.contains_key("docker-distribution-api-version")
+                || error.contains_key(header::WWW_AUTHENTICATE)
+                || Refused::of(error).is_some()
+        }
+        _ => true,
+    }
 }
 
 /// A firewall does not speak like a hub.

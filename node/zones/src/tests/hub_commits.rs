@@ -3,7 +3,7 @@
 use pop_gateway::hosts::PurgeScope;
 
 use super::mirror_origins::Scripted;
-use super::mirrors::{COMMIT, OURS, age};
+use super::mirrors::{ALLOWED, COMMIT, OURS, age};
 use super::*;
 use crate::internal::Mirrors;
 
@@ -29,17 +29,17 @@ async fn warm(hub: &Scripted, pin: bool) {
 }
 
 #[tokio::test]
-async fn a_gate_ends_a_revalidated_commit_on_all_members_unless_it_is_pinned() {
-    for (option, pin, expected) in [(true, false, 4), (true, true, 2), (false, false, 2)] {
-        let policy = format!("{{'cluster': true, 'kind': 'huggingface', 'revalidate_commits': {option}}}");
-        let holders::Pair { origin, holder, remote } = holders::Pair::new(&policy).await;
+async fn a_gate_ends_a_commit_on_all_members_unless_it_is_pinned() {
+    for (pin, expected) in [(false, 4), (true, 2)] {
+        let holders::Pair { origin, holder, remote } =
+            holders::Pair::new("{'cluster': true, 'kind': 'huggingface'}").await;
         let hub = Scripted::serve(origin, holder);
         let check = async |expected| {
             age(&hub.node);
             age(&remote);
             for node in [&remote, &hub.node] {
                 let answer = finish(node.send(&format!("GET /o/n/resolve/{COMMIT}/w"), OURS, "")).await;
-                assert_eq!(answer.status / 100, expected, "{option} {pin}");
+                assert_eq!(answer.status / 100, expected, "{pin}");
             }
         };
         publish(&hub, COMMIT);
@@ -117,12 +117,8 @@ async fn each_refusal_of_a_commit_outlasts_each_answer_that_is_not_the_hubs() {
         (403, "x-error-message: no"),
         (451, "x-error-message: no"),
     ] {
-        for other in [401, 403, 404, 407, 429, 503] {
-            let hub = Scripted::start(
-                r#""kind": "huggingface", "revalidate_commits": true, "stale_if_refused": true"#,
-                "",
-            )
-            .await;
+        for other in [403, 404, 407, 429, 503] {
+            let hub = Scripted::start(r#""kind": "huggingface""#, "").await;
             publish(&hub, COMMIT);
             assert_eq!(hub.ask(&file).await.status, 200);
             for (status, headers, expected) in [(refusal, headers, refusal), (other, "", 403)] {
@@ -176,7 +172,7 @@ async fn only_an_error_of_the_origin_itself_ends_a_stored_name() {
         ["oci", "/v2/a/manifests/t", "content-type: application/json"],
         ["huggingface", "/api/models/o/n", "x-error-message: no"],
     ] {
-        let origin = Scripted::start(&format!(r#""kind": "{kind}", "stale_if_refused": true"#), "").await;
+        let origin = Scripted::start(&format!(r#""kind": "{kind}""#), "").await;
         for (status, headers, expected) in [200, 400, 404, 407, 408, 421]
             .map(|status| (status, "", 200))
             .into_iter()
@@ -265,8 +261,7 @@ async fn an_unused_private_pin_outlasts_only_the_404_of_an_intermediary() {
     let login = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&login, "secret").unwrap();
     let private = format!(r#""origin_login_file": {:?}, "private_repositories": ["o/n"]"#, login.path());
-    let hub =
-        Scripted::start(&format!(r#""kind": "huggingface", "stale_if_refused": true, {private}"#), "").await;
+    let hub = Scripted::start(&format!(r#""kind": "huggingface", {private}, {ALLOWED}"#), "").await;
     publish(&hub, COMMIT);
     warm(&hub, true).await;
     for (headers, is_served) in [("", true), ("x-error-code: RepoNotFound", false), ("", false)] {

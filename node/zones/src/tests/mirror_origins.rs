@@ -95,14 +95,20 @@ async fn a_tag_keeps_its_last_complete_image_through_moves_limits_and_an_outage(
 }
 
 #[tokio::test]
-async fn a_refusal_is_an_outage_only_with_the_option_and_for_all_repositories() {
-    for (option, refused, expected) in [(true, "/v2/", 200), (true, "/v2/a/", 404), (false, "/v2/", 404)] {
-        let registry = Scripted::start(&format!(r#""kind": "oci", "stale_if_refused": {option}"#), "").await;
+async fn a_refusal_is_an_outage_only_in_a_foreign_format_and_for_all_repositories() {
+    for (refused, status, headers, expected) in [
+        ("/v2/", 403, "content-type: text/html", 200),
+        ("/v2/a/", 403, "content-type: text/html", 404),
+        ("/v2/", 403, "content-type: application/json", 404),
+        ("/v2/", 403, "docker-distribution-api-version: registry/2.0", 404),
+        ("/v2/", 401, "", 404),
+    ] {
+        let registry = Scripted::start(r#""kind": "oci""#, "").await;
         registry.push("1");
         for name in ["b", "a"] {
             registry.ask(&format!("GET /v2/{name}/manifests/t")).await;
         }
-        registry.on(refused, 401, "", "");
+        registry.on(refused, status, headers, "");
         age(&registry.node);
         assert_eq!(registry.ask("GET /v2/a/manifests/t").await.status, expected);
         let findings = format!("{:?}", crate::internal::Mirrors(&registry.node.zones).findings().await);
@@ -110,6 +116,37 @@ async fn a_refusal_is_an_outage_only_with_the_option_and_for_all_repositories() 
             ["refuses all requests", "refuses what was public"].map(|text| findings.contains(text)),
             [expected == 200, expected == 404]
         );
+    }
+}
+
+#[tokio::test]
+async fn a_read_after_a_change_gets_the_new_name_on_all_members() {
+    for [kind, path] in
+        [["oci", "/v2/a/tags/list"], ["pypi", "/simple/a/"], ["huggingface", "/api/models/o/n"]]
+    {
+        let holders::Pair { origin, holder, remote } =
+            holders::Pair::new(&format!("{{'cluster': true, 'kind': '{kind}'}}")).await;
+        let origin = Scripted::serve(origin, holder);
+        for (version, node) in [&remote, &remote, &origin.node, &remote].into_iter().enumerate() {
+            let body = format!(r#"{{"version": {version}}}"#);
+            origin.on("/", 200, "", &body);
+            assert_eq!(node.get(path, OURS).await.text(), body, "{kind}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn reads_that_arrive_during_a_fetch_share_the_next_one() {
+    let (origin, node) = start("pypi").await;
+    let first = node.begin("/simple/a/", OURS);
+    let before_upload = origin.next().await;
+    let later = [(); 5].map(|()| node.begin("/simple/a/", OURS));
+    node.wait_for_waiters(later.len()).await;
+    before_upload.answer(200, "", "old").await;
+    assert_eq!(finish(first).await.text(), "old");
+    origin.answer(200, "", "new").await;
+    for request in later {
+        assert_eq!(finish(request).await.text(), "new");
     }
 }
 
@@ -230,15 +267,14 @@ async fn the_origin_can_be_an_index_of_devpi() {
 #[tokio::test]
 async fn a_model_that_the_hub_has_refused_stays_refused_in_an_outage() {
     const FILE: &str = "HEAD /o/n/resolve/main/w";
-    for (option, refused, code, stays_refused) in [
-        (false, "/o/n/", "", true),
-        (true, "/o/n/", "", true),
-        (true, "/o/n/resolve/main/w", "x-error-code: GatedRepo", true),
-        (true, "/", "x-error-message: no", true),
-        (true, "/", "", false),
+    for (refused, code, stays_refused) in [
+        ("/o/n/", "", true),
+        ("/o/n/resolve/main/w", "x-error-code: GatedRepo", true),
+        ("/", "x-error-message: no", true),
+        ("/", "", false),
     ] {
-        let hub =
-            Scripted::start(&format!(r#""kind": "huggingface", "stale_if_refused": {option}"#), "").await;
+        let hub = Scripted::start(r#""kind": "huggingface""#, "").await;
+        let status = if stays_refused { 401 } else { 403 };
         let headers = format!("x-repo-commit: {COMMIT} | etag: \"1\"");
         let serve = || hub.on("/", 200, &headers, &format!(r#"{{"sha": "{COMMIT}"}}"#));
         let works_in_outage = async |line| {
@@ -253,11 +289,11 @@ async fn a_model_that_the_hub_has_refused_stays_refused_in_an_outage() {
         hub.ask(&FILE.replace("main", COMMIT)).await;
         assert!(works_in_outage(FILE).await);
         serve();
-        hub.on(refused, 401, code, "");
+        hub.on(refused, status, code, "");
         assert_eq!(hub.ask(FILE).await.status, if stays_refused { 401 } else { 200 });
         hub.ask("HEAD /o/n/resolve/main/README.md").await;
         for line in [FILE, "HEAD /o/n/resolve/dev/w"] {
-            assert_eq!(works_in_outage(line).await, !stays_refused, "{option} {refused} {line}");
+            assert_eq!(works_in_outage(line).await, !stays_refused, "{refused} {line}");
         }
         serve();
         assert_eq!(hub.ask(FILE).await.status, 200);
@@ -328,7 +364,7 @@ async fn a_refusal_holds_for_the_former_and_the_new_name_of_a_repository() {
 async fn a_new_image_that_is_held_back_does_not_end_the_stored_ones() {
     let registry = Scripted::start(r#""kind": "oci""#, "").await;
     registry.push("1");
-    registry.on("/manifests/new", 403, "", "");
+    registry.on("/manifests/new", 403, "content-type: application/json", "");
     for (tag, status) in [("t", 200), ("new", 404)] {
         assert_eq!(registry.ask(&format!("GET /v2/a/manifests/{tag}")).await.status, status);
     }

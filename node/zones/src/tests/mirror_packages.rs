@@ -1,7 +1,7 @@
 //! Mirrors of internal Python indexes: their layouts, and packages that are built again.
 
 use super::mirror_origins::Scripted;
-use super::mirrors::{OURS, age};
+use super::mirrors::{ALLOWED, OURS, age};
 use super::*;
 
 const PYPI: &str = r#""kind": "pypi""#;
@@ -26,11 +26,11 @@ async fn only_a_rebuilt_package_replaces_a_stored_one() {
 }
 
 #[tokio::test]
-async fn a_stored_package_outlasts_every_answer_that_is_no_file() {
+async fn a_stored_package_outlasts_every_answer_that_is_no_file_and_no_refusal() {
     let index = Scripted::start(PYPI, "").await;
     index.on("/", 200, "etag: \"1\"", "wheel");
     index.ask("GET /p/a-1.whl").await;
-    for status in [200, 202, 401, 403, 405, 408, 429, 451, 500] {
+    for status in [200, 202, 405, 408, 429, 451, 500] {
         for headers in ["content-type: application/json", "content-type: text/html | etag: \"2\""] {
             age(&index.node);
             index.on("/", status, headers, "notice");
@@ -89,13 +89,9 @@ async fn the_rest_of_the_host_serves_only_listed_files() {
 async fn a_stored_package_ends_with_the_refusal_of_its_project() {
     let login = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&login, "user:secret").unwrap();
-    let private = format!(r#", "origin_login_file": {:?}, "private_repositories": ["a"]"#, login.path());
-    for (options, tag, is_kept) in [
-        ("", "etag: \"1\"", true),
-        (r#", "stale_if_refused": true"#, "etag: \"1\"", true),
-        (private.as_str(), "etag: \"1\"", false),
-        (private.as_str(), "", false),
-    ] {
+    let private =
+        format!(r#", "origin_login_file": {:?}, "private_repositories": ["a"], {ALLOWED}"#, login.path());
+    for (options, tag) in [("", "etag: \"1\""), (private.as_str(), "etag: \"1\""), (private.as_str(), "")] {
         for refusal in [401, 403] {
             let index = Scripted::start(&format!("{PYPI}{options}"), "").await;
             let is_served = async |status: u16, path: &str| {
@@ -109,8 +105,7 @@ async fn a_stored_package_ends_with_the_refusal_of_its_project() {
             for (status, path) in
                 [(refusal, "/a-1.whl"), (503, "/a-1.whl"), (refusal, "/simple/a/"), (503, "/a-2.whl")]
             {
-                let expected = is_kept && (path.ends_with(".whl") || !options.is_empty());
-                assert_eq!(is_served(status, path).await, expected, "{options} {tag} {status} {path}");
+                assert!(!is_served(status, path).await, "{options} {tag} {status} {path}");
             }
             assert!(is_served(200, "/a-1.whl").await);
         }
@@ -163,7 +158,7 @@ async fn all_spellings_of_a_version_share_one_package() {
 
 #[tokio::test]
 async fn a_public_package_ends_if_its_project_alone_is_refused() {
-    let index = Scripted::start(&format!(r#"{PYPI}, "stale_if_refused": true"#), "").await;
+    let index = Scripted::start(PYPI, "").await;
     index.on("/", 200, "etag: \"1\"", "wheel");
     for line in ["GET /simple/b/", "GET /a-1.whl"] {
         index.ask(line).await;

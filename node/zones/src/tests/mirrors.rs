@@ -6,6 +6,8 @@ use super::applications::EarlierOwner;
 use super::*;
 
 pub(super) const OURS: &str = "trusted: 1";
+/// The option without which a mirror refuses its private repositories.
+pub(super) const ALLOWED: &str = r#""access": [{"path": "/*", "allow": ["192.0.2.0/24"]}]"#;
 pub(super) const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
 pub(super) const MANIFEST: &str = "content-type: application/vnd.oci.image.manifest.v1+json";
 
@@ -23,6 +25,15 @@ pub(super) async fn start(kind: &str) -> (Origin, Node) {
 
 pub(super) fn digest(data: impl AsRef<[u8]>) -> String {
     format!("sha256:{}", hex::encode(sha256(data.as_ref())))
+}
+
+/// Answers the question of a mirror whether a commit has a gate.
+pub(super) async fn confirm_access(hub: &Origin) {
+    assert!(
+        hub.answer(200, &format!("x-repo-commit: {COMMIT} | etag: \"1\""), "")
+            .await
+            .contains("/.gitattributes ")
+    );
 }
 
 /// Makes all entries ten seconds older.
@@ -214,9 +225,13 @@ async fn an_index_with_a_hidden_checksum_is_relayed_with_the_token_and_never_sto
         let (origin, node) = start("huggingface").await;
         let path = format!("/api/models/o/n/{path}");
         let [hidden, whole] = ["*", "a"].map(|digit| index.replace('@', &digit.repeat(64)));
+        let mut needs_probe = path.contains(COMMIT);
         for (token, expected) in [("", &hidden), ("authorization: secret", &whole), ("", &hidden)] {
             let request = node.begin(&path, &format!("{OURS} | {token}"));
             assert!(!origin.answer(200, "", &hidden).await.contains("secret"));
+            if std::mem::take(&mut needs_probe) {
+                confirm_access(&origin).await;
+            }
             if !token.is_empty() {
                 assert!(origin.answer(200, "", &whole).await.contains("secret"));
             }
@@ -236,6 +251,7 @@ async fn an_index_with_stars_elsewhere_is_stored_and_validated() {
     let path = format!("/api/models/o/n/tree/{COMMIT}");
     let request = node.begin(&path, OURS);
     origin.answer(200, "", r#"[{"oid":"a","path":"***"}]"#).await;
+    confirm_access(&origin).await;
     let tag = finish(request).await.headers["etag"].to_str().unwrap().to_owned();
     let again = node.get(&path, &format!("{OURS} | authorization: a | if-none-match: {tag}")).await;
     assert_eq!((again.status, again.cache_status()), (304, "pop; hit"));
@@ -264,9 +280,10 @@ async fn one_file_of_a_stored_model_is_found_by_its_branch_while_the_hub_fails()
         origin.answer(200, "", &format!(r#"{{"sha": "{COMMIT}"}}"#)).await;
         finish(request).await;
         let request = node.begin(&format!("/{repository}/resolve/{COMMIT}/w"), OURS);
-        for body in ["", "weights"] {
-            origin.answer(200, &format!("x-repo-commit: {COMMIT} | etag: \"1\""), body).await;
-        }
+        let headers = format!("x-repo-commit: {COMMIT} | etag: \"1\"");
+        origin.answer(200, &headers, "").await;
+        confirm_access(&origin).await;
+        origin.answer(200, &headers, "weights").await;
         finish(request).await;
         age(&node);
         let request = node.begin(&format!("/{repository}/resolve/main/w"), OURS);

@@ -10,16 +10,17 @@ use pop_config::internal::DOCKER_HUB;
 use pop_config::{MirrorKind, ZonePolicy};
 use pop_dag::Cid;
 use pop_rpc::internal::SubjectFinding;
-use pop_rpc::{CheckStatus, ErrorCode, Finding, MirrorWarmParams, MirroredItem, Reporter};
+use pop_rpc::{AccessEntry, CheckStatus, ErrorCode, Finding, MirrorWarmParams, MirroredItem, Reporter};
 
 use super::Zones;
-use super::registries::{Naming, find_registry, select_unnamed};
+use super::registries::{find_docker_hub, find_registry};
 use crate::entry::Entry;
 use crate::handler::Handler;
 use crate::handler::mirror::reads::MirrorReads;
 use crate::mirror::reference::{MODEL_SCHEME, Reference};
 use crate::purge::is_purged_from_pin;
 use crate::warm::Warming;
+use crate::zone::ActiveZone;
 
 /// How long a finding stays after the last request that has shown it.
 const FINDING_TIME: Duration = Duration::from_secs(6 * 3600);
@@ -41,10 +42,10 @@ impl Mirrors<'_> {
                 ErrorCode::Refused,
                 "a pin in a mirror with --share would be published and backed up",
             )
-            .with_hint("add the mirror without --share"));
+            .with_hint("first run `pop zone add NAME --unset share`"));
         }
-        let reads =
-            MirrorReads { handler: &handler, mirror, headers: &HeaderMap::new(), context: None, login: None };
+        let headers = HeaderMap::new();
+        let reads = MirrorReads::new(&handler, mirror, &headers, None);
         Warming::new(&reads, &reference, progress).run(params).await
     }
 
@@ -134,7 +135,7 @@ impl Mirrors<'_> {
                 format!("the pin {} is incomplete, or its mirror {} has changed", pin.name, pin.mirror);
             warn(&pin.name, message, "repeat `pop mirror warm --pin`, or run `pop mirror unpin`");
         }
-        let is_guessed = matches!(select_unnamed(self.0), Some((_, Naming::Guessed)));
+        let lacks_docker_hub = find_docker_hub(self.0).is_none();
         let is_recent = |time: &Instant| time.elapsed() < FINDING_TIME;
         for zone in self
             .0
@@ -172,15 +173,16 @@ impl Mirrors<'_> {
                     format!("the origin of {name} refuses all requests, so only what is stored still works");
                 warn(&name, message, "check the firewall and the proxy between this node and the origin");
             }
-            if is_guessed && state.unnamed.as_ref().is_some_and(is_recent) {
-                let message = format!(
-                    "pulls that name no registry get the images of {name}, although Docker means Docker Hub by them"
-                );
+            if lacks_docker_hub && state.unnamed.as_ref().is_some_and(is_recent) {
                 warn(
                     &name,
-                    message,
-                    "run `pop mirror add docker`, or add this mirror again with --unnamed serve or refuse",
+                    "pulls that name no registry get 404, because only a mirror of Docker Hub answers them"
+                        .to_owned(),
+                    "run `pop mirror add docker`, or give such clients a host of their own with `pop zone add NAME --alias HOST`",
                 );
+            }
+            if let Some((message, step)) = find_closed_repositories(zone) {
+                warn(&name, message, step);
             }
         }
         findings
@@ -225,19 +227,22 @@ impl Mirrors<'_> {
     }
 }
 
+/// Returns a message and a step if a mirror refuses its private repositories to all clients.
+fn find_closed_repositories(zone: &ActiveZone) -> Option<(String, &'static str)> {
+    let is_closed = !zone.policy.private_repositories.is_empty()
+        && !zone.access.entries().any(AccessEntry::names_its_clients);
+    is_closed.then(|| {
+        (
+            format!("the mirror {} refuses its private repositories", zone.config.label()),
+            "name their clients with `pop access add NAME '/*' --login`, or with --allow NETWORK",
+        )
+    })
+}
+
 /// Returns what a mirror still serves of a refused repository, and what its owner can do.
 fn after_refusal(policy: &ZonePolicy) -> (&'static str, &'static str) {
-    match policy.kind {
-        _ if policy.revalidate_commits => {
-            ("pins", "give clients a token, or the mirror --origin-login-file and --private-repository")
-        }
-        Some(MirrorKind::HuggingFace) => (
-            "pins and commits",
-            "a purge removes those too; with --revalidate-commits, commits stop by themselves",
-        ),
-        _ => (
-            "pins and digests",
-            "a purge removes those too; --stale-if-refused keeps serving while an origin refuses everything",
-        ),
+    if policy.kind == Some(MirrorKind::HuggingFace) {
+        return ("pins", "give clients a token, or the mirror --origin-login-file and --private-repository");
     }
+    ("pins and digests", "a purge removes those too")
 }

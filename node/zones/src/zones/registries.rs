@@ -6,8 +6,7 @@ use futures::future::BoxFuture;
 use http::request::Parts;
 use http::{HeaderValue, Request, Response, StatusCode, Uri, header};
 use percent_encoding::percent_decode_str;
-use pop_config::UnnamedRequests;
-use pop_config::internal::is_docker_hub;
+use pop_config::internal::{is_docker_hub, mirrors_docker_hub};
 use pop_gateway::hosts::{Body, PurgeScope};
 use pop_gateway::internal::{
     FilterSettings, HandlerContext, HostHandler, REGISTRY_TOKEN_PATH, Route, sent_secret,
@@ -30,10 +29,8 @@ pub(super) enum Naming {
     Parameter(String),
     /// As the first part of the repository.
     Prefix,
-    /// By the host, or not at all for the mirror that is meant for that.
+    /// By the host, or not at all for Docker Hub.
     None,
-    /// Not at all, and the node has only one.
-    Guessed,
 }
 
 /// An extension of a request with its mirror, whose filters it has passed.
@@ -96,7 +93,7 @@ pub(super) fn select(zones: &Zones, host: &str, uri: &mut Uri) -> Option<(Arc<Ha
         } else {
             let by_host =
                 named(host).or_else(|| zones.find(|zone| zone.policy.is_registry() && zone.has_host(host)));
-            by_host.map(|handler| (handler, Naming::None)).or_else(|| select_unnamed(zones))?
+            (by_host.or_else(|| find_docker_hub(zones))?, Naming::None)
         };
     let library = if mirrors_docker_hub(&handler.zone.config) && path.matches('/').count() == 2 {
         "library/"
@@ -107,20 +104,9 @@ pub(super) fn select(zones: &Zones, host: &str, uri: &mut Uri) -> Option<(Arc<Ha
     Some((handler, naming))
 }
 
-/// Returns the mirror for the requests that name none.
-pub(super) fn select_unnamed(zones: &Zones) -> Option<(Arc<Handler>, Naming)> {
-    let table = zones.table.read();
-    let all: Vec<_> = table.handlers.iter().filter(|handler| handler.zone.policy.is_registry()).collect();
-    let chosen = all.iter().find(|handler| handler.zone.policy.unnamed == Some(UnnamedRequests::Serve));
-    let undecided = || all.iter().filter(|handler| handler.zone.policy.unnamed.is_none());
-    match chosen.or(undecided().find(|handler| mirrors_docker_hub(&handler.zone.config))) {
-        Some(handler) => Some((Arc::clone(handler), Naming::None)),
-        None => undecided().next().filter(|_| all.len() == 1).map(|only| (Arc::clone(only), Naming::Guessed)),
-    }
-}
-
-fn mirrors_docker_hub(zone: &pop_config::Zone) -> bool {
-    is_docker_hub(zone.name()) || zone.origin().split('/').nth(2).is_some_and(is_docker_hub)
+/// Returns the mirror for the requests that name none. Docker's daemon means Docker Hub by them.
+pub(super) fn find_docker_hub(zones: &Zones) -> Option<Arc<Handler>> {
+    zones.find(|zone| zone.policy.is_registry() && mirrors_docker_hub(&zone.config))
 }
 
 /// Returns the scope of a purge without the name of the registry, which clients can have in their paths.
@@ -142,6 +128,17 @@ impl Registries {
             found: if is_probe(uri) { None } else { select(&self.0, host, uri) },
         };
         extensions.get_or_insert_with(create).clone()
+    }
+
+    /// Tells `doctor` about a pull that has found no mirror, unless it has named its registry.
+    fn note_unnamed(&self, uri: &Uri) {
+        let is_named = uri.query().is_some_and(|query| query.contains("ns="));
+        if !is_named
+            && matches!(oci::split(uri.path().trim_start_matches('/')), Some([name, "manifests", _]) if !name.contains('.'))
+            && let Some(first) = self.0.find(|zone| zone.policy.is_registry())
+        {
+            first.zone.state.mirror.lock().unnamed = Some(std::time::Instant::now());
+        }
     }
 }
 
@@ -171,15 +168,10 @@ impl HostHandler for Registries {
         Box::pin(async move {
             let (mut head, body) = request.into_parts();
             let Selection { found, sent } = self.selection(context.visitor.host_name(), &mut head);
-            let Some((handler, naming)) = found else { return respond_without_zone(&head) };
-            if matches!(naming, Naming::Guessed)
-                && handler.zone.state.mirror.lock().unnamed.replace(std::time::Instant::now()).is_none()
-            {
-                tracing::warn!(
-                    zone = handler.zone.config.name(),
-                    "a pull names no registry and gets this one, although Docker would mean Docker Hub"
-                );
-            }
+            let Some((handler, naming)) = found else {
+                self.note_unnamed(&sent);
+                return respond_without_zone(&head);
+            };
             let request = Request::from_parts(head, body);
             let zone = Arc::clone(&handler.zone);
             let mut response = handler.respond(request, context).await;
@@ -189,7 +181,7 @@ impl HostHandler for Registries {
                     format!("{target}{}ns={name}", if target.contains('?') { '&' } else { '?' })
                 }
                 Naming::Prefix => target.replacen("/v2/", &format!("/v2/{}/", zone.config.name()), 1),
-                Naming::None | Naming::Guessed => target.to_owned(),
+                Naming::None => target.to_owned(),
             });
             // ollama downloads a blob only from this URL.
             if response.status() == StatusCode::OK

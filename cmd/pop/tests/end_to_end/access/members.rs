@@ -116,7 +116,7 @@ fn zones_of_two_members_that_meet_by_an_alias_or_a_wildcard_open_nothing() {
     add(&home, "a.example --alias www.a.example --login");
     add(&eu, "www.a.example --path /api/");
     assert_eq!(status(&eu, "www.a.example/api/a", &[&add_user(&home, "a.example", "guest")]), 200);
-    add(&home, "a.example");
+    add(&home, "a.example --unset alias");
     add(&home, "*.b.example");
     add(&eu, "x.b.example --path /api/");
     pop(&eu, "access add x.b.example /* --login");

@@ -61,7 +61,7 @@ fn a_restored_holder_keeps_signed_urls_and_no_folder_opens_its_zones() {
     let signed = pop(&eu, "zone sign http://a.example/a");
     wait_for_status(&eu, signed["url"].as_str().unwrap().trim_start_matches("http://"), &[], 200);
     pop(&restored, &add("a.example --signed"));
-    pop(&restored, &add("a.example"));
+    pop(&restored, &add("a.example --unset signed"));
     wait_for_status(&eu, "a.example/b", &[], 200);
 }
 
@@ -152,7 +152,7 @@ fn a_second_holder_needs_signed_urls_while_the_first_does() {
         assert_eq!(status(node, "a.example/a", &[]), 403);
     }
     first.start_daemon().unwrap();
-    pop(&first, &add);
+    pop(&first, "zone add a.example --unset signed");
     wait_for_status(&second, "a.example/a", &[], 200);
 }
 

@@ -222,7 +222,7 @@ fn an_empty_budget_refuses_only_the_misses_of_pages_without_the_cookie() {
     );
     let crawlers = [1, 2, 3, 4].map(|number| open(&node, &format!("a.example/{number}"), &[BROWSER]));
     crawlers.iter().for_each(|stream| assert!(read_head(stream).starts_with("HTTP/1.1 504")));
-    pop(&node, &format!("zone add a.example --origin {} --protect 1%", origin.url()));
+    pop(&node, &format!("zone add a.example --origin {} --unset timeout", origin.url()));
     pop(&node, "zone rule add a.example /api/* --unprotected");
     let challenge = visit(&node, "a.example/a", &[BROWSER]);
     assert!(

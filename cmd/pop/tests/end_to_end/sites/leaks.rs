@@ -122,35 +122,6 @@ fn a_rollback_on_a_terminal_makes_a_site_public_only_with_an_option() {
 }
 
 #[test]
-#[ignore = "needs the program script"]
-fn a_signed_zone_becomes_public_on_a_terminal_only_after_a_yes() {
-    let node = Node::start(&GATEWAY).unwrap();
-    std::fs::write(node.file("signing.key"), "0123456789abcdef".repeat(4)).unwrap();
-    node.call(&["config", "set", "signing_key_file", node.file("signing.key").to_str().unwrap()]).unwrap();
-    let add = "zone add files.example --origin http://127.0.0.1:1";
-    let cases = [
-        ("n", "", 6, true),
-        ("y", "", 0, false),
-        ("n", "2>/dev/null", 0, false),
-        ("n", "</dev/null", 0, false),
-    ];
-    for (answer, redirection, code, is_refused) in cases {
-        node.call(&Vec::from_iter(add.split(' ').chain(["--signed"]))).unwrap();
-        let output = Command::new("sh")
-            .args([
-                "-c",
-                &format!("echo {answer} | script -qefc 'exec \"$PROGRAM\" {add} {redirection}' /dev/null"),
-            ])
-            .env("PROGRAM", node.command(&[]).get_program())
-            .env("POP_REPO", node.repo())
-            .output()
-            .unwrap();
-        assert_eq!(output.status.code(), Some(code), "{output:?}");
-        assert_eq!(status(&node, "files.example", "/") == 403, is_refused);
-    }
-}
-
-#[test]
 fn the_removal_of_a_version_names_the_versions_and_previews_with_its_files() {
     let node = Node::start(&GATEWAY).unwrap();
     deploy_leak(&node, 1, "");

@@ -60,16 +60,11 @@ fn is_pinned(reads: &MirrorReads<'_>, path: &HubPath) -> bool {
 async fn find_refusal(reads: &MirrorReads<'_>, path: &HubPath) -> Option<Traced> {
     let zone = &reads.handler.zone;
     let target = reads.target(&format!("{}/resolve/{}{ACCESS_PROBE}", path.repository, path.revision));
-    let is_enforced = zone.policy.revalidate_commits || reads.mirror.is_private(&target);
-    // Other mirrors only need to learn that a gate was lifted.
-    if !is_enforced && reads.refusal(&target) != Some(Refused::Files) {
-        return None;
-    }
     let answer = match probe(reads, &path.repository, &target).await {
         Some(answer) => answer,
         None => reads.last_refusal(&target)?,
     };
-    match Refused::of(answer.0.as_ref().ok()?.headers()).filter(|_| is_enforced)? {
+    match Refused::of(answer.0.as_ref().ok()?.headers())? {
         Refused::Repository => {}
         Refused::Files if path.is_content() => {}
         Refused::Files | Refused::Everything => return None,

@@ -104,8 +104,8 @@ pub(super) fn fetch_tree_for_old_client(reads: &MirrorReads<'_>, target: &str) {
     let handler = Arc::clone(reads.handler);
     reads.handler.cache.spawn(async move {
         let Some(mirror) = handler.zone.source.as_mirror() else { return };
-        let reads =
-            MirrorReads { handler: &handler, mirror, headers: &HeaderMap::new(), context: None, login: None };
+        let headers = HeaderMap::new();
+        let reads = MirrorReads::new(&handler, mirror, &headers, None);
         let model = StoredModel { reads: &reads, path: &path, is_local: false };
         if let Some(described) = model.revision().await {
             model.pages(&described.revision.sha, WHOLE_TREE[0]).await;

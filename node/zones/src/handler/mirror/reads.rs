@@ -16,7 +16,7 @@ use crate::handler::Handler;
 use crate::mirror::huggingface::{ACCESS_PROBE, HubPath};
 use crate::mirror::listing::revision_paths;
 use crate::mirror::refused::Refused;
-use crate::mirror::{Class, Mirror, oci, pypi};
+use crate::mirror::{Class, Mirror, Resource, oci, pypi};
 use crate::purge::is_purged_from_pin;
 use crate::refused_repositories::RepositoryName;
 use crate::request::{CDN_LOOP, ZoneRequest};
@@ -42,9 +42,20 @@ pub(crate) struct MirrorReads<'a> {
     pub(crate) context: Option<&'a HandlerContext>,
     /// The client's credentials, once the origin has refused to answer without. Requests with them go past the cache.
     pub(crate) login: Option<HeaderValue>,
+    /// When the client has asked, by the clock that orders requests.
+    pub(crate) began: SystemTime,
 }
 
-impl MirrorReads<'_> {
+impl<'a> MirrorReads<'a> {
+    pub(crate) fn new(
+        handler: &'a Arc<Handler>,
+        mirror: &'a Mirror,
+        headers: &'a HeaderMap,
+        context: Option<&'a HandlerContext>,
+    ) -> Self {
+        Self { handler, mirror, headers, context, login: None, began: handler.cache.records.now() }
+    }
+
     /// Returns the target for a path in the zone.
     pub(crate) fn target(&self, path: &str) -> String {
         format!("{}{path}", self.handler.zone.config.path())
@@ -291,8 +302,17 @@ impl MirrorReads<'_> {
             .ok()
     }
 
-    pub(crate) async fn send_to_cache(&self, request: ZoneRequest) -> Traced {
+    /// Answers a request from the cache or the origin. The origin confirms a name that can move for each client, so that a pull
+    /// after a push gets what was pushed.
+    pub(crate) async fn send_to_cache(&self, mut request: ZoneRequest) -> Traced {
         let target = request.target.clone();
+        // The entry of a file tells whether it is a package that can be built again.
+        let can_move = |resource: Resource| !resource.is_fixed || resource.class == Class::File(None);
+        if self.mirror.classify(target.as_str()).is_some_and(can_move)
+            && !target.as_str().ends_with(ACCESS_PROBE)
+        {
+            request.confirmed_after = Some(self.began);
+        }
         let (result, trace) = Box::pin(self.handler.send(request, Body::empty())).await;
         let hit = result
             .as_ref()

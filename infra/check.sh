@@ -119,7 +119,14 @@ check_routes() {
 }
 
 check_values() {
-    local type=gateway.service.type loopback=127.0.0.1/32,::1/128
+    local type=gateway.fetch=free,gateway.service.type loopback=127.0.0.1/32,::1/128
+    local wallet=wallet.chain=https://filecoin.example,wallet.existingSecret=mine
+    check_rendered replicas=3 +gateway-serve=trustless +gateway-fetch=off -fetch-for -gateway-proxies -peer-access -registry-listen
+    check_rendered "gateway.fetchFor={10.1.0.0/16}" +fetch-for=10.1.0.0/16
+    check_notes replicas=3 -/ipfs/ROOT
+    check_notes gateway.serve=full +/ipfs/ROOT
+    check_rejected $wallet "identity.existingSecret=pop-identity"
+    check_rendered $wallet,identity.existingSecret=seed "+secretName: seed" "-kind: Secret"
     check_rendered $type=ClusterIP "+fetch-for=$loopback,10.0.0.0/8" -externalTrafficPolicy
     check_rendered $type=NodePort "+externalTrafficPolicy: Local" +10.0.0.0/8
     check_rendered $type=NodePort,gateway.service.externalTrafficPolicy=Cluster "+fetch-for=$loopback" -10.0.0.0/8
@@ -153,8 +160,8 @@ check_https() {
     check_rendered $secret "${ports[@]}" '+secretName: "mine"' +tls-key-file= -domains= -https-redirect
     check_rendered "$acme" "${ports[@]}" +domains=a.example,b.example -pop-https -tls-key-file
     check_rendered $secret,tls.port=8443,tls.redirect=true "+port: 8443, targetPort: https" +https-redirect=8443
-    check_rendered "$ingress,$proxies" "+kind: Ingress" '+host: "*.a.example"' +gateway-proxies=10.1.0.0/16 -10.0.0.0/8 -tls-listen
-    check_rendered "$route,$proxies,gateway.service.port=81" "+kind: HTTPRoute" "+{name: pop, port: 81}" \
+    check_rendered "$ingress,$proxies,gateway.fetch=free" "+kind: Ingress" '+host: "*.a.example"' +gateway-proxies=10.1.0.0/16 -10.0.0.0/8 -tls-listen
+    check_rendered "$route,$proxies,gateway.fetch=free,gateway.service.port=81" "+kind: HTTPRoute" "+{name: pop, port: 81}" \
         "+remove: [X-Forwarded-Host]" -10.0.0.0/8
     check_routes 16 pop=16
     check_routes 17 pop=16 pop-hosts-2=1
@@ -188,6 +195,8 @@ check_mirrors() {
     check_rendered "$pypi,$m.name=a.example,$m.path=/c" "+;path=/c/" '+{\"a.example/c/\":'
     check_rendered "$oci,gateway.fetch=off" +fetch-for=
     check_rendered "$oci,$port,$from.ipBlock.cidr=10.1.0.0/16" "+nodePort: 30500" "+externalTrafficPolicy: Local" -DaemonSet
+    check_rendered "$oci,$port" "+targetPort: registries, nodePort" "+registry-listen=[::]:8081" "+registries, containerPort: 8081" \
+        "+{port: registries,"
     check_rendered "$oci,$port,$write,$m.origin=http://a.example:5000" '+REGISTRIES, value: "a.example:5000"'
     # The values of a release that had none for mirrors.
     check_rendered mirrors=null,containerd=null,gateway.fetch=off -containerd -fetch-for=
@@ -212,19 +221,19 @@ check_mirror_services() {
     local all="mirrors={docker,github,quay,kubernetes,huggingface,pypi,pytorch},containerd.nodePort=30500"
     check_rendered "$all,containerd.writeHostsToml=true" '+REGISTRIES, value: "docker.io ghcr.io quay.io registry.k8s.io"' \
         '+zones=docker.io=https://registry-1.docker.io"' "+zones=pytorch=https://download.pytorch.org;path=/pytorch/" \
-        '+\"docker.io\":{\"kind\":\"oci\",\"stale_if_refused\":true}' \
-        '+\"ghcr.io\":{\"kind\":\"oci\",\"stale_if_refused\":true,\"unnamed\":\"refuse\"}' -pop-logins
+        '+\"docker.io\":{\"kind\":\"oci\"}' -pop-logins
     check_notes "$all" +certs.d/{docker.io,ghcr.io,quay.io,registry.k8s.io}/hosts.toml -registry-1 -Warning \
         +HF_ENDPOINT=$url/huggingface +PIP_INDEX_URL=$url/pypi/simple/ "+--index-url $url/pytorch/whl/cpu/" -pytorch/simple
-    check_rendered "$m.service=quay,$m.origin=http://b,$m.staleIfRefused=false,$m.unnamed=serve" +zones=quay.io=http://b \
-        '+{\"kind\":\"oci\",\"unnamed\":\"serve\"}'
+    check_rendered "$m.service=quay,$m.origin=http://b,$m.staleIfRefused=true,$m.unnamed=refuse,$m.aliases={c.example}" \
+        +zones=quay.io=http://b '+{\"aliases\":[\"c.example\"],\"kind\":\"oci\"}'
+    check_rendered "$m.service=docker,$m.origin=http://b,$m.unnamed=serve" -unnamed
     check_rendered "$m.service=pypi,$m.name=a.example,$m.path=,$m.files=,mirrors[1]=pypi" '+zones=a.example=https://pypi.org"' \
         '+\"a.example\":{\"kind\"' '+\"pypi\":{\"files\"'
     check_rejected "mirrors={npm}" "use one of docker, github,"
     check_rejected "mirrors={docker,docker}" "another mirror or zone"
     check_rejected "$m=pypi,mirrors[1].service=pypi,mirrors[1].name=b" "has the path /pypi/"
     check_rejected "$m.name=docker" origin
-    check_rejected "$m.service=pypi,$m.unnamed=serve" "cannot have unnamed"
+    check_rejected "$m.service=quay,$m.unnamed=serve" "a host in aliases"
 }
 
 check_mirror_logins() {
@@ -236,7 +245,9 @@ check_mirror_logins() {
     check_rendered "$login,$m.service=pypi,$m.name=a.example" '+{"key":"login","path":"a.example%2Fpypi%2F"}'
     check_rendered "$login,$private,$m.access[0].path=/*,$m.access[0].login=true" '+\"private_repositories\":[\"team/*\"]' \
         '+\"access\":[{\"login\":true,\"path\":\"/*\"}]'
-    check_notes "$login,$private" "+every client that the mirror docker.io admits" "+team/*"
+    check_notes "$login,$private,$m.access[0].path=/*,$m.access[0].allow={10.1.0.0/16}" "+without imagePullSecrets: team/*"
+    check_rejected "$login,$private" "with login or allow"
+    check_rejected "$login,$private,$m.access[0].path=/*,$m.access[0].deny={10.1.0.0/16}" "with login or allow"
     check_rejected "$m.service=docker,$private" "requires login.existingSecret"
     check_rejected "$login,$m.login.password=a" password
 }

@@ -9,6 +9,8 @@ HERE = pathlib.Path(__file__).parent
 CHART = HERE.parent / "helm" / "pop"
 CLIENT, HOST_SHELL = "client", "host"
 POP_UID = 65532
+# The clients of the checks read files by their CIDs, also from nodes that do not have them.
+GATEWAY = {"gateway.serve": "full", "gateway.fetch": "free"}
 
 
 class Cluster:
@@ -38,7 +40,7 @@ class Cluster:
     def install(self, release, **values):
         """Installs the chart, and waits until all nodes are ready."""
         repository, _, tag = self.pop_image.rpartition(":")
-        values = {"image.repository": repository, "image.tag": tag, **values}
+        values = {"image.repository": repository, "image.tag": tag, **GATEWAY, **values}
         flags = [f"--set{'-string' * isinstance(value, str)}={key}={value}" for key, value in values.items()]
         self.helm("upgrade", "--install", release, str(CHART), *flags)
         self.wait_until_ready(release)

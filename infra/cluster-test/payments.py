@@ -18,7 +18,7 @@ RATE = "4MiB/s"
 def create_ledger(cluster):
     """Starts a node whose ledger the others use. Its token is known before it starts."""
     token = secrets.token_hex(32)
-    data = {"passphrase": secrets.token_hex(16), "chain-token": token}
+    data = {"passphrase": secrets.token_hex(16), "chain-token": token, "seed": secrets.token_hex(16)}
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": LEDGER}, "stringData": data}
     write = "import os, sys; os.makedirs('/data/repo', 0o700); open('/data/repo/chain.token', 'w').write(sys.argv[1])"
     common = {
@@ -74,6 +74,7 @@ def check_payments(cluster, report):
         "replicas": 2, "cache.sizeGiB": 1, "cache.storageClass": cluster.storage_class, "resources.requests.cpu": "50m",
         "gateway.fetch": "off", "wallet.chain": f"http://{LEDGER}:1234/rpc/v1", "wallet.existingSecret": LEDGER,
         "settings.chain_token_file": "/etc/pop/wallet/chain-token", "settings.price": "0.01 FIL/GiB",
+        "identity.existingSecret": LEDGER, "settings.max_price": "0.01 FIL/GiB",
         # Nodes that share a cache send content to each other for free.
         "settings.up_limit": RATE, "settings.shared_cache": "off",
     })

@@ -17,16 +17,15 @@ cache:
 
 identity:
   # An existing Secret whose key `seed` contains 32 random bytes, from which all nodes derive their keys. When empty, the
-  # chart creates one, and keeps it when the release is uninstalled.
+  # chart creates one, and keeps it when the release is uninstalled. Required with wallet.chain.
   existingSecret: ""
 
 gateway:
   enabled: true
-  # full, or trustless for blocks and CARs only.
-  serve: full
-  # Whether missing content is fetched from other nodes, including those of this cluster: off, free (only if it costs
-  # nothing) or paid.
-  fetch: free
+  # What the gateway serves by CID: trustless (blocks and CARs), full (also files and folders), or none.
+  serve: trustless
+  # Whether content that no node of the cluster has is fetched from other nodes: off, free (only if it costs nothing) or paid.
+  fetch: "off"
   # Networks of clients for which missing content is fetched. When empty: 127.0.0.1 and ::1, for `kubectl port-forward`,
   # and the private networks, unless a load balancer or proxy can make internet clients look private: see README.md.
   # Mirrors serve only these networks, also if fetch is off.
@@ -102,7 +101,7 @@ originProxy:
 
 # Access to the mirrors of the kind oci for containerd on the hosts.
 containerd:
-  # The port on each host, like 30500; off when 0. It leads to the whole gateway: see README.md.
+  # The port on each host, like 30500; off when 0. It leads only to these mirrors.
   nodePort: 0
   # Whether a DaemonSet writes a hosts.toml for each registry on all hosts. It runs as root, and mounts configPath.
   writeHostsToml: false
@@ -130,7 +129,8 @@ peers:
   bootstrap: []
 
 wallet:
-  # The URL of a Filecoin JSON-RPC API. When empty, each node has play money on a ledger of its own.
+  # The URL of a Filecoin JSON-RPC API. When empty, each node has play money on a ledger of its own. The nodes buy nothing on
+  # this chain unless settings.max_price is set.
   chain: ""
   # A Secret with the key `passphrase`, which encrypts the wallet keys. Required with a chain. If the API needs a token, add
   # it as `chain-token`, and set settings.chain_token_file to /etc/pop/wallet/chain-token.

@@ -168,9 +168,8 @@ spec:
             - --shutdown-delay=5s
             - --drain=90s
             - --gateway-listen=[::]:8080
-            - --gateway-serve=full
-            - --gateway-fetch=free
-            - --gateway-fetch-for=127.0.0.1/32,::1/128,10.0.0.0/8,100.64.0.0/10,172.16.0.0/12,192.168.0.0/16,fc00::/7
+            - --gateway-serve=trustless
+            - --gateway-fetch=off
             - --log-format=json
           env:
             # A directory in the volume, because the volume itself belongs to root.

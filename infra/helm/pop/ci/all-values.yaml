@@ -1,7 +1,10 @@
 # Turns everything on, for infra/check.sh.
 image: {pullSecrets: [{name: registry}]}
 cache: {storageClass: fast}
+identity: {existingSecret: pop-seed}
 gateway:
+  serve: full
+  fetch: free
   fetchFor: [192.168.0.0/16]
   proxies: [10.0.0.0/8]
   tokenSecret: pop-tokens
@@ -34,7 +37,7 @@ mirrors:
   - service: github
     login: {existingSecret: registry}
     privateRepositories: [team/app, "tools/*"]
-    staleIfRefused: false
+    aliases: [ghcr.example]
     access: [{path: "/*", allow: [192.168.1.0/24]}]
 originProxy: {existingSecret: pop-proxy}
 containerd: {nodePort: 30500, writeHostsToml: true}
@@ -44,7 +47,7 @@ peers:
   announce: [/ip6/$(HOST_IP), /dns/$(NODE_NAME).example.org]
   bootstrap: [/dnsaddr/nodes.example.org]
 wallet: {chain: "https://filecoin.example/rpc/v1", existingSecret: pop-wallet}
-settings: {price: 0.01 FIL/GiB, max_spend_per_day: 1 FIL}
+settings: {price: 0.01 FIL/GiB, max_price: 0.01 FIL/GiB, max_spend_per_day: 1 FIL}
 serviceAccount: {create: true, annotations: {eks.amazonaws.com/role-arn: "arn:aws:iam::111122223333:role/pop"}}
 extraEnv: [{name: GOOGLE_APPLICATION_CREDENTIALS, value: /etc/pop/google/key.json}]
 extraVolumes: [{name: google, secret: {secretName: pop-google}}]

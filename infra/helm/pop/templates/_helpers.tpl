@@ -106,7 +106,7 @@ true
 - --gateway-serve={{ .serve }}
 {{- /* YAML reads off as false. */}}
 - --gateway-fetch={{ .fetch | default "off" }}
-{{- if or $.Values.mirrors (not (has .fetch (list "off" false))) }}
+{{- if or $.Values.mirrors .fetchFor (not (has .fetch (list "off" false))) }}
 - --gateway-fetch-for={{ include "pop.fetchFor" $ }}
 {{- end }}
 {{- with .proxies }}
@@ -116,6 +116,9 @@ true
 - --upload-token-file=/etc/pop/tokens/tokens
 {{- end }}
 {{- end }}
+{{- end }}
+{{- if (.Values.containerd).nodePort }}
+- --registry-listen=[::]:8081
 {{- end }}
 {{- if include "pop.hasTls" . }}
 - --tls-listen=[::]:8443

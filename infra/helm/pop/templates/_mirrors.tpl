@@ -23,11 +23,15 @@ Without a path, the name is the host that selects the mirror, or the name of a r
     {{- $_ := set $mirror $key $value }}
   {{- end }}
   {{- /* An empty or false value removes that of the service. */}}
-  {{- range $key, $value := pick $entry "kind" "files" "staleIfRefused" "unnamed" "privateRepositories" "access" }}
+  {{- range $key, $value := pick $entry "kind" "files" "aliases" "privateRepositories" "access" }}
     {{- $_ := unset $mirror.policy (snakecase $key) }}
     {{- if $value }}{{ $_ := set $mirror.policy (snakecase $key) $value }}{{ end }}
   {{- end }}
   {{- $isRegistry := eq $mirror.policy.kind "oci" }}
+  {{- $isDockerHub := regexMatch "(^| )(index\\.|registry-1\\.)?docker\\.io( |$)" (print $mirror.name " " (urlParse $mirror.origin).host) }}
+  {{- if and $entry.unnamed (ne $entry.unnamed (ternary "serve" "refuse" $isDockerHub)) }}
+    {{- fail (printf "the mirror of Docker Hub, and no other, answers pulls that name no registry: remove unnamed from %s, and for such clients give it a host in aliases" $mirror.name) }}
+  {{- end }}
   {{- if $mirror.path }}
     {{- $_ := set $mirror "path" (print (trimSuffix "/" $mirror.path) "/") }}
   {{- else }}
@@ -84,10 +88,13 @@ Without a path, the name is the host that selects the mirror, or the name of a r
 {{- fail (printf "the mirror %s cannot have a path: the kind oci serves /v2/" .name) }}
 {{- else if and (ne .policy.kind "pypi") .policy.files }}
 {{- fail (printf "the mirror %s cannot have files: only the kind pypi has a host for files" .name) }}
-{{- else if and (ne .policy.kind "oci") .policy.unnamed }}
-{{- fail (printf "the mirror %s cannot have unnamed: only requests for the kind oci name a registry" .name) }}
 {{- else if and .policy.private_repositories (not .login) }}
 {{- fail (printf "privateRepositories of the mirror %s requires login.existingSecret: the origin serves them only with a login" .name) }}
+{{- end }}
+{{- $namesClients := false }}
+{{- range .policy.access }}{{ if or .login .allow }}{{ $namesClients = true }}{{ end }}{{ end }}
+{{- if and .policy.private_repositories (not $namesClients) }}
+{{- fail (printf "privateRepositories of the mirror %s requires an entry in access with login or allow, like {path: \"/*\", allow: [10.1.0.0/16]}: the nodes refuse them otherwise" .name) }}
 {{- end }}
 {{- end }}
 {{- if contains ":" ((.Values.containerd).configPath | default "") }}

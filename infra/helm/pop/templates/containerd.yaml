@@ -16,7 +16,7 @@ spec:
   selector:
     {{- include "pop.selector" . | nindent 4 }}
   ports:
-    - {name: http, port: 80, targetPort: http, nodePort: {{ .Values.containerd.nodePort }}, protocol: TCP}
+    - {name: http, port: 80, targetPort: registries, nodePort: {{ .Values.containerd.nodePort }}, protocol: TCP}
 {{- if .Values.containerd.writeHostsToml }}
 {{- /* The selectors of the nodes must not match these pods. */}}
 {{- $labels := dict "app.kubernetes.io/name" (print .Chart.Name "-containerd") "app.kubernetes.io/instance" .Release.Name }}

@@ -23,6 +23,9 @@ spec:
     {{- if .Values.gateway.enabled }}
     - ports:
         - {port: http, protocol: TCP}
+        {{- if (.Values.containerd).nodePort }}
+        - {port: registries, protocol: TCP}
+        {{- end }}
         {{- if include "pop.hasTls" . }}
         - {port: https, protocol: TCP}
         {{- end }}

@@ -3,6 +3,9 @@
 {{- if and .Values.wallet.chain (not .Values.wallet.existingSecret) }}
 {{- fail "wallet.chain requires wallet.existingSecret: wallet keys for Filecoin must be encrypted" }}
 {{- end }}
+{{- if and .Values.wallet.chain (not .Values.identity.existingSecret) }}
+{{- fail (printf "wallet.chain requires identity.existingSecret: a seed that the chart creates can change with each rendering, and the wallets with it. An installed release keeps its keys with identity.existingSecret=%s" (include "pop.seedSecret" .)) }}
+{{- end }}
 {{- if and .Values.peers.announce (not .Values.peers.hostPort) }}
 {{- fail "peers.announce requires peers.hostPort: without it, the ports are not open on the host" }}
 {{- end }}
@@ -149,6 +152,9 @@ spec:
             - {name: admin, containerPort: 9090, protocol: TCP}
             {{- if .Values.gateway.enabled }}
             - {name: http, containerPort: 8080, protocol: TCP}
+            {{- end }}
+            {{- if (.Values.containerd).nodePort }}
+            - {name: registries, containerPort: 8081, protocol: TCP}
             {{- end }}
             {{- if include "pop.hasTls" . }}
             - {name: https, containerPort: 8443, protocol: TCP}

@@ -47,6 +47,7 @@ mod outages;
 mod output;
 mod postgresql;
 mod probes;
+mod purge_script;
 mod released_repos;
 mod reload;
 mod repair;

@@ -88,7 +88,7 @@ pub mod internal {
     pub use pop_zones::internal::{UnusedRule, ZonesByPath, lost_bypasses, unused_rules};
 
     pub use crate::alerts::send_test_alert;
-    pub use crate::daemon::check_start::{check_first_start, check_resources};
+    pub use crate::daemon::check_start::{check_first_start, check_new_value, check_resources};
     pub use crate::daemon::fallback::{StartAttempt, fallback_cause, last_start_error};
     pub use crate::daemon::last_run::check_settings_not_lost;
     pub use crate::daemon::last_run::forget_last_run;
@@ -132,7 +132,7 @@ pub mod config {
     pub use pop_config::{
         AccessLogFormat, AlertUrl, ChainChoice, Config, ConfigCheckError, ConfigEntry, ConfigError,
         EncryptionChoice, FetchChoice, IpfsMode, LockedConfigFile, LogFormat, LogLevel, MirrorKind, Network,
-        Origin, ParseAlertUrlError, ParseZoneError, PeerAccess, Percent, RoutingChoice, SETTINGS, SellChoice,
+        Origin, ParseAlertUrlError, ParseZoneError, PeerAccess, Percent, RoutingChoice, SETTINGS,
         ServeChoice, SettingInfo, SiteFolder, SwitchChoice, TcpCongestion, Toggle, WriteError, Zone,
         ZonePolicies, ZonePolicy, ZonePolicyError, ZoneRule, add_in_file, remove_in_file, set_in_file,
         write_template,

@@ -146,6 +146,36 @@ pub(crate) fn check_default_host(node: &NodeState) -> Option<Finding> {
     })
 }
 
+/// Returns a warning if the gateway has got forwarded headers from an address that `gateway_proxies` does not have.
+pub(crate) fn check_unnamed_proxy(node: &NodeState) -> Option<Finding> {
+    let proxy = node.recorder.gateway()?.unnamed_proxy()?;
+    let is_named = node.settings.borrow().gateway_proxies.iter().any(|network| network.0.contains(&proxy));
+    (!is_named).then(|| Finding {
+        check: "proxy".to_owned(),
+        status: CheckStatus::Warning,
+        message: format!(
+            "{proxy} sends forwarded headers, but is not in gateway_proxies: its visitors share one address, and \
+             --allow, --deny and mirrors refuse them"
+        ),
+        next_step: Some(format!(
+            "if it is your HTTP proxy, and no tunnel or TCP forwarder, run `pop config add gateway_proxies {proxy}`"
+        )),
+    })
+}
+
+/// Returns a note if the gateway answers requests by CID with a price.
+pub(crate) fn check_priced_gateway(node: &NodeState) -> Option<Finding> {
+    let config = node.settings.borrow();
+    let serves_cids = config.gateway_listen.is_some() && !pop_config::internal::serves_only_hosts(&config);
+    (serves_cids && !config.price.is_free()).then(|| Finding {
+        check: "http price".to_owned(),
+        status: CheckStatus::Ok,
+        message: "content by CID gets 402 over HTTP, because price is not 0; sites and zones are free"
+            .to_owned(),
+        next_step: None,
+    })
+}
+
 /// Logs the sites and zones that the gateway does not serve.
 pub(crate) fn log_hosts(node: &NodeState) {
     for SubjectFinding { finding, .. } in check_hosts(node) {

@@ -1,19 +1,20 @@
 //! `config`: shows, checks and changes settings. It accesses `config.toml` directly and needs no daemon, but tells a running one about changes.
 
+mod change;
+
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use pop_config::internal::{canonical_value, load_for_start, unset_in_file};
-use pop_node::config::{self, Config, LockedConfigFile, LogLevel, SETTINGS};
-use pop_platform::internal::write_edited_file;
-use pop_rpc::{Client, EffectiveConfig, Error, ErrorCode, NoParams};
+use pop_config::internal::load_for_start;
+use pop_node::config::{self, Config, LogLevel, SETTINGS};
+use pop_rpc::{Client, EffectiveConfig, Error, ErrorCode};
 use serde_json::{Value, json};
 
+use self::change::Change;
 use crate::context::Context;
-use crate::errors::{config_error, daemon_error, file_error, write_error};
+use crate::errors::{config_error, daemon_error};
 use crate::output::{print_warning, table};
 use crate::paths::to_absolute;
 use crate::reload;
@@ -42,8 +43,8 @@ pub(crate) enum ConfigCommand {
         key: String,
         /// The new value, with its unit, like 20GiB
         value: String,
-        /// Fail and keep the earlier value if the node could not start with the new one
-        #[arg(long)]
+        /// Has no effect: a value that the node cannot use is never saved
+        #[arg(long, hide = true)]
         strict: bool,
     },
     /// Return a setting to its default, and apply that to the running node
@@ -79,7 +80,7 @@ pub(crate) async fn run(command: ConfigCommand, context: &Context) -> Result<(),
             }
             if origin {
                 context.output.show(&shown, |shown| settings_table(shown, true));
-                let mut overrides = running_overrides(context).await;
+                let mut overrides = reload::running_overrides(context).await;
                 overrides.0.retain(|key, _| shown.0.contains_key(key));
                 if !overrides.0.is_empty() {
                     let table = settings_table(&overrides, true);
@@ -96,89 +97,13 @@ pub(crate) async fn run(command: ConfigCommand, context: &Context) -> Result<(),
                 config.filter(|file| !file.is_empty()).map(|file| to_absolute(file.as_ref())).transpose()?;
             check(file, context).await?;
         }
-        ConfigCommand::Set { key, value, strict } => {
-            match check_local_names(&key, &value, context).await {
-                Err(error) if strict => return Err(error),
-                Err(error) => print_warning(&error.message, context.output),
-                Ok(()) => {}
-            }
-            if strict {
-                set_if_usable(&key, &value, context).await?;
-            } else {
-                config::set_in_file(&config_path(context)?, &key, &value)
-                    .map_err(|error| write_error(&error))?;
-            }
-            let setting = SETTINGS.iter().find(|setting| setting.key == key.replace('-', "_"));
-            if let Some(warning) = setting.and_then(|setting| setting.warning(&value)) {
-                print_warning(&warning, context.output);
-            }
-            warn_of_unpayable_price(&key, context).await;
-            show_value(&key, &canonical_value(&key.replace('-', "_"), &value), context).await;
-        }
-        ConfigCommand::Unset { key } => {
-            let default = unset_in_file(&config_path(context)?, &key).map_err(|error| write_error(&error))?;
-            warn_of_unpayable_price(&key, context).await;
-            show_value(&key, default, context).await;
-        }
+        ConfigCommand::Set { key, value, .. } => change::run(&key, Change::Set(&value), context).await?,
+        ConfigCommand::Unset { key } => change::run(&key, Change::Unset, context).await?,
+        ConfigCommand::Add { key, value } => change::run(&key, Change::Add(&value), context).await?,
+        ConfigCommand::Remove { key, value } => change::run(&key, Change::Remove(&value), context).await?,
         ConfigCommand::TestAlert => test_alert(context).await?,
-        ConfigCommand::Add { key, value } => {
-            let list = config::add_in_file(&config_path(context)?, &key, &value)
-                .map_err(|error| write_error(&error))?;
-            show_value(&key, &list, context).await;
-        }
-        ConfigCommand::Remove { key, value } => {
-            let list = config::remove_in_file(&config_path(context)?, &key, &value)
-                .map_err(|error| write_error(&error))?;
-            show_value(&key, &list, context).await;
-        }
     }
     Ok(())
-}
-
-/// Fails if a value opens the gateway of a running node to other machines, although it has a name that is only for this one.
-async fn check_local_names(key: &str, value: &str, context: &Context) -> Result<(), Error> {
-    let key = key.replace('-', "_");
-    let is_open = |address: SocketAddr| !address.ip().is_loopback();
-    if ["gateway_listen", "tls_listen"].contains(&key.as_str())
-        && canonical_value(&key, value).trim().parse().is_ok_and(is_open)
-        && !context.load_config().is_ok_and(|config| config.gateway_listen.is_some_and(is_open))
-        && let Ok(client) = Client::open(&context.repo).await
-    {
-        return crate::local_names::check_none(&client, "this address").await;
-    }
-    Ok(())
-}
-
-/// Saves a value, and restores the file if the node could not start with it. The daemon can check only what is saved.
-async fn set_if_usable(key: &str, value: &str, context: &Context) -> Result<(), Error> {
-    let path = config_path(context)?;
-    let file = LockedConfigFile::lock(&path).map_err(|error| write_error(&error))?;
-    file.create_if_missing().map_err(|error| write_error(&error))?;
-    let before = std::fs::read(&path).map_err(|error| file_error(&path, &error))?;
-    file.set(key, value).map_err(|error| write_error(&error))?;
-    let verdict = reload::ask_daemon(context).await.unwrap_or_else(|| {
-        let config = context.load_config()?;
-        pop_node::internal::check_paths_answer(&config)?;
-        pop_node::internal::check_first_start(&context.repo, &config).map_err(|error| daemon_error(&error))
-    });
-    if verdict.is_err() {
-        write_edited_file(&path, &before).map_err(|error| file_error(&path, &error))?;
-    }
-    verdict
-}
-
-/// Warns if no other node can pay the price after a change of this setting.
-async fn warn_of_unpayable_price(key: &str, context: &Context) {
-    let is_about_price = ["price", "chain", "chain_listen"].contains(&key.replace('-', "_").as_str());
-    if is_about_price
-        && context.load_config().is_ok_and(|config| config.has_unpayable_price())
-        && !has_chain_override(context).await
-    {
-        print_warning(
-            &format!("{}; {}", Config::UNPAYABLE_PRICE, Config::UNPAYABLE_PRICE_STEP),
-            context.output,
-        );
-    }
 }
 
 /// Sends a test message to the URL in the settings.
@@ -263,32 +188,6 @@ pub(crate) fn config_path(context: &Context) -> Result<PathBuf, Error> {
     })?;
     pop_node::internal::record_lost_settings(&context.repo);
     Ok(context.repo.join("config.toml"))
-}
-
-/// Applies a changed setting to the running node, if there is one, and prints it with its new value.
-async fn show_value(key: &str, value: &str, context: &Context) {
-    let reloaded = reload::after_change(&[&key.replace('-', "_")], context).await;
-    let secret =
-        value.trim().parse::<config::AlertUrl>().ok().filter(|_| key.replace('-', "_") == "alert_url");
-    let value = secret.map_or_else(|| value.to_owned(), |url| url.redacted());
-    let mut shown = json!({ "key": key, "value": value });
-    if let (Some(fields), Some(reloaded)) = (shown.as_object_mut(), reloaded) {
-        fields.insert("reload".to_owned(), json!(reloaded));
-    }
-    context.output.show(&shown, |_| format!("{key} = {value}"));
-}
-
-/// Returns whether an option or a variable of the running node selects or shares its chain, which the file does not show.
-async fn has_chain_override(context: &Context) -> bool {
-    running_overrides(context).await.0.keys().any(|key| key == "chain" || key == "chain_listen")
-}
-
-/// Returns the settings that the running node has from options and variables. Returns none if no node runs.
-async fn running_overrides(context: &Context) -> EffectiveConfig {
-    let running = async { Client::open(&context.repo).await?.config_show(NoParams {}).await };
-    let mut config = running.await.unwrap_or_else(|_| EffectiveConfig(BTreeMap::new()));
-    config.0.retain(|_, value| ["flag", "environment"].contains(&value.origin.as_str()));
-    config
 }
 
 /// Formats all settings as a table.

@@ -143,10 +143,11 @@ pub(crate) async fn run(args: InitArgs, context: &Context) -> Result<(), Error> 
     for (key, value) in &answers.settings {
         set_in_file(&repo.join("config.toml"), key, value).map_err(|error| write_error(&error))?;
     }
+    let mut applied = Ok(());
     if exists {
         let keys: Vec<_> = answers.settings.iter().map(|(key, _)| *key).collect();
         crate::output::print(&format!("changed {} settings of {}", keys.len(), repo.display()));
-        reload::after_change(&keys, context).await;
+        applied = reload::after_change(&keys, context).await.map(drop);
     } else {
         create_node(answers.key, !answers.starts_at_boot, context).await?;
     }
@@ -159,7 +160,7 @@ pub(crate) async fn run(args: InitArgs, context: &Context) -> Result<(), Error> 
             context.output,
         );
     }
-    Ok(())
+    applied
 }
 
 /// Asks what the node is for. For a repo that `exists`, the default leads to its settings.

@@ -28,7 +28,6 @@ mod init;
 mod input;
 mod interrupt;
 mod last_folder;
-mod local_names;
 mod logs;
 mod mirror;
 mod name;

@@ -1,17 +1,18 @@
 //! `reload`: makes the daemon apply the changes of `config.toml`.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use pop_config::internal::config_file_name;
-use pop_node::internal::DEPLOY_CHECK;
+use pop_node::daemon::DaemonError;
+use pop_node::internal::{DEPLOY_CHECK, check_first_start, check_paths_answer};
 use pop_rpc::internal::is_starting;
-use pop_rpc::{CheckStatus, Client, Error, ErrorCode, Finding, NoParams, ReloadResult};
+use pop_rpc::{CheckStatus, Client, EffectiveConfig, Error, ErrorCode, Finding, NoParams, ReloadResult};
 
 use crate::client;
 use crate::context::Context;
 use crate::errors::{commands_with_repo, daemon_error};
-use crate::output::{fields, print_note, print_warning};
-use crate::paths::command_for;
+use crate::output::{print_note, print_warning};
 use crate::released::is_unknown_call;
 
 /// The daemon's check for names that new certificate files lack.
@@ -28,29 +29,37 @@ pub(crate) async fn ask_daemon(context: &Context) -> Option<Result<(), Error>> {
     }
 }
 
-/// Runs `pop reload`.
+/// Checks that a node could start with the file, while none runs.
+pub(crate) fn check_stopped(context: &Context) -> Result<(), Error> {
+    let config = context.load_config()?;
+    check_paths_answer(&config)?;
+    match check_first_start(&context.repo, &config) {
+        // A service gets the right to use low ports only when it starts.
+        Err(DaemonError::Bind { source, .. }) if source.kind() == ErrorKind::PermissionDenied => Ok(()),
+        checked => checked.map_err(|error| daemon_error(&error)),
+    }
+}
+
+/// Returns the settings that the running node has from options and variables. Returns none if no node runs.
+pub(crate) async fn running_overrides(context: &Context) -> EffectiveConfig {
+    let running = async { Client::open(&context.repo).await?.config_show(NoParams {}).await };
+    let mut config = running.await.unwrap_or_else(|_| EffectiveConfig(Default::default()));
+    config.0.retain(|_, value| ["flag", "environment"].contains(&value.origin.as_str()));
+    config
+}
+
+/// Runs `pop reload`. Fails unless the node then runs with all of its file, except where options and variables override it.
 pub(crate) async fn run(context: &Context) -> Result<(), Error> {
     let client = client::connect(&context.repo).await?;
     warn_of_lost_names(&client, context).await;
     let result = client.reload(NoParams {}).await?;
-    if let Some(Err(error)) = ask_daemon(context).await {
-        // The daemon applies changed zones also from a file that it refuses. Without such a change, it says so.
-        if !result.applied.is_empty() {
-            client.reload(NoParams {}).await.inspect_err(|_| note_applied(&result, context))?;
-        }
-        // This is no failure, because a script may provide the file or the port between this command and its restart.
-        warn_of_refusal(
-            "the running node keeps its settings where it cannot use the new ones",
-            &error,
-            context,
-        );
-    }
-    // The daemon of an earlier version lacks the method.
-    let findings = client.config_warnings(NoParams {}).await.unwrap_or_default();
-    let (failed, others): (Vec<Finding>, Vec<Finding>) = findings
-        .into_iter()
-        .partition(|found| found.check == DEPLOY_CHECK && found.status == CheckStatus::Error);
-    let outcome = fail_on(&failed, ErrorCode::BadInput);
+    let (failed, others) = split_failed_deploys(&client).await;
+    let waiting: Vec<&str> = result.needs_restart.iter().map(String::as_str).collect();
+    let outcome = ask_daemon(context)
+        .await
+        .unwrap_or(Ok(()))
+        .and_then(|()| fail_on(&failed, ErrorCode::BadInput))
+        .and_then(|()| check_none_waits(&waiting));
     if outcome.is_ok() {
         context.output.show(&result, |result| text(result, context));
     } else {
@@ -58,6 +67,26 @@ pub(crate) async fn run(context: &Context) -> Result<(), Error> {
     }
     print_findings(others, |check| check != LOST_NAMES, context);
     outcome
+}
+
+/// Returns the daemon's findings about declared sites that it could not deploy, and its other findings about settings.
+async fn split_failed_deploys(client: &Client) -> (Vec<Finding>, Vec<Finding>) {
+    // The daemon of an earlier version lacks the method.
+    let findings = client.config_warnings(NoParams {}).await.unwrap_or_default();
+    findings.into_iter().partition(|found| found.check == DEPLOY_CHECK && found.status == CheckStatus::Error)
+}
+
+/// Fails if there are settings that wait for a restart.
+fn check_none_waits(keys: &[&str]) -> Result<(), Error> {
+    if keys.is_empty() {
+        return Ok(());
+    }
+    Err(not_in_effect(keys, "the node needs a restart").with_hint("run `pop restart`"))
+}
+
+/// Returns the error for settings that are in the file, but with which the node does not run.
+fn not_in_effect(keys: &[&str], why: &str) -> Error {
+    Error::new(ErrorCode::Refused, format!("saved, but not in effect: {}: {why}", keys.join(", ")))
 }
 
 /// Fails with the messages of all findings and the next step of the first, if there are any.
@@ -71,9 +100,9 @@ pub(crate) fn fail_on(findings: &[Finding], code: ErrorCode) -> Result<(), Error
 
 /// Applies the file after a command has changed `keys` in it, if a daemon runs. Says on stderr what the daemon has done.
 ///
-/// The file stays changed if the daemon refuses it, because some settings are only valid together, and a script may
-/// provide a file, a port or a right only afterwards.
-pub(crate) async fn after_change(keys: &[&str], context: &Context) -> Option<ReloadResult> {
+/// # Errors
+/// The running node does not use the new values, or a stopped one could not start. The file stays changed.
+pub(crate) async fn after_change(keys: &[&str], context: &Context) -> Result<Option<ReloadResult>, Error> {
     let repo = &context.repo;
     let reloaded = async {
         // A daemon that is starting has already read the file.
@@ -81,43 +110,53 @@ pub(crate) async fn after_change(keys: &[&str], context: &Context) -> Option<Rel
         warn_of_lost_names(&client, context).await;
         Ok::<_, Error>((client.reload(NoParams {}).await?, client))
     };
-    let is_concerned = |check: &str| {
-        keys.contains(&check)
-            || (check == "sites" && keys.contains(&"zones"))
-            || (check == DEPLOY_CHECK && keys.contains(&"sites"))
-    };
+    let is_concerned = |check: &str| keys.contains(&check) || (check == "sites" && keys.contains(&"zones"));
+    let refused = |cause: Error| Error { hint: cause.hint, ..not_in_effect(keys, &cause.message) };
     let (result, client) = match reloaded.await {
         Ok(reloaded) => reloaded,
         Err(error) if error.code == ErrorCode::NoDaemon => {
-            let config = context.load_config().ok()?;
-            print_findings(config.settings_without_effect(repo), is_concerned, context);
-            let start_error =
-                || Some(daemon_error(&pop_node::internal::check_first_start(repo, &config).err()?));
-            let error = pop_node::internal::check_paths_answer(&config).err().or_else(start_error)?;
-            print_warning(&format!("saved, but the node cannot start yet: {error}"), context.output);
-            return None;
+            check_stopped(context).map_err(refused)?;
+            print_findings(context.load_config()?.settings_without_effect(repo), is_concerned, context);
+            return Ok(None);
         }
-        Err(error) => {
-            warn_of_refusal("saved, but the running node keeps its settings", &error, context);
-            return None;
-        }
+        Err(error) => return Err(refused(error)),
     };
-    if let Some(Err(error)) = ask_daemon(context).await {
-        let part = if result.applied.is_empty() { "" } else { " in part" };
-        warn_of_refusal(&format!("saved, but the running node keeps its settings{part}"), &error, context);
-        note_applied(&result, context);
-        return Some(result);
+    note_applied(&result, context);
+    let own = |listed: &[String]| -> Vec<&str> {
+        keys.iter().copied().filter(|key| listed.iter().any(|other| other == key)).collect()
+    };
+    let waiting = own(&result.needs_restart);
+    match ask_daemon(context).await {
+        Some(Err(error)) if !waiting.is_empty() => return Err(refused(error)),
+        Some(Err(error)) => warn_of_refusal("another setting cannot be used", &error, context),
+        Some(Ok(())) | None => check_none_waits(&waiting)?,
     }
-    let warned = warn_of_no_effect(&client, is_concerned, context).await;
-    for key in result.overridden.iter().filter(|key| is_concerned(key) && !warned.contains(key)) {
-        let warning = format!("{key} is saved, but an option or a variable of the running node overrides it");
-        print_warning(&warning, context.output);
+    check_not_overridden(&own(&result.overridden), context).await?;
+    let (failed, others) = split_failed_deploys(&client).await;
+    print_findings(others, is_concerned, context);
+    if keys.contains(&"sites") {
+        fail_on(&failed, ErrorCode::BadInput).map_err(refused)?;
     }
-    let is_changed = !result.applied.is_empty() || !result.needs_restart.is_empty();
-    if is_changed && !context.output.json && !context.output.quiet {
-        print_note(&text(&result, context));
+    Ok(Some(result))
+}
+
+/// Fails if an option or a variable of the running node gives one of these settings another value than the file does.
+async fn check_not_overridden(keys: &[&str], context: &Context) -> Result<(), Error> {
+    for key in keys {
+        let running = running_overrides(context).await;
+        let saved = context.load_config()?.show();
+        let Some((used, saved)) = running.0.get(*key).zip(saved.0.get(*key)) else { continue };
+        if used.value != saved.value {
+            let source = if used.origin == "flag" {
+                format!("the option --{}", key.replace('_', "-"))
+            } else {
+                format!("the variable POP_{}", key.to_uppercase())
+            };
+            let step = format!("start the node without {source}; `pop restart` keeps options and variables");
+            return Err(not_in_effect(&[key], &format!("{source} overrides it")).with_hint(step));
+        }
     }
-    Some(result)
+    Ok(())
 }
 
 /// Warns if the daemon, which has applied a change of the zones, cannot use the rest of the file.
@@ -141,7 +180,7 @@ fn warn_of_refusal(outcome: &str, error: &Error, context: &Context) {
     }
 }
 
-/// Names the settings that were applied although the file has an unusable value.
+/// Names the settings that were applied, on stderr.
 fn note_applied(result: &ReloadResult, context: &Context) {
     if !result.applied.is_empty() && !context.output.json && !context.output.quiet {
         print_note(&format!("applied  {}", result.applied.join(", ")));
@@ -173,18 +212,11 @@ pub(crate) fn print_findings(
     findings.into_iter().map(|finding| finding.check).collect()
 }
 
-/// Names the settings that were applied, and those that need a restart.
+/// Names the settings that were applied.
 fn text(result: &ReloadResult, context: &Context) -> String {
-    let restart = format!("needs `{} restart`", command_for(&context.repo));
-    let rows = [("applied", &result.applied), (restart.as_str(), &result.needs_restart)];
-    let rows: Vec<_> = rows
-        .iter()
-        .filter(|(_, keys)| !keys.is_empty())
-        .map(|(name, keys)| (*name, keys.join(", ")))
-        .collect();
-    if rows.is_empty() {
+    if result.applied.is_empty() {
         format!("the node already uses the settings of {}", config_file_name(&context.repo))
     } else {
-        fields(&rows)
+        format!("applied  {}", result.applied.join(", "))
     }
 }

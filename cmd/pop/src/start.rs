@@ -13,6 +13,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use pop_config::internal::RETIRED_KEYS;
 use pop_config::internal::external_config_file;
 use pop_node::config::{Config, LockedConfigFile, LogLevel, SETTINGS, SettingInfo, SiteFolder};
 use pop_node::daemon::{Ready, Stopped};
@@ -126,7 +127,10 @@ fn setting_flag(row: &'static SettingInfo) -> Arg {
 
 impl Args for SettingFlags {
     fn augment_args(command: Command) -> Command {
-        command.args(SETTINGS.iter().map(setting_flag))
+        let retired = |key: &'static str| {
+            Arg::new(key).long(key.replace('_', "-")).action(ArgAction::Append).hide(true)
+        };
+        command.args(SETTINGS.iter().map(setting_flag)).args(RETIRED_KEYS.map(retired))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -146,7 +150,8 @@ impl FromArgMatches for SettingFlags {
             };
             Some((row.key, text))
         });
-        Ok(Self(given.collect()))
+        let retired = |key| Some((key, matches.get_many::<String>(key)?.next_back()?.clone()));
+        Ok(Self(given.chain(RETIRED_KEYS.into_iter().filter_map(retired)).collect()))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

@@ -1,73 +1,38 @@
-//! The arguments that accept a number without a unit, with a warning. All others refuse it.
+//! The durations that accept a number of seconds without a unit, with a warning. All other quantities refuse it.
 
-use clap::builder::ValueParser;
 use clap::{ArgMatches, Command};
-use pop_units::{
-    AssumedUnit, AttoFil, ByteCount, DefaultUnit, HumanDuration, ParseQuantityError, PricePerByte,
-};
+use pop_units::{AssumedUnit, HumanDuration, ParseQuantityError};
 
-/// An argument whose unit may be missing.
-struct UnitFlag {
-    /// The last words of the commands that have it.
-    commands: &'static [&'static str],
-    id: &'static str,
-    parser: fn() -> ValueParser,
-    /// Returns the warning for a value without a unit.
-    warning: fn(&str) -> Option<String>,
-}
-
-const FLAGS: [UnitFlag; 8] = [
-    UnitFlag::new::<HumanDuration>(&["add", "commit", "dispatch", "import"], "backoff"),
-    UnitFlag::new::<HumanDuration>(&["get", "cat", "ls"], "timeout"),
-    UnitFlag::new::<PricePerByte>(&["get", "cat"], "max_price"),
-    UnitFlag::new::<AttoFil>(&["get", "cat"], "max_spend"),
-    UnitFlag::new::<HumanDuration>(&["off"], "drain"),
-    UnitFlag::new::<AttoFil>(&["pay"], "amount"),
-    UnitFlag::new::<ByteCount>(&["demo"], "size"),
-    UnitFlag::new::<PricePerByte>(&["demo"], "price"),
-];
-
-impl UnitFlag {
-    const fn new<T>(commands: &'static [&'static str], id: &'static str) -> Self
-    where
-        T: DefaultUnit<Err = ParseQuantityError> + Clone + Send + Sync + 'static,
-    {
-        Self {
-            commands,
-            id,
-            parser: || ValueParser::new(parse::<T>),
-            warning: |text| AssumedUnit::<T>::parse(text).map(|assumed| assumed.warning),
-        }
-    }
-
-    /// Returns the arguments of the command with this name.
-    fn of(command: &str) -> impl Iterator<Item = &'static Self> {
-        FLAGS.iter().filter(move |flag| flag.commands.contains(&command))
+/// Returns the ID of the argument whose unit may be missing, for the last word of a command.
+fn duration_of(command: &str) -> Option<&'static str> {
+    match command {
+        "add" | "commit" | "dispatch" | "import" => Some("backoff"),
+        "get" | "cat" | "ls" => Some("timeout"),
+        "off" => Some("drain"),
+        _ => None,
     }
 }
 
 /// Makes these arguments of a command and its subcommands accept numbers without a unit.
 pub(crate) fn allow_missing_units(command: Command) -> Command {
-    let name = command.get_name().to_owned();
-    let command = command.mut_args(|arg| {
-        let flag = UnitFlag::of(&name).find(|flag| arg.get_id() == flag.id);
-        flag.into_iter().fold(arg, |arg, flag| arg.value_parser((flag.parser)()))
-    });
-    command.mut_subcommands(allow_missing_units)
+    let id = duration_of(command.get_name());
+    command
+        .mut_args(|arg| if Some(arg.get_id().as_str()) == id { arg.value_parser(parse) } else { arg })
+        .mut_subcommands(allow_missing_units)
 }
 
 /// Returns a warning for each given argument that has no unit.
 pub(crate) fn warnings(matches: &ArgMatches) -> Vec<String> {
     let Some((name, matches)) = matches.subcommand() else { return Vec::new() };
-    let warning = |flag: &UnitFlag| {
-        let text = matches.try_get_raw(flag.id).ok()??.next_back()?.to_str()?;
-        Some(format!("{}: {}", flag.id.replace('_', "-"), (flag.warning)(text)?))
+    let warning = |id: &str| {
+        let text = matches.try_get_raw(id).ok()??.next_back()?.to_str()?;
+        Some(format!("{id}: {}", AssumedUnit::<HumanDuration>::parse(text)?.warning))
     };
-    UnitFlag::of(name).filter_map(warning).chain(warnings(matches)).collect()
+    duration_of(name).and_then(warning).into_iter().chain(warnings(matches)).collect()
 }
 
-/// Parses a quantity whose unit may be missing.
-fn parse<T: DefaultUnit>(text: &str) -> Result<T, T::Err> {
+/// Parses a duration whose unit may be missing.
+fn parse(text: &str) -> Result<HumanDuration, ParseQuantityError> {
     AssumedUnit::parse(text).map_or_else(|| text.parse(), |assumed| Ok(assumed.value))
 }
 
@@ -87,19 +52,14 @@ mod tests {
     }
 
     #[test]
-    fn a_number_is_read_in_its_default_unit_with_a_warning() {
+    fn a_duration_is_read_as_seconds_with_a_warning() {
         for (command, number, with_unit) in [
             ("add a --backoff", "5", "5s"),
             ("commit --backoff", "5", "5s"),
             (&format!("dispatch {ROOT} --backoff"), "5", "5s"),
             ("import a --backoff", "5", "5s"),
             (&format!("get {ROOT} --timeout"), "90", "90s"),
-            (&format!("get {ROOT} --max-spend"), "0.5", "0.5FIL"),
-            (&format!("get {ROOT} --max-price"), "0.01/GiB", "0.01FIL/GiB"),
             ("stop --drain", "10", "10s"),
-            ("wallet pay a b", "2", "2FIL"),
-            ("demo --size", "1000", "1000B"),
-            ("demo --price", "1/GiB", "1FIL/GiB"),
         ] {
             let (parsed, warnings) = run(&format!("pop {command} {number}")).unwrap();
             assert_eq!(run(&format!("pop {command} {with_unit}")).unwrap(), (parsed, Vec::new()));
@@ -112,7 +72,14 @@ mod tests {
 
     #[test]
     fn other_arguments_need_their_unit() {
-        for line in ["pop update --every 5", "pop limit bob 5"] {
+        for line in [
+            "pop update --every 5",
+            "pop limit bob 5",
+            "pop get bafkqaaa --max-spend 0.5",
+            "pop get bafkqaaa --max-price 1",
+            "pop wallet pay a b 2",
+            "pop demo --size 1000",
+        ] {
             assert!(run(line).unwrap_err().to_string().contains("has no unit: did you mean"), "{line}");
         }
     }

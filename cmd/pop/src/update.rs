@@ -193,7 +193,7 @@ impl<'a> Updater<'a> {
         let config = context.load_config()?;
         let (Some(url), false) = (&config.update_url, config.update_key.is_empty()) else {
             return Err(Error::new(ErrorCode::Usage, "updates are not configured").with_hint(
-                "set the URL of the manifest with `pop config set update_url URL`, and the key that signs it with `pop config set update_key KEY`",
+                "set the key that signs releases with `pop config set update_key KEY`, and the URL of their manifest with `pop config set update_url URL`",
             ));
         };
         let keys = config.update_key.iter().map(|key| key.parse()).collect::<Result<_, ManifestError>>();

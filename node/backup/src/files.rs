@@ -45,6 +45,7 @@ const EXCLUDED: [&str; 33] = [
     "identity.id",
     "config.created",
     "config.lost",
+    "config.migrated",
     "config.path",
     "config.last-run",
     "config.last-command",

@@ -1,5 +1,6 @@
 //! Checks for missing, conflicting and invalid settings.
 
+mod alone;
 mod files;
 mod price;
 
@@ -7,6 +8,7 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+pub use self::alone::check_alone;
 pub use self::files::{check_new_files, check_replaced_header_files};
 use super::{ChainChoice, Config, FetchChoice, IpfsMode, PeerAccess, SETTINGS, SwitchChoice, Toggle, Zone};
 use crate::repo::SystemGroup;
@@ -92,6 +94,12 @@ impl Config {
         self.check_acme()?;
         self.check_local_apis()?;
         self.check_files()
+    }
+
+    /// Returns whether a setting lacks another one that it requires.
+    pub(super) fn is_incomplete(&self) -> bool {
+        let checks = [Self::check_requirements, Self::check_price, Self::check_external_account];
+        checks.iter().any(|check| matches!(check(self), Err(ConfigCheckError::Needs { .. })))
     }
 
     /// Returns whether content has a price on an embedded ledger that no other node can use.
@@ -307,15 +315,19 @@ impl Config {
             );
         }
         for name in &self.acme_exclude {
-            let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
             if self.domains.iter().any(|domain| domain.eq_ignore_ascii_case(name)) {
                 tracing::warn!("acme_exclude has no effect on {name}: remove it from domains");
-            } else if !name.strip_prefix("*.").unwrap_or(name).bytes().all(is_plain) {
+            } else if !is_name_pattern(name) {
                 tracing::warn!(
                     "acme_exclude has no effect on {name:?}: write it like www.example.org or *.example.org"
                 );
             }
         }
+        self.check_external_account()
+    }
+
+    /// Checks that the ID of an external account comes with its key.
+    fn check_external_account(&self) -> Result<(), ConfigCheckError> {
         match (&self.acme_eab_id, &self.acme_eab_key_file) {
             (Some(_), None) => {
                 Err(ConfigCheckError::Needs { key: "acme_eab_id", needs: "acme_eab_key_file" })
@@ -330,9 +342,7 @@ impl Config {
     /// Checks the syntax of host names and origins.
     fn check_names(&self) -> Result<(), ConfigCheckError> {
         let default_host: Vec<String> = self.default_host.iter().cloned().collect();
-        let https_only: Vec<String> = self.https_only.iter().filter(|name| *name != "*").cloned().collect();
         let lists = [
-            ("https_only", &https_only),
             ("gateway_hosts", &self.gateway_hosts),
             ("default_host", &default_host),
             ("dashboard_hosts", &self.dashboard_hosts),
@@ -399,6 +409,12 @@ fn check_distinct(zones: &[Zone]) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Returns whether a string is a name, or a name after `*.`.
+fn is_name_pattern(name: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+    name.strip_prefix("*.").unwrap_or(name).bytes().all(is_plain)
 }
 
 /// Returns whether a string is a valid host name.

@@ -18,16 +18,8 @@ use super::{ConfigError, SETTINGS, SettingInfo, Zone, ZonePolicies, document, so
 /// How long a change waits for other changes: enough for hundreds of them on a slow disk.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The settings that the latest release does not know. It refuses a file with such a key, whatever its value.
-const UNRELEASED: [&str; 8] = [
-    "acme",
-    "alert_url",
-    "default_host",
-    "https_only",
-    "origin_proxy",
-    "peer_access",
-    "sites",
-    "tcp_congestion",
-];
+const UNRELEASED: [&str; 7] =
+    ["acme", "alert_url", "default_host", "origin_proxy", "peer_access", "sites", "tcp_congestion"];
 
 /// An error from changing the configuration file.
 #[derive(Debug, thiserror::Error)]
@@ -84,6 +76,54 @@ impl LockedConfigFile {
     /// The key or the value is invalid, or the file cannot be read or written.
     pub fn set(&self, key: &str, text: &str) -> Result<(), WriteError> {
         edit_value(self, find_file_setting(key)?, |_| Ok(text.to_owned())).map(drop)
+    }
+
+    /// Removes one key, and returns its default.
+    ///
+    /// # Errors
+    /// The key is neither known nor in the file, or the file cannot be read or written.
+    pub fn unset(&self, key: &str) -> Result<&'static str, WriteError> {
+        self.edit(|document| {
+            let row = find_file_setting(key);
+            if row.is_err() && document.contains_value(key) {
+                remove_key(document, key);
+                return Ok("");
+            }
+            let row = row?;
+            if row.key == tables::KEY {
+                tables::write(document, &ZonePolicies::default());
+            } else {
+                remove_key(document, row.key);
+            }
+            Ok(row.default)
+        })
+    }
+
+    /// Adds elements to a list, like [`add_in_file`].
+    ///
+    /// # Errors
+    /// The key is unknown or not a list, the value is invalid, or the file cannot be read or written.
+    pub fn add(&self, key: &str, text: &str) -> Result<String, WriteError> {
+        edit_value(self, find_list(key)?, |old| Ok(format!("{old} {text}")))
+    }
+
+    /// Removes elements from a list, like [`remove_in_file`].
+    ///
+    /// # Errors
+    /// The key is unknown or not a list, an element is not in the list, or the file cannot be read or written.
+    pub fn remove(&self, key: &str, text: &str) -> Result<String, WriteError> {
+        let row = find_list(key)?;
+        let text = canonical_value(row.key, text);
+        let removed: Vec<&str> = split_elements(&text).collect();
+        edit_value(self, row, |old| {
+            let old = canonical_value(row.key, old);
+            let (listed, kept): (Vec<&str>, Vec<&str>) =
+                split_elements(&old).partition(|part| removed.contains(part));
+            match removed.iter().find(|part| !listed.contains(part)) {
+                Some(missing) => Err(ConfigError::NotInList { key: row.key, value: (*missing).to_owned() }),
+                None => Ok(kept.join(" ")),
+            }
+        })
     }
 
     /// Writes the file with the defaults, like [`write_template`], unless it exists.
@@ -164,38 +204,13 @@ pub fn set_in_file(path: &Path, key: &str, text: &str) -> Result<(), WriteError>
     LockedConfigFile::lock(path)?.set(key, text)
 }
 
-/// Removes one key from the configuration file, and returns its default.
-///
-/// # Errors
-/// The key is neither known nor in the file, or the file cannot be read or written.
-pub fn unset_in_file(path: &Path, key: &str) -> Result<&'static str, WriteError> {
-    LockedConfigFile::lock(path)?.edit(|document| {
-        let row = find_file_setting(key);
-        if row.is_err() && document.contains_value(key) {
-            remove_key(document, key);
-            return Ok("");
-        }
-        let row = row?;
-        if row.key == tables::KEY {
-            tables::write(document, &ZonePolicies::default());
-        } else {
-            remove_key(document, row.key);
-        }
-        Ok(row.default)
-    })
-}
-
 /// Adds elements to a list in the configuration file and returns the new list. If the file does not set the list, the
 /// elements are added to its default.
 ///
 /// # Errors
 /// The key is unknown or not a list, the value is invalid, or the file cannot be read or written.
 pub fn add_in_file(path: &Path, key: &str, text: &str) -> Result<String, WriteError> {
-    let row = find_file_setting(key)?;
-    if !row.is_list {
-        return Err(ConfigError::NotAList(row.key).into());
-    }
-    edit_value(&LockedConfigFile::lock(path)?, row, |old| Ok(format!("{old} {text}")))
+    LockedConfigFile::lock(path)?.add(key, text)
 }
 
 /// Removes elements from a list in the configuration file and returns the new list.
@@ -203,26 +218,18 @@ pub fn add_in_file(path: &Path, key: &str, text: &str) -> Result<String, WriteEr
 /// # Errors
 /// The key is unknown or not a list, an element is not in the list, or the file cannot be read or written.
 pub fn remove_in_file(path: &Path, key: &str, text: &str) -> Result<String, WriteError> {
-    let row = find_file_setting(key)?;
-    if !row.is_list {
-        return Err(ConfigError::NotAList(row.key).into());
-    }
-    let text = canonical_value(row.key, text);
-    let removed: Vec<&str> = split_elements(&text).collect();
-    edit_value(&LockedConfigFile::lock(path)?, row, |old| {
-        let old = canonical_value(row.key, old);
-        let (listed, kept): (Vec<&str>, Vec<&str>) =
-            split_elements(&old).partition(|part| removed.contains(part));
-        match removed.iter().find(|part| !listed.contains(part)) {
-            Some(missing) => Err(ConfigError::NotInList { key: row.key, value: (*missing).to_owned() }),
-            None => Ok(kept.join(" ")),
-        }
-    })
+    LockedConfigFile::lock(path)?.remove(key, text)
 }
 
 /// Returns the setting for a key in the configuration file. The key may contain dashes instead of underscores.
 fn find_file_setting(key: &str) -> Result<&'static SettingInfo, ConfigError> {
     find_setting(&key.replace('-', "_"), "config.toml")
+}
+
+/// Like [`find_file_setting`], for a setting that must be a list.
+fn find_list(key: &str) -> Result<&'static SettingInfo, ConfigError> {
+    let row = find_file_setting(key)?;
+    if row.is_list { Ok(row) } else { Err(ConfigError::NotAList(row.key)) }
 }
 
 /// Replaces the value of one key in the configuration file by the result of `new`, which receives the old value.

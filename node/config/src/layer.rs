@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use toml_edit::{Item, Value};
 
+use super::retired::{RETIRED_KEYS, check_retired, check_value};
 use super::setting::Setting;
 use super::spelling::{canonical_value, switch_value};
 use super::units::add_missing_unit;
@@ -85,11 +86,17 @@ impl Layers {
         if let Some(text) = file {
             let document = document::parse(text)?;
             for (key, item) in document.iter() {
+                if let Some(checked) = check_retired(key, item.as_str().unwrap_or_default(), Origin::File) {
+                    checked?;
+                    continue;
+                }
                 let row = find_setting(key, "config.toml")?;
                 let line = item.span().map(|span| document::line_at(document.raw(), span.start));
                 let has_tables = key == tables::KEY && item.is_table_like();
                 let tables = has_tables.then(|| read_tables(item, document.raw())).transpose()?;
                 let text = match item.as_bool() {
+                    // The parser names the step for this one.
+                    Some(false) if key == "https_redirect" => Some("off".to_owned()),
                     Some(is_on) => switch_value(row, is_on).map(str::to_owned),
                     None => item.as_value().and_then(value_text),
                 };
@@ -103,8 +110,16 @@ impl Layers {
                 layers.set(row, Origin::Environment, Some(value.clone()));
             }
         }
+        for key in RETIRED_KEYS {
+            let variable = format!("POP_{}", key.to_uppercase());
+            let value = environment.iter().rfind(|(name, _)| *name == variable);
+            value.and_then(|(_, value)| check_retired(key, value, Origin::Environment)).transpose()?;
+        }
         for (key, value) in flags {
-            layers.set(find_setting(key, "flags")?, Origin::Flag, Some(value.clone()));
+            match check_retired(key, value, Origin::Flag) {
+                Some(checked) => checked?,
+                None => layers.set(find_setting(key, "flags")?, Origin::Flag, Some(value.clone())),
+            }
         }
         Ok(layers)
     }
@@ -132,6 +147,7 @@ impl Layers {
         if let Some(value) = tables.and_then(T::from_tables) {
             return Ok(value);
         }
+        check_value(key, self.text(key)?).map_err(|why| self.bad_value(key, why))?;
         let text = canonical_value(key, self.text(key)?);
         let (text, _) = add_missing_unit(key, &text);
         T::parse(&crate::entry_points::expand(key, &text)).map_err(|why| self.bad_value(key, why))

@@ -19,11 +19,13 @@ mod file_lock;
 pub mod identity_seed;
 mod layer;
 mod load;
+mod migrate;
 mod network;
 mod origin;
 mod origin_proxy;
 mod reload;
 pub mod repo;
+mod retired;
 mod salvage;
 mod setting;
 mod site_folder;
@@ -59,7 +61,7 @@ pub use origin_proxy::{OriginProxy, ParseOriginProxyError};
 pub use pop_dns::{Location, ParseLocationError};
 pub use setting::{
     AccessLogFormat, ChainChoice, EncryptionChoice, FetchChoice, IpfsMode, LogFormat, LogLevel, PeerAccess,
-    Percent, RoutingChoice, SellChoice, ServeChoice, SwitchChoice, TcpCongestion, Toggle,
+    Percent, RoutingChoice, ServeChoice, SwitchChoice, TcpCongestion, Toggle,
 };
 
 pub use reload::SettingsChange;
@@ -246,7 +248,8 @@ settings! {
     max_memory: Option<ByteCount> = "" => LIVE;
     /// Maximum number of file descriptors (open files and sockets); the system's limit when 0.
     max_open_files: u32 = "0";
-    /// Price that other nodes pay for content from this node, like 0.01 FIL/GiB or 0.50 USD/TiB.
+    /// Price that other nodes pay for content from this node, like 0.01 FIL/GiB or 0.50 USD/TiB. HTTP clients are told the
+    /// price of content by CID, but cannot pay.
     price: ConfiguredPrice = "0 FIL/GiB" => LIVE;
     /// Exchange rate for a price in another currency, like 4.20 USD/FIL. Amounts are also shown in that currency.
     price_rate: Option<ExchangeRate> = "" => LIVE;
@@ -323,8 +326,8 @@ settings! {
     /// Whether the gateway is an HTTP index (Routing v1) for the content and names of this node: on or off. The index reveals
     /// the node's peer ID and addresses.
     gateway_routing: RoutingChoice = "off" => LIVE;
-    /// Networks of reverse proxies whose X-Forwarded headers are trusted.
-    gateway_proxies: Vec<Network> = "127.0.0.0/8 ::1/128" => LIVE;
+    /// Networks of reverse proxies whose X-Forwarded headers are trusted, like 127.0.0.1; none when empty.
+    gateway_proxies: Vec<Network> = "" => LIVE;
     /// Whether the gateway fetches missing content: off, upstream (only from the upstream gateways), free (also from
     /// other nodes, if it costs nothing) or paid.
     gateway_fetch: FetchChoice = "off" => LIVE;
@@ -335,9 +338,6 @@ settings! {
     gateway_fetch_spend: AttoFil = "0.1 FIL" => LIVE;
     /// Timeout for each step when the gateway fetches content; a response begins within four times this timeout.
     gateway_timeout: HumanDuration = "30s" => LIVE;
-    /// Price of content over HTTP: free, or node (the value of the setting price). HTTP clients are told the price, but
-    /// cannot pay.
-    gateway_sell: SellChoice = "free" => LIVE;
     /// File with CIDs and paths that the gateway never serves, and that are not shared with IPFS.
     gateway_deny_file: Option<PathBuf> = "" => LIVE;
     /// File with the only CIDs and paths that the gateway serves; no restriction when empty.
@@ -364,7 +364,7 @@ settings! {
     gateway_requests_per_address: NonZeroUsize = "512" => LIVE;
     /// Maximum number of requests per second to the gateway from one IP address; unlimited when 0.
     gateway_rate: u32 = "0" => LIVE;
-    /// File with tokens for uploads, deploys and purges, one per line; when empty, uploads are accepted only by a gateway on loopback.
+    /// File with tokens for uploads, deploys and purges, one per line; none are accepted when empty.
     upload_token_file: Option<PathBuf> = "" => LIVE;
     /// Maximum size of an upload.
     upload_limit: ByteCount = "10GiB" => LIVE;
@@ -395,13 +395,12 @@ settings! {
     /// Folder through which all nodes with the same domains share one certificate; the repo's folder acme when empty.
     acme_storage: Option<PathBuf> = "", "FOLDER" => LIVE;
     /// Sites and zones for which no certificate is ordered or reported as missing, like www.example.org or *.example.org.
+    /// Their logins work over plain HTTP.
     acme_exclude: Vec<String> = "", "NAMES" => LIVE;
     /// Address for HTTPS; 0.0.0.0:443 when empty and domains, acme or a certificate are set.
     tls_listen: Option<SocketAddr> = "" => LIVE;
-    /// Public HTTPS port to which plain HTTP requests are redirected, usually 443; no redirect when empty.
+    /// Public HTTPS port to which plain HTTP requests are redirected; the port of tls_listen when empty.
     https_redirect: Option<NonZeroU16> = "" => LIVE;
-    /// Names that are redirected to HTTPS even without a certificate; * stands for all that have one or wait for one.
-    https_only: Vec<String> = "", "NAMES" => LIVE;
     /// File with a TLS certificate chain.
     tls_cert_file: Option<PathBuf> = "" => LIVE;
     /// File with the private key of the TLS certificate.
@@ -431,9 +430,9 @@ settings! {
     /// Origins of web pages that may use the control API, like https://console.example.org.
     rpc_origins: Vec<String> = "";
     /// URL of the signed manifest of releases, for `pop update`; no updates when empty.
-    update_url: Option<String> = "", "URL";
+    update_url: Option<String> = "", "URL" => LIVE;
     /// Minisign public keys that releases must be signed with: the current key, and the next key if it is known.
-    update_key: Vec<String> = "", "KEY";
+    update_key: Vec<String> = "", "KEY" => LIVE;
     /// Log level: error, warn, info, debug or trace.
     log_level: LogLevel = "info" => LIVE;
     /// Log format: text or json.
@@ -446,6 +445,7 @@ impl SettingInfo {
     /// # Errors
     /// The parser's error message.
     pub fn check(&self, text: &str) -> Result<(), String> {
+        retired::check_value(self.key, text)?;
         let text = spelling::canonical_value(self.key, text);
         (self.check)(&entry_points::expand(self.key, &units::add_missing_unit(self.key, &text).0))
     }
@@ -524,12 +524,13 @@ pub mod internal {
     use crate::{Config, document};
 
     pub use crate::acme_directory::check_new_acme_directory;
-    pub use crate::check::{check_new_files, check_replaced_header_files, orders_certificates};
+    pub use crate::check::{check_alone, check_new_files, check_replaced_header_files, orders_certificates};
     pub use crate::entry_points::PUBLIC_INDEX;
-    pub use crate::file::unset_in_file;
     pub use crate::load::{load_for_start, load_replacing};
+    pub use crate::migrate::{migrate_last_values, migrate_settings};
     pub use crate::reload::change_of;
     pub use crate::repo::restore_marker::RestoreMarker;
+    pub use crate::retired::{RETIRED_KEYS, check_retired};
     pub use crate::salvage::{Salvage, Values, check_no_variable_lost, check_not_emptied, load_values};
     pub use crate::source_file::{
         config_file, config_file_name, external_config_file, set_external_config_file,
@@ -556,6 +557,11 @@ pub mod internal {
         let origin = config.origin(key);
         config.copy_setting(other, key);
         config.origins.insert(key, origin);
+    }
+
+    /// Returns whether a setting lacks another one that it requires.
+    pub fn is_incomplete(config: &Config) -> bool {
+        config.is_incomplete()
     }
 
     /// Returns the line of `config.toml` that has a key. Blocks the thread.

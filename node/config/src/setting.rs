@@ -209,7 +209,7 @@ plain! {
     "FORMAT": AccessLogFormat, LogFormat;
     "LEVEL": LogLevel;
     "local|URL": ChainChoice;
-    "MODE": FetchChoice, IpfsMode, RoutingChoice, SellChoice, SwitchChoice;
+    "MODE": FetchChoice, IpfsMode, RoutingChoice, SwitchChoice;
     "all|members": PeerAccess;
     "bbr|system": TcpCongestion;
     "on|off": Toggle;
@@ -476,16 +476,6 @@ words! {
         On = "on",
         /// It does not.
         Off = "off",
-    }
-}
-
-words! {
-    /// The price of content over HTTP.
-    SellChoice {
-        /// Free of charge.
-        Free = "free",
-        /// The same price as for peers.
-        Node = "node",
     }
 }
 

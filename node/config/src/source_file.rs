@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use pop_platform::internal::write_edited_file;
 
-use super::{ConfigError, Origin, document};
+use super::{ConfigError, Origin, document, migrate};
 
 /// The name of the repo's own file.
 pub(super) const OWN_FILE: &str = "config.toml";
@@ -63,6 +63,11 @@ pub(super) fn read_record(repo: &Path) -> Result<Option<PathBuf>, ConfigError> {
 
 /// Returns the text of the `external` file, which must exist, or else that of the repo's own file, if it exists.
 pub(super) fn read_text(repo: &Path, external: Option<&Path>) -> Result<Option<String>, ConfigError> {
+    Ok(read_stored(repo, external)?.map(|text| migrate::in_memory(repo, text)))
+}
+
+/// Like [`read_text`], without the migration.
+fn read_stored(repo: &Path, external: Option<&Path>) -> Result<Option<String>, ConfigError> {
     let Some(path) = external else { return document::read(&repo.join(OWN_FILE)) };
     let missing = || ConfigError::Unreadable {
         path: path.to_owned(),

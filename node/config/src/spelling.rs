@@ -42,7 +42,7 @@ pub fn complete_origin(text: &str) -> String {
 /// Returns the value of a setting for on or off, or `None` if it has no such value.
 pub(super) fn switch_value(row: &SettingInfo, is_on: bool) -> Option<&'static str> {
     if row.key == "https_redirect" {
-        return Some(if is_on { "443" } else { "" });
+        return is_on.then_some("443");
     }
     let word = if is_on { "on" } else { "off" };
     // A name or a path may be any word, so the parser alone does not tell a switch.
@@ -97,7 +97,6 @@ fn complete_zone(text: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::internal::unset_in_file;
     use crate::{Config, ConfigError, Layers, add_in_file, remove_in_file, set_in_file};
 
     /// Returns the value of a setting that these sources give.
@@ -144,7 +143,6 @@ mod tests {
             ("dashboard_listen", ":1", "127.0.0.1:1"),
             ("dns_listen", ":53", "0.0.0.0:53"),
             ("https_redirect", "true", "443"),
-            ("https_redirect", "off", ""),
             ("mdns", "No", "off"),
             ("access_log_hosts", "yes", "on"),
             ("ipfs", "false", "off"),
@@ -157,7 +155,7 @@ mod tests {
             set_in_file(&path, key, usual).unwrap();
             let written = std::fs::read_to_string(&path).unwrap();
             assert!(written.contains(&format!("\"{canonical}\"")), "{written}");
-            unset_in_file(&path, key).unwrap();
+            crate::LockedConfigFile::lock(&path).unwrap().unset(key).unwrap();
             assert_eq!(std::fs::read_to_string(&path).unwrap(), "");
         }
     }
@@ -174,9 +172,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("config.toml");
         std::fs::write(&path, "capcity = '1GiB'\n").unwrap();
-        unset_in_file(&path, "capcity").unwrap();
+        crate::LockedConfigFile::lock(&path).unwrap().unset("capcity").unwrap();
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "");
-        assert!(unset_in_file(&path, "capcity").is_err());
+        assert!(crate::LockedConfigFile::lock(&path).unwrap().unset("capcity").is_err());
     }
 
     #[test]
@@ -191,7 +189,7 @@ mod tests {
             ("upnp", false, Some("off")),
             ("gateway_routing", true, Some("on")),
             ("https_redirect", true, Some("443")),
-            ("https_redirect", false, Some("")),
+            ("https_redirect", false, None),
             ("ipfs", true, None),
             ("access_log", false, None),
             ("domains", true, None),

@@ -344,27 +344,16 @@ fn a_price_in_another_currency_needs_one_exchange_rate() {
 }
 
 #[test]
-fn numbers_without_a_unit_are_read_in_the_default_unit_with_a_warning() {
-    for (key, number, with_unit) in [
-        ("capacity", "1048576", "1MiB"),
-        ("upload_limit", "5000", "5kB"),
-        ("upload_quota", "5000", "5kB"),
-        ("up_limit", "1000", "1kB/s"),
-        ("down_limit", "1000/s", "1kB/s"),
-        ("replicate_interval", "120", "2m"),
-        ("gateway_timeout", "1.5", "1500ms"),
-        ("max_spend_per_day", "2", "2 FIL"),
-        ("gateway_fetch_spend", "0.5", "0.5 FIL"),
-        ("price", "0.01/GiB", "0.01 FIL/GiB"),
-        ("max_price", "0.02/GiB", "0.02 FIL/GiB"),
-    ] {
+fn durations_without_a_unit_are_read_as_seconds_with_a_warning() {
+    for (key, number, with_unit) in
+        [("replicate_interval", "120", "2m"), ("gateway_timeout", "1.5", "1500ms")]
+    {
         let value =
             |config: &Config| config.entries().into_iter().find(|entry| entry.key == key).unwrap().value;
         let expected = read("", &[], &[(key, with_unit)]).unwrap();
         assert_eq!(expected.warnings, [""; 0]);
-        let quote = if number.contains('/') { "\"" } else { "" };
         for config in [
-            read(&format!("{key} = {quote}{number}{quote}"), &[], &[]).unwrap(),
+            read(&format!("{key} = {number}"), &[], &[]).unwrap(),
             read("", &[(&format!("POP_{}", key.to_uppercase()), number)], &[]).unwrap(),
             read("", &[], &[(key, number)]).unwrap(),
         ] {
@@ -375,23 +364,55 @@ fn numbers_without_a_unit_are_read_in_the_default_unit_with_a_warning() {
             );
         }
     }
-    for (key, number) in
-        [("capacity", "1048575"), ("monthly_cap", "500"), ("max_memory", "512"), ("price", "1")]
-    {
-        let error = read("", &[], &[(key, number)]).unwrap_err().to_string();
-        assert!(error.contains("has no unit: did you mean"), "{error}");
+}
+
+#[test]
+fn sizes_rates_and_amounts_need_a_unit_in_every_source() {
+    let has_unit = |row: &&SettingInfo| ["SIZE", "RATE", "AMOUNT", "PRICE"].contains(&row.value_name());
+    for key in SETTINGS.iter().filter(has_unit).map(|row| row.key).filter(|key| *key != "price_rate") {
+        for error in [
+            read(&format!("{key} = 2000000"), &[], &[]),
+            read("", &[(&format!("POP_{}", key.to_uppercase()), "2000000")], &[]),
+            read("", &[], &[(key, "2000000")]),
+        ] {
+            let error = error.unwrap_err().to_string();
+            assert!(error.contains("has no unit: did you mean"), "{error}");
+        }
+        // A rate of zero would stop all transfers.
+        assert!(read("", &[], &[(key, "0")]).is_ok() || key.ends_with("_limit"), "{key}");
     }
 }
 
 #[test]
-fn a_number_is_written_with_its_unit_into_a_file_in_any_encoding() {
+fn a_retired_value_is_accepted_only_if_it_states_the_behaviour() {
+    for (key, value, step) in [
+        ("gateway_sell", "node", None),
+        ("https_only", "*", None),
+        ("gateway_sell", "free", Some("set price to 0")),
+        ("https_redirect", "off", Some("acme_exclude")),
+    ] {
+        for result in [
+            read(&format!("{key} = '{value}'"), &[], &[]),
+            read("", &[(&format!("POP_{}", key.to_uppercase()), value)], &[]),
+            read("", &[], &[(key, value)]),
+        ] {
+            match step {
+                Some(step) => assert!(result.unwrap_err().to_string().contains(step), "{key}"),
+                None => assert_eq!(result.unwrap(), Config::default()),
+            }
+        }
+    }
+}
+
+#[test]
+fn a_value_is_written_into_a_file_in_any_encoding() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("config.toml");
     let old =
         "\u{feff}# für mich\r\u{a0}capacity\u{a0}= \"1GiB\"\r".encode_utf16().flat_map(u16::to_le_bytes);
     std::fs::write(&path, old.collect::<Vec<_>>()).unwrap();
     assert_eq!(Config::load(dir.path(), &[]).unwrap().capacity, ByteCount::GIB);
-    set_in_file(&path, "capacity", "1000000000").unwrap();
+    set_in_file(&path, "capacity", "1000000000B").unwrap();
     assert_eq!(std::fs::read_to_string(&path).unwrap(), "# für mich\n capacity = \"1000000000B\"\n");
 }
 

@@ -28,8 +28,7 @@ const RETRY_AFTER: u64 = 5;
 /// The limits on the number and the size of uploads, in total and for each uploader.
 #[derive(Debug)]
 pub(crate) struct UploadLimiter {
-    /// `None` if only programs on this machine may upload.
-    pub(crate) tokens: Option<Arc<UploadTokens>>,
+    pub(crate) tokens: Arc<UploadTokens>,
     /// The maximum size of an upload.
     pub(crate) max_size: ByteCount,
     uploads: Arc<KeyedLimiter<Uploader>>,
@@ -62,11 +61,9 @@ impl UploadLimiter {
     }
 
     pub(crate) fn new(settings: &settings::UploadSettings) -> Self {
-        let tokens = settings.token_file.as_deref().map(|path| Arc::new(UploadTokens::new(path)));
-        if let Some(tokens) = &tokens {
-            // Loaded at startup, so that errors in the file are logged before the first upload.
-            tracing::info!(tokens = tokens.load_uploaders().len(), "uploads need a token");
-        }
+        let tokens = Arc::new(UploadTokens::new(&settings.token_file));
+        // Loaded at startup, so that errors in the file are logged before the first upload.
+        tracing::info!(tokens = tokens.load_uploaders().len(), "uploads need a token");
         Self {
             tokens,
             max_size: settings.max_size,
@@ -215,7 +212,7 @@ mod tests {
     fn admission(quota: Option<u64>) -> Arc<UploadLimiter> {
         let quota = quota.map(ByteCount::new);
         Arc::new(UploadLimiter::new(&settings::UploadSettings {
-            token_file: None,
+            token_file: crate::testing::token_file(),
             max_size: ByteCount::GIB,
             quota,
         }))

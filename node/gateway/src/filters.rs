@@ -24,9 +24,9 @@ use axum::body::Body;
 use futures::future::BoxFuture;
 use http::Response;
 use http::request::Parts;
-use pop_serving::internal::PasswordHash;
+use pop_serving::internal::{AccessEntry, PasswordHash};
 
-use self::https::{HttpsNames, HttpsOnly, HttpsRedirect};
+use self::https::{HttpsOnly, HttpsRedirect};
 use self::signature::SigningKeySource;
 use crate::access::guard::AccessGuard;
 use crate::access::users::AccessSources;
@@ -57,10 +57,8 @@ pub struct FilterSettings {
 /// What the filters of all routes of a listener share.
 #[derive(Default)]
 pub(crate) struct FilterState {
-    /// Redirects from HTTP to HTTPS; `None` if they are disabled.
+    /// Redirects from HTTP to HTTPS; `None` if HTTPS is off.
     pub(crate) https_redirect: Option<HttpsRedirect>,
-    /// The names that are redirected in any case; `None` if there are none.
-    pub(crate) https_names: Option<HttpsNames>,
     /// The keys for signed URLs; `None` if the listener has no access to them.
     pub(crate) signing_keys: Option<SigningKeySource>,
     pub(crate) access: AccessSources,
@@ -116,11 +114,14 @@ impl Filters {
         let access = access.clone().filter(|guard| guard.is_active());
         let is_private =
             password.is_some() || *needs_signature || access.as_ref().is_some_and(|guard| guard.restricts());
+        let needs_login = |entry: &AccessEntry| entry.login || entry.forward_auth.is_some();
+        let has_login =
+            password.is_some() || access.as_ref().is_some_and(|guard| guard.entries().any(needs_login));
         let except_purge =
             |filter: Box<dyn Filter>| if *accepts_purge { boxed(purge::ExceptPurge(filter)) } else { filter };
         let filters = [
             Some(boxed(authority::SingleAuthority)),
-            Some(except_purge(boxed(HttpsOnly::AllMethods))),
+            Some(except_purge(boxed(HttpsOnly::AllMethods { has_login }))),
             only_trusted_networks.then(|| boxed(networks::TrustedNetworks)),
             offers_registry_login.then(|| boxed(registry_login::RegistryLogin)),
             access.map(|guard| except_purge(boxed(access::Access::new(guard)))),

@@ -29,14 +29,16 @@ use crate::counters::{Declined, HostCounters, Wait, watch_head};
 use crate::extensions::{ClientConnection, HealthCheck};
 use crate::peer::Peer;
 use crate::request::host_command::HostCommand;
-use crate::request::is_web_socket;
 use crate::request::visitor::Visitor;
+use crate::request::{host, is_web_socket};
 use crate::route::{Route, Target};
 use crate::state::GatewayState;
 use crate::tls::Challenges;
 
 /// The path for health checks from outside, on every host.
 const READY_PATH: &str = "/.pop/ready";
+/// The refusal for a name below `.localhost`.
+const ONLY_LOOPBACK: &str = "names below .localhost answer only clients on the machine of the server";
 /// How long a refusal waits for the body of its request, which keeps its permit in that time.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -62,6 +64,9 @@ pub(crate) fn handle(
             return if head.method == Method::HEAD { remove_body(response) } else { response };
         }
         let visitor = find_visitor(&state, &head, peer.address);
+        if let Some(proxy) = visitor.unnamed_proxy() {
+            state.metrics.set_unnamed_proxy(proxy);
+        }
         let mut hosted = if peer.is_for_registries {
             Some(registries_route(&state, &visitor))
         } else {
@@ -129,7 +134,13 @@ fn find_route(state: &GatewayState, visitor: &Visitor, head: &Parts) -> Option<A
     {
         return None;
     }
-    let route = state.router.route(visitor.host_name(), head.uri.path())?;
+    let route = state.router.route(visitor.host_name(), head.uri.path());
+    if visitor.has_localhost_name() && !visitor.is_on_loopback() {
+        // Any client can send such a name. The answer does not tell whether it exists.
+        let is_own = route.is_none() && host::is_gateway_host(&state.settings.hosts, visitor.host_name());
+        return (!is_own).then(|| Arc::new(Route::to_refusal(StatusCode::FORBIDDEN, ONLY_LOOPBACK)));
+    }
+    let route = route?;
     // A site has no WebSockets, and its name may be the one under which other nodes reach this one.
     let is_peer = matches!(route.target, Target::Site(_)) && is_web_socket(head, visitor).unwrap_or(false);
     (!is_peer).then_some(route)

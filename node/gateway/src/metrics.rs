@@ -49,6 +49,7 @@ struct Metrics {
     uploads: [Counter; 2],
     uploaded: Counter,
     is_draining: AtomicBool,
+    unnamed_proxy: std::sync::Mutex<Option<std::net::IpAddr>>,
     /// Here, because all generations of a gateway share the metrics.
     gate: AcceptGate,
     followed: FollowedRequests,
@@ -193,6 +194,18 @@ impl GatewayMetrics {
     /// Creates the metrics with all values at zero.
     pub(crate) fn new() -> Self {
         Self(Arc::default())
+    }
+
+    /// Returns the last private address that has sent the headers of a proxy without being a trusted one.
+    pub fn unnamed_proxy(&self) -> Option<std::net::IpAddr> {
+        *self.0.unnamed_proxy.lock().ok()?
+    }
+
+    /// Records such an address. No request waits for another to do that.
+    pub(crate) fn set_unnamed_proxy(&self, address: std::net::IpAddr) {
+        if let Ok(mut last) = self.0.unnamed_proxy.try_lock() {
+            *last = Some(address);
+        }
     }
 
     /// Adds the metrics to a registry.

@@ -81,7 +81,6 @@ pub(crate) fn parse(
         query,
         format: choice.format.clone(),
         client: visitor.client,
-        is_local: visitor.is_local(),
         may_fetch: visitor.may_retrieve(settings, &head.headers),
         spans: head.extensions.get().cloned(),
     };

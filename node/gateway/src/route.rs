@@ -47,13 +47,8 @@ pub trait Router: Send + Sync + 'static {
         false
     }
 
-    /// Returns the names that are never served with plain HTTP. `*` stands for all that have a certificate or wait for one.
-    fn https_only(&self) -> &[String] {
-        &[]
-    }
-
-    /// Returns whether a host is an application that another member publishes. Must not wait for I/O.
-    fn is_member_application(&self, _host: &str) -> bool {
+    /// Returns whether a host is a zone with the option `app`. Must not wait for I/O.
+    fn is_application(&self, _host: &str) -> bool {
         false
     }
 

@@ -51,7 +51,7 @@ use crate::content::{Content, UpgradedStream};
 use crate::counters::HostCounters;
 use crate::error::HttpError;
 use crate::eviction::OpenConnections;
-use crate::filters::https::{HttpsNames, HttpsRedirect};
+use crate::filters::https::HttpsRedirect;
 use crate::handler;
 use crate::headers;
 use crate::metrics::GatewayMetrics;
@@ -131,8 +131,8 @@ pub fn check(settings: &GatewaySettings) -> Result<(), ServeError> {
 /// A list, certificate or key cannot be read or is invalid.
 pub fn check_with_acme(settings: &GatewaySettings, acme: &AcmeOptions) -> Result<(), ServeError> {
     ContentLists::new(settings.lists.deny.clone(), settings.lists.allow.clone()).load()?;
-    if let Some(path) = settings.uploads.as_ref().and_then(|uploads| uploads.token_file.as_deref()) {
-        UploadTokens::new(path).load_uploaders();
+    if let Some(uploads) = &settings.uploads {
+        UploadTokens::new(&uploads.token_file).load_uploaders();
     }
     if let Some(tls) = &settings.tls {
         tls::check(&tls.source, acme)?;
@@ -185,17 +185,16 @@ pub fn bind_next(
                 TlsSetup { source: tls.source.clone(), acme: acme.clone(), acceptor, certificates }
             };
             gateway.challenges = setup.acceptor.challenges();
-            gateway.filters.https_redirect =
-                tls.redirect.map(|port| HttpsRedirect::new(setup.acceptor.clone(), port));
-            Some(TlsListener { listener: generations.listen(HTTPS, tls.listen)?, setup })
+            let listener = generations.listen(HTTPS, tls.listen)?;
+            let port = tls.redirect.or_else(|| listener.local_addr().ok()?.port().try_into().ok());
+            gateway.filters.https_redirect = port.map(|port| {
+                HttpsRedirect::new(setup.acceptor.clone(), port)
+                    .with_applications(move |host| router.is_application(host))
+            });
+            Some(TlsListener { listener, setup })
         }
         None => None,
     };
-    let public_port =
-        gateway.settings.tls.as_ref().and_then(|tls| tls.redirect.or(tls.listen.port().try_into().ok()));
-    let acceptor = https.as_ref().map(|https| &https.setup.acceptor);
-    gateway.filters.https_names = HttpsNames::new(router.https_only(), acceptor, public_port)
-        .map(|names| names.with_applications(move |host| router.is_member_application(host)));
     let gateway = Arc::new(gateway);
     let log = gateway.settings.access_log.as_ref();
     let log = log.map(|log| AccessLogger::open(log, gateway.metrics.clone()));

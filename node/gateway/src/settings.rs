@@ -112,9 +112,8 @@ impl Default for Limits {
 /// The settings for uploads over HTTP.
 #[derive(Clone, Debug)]
 pub struct UploadSettings {
-    /// The file with the upload tokens: lines of the form `TOKEN` or `NAME:TOKEN`. Without it, only programs on this
-    /// machine can upload.
-    pub token_file: Option<PathBuf>,
+    /// The file with the upload tokens: lines of the form `TOKEN` or `NAME:TOKEN`.
+    pub token_file: PathBuf,
     /// The maximum size of an upload.
     pub max_size: ByteCount,
     /// The number of bytes that can be uploaded with one token in 24 hours; `None` for no limit.
@@ -146,7 +145,7 @@ pub struct TlsSettings {
     pub listen: SocketAddr,
     /// The source of the certificate.
     pub source: CertificateSource,
-    /// The public HTTPS port, to which HTTP requests are redirected; `None` for no redirects.
+    /// The public HTTPS port, to which HTTP requests are redirected; `None` for that of the listener.
     pub redirect: Option<NonZeroU16>,
 }
 

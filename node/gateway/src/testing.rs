@@ -73,6 +73,11 @@ pub(crate) fn settings() -> GatewaySettings {
     }
 }
 
+/// Returns a file whose only upload token is `token-of-the-tests`.
+pub(crate) fn token_file() -> std::path::PathBuf {
+    concat!(env!("CARGO_MANIFEST_DIR"), "/src/testing/tokens.txt").into()
+}
+
 /// Returns a gateway with stored blocks.
 pub(crate) fn gateway(blocks: MemoryBlocks) -> Arc<GatewayState> {
     gateway_with(settings(), blocks)

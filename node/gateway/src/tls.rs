@@ -60,6 +60,7 @@ pub(crate) struct Acceptor {
     challenges: Option<Arc<Challenges>>,
     /// `None` for a certificate from files.
     ordered: Option<Arc<acme::OrderedNames>>,
+    status: Certificates,
     pub(crate) closed_port: closed_port::ClosedPort,
 }
 
@@ -106,8 +107,9 @@ impl Acceptor {
         };
         let challenges = automatic.map(|renewal| renewal.challenges());
         let ordered = automatic.map(|renewal| Arc::new(renewal.ordered_names()));
-        let closed_port = renewal.certificates().closed_port().clone();
-        Ok((Self { configs, certificates, challenges, ordered, closed_port }, renewal))
+        let status = renewal.certificates().clone();
+        let closed_port = status.closed_port().clone();
+        Ok((Self { configs, certificates, challenges, ordered, status, closed_port }, renewal))
     }
 
     /// Returns the configuration of a server for HTTP/1.1 that always has the same certificate as this acceptor.
@@ -123,6 +125,11 @@ impl Acceptor {
     /// Returns whether the current certificate is valid for a host name.
     pub(crate) fn has_certificate_for(&self, host: &str) -> bool {
         self.certificates.has_certificate_for(host)
+    }
+
+    /// Returns whether the settings say that a host name needs no certificate.
+    pub(crate) fn is_excluded(&self, host: &str) -> bool {
+        self.status.is_excluded(host)
     }
 
     /// Returns whether a host name has a certificate, or one is ordered for it.

@@ -47,6 +47,8 @@ pub(crate) async fn respond(
 ) -> Result<Response<Body>, HttpError> {
     let Some(admission) = &state.uploads else {
         let error = HttpError::new(StatusCode::METHOD_NOT_ALLOWED, "this gateway accepts no uploads");
+        let error =
+            error.with_hint("uploads need a token: the owner of this node has to set upload_token_file");
         return Err(error.with_header(header::ALLOW, HeaderValue::from_static("GET, HEAD, OPTIONS")));
     };
     let mut body = limit_body(state, admission, head, body);
@@ -59,9 +61,9 @@ pub(crate) async fn respond(
 }
 
 /// Returns whether the client of a request may upload.
-pub(crate) async fn is_allowed(state: &GatewayState, head: &Parts, peer: IpAddr) -> bool {
+pub(crate) async fn is_allowed(state: &GatewayState, head: &Parts) -> bool {
     let Some(admission) = &state.uploads else { return false };
-    access::authenticate(admission.tokens.as_ref(), head, peer).await.is_ok()
+    access::authenticate(&admission.tokens, head).await.is_ok()
 }
 
 /// Returns the body of a request, with the limits on its size and duration.
@@ -106,7 +108,7 @@ async fn receive_upload(
     body: &mut UploadBody,
     peer: IpAddr,
 ) -> Result<(CompletedUpload, bool), HttpError> {
-    let uploader = access::authenticate(admission.tokens.as_ref(), head, peer).await?;
+    let uploader = access::authenticate(&admission.tokens, head).await?;
     let (format, options) = headers::parse(&head.headers)?;
     let id = admission.has_quotas().then(|| uploader.id());
     state.make_room(SharedLimit::Uploads, peer, || admission.has_free_upload()).await;

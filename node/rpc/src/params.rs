@@ -303,11 +303,11 @@ params! {
         #[serde(default)]
         pub strategy: Option<Strategy>,
         /// The maximum price, such as `0.01 FIL/GiB`. By default, the configured one.
-        #[serde(default, with = "default_unit_opt")]
+        #[serde(default, with = "with_unit_opt")]
         #[schemars(with = "Option<String>")]
         pub max_price: Option<PricePerByte>,
         /// The maximum total cost of this retrieval, such as `0.5 FIL`.
-        #[serde(default, with = "default_unit_opt")]
+        #[serde(default, with = "with_unit_opt")]
         #[schemars(with = "Option<String>")]
         pub max_spend: Option<AttoFil>,
         /// The maximum number of providers that send large content at the same time. By default 4.

@@ -51,7 +51,7 @@ pub(crate) mod with_unit_opt {
     }
 }
 
-/// Serde functions for a quantity whose unit may be missing. It is then read in its default unit, with a warning in the log.
+/// Serde functions for a duration whose unit may be missing. It is then read as seconds, with a warning in the log.
 pub(crate) mod default_unit {
     pub(crate) use super::with_unit::serialize;
     use super::*;
@@ -118,16 +118,15 @@ json_as_text!(Ticket, "Ticket", "A ticket as `pop_share` makes it.");
 #[cfg(test)]
 mod tests {
     #[test]
-    fn numbers_without_a_unit_are_read_in_the_default_unit() {
+    fn only_durations_are_read_without_a_unit() {
         fn is_same<T: serde::de::DeserializeOwned + PartialEq>(without: &str, with: &str) -> bool {
             let parse = |json: &str| serde_json::from_str::<T>(json).unwrap();
             parse(without) == parse(with)
         }
         assert!(is_same::<crate::OffParams>(r#"{"drain": "10"}"#, r#"{"drain": "10s"}"#));
         assert!(is_same::<crate::CommitParams>(r#"{"backoff": "5"}"#, r#"{"backoff": "5s"}"#));
-        assert!(is_same::<crate::WalletPayParams>(
-            r#"{"from": "a", "to": "b", "amount": "0.5"}"#,
-            r#"{"from": "a", "to": "b", "amount": "0.5 FIL"}"#,
-        ));
+        let amount =
+            serde_json::from_str::<crate::WalletPayParams>(r#"{"from": "a", "to": "b", "amount": "0.5"}"#);
+        assert!(amount.unwrap_err().to_string().contains("has no unit"));
     }
 }

@@ -99,6 +99,29 @@ pub fn check_resources(repo: &Path, config: &Config) -> Result<(), DaemonError> 
     open_and_bind(repo, config, &|_| false)
 }
 
+/// Checks a new value of `key` without the other settings, which have their defaults in `alone`. It leaves the rights and the
+/// addresses to the check of all settings. Blocks the thread.
+///
+/// # Errors
+/// No other setting could make the value valid.
+pub fn check_new_value(repo: &Path, alone: &Config, key: &'static str) -> Result<(), DaemonError> {
+    pop_config::internal::check_alone(alone, key)?;
+    if alone.regions.is_empty() {
+        return Err(DaemonError::NoRegion);
+    }
+    crate::components::all().iter().try_for_each(|component| component.check_settings(alone, repo))?;
+    check_file_limit(alone)?;
+    listen::check_supported(&alone.listen)?;
+    // The gateway reads its lists only while it is on.
+    let mut with_gateway = alone.clone();
+    with_gateway.gateway_listen = Some((Ipv4Addr::LOCALHOST, 0).into());
+    let lists = [&alone.gateway_deny_file, &alone.gateway_allow_file];
+    if lists.into_iter().flatten().any(|path| std::fs::File::open(path).is_ok()) {
+        crate::web::check_files(&with_gateway, repo)?;
+    }
+    Ok(())
+}
+
 /// Checks that a node that has run with `ran` could start with `next`. This process can still hold its ports. Blocks the thread.
 pub(super) fn check_earlier_start(repo: &Path, ran: &Config, next: &Config) -> Result<(), DaemonError> {
     super::check(repo, next)?;

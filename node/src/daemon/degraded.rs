@@ -9,7 +9,7 @@ mod file_watch;
 
 use std::net::Ipv4Addr;
 use std::os::unix::fs::FileTypeExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use pop_config::internal::{copy_value, has_same_value};
@@ -130,9 +130,7 @@ impl Resource {
 
     /// Gives its settings the values with which its feature is off.
     fn switch_off(&self, config: &mut Config) {
-        let mut off = Config::default();
-        // Without any file, a gateway on loopback accepts all uploads.
-        off.upload_token_file = Some(PathBuf::from("/dev/null"));
+        let off = Config::default();
         self.keys.iter().for_each(|key| copy_value(config, &off, key));
     }
 

@@ -269,8 +269,7 @@ async fn record_run(node: &NodeState, is_start: bool) {
     let has_gone_back = in_effect(node).is_some();
     let runtime = tokio::runtime::Handle::current();
     let saved = node.pool.run(move || {
-        let earlier_url =
-            read::<LastRun>(&repo, LAST_RUN).and_then(|last| last.saved.get("alert_url")?.parse().ok());
+        let earlier_url = LastRun::read(&repo).and_then(|last| last.saved.get("alert_url")?.parse().ok());
         // A file that has lost its last lines may have lost protections too.
         if let Some(url) = earlier_url.filter(|_| !config.is_set("alert_url")) {
             runtime.spawn(crate::alerts::report_lost_url(url));
@@ -281,7 +280,7 @@ async fn record_run(node: &NodeState, is_start: bool) {
         if !has_gone_back {
             remove_failure(&repo);
         }
-        let kept = read::<LastRun>(&repo, LAST_RUN).filter(|_| has_gone_back && is_start);
+        let kept = LastRun::read(&repo).filter(|_| has_gone_back && is_start);
         let kept = kept.map(|last| LastRun { pid: std::process::id(), ..last });
         write(&repo, LAST_RUN, &kept.unwrap_or_else(|| LastRun::of(&config, &repo, has_gone_back)))
     });

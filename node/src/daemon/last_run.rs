@@ -21,13 +21,25 @@ pub(super) struct LastRun {
     pub(super) overrides: Values,
     /// Whether systemd has started the node.
     pub(super) is_service: bool,
+    /// False in the record of a release up to 0.1.2.
+    #[serde(default)]
+    pub(super) is_migrated: bool,
 }
 
 impl LastRun {
+    /// Reads the record of a repo. Blocks the thread.
+    pub(super) fn read(repo: &Path) -> Option<Self> {
+        let mut last: Self = read(repo, LAST_RUN)?;
+        if !std::mem::replace(&mut last.is_migrated, true) {
+            pop_config::internal::migrate_last_values(&mut last.saved);
+        }
+        Some(last)
+    }
+
     /// Describes a node that runs with `config`. Blocks the thread.
     pub(super) fn of(config: &Config, repo: &Path, has_gone_back: bool) -> Self {
         let found = Salvage::read(repo);
-        let earlier = read::<Self>(repo, LAST_RUN).filter(|_| has_gone_back).map(|last| last.saved);
+        let earlier = Self::read(repo).filter(|_| has_gone_back).map(|last| last.saved);
         let mut saved = all_values(config, repo);
         let mut overrides = Values::new();
         for setting in SETTINGS {
@@ -40,12 +52,12 @@ impl LastRun {
                 overrides.extend(used.map(|used| (setting.key.to_owned(), used)));
             }
         }
-        Self { pid: std::process::id(), saved, overrides, is_service: is_service() }
+        Self { pid: std::process::id(), saved, overrides, is_service: is_service(), is_migrated: true }
     }
 
     /// Returns the last run, unless a user has started this process and sees its error. Blocks the thread.
     pub(super) fn if_unattended(repo: &Path) -> Option<Self> {
-        read::<Self>(repo, LAST_RUN).filter(|last| last.pid == std::process::id() || is_service())
+        Self::read(repo).filter(|last| last.pid == std::process::id() || is_service())
     }
 
     /// Checks that the unit of a service has not lost a variable by a typing mistake.
@@ -79,9 +91,7 @@ pub(super) fn is_service() -> bool {
 /// The file is missing or empty.
 pub fn check_settings_not_lost(repo: &Path) -> Result<(), ConfigError> {
     let is_in_use = |last: &LastRun| last.is_service || is_service() || pop_rpc::socket::is_locked(repo);
-    read::<LastRun>(repo, LAST_RUN)
-        .filter(is_in_use)
-        .map_or(Ok(()), |last| check_not_emptied(repo, last.saved_keys()))
+    LastRun::read(repo).filter(is_in_use).map_or(Ok(()), |last| check_not_emptied(repo, last.saved_keys()))
 }
 
 /// Makes a node that has only run to set its repo up no example for a failed start.

@@ -54,6 +54,8 @@ pub(super) fn open_repo(path: &Path, config: &mut Config) -> Result<(Repo, RepoL
     let lock = repo.lock()?;
     RestoreMarker::of(path).check()?;
     crate::lost_settings::record_and_log(path);
+    let external = pop_config::internal::external_config_file(path);
+    pop_config::internal::migrate_settings(path, external.as_deref());
     repo.remove_api_files();
     config.listen = listen::usable_addresses(&config.listen, config.is_set("listen"), listen::check_unused)?;
     pop_content::output::remove_interrupted_outputs(&repo.tmp());

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use pop_config::{Config, Network, SellChoice};
+use pop_config::{Config, Network};
 use pop_dag::{BlockSource, Buf, Cid, SourceError};
 use pop_gateway::hosts::{HostError, HostNames, PurgeScope};
 use pop_gateway::internal::RepeatPolicy;
@@ -33,8 +33,7 @@ use crate::node::NodeState;
 #[derive(Clone)]
 pub(super) struct NodeContent {
     node: NodeState,
-    /// The settings of one generation, so that a request takes no lock for them.
-    sell: SellChoice,
+    /// The setting of one generation, so that a request takes no lock for it.
     trusted: Vec<Network>,
     /// The multiaddrs of this node, which offers list as provider addresses.
     addresses: Vec<String>,
@@ -55,7 +54,6 @@ impl NodeContent {
         let from_members = RetrievalManager::new(node.roster.member_retriever(), node.settings.subscribe());
         let uploads = UploadService::new(&node);
         Self {
-            sell: node.config.gateway_sell,
             trusted: node.config.gateway_fetch_for.clone(),
             node,
             addresses,
@@ -69,7 +67,7 @@ impl NodeContent {
 
     /// Returns the content for a generation with these settings. It shares everything else.
     pub(super) fn with_settings(&self, config: &Config) -> Self {
-        Self { sell: config.gateway_sell, trusted: config.gateway_fetch_for.clone(), ..self.clone() }
+        Self { trusted: config.gateway_fetch_for.clone(), ..self.clone() }
     }
 
     /// Returns the node whose content the gateway serves.
@@ -179,7 +177,7 @@ impl Content for NodeContent {
 
     /// Returns whether HTTP clients may have to pay for content.
     fn may_require_payment(&self) -> bool {
-        self.sell == SellChoice::Node && !self.node.price.is_free()
+        !self.node.price.is_free()
     }
 
     /// Returns the price and the payment address for a root, or `None` if it is free or not stored.

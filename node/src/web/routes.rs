@@ -29,7 +29,6 @@ pub(super) struct Routes {
     /// The name that stands for the local hosts without a route of their own, in lower case.
     default_host: Option<String>,
     serves_only_hosts: bool,
-    https_only: Vec<String>,
     table: ArcSwap<Table>,
     /// Locked while a new table is read.
     updating: Mutex<()>,
@@ -79,7 +78,6 @@ impl Routes {
             domains: config.domains.clone(),
             default_host: config.default_host.as_deref().map(str::to_ascii_lowercase),
             serves_only_hosts: pop_config::internal::serves_only_hosts(config),
-            https_only: config.https_only.clone(),
             link: Arc::new(crate::shares::links::route(node)),
             loading: refusal(StatusCode::SERVICE_UNAVAILABLE, "this server has not loaded its sites yet"),
             missing_preview: refusal(StatusCode::NOT_FOUND, "this preview does not exist, or has expired"),
@@ -142,17 +140,13 @@ impl Router for Routes {
         self.serves_only_hosts
     }
 
-    fn https_only(&self) -> &[String] {
-        &self.https_only
-    }
-
-    fn is_member_application(&self, host: &str) -> bool {
+    fn is_application(&self, host: &str) -> bool {
         // The route of the request has just made the table current.
         let table = self.table.load();
-        let Some(Owner::Exact(HostClaim::Zone { claim, .. })) = table.hosts.owner(host, "/") else {
+        let Some(Owner::Exact(owner) | Owner::Wildcard(owner)) = table.hosts.owner(host, "/") else {
             return false;
         };
-        claim.source() == ClaimSource::MemberZone && claim.is_application()
+        matches!(owner, HostClaim::Zone { claim, .. } if claim.is_application())
     }
 
     fn registries(&self) -> Option<Arc<Route>> {

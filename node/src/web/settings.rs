@@ -47,7 +47,7 @@ pub(crate) fn gateway_settings(config: &Config, repo: &Path) -> Option<GatewaySe
             allow: config.gateway_allow_file.clone(),
         },
         limits: gateway_limits(config),
-        uploads: upload_settings(config, is_local),
+        uploads: upload_settings(config),
         access_log: access_log_settings(config),
         tls,
     })
@@ -108,12 +108,10 @@ fn gateway_limits(config: &Config) -> Limits {
     }
 }
 
-/// Returns the upload settings, or `None` without upload tokens if the gateway is public or serves only sites and zones.
-fn upload_settings(config: &Config, is_local: bool) -> Option<UploadSettings> {
-    let is_open = is_local && !pop_config::internal::serves_only_hosts(config);
-    let is_allowed = is_open || config.upload_token_file.is_some();
-    is_allowed.then(|| UploadSettings {
-        token_file: config.upload_token_file.clone(),
+/// Returns the upload settings, or `None` without upload tokens.
+fn upload_settings(config: &Config) -> Option<UploadSettings> {
+    Some(UploadSettings {
+        token_file: config.upload_token_file.clone()?,
         max_size: config.upload_limit,
         quota: config.upload_quota,
     })
@@ -185,11 +183,11 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_with_a_public_listener_is_trustless_and_rejects_uploads() {
+    fn a_gateway_with_a_public_listener_is_trustless_and_none_takes_uploads_without_tokens() {
         let flag = |key, value: &str| (key, value.to_owned());
         let plain = flag("gateway_listen", "127.0.0.1:0");
         let domains = flag("domains", "pop.example");
-        assert_eq!(serves(std::slice::from_ref(&plain)), (ServedFormats::Everything, true));
+        assert_eq!(serves(std::slice::from_ref(&plain)), (ServedFormats::Everything, false));
         assert_eq!(serves(&[flag("gateway_listen", "0.0.0.0:0")]), (ServedFormats::Trustless, false));
         assert_eq!(
             serves(&[plain.clone(), domains.clone()]),
@@ -197,7 +195,7 @@ mod tests {
             "0.0.0.0:443"
         );
         let [inside, outside] = ["127.0.0.1:0", "192.0.2.1:443"].map(|at| flag("tls_listen", at));
-        assert_eq!(serves(&[plain.clone(), domains.clone(), inside]), (ServedFormats::Everything, true));
+        assert_eq!(serves(&[plain.clone(), domains.clone(), inside]), (ServedFormats::Everything, false));
         let full = flag("gateway_serve", "full");
         assert_eq!(serves(&[plain, domains, outside, full]), (ServedFormats::Everything, false));
     }

@@ -1,4 +1,4 @@
-//! Numbers without a unit, which some settings, flags and parameters accept with a warning.
+//! Numbers without a unit, as some durations accept them and as earlier releases have stored them.
 
 use std::fmt::Display;
 use std::str::FromStr;

@@ -12,7 +12,6 @@ use super::request::Named;
 use super::settings::{self, Settings};
 use crate::context::Context;
 use crate::errors::{config_error, daemon_error, file_error, write_error};
-use crate::output::print_warning;
 use crate::paths::shell_quote;
 
 /// Creates the repo for a name, unless it exists. Writes nothing if its node could not start.
@@ -97,18 +96,14 @@ fn start_error(error: &DaemonError, named: &Named) -> Error {
     }
 }
 
-/// Leaves the settings to the user if the node has a file that pop never writes, and can serve the name without them.
-pub(super) fn without_advice(missing: Settings, context: &Context) -> Settings {
-    let Some(file) = pop_config::internal::external_config_file(&context.repo) else { return missing };
-    if !missing.iter().all(|(key, _)| *key == "https_only" || settings::is_variable(key)) {
-        return missing;
+/// Returns no settings if the node has a file that pop never writes, and variables have all that are missing.
+pub(super) fn without_variables(missing: Settings, context: &Context) -> Settings {
+    let is_external = pop_config::internal::external_config_file(&context.repo).is_some();
+    if is_external && missing.iter().all(|(key, _)| settings::is_variable(key)) {
+        Settings::new()
+    } else {
+        missing
     }
-    for (_, names) in missing.iter().filter(|(key, _)| *key == "https_only") {
-        let warning =
-            format!("to keep the name from plain HTTP, set https_only to {names:?} in {}", file.display());
-        print_warning(&warning, context.output);
-    }
-    Settings::new()
 }
 
 /// Saves settings and applies them to the running node. Restores the file if the node refuses them.

@@ -100,7 +100,7 @@ async fn publish_and_follow(job: &Job, context: &Context) -> Result<(), Error> {
             match published {
                 Ok(endpoint) => (endpoint, place::reboot_note()),
                 // A container repeats its command at each start. One bad file must not take all its names down then.
-                Err(error) if is_known && may_keep_serving(named, &error) => {
+                Err(error) if is_known && may_keep_serving(&error) => {
                     report::show_unchanged(&named.name, &error, context);
                     show_requests(&client, context.output).await;
                     return Ok(());
@@ -137,10 +137,8 @@ async fn publish_and_follow(job: &Job, context: &Context) -> Result<(), Error> {
 }
 
 /// Returns whether the node may go on with the earlier content of a name, after this error of publishing.
-fn may_keep_serving(named: &Named, error: &Error) -> bool {
-    // A local name is refused if other machines could read it.
-    let is_exposed = named.is_local() && error.code == ErrorCode::Refused;
-    !is_exposed && !matches!(error.code, ErrorCode::NoDaemon | ErrorCode::Interrupted)
+fn may_keep_serving(error: &Error) -> bool {
+    !matches!(error.code, ErrorCode::NoDaemon | ErrorCode::Interrupted)
 }
 
 /// Prints the first verdict with a note, and then each other one until the name is live.

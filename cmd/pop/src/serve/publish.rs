@@ -14,7 +14,6 @@ use crate::client::finish;
 use crate::context::Context;
 use crate::errors::commands_with_repo;
 use crate::last_folder::Fingerprint;
-use crate::local_names;
 use crate::output::print_warning;
 use crate::own_hosts::{self, other_members};
 use crate::zone::quiet;
@@ -143,20 +142,16 @@ pub(super) async fn add_name(
     redeploy: Redeploy,
     context: &Context,
 ) -> Result<Endpoint, Error> {
-    local_names::check_stays_local(client, &named.name, context).await?;
     let replaced = find_replaced(client, named, context).await?;
     let current = client.config_show(NoParams {}).await?;
     let is_through_cluster = is_through_cluster(client, named, &current).await?;
     let missing = if is_through_cluster {
-        settings::missing_for_member(named, &current)
+        Vec::new()
     } else {
         let hosts: Vec<String> =
             own_hosts::list(client).await?.into_iter().map(|served| served.host).collect();
         settings::missing_for(named, &current, &hosts)?
     };
-    if named.join.is_some() || settings::opens_to_others(&missing) {
-        local_names::check_none(client, "a public name").await?;
-    }
     if let Some(ticket) = &named.join {
         join(client, ticket, context).await?;
     }
@@ -167,7 +162,7 @@ pub(super) async fn add_name(
     if is_through_cluster && let Some(servers) = member_addresses(client).await? {
         names::check_not_served(client, name, &servers, &settings::text(&current, "acme_roots_file")).await?;
     }
-    let missing = config_file::without_advice(missing, context);
+    let missing = config_file::without_variables(missing, context);
     config_file::apply(client, &missing, context).await?;
     missing.iter().for_each(|(key, value)| context.output.note(&format!("set {key} = {value}")));
     let variables = context.load_config().map(|config| config.show()).ok();

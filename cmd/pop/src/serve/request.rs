@@ -50,7 +50,7 @@ pub(super) struct Named {
 impl Named {
     /// Returns whether the name always leads to the visitor's own machine (RFC 6761, section 6.3).
     pub(super) fn is_local(&self) -> bool {
-        crate::local_names::is_local(&self.name)
+        self.name.trim_end_matches('.').to_lowercase().ends_with(".localhost")
     }
 }
 

@@ -12,7 +12,6 @@ use url::Url;
 
 use super::request::{Named, TEMPORARY_NAME, Target};
 use crate::errors::file_error;
-use crate::local_names;
 use crate::own_hosts::setting_address as address;
 pub(super) use crate::own_hosts::{has_https, setting_text as text};
 use crate::restart::kept_sockets;
@@ -26,7 +25,7 @@ const PRIVATE: [(&str, &str); 4] =
 /// The further settings of a temporary node. A browser's open connections must not delay Ctrl-C.
 const TEMPORARY: [(&str, &str); 4] = [("listen", ""), ("nat", "off"), ("relay", "off"), ("drain", "1s")];
 /// The settings for HTTPS, which a temporary node does not use even if variables have them.
-const CERTIFICATES: [&str; 10] = [
+const CERTIFICATES: [&str; 9] = [
     "domains",
     "acme_contact",
     "acme_roots_file",
@@ -34,7 +33,6 @@ const CERTIFICATES: [&str; 10] = [
     "acme_eab_key_file",
     "tls_listen",
     "https_redirect",
-    "https_only",
     "tls_cert_file",
     "tls_key_file",
 ];
@@ -99,13 +97,12 @@ pub(super) fn for_new_repo(mut needed: Settings) -> Settings {
 /// the names of the node's sites and zones.
 ///
 /// # Errors
-/// HTTPS would make content public that only this machine can read, or other machines could ask for a local name.
+/// HTTPS would make content public that only this machine can read.
 pub(super) fn missing_for(
     named: &Named,
     current: &EffectiveConfig,
     hosts: &[String],
 ) -> Result<Settings, Error> {
-    local_names::check_unreachable(&named.name, current)?;
     let mut missing = Settings::new();
     let gateway = address(current, "gateway_listen");
     let serves_cids = text(current, "gateway_serve") != "none";
@@ -145,9 +142,6 @@ pub(super) fn missing_for(
             None => ("domains", named.name.clone()),
         });
         missing.extend(chosen.is_none().then(|| ("tls_listen", https.to_string())));
-        if text(current, "https_redirect").is_empty() && https.port() != 0 {
-            missing.push(("https_redirect", https.port().to_string()));
-        }
     } else if named.target.is_none()
         && text(current, "tls_cert_file").is_empty()
         && !domains.split(' ').any(|name| name == named.name)
@@ -156,10 +150,6 @@ pub(super) fn missing_for(
         missing.push(("domains", format!("{domains} {}", named.name).trim_start().to_owned()));
     }
     if !named.is_local() {
-        // Names that have been served with plain HTTP may never get a certificate.
-        let is_first = gateway.is_none() || hosts.iter().all(|host| *host == named.name);
-        let name = if is_first && !has_https(current) { "*" } else { &named.name };
-        missing.extend(with_https_only(name, current));
         // A later start may lack the variable.
         let is_variable = current.0.get("acme").is_some_and(|acme| acme.origin == "environment");
         if is_variable && gateway.is_some() && text(current, "acme") == "on" {
@@ -167,23 +157,6 @@ pub(super) fn missing_for(
         }
     }
     Ok(with_overrides(missing, current))
-}
-
-/// Returns the settings that a node lacks for a name that other members serve. Its own gateway must not answer for that.
-pub(super) fn missing_for_member(named: &Named, current: &EffectiveConfig) -> Settings {
-    let has_gateway = address(current, "gateway_listen").is_some();
-    with_overrides(
-        with_https_only(&named.name, current).into_iter().filter(|_| has_gateway).collect(),
-        current,
-    )
-}
-
-/// Returns `https_only` with a further element, unless that is covered, or the node is too old for the setting.
-fn with_https_only(name: &str, current: &EffectiveConfig) -> Option<(&'static str, String)> {
-    let listed = text(current, "https_only");
-    let is_covered = listed.split(' ').any(|known| known == name || known == "*");
-    (!is_covered && current.0.contains_key("https_only"))
-        .then(|| ("https_only", format!("{listed} {name}").trim_start().to_owned()))
 }
 
 /// Leaves out what options and variables decide, but adds those of their values on which the rest depends. A service has none of
@@ -202,13 +175,6 @@ fn with_overrides(mut missing: Settings, current: &EffectiveConfig) -> Settings 
     ];
     let kept = needed.into_iter().filter(|(key, is_needed)| *is_needed && is_overridden(key));
     kept.map(|(key, _)| (key, text(current, key))).chain(missing).collect()
-}
-
-/// Returns whether these settings open a listener to other machines.
-pub(super) fn opens_to_others(missing: &Settings) -> bool {
-    missing
-        .iter()
-        .any(|(_, value)| value.parse::<SocketAddr>().is_ok_and(|listen| !listen.ip().is_loopback()))
 }
 
 /// Returns the port that this process has kept over a restart, or the first free one. It is never that of the application,
@@ -251,10 +217,6 @@ mod tests {
 
     /// Returns the missing settings for a file with `KEY=VALUE` words. A `!` before a key makes it a variable.
     fn missing(name: &str, has_target: bool, file: &str) -> Option<String> {
-        missing_beside(name, has_target, file, &[])
-    }
-
-    fn missing_beside(name: &str, has_target: bool, file: &str, hosts: &[String]) -> Option<String> {
         let setting = |word: &str| {
             let (key, value) = word.split_once('=').unwrap();
             let origin = if key.starts_with('!') { "environment" } else { "file" }.to_owned();
@@ -263,7 +225,7 @@ mod tests {
         let current = EffectiveConfig(file.split_whitespace().map(setting).collect());
         let target = has_target.then(|| Target::Folder("site".into()));
         let named = Named { name: name.to_owned(), target, port: Some(81), join: None, has_login: false };
-        let words: Vec<_> = missing_for(&named, &current, hosts)
+        let words: Vec<_> = missing_for(&named, &current, &[])
             .ok()?
             .iter()
             .map(|(key, value)| format!("{key}={value}"))
@@ -273,7 +235,7 @@ mod tests {
 
     #[test]
     fn a_public_name_gets_only_what_is_missing_and_exposes_nothing_else() {
-        let https = "acme=on tls_listen=[::]:443 https_redirect=443";
+        let https = "acme=on tls_listen=[::]:443";
         let all = format!("gateway_serve=none gateway_listen=[::]:80 {https}");
         for (file, expected) in [
             ("", Some(all.as_str())),
@@ -281,19 +243,16 @@ mod tests {
             ("gateway_listen=127.0.0.1:8080", None),
             ("gateway_listen=127.0.0.1:9000 gateway_serve=none", Some(https)),
             ("gateway_listen=127.0.0.1:8080 gateway_serve=none", all.strip_prefix("gateway_serve=none ")),
-            ("gateway_listen=0.0.0.0:80", Some("acme=on tls_listen=0.0.0.0:443 https_redirect=443")),
+            ("gateway_listen=0.0.0.0:80", Some("acme=on tls_listen=0.0.0.0:443")),
             ("gateway_listen=0.0.0.0:80 domains=b.org", Some("")),
             ("gateway_listen=0.0.0.0:80 tls_cert_file=chain.pem", Some("")),
             (
                 "!gateway_listen=127.0.0.1:1 !tls_listen=127.0.0.1:2",
-                Some("gateway_listen=127.0.0.1:1 tls_listen=127.0.0.1:2 acme=on https_redirect=2"),
+                Some("gateway_listen=127.0.0.1:1 tls_listen=127.0.0.1:2 acme=on"),
             ),
             ("!gateway_serve=none", Some(all.as_str())),
             ("!acme=on", Some(all.as_str())),
-            (
-                "!gateway_serve=full !https_redirect=",
-                Some("gateway_listen=[::]:80 acme=on tls_listen=[::]:443"),
-            ),
+            ("!gateway_serve=full", Some("gateway_listen=[::]:80 acme=on tls_listen=[::]:443")),
         ] {
             assert_eq!(missing("a.org", true, file).as_deref(), expected, "{file}");
         }
@@ -308,23 +267,6 @@ mod tests {
     }
 
     #[test]
-    fn a_served_name_leaves_plain_http_and_earlier_names_stay() {
-        let https = "acme=on tls_listen=0.0.0.0:443 https_redirect=443";
-        for (hosts, file, expected) in [
-            ("a.org", "https_only=", format!("{https} https_only=*")),
-            ("old.org", "https_only=", format!("{https} https_only=a.org")),
-            ("", "https_only=b.org domains=b.org", "https_only=b.org a.org".to_owned()),
-            ("", "https_only= tls_cert_file=chain.pem", "https_only=a.org".to_owned()),
-            ("", "https_only=* acme=on", String::new()),
-            ("", "https_only= !acme=on", "https_only=a.org acme=on".to_owned()),
-        ] {
-            let hosts: Vec<_> = hosts.split_whitespace().map(str::to_owned).collect();
-            let file = format!("gateway_listen=0.0.0.0:80 {file}");
-            assert_eq!(missing_beside("a.org", true, &file, &hosts).unwrap(), expected, "{file}");
-        }
-    }
-
-    #[test]
     fn a_local_name_gets_plain_http_on_loopback() {
         assert_eq!(
             missing("a.localhost", true, "").unwrap(),
@@ -333,7 +275,7 @@ mod tests {
         assert_eq!(missing("a.localhost", true, "gateway_listen=127.0.0.1:1").unwrap(), "");
         for file in ["gateway_listen=[::]:80", "gateway_listen=127.0.0.1:1 domains=a.org tls_listen=[::]:443"]
         {
-            assert_eq!(missing("a.localhost", true, file), None, "{file}");
+            assert_eq!(missing("a.localhost", true, file).as_deref(), Some(""), "{file}");
         }
     }
 

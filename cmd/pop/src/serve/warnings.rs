@@ -28,7 +28,7 @@ pub(super) fn of_settings(
         );
     }
     // Only with the first name, because a node may be meant for both jobs.
-    if added.iter().any(|(key, _)| *key != "https_only") && text(current, "peer_access") == "all" {
+    if !added.is_empty() && text(current, "peer_access") == "all" {
         warnings.push(
             "this node is also a peer: other nodes can fetch its public sites, and store files here; to end that, run \
              `pop config set peer_access members` and `pop restart`"

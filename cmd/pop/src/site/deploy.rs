@@ -8,11 +8,10 @@ use pop_units::HumanDuration;
 
 use crate::client::finish;
 use crate::context::Context;
+use crate::errors;
 use crate::input::read_text;
 use crate::last_folder::{self, Fingerprint};
-use crate::output::print_warning;
 use crate::shared_dir::SharedDir;
-use crate::{errors, local_names, own_hosts};
 
 /// The name of Netlify's file with settings.
 const NETLIFY_TOML: &str = "netlify.toml";
@@ -73,7 +72,6 @@ impl DeployArgs {
 
     /// Sends the deploy to the daemon, and waits for it.
     pub(super) async fn deploy(self, client: &Client, context: &Context) -> Result<SiteChange, Error> {
-        self.check_local_name(client, context).await?;
         let Self { site, directory, no_fallback, signed, no_signed, .. } = self;
         let mut options = SiteDeployOptions::default();
         (options.preview, options.expires) = (self.preview, self.expires);
@@ -126,27 +124,5 @@ impl DeployArgs {
             crate::access_notes::note_after_change(client, &change.current.site, true, context).await;
         }
         Ok(change)
-    }
-
-    /// Refuses a new name for this machine that others could read, as `serve` does. A plain deploy only warns.
-    async fn check_local_name(&self, client: &Client, context: &Context) -> Result<(), Error> {
-        if self.is_for_serve {
-            return Ok(());
-        }
-        let Err(error) = local_names::check_stays_local(client, &self.site, context).await else {
-            return Ok(());
-        };
-        let name = self.site.trim_end_matches('.');
-        let served = own_hosts::list(client).await.unwrap_or_default();
-        if served.iter().any(|served| served.host.eq_ignore_ascii_case(name)) {
-            return Ok(());
-        }
-        if self.skip_private_files {
-            return Err(error);
-        }
-        if error.code == ErrorCode::Refused {
-            print_warning(&error.message, context.output);
-        }
-        Ok(())
     }
 }

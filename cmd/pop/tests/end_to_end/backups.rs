@@ -243,12 +243,12 @@ fn a_restored_node_has_its_tokens_named_files_and_records_of_copies() {
     for log in ["pop.log", "pop.log.old"] {
         fs::write(node.repo().join(log), "written by start --detach").unwrap();
     }
-    for setting in [
-        ["identity_seed_file", seed.to_str().unwrap()],
-        ["identity_ordinal", "3"],
-        ["upload_token_file", "tokens"],
+    for (key, value) in [
+        ("identity_seed_file", seed.to_str().unwrap()),
+        ("identity_ordinal", "3"),
+        ("upload_token_file", "tokens"),
     ] {
-        node.call(&[&["config", "set"], &setting[..]].concat()).unwrap();
+        pop_config::set_in_file(&node.repo().join("config.toml"), key, value).unwrap();
     }
     node.start_daemon().unwrap();
     node.call(&["connect", &keeper.address().unwrap()]).unwrap();

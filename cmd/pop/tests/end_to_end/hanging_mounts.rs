@@ -77,11 +77,8 @@ fn commands_end_and_a_restart_waits_for_the_mount_to_be_detached() {
             let (found, message) = run(&node, args);
             assert!(found == code && message.contains("does not answer"), "{settings}: {found} {message}");
         }
-        for args in [
-            &["reload"][..],
-            &["config", "set", "log_level", "info"],
-            &["site", "deploy", "a.example", "site"],
-        ] {
+        assert_eq!(run(&node, &["reload"]).0, 2, "{settings}");
+        for args in [&["config", "set", "log_level", "info"][..], &["site", "deploy", "a.example", "site"]] {
             assert_eq!(run(&node, args).0, 0, "{settings}: {args:?}");
             assert_eq!(http::get(gateway, "/ipfs/bafkqaaa").unwrap().head.status, 200);
         }

@@ -165,17 +165,9 @@ fn only_the_first_preview_of_a_site_names_its_wildcard() {
 }
 
 #[test]
-fn a_local_name_is_refused_while_a_ticket_is_open() {
-    let node = Node::start(&[]).unwrap();
-    fs::create_dir(node.file("site")).unwrap();
-    node.call(&["cluster", "invite"]).unwrap();
-    assert!(refusal(&node, &["serve", "a.localhost", "site", "--port", "0"]).contains("open ticket"));
-}
-
-#[test]
-fn a_server_with_https_only_answers_no_application_of_a_member_with_plain_http() {
+fn a_server_with_https_answers_no_application_of_a_member_with_plain_http() {
     let https = ["--acme", "on", "--tls-listen", "127.0.0.1:0", "--acme-directory", "https://127.0.0.1:1/"];
-    let eu = Node::start(&[&GATEWAY[..], &https, &["--https-only", "eu.example"]].concat()).unwrap();
+    let eu = Node::start(&[&GATEWAY[..], &https].concat()).unwrap();
     deploy(&eu, "old.example", "plain");
     let home = join(&eu, "home", &[]);
     home.call(&["zone", "add", "app.example", "--origin", NO_ORIGIN, "--cluster", "--app"]).unwrap();

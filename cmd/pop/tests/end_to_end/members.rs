@@ -11,6 +11,9 @@ use serde_json::{Value, json};
 use crate::daemon::TIMEOUT;
 
 pub(crate) const GATEWAY: [&str; 2] = ["--gateway-listen", "127.0.0.1:0"];
+/// A gateway for which the test is a trusted proxy.
+pub(crate) const BEHIND_PROXY: [&str; 4] =
+    ["--gateway-listen", "127.0.0.1:0", "--gateway-proxies", "127.0.0.1"];
 
 fn invite(member: &Node) -> String {
     member.call(&["cluster", "invite"]).unwrap()["ticket"].as_str().unwrap().to_owned()

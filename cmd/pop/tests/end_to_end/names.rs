@@ -12,7 +12,7 @@ use pop_testkit::{HttpServer, Node, Reply, http, wait_for};
 
 use crate::daemon::TIMEOUT;
 
-const GATEWAY: [&str; 2] = ["--gateway-listen", "127.0.0.1:0"];
+const GATEWAY: [&str; 4] = crate::members::BEHIND_PROXY;
 
 fn start(flags: &[&str]) -> Node {
     Node::start(&[&GATEWAY, flags].concat()).unwrap()
@@ -86,7 +86,7 @@ fn a_dnslink_host_serves_a_directory_below_a_root_with_its_redirects() {
     }
     let root = node.publish(&node.file("all")).unwrap();
     let map = format!("my-site.test=/ipfs/{root}/all/www");
-    node.call(&["config", "set", "name_map", &map]).unwrap();
+    node.call(&["config", "set", "name_map", &map]).unwrap_err().assert_code(6);
     node.call(&["config", "set", "gateway_dnslink", "my-site.test"]).unwrap();
     node.stop().unwrap();
     node.start_daemon().unwrap();

@@ -103,14 +103,9 @@ fn each_setting_that_is_not_applied_is_named_and_an_invalid_file_changes_nothing
         node.call(&["reload"])
     };
     let valid = "capacity = '1GiB'\nregions = ['Europe']\nmax_price = '2 FIL/GiB'\nbootstrap = ['/dns/pop.invalid/tcp/1']\n";
-    for applied in [json!(["capacity"]), json!([])] {
-        let result = reload(valid).unwrap();
-        assert_eq!(
-            (&result["applied"], &result["needs_restart"]),
-            (&applied, &json!(["bootstrap", "regions"]))
-        );
-        assert!(result["overridden"].as_array().unwrap().contains(&json!("max_price")));
-    }
+    let waiting = reload(valid).unwrap_err();
+    assert!(waiting.assert_code(6).contains("not in effect: bootstrap, regions: the node needs a restart"));
+    assert_eq!(overview(&node)["capacity"], 1024 * MIB);
     for invalid in ["up_limit = 'fast'", "colour = 'red'", "price = '1 USD/TiB'", "["] {
         reload(&format!("capacity = '2GiB'\n{invalid}\n")).unwrap_err().assert_code(2);
         assert_eq!(overview(&node)["capacity"], 1024 * MIB, "{invalid}");
@@ -124,12 +119,12 @@ fn each_setting_that_is_not_applied_is_named_and_an_invalid_file_changes_nothing
     );
     for (key, value, words) in [
         ("max-price", "3 FIL/GiB", "overrides it"),
-        ("regions", "Asia", "restart`  regions"),
-        ("price", "1 USD/TiB", "keeps its settings"),
+        ("regions", "Asia", "needs a restart"),
+        ("price", "1 USD/TiB", "requires price_rate"),
     ] {
         let output = node.command(&["config", "set", key, value]).output().unwrap();
         let stderr = String::from_utf8(output.stderr).unwrap();
-        assert!(output.status.success() && stderr.contains(words), "{stderr}");
+        assert!(output.status.code() == Some(6) && stderr.contains(words), "{stderr}");
     }
 }
 
@@ -176,7 +171,7 @@ fn init_on_a_terminal_changes_a_running_node() {
 #[test]
 fn a_restart_with_settings_that_cannot_start_leaves_the_node_running() {
     let node = Node::start(&[]).unwrap();
-    node.call(&["config", "set", "tls_listen", "127.0.0.1:0"]).unwrap();
+    node.call(&["config", "set", "tls_listen", "127.0.0.1:0"]).unwrap_err().assert_code(6);
     let refused = node.call(&["restart"]).unwrap_err();
     assert!(
         refused.code == Some(2) && refused.json.to_string().contains("tls_listen requires"),

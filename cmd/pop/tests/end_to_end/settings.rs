@@ -124,8 +124,13 @@ fn a_start_without_a_gateway_warns_of_its_sites() {
 #[test]
 fn a_setting_without_effect_is_named_with_the_reason() {
     let mut node = Node::start(&GATEWAY).unwrap();
+    let unused = |node: &Node, key, value| {
+        node.call(&["config", "set", key, value]).unwrap_err().assert_code(6).to_owned()
+    };
+    assert!(
+        unused(&node, "gateway_listen", "127.0.0.2:0").contains("the option --gateway-listen overrides it")
+    );
     for (line, warning) in [
-        ("config set gateway_listen 127.0.0.2:0", "the option --gateway-listen overrides it"),
         ("reload", "the option --gateway-listen overrides it"),
         ("config show --origin gateway_listen", "127.0.0.1:"),
         ("config set limit_hours 8-18", "no effect without up_limit"),
@@ -135,9 +140,7 @@ fn a_setting_without_effect_is_named_with_the_reason() {
     }
     assert!(!run(&node, "config set gateway_serve full").contains("warning"));
     node.stop().unwrap();
-    assert!(
-        run(&node, "config set price 1USD/TiB").contains("cannot start yet: a price in another currency")
-    );
+    assert!(unused(&node, "price", "1USD/TiB").contains("a price in another currency"));
     assert!(!run(&node, "config set price 0FIL/GiB").contains("warning"));
     let output =
         node.command(&["config", "set", "capacity", "1GiB"]).env("POP_CAPACITY", "2GiB").output().unwrap();

@@ -257,7 +257,8 @@ fn gateways_that_ask_each_other_refuse_the_loop() {
     one.stop().unwrap();
     let url = format!("http://{}", two.gateway().unwrap());
     one.call(&["config", "add", "upstream", &url]).unwrap();
-    one.call(&["config", "set", "gateway_fetch", "upstream"]).unwrap();
+    // Only the flags of the node give it a gateway.
+    one.call(&["config", "set", "gateway_fetch", "upstream"]).unwrap_err().assert_code(6);
     one.start_daemon().unwrap();
     // At the same time, so that each gateway also has a request of its own for this content.
     let requests = [&one, &two].map(|node| {

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::net::TcpListener;
-use std::process::{Output, Stdio};
+use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -18,12 +18,12 @@ const REFUSE_ANY_TEXT: &str = "listen announce bootstrap allow_peer block_peer i
     price_rate_max_age max_price max_spend_per_day upstream index index_publish ipfs ipfs_bootstrap name_map
     name_resolvers backing_store backing_store_backup replicate_interval replicate_budget replicate_max_price chain
     chain_confirmations payment_fee gateway_serve gateway_hosts gateway_dnslink gateway_routing gateway_proxies
-    gateway_fetch gateway_fetch_for gateway_fetch_spend gateway_timeout gateway_sell gateway_deny_file
+    gateway_fetch gateway_fetch_for gateway_fetch_spend gateway_timeout gateway_deny_file
     gateway_allow_file zones zone_policy signing_key_file stale_with_s_maxage gateway_connections gateway_requests
     gateway_requests_per_address gateway_rate upload_token_file upload_limit upload_quota access_log_format
     access_log_hosts domains acme_roots_file acme_eab_id acme_eab_key_file https_redirect tls_cert_file
     tls_key_file dashboard_hosts drain shutdown_delay rpc_group rpc_origins update_url log_level log_format
-    default_host https_only peer_access alert_url sites acme acme_directory origin_proxy tcp_congestion";
+    default_host peer_access alert_url sites acme acme_directory origin_proxy tcp_congestion";
 /// The settings that get the address of another program.
 const LISTENERS: &str =
     "dns_listen chain_listen interledger_listen settlement_listen gateway_listen tls_listen
@@ -92,21 +92,74 @@ fn wrong_value<'a>(key: &str, taken: &'a str) -> Option<&'a str> {
     value
 }
 
-/// Gives a setting a wrong value with `config set`, and then in the file.
-fn try_wrong_value(node: &Node, key: &str, wrong: Option<&str>) {
-    write_settings(node, GOOD);
-    let set = node.command(&["config", "set", key, wrong.unwrap_or("?")]).output().unwrap();
-    let Some(value) = wrong else { return assert!(set.status.success(), "{key}: {set:?}") };
-    assert!(is_refused(&set), "{key}: {set:?}");
-    write_settings(node, &format!("{}{key} = '{value}'\n", if key == "gateway_listen" { "" } else { GOOD }));
-    let reload = node.command(&["reload"]).output().unwrap();
-    assert!(is_refused(&reload), "{key}: {reload:?}");
-    assert_eq!(node.call(&["restart"]).err().and_then(|refused| refused.code), Some(2), "{key} = {value}");
+/// Saves a value as an editor would, without a check.
+fn edit(node: &Node, key: &str, value: &str) {
+    pop_config::set_in_file(&node.repo().join("config.toml"), key, value).unwrap();
 }
 
-/// Returns whether a command has failed because of a setting, or has warned of one.
-fn is_refused(output: &Output) -> bool {
-    output.status.code() == Some(2) || String::from_utf8_lossy(&output.stderr).contains("keeps its settings")
+/// Gives a setting a wrong value with `config set`, and then in the file.
+fn try_wrong_value(node: &Node, key: &str, wrong: Option<&str>) {
+    let Some(value) = wrong else { return };
+    write_settings(node, GOOD);
+    assert!(node.call(&["config", "set", key, value]).is_err(), "{key} = {value}");
+    write_settings(node, &format!("{}{key} = '{value}'\n", if key == "gateway_listen" { "" } else { GOOD }));
+    for command in ["reload", "restart"] {
+        assert_eq!(node.call(&[command]).err().and_then(|refused| refused.code), Some(2), "{key} = {value}");
+    }
+}
+
+/// Values that look right, but that no other setting could make valid.
+const NEVER_VALID: [(&str, &str); 16] = [
+    ("domains", "https://www.example.org"),
+    ("gateway_hosts", "localhost:8080"),
+    ("default_host", "www.example.org/"),
+    ("acme_directory", "http://127.0.0.1:1/"),
+    ("acme_storage", "config.toml"),
+    ("access_log", "missing/access.log"),
+    ("tls_cert_file", "config.toml"),
+    ("gateway_deny_file", "."),
+    ("sites", "a.example=missing"),
+    ("rpc_listen", "192.0.2.1:41506"),
+    ("rpc_origins", "console.example.org"),
+    ("regions", ""),
+    ("max_open_files", "20"),
+    ("up_limit", "20"),
+    ("gateway_sell", "free"),
+    ("https_redirect", "off"),
+];
+
+#[test]
+fn no_value_is_saved_that_no_other_setting_could_make_valid() {
+    let mut node = Node::start(&[]).unwrap();
+    // An authority chooses the form of its IDs, and the log can have any name.
+    let keys =
+        SETTINGS.iter().map(|setting| setting.key).filter(|key| !["acme_eab_id", "access_log"].contains(key));
+    let values: Vec<_> = keys.map(|key| (key, "?")).chain(NEVER_VALID).collect();
+    // In the second file, a missing setting could hide each further mistake.
+    for (is_running, file) in [(true, "# Mine.\n"), (false, "tls_listen = '127.0.0.1:0'\n")] {
+        if !is_running {
+            node.stop().unwrap();
+        }
+        write_settings(&node, file);
+        for (key, value) in &values {
+            let code = node.call(&["config", "set", key, value]).err().and_then(|refused| refused.code);
+            let saved = fs::read_to_string(node.repo().join("config.toml")).unwrap();
+            assert_eq!((code, saved.as_str()), (Some(2), file), "{key} = {value}");
+        }
+    }
+}
+
+#[test]
+fn settings_that_require_each_other_succeed_with_the_last() {
+    let node = Node::new(&[]).unwrap();
+    fs::create_dir_all(node.repo()).unwrap();
+    let first = node.call(&["config", "set", "rpc_origins", "https://a.example"]).unwrap_err();
+    assert!(first.assert_code(6).contains("saved, but not in effect: rpc_origins: rpc_origins requires"));
+    node.call(&["config", "set", "rpc_browser_listen", "127.0.0.1:0"]).unwrap();
+    for (key, value) in [("gateway_sell", "node"), ("https_only", "*")] {
+        node.call(&["config", "set", key, value]).unwrap();
+    }
+    node.call(&["config", "check"]).unwrap();
 }
 
 #[test]
@@ -152,22 +205,23 @@ fn no_request_fails_for_a_wrong_value_of_any_setting() {
 }
 
 #[test]
-fn a_strict_change_is_saved_only_if_the_node_could_start() {
+fn a_change_is_saved_only_if_the_node_could_start() {
     let mut node = start();
     let other = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = other.local_addr().unwrap().to_string();
-    let check = |node: &Node| {
-        let set = |value| node.call(&["config", "set", "--strict", "admin_listen", value]);
+    let check = |node: &Node, code| {
+        let set = |value| node.call(&["config", "set", "admin_listen", value]);
         let saved = || fs::read_to_string(node.repo().join("config.toml")).unwrap();
         write_settings(node, GOOD);
         set(&taken).unwrap_err();
         assert_eq!(saved(), GOOD);
-        set("127.0.0.1:0").unwrap();
+        assert_eq!(set("127.0.0.1:0").err().and_then(|waiting| waiting.code), code);
         assert!(saved().contains("admin_listen"));
     };
-    check(&node);
+    check(&node, Some(6));
     node.stop().unwrap();
-    check(&node);
+    check(&node, None);
+    node.call(&["config", "set", "--strict", "capacity", "1GiB"]).unwrap();
 }
 
 #[test]
@@ -191,7 +245,7 @@ fn a_failed_start_is_shown_and_a_service_goes_back_to_the_settings_that_ran() {
     node.stop().unwrap();
     let other = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = other.local_addr().unwrap().to_string();
-    node.call(&["config", "set", "gateway_listen", &taken]).unwrap();
+    edit(&node, "gateway_listen", &taken);
     let saved = fs::read(node.repo().join("config.toml")).unwrap();
     assert!(node.start_daemon().is_err(), "a user sees the error");
     for command in ["doctor", "logs", "list"] {
@@ -216,14 +270,13 @@ fn an_unusable_value_blocks_no_other_change() {
     let taken = other.local_addr().unwrap().to_string();
     for (key, value) in [("access_log", "missing/access.log"), ("admin_listen", taken.as_str())] {
         let node = start();
-        node.call(&["config", "set", key, value]).unwrap();
+        edit(&node, key, value);
         node.call(&["zone", "add", "a.test", "--origin", &format!("http://{taken}")]).unwrap();
         node.call(&["zone", "rm", "a.test"]).unwrap();
         let set = node.call(&["config", "set", "capacity", "1GiB"]).unwrap();
         assert_eq!(set["reload"]["applied"], serde_json::json!(["capacity"]), "{key}");
-        assert_eq!(node.call(&["reload"]).unwrap()["needs_restart"], serde_json::json!([key]));
-        let again = node.call(&["config", "set", key, value]).unwrap();
-        assert_eq!(again["reload"]["needs_restart"], serde_json::json!([key]));
+        assert!(node.call(&["reload"]).unwrap_err().assert_code(2).contains(key));
+        node.call(&["config", "set", key, value]).unwrap_err();
         assert!(node.call(&["config", "check"]).unwrap_err().assert_code(2).contains(key));
         let doctor = node.command(&["doctor"]).output().unwrap();
         let text = String::from_utf8(doctor.stdout).unwrap();
@@ -238,8 +291,8 @@ fn the_settings_of_the_gateway_wait_together_for_a_restart() {
     node.call(&["config", "set", "gateway_listen", &free.to_string()]).unwrap();
     // The node never binds this address, because it waits for a restart.
     write_settings(&node, &format!("gateway_listen = '0.0.0.0:{}'\ngateway_serve = 'full'\n", free.port()));
-    let result = node.call(&["reload"]).unwrap();
-    assert_eq!(result["needs_restart"], serde_json::json!(["gateway_listen", "gateway_serve"]), "{result}");
+    let waiting = node.call(&["reload"]).unwrap_err();
+    assert!(waiting.assert_code(6).contains("not in effect: gateway_listen, gateway_serve"));
     let doctor = String::from_utf8(node.command(&["doctor"]).output().unwrap().stdout).unwrap();
     assert!(doctor.contains("not in effect: gateway_listen, gateway_serve"), "{doctor}");
 }
@@ -261,7 +314,7 @@ fn zones_change_while_a_file_of_another_setting_is_missing() {
     node.call(&["config", "set", "gateway_deny_file", deny.to_str().unwrap()]).unwrap();
     fs::remove_file(&deny).unwrap();
     // This setting waits for the file, but does not decide who gets a zone.
-    node.call(&["config", "set", "gateway_rate", "100"]).unwrap();
+    node.call(&["config", "set", "gateway_rate", "100"]).unwrap_err().assert_code(6);
     let has_zone = || node.call(&["zone", "list"]).unwrap().to_string().contains("a.test");
     node.call(&["zone", "add", "a.test", "--origin", "http://127.0.0.1:1"]).unwrap();
     assert!(has_zone());
@@ -301,7 +354,7 @@ fn a_restart_does_not_wait_for_the_reader_of_the_access_log() {
 fn no_zone_becomes_public_while_a_setting_of_the_gateway_waits() {
     let node = start();
     node.call(&["zone", "add", "old.test", "--origin", "http://127.0.0.1:1"]).unwrap();
-    node.call(&["config", "set", "gateway_allow_file", node.file("missing").to_str().unwrap()]).unwrap();
+    edit(&node, "gateway_allow_file", node.file("missing").to_str().unwrap());
     let zones = || node.call(&["zone", "list"]).unwrap().to_string();
     node.call(&["zone", "rm", "old.test"]).unwrap();
     node.call(&["zone", "add", "new.test", "--origin", "http://127.0.0.1:1"]).unwrap_err().assert_code(2);
@@ -423,11 +476,8 @@ fn a_service_goes_back_neither_to_the_setup_nor_to_the_variables_of_a_start_by_h
     assert!(start_as_service(&mut node));
     // A reload names what differs from the file, which has neither the flag nor the variables.
     write_settings(&node, GOOD);
-    let result = node.call(&["reload"]).unwrap();
-    assert_eq!(
-        [&result["applied"], &result["needs_restart"]],
-        [&serde_json::json!([]), &serde_json::json!(["peer_access"])]
-    );
+    let stderr = String::from_utf8(node.command(&["reload"]).output().unwrap().stderr).unwrap();
+    assert!(stderr.contains("not in effect: peer_access: ") && !stderr.contains("applied"), "{stderr}");
 }
 
 #[test]
@@ -456,10 +506,10 @@ fn listeners_that_swap_their_ports_wait_for_a_restart() {
     let reload = |http, https| {
         let acme = "domains = '127.0.0.1'\nacme_directory = 'https://127.0.0.1:1/'";
         write_settings(&node, &format!("gateway_listen = '{http}'\ntls_listen = '{https}'\n{acme}\n"));
-        node.call(&["reload"]).unwrap()["needs_restart"].clone()
+        node.call(&["reload"])
     };
-    assert_eq!(reload(first, second), serde_json::json!([]));
-    assert_eq!(reload(second, first), serde_json::json!(["gateway_listen", "tls_listen"]));
+    reload(first, second).unwrap();
+    assert!(reload(second, first).unwrap_err().assert_code(6).contains("gateway_listen, tls_listen"));
 }
 
 #[test]

@@ -39,6 +39,9 @@ impl Config {
                 if url.is_some_and(|url| !url.starts_with("https://") && !url.starts_with("http://")) {
                     return wrong("price_rate_url", "a URL starts with https:// or http://");
                 }
+                if has_url && self.price_rate_path.is_empty() {
+                    return Err(ConfigCheckError::Needs { key: "price_rate_url", needs: "price_rate_path" });
+                }
                 if has_url && !self.price_rate_path.starts_with('/') {
                     return wrong("price_rate_path", "write it like /filecoin/usd");
                 }

@@ -75,11 +75,6 @@ impl Uploader {
             || matches!(grant, Grant::Preview(site) if self.grants.contains(&Grant::Deploy(site.clone())))
     }
 
-    /// Returns the uploader that represents all programs on this machine.
-    pub(crate) fn local() -> Self {
-        Self::new("local", &[])
-    }
-
     /// Returns the ID under which the uploads are recorded. It does not reveal the token.
     pub(crate) fn id(&self) -> [u8; 32] {
         pop_dag::hash::sha256(&self.token)

@@ -193,12 +193,12 @@ fn check_deny_list(
     Ok(state.lists.check_block(&resolved.cid, &[])?)
 }
 
-/// Checks whether the client has to pay for the content. Clients on this machine never do.
+/// Checks whether the client has to pay for the content. A client on loopback does too, because a tunnel may end there.
 ///
 /// # Errors
 /// The client has to pay. The error is a 402 response that contains the offer, or a 503 response if the price is unknown.
 async fn check_payment(state: &Arc<GatewayState>, request: &ContentRequest) -> Result<(), HttpError> {
-    if request.is_local || !state.content.may_require_payment() {
+    if !state.content.may_require_payment() {
         return Ok(());
     }
     let failed = || HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, "cannot read the price of the content");

@@ -124,7 +124,6 @@ impl<'a> NameRequest<'a> {
             query,
             format: choice.format.clone(),
             client: visitor.client,
-            is_local: visitor.is_local(),
             may_fetch,
             spans: head.extensions.get().cloned(),
         };

@@ -86,7 +86,7 @@ async fn dispatch(
             return Ok(response);
         }
         Method::CONNECT if request::is_tunnel(&state.settings, head) => return Ok(tunnel_response()),
-        Method::POST if has_uploads && head.uri.path() == "/" => {
+        Method::POST if head.uri.path() == "/" => {
             return upload::respond(state, head, body, visitor.peer).await;
         }
         _ => return Err(HttpError::method_not_allowed(headers::allowed_methods(has_uploads))),

@@ -216,7 +216,7 @@ impl PreparedResponse {
         let content = &state.content;
         let is_free_cid = || {
             content.names().is_none_or(|names| !names.is_dnslink_host(visitor.host_name()))
-                && (!content.may_require_payment() || visitor.is_local())
+                && !content.may_require_payment()
         };
         route.has_target_of(prepared_for)
             && (!route.is_gateway() || is_free_cid())

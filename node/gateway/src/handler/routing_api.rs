@@ -1,7 +1,6 @@
 //! The Routing v1 API (<https://specs.ipfs.tech/routing/http-routing-v1/>) for the content and the names of this node.
 //! No request causes a lookup.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -31,7 +30,6 @@ pub(super) struct RoutingRequest<'a> {
     service: &'a dyn NameService,
     head: &'a Parts,
     host: RequestHost,
-    peer: IpAddr,
     /// The path after `/routing/v1/`.
     rest: &'a str,
 }
@@ -48,7 +46,6 @@ impl<'a> RoutingRequest<'a> {
             service,
             head,
             host,
-            peer: visitor.peer,
             rest,
         })
     }
@@ -104,7 +101,7 @@ impl<'a> RoutingRequest<'a> {
             let message = format!("the record is incomplete, or larger than {MAX_RECORD} bytes");
             return Err(HttpError::bad_request(message).with_caching(ErrorCaching::Never));
         };
-        let may_add = upload::is_allowed(self.state, self.head, self.peer).await;
+        let may_add = upload::is_allowed(self.state, self.head).await;
         self.service.put_record(name, &record, may_add).await?;
         Ok(Response::new(Body::empty()))
     }

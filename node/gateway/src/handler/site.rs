@@ -79,7 +79,6 @@ pub(super) async fn respond(
         method: head.method,
         headers: head.headers,
         format: Format::Default,
-        is_local: false,
         may_fetch: true,
         spans: head.extensions.get().cloned().filter(|_| site.terms.key.is_none()),
     };

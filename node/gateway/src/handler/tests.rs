@@ -7,6 +7,7 @@ mod formats;
 mod headers;
 mod host_commands;
 mod host_service;
+mod localhost;
 mod payment;
 mod prepared;
 mod retrieval;

@@ -49,9 +49,7 @@ pub(crate) fn start_page(origin: &UrlOrigin, settings: &GatewaySettings) -> Mark
                     "curl -F a=@" span.v { "FILE" } " -F b=@" span.v { "FILE" } " " (base) "/"
                     span.m { "   # several, under one root" }
                 } }
-                @if settings.uploads.as_ref().is_some_and(|uploads| uploads.token_file.is_some()) {
-                    p.soft { "Uploads need a token: add " code { "-H 'Authorization: Bearer TOKEN'" } "." }
-                }
+                p.soft { "Uploads need a token: add " code { "-H 'Authorization: Bearer TOKEN'" } "." }
             }
             (page_footer(&html! {
                 "Speaks the "

@@ -19,8 +19,6 @@ pub(crate) struct ContentRequest {
     pub(crate) format: Format,
     /// The client's address: that of the peer, or the one reported by trusted proxies.
     pub(crate) client: IpAddr,
-    /// Whether the client is a program on this machine.
-    pub(crate) is_local: bool,
     /// Whether missing content may be retrieved from other nodes for this client, which may cost money.
     pub(crate) may_fetch: bool,
     /// The spans of the connection, if it can send files from the store.

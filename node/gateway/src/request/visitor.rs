@@ -102,9 +102,21 @@ impl Visitor {
         !client::came_through_proxy(headers) || (is_from_proxy && host::has_forwarded_client(headers))
     }
 
-    /// Returns whether the request comes from a program on this machine.
-    pub(crate) const fn is_local(&self) -> bool {
-        self.client.is_loopback() && self.is_address_known
+    /// Returns whether the client is on loopback. That gives no right over the node, because a tunnel may end there.
+    pub(crate) const fn is_on_loopback(&self) -> bool {
+        self.peer.to_canonical().is_loopback() && self.client.is_loopback() && self.is_address_known
+    }
+
+    /// Returns whether the host is a name below `.localhost`.
+    pub(crate) fn has_localhost_name(&self) -> bool {
+        self.host_name().ends_with(".localhost")
+    }
+
+    /// Returns the address of the peer, if it has sent the headers of a proxy from a private network and is not a trusted one.
+    /// A public address is more likely the proxy of a visitor than that of the operator.
+    pub(crate) fn unnamed_proxy(&self) -> Option<IpAddr> {
+        let is_unnamed = !self.is_address_known && !self.is_from_proxy;
+        (is_unnamed && !pop_limiter::is_public_address(self.client)).then_some(self.client)
     }
 
     /// Returns whether missing content may be retrieved for a request with these headers, which may cost money.

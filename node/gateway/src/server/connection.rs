@@ -21,7 +21,7 @@ use crate::server::http_stream::HttpStream;
 use crate::server::http2_streams::StreamExecutor;
 use crate::server::joined_writes::JoinedWrites;
 use crate::server::metered_stream::ConnectionStats;
-use crate::server::request_context::{ConnectionInfo, MAX_HEAD, RequestContext, meter_for, stream_limits};
+use crate::server::request_context::{ConnectionInfo, MAX_HEAD, RequestContext, stream_limits};
 use crate::server::request_lines::RequestLines;
 use crate::server::request_permits::StreamLimits;
 use crate::server::timeouts::{ConnectionTimeouts, check_interval};
@@ -96,7 +96,9 @@ pub(super) async fn serve_connection(
 ) {
     let pending = PendingUpgrade::default();
     serve_http(Arc::clone(&state), stream, Arc::clone(&stats), info, Some(&pending)).await;
-    let Some(AcceptedUpgrade { kind, client, stream, origin, revocation }) = pending.take() else { return };
+    let Some(AcceptedUpgrade { kind, client, stream, origin, revocation, meter }) = pending.take() else {
+        return;
+    };
     let Ok(Ok(stream)) = tokio::time::timeout(state.limits.head_timeout, stream).await else { return };
     let stream = TokioIo::new(stream);
     match kind {
@@ -109,15 +111,7 @@ pub(super) async fn serve_connection(
         Upgrade::WebSocket | Upgrade::Other => match origin {
             Some(origin) => {
                 // Boxed, so that other connections do not reserve its memory.
-                Box::pin(relay::relay(
-                    &state,
-                    &stats,
-                    stream,
-                    origin,
-                    revocation,
-                    meter_for(&state, client.ip()),
-                ))
-                .await;
+                Box::pin(relay::relay(&state, &stats, stream, origin, revocation, meter)).await;
             }
             None => state.handler.accept_web_socket(stream, client),
         },

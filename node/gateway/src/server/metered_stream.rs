@@ -51,7 +51,7 @@ const MAX_UNSENT_PAGES: u32 = 8 << 20;
 #[derive(Default)]
 pub(super) struct ConnectionStats {
     /// The meter for the requests whose client is the peer itself.
-    pub(super) meter: std::sync::OnceLock<Option<pop_limiter::Meter>>,
+    pub(super) meter: std::sync::OnceLock<pop_limiter::Meter>,
     read: AtomicU64,
     written: AtomicU64,
     /// Whether a write waits for the client. The timeouts of HTTP/2 streams share it.

@@ -141,10 +141,12 @@ impl RequestContext {
             method: parts.method.clone(),
             accepts_trailers: parts.version == Version::HTTP_11
                 && has_directive(&parts.headers, &TE, "trailers"),
-            meter: if client == self.info.peer.ip().to_canonical() {
-                self.connection_stats.meter.get_or_init(|| meter_for(state, client)).clone()
+            meter: if !uses_network(client, parts) {
+                None
+            } else if client == self.info.peer.ip().to_canonical() {
+                Some(self.connection_stats.meter.get_or_init(|| meter_for(state, client)).clone())
             } else {
-                meter_for(state, client)
+                Some(meter_for(state, client))
             },
             upgrade,
         }
@@ -174,6 +176,7 @@ impl RequestContext {
                 client,
                 stream,
                 origin: response.extensions_mut().remove(),
+                meter: meter.clone(),
             });
         }
         response.headers_mut().insert(X_REQUEST_ID, id);
@@ -280,7 +283,7 @@ impl RequestContext {
             self.state.reporter.metrics.count_rejected(RejectReason::Head);
             return Err(Rejection { reason: RejectReason::Head, retry_after: Duration::ZERO });
         }
-        if self.state.limits.shaper.is_cap_reached() && !client.to_canonical().is_loopback() {
+        if self.state.limits.shaper.is_cap_reached() && uses_network(client, parts) {
             self.state.reporter.metrics.count_rejected(RejectReason::Traffic);
             return Err(Rejection { reason: RejectReason::Traffic, retry_after: TRAFFIC_RETRY_AFTER });
         }
@@ -335,8 +338,12 @@ pub(super) fn stream_limits(
     }
 }
 
-/// Returns the meter for the traffic of a client, or `None` for a client on this machine, whose traffic uses no network.
-pub(super) fn meter_for(state: &ServerState, client: IpAddr) -> Option<Meter> {
-    let is_remote = !client.to_canonical().is_loopback();
-    is_remote.then(|| state.limits.shaper.meter(RemoteEndpoint::Client(client_network(client))))
+/// Returns whether the traffic of a request leaves this machine: its client is on another one, or behind a proxy.
+fn uses_network(client: IpAddr, head: &Parts) -> bool {
+    !client.to_canonical().is_loopback() || crate::request::client::came_through_proxy(&head.headers)
+}
+
+/// Returns the meter for the traffic of a client.
+fn meter_for(state: &ServerState, client: IpAddr) -> Meter {
+    state.limits.shaper.meter(RemoteEndpoint::Client(client_network(client)))
 }

@@ -20,6 +20,7 @@ pub(super) struct AcceptedUpgrade {
     pub(super) stream: OnUpgrade,
     pub(super) origin: Option<OriginSocket>,
     pub(super) revocation: Revocation,
+    pub(super) meter: Option<pop_limiter::Meter>,
 }
 
 /// The protocol upgrade that follows the current request, if the handler has accepted one.

@@ -57,7 +57,7 @@ impl HostCommand<'_> {
         head: &Parts,
         body: &mut UploadBody,
     ) -> Result<Value, HttpError> {
-        let tokens = admission.tokens.as_ref().ok_or_else(no_tokens_error)?;
+        let tokens = &admission.tokens;
         let query = head.uri.query().unwrap_or_default();
         let (action, site) = match self {
             Self::Site(action, name) => (action, hosts::parse_name(name)?),

@@ -187,12 +187,12 @@ async fn the_head_is_checked_before_the_body_is_read() {
     let mut settings = settings();
     let uploads = settings.uploads.as_mut().unwrap();
     (uploads.token_file, uploads.quota, uploads.max_size) =
-        (Some(path), Some(ByteCount::new(100)), ByteCount::new(1000));
+        (path, Some(ByteCount::new(100)), ByteCount::new(1000));
     let state = state(&fake, settings);
     let expect = ("expect", "100-continue");
     let ann = ("authorization", "Bearer aaaaaaaaaaaaaaaaaaaa");
     let rows: &[(&[(&str, &str)], StatusCode)] = &[
-        (&[], StatusCode::UNAUTHORIZED),
+        (&[("authorization", "")], StatusCode::UNAUTHORIZED),
         (&[("authorization", "Bearer b")], StatusCode::UNAUTHORIZED),
         (&[ann, ("codec-type", "x")], StatusCode::BAD_REQUEST),
         (&[ann, ("content-length", "1001")], StatusCode::PAYLOAD_TOO_LARGE),

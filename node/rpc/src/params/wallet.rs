@@ -4,7 +4,7 @@ use pop_units::AttoFil;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::text::{default_unit, with_unit};
+use crate::text::with_unit;
 
 params! {
     /// The options for a new wallet key.
@@ -80,7 +80,7 @@ params! {
         /// The recipient's address.
         pub to: String,
         /// The amount, such as `0.5 FIL`.
-        #[serde(with = "default_unit")]
+        #[serde(with = "with_unit")]
         #[schemars(with = "String")]
         pub amount: AttoFil,
     }

@@ -127,8 +127,11 @@ impl AccessRule {
             ClientGroup::Network(network) => network.contains(&client.address),
             ClientGroup::Country(country) => client.country == Some(*country),
         };
-        !self.deny.iter().any(contains)
-            && (self.allow.is_empty() || (!client.is_proxy && self.allow.iter().any(contains)))
+        if client.is_proxy {
+            // The client behind it may be in any network.
+            return self.allow.is_empty() && self.deny.is_empty();
+        }
+        !self.deny.iter().any(contains) && (self.allow.is_empty() || self.allow.iter().any(contains))
     }
 
     /// Returns whether a list names a country.

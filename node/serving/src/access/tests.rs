@@ -100,6 +100,14 @@ fn deny_wins_and_an_unknown_client_fails_allow() {
 }
 
 #[test]
+fn an_unknown_client_fails_deny_but_not_a_rate() {
+    let client = ClientOrigin { address: "127.0.0.1".parse().unwrap(), country: None, is_proxy: true };
+    for (text, expected) in [("/* deny=192.0.2.0/24", false), ("/* rate=1/s", true)] {
+        assert_eq!(AccessRule::parse(entry(text)).unwrap().admits(client), expected, "{text}");
+    }
+}
+
+#[test]
 fn an_addition_keeps_the_conditions_of_its_path_and_a_mistake_changes_nothing() {
     let mut entries = vec![entry("/* login allow=DE")];
     AccessEdit::Add.apply(&mut entries, entry("/* allow=FR rate=1/s")).unwrap();

@@ -46,7 +46,7 @@ fn restriction(key: &str) -> Option<Restriction> {
         "announce" | "bootstrap" | "dashboard_hosts" | "gateway_dnslink" | "gateway_fetch_for"
         | "gateway_hosts" | "index" | "index_publish" | "ipfs_bootstrap" | "name_map" | "name_resolvers"
         | "rpc_origins" | "update_key" | "upstream" => Restriction::Fewer,
-        "acme_exclude" | "block_peer" | "https_only" => Restriction::More,
+        "acme_exclude" | "block_peer" => Restriction::More,
         "allow_peer" => Restriction::Allowlist,
         "alert_url" | "chain_token_file" | "gateway_allow_file" | "gateway_deny_file" | "https_redirect"
         | "origin_proxy" | "signing_key_file" | "tls_cert_file" | "tls_key_file" | "upload_token_file" => {

@@ -19,8 +19,8 @@ fn refusal(node: &Node, line: &str) -> String {
 #[test]
 fn members_share_long_lists_and_the_end_of_a_ban_ends_no_login() {
     let (origin, _) = start_origin();
-    let home = Node::start(&GATEWAY).unwrap();
-    let mut eu = join(&home, "eu", &GATEWAY);
+    let home = Node::start(&crate::members::BEHIND_PROXY).unwrap();
+    let mut eu = join(&home, "eu", &crate::members::BEHIND_PROXY);
     deploy(&home, "site.example", "page");
     pop(&home, &format!("zone add zone.example --origin {} --cluster", origin.url()));
     let statuses = |node: &Node, host: &str| {

@@ -121,7 +121,7 @@ fn guesses_of_a_password_stop_only_their_own_address() {
     // For the passwords "a long password" and "b".
     const RIGHT: &str = "authorization: Basic YTphIGxvbmcgcGFzc3dvcmQ=";
     const WRONG: &str = "authorization: Basic YTpi";
-    let node = Node::start(&GATEWAY).unwrap();
+    let node = Node::start(&crate::members::BEHIND_PROXY).unwrap();
     deploy(&node, "a.example", "page");
     fs::write(node.file("password"), "a long password").unwrap();
     pop(&node, "site deploy a.example site --password-file password");
@@ -153,8 +153,8 @@ fn a_removed_user_stays_so_when_the_member_that_has_removed_it_is_removed() {
 
 #[test]
 fn two_members_that_change_one_path_without_knowing_of_each_other_lose_no_condition() {
-    let mut home = Node::start(&GATEWAY).unwrap();
-    let mut eu = join(&home, "eu", &GATEWAY);
+    let mut home = Node::start(&crate::members::BEHIND_PROXY).unwrap();
+    let mut eu = join(&home, "eu", &crate::members::BEHIND_PROXY);
     deploy(&home, "a.example", "page");
     eu.stop().unwrap();
     pop(&home, "access add a.example /* --login");

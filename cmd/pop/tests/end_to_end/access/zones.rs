@@ -123,7 +123,7 @@ fn streams_end_with_a_new_restriction_and_with_their_user() {
 #[test]
 fn all_matching_entries_must_pass_and_the_cookie_is_only_for_this_node() {
     let (origin, heads) = start_origin();
-    let mut node = Node::start(&GATEWAY).unwrap();
+    let mut node = Node::start(&crate::members::BEHIND_PROXY).unwrap();
     let add = format!("zone add a.example --origin {} --path /p/ --login", origin.url());
     pop(&node, &add);
     for entry in ["/p/* --deny 192.0.2.9", "/p/admin* --allow 192.0.2.0/24", "/p/open --public --rate 2/d"] {
@@ -215,7 +215,7 @@ fn an_empty_budget_refuses_only_the_misses_of_pages_without_the_cookie() {
     const BROWSER: &str = "user-agent: Mozilla/5.0\r\nx-forwarded-for: 192.0.2.1";
     let (origin, heads) = start_origin();
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let node = Node::start(&GATEWAY).unwrap();
+    let node = Node::start(&crate::members::BEHIND_PROXY).unwrap();
     pop(
         &node,
         &format!("zone add a.example --origin {} --protect 1% --timeout 9s", silent.local_addr().unwrap()),

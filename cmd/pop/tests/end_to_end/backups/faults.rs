@@ -269,7 +269,9 @@ fn a_restore_without_content_names_each_pin() {
         let roots: Vec<String> = (0..21).map(publish).collect();
         if has_backing_store {
             fs::create_dir(node.file("empty")).unwrap();
-            node.call(&["config", "set", "backing_store", node.file("empty").to_str().unwrap()]).unwrap();
+            node.call(&["config", "set", "backing_store", node.file("empty").to_str().unwrap()])
+                .unwrap_err()
+                .assert_code(6);
         }
         back_up(&node).unwrap();
         node.kill();

@@ -455,7 +455,7 @@ async function addMirror(page) {
   assert.match(await curl("localhost", "/pypi/simple/a/"), /origin \/simple\/a\//);
   await follow(page, "Open the gateway");
   await submit(page, { address: "192.0.2.1:8080" }, "failed");
-  assert.match(await page.locator("#notes").innerText(), /other machines read \S*\.localhost/);
+  assert.match(await page.locator("#notes").innerText(), /cannot listen on 192\.0\.2\.1:8080/);
 }
 
 async function removeAndInvite(page) {

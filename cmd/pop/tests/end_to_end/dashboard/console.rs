@@ -50,25 +50,6 @@ fn a_login_does_not_make_an_application_with_the_wrong_scheme_live() {
 }
 
 #[test]
-fn an_upload_adds_no_local_name_to_a_node_that_others_can_reach() {
-    let node = Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap();
-    std::fs::create_dir(node.file("site")).unwrap();
-    std::fs::write(node.file("site/index.html"), "page").unwrap();
-    node.call(&["cluster", "invite"]).unwrap();
-    let deploy = |host: &str, flags: &[&str]| {
-        let output = node.command(&[&["site", "deploy", host, "site"], flags].concat()).output().unwrap();
-        (output.status.success(), String::from_utf8_lossy(&output.stderr).contains("would serve"))
-    };
-    let as_form = ["--skip-private-files"];
-    for host in ["a.localhost", "A.Localhost."] {
-        assert_eq!(deploy(host, &as_form), (false, true), "{host}");
-    }
-    assert_eq!(deploy("a.example", &as_form), (true, false));
-    assert_eq!(deploy("a.localhost", &["--strict"]), (true, true), "a plain deploy only warns");
-    assert_eq!(deploy("a.localhost", &as_form), (true, false), "the site exists");
-}
-
-#[test]
 fn a_node_with_a_config_file_shows_its_setup_as_read_only() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "zones = ['a.example=http://127.0.0.1:1']").unwrap();

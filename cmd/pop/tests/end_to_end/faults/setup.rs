@@ -73,7 +73,7 @@ impl Setup {
         fs::create_dir(&bucket).unwrap();
         setup.set_clock(if fault == Fault::WrongClock { "+600" } else { "+0" });
         for at in 0..size {
-            let (ordinal, mut flags) = (at.to_string(), vec!["--gateway-listen", "127.0.0.1:0"]);
+            let (ordinal, mut flags) = (at.to_string(), crate::members::BEHIND_PROXY.to_vec());
             let addresses = Vec::from_iter(setup.nodes.iter().map(|node| node.address().unwrap()));
             if size > 1 {
                 flags.extend([

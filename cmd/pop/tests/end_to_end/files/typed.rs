@@ -176,18 +176,22 @@ fn settings_are_read_as_meant_or_refused_with_the_line() {
     fs::create_dir(node.repo()).unwrap();
     fs::copy(sample("config-latin1.toml"), &path).unwrap();
     assert!(node.call(&["config", "check"]).unwrap_err().assert_code(2).contains("config.toml: line 1: "));
-    for (name, key, value, warning) in [
-        ("config-megabits.toml", "up_limit", "20Mbit/s", "is read as bits per second"),
-        ("config-34a4e02-bytes.toml", "capacity", "1000000000B", "has no unit and is read as bytes"),
-    ] {
-        fs::copy(sample(name), &path).unwrap();
-        assert_eq!(node.call(&["config", "show", key]).unwrap()[key], value);
-        let checked = node.command(&["config", "check"]).output().unwrap();
-        assert!(checked.status.success() && String::from_utf8_lossy(&checked.stderr).contains(warning));
-        node.start_daemon().unwrap();
-        node.stop().unwrap();
-        assert!(node.log().contains(warning), "{}", node.log());
-    }
+    fs::copy(sample("config-34a4e02-bytes.toml"), &path).unwrap();
+    assert_eq!(node.call(&["config", "show", "capacity"]).unwrap()["capacity"], "1000000000B");
+    node.start_daemon().unwrap();
+    assert!(fs::read_to_string(&path).unwrap().contains("capacity = \"1000000000B\""));
+    fs::write(&path, "up_limit = 20").unwrap();
+    assert!(node.call(&["reload"]).unwrap_err().assert_code(2).contains("has no unit"));
+    node.stop().unwrap();
+
+    let warning = "is read as bits per second";
+    fs::copy(sample("config-megabits.toml"), &path).unwrap();
+    assert_eq!(node.call(&["config", "show", "up_limit"]).unwrap()["up_limit"], "20Mbit/s");
+    let checked = node.command(&["config", "check"]).output().unwrap();
+    assert!(checked.status.success() && String::from_utf8_lossy(&checked.stderr).contains(warning));
+    node.start_daemon().unwrap();
+    node.stop().unwrap();
+    assert!(node.log().contains(warning), "{}", node.log());
 }
 
 #[test]

@@ -60,7 +60,6 @@ fn no_request_fails_while_settings_change() {
         ("gateway_fetch", "free"),
         ("gateway_fetch_for", "127.0.0.9/32"),
         ("gateway_timeout", "20s"),
-        ("gateway_sell", "node"),
         ("gateway_deny_file", deny.as_str()),
         ("gateway_allow_file", allow.as_str()),
         ("gateway_connections", "500"),
@@ -97,15 +96,15 @@ fn no_request_fails_while_settings_change() {
             set(&node, key, value);
         }
         // The listener waits for the names that it needs.
-        node.call(&["config", "set", "tls_listen", "127.0.0.1:0"]).unwrap();
+        node.call(&["config", "set", "tls_listen", "127.0.0.1:0"]).unwrap_err().assert_code(6);
         let result = node.call(&["config", "set", "domains", "127.0.0.1"]).unwrap();
         assert_eq!(result["reload"]["applied"], json!(["domains", "tls_listen"]), "{result}");
         for (key, value) in https_changes {
             set(&node, key, value);
         }
         // The certificates of one authority do not count for another.
-        let result = node.call(&["config", "set", "acme_directory", "https://127.0.0.1:1/other"]).unwrap();
-        assert_eq!(result["reload"]["needs_restart"], json!(["acme_directory"]), "{result}");
+        let waiting = node.call(&["config", "set", "acme_directory", "https://127.0.0.1:1/other"]);
+        assert!(waiting.unwrap_err().assert_code(6).contains("needs a restart"));
     });
     assert!(node.call(&["certificate", "list"]).unwrap().to_string().contains("127.0.0.1"));
     assert_eq!(get(&node, target).expect_ok(), b"hello");

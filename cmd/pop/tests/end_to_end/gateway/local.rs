@@ -26,13 +26,15 @@ fn stored_content_is_served_and_its_uses_are_counted() {
 }
 
 #[test]
-fn clients_from_other_networks_get_the_price_of_sold_content() {
-    let flags = ["--gateway-listen", "127.0.0.2:0", "--gateway-sell", "node", "--price", "1 FIL/GiB"];
+fn all_clients_get_the_price_of_sold_content() {
+    let flags = ["--gateway-listen", "127.0.0.2:0", "--price", "1 FIL/GiB"];
     let pop = Node::start(&flags).unwrap();
     let root = pop.publish_bytes("film.bin", &random_bytes(1 << 20, 2)).unwrap();
     let target = format!("/ipfs/{root}/film.bin");
-    get(&pop, &target).expect_ok();
-    let response = send(&pop, &target, "X-Forwarded-For: 203.0.113.9\r\n").read_response().unwrap();
+    crate::members::deploy(&pop, "a.example", "page");
+    assert_eq!(crate::access::status(&pop, "a.example/", &[]), 200);
+    assert!(crate::alerts::doctor(&pop).contains("content by CID gets 402"));
+    let response = get(&pop, &target);
     assert_eq!(response.head.status, 402, "{}", response.text());
     let offer = response.json().unwrap();
     assert_eq!(
@@ -46,8 +48,25 @@ fn clients_from_other_networks_get_the_price_of_sold_content() {
 }
 
 #[test]
+fn forwarded_headers_count_only_from_a_named_proxy() {
+    let pop = Node::start(&crate::members::GATEWAY).unwrap();
+    crate::members::deploy(&pop, "a.example", "page");
+    crate::members::deploy(&pop, "a.localhost", "page");
+    pop.call(&["access", "add", "a.example", "/*", "--allow", "192.0.2.0/24"]).unwrap();
+    let status = |url| crate::access::status(&pop, url, &["x-forwarded-for: 192.0.2.1"]);
+    let step = "config add gateway_proxies 127.0.0.1";
+    assert!(!crate::alerts::doctor(&pop).contains(step));
+    assert_eq!([status("a.example/"), status("a.localhost/")], [403, 403]);
+    assert!(crate::alerts::doctor(&pop).contains(step));
+    pop.call(&Vec::from_iter(step.split(' '))).unwrap();
+    assert_eq!([status("a.example/"), status("a.localhost/")], [200, 403]);
+    assert_eq!(crate::access::status(&pop, "a.localhost/", &[]), 200);
+    assert!(!crate::alerts::doctor(&pop).contains(step));
+}
+
+#[test]
 fn commit_returns_a_working_url_for_a_website() {
-    let pop = Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap();
+    let pop = Node::start(&crate::members::BEHIND_PROXY).unwrap();
     let site = pop.file("site");
     fs::create_dir(&site).unwrap();
     fs::write(site.join("index.html"), "<p>hello").unwrap();

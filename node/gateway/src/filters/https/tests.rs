@@ -30,7 +30,11 @@ fn gateway_with_redirects(port: u16) -> Arc<GatewayState> {
     std::fs::write(&chain, &test_certificate.chain).unwrap();
     std::fs::write(&key, &test_certificate.key).unwrap();
     let (acceptor, _renewal) = Acceptor::new(&CertificateSource::Files { chain, key }).unwrap();
-    let uploads = Some(UploadSettings { token_file: None, max_size: pop_units::ByteCount::MIB, quota: None });
+    let uploads = Some(UploadSettings {
+        token_file: crate::testing::token_file(),
+        max_size: pop_units::ByteCount::MIB,
+        quota: None,
+    });
     let mut state = GatewayState::new(
         GatewaySettings { uploads, ..settings() },
         gateway(MemoryBlocks::new()).content.clone(),
@@ -123,7 +127,7 @@ async fn requests_that_a_proxy_received_over_https_are_not_redirected() {
         (PROXY, &[("Via", "1.1 cache")], false),
         (PROXY, &[("X-Forwarded-For", "203.0.113.9"), ("X-Forwarded-Proto", "http")], true),
         (PROXY, &[], true),
-        (REMOTE, &[("X-Forwarded-Proto", "https")], false),
+        (REMOTE, &[("X-Forwarded-Proto", "https")], true),
         (REMOTE, &[("Via", "1.1 cache")], true),
     ];
     for (peer, headers, is_redirected) in cases {
@@ -176,7 +180,7 @@ async fn uploads_over_http_are_rejected_and_not_redirected() {
 }
 
 #[tokio::test]
-async fn listed_names_are_redirected_without_a_certificate() {
+async fn logins_and_waiting_applications_are_redirected_without_a_certificate() {
     let hosts = ["www.example.org", "plain.example.org", "nas.lan", "app.localhost", "192.0.2.1"];
     let folder = tempfile::tempdir().unwrap();
     let source = CertificateSource::Acme {
@@ -190,19 +194,22 @@ async fn listed_names_are_redirected_without_a_certificate() {
     // The renewal does not run, so nothing is sent to the authority.
     let (acceptor, mut renewal) = Acceptor::with_acme(&source, &options).unwrap();
     renewal.follow_hosts(tokio::sync::watch::channel(hosts.map(str::to_owned).into()).1);
-    for (list, has_https, expected) in [
-        ("", true, ""),
-        ("*", true, "www.example.org eu.example.org"),
-        ("Plain.example.org", true, "plain.example.org"),
-        ("* www.example.org", false, "www.example.org"),
+    let password = Some(pop_serving::internal::PasswordHash::NO_PASSWORD);
+    for (password, is_application, expected) in [
+        (None, false, ""),
+        (None, true, "www.example.org"),
+        (password, false, "www.example.org nas.lan 192.0.2.1"),
     ] {
-        let names: Vec<_> = list.split_whitespace().map(str::to_owned).collect();
-        let mut state = GatewayState::new(settings(), gateway(MemoryBlocks::new()).content.clone());
-        state.filters.https_names = HttpsNames::new(&names, has_https.then_some(&acceptor), None);
-        let state = Arc::new(state);
-        for host in hosts.into_iter().chain(["eu.example.org", "stranger.example.org"]) {
-            let target = expected.split(' ').any(|name| name == host).then(|| format!("https://{host}/"));
-            assert_eq!(redirected(&state, "/", &[("Host", host)], REMOTE).await, target, "{list}");
+        let redirect = HttpsRedirect::new(acceptor.clone(), NonZeroU16::new(443).unwrap());
+        let https_redirect = Some(redirect.with_applications(move |_| is_application));
+        let state = FilterState { https_redirect, ..FilterState::default() };
+        let filters = Filters::new(&FilterSettings { password, ..FilterSettings::default() });
+        for host in hosts {
+            let mut head = request("GET", "/", &[("Host", host)]).into_parts().0;
+            let visitor = Visitor::of_request(&settings(), &head, PROXY, |_| false);
+            let verdict = filters.on_request(&state, &visitor, &mut head).await;
+            let is_redirected = verdict.is_err_and(|error| error.status == 301);
+            assert_eq!(is_redirected, expected.split(' ').any(|name| name == host), "{host} of {expected:?}");
         }
     }
 }

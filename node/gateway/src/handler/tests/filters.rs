@@ -197,7 +197,6 @@ fn filter_state(folder: &std::path::Path) -> FilterState {
     let (acceptor, _) = Acceptor::new(&CertificateSource::Files { chain, key }).unwrap();
     FilterState {
         https_redirect: Some(HttpsRedirect::new(acceptor, NonZeroU16::new(443).unwrap())),
-        https_names: None,
         signing_keys: Some(SigningKeySource::new(move || Some(signing.clone()))),
         ..FilterState::default()
     }

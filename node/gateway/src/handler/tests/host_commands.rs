@@ -20,7 +20,7 @@ impl Setup {
         let file = folder.path().join("tokens");
         std::fs::write(&file, TOKENS).unwrap();
         let uploads = UploadSettings {
-            token_file: Some(file),
+            token_file: file,
             max_size: ByteCount::new(10),
             quota: Some(ByteCount::new(15)),
         };
@@ -77,10 +77,11 @@ async fn a_token_allows_only_what_it_was_granted() {
 
 #[tokio::test]
 async fn local_programs_need_a_token_too() {
-    let local = UploadSettings { token_file: None, max_size: ByteCount::MIB, quota: None };
-    for uploads in [None, Some(local)] {
-        let state = gateway_with(GatewaySettings { uploads, ..settings() }, MemoryBlocks::new());
-        assert_eq!(get(&state, "PUT", "/.pop/deploy/www.example", &[]).await.0, 403);
+    let state = gateway(MemoryBlocks::new());
+    for (method, path, status) in [("PUT", "/.pop/deploy/www.example", 403), ("POST", "/", 405)] {
+        let (found, _, body) = get(&state, method, path, &[]).await;
+        assert_eq!(found, status);
+        assert!(String::from_utf8_lossy(&body).contains("set upload_token_file"), "{method}");
     }
 }
 

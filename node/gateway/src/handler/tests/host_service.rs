@@ -125,7 +125,7 @@ async fn a_command_reaches_the_node_only_with_a_token_for_its_site() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("tokens");
     std::fs::write(&file, "deploy-deploy-deploy deploy=www.example\n").unwrap();
-    let uploads = UploadSettings { token_file: Some(file), max_size: ByteCount::MIB, quota: None };
+    let uploads = UploadSettings { token_file: file, max_size: ByteCount::MIB, quota: None };
     let (state, hosts) = start(GatewaySettings { uploads: Some(uploads), ..settings() });
     for (path, token, expected) in [
         ("/.pop/rollback/www.example?version=1", "Bearer unknown-unknown-unknown", 401),

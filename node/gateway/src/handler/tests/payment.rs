@@ -5,7 +5,7 @@ use pop_serving::internal::parse_any_base;
 use super::*;
 
 #[tokio::test]
-async fn priced_content_is_a_402_with_an_offer_for_remote_clients() {
+async fn priced_content_is_a_402_with_an_offer_for_every_client() {
     let SampleContent { blocks, root, .. } = sample_content();
     let cid = parse_any_base(&root).unwrap();
     let mut fake = FakeContent::new(blocks);
@@ -21,7 +21,7 @@ async fn priced_content_is_a_402_with_an_offer_for_remote_clients() {
     }));
     let state = Arc::new(GatewayState::new(settings(), Arc::new(fake)));
     let path = format!("/ipfs/{root}/a.txt");
-    assert_eq!(get(&state, "GET", &path, &[]).await.0, 200);
+    assert_eq!(get(&state, "GET", &path, &[]).await.0, 402);
     for headers in [vec![], vec![("Accept", "text/html")]] {
         let remote_client = IpAddr::from([203, 0, 113, 9]);
         let response =
@@ -34,19 +34,7 @@ async fn priced_content_is_a_402_with_an_offer_for_remote_clients() {
         assert_eq!(offer["root"], root);
         assert_eq!((&offer["price_atto_per_gib"], &offer["cost_atto"]), (&"2".into(), &"10".into()));
     }
-    // Remote clients behind a proxy on this machine also count as remote.
-    let said =
-        ["203.0.113.9", "203.0.113.9:50123", "[2001:db8::1]:443", "unknown", "\u{e9}", "\u{e9}, 203.0.113.9"];
-    for said in said {
-        let mut sent = request("GET", &path, &[]);
-        sent.headers_mut().insert("x-forwarded-for", said.as_bytes().try_into().unwrap());
-        let response = handle(Arc::clone(&state), sent, Peer::at(Ipv4Addr::LOCALHOST)).await;
-        assert_eq!(response.status(), 402, "{said}");
-    }
-    for name in ["Via", "X-Real-IP", "Forwarded"] {
-        assert_eq!(get(&state, "GET", &path, &[(name, "1.1 cache")]).await.0, 402, "{name}");
-    }
-    assert_eq!(get(&state, "GET", &path, &[("X-Forwarded-For", "127.0.0.1")]).await.0, 200);
+    assert_eq!(get(&state, "GET", &path, &[("X-Forwarded-For", "127.0.0.1")]).await.0, 402);
 }
 
 #[tokio::test]

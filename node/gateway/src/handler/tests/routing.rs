@@ -90,7 +90,11 @@ async fn a_url_without_a_path_is_rejected() {
 
 #[tokio::test]
 async fn uploads_are_accepted_only_at_the_root() {
-    let uploads = Some(UploadSettings { token_file: None, max_size: ByteCount::MIB, quota: None });
+    let uploads = Some(UploadSettings {
+        token_file: crate::testing::token_file(),
+        max_size: ByteCount::MIB,
+        quota: None,
+    });
     let state = gateway_with(GatewaySettings { uploads, ..settings() }, MemoryBlocks::new());
     for path in ["/ipfs/bafkqaaa", "/rpc", "//", "/?a"] {
         let (status, headers, _) = get(&state, "POST", path, &[]).await;

@@ -77,7 +77,7 @@ async fn continue_is_sent_only_for_valid_heads() {
     settings.uploads.as_mut().unwrap().max_size = ByteCount::new(10);
     let server = Server::start(&fake, settings).await;
     let mut stream = server.connect().await;
-    let head = "POST / HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: ";
+    let head = "POST / HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer token-of-the-tests\r\nExpect: 100-continue\r\nContent-Length: ";
     stream.write_all(format!("{head}5\r\n\r\n").as_bytes()).await.unwrap();
     assert_eq!(read(&mut stream).await, "http/1.1 100 continue\r\n\r\n");
     stream.write_all(b"hello").await.unwrap();
@@ -97,7 +97,7 @@ async fn chunked_bodies_are_accepted_and_limited() {
     let mut settings = settings();
     settings.uploads.as_mut().unwrap().max_size = ByteCount::new(10);
     let server = Server::start(&fake, settings).await;
-    let head = "POST / HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n";
+    let head = "POST / HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer token-of-the-tests\r\nTransfer-Encoding: chunked\r\n\r\n";
     let mut stream = server.connect().await;
     stream.write_all(format!("{head}5\r\nhello\r\n5\r\nworld\r\n0\r\n\r\n").as_bytes()).await.unwrap();
     assert!(read(&mut stream).await.starts_with("http/1.1 201 created\r\n"));
@@ -115,7 +115,9 @@ async fn a_sending_client_can_read_the_rejection() {
     let server = Server::start(&fake, settings).await;
     for framing in ["Content-Length: 33554432", "Transfer-Encoding: chunked"] {
         let mut stream = server.connect().await;
-        let head = format!("POST / HTTP/1.1\r\nHost: localhost\r\n{framing}\r\n\r\n");
+        let head = format!(
+            "POST / HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer token-of-the-tests\r\n{framing}\r\n\r\n"
+        );
         stream.write_all(head.as_bytes()).await.unwrap();
         if framing.starts_with("Transfer") {
             stream.write_all(b"2000000\r\n").await.unwrap();
@@ -137,7 +139,7 @@ async fn a_disconnect_discards_the_upload() {
         let mut stream = server.connect().await;
         let kind = if body.starts_with('-') { "multipart/form-data; boundary=X" } else { "text/plain" };
         let head = format!(
-            "POST / HTTP/1.1\r\nHost: localhost\r\nContent-Type: {kind}\r\nContent-Length: 1000\r\n\r\n"
+            "POST / HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer token-of-the-tests\r\nContent-Type: {kind}\r\nContent-Length: 1000\r\n\r\n"
         );
         stream.write_all(head.as_bytes()).await.unwrap();
         stream.write_all(body.as_bytes()).await.unwrap();

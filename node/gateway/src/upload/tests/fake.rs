@@ -125,7 +125,11 @@ impl Upload for FakeUpload {
 
 /// Returns the settings of a gateway with uploads and without trusted proxies.
 pub(crate) fn settings() -> GatewaySettings {
-    let uploads = Some(UploadSettings { token_file: None, max_size: ByteCount::GIB, quota: None });
+    let uploads = Some(UploadSettings {
+        token_file: crate::testing::token_file(),
+        max_size: ByteCount::GIB,
+        quota: None,
+    });
     GatewaySettings { proxies: Vec::new(), uploads, ..testing::settings() }
 }
 
@@ -135,6 +139,9 @@ pub(crate) fn state(fake: &FakeUploads, settings: GatewaySettings) -> Arc<Gatewa
 
 pub(crate) fn request(headers: &[(&str, &str)], body: Body) -> Request<Body> {
     let mut request = Request::post("/").header("host", "localhost");
+    if !headers.iter().any(|(name, _)| *name == "authorization") {
+        request = request.header("authorization", "Bearer token-of-the-tests");
+    }
     for (name, value) in headers {
         request = request.header(*name, *value);
     }

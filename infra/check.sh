@@ -157,7 +157,7 @@ check_https() {
     local route="httpRoute.enabled=true,httpRoute.hosts={*.a.example},httpRoute.parentRefs[0].name=public"
     local ports=("+tls-listen=[::]:8443" "+containerPort: 8443" "+port: 443, targetPort: https" "+{port: https,") values
     check_rendered replicas=3 -https -tls- "-kind: Ingress" "-kind: HTTPRoute"
-    check_rendered $secret "${ports[@]}" '+secretName: "mine"' +tls-key-file= -domains= -https-redirect
+    check_rendered $secret "${ports[@]}" '+secretName: "mine"' +tls-key-file= -domains= +https-redirect=443
     check_rendered "$acme" "${ports[@]}" +domains=a.example,b.example -pop-https -tls-key-file
     check_rendered $secret,tls.port=8443,tls.redirect=true "+port: 8443, targetPort: https" +https-redirect=8443
     check_rendered "$ingress,$proxies,gateway.fetch=free" "+kind: Ingress" '+host: "*.a.example"' +gateway-proxies=10.1.0.0/16 -10.0.0.0/8 -tls-listen

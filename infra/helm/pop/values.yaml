@@ -55,7 +55,7 @@ tls:
   domains: []
   # The port of the service.
   port: 443
-  # Whether plain HTTP requests are redirected to this port.
+  # Has no effect: names with a certificate or a login are always redirected to this port.
   redirect: false
 
 # An Ingress in front of the service. Requires gateway.proxies.

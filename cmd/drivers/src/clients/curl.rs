@@ -188,7 +188,13 @@ fn upload_file(tests: &ClientTests) -> Result<String> {
     let (headers, body, copy) = (folder.join("headers"), folder.join("upload"), folder.join("uploaded"));
     let file = tests.site.path(ARCHIVE);
     let data = format!("@{}", path_to_str(&file)?);
-    curl(&body, &["-D", path_to_str(&headers)?, "--data-binary", &data, &tests.gateway.url("")], "201")?;
+    let token = super::site_gateway::UPLOAD_TOKEN;
+    let url = tests.gateway.url("");
+    curl(
+        &body,
+        &["-D", path_to_str(&headers)?, "--oauth2-bearer", token, "--data-binary", &data, &url],
+        "201",
+    )?;
     let head = ResponseHead { status: 201, text: std::fs::read_to_string(headers)? };
     let header = |name| head.header(name).unwrap_or_default();
     let location = header("location");

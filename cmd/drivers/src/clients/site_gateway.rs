@@ -8,6 +8,8 @@ use anyhow::{Context, Result};
 use pop_testkit::{Node, path_to_str, wait_for};
 use serde_json::Value;
 
+/// The token for uploads.
+pub(super) const UPLOAD_TOKEN: &str = "token-of-the-clients";
 /// Timeout for a log entry, which is written when the response ends, shortly after the client has received it.
 const LOG_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -23,8 +25,11 @@ impl SiteGateway {
     pub(super) fn start(binary: &Path, folder: &Path, name: &str, flags: &[&str]) -> Result<Self> {
         let access_log = folder.join(format!("{name}.access"));
         let log_flags = ["--access-log", path_to_str(&access_log)?, "--access-log-format", "json"];
-        let listen = ["--chain", "local", "--gateway-listen", "127.0.0.1:0"];
-        let node = Node::start_in(binary, &folder.join(name), &[&listen, &log_flags, flags].concat())?;
+        let tokens = folder.join("tokens");
+        std::fs::write(&tokens, UPLOAD_TOKEN)?;
+        let gateway = ["--gateway-listen", "127.0.0.1:0", "--upload-token-file", path_to_str(&tokens)?];
+        let listen = [&["--chain", "local"][..], &gateway].concat();
+        let node = Node::start_in(binary, &folder.join(name), &[&listen[..], &log_flags, flags].concat())?;
         let address = node.gateway()?;
         Ok(Self { node, address, access_log })
     }

@@ -113,7 +113,7 @@ func (s *session) check() error {
 	}
 	for _, file := range s.confirmed.removed {
 		_, isListed := roots[file.root]
-		if response, _ := s.node.get(file.url(), 0); isListed || response.status == http.StatusOK {
+		if response, _ := s.node.get(file.url(), 0); isListed || isStored(response.status) {
 			return violation("removed and back: " + file.name)
 		}
 	}
@@ -154,24 +154,24 @@ func (s *session) list() (map[string]listedRoot, error) {
 	return roots, err
 }
 
+// isStored reports whether the gateway has the content of a request by CID. The node has a price, so it answers with that.
+func isStored(status int) bool {
+	return status == http.StatusOK || status == http.StatusPaymentRequired
+}
+
 func (s *session) checkPinned(file addedFile, listed listedRoot) error {
 	response, err := s.node.get(file.url(), 0)
 	switch {
-	case response.status == http.StatusOK && file.isPrivate:
-		return violation("private bytes: the gateway serves " + file.name)
-	case response.status == http.StatusOK && !bytes.HasPrefix(file.content(), response.body),
-		response.status == http.StatusOK && err == nil && len(response.body) != file.size:
-		return violation("wrong bytes: " + file.name)
+	case isStored(response.status) && file.isPrivate:
+		return violation("private bytes: the gateway offers " + file.name)
+	case response.status == http.StatusOK:
+		return violation("the gateway gives away " + file.name)
 	case err != nil:
 		return fmt.Errorf("%s: %w", file.name, err)
 	case !listed.Pinned || !listed.Complete:
 		return fmt.Errorf("%s is not listed as pinned and complete", file.name)
-	case file.isPrivate:
-		return fetch(s.node, file, params{"timeout": "1s"}, nil)
-	case response.status != http.StatusOK:
-		return fmt.Errorf("%s has status %d", file.name, response.status)
 	}
-	return nil
+	return fetch(s.node, file, params{"timeout": "1s"}, nil)
 }
 
 // fetch lets a node write a file with `get`, and compares its bytes.

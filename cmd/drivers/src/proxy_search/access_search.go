@@ -95,7 +95,7 @@ func (s *accessSearch) checkResponse(h *accessHost, a attempt, seen view) (kinds
 		}
 	}
 	document := documentOf(a.request.target)
-	// A client on loopback with these headers is an unknown local proxy, which "allow" refuses.
+	// A client on loopback with these headers is an unknown local proxy, which "allow" and "deny" refuse.
 	isUnknownProxy := a.source.localAddress() != trustedProxy && (a.request.has("X-Forwarded-For") || a.request.has("X-Real-Ip"))
 	switch condition := a.failedCondition(h.entries, document); {
 	case seen.response.ending != complete:

@@ -67,16 +67,16 @@ fn follow_late_name(network: &ServeNetwork) -> Result<()> {
     network.visit(NAME, server)
 }
 
-/// A name is never on plain HTTP and becomes live when its record appears, and the same command needs no second certificate.
+/// A name becomes live and leaves plain HTTP when its record appears, and the same command needs no second certificate.
 pub(super) fn reboot(network: &mut ServeNetwork) -> Result<()> {
     let server = &network.server;
     let args = format!("{SITE} site");
     let node = network.serve(server, &args, "has no DNS record")?;
-    let curl = format!("curl -sS -o /dev/null -w %{{redirect_url}} --connect-to ::{}:", server.address());
-    let target = network.authority.run(&format!("{curl} http://{SITE}/"))?;
-    ensure!(target == format!("https://{SITE}/"), "without a certificate, plain HTTP leads to {target:?}");
     network.add_record(SITE, server)?;
     wait_for_output(server, LIVE)?;
+    let curl = format!("curl -sS -o /dev/null -w %{{redirect_url}} --connect-to ::{}:", server.address());
+    let target = network.authority.run(&format!("{curl} http://{SITE}/"))?;
+    ensure!(target == format!("https://{SITE}/"), "plain HTTP leads to {target:?}");
     drop(node);
     let _node = network.serve(server, &args, LIVE)?;
     network.visit(SITE, server)?;

@@ -277,16 +277,21 @@ fn deploy(workload: &Workload, attempt: &mut Attempt<'_>) -> Result<()> {
     (0..MEMBERS).try_for_each(|member| workload.read_file(attempt, member))
 }
 
-/// Adds a file to a member, and requests it from the gateway of another.
+/// Adds a file to a member, and lets another get it. Their gateways would answer with the price.
 fn request_root(workload: &Workload, attempt: &mut Attempt<'_>) -> Result<()> {
     let (member, id, size) =
         (attempt.choose_member(), attempt.random.random(), size_of_object(attempt.choose_object()));
-    let (other, versions) =
-        ((member + attempt.random.random_range(1..MEMBERS)) % MEMBERS, Versions::default());
-    workload.with_root(attempt, member, "shared.bin", workload.filler.bytes(id, 0, size), |attempt, added| {
-        attempt.begin_request(0..MEMBERS);
-        let url = format!("127.0.0.1/ipfs/{}/shared.bin", string_field(added, "root")?);
-        workload.request(attempt.since, other, &url, &versions, &workload.expect(id, size, &versions))
+    let other = (member + attempt.random.random_range(1..MEMBERS)) % MEMBERS;
+    let bytes = workload.filler.bytes(id, 0, size);
+    workload.with_root(attempt, member, "shared.bin", bytes, |attempt, added| {
+        let node = &workload.nodes.0[other].commands;
+        let path = format!("{}/shared.bin", string_field(added, "root")?);
+        attempt.begin_command(0..MEMBERS);
+        let got =
+            node.call(&["get", &path, "-o", "got.bin", "--force", "--max-price", "0", "--timeout", "30s"]);
+        let got = got.with_context(|| format!("node {other} from node {member}"))?;
+        ensure!(std::fs::read(node.file("got.bin"))? == bytes, Violation(format!("wrong content: {got}")));
+        Ok(())
     })
 }
 

@@ -128,9 +128,7 @@ true
 - --tls-cert-file=/etc/pop/https/tls.crt
 - --tls-key-file=/etc/pop/https/tls.key
 {{- end }}
-{{- if .Values.tls.redirect }}
 - --https-redirect={{ .Values.tls.port | default 443 }}
-{{- end }}
 {{- end }}
 {{- $policies := dict }}
 {{- $labels := dict }}

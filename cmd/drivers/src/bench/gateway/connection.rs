@@ -12,7 +12,7 @@ use pop_testkit::http;
 use pop_testkit::json::string_field;
 use rustls::{ClientConnection, StreamOwned};
 
-use super::servers::{BenchContent, HOST, SMALL_SIZE, ServerAddress, TLS_NAME};
+use super::servers::{BenchContent, HOST, SMALL_SIZE, ServerAddress, TLS_NAME, UPLOAD_TOKEN};
 
 /// Buffer size in bytes: small enough for the CPU cache, and large enough that few system calls are needed.
 const BUFFER: usize = 256 << 10;
@@ -66,7 +66,10 @@ impl Connection {
 
     /// Uploads a file to a gateway, and returns its root.
     pub(super) fn upload(&mut self, bytes: &[u8]) -> Result<String> {
-        let head = format!("POST / HTTP/1.1\r\nHost: {HOST}\r\nContent-Length: {}\r\n\r\n", bytes.len());
+        let head = format!(
+            "POST / HTTP/1.1\r\nHost: {HOST}\r\nAuthorization: Bearer {UPLOAD_TOKEN}\r\nContent-Length: {}\r\n\r\n",
+            bytes.len()
+        );
         let body = self.exchange(&[head.as_bytes(), bytes].concat(), 201).context("upload")?;
         string_field(&serde_json::from_slice(&body)?, "root")
     }

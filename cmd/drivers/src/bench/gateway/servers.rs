@@ -22,6 +22,8 @@ use crate::program::TerminateOnDrop;
 pub(crate) const TLS_NAME: &str = "localhost";
 /// The `Host` header of all requests. With a host name, the gateway would redirect to a subdomain.
 pub(crate) const HOST: &str = "127.0.0.1";
+/// The token for uploads.
+pub(super) const UPLOAD_TOKEN: &str = "token-of-the-benchmark";
 /// Size of a small file.
 pub(crate) const SMALL_SIZE: ByteCount = ByteCount::new(4096);
 /// Timeout for the start of a server.
@@ -145,7 +147,10 @@ impl PopServer {
             "--tls-key-file",
             path_to_str(&key)?,
         ];
+        let tokens = content.path("tokens");
+        std::fs::write(&tokens, UPLOAD_TOKEN)?;
         let mut flags = vec!["--chain", "local", "--gateway-listen", &plain];
+        flags.extend(["--upload-token-file", path_to_str(&tokens)?]);
         // All slow readers use the same client address.
         flags.extend(["--gateway-requests-per-address", "8192", "--gateway-requests", "8192"]);
         // At an address that is not loopback, the default serves no files by CID.

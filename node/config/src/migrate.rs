@@ -21,9 +21,8 @@ use crate::{SETTINGS, document};
 const MARKER: &str = "config.migrated";
 /// What turns the lines of a retired setting into comments. They stay, so that errors name the same lines.
 const COMMENT: &str = "# no longer a setting: ";
-/// The defaults of 0.1.2 that were open to more, or spent more, than the current ones.
-const OLD_DEFAULTS: [(&str, &str); 3] =
-    [("gateway_proxies", "127.0.0.0/8 ::1/128"), ("max_price", "0.01 FIL/GiB"), ("peer_access", "all")];
+/// The defaults of 0.1.2 that were open to more clients than the current ones.
+const OLD_DEFAULTS: [(&str, &str); 2] = [("gateway_proxies", "127.0.0.0/8 ::1/128"), ("peer_access", "all")];
 
 /// Returns the text of a repo's settings in the current form. Blocks the thread.
 pub(super) fn in_memory(repo: &Path, text: String) -> String {

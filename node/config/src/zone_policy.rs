@@ -46,7 +46,7 @@ pub struct ZonePolicy {
     pub fallback_origins: Vec<String>,
     /// The name in `Host` and for TLS: `keep` for the visitor's, or a host name. Without one, that of the origin's URL.
     pub host: Option<String>,
-    /// Whether the origin is an application with logins, of which only public responses are stored.
+    /// Whether the origin is an application, of which only public responses are stored.
     pub app: bool,
     /// How long an origin may be silent.
     pub timeout: Option<HumanDuration>,
@@ -280,27 +280,6 @@ impl ZonePolicy {
             None => self.rules.insert(index, rule),
         }
         index
-    }
-
-    /// Returns the warnings for a rule that was added to `before`: how it can give a visitor a response that was meant for
-    /// another one.
-    pub fn warnings(&self, added: &ZoneRule, before: &Self) -> Vec<String> {
-        let mut warnings: Vec<_> = added.risks().into_iter().map(str::to_owned).collect();
-        for (index, first) in self.rules.iter().enumerate() {
-            let hidden = self.rules.iter().skip(index + 1).filter(|later| first.undoes_bypass(later));
-            warnings.extend(hidden.filter(|later| [first, later].contains(&added)).map(|later| {
-                format!(
-                    "only one rule applies to a path, so {} lacks the bypass of {}",
-                    first.path, later.path
-                )
-            }));
-        }
-        if !added.bypass_cookies.is_empty() && !before.rules.contains(added) {
-            warnings.push(
-                "stored responses stay; if one may be personal, run `pop zone purge ZONE --all`".to_owned(),
-            );
-        }
-        warnings
     }
 
     fn from_json(policy: Value) -> Result<Self, ZonePolicyError> {

@@ -27,6 +27,8 @@ enum Cause<'a> {
     OtherZone(&'a Zone),
     /// The earlier rule with this path matches all of its paths in the zone.
     EarlierRule(&'a str),
+    /// It changes how responses are cached, but the later rule with this path sends all of its paths past the cache.
+    LaterBypass(&'a str),
 }
 
 /// All zones of a node by their names and paths, so that a rule is compared only with the zones along its own path.
@@ -55,7 +57,8 @@ impl<'a> ZonesByPath<'a> {
 pub fn unused_rules(zone: &Zone, policy: &ZonePolicy, zones: &ZonesByPath<'_>) -> Vec<UnusedRule> {
     let rules = policy.rules.iter().enumerate();
     let unused = rules.filter_map(|(index, rule)| {
-        let cause = find_cause(rule, &policy.rules[..index], zone, zones)?;
+        let (earlier, later) = policy.rules.split_at(index);
+        let cause = find_cause(rule, earlier, zone, zones).or_else(|| find_bypass(rule, later))?;
         Some(describe(&cause, &rule.path, zone))
     });
     unused.collect()
@@ -102,12 +105,23 @@ fn find_cause<'a>(
     if let Some(other) = takers.max_by_key(|other| other.path().len()) {
         return Some(Cause::OtherZone(other));
     }
+    if rule.bypass || !rule.bypass_cookies.is_empty() {
+        return None;
+    }
     let whole = all_paths(zone)?;
     let own = within_zone(&rule.path, zone).unwrap_or(own);
     let hiding = earlier.iter().find(|first| {
         PathPattern::parse_for_zone(&first.path).is_ok_and(|first| first.covers(&own) || first.covers(&whole))
     });
     hiding.map(|first| Cause::EarlierRule(&first.path))
+}
+
+fn find_bypass<'a>(rule: &ZoneRule, later: &'a [ZoneRule]) -> Option<Cause<'a>> {
+    rule.ttl.or(rule.force_ttl).or(rule.browser_ttl).or(rule.stale_if_error)?;
+    let own = PathPattern::parse_for_zone(&rule.path).ok()?;
+    let covers =
+        |wider: &&ZoneRule| PathPattern::parse_for_zone(&wider.path).is_ok_and(|wider| wider.covers(&own));
+    later.iter().filter(|wider| wider.bypass).find(covers).map(|wider| Cause::LaterBypass(&wider.path))
 }
 
 /// Returns a pattern like `/*.css` as `/shop/*.css`, if these are all of its paths in the zone `/shop/`.
@@ -123,6 +137,16 @@ fn describe(cause: &Cause<'_>, path: &str, zone: &Zone) -> UnusedRule {
     let label = zone.label();
     let base = zone.path();
     let (why, correction) = match cause {
+        Cause::LaterBypass(wider) => {
+            return UnusedRule {
+                message: format!(
+                    "the paths {path} of the zone {label} are not cached, because the bypass of {wider} applies to them too"
+                ),
+                next_step: format!(
+                    "run `pop zone rule rm {label} '{wider}'`, and add that bypass only for the paths that need it"
+                ),
+            };
+        }
         Cause::Outside => (
             format!("all paths of the zone begin with {base}"),
             "add the rule with the whole path".to_owned(),
@@ -170,6 +194,13 @@ mod tests {
         rule
     }
 
+    fn with_lifetime(path: &str) -> ZoneRule {
+        let mut rule = ZoneRule::default();
+        rule.path = path.to_owned();
+        rule.ttl = "1h".parse().ok();
+        rule
+    }
+
     #[test]
     fn a_rule_is_unused_only_if_no_request_can_reach_it() {
         let zones = [zone("a.example", "/"), zone("a.example", "/shop/"), zone("b.example", "/blog/")];
@@ -202,8 +233,22 @@ mod tests {
             (shop, "/shop/*p", "/*p", None),
         ] {
             let earlier: Vec<_> = earlier.split_whitespace().map(bypass).collect();
-            assert_eq!(find_cause(&bypass(path), &earlier, own, &index), expected, "{path}");
+            assert_eq!(find_cause(&with_lifetime(path), &earlier, own, &index), expected, "{path}");
         }
+    }
+
+    #[test]
+    fn a_bypass_applies_behind_any_rule_and_ends_the_lifetimes_of_narrower_ones() {
+        let zones = [zone("a.example", "/")];
+        let mut policy = ZonePolicy::default();
+        policy.rules = vec![with_lifetime("/a/b/*"), with_lifetime("/c/*"), bypass("/c/d"), bypass("/a/*")];
+        let unused = unused_rules(&zones[0], &policy, &ZonesByPath::new(&zones));
+        assert_eq!(
+            Vec::from_iter(unused.iter().map(|rule| rule.message.as_str())),
+            [
+                "the paths /a/b/* of the zone a.example are not cached, because the bypass of /a/* applies to them too"
+            ]
+        );
     }
 
     #[test]

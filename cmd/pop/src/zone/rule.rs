@@ -24,7 +24,7 @@ pub(crate) enum RuleCommand {
         #[command(flatten)]
         rule: Box<RuleArgs>,
     },
-    /// List the rules in their order; the first rule that matches a path applies
+    /// List the rules in their order; the first rule that matches a path applies, and all matching bypasses
     List {
         /// Name of the zone
         zone: String,
@@ -121,13 +121,12 @@ pub(super) async fn run(command: RuleCommand, context: &Context) -> Result<(), E
                     let hint = format!("write the whole path, like '{}'", whole_path(&rule, zone));
                     return Err(Error::new(ErrorCode::Usage, never_applies(&rule, zone)).with_hint(hint));
                 }
-                let before = policy.clone();
-                let old = before.find_rule(&rule).cloned().unwrap_or_default();
+                let old = policy.find_rule(&rule).cloned().unwrap_or_default();
                 rule = merge(&old, &rule, &unset)?;
                 policy.add_rule(rule.clone());
                 let checked = ZonePolicies::default().set(&zone.label(), policy.clone());
                 checked.map_err(|error| with_unset_hint(usage_error(&error), &old.to_string()))?;
-                warnings = policy.warnings(&rule, &before);
+                warnings = rule.risks().into_iter().map(str::to_owned).collect();
                 Ok(())
             });
             let changed = changed.await?;

@@ -75,7 +75,7 @@ impl ZoneRule {
     }
 
     /// Returns the ways in which the rule can give a visitor a response that was meant for another one.
-    pub(super) fn risks(&self) -> Vec<&'static str> {
+    pub fn risks(&self) -> Vec<&'static str> {
         let risks = [
             (
                 self.share_private_responses,
@@ -84,11 +84,6 @@ impl ZoneRule {
             (
                 self.ttl.or(self.force_ttl).is_some() && !self.share_private_responses,
                 "the response for a visitor without cookies or credentials goes to all others, also if the origin chooses it by address, browser or language",
-            ),
-            (
-                (self.force_ttl.is_some() || self.share_private_responses)
-                    && PathPattern::parse_for_zone(&self.path).is_ok_and(|pattern| pattern.has_suffix()),
-                "if the origin answers /account/x.css like /account, a link can put a personal page into the cache; prefer --ttl, or add --ignore-cookies",
             ),
             (
                 self.changed_headers().any(|name| name == http::header::VARY),
@@ -101,15 +96,6 @@ impl ZoneRule {
     /// Returns whether this rule matches all paths of another one.
     pub(super) fn covers(&self, other: &Self) -> bool {
         matches!([&self.path, &other.path].map(|path| PathPattern::parse_for_zone(path)), [Ok(own), Ok(other)] if own.covers(&other))
-    }
-
-    /// Returns whether this rule lets requests use the cache, with their cookies, that a later one would send past it.
-    pub(super) fn undoes_bypass(&self, later: &Self) -> bool {
-        let lacks_cookie = later.bypass_cookies.iter().any(|name| !self.bypass_cookies.contains(name));
-        let patterns = [&self.path, &later.path].map(|path| PathPattern::parse_for_zone(path));
-        !self.bypass
-            && (later.bypass || (lacks_cookie && !self.ignore_cookies))
-            && matches!(patterns, [Ok(own), Ok(later)] if own.overlaps(&later))
     }
 
     pub(super) fn check(&self) -> Result<(), ZonePolicyError> {

@@ -87,41 +87,6 @@ fn a_rule_for_an_extension_comes_between_narrower_and_wider_ones() {
 }
 
 #[test]
-fn a_rule_that_undoes_a_bypass_causes_a_warning() {
-    let with = |path: &str, change: fn(&mut ZoneRule)| {
-        let mut rule = ZoneRule { path: path.to_owned(), ..ZoneRule::default() };
-        change(&mut rule);
-        rule
-    };
-    let by_cookie = || with("/*", |rule| rule.bypass_cookies.push("sid".to_owned()));
-    let always = |path| with(path, |rule| rule.bypass = true);
-    for (old, added, expected) in [
-        (by_cookie(), with("/account/*", |_| {}), "/account/* lacks the bypass of /*"),
-        (by_cookie(), rule("/static/*"), ""),
-        (by_cookie(), always("/admin/*"), ""),
-        (by_cookie(), by_cookie(), ""),
-        (rule("/a"), by_cookie(), "pop zone purge"),
-        (rule("/:lang/news"), always("/admin/*"), "/:lang/news lacks the bypass of /admin/*"),
-        (rule("/wp-content/*"), always("/wp-admin*"), ""),
-        (rule("/a/b"), always("/a"), ""),
-        (rule("/*.css"), always("/admin/*"), "/*.css lacks the bypass of /admin/*"),
-        (rule("/*.css"), always("/login.php"), ""),
-        (always("/admin/*"), rule("/*.css"), ""),
-        (by_cookie(), with("/*.css", |_| {}), "/*.css lacks the bypass of /*"),
-        (rule("/a"), with("/*.css", |rule| rule.force_ttl = "1h".parse().ok()), "/account/x.css"),
-    ] {
-        let before = ZonePolicy { rules: vec![old], ..ZonePolicy::default() };
-        let mut policy = before.clone();
-        policy.add_rule(added.clone());
-        let warnings = policy.warnings(&added, &before).join("; ");
-        assert!(
-            warnings.contains(expected) && warnings.is_empty() == expected.is_empty(),
-            "{added:?}: {warnings}"
-        );
-    }
-}
-
-#[test]
 fn changes_keep_comments_and_leave_the_other_settings_above_the_tables() {
     let repo = tempfile::tempdir().unwrap();
     let path = &repo.path().join("config.toml");

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, HeaderValue, header};
+use http::{HeaderMap, HeaderName};
 use pop_gateway::internal::{AccessGuard, AccessUser, LOGIN_COOKIE, TOKEN_HEADER};
 use pop_serving::internal::remove_cookie;
 
 use crate::host_entries::has_users;
-use crate::rules::directives::Directives;
 
 /// The header with the name of the user.
 pub(crate) const REMOTE_USER: HeaderName = HeaderName::from_static("remote-user");
@@ -57,21 +56,6 @@ pub(crate) fn identify_client(guard: &AccessGuard, head: &mut Parts) {
         head.headers.remove(TOKEN_HEADER);
         head.headers
             .extend(head.extensions.get::<Arc<AccessUser>>().map(|user| (REMOTE_USER, user.name.clone())));
-    }
-}
-
-/// Keeps the response to a user from all others, unless the origin has meant it for a shared cache.
-pub(crate) fn vary_by_user(guard: &AccessGuard, request: &HeaderMap, response: &mut HeaderMap) {
-    let has_lifetime =
-        || [header::CACHE_CONTROL, header::EXPIRES].iter().any(|name| response.contains_key(name));
-    if guard.has_login() && request.contains_key(REMOTE_USER) && has_lifetime() {
-        let directives = Directives::parse(response);
-        if !directives.public
-            && directives.s_maxage.is_none()
-            && Directives::parse_targeted(response).is_none()
-        {
-            response.append(header::VARY, HeaderValue::from_static("Remote-User"));
-        }
     }
 }
 

@@ -12,8 +12,6 @@ pub(crate) struct Behaviour {
     /// Whether all clients wait the same few seconds for a validation before they get the stale response, also the one that
     /// has caused it. The clients of a mirror give up long before its timeout.
     pub(crate) has_fixed_stale_wait: bool,
-    /// Whether an origin can log in a connection, as with NTLM.
-    pub(crate) has_logins: bool,
     /// Whether the origin gets the requests of clients, so that one can go there as it was sent.
     pub(crate) is_proxy: bool,
     /// Whether most responses to a credential are personal, so that such requests do not wait for each other.
@@ -42,7 +40,6 @@ impl Behaviour {
         Self {
             combines_parts: !is_mirror,
             has_fixed_stale_wait: is_mirror,
-            has_logins: is_proxy,
             is_proxy,
             expects_personal_pages: is_proxy && policy.app,
             passes_s3_clients: is_proxy && policy.app,

@@ -36,6 +36,7 @@ use crate::mirror::client_commits::ClientCommits;
 use crate::parts::StagedLeaves;
 use crate::pins::Pins;
 use crate::popular::PopularSummaries;
+use crate::private_urls::PrivateUrls;
 use crate::purge;
 use crate::request::ZoneRequest;
 use crate::rules::fields;
@@ -85,6 +86,7 @@ pub(crate) struct Cache {
     pub(crate) saved_loads: SavedSet,
     pub(crate) recent_files: Mutex<RecentFiles>,
     pub(crate) flights: Flights,
+    pub(crate) private_urls: PrivateUrls,
     pub(crate) upstream: Upstream,
     /// The name of this node in `CDN-Loop`.
     pub(crate) name: HeaderValue,
@@ -164,7 +166,8 @@ impl Cache {
             saved_loads,
             recent_files: Mutex::default(),
             flights: Flights::new(),
-            upstream: Upstream::new(limits, records.clone()),
+            private_urls: PrivateUrls::new(),
+            upstream: Upstream::new(limits),
             name: fields::value(format!("pop-{:016x}", RandomState::new().hash_one(()))),
             fills: FairLimiter::new(MAX_FILLS),
             tunnels: FairLimiter::new(MAX_TUNNELS),

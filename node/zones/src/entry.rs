@@ -19,8 +19,9 @@ use crate::key::Key;
 use crate::parts::{PartSource, Parts};
 use crate::request::ZoneRequest;
 use crate::rules::freshness::{ExchangeTimes, Freshness, RequestTraits};
-use crate::rules::validation;
+use crate::rules::terms::{TERMS_HEADER, Terms};
 use crate::rules::vary::Selector;
+use crate::rules::{fields, validation};
 
 /// The number of headers that a hit gets besides the stored ones.
 const ADDED_HEADERS: usize = 4;
@@ -43,9 +44,8 @@ pub(crate) struct Entry {
     pub(crate) head: Bytes,
     pub(crate) freshness: Freshness,
     pub(crate) parts: Arc<Parts>,
-    /// Whether the release that has stored it keeps a connection with a login from other clients. Earlier ones may have
-    /// stored the page of a user.
-    pub(crate) is_login_safe: bool,
+    /// Whether its request had no credential that `Vary` does not name. Earlier releases have also stored the pages of users.
+    pub(crate) is_confirmed: bool,
     /// The estimated memory, which does not change.
     pub(crate) memory: usize,
     /// The last state of the records in which no purge applied to this entry.
@@ -61,7 +61,7 @@ pub(crate) struct SavedEntry {
     #[serde(with = "serde_bytes")]
     variant: Digest,
     status: u16,
-    head: Bytes,
+    pub(crate) head: Bytes,
     times: ExchangeTimes,
     pub(crate) size: u64,
     is_resumable: bool,
@@ -78,12 +78,11 @@ pub(crate) struct SavedEntry {
     pub(crate) detached: Option<Digest>,
     /// Earlier releases ignore it, and leave it out when they save the entry again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_confirmed: bool,
+    /// The mark of the entries that release 0.1.2 has stored.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_login_safe: bool,
 }
-
-/// An extension of a response that may be the page of a user. See [`Entry::is_suspect`].
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Suspect;
 
 impl Entry {
     pub(crate) fn new(
@@ -92,7 +91,6 @@ impl Entry {
         headers: &HeaderMap,
         freshness: Freshness,
         parts: Arc<Parts>,
-        is_login_safe: bool,
     ) -> Arc<Self> {
         let pieces = || {
             headers.iter().flat_map(|(name, value)| [name.as_str().as_bytes(), b":", value.as_bytes(), b"\n"])
@@ -109,7 +107,7 @@ impl Entry {
             selector: Selector::new(headers, &request.headers),
             memory: memory(request.target.as_str(), &head, &parts),
             unpurged_at: AtomicU64::new(u64::MAX),
-            is_login_safe,
+            is_confirmed: true,
             status,
             head,
             freshness,
@@ -134,9 +132,13 @@ impl Entry {
             body_key,
             body,
             detached: _,
+            is_confirmed,
             is_login_safe,
         } = saved;
         let (status, headers) = (StatusCode::from_u16(status).ok()?, parse_head(&head));
+        if is_login_safe && was_for_credential(&headers) {
+            return None;
+        }
         let validator = validation::strong_validator(&headers).filter(|_| is_resumable);
         let parts =
             Parts::new(Some(size), validator, body_key, body.and_then(|index| bodies.get(index)).cloned());
@@ -148,7 +150,7 @@ impl Entry {
             freshness: Freshness::admit(RequestTraits::default(), status, &headers, times).ok()?,
             memory: memory(&target, &head, &parts),
             unpurged_at: AtomicU64::new(u64::MAX),
-            is_login_safe,
+            is_confirmed,
             key,
             zone,
             alias,
@@ -181,7 +183,8 @@ impl Entry {
             status: self.status.as_u16(),
             head: self.head.clone(),
             times: self.freshness.times,
-            is_login_safe: self.is_login_safe,
+            is_confirmed: self.is_confirmed,
+            is_login_safe: false,
             is_resumable: self.parts.validator.is_some() && !state.ignores_ranges,
         })
     }
@@ -217,15 +220,25 @@ impl Entry {
         self.is_https == request.is_https && self.selector.matches(&request.headers)
     }
 
-    /// Returns whether the entry may be the page of a user, until the origin has validated it.
+    /// Returns whether the credentials of a request allow the entry.
+    pub(crate) fn applies_to(&self, request: &ZoneRequest) -> bool {
+        self.freshness.applies_to(request.traits.varying_by(&self.selector.names, &request.headers))
+    }
+
+    /// Returns whether the entry may be the page of a user, so that it must be fetched again.
     pub(crate) const fn is_suspect(&self, behaviour: Behaviour) -> bool {
-        behaviour.has_logins && !self.is_login_safe
+        behaviour.is_proxy && !self.is_confirmed
     }
 
     /// Returns whether too little of the body is left to answer requests.
     pub(crate) fn is_useless(&self) -> bool {
         self.parts.state.lock().is_useless(self.parts.validator.is_some())
     }
+}
+
+/// Returns whether release 0.1.2 has noted that the request for a response had a credential. It did so only for applications.
+fn was_for_credential(headers: &HeaderMap) -> bool {
+    Terms::of(headers).is_app && !fields::items(headers, TERMS_HEADER).any(|term| term == b"covered")
 }
 
 fn memory(target: &str, head: &[u8], parts: &Parts) -> usize {

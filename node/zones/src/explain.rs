@@ -100,6 +100,9 @@ async fn explain_here(
                 "the path has a dot segment, an invalid escape or a doubtful extension".to_owned()
             }
             _ if rule.bypass => "the rule sends all requests past the cache".to_owned(),
+            _ if zone.rules.find(path).bypasses(path, &http::HeaderMap::new()) => {
+                "a later rule for this path sends all requests past the cache".to_owned()
+            }
             (Some(refusal), _) => refusal,
             (None, Some(error)) => format!("the last request to the origin has failed: {}", error.message),
             (None, None) => "not requested recently, or purged or evicted since".to_owned(),

@@ -1,5 +1,6 @@
 //! A fetch: the task that requests a response or validates an entry, and stores what the rules permit.
 
+mod confirmation;
 mod task;
 
 use std::pin::pin;
@@ -16,21 +17,23 @@ use pop_store::internal::{BodyKind, ObjectBody};
 use pop_units::ByteCount;
 use tokio::time::{Instant, timeout};
 
+use self::confirmation::Confirmation;
 use crate::cache::{Cache, Commit, CommitContent};
 use crate::compress::compress;
 use crate::download::BodyEnd;
 use crate::entry::Entry;
 use crate::failure::Failure;
 use crate::fill::Filler;
-use crate::flights::RefusalScope;
+use crate::flights::{FlightKey, RefusalScope};
 use crate::parts::{PartSource, Parts, SMALL};
 use crate::refused_repositories::RepositoryName;
 use crate::reply::Reply;
 use crate::request::ZoneRequest;
 use crate::response::Planned;
 use crate::rules::freshness::{ExchangeTimes, Freshness, Refusal};
+use crate::rules::likeness::Likeness;
 use crate::rules::range::{ContentRange, LEAF, WantedRange, round_up};
-use crate::rules::{compression, validation};
+use crate::rules::{compression, validation, vary};
 
 /// A request to the origin or a member.
 pub(crate) struct Fetch {
@@ -41,6 +44,9 @@ pub(crate) struct Fetch {
     /// A time before `stale` was looked up.
     pub(crate) requested: SystemTime,
     pub(crate) purpose: FetchPurpose,
+    pub(crate) flight: FlightKey,
+    /// The response to a user that this fetch requests again without credentials.
+    pub(crate) confirmed: Option<Likeness>,
     /// Its turn in a budget, until it sends the request.
     pub(crate) budget: parking_lot::Mutex<Option<crate::protection::BudgetPermit>>,
 }
@@ -64,13 +70,15 @@ pub(crate) struct Fetched {
     pub(crate) sender: Sender,
     /// Whether a member has sent it because its origin has failed.
     pub(crate) is_stale: bool,
+    /// The request that can show that the response is public.
+    confirmation: Option<Confirmation>,
 }
 
 /// What answers the request that caused a fetch.
 pub(crate) enum FetchOutcome {
     Stored(Arc<Entry>),
-    /// A validated entry with new headers that are only for this client.
-    Personal(Arc<Entry>),
+    /// A validated entry with new headers that are only for this client, and the reason for that.
+    Personal(Arc<Entry>, Refusal),
     Passed(Box<Reply>),
     /// A public response that needs another request to be stored: a part of a file that can only be stored as a whole, or an
     /// encoding that other clients may lack.
@@ -96,8 +104,10 @@ impl Fetch {
         }
         let is_suspect =
             self.stale.as_ref().is_some_and(|stale| stale.is_suspect(self.request.zone.behaviour));
+        // The validator of a user's page may also be that of the page for strangers.
+        let known = self.stale.as_deref().filter(|_| !is_suspect);
         let budget = self.budget.lock().take();
-        let mut reply = Reply::paid_with(budget, pin!(self.send(self.stale.as_deref()))).await?;
+        let mut reply = Reply::paid_with(budget, pin!(self.send(known))).await?;
         self.cache.flights.forget(&self.request.key, RefusalScope::Single);
         if let Some(member) = reply.stale_from.filter(|_| self.request.zone.state.may_check_member()) {
             let (cache, request) = (Arc::clone(&self.cache), Arc::clone(&self.request));
@@ -108,8 +118,8 @@ impl Fetch {
             Box::pin(name.learn(&reply, self.stale.as_ref().map(|stale| stale.status))).await;
         }
         let mut validated = None;
-        if let Some(stale) = &self.stale {
-            if !is_suspect && self.is_replaced_by(stale, &reply) {
+        if let Some(stale) = known {
+            if self.is_replaced_by(stale, &reply) {
                 return Err(Failure::Status(reply.status));
             }
             if let Some(mirror) =
@@ -127,11 +137,12 @@ impl Fetch {
             }
         }
         let Reply { status, sender, stale_from, .. } = reply;
-        let outcome = match validated {
+        let mut outcome = match validated {
             Some(outcome) => outcome,
             None => self.store_or_pass(reply).await?,
         };
-        Ok(Fetched { outcome, status, sender, is_stale: stale_from.is_some() })
+        let confirmation = self.plan_confirmation(&mut outcome).await?;
+        Ok(Fetched { outcome, status, sender, is_stale: stale_from.is_some(), confirmation })
     }
 
     /// Returns whether an entry is served instead of a response. A client whose bytes the entry lacks gets the origin's own
@@ -169,6 +180,11 @@ impl Fetch {
             if !request.as_sent.suits_all(&request.headers, status.as_u16(), &reply.headers) {
                 return Ok(FetchOutcome::NeedsRefetch(Box::new(reply)));
             }
+        }
+        if request.zone.behaviour.is_proxy {
+            let likeness =
+                if self.confirmed.is_some() { self.describe(&mut reply).await? } else { Likeness::default() };
+            self.mark_difference(&mut reply.headers, &likeness);
         }
         if may_compress {
             Box::pin(compress(&self.cache, request, &mut reply)).await?;
@@ -219,11 +235,15 @@ impl Fetch {
         if self.request.zone.behaviour.compresses && stale.selector.names.contains(&header::ACCEPT_ENCODING) {
             compression::add_vary(&mut headers);
         }
+        let likeness = Likeness::of(&headers, None);
+        self.mark_difference(&mut headers, &likeness);
         let mut admitted = self.admit(stale.status, &headers, reply);
         // The stored `public` was the answer to another request, and does not cover the headers of a 304 for a credential.
         if reply.traits.has_credential
             && validation::inherits_caching(&headers, &reply.headers)
-            && self.admit(stale.status, &reply.headers, reply).is_err()
+            && self
+                .admit(stale.status, &reply.headers, reply)
+                .is_err_and(|refusal| refusal != Refusal::Unconfirmed)
         {
             admitted = admitted.and(Err(Refusal::Credential));
             validation::mark_private(&mut headers);
@@ -231,7 +251,7 @@ impl Fetch {
         let headers = &headers;
         let entry = |freshness| {
             let parts = Arc::clone(&stale.parts);
-            Entry::new(&self.request, stale.status, headers, freshness, parts, reply.is_login_safe)
+            Entry::new(&self.request, stale.status, headers, freshness, parts)
         };
         match admitted {
             Ok(freshness) => {
@@ -241,7 +261,7 @@ impl Fetch {
             }
             Err(refusal) => {
                 self.refuse(refusal, stale.status);
-                FetchOutcome::Personal(entry(stale.freshness.renewed(reply.received)))
+                FetchOutcome::Personal(entry(stale.freshness.renewed(reply.received)), refusal)
             }
         }
     }
@@ -281,7 +301,7 @@ impl Fetch {
             let stored = key.map_or_else(|| data.clone(), |key| key.apply(0, &data));
             let parts =
                 Parts::new(Some(ByteCount::of(&data).get()), validator, key, self.saved_with_entry(&stored));
-            let entry = Entry::new(&self.request, status, &headers, freshness, parts, reply.is_login_safe);
+            let entry = Entry::new(&self.request, status, &headers, freshness, parts);
             if self.cache.is_withheld(&entry) {
                 reply.body.unread(data);
                 return Ok(self.pass(reply, Refusal::Withheld));
@@ -310,8 +330,7 @@ impl Fetch {
         parts.state.lock().end = if size.is_none() { reply.body.end } else { BodyEnd::Strict };
         reply.body.encrypt(key, sent.start);
         reply.body = reply.body.narrow(claimed.start - sent.start, claimed.end - claimed.start);
-        let entry =
-            Entry::new(&self.request, status, &headers, freshness, Arc::clone(&parts), reply.is_login_safe);
+        let entry = Entry::new(&self.request, status, &headers, freshness, Arc::clone(&parts));
         let filler = Filler::new(&self.cache, &self.request, &entry, parts.claim(claimed), permit);
         self.insert(&entry, false);
         filler.holding(space).spawn(Some(reply));
@@ -365,8 +384,9 @@ impl Fetch {
     }
 
     fn admit(&self, status: StatusCode, headers: &HeaderMap, reply: &Reply) -> Result<Freshness, Refusal> {
+        let varied = if reply.traits.has_credential { vary::names(headers).collect() } else { Vec::new() };
         Freshness::admit(
-            reply.traits,
+            reply.traits.varying_by(&varied, &self.request.headers),
             status,
             headers,
             ExchangeTimes { requested: self.requested, received: reply.received },
@@ -391,6 +411,9 @@ impl Fetch {
     /// Adds an entry. While its body can still fail, the previous one stays behind it.
     fn insert(&self, entry: &Arc<Entry>, has_body: bool) {
         self.cache.flights.set_refusal(&entry.key, None);
+        if entry.freshness.is_for_users {
+            self.cache.private_urls.forget(&entry.key);
+        }
         if entry.freshness.has_cancelled_window(self.request.traits) {
             self.request.zone.state.stale_warning.call_once(|| {
                 tracing::warn!(
@@ -427,6 +450,8 @@ impl Fetch {
     /// Releases the requests that would be refused too. Removes the stale entry if the response shows that it is outdated.
     fn refuse(&self, refusal: Refusal, status: StatusCode) {
         let scope = match refusal {
+            // Other requests wait for the confirmation, which notes its own result.
+            Refusal::Unconfirmed => return,
             Refusal::TooLarge | Refusal::NoSpace | Refusal::Withheld => RefusalScope::All,
             // An origin that recovers from errors needs collapsed requests most.
             _ if status.as_u16() >= 400 || refusal == Refusal::Request => RefusalScope::Single,
@@ -436,11 +461,7 @@ impl Fetch {
         self.cache.flights.note(&self.request, scope, refusal);
         let is_personal = matches!(
             refusal,
-            Refusal::Authorization
-                | Refusal::Cookie
-                | Refusal::Credential
-                | Refusal::OnlySMaxage
-                | Refusal::Request
+            Refusal::Authorization | Refusal::Cookie | Refusal::Credential | Refusal::Request
         );
         let is_transient = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
         if let Some(stale) = self.stale.as_ref().filter(|_| !is_personal && !is_transient) {

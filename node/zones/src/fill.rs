@@ -25,6 +25,7 @@ use crate::request::ZoneRequest;
 use crate::resume;
 use crate::rules::freshness::{ExchangeTimes, Freshness, Refusal};
 use crate::rules::range::{ContentRange, LEAF, WantedRange, content_length, round_up};
+use crate::rules::vary;
 
 /// How long a fill of a declared length goes on without readers. One of an undeclared length gets the time of a silence.
 const ORPHAN_TIME: Duration = Duration::from_secs(600);
@@ -284,7 +285,8 @@ pub(crate) async fn fill_gaps(
     }
 }
 
-/// Requests a range of the body of an entry. The body of the reply begins at its start, and may end early.
+/// Requests a range of the body of an entry. The body of the reply begins at its start, and may end early. The request has only
+/// the credentials that select the entry, because the bytes are for all of its clients.
 ///
 /// # Errors
 /// [`Failure::Gone`] if the origin has another file, or one that must not be shared.
@@ -294,6 +296,7 @@ pub(crate) async fn request_range(
     entry: &Entry,
     range: Range<u64>,
 ) -> Result<Reply, Failure> {
+    let request = &request.anonymous(&entry.selector.names);
     let Some(validator) = entry.parts.validator.clone() else {
         return resume::request_rest(cache, request, entry, range).await;
     };
@@ -317,13 +320,11 @@ pub(crate) async fn request_range(
     headers.remove(header::ETAG);
     headers.extend(reply.headers.clone());
     let times = ExchangeTimes { requested: reply.received, received: reply.received };
+    let traits = reply.traits.varying_by(&Vec::from_iter(vary::names(&headers)), &request.headers);
     let is_same = headers.get(header::ETAG).or(headers.get(header::LAST_MODIFIED)) == Some(&validator)
         && Some(sent.size) == size
         && headers.get(header::CONTENT_ENCODING) == entry.headers().get(header::CONTENT_ENCODING)
-        && matches!(
-            Freshness::admit(reply.traits, StatusCode::OK, &headers, times),
-            Ok(_) | Err(Refusal::Cookie | Refusal::Credential | Refusal::OnlySMaxage | Refusal::Request)
-        );
+        && matches!(Freshness::admit(traits, StatusCode::OK, &headers, times), Ok(_) | Err(Refusal::Request));
     if !is_same {
         return Err(Failure::Gone);
     }

@@ -141,7 +141,8 @@ impl Flights {
         if scope == RefusalScope::All {
             return self.set_refusal(&request.key, Some(refusal));
         }
-        let header = credentials::find(&request.headers).filter(|_| refusal == Refusal::Credential).cloned();
+        let is_for_credential = matches!(refusal, Refusal::Credential | Refusal::Unconfirmed);
+        let header = credentials::find(&request.headers).filter(|_| is_for_credential).cloned();
         self.refusals.insert((request.key, scope), NotedRefusal { since: Instant::now(), refusal, header });
     }
 

@@ -24,7 +24,6 @@ use self::mirror::reads::MirrorReads;
 use self::relay::ClientEncoding;
 use crate::cache::Cache;
 use crate::comparison::ComparedRequest;
-use crate::entry::Suspect;
 use crate::failure::{Failure, OpenEnd};
 use crate::holders::{PASS_HEADER, PassKind, UNSENT};
 use crate::lookup::Lookup;
@@ -34,7 +33,7 @@ use crate::reply::Reply;
 use crate::request::{MEMBER_HEADER, WEB_SOCKET, ZoneRequest, ask_for_upgrade};
 use crate::rules::signature;
 use crate::trace::{Staleness, Trace, rule_path};
-use crate::upstream::{FAILED, HIT, ISOLATED, OPEN_END, PASSED, STALE, STORED, Upgraded};
+use crate::upstream::{FAILED, HIT, OPEN_END, PASSED, STALE, STORED, Upgraded};
 use crate::zone::ActiveZone;
 use crate::{login, purge};
 
@@ -250,7 +249,7 @@ impl Handler {
         let reply = if request.headers.contains_key(header::UPGRADE) {
             match upgrade::open(&self.cache, request, body).await? {
                 Upgraded::Yes(response) => return Ok(response),
-                Upgraded::No(reply) => self.cache.upstream.learn_from(request, *reply).await,
+                Upgraded::No(reply) => *reply,
             }
         } else {
             Reply::paid_with(budget, pin!(self.cache.upstream.pass(request, body))).await?
@@ -397,9 +396,6 @@ fn to_member_response(result: Result<Response<Body>, Failure>, trace: Trace) -> 
     if response.extensions().get::<OpenEnd>().is_some() {
         response.headers_mut().append(MEMBER_HEADER, HeaderValue::from_static(OPEN_END));
         response.headers_mut().append(header::VARY, HeaderValue::from_static("*"));
-    }
-    if response.extensions().get::<Suspect>().is_none() {
-        response.headers_mut().append(MEMBER_HEADER, HeaderValue::from_static(ISOLATED));
     }
     response
 }

@@ -15,7 +15,7 @@ use crate::failure::Failure;
 use crate::login::Login;
 use crate::members::{Asker, ClusterLinks, KnownMember};
 use crate::origin::{MAX_INTERIM_TIME, ReplayBudget, RequestBody, is_refusal, report};
-use crate::request::{ISOLATED_SUFFIX, LOGIN_PARAMETER, MEMBER_HEADER, WEB_SOCKET};
+use crate::request::{CONFIRMED_SUFFIX, LOGIN_PARAMETER, MEMBER_HEADER, WEB_SOCKET};
 use crate::rules::fields;
 use crate::rules::terms::is_open_stream;
 use crate::zone::ActiveZone;
@@ -65,10 +65,6 @@ impl PassKind {
         }
     }
 }
-
-/// The extension of a request that only a holder may answer that keeps connections with a login from other clients.
-#[derive(Clone, Copy)]
-pub(crate) struct NeedsIsolation;
 
 /// The extension of the response of a holder whose origin has got nothing, if the body of the request is whole again.
 #[derive(Clone, Copy)]
@@ -128,10 +124,10 @@ impl Holders {
     }
 
     /// Reports that no holder has a response for a zone. `was_asked` is whether one may have processed the request.
-    pub(crate) fn report_failure(&self, zone: &ActiveZone, was_asked: bool, has_logins: bool) {
+    pub(crate) fn report_failure(&self, zone: &ActiveZone, was_asked: bool) {
         let names = self.names(zone).join(", ");
         if was_asked {
-            let other = if has_logins { ", or needs an upgrade for its Windows logins" } else { "" };
+            let other = if zone.behaviour.is_proxy { ", or needs an upgrade" } else { "" };
             let message = format!("its holder {names} cannot get a response from the origin{other}");
             report(zone, OriginCause::Unreachable, message);
         } else {
@@ -227,7 +223,7 @@ impl Holders {
         }
         let login =
             head.extensions_mut().remove::<Login>().map(|login| format!("{LOGIN_PARAMETER}{}", login.id));
-        let suffix = head.extensions_mut().remove::<NeedsIsolation>().map_or("", |_| ISOLATED_SUFFIX);
+        let suffix = if zone.behaviour.is_proxy { CONFIRMED_SUFFIX } else { "" };
         let is_read = matches!(*head.method(), Method::GET | Method::HEAD);
         let headers = head.headers_mut();
         headers.insert(MEMBER_HEADER, fields::value(format!("{id}{}{suffix}", login.unwrap_or_default())));

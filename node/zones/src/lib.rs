@@ -58,6 +58,7 @@ mod parts;
 mod pins;
 mod policy;
 mod popular;
+mod private_urls;
 mod protection;
 mod published;
 mod purge;

@@ -98,13 +98,7 @@ pub(crate) fn has_credential(request: &HeaderMap) -> bool {
 
 /// Returns whether a response asks the client to log in its connection.
 pub(crate) fn is_challenge<B>(response: &Response<B>) -> bool {
-    response.status() == StatusCode::UNAUTHORIZED && is_offered(response.headers())
-}
-
-/// Returns whether the headers of a response show that its origin logs in connections. A client that sends a Kerberos ticket
-/// unasked gets no challenge, but the same header with another status.
-pub(crate) fn is_offered(response: &HeaderMap) -> bool {
-    has_scheme(response, header::WWW_AUTHENTICATE)
+    response.status() == StatusCode::UNAUTHORIZED && has_scheme(response.headers(), header::WWW_AUTHENTICATE)
 }
 
 fn has_scheme(headers: &HeaderMap, name: HeaderName) -> bool {

@@ -21,7 +21,7 @@ use crate::flights::{Flight, FlightKey};
 use crate::protection::{BudgetPermit, BudgetShare};
 use crate::request::ZoneRequest;
 use crate::response::{self, Planned};
-use crate::rules::freshness::{Refusal, Reuse};
+use crate::rules::freshness::Reuse;
 use crate::trace::{Staleness, Storage, Supplier, Trace};
 
 /// The number of fetches that a request waits for: one that shows the `Vary`, one that fails, and one for its variant.
@@ -56,6 +56,8 @@ struct Found {
     reason: ForwardReason,
     /// Whether a stored variant shows that the response for the request can be stored.
     is_storable: bool,
+    /// Whether the stored variant is only for requests without these credentials.
+    is_for_others: bool,
     flight: FlightKey,
     /// A time before the entry was looked up.
     at: SystemTime,
@@ -148,6 +150,7 @@ impl<'a> Lookup<'a> {
         Found {
             entry,
             is_storable,
+            is_for_others: matching.is_some_and(|entry| !entry.applies_to(request)),
             reason,
             flight: FlightKey { key: request.key, is_https: request.is_https, variant },
             at,
@@ -155,7 +158,7 @@ impl<'a> Lookup<'a> {
         }
     }
 
-    /// Decides how an entry can answer the request. One that may be the page of a user is validated first.
+    /// Decides how an entry can answer the request. One that may be the page of a user is fetched again.
     fn reuse(&self, entry: &Entry, now: SystemTime) -> Reuse {
         match entry.freshness.reuse(self.request.traits, now) {
             Reuse::Fresh if self.is_unconfirmed(entry) => Reuse::Stale,
@@ -172,7 +175,7 @@ impl<'a> Lookup<'a> {
 
     /// Returns whether the credentials and the preconditions of the request allow an entry.
     fn may_use(&self, entry: &Entry) -> bool {
-        entry.freshness.applies_to(self.request.traits) && self.request.accepts(|| entry.headers())
+        entry.applies_to(self.request) && self.request.accepts(|| entry.headers())
     }
 
     /// Returns whether a name of a mirror may have moved between the fetch of its entry and the request.
@@ -206,10 +209,7 @@ impl<'a> Lookup<'a> {
         let _reader = is_partial.then(|| entry.parts.add_reader());
         if is_partial {
             self.trace.forward = Some(ForwardReason::Partial);
-            if entry.parts.needs_relay(range.start)
-                || self.request.has_signed_range()
-                || !entry.freshness.takes_parts_from(self.request.traits)
-            {
+            if entry.parts.needs_relay(range.start) || self.request.has_signed_range() {
                 return Box::pin(self.pass(self.request.is_signed())).await;
             }
             if !is_covered && has_any && !self.request.zone.state.has_origin_timed_out() {
@@ -278,7 +278,9 @@ impl<'a> Lookup<'a> {
         }
         if is_own {
             self.spend_budget().await?;
-            let fetched = self.new_fetch(found, FetchPurpose::Own).run().await?;
+            let fetch = self.new_fetch(found, FetchPurpose::Own);
+            let mut fetched = fetch.run().await?;
+            fetch.confirm(&mut fetched, None);
             return self.respond_with(fetched, found).await.map(Some);
         }
         let traits = self.request.traits;
@@ -304,8 +306,7 @@ impl<'a> Lookup<'a> {
         };
         // A request that joins a fetch pays nothing.
         self.budget = None;
-        // A slow validation is no reason to serve a suspect entry, so the request waits for its end.
-        let deadline = stale.filter(|stale| !self.is_suspect(stale)).map(|stale| {
+        let deadline = stale.map(|stale| {
             let is_asked_for = !self.request.zone.behaviour.has_fixed_stale_wait
                 && stale.freshness.replaces(traits, Some(StatusCode::GATEWAY_TIMEOUT), found.at);
             waiter.began + self.cache.limits.hang * if is_asked_for { 1 } else { SLOW_FACTOR }
@@ -347,6 +348,7 @@ impl<'a> Lookup<'a> {
             && (request.zone.is_remote() || !flights.lacks_space(&request.key));
         is_refused
             || request.is_signed()
+            || (is_personal && found.is_for_others)
             || (is_personal && behaviour.expects_personal_pages && !found.is_storable)
     }
 
@@ -357,7 +359,7 @@ impl<'a> Lookup<'a> {
     }
 
     async fn respond_with(&mut self, fetched: Fetched, found: &Found) -> Result<Response<Body>, Failure> {
-        let Fetched { outcome, status, sender, is_stale } = fetched;
+        let Fetched { outcome, status, sender, is_stale, .. } = fetched;
         // A mirror then looks for a better answer.
         if is_stale && self.request.zone.source.as_mirror().is_some() {
             self.trace.staleness = Staleness::OriginFailed;
@@ -368,22 +370,14 @@ impl<'a> Lookup<'a> {
         self.trace.storage = match &outcome {
             FetchOutcome::Stored(_) => Storage::Stored,
             FetchOutcome::Passed(reply) => reply.refusal.map_or(Storage::Passed, Storage::Refused),
-            FetchOutcome::Personal(_) | FetchOutcome::NeedsRefetch(_) => Storage::Passed,
+            FetchOutcome::Personal(..) | FetchOutcome::NeedsRefetch(_) => Storage::Passed,
         };
         let reply = match outcome {
             // A member of an earlier release ignores preconditions.
             FetchOutcome::Stored(entry) if is_from_member && !self.request.accepts(|| entry.headers()) => {
                 return self.pass_members().await;
             }
-            // It also stores the response to another client's credential. What a member stores counts as anonymous.
-            FetchOutcome::Passed(reply)
-                if is_from_member
-                    && reply.refusal == Some(Refusal::OnlySMaxage)
-                    && !reply.traits.has_credential =>
-            {
-                return self.pass_members().await;
-            }
-            FetchOutcome::Stored(entry) | FetchOutcome::Personal(entry) => {
+            FetchOutcome::Stored(entry) | FetchOutcome::Personal(entry, _) => {
                 let is_saving = status == StatusCode::NOT_MODIFIED && !is_from_member;
                 let planned = Planned::new(self.request, &entry, SystemTime::now());
                 if status == StatusCode::NOT_MODIFIED && entry.parts.needs_relay(planned.range.start) {
@@ -418,9 +412,17 @@ impl<'a> Lookup<'a> {
     }
 
     fn new_fetch(&mut self, found: &Found, purpose: FetchPurpose) -> Fetch {
+        // No client waits for it, so it needs only the credentials that select the entry.
+        let renewed = found
+            .entry
+            .as_ref()
+            .filter(|_| purpose == FetchPurpose::Background && self.request.traits.has_credential);
+        let request = renewed.map(|entry| Arc::new(self.request.anonymous(&entry.selector.names)));
         Fetch {
             cache: Arc::clone(self.cache),
-            request: Arc::clone(self.request),
+            request: request.unwrap_or_else(|| Arc::clone(self.request)),
+            flight: found.flight,
+            confirmed: None,
             stale: found.entry.clone(),
             requested: found.requested,
             purpose,

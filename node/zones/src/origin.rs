@@ -377,12 +377,6 @@ fn adapt(request: &ZoneRequest, origin: &str, response: Response<Body>) -> Respo
         if vary::names(&head.headers).any(|name| request.zone.client_address_header.as_ref() == Some(&name)) {
             head.headers.append(header::VARY, HeaderValue::from_static("X-Forwarded-For"));
         }
-        // An application shares only what it has marked, and a 304 without `Vary` keeps the stored one.
-        if !request.zone.policy.app
-            && (head.status != StatusCode::NOT_MODIFIED || head.headers.contains_key(header::VARY))
-        {
-            crate::access::vary_by_user(&request.zone.access, &request.headers, &mut head.headers);
-        }
         request.rule.on_response(head.status, &mut head.headers, &request.headers);
     }
     Response::from_parts(head, body)

@@ -13,7 +13,7 @@ use crate::key::{short_hash, without_query};
 use crate::rules::directives::Directives;
 use crate::rules::segments::{self, Ambiguity};
 use crate::rules::terms::{TERMS_HEADER, Terms};
-use crate::rules::{compression, credentials, fields, vary};
+use crate::rules::{compression, credentials, fields};
 
 /// The rules of a zone.
 #[derive(Debug)]
@@ -38,6 +38,8 @@ pub(crate) struct PathRule {
     vary: Vec<HeaderChange>,
     /// The changes of other headers, which apply when it is sent: first those of the zone, then those of the rule.
     headers: Vec<HeaderChange>,
+    /// The later rules with a bypass, which also applies to the paths that this rule takes from them.
+    later_bypasses: Vec<(PathPattern, ZoneRule)>,
 }
 
 /// The removal of a header, or a line that is added.
@@ -45,13 +47,21 @@ type HeaderChange = (HeaderName, Option<HeaderValue>);
 
 impl PathRules {
     pub(crate) fn new(policy: &ZonePolicy) -> Self {
+        let parse = |config: &ZoneRule| PathPattern::parse_for_zone(&config.path).ok();
+        let with_pattern = |(index, config): (usize, &ZoneRule)| {
+            let later = policy.rules.iter().skip(index + 1);
+            let later = later.filter(|later| later.bypass || !later.bypass_cookies.is_empty());
+            let later_bypasses = later.filter_map(|later| Some((parse(later)?, later.clone()))).collect();
+            Some((
+                parse(config)?,
+                Arc::new(PathRule { later_bypasses, ..PathRule::new(policy, config.clone()) }),
+            ))
+        };
         let rule = |rule: &ZoneRule| Arc::new(PathRule::new(policy, rule.clone()));
-        let with_pattern =
-            |config: &ZoneRule| Some((PathPattern::parse_for_zone(&config.path).ok()?, rule(config)));
         let mut bypass = ZoneRule::default();
         bypass.bypass = true;
         Self {
-            rules: policy.rules.iter().filter_map(with_pattern).collect(),
+            rules: policy.rules.iter().enumerate().filter_map(with_pattern).collect(),
             other: rule(&ZoneRule::default()),
             ambiguous: rule(&bypass),
             caches_dot_segments: policy.cache_dot_segments,
@@ -109,7 +119,7 @@ impl PathRule {
             has_own_vary: !vary.is_empty(),
             varies_by_host: host.is_some(),
             outlasts_outages: policy.kind.is_some(),
-            covers_credentials: false,
+            differs_for_users: false,
         };
         let flags = [
             ("s3", policy.s3),
@@ -125,14 +135,21 @@ impl PathRule {
         let lines = value.iter().chain(vary.iter().filter_map(|(_, line)| line.as_ref()));
         let parts: Vec<_> = lines.map(HeaderValue::as_bytes).chain(others.map(str::as_bytes)).collect();
         let fingerprint = if parts.is_empty() { 0 } else { short_hash(&parts.join(&b'\n')) };
-        Self { config, fingerprint, terms, vary, headers }
+        Self { config, fingerprint, terms, vary, headers, later_bypasses: Vec::new() }
     }
 
-    /// Returns whether a request with these headers goes past the cache.
-    pub(crate) fn bypasses(&self, request: &HeaderMap) -> bool {
-        let patterns = &self.config.bypass_cookies;
-        self.config.bypass
-            || (!patterns.is_empty() && cookies(request).any(|cookie| is_named(cookie.name, patterns)))
+    /// Returns whether a request for a path of this rule goes past the cache, by any rule that matches the path.
+    pub(crate) fn bypasses(&self, path: &str, request: &HeaderMap) -> bool {
+        let applies = |rule: &ZoneRule| {
+            let names = &rule.bypass_cookies;
+            rule.bypass || (!names.is_empty() && cookies(request).any(|cookie| is_named(cookie.name, names)))
+        };
+        let matches = |pattern: &PathPattern| {
+            pattern.matches(&RulePath::new(path))
+                || (path.contains("/./") && pattern.matches(&RulePath::new(&path.replace("/./", "/"))))
+        };
+        applies(&self.config)
+            || self.later_bypasses.iter().any(|(pattern, rule)| applies(rule) && matches(pattern))
     }
 
     /// Returns a target without the parameters that the rule ignores, or `None` if it stays as it is.
@@ -152,10 +169,7 @@ impl PathRule {
             headers.remove(header::SET_COOKIE);
         }
         change(headers, &self.vary);
-        let covers_credentials =
-            self.terms.is_app && credentials::are_among(request, &vary::names(headers).collect::<Vec<_>>());
-        let terms = Terms { covers_credentials, ..self.terms };
-        headers.extend(terms.to_value().map(|terms| (TERMS_HEADER, terms)));
+        headers.extend(self.terms.to_value().map(|terms| (TERMS_HEADER, terms)));
     }
 
     /// Prepares the headers of a response for a client.
@@ -260,6 +274,27 @@ mod tests {
             rules.find(target).for_client(StatusCode::OK, &mut headers, true);
             let lines: Vec<_> = headers.values().map(|line| line.to_str().unwrap()).collect();
             assert_eq!(lines.join(" "), expected, "{target}");
+        }
+    }
+
+    #[test]
+    fn the_bypasses_of_all_matching_rules_apply() {
+        let rules = compile(json!({"cache_dot_segments": true, "rules": [
+            {"path": "/*.pdf", "set_headers": ["X-A: 1"]},
+            {"path": "/static/*", "ttl": "1h", "ignore_cookies": true},
+            {"path": "/files/own/*", "bypass": true},
+            {"path": "/*", "bypass_cookies": ["sid"]},
+        ]}));
+        for (path, cookie, bypasses) in [
+            ("/files/own/a.pdf", "a=1", true),
+            ("/files/./own/a.pdf", "a=1", true),
+            ("/files/a.pdf", "a=1", false),
+            ("/files/a.pdf", "sid=1", true),
+            ("/static/a", "a=1", false),
+            ("/static/a", "a=1; sid=1", true),
+        ] {
+            let headers = HeaderMap::from_iter([(header::COOKIE, HeaderValue::from_static(cookie))]);
+            assert_eq!(rules.find(path).bypasses(path, &headers), bypasses, "{path} {cookie}");
         }
     }
 

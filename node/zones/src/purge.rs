@@ -84,23 +84,6 @@ pub(crate) async fn record_all(records: &Records, name: &str) -> Result<(), ApiE
     records.put(&folder(name), Vec::new()).await.map(drop).map_err(storage_error)
 }
 
-/// Durably records that the origin of a zone logs in connections, unless that is known. Earlier releases have stored the pages
-/// behind such logins for all clients, so the record also purges the zone on each member that it reaches.
-pub(crate) async fn record_logins(records: &Records, zone: &Zone) -> Result<(), RecordError> {
-    if has_known_logins(records, zone) {
-        return Ok(());
-    }
-    let recorded = records.put(&logins_key(zone), Vec::new()).await;
-    // Members of an earlier release understand only this purge. On a full disk, both still apply until a restart.
-    let purged = records.put(&folder(zone.name()), Vec::new()).await;
-    recorded.and(purged).map(drop)
-}
-
-/// Returns whether a member has ever seen that the origin of a zone logs in connections.
-pub(crate) fn has_known_logins(records: &Records, zone: &Zone) -> bool {
-    records.get(&logins_key(zone)).is_some()
-}
-
 /// Returns whether an entry of a zone must no longer be used.
 pub(crate) fn is_purged(records: &Records, zone: &Zone, entry: &Entry) -> bool {
     is_purged_by(records, entry, |requested| has_record(records, zone, &entry.target, requested, &entry.head))
@@ -200,11 +183,6 @@ fn storage_error(error: RecordError) -> ApiError {
 
 pub(crate) fn folder(name: &str) -> String {
     format!("{CACHE_FOLDER}{name}/")
-}
-
-/// Returns a key that is in no folder of a zone, so that no purge and no fold deletes its record.
-fn logins_key(zone: &Zone) -> String {
-    format!("{CACHE_FOLDER}logins-{:x}", short_hash(zone.name().as_bytes()))
 }
 
 fn url_key(folder: &str, target: &str) -> String {

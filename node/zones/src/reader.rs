@@ -164,10 +164,6 @@ impl Reader {
                 }
                 Step::Relay(download) => self.current = Some(download.into_body()),
                 Step::Fail(failure) => return Err(failure),
-                Step::Fill(claim) if !self.entry.freshness.takes_parts_from(self.request.traits) => {
-                    drop(claim);
-                    Box::pin(self.bypass()).await?;
-                }
                 Step::Fill(claim) => match self.cache.fills.try_acquire(self.request.zone.id) {
                     Some(permit) => {
                         self.count_attempt().await?;

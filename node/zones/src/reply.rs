@@ -8,7 +8,6 @@ use pop_gateway::hosts::Body;
 use pop_gateway::internal::{Relayed, Sender};
 
 use crate::download::{BodyEnd, Download};
-use crate::entry::Suspect;
 use crate::failure::Failure;
 use crate::failure::OpenEnd;
 use crate::protection::BudgetPermit;
@@ -27,8 +26,6 @@ pub(crate) struct Reply {
     pub(crate) stale_from: Option<u32>,
     /// Whether the request had the range and the conditions of the client, and no others.
     pub(crate) is_verbatim: bool,
-    /// False if it comes from a holder of an earlier release, and so may be the page of a user.
-    pub(crate) is_login_safe: bool,
     /// The traits of the request that the origin has answered. A response that a member has stored is for all clients.
     pub(crate) traits: RequestTraits,
 }
@@ -67,9 +64,6 @@ impl Reply {
         response.extensions_mut().insert(Relayed);
         if has_open_end {
             response.extensions_mut().insert(OpenEnd);
-        }
-        if !self.is_login_safe {
-            response.extensions_mut().insert(Suspect);
         }
         response
     }

@@ -26,7 +26,7 @@ use crate::protection::{BudgetPermit, BudgetShare};
 use crate::rules::fields::FORWARDED_HOST;
 use crate::rules::freshness::RequestTraits;
 use crate::rules::range::has_several_ranges;
-use crate::rules::{fields, signature, validation, vary};
+use crate::rules::{credentials, fields, signature, validation, vary};
 use crate::zone::{ActiveZone, Role};
 
 /// The header between members. In a request it has the ID of the zone, and in a response how that was made.
@@ -34,9 +34,9 @@ pub(crate) const MEMBER_HEADER: HeaderName = HeaderName::from_static("pop-zone")
 /// The text between the ID of the zone and that of a login. Earlier releases would share the login's connection, and find no
 /// zone for such a value.
 pub(crate) const LOGIN_PARAMETER: &str = ";login=";
-/// The end of that header for a zone whose origin may log in connections; for a holder, only once that is known. Earlier releases
-/// could answer with the page of a user, or act in the name of one, and find no zone for such a value.
-pub(crate) const ISOLATED_SUFFIX: &str = ";isolated";
+/// The end of that header for a zone whose origin gets the credentials of clients. Earlier releases could answer with the page of
+/// a user, and find no zone for such a value.
+pub(crate) const CONFIRMED_SUFFIX: &str = ";confirmed";
 pub(crate) const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
 pub(crate) const WEB_SOCKET: HeaderValue = HeaderValue::from_static("websocket");
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
@@ -142,7 +142,7 @@ impl ZoneRequest {
             || login.is_some()
             || login::has_credential(headers)
             || needs_origin(&zone, headers)
-            || rule.bypasses(headers);
+            || rule.bypasses(head.uri.path(), headers);
         if let Some(protocol) = upgrade {
             ask_for_upgrade(headers, protocol);
         } else if is_read && !is_bypass {
@@ -207,8 +207,9 @@ impl ZoneRequest {
         }
         let rule = Arc::clone(zone.rules.find(head.uri.path()));
         let login = head.extensions.remove::<Login>();
-        let is_bypass =
-            login.is_some() || rule.bypasses(&head.headers) || zone.needs_forward_auth(head.uri.path());
+        let is_bypass = login.is_some()
+            || rule.bypasses(head.uri.path(), &head.headers)
+            || zone.needs_forward_auth(head.uri.path());
         let client = head.headers.get(FORWARDED_FOR).and_then(|value| value.to_str().ok()?.parse().ok());
         Ok(Self { client, is_bypass, login, as_sent, ..Self::new(zone, rule, head, node)? })
     }
@@ -260,6 +261,36 @@ impl ZoneRequest {
             headers,
             conditions,
         })
+    }
+
+    /// Returns a `GET` for the same URL without preconditions, and without the credentials that are not in `vary`.
+    pub(crate) fn anonymous(&self, vary: &[HeaderName]) -> Self {
+        let mut headers = self.headers.clone();
+        let preconditions = [header::IF_MATCH, header::IF_UNMODIFIED_SINCE];
+        for name in credentials::uncovered(&self.headers, vary).chain(&preconditions) {
+            headers.remove(name);
+        }
+        let mut traits = RequestTraits::of(&headers);
+        traits.is_stale_with_s_maxage = self.traits.is_stale_with_s_maxage;
+        Self {
+            zone: Arc::clone(&self.zone),
+            rule: Arc::clone(&self.rule),
+            login: None,
+            method: Method::GET,
+            alias: self.alias.clone(),
+            target: self.target.clone(),
+            headers,
+            conditions: HeaderMap::new(),
+            as_sent: AsSent::default(),
+            traits,
+            files: self.files.clone(),
+            permit: self.permit.clone(),
+            burst_permit: self.burst_permit.clone(),
+            budget: None,
+            was_sent: AtomicBool::new(false),
+            auth_cookies: OnceLock::new(),
+            ..*self
+        }
     }
 
     /// Returns whether the cache can answer the request. Only the origin knows ranges of other units than bytes.

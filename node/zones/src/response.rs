@@ -9,7 +9,7 @@ use pop_gateway::hosts::{Body, StoredFileError};
 
 use crate::cache::Cache;
 use crate::download::BodyEnd;
-use crate::entry::{Entry, Suspect};
+use crate::entry::Entry;
 use crate::failure::{Failure, OpenEnd};
 use crate::parts::indexes;
 use crate::reader::Reader;
@@ -36,9 +36,6 @@ impl Planned {
         planned.narrow(&request.method, &request.conditions, size);
         if end != BodyEnd::Strict {
             planned.head.extensions_mut().insert(OpenEnd);
-        }
-        if entry.is_suspect(request.zone.behaviour) {
-            planned.head.extensions_mut().insert(Suspect);
         }
         planned
     }

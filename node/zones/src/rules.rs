@@ -5,8 +5,8 @@
 //! - `headers-store-Set-Cookie` (required), `other-set-cookie`: no client must get another's session.
 //! - `interim-not-cached` (required), `interim-102`, `interim-103`, `interim-no-header-reuse`: the gateway's
 //!   HTTP server cannot send 1xx responses.
-//! - `heuristic-*-cached`, `cc-resp-no-cache-revalidate` and its `-fresh`: headers like `Test-ID` count as
-//!   credentials.
+//! - `other-authorization-public`, `-must-revalidate`, `-smaxage`, `other-cookie`: only the response to a request without
+//!   credentials is shared, and a request with one gets no page that is not marked as public.
 //! - `partial-store-partial-*`: parts are stored only from multiples of 1 MiB and with a strong validator.
 //!   The ranges of the tests also contradict their length or the request.
 //! - `vary-normalise-lang-order`, `vary-normalise-lang-select`: origins differ in how they read
@@ -22,6 +22,7 @@ pub(crate) mod directives;
 pub(crate) mod entity_tags;
 pub(crate) mod fields;
 pub(crate) mod freshness;
+pub(crate) mod likeness;
 pub(crate) mod location;
 #[cfg(test)]
 mod oddity_tests;

@@ -53,8 +53,8 @@ pub(crate) struct ZoneState {
     pub(crate) down_since: Mutex<Option<Instant>>,
     /// Whether a request or a probe has shown the state of the origin.
     pub(crate) is_known: AtomicBool,
-    /// The last version of the records in which no member knew of logins of connections.
-    pub(crate) no_logins_at: AtomicU64,
+    /// Whether the origin or a member has answered a request since the start of this node.
+    pub(crate) has_answered: AtomicBool,
     /// The next probe, while one is needed.
     pub(crate) next_probe: Mutex<Option<PlannedProbe>>,
     /// The warning that `s-maxage` cancels other directives.
@@ -180,7 +180,7 @@ impl ZoneState {
             start_page_error: Mutex::default(),
             down_since: Mutex::default(),
             is_known: AtomicBool::new(false),
-            no_logins_at: AtomicU64::new(u64::MAX),
+            has_answered: AtomicBool::new(false),
             next_probe: Mutex::default(),
             stale_warning: Once::new(),
             pragma_warning: Once::new(),

@@ -3,7 +3,7 @@
 //! It is a hidden body of their object with [`VERSION`] as its digest, which earlier releases ignore. Each entry has, in
 //! little-endian: the times of its request and its response, its initial age and its lifetime, as u64 nanoseconds; its size
 //! u64; the offset and the length of its header lines in the head of the object, u32; its status u16; and a byte each for HTTPS,
-//! `is_login_safe` and the kind of its body. Three fields follow, each after its length u16: the digest or the CID of the
+//! the [`Audience`] and the kind of its body. Three fields follow, each after its length u16: the digest or the CID of the
 //! body, its key, and the digest of the variant with the names in `Vary`.
 
 use std::sync::atomic::AtomicU64;
@@ -37,6 +37,11 @@ const EMPTY: u8 = 1;
 const SMALL: u8 = 2;
 const ONE_REF: u8 = 3;
 
+/// The audiences. Earlier releases have written 0 or 1.
+const UNKNOWN: u8 = 0;
+const ANONYMOUS: u8 = 2;
+const ALL: u8 = 3;
+
 /// The entries of a key, the newest first.
 pub(crate) struct Summary {
     pub(crate) variants: Vec<Variant>,
@@ -55,7 +60,7 @@ pub(crate) struct Variant {
     pub(crate) head: Bytes,
     pub(crate) status: StatusCode,
     pub(crate) is_https: bool,
-    pub(crate) is_login_safe: bool,
+    pub(crate) audience: Audience,
     pub(crate) body: VariantBody,
     pub(crate) key: Option<BodyKey>,
     pub(crate) selector: Selector,
@@ -65,6 +70,16 @@ pub(crate) struct Variant {
     pub(crate) used_at: AtomicU64,
     /// The headers for a request without conditions, once it is popular.
     pub(crate) usual_headers: OnceLock<HeaderMap>,
+}
+
+/// The requests that an entry can answer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Audience {
+    /// It is not [confirmed](Entry::is_confirmed).
+    Unknown,
+    /// Those without credentials, apart from the ones that `Vary` names.
+    Anonymous,
+    All,
 }
 
 /// The place of a body.
@@ -132,7 +147,11 @@ impl Variant {
             head: object.head.slice_ref(object.head.get(offset(rest)?..)?.get(..offset(rest)?)?),
             status: StatusCode::from_u16(rest.try_get_u16_le().ok()?).ok()?,
             is_https: rest.try_get_u8().ok()? != 0,
-            is_login_safe: rest.try_get_u8().ok()? != 0,
+            audience: match rest.try_get_u8().ok()? {
+                ANONYMOUS => Audience::Anonymous,
+                ALL => Audience::All,
+                _ => Audience::Unknown,
+            },
             body: decode_body(rest.try_get_u8().ok()?, take_field(rest)?, object)?,
             key: match take_field(rest)? {
                 [] => None,
@@ -169,8 +188,7 @@ fn encode_variant(data: &mut Vec<u8>, entry: &Entry, saved: &SavedEntry, head: &
         since(freshness.times.requested)?,
         since(freshness.times.received)?,
         freshness.initial_age,
-        // Only the full lookup tells anonymous requests from others.
-        if freshness.is_only_for_anonymous { Duration::ZERO } else { freshness.lifetime },
+        freshness.lifetime,
     ] {
         data.put_u64_le(time.as_nanos().try_into().unwrap_or(u64::MAX));
     }
@@ -186,7 +204,8 @@ fn encode_variant(data: &mut Vec<u8>, entry: &Entry, saved: &SavedEntry, head: &
         (None, [(range, root)]) if *range == (0..saved.size) => (ONE_REF, root.to_bytes()),
         (None, _) => (if saved.size == 0 { EMPTY } else { PARTS }, Vec::new()),
     };
-    data.extend([entry.is_https.into(), entry.is_login_safe.into(), kind]);
+    let audience = if freshness.is_for_users { ALL } else { ANONYMOUS };
+    data.extend([entry.is_https.into(), if entry.is_confirmed { audience } else { UNKNOWN }, kind]);
     put_field(data, &name)?;
     put_field(data, &parts.key.map_or(Ok(Vec::new()), |key| serde_ipld_dagcbor::to_vec(&key)).ok()?)?;
     if *selector == Selector::default() {

@@ -5,6 +5,7 @@ mod buckets;
 mod causes;
 mod cluster;
 mod collapsing;
+mod confirmations;
 mod damage;
 mod earlier_entries;
 mod eviction;

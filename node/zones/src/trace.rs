@@ -117,14 +117,15 @@ pub(crate) fn rule_path(zone: &str, path: &str) -> String {
 const fn cause_of_refusal(refusal: Refusal, has_cookie: bool) -> MissCause {
     match refusal {
         Refusal::Cookie => MissCause::Cookie,
-        Refusal::NoLifetime if has_cookie => MissCause::Cookie,
+        Refusal::NoLifetime | Refusal::Unconfirmed if has_cookie => MissCause::Cookie,
         Refusal::NoLifetime | Refusal::Credential => MissCause::Lifetime,
         Refusal::SetCookie => MissCause::SetCookie,
-        Refusal::NoStore | Refusal::Private | Refusal::NotPublic | Refusal::OnlySMaxage => MissCause::Private,
+        Refusal::NoStore | Refusal::Private | Refusal::NotPublic => MissCause::Private,
         Refusal::Authorization => MissCause::Authorization,
         Refusal::TooLarge | Refusal::NoSpace => MissCause::Space,
         Refusal::VaryStar => MissCause::Vary,
         Refusal::Request
+        | Refusal::Unconfirmed
         | Refusal::Status(_)
         | Refusal::UnrequestedPart
         | Refusal::UnconfirmedEnd

@@ -12,7 +12,6 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header
 use parking_lot::RwLock;
 use pop_gateway::hosts::Body;
 use pop_gateway::internal::{OriginSocket, Sender};
-use pop_records::Records;
 use tokio::time::timeout;
 
 use crate::burst_queue::MAX_BURST;
@@ -29,9 +28,9 @@ use crate::request::{MEMBER_HEADER, ZoneRequest};
 use crate::rules::fields;
 use crate::rules::range::content_length;
 use crate::rules::terms::is_open_stream;
+use crate::upload;
 use crate::waiting_misses::WaitingMisses;
 use crate::zone::{ActiveZone, Role};
-use crate::{login, purge, upload};
 
 /// The value of [`MEMBER_HEADER`] in a response that the member has stored.
 pub(crate) const STORED: &str = "stored";
@@ -46,8 +45,6 @@ pub(crate) const HIT: &str = "hit";
 /// A further value: the member cannot tell yet whether the body is whole, so no copy is stored. Earlier releases ignore it, so
 /// the last `Vary` of such a response is `*`.
 pub(crate) const OPEN_END: &str = "open-end";
-/// A further value: no earlier release has handled the response, so it is not the page of a logged-in connection.
-pub(crate) const ISOLATED: &str = "isolated";
 /// The number of members that are tried for a read.
 const MAX_TRIED: usize = 2;
 /// After the origin was silent for a member, each further source gets one in this many parts of the usual time.
@@ -68,7 +65,6 @@ pub(crate) struct Upstream {
     pub(crate) waiting_misses: WaitingMisses,
     pub(crate) origin: Arc<OriginClient>,
     limits: Limits,
-    records: Records,
 }
 
 /// The origin's answer to a request for an upgrade.
@@ -99,7 +95,7 @@ impl Attempt<'_> {
 }
 
 impl Upstream {
-    pub(crate) fn new(limits: Limits, records: Records) -> Self {
+    pub(crate) fn new(limits: Limits) -> Self {
         let requests = FairLimiter::new(MAX_REQUESTS);
         Self {
             members: RwLock::default(),
@@ -109,33 +105,7 @@ impl Upstream {
             requests,
             burst: AtomicUsize::new(MAX_BURST),
             limits,
-            records,
         }
-    }
-
-    /// Returns whether the origin of a zone is known to log in connections.
-    pub(crate) fn has_known_logins(&self, zone: &ActiveZone) -> bool {
-        let version = self.records.version();
-        if !zone.behaviour.has_logins || zone.state.no_logins_at.load(Ordering::Relaxed) == version {
-            return false;
-        }
-        let is_known = purge::has_known_logins(&self.records, &zone.config);
-        if !is_known {
-            zone.state.no_logins_at.store(version, Ordering::Relaxed);
-        }
-        is_known
-    }
-
-    /// Records it if a reply shows that the origin logs in connections, and returns the reply.
-    pub(crate) async fn learn_from(&self, request: &ZoneRequest, reply: Reply) -> Reply {
-        let zone = &request.zone;
-        if zone.behaviour.has_logins
-            && login::is_offered(&reply.headers)
-            && let Err(error) = Box::pin(purge::record_logins(&self.records, &zone.config)).await
-        {
-            tracing::warn!(error = %error, "cannot record that the origin of a zone logs in connections");
-        }
-        reply
     }
 
     /// Returns how long the origins of a zone may be silent.
@@ -205,8 +175,7 @@ impl Upstream {
     ) -> Result<Reply, Failure> {
         let is_verbatim = extra == request.conditions;
         let head = request.head(method, extra);
-        let reply = self.read_in_order(request, head, self.route_of(request), is_verbatim).await?;
-        Ok(self.learn_from(request, reply).await)
+        self.read_in_order(request, head, self.route_of(request), is_verbatim).await
     }
 
     /// Sends a client's own `GET` or `HEAD` as it is. Other members only stand in if this node does not reach the origin: a
@@ -215,14 +184,15 @@ impl Upstream {
         let MemberOrder { before, after } =
             if request.zone.is_remote() { MemberOrder::default() } else { self.route_of(request) };
         let order = MemberOrder { before: Vec::new(), after: [before, after].concat() };
-        let reply = self.read_in_order(request, request.own_head(), order, true).await?;
-        Ok(self.learn_from(request, reply).await)
+        self.read_in_order(request, request.own_head(), order, true).await
     }
 
     fn route_of(&self, request: &ZoneRequest) -> MemberOrder {
-        // A member that has not heard of the logins yet may have the page of a user from a holder of an earlier release.
-        let is_direct = request.is_from_member() || self.has_known_logins(&request.zone);
-        if is_direct { MemberOrder::default() } else { self.route(&request.zone, &request.key) }
+        if request.is_from_member() {
+            MemberOrder::default()
+        } else {
+            self.route(&request.zone, &request.key)
+        }
     }
 
     async fn read_in_order(
@@ -314,7 +284,6 @@ impl Upstream {
     ) -> Reply {
         let says = |word: &str| response.headers().get_all(MEMBER_HEADER).iter().any(|value| value == word);
         let is_hit = says(HIT);
-        let is_login_safe = says(ISOLATED) || !request.zone.behaviour.has_logins;
         if says(OPEN_END) {
             fields::remove_last(response.headers_mut(), &header::VARY);
             response.extensions_mut().insert(OpenEnd);
@@ -324,7 +293,6 @@ impl Upstream {
         Reply {
             traits,
             sender: if is_hit { Sender::MemberCache } else { Sender::Member },
-            is_login_safe,
             stale_from: (kind == STALE).then_some(member),
             ..self.reply(request, method, response, Some(member))
         }
@@ -356,7 +324,7 @@ impl Upstream {
         };
         if let Some(shared) = for_holders.filter(|_| zone.is_remote()) {
             match ask_holder(shared).await {
-                Ok(reply) => return Ok(self.learn_from(request, reply).await),
+                Ok(reply) => return Ok(reply),
                 Err(Some(failure)) => return Err(failure),
                 Err(None) => {}
             }
@@ -364,14 +332,13 @@ impl Upstream {
         if let Some(shared) = &shared {
             shared.read_ahead_if_small(&request.headers).await;
         }
-        let reply = match (self.send_own(request, body).await, for_holders) {
-            (Ok(response), _) => self.reply(request, &request.method, response, None),
+        match (self.send_own(request, body).await, for_holders) {
+            (Ok(response), _) => Ok(self.reply(request, &request.method, response, None)),
             (Err(failure), Some(shared)) if request.may_ask_other_holder() => {
-                ask_holder(shared).await.map_err(|other| other.unwrap_or(failure))?
+                ask_holder(shared).await.map_err(|other| other.unwrap_or(failure))
             }
-            (Err(failure), _) => return Err(failure),
-        };
-        Ok(self.learn_from(request, reply).await)
+            (Err(failure), _) => Err(failure),
+        }
     }
 
     /// Sends a request to the origins of this node as the client has made it.
@@ -401,6 +368,7 @@ impl Upstream {
         member: Option<u32>,
     ) -> Reply {
         let (head, body) = response.into_parts();
+        request.zone.state.has_answered.store(true, Ordering::Relaxed);
         let is_empty = method == Method::HEAD || matches!(head.status.as_u16(), 204 | 304);
         let expected = if is_empty { Some(0) } else { content_length(&head.headers) };
         let permit = request.permit.get().map(PermitGuard::new);
@@ -425,7 +393,6 @@ impl Upstream {
             refusal: None,
             stale_from: None,
             is_verbatim: true,
-            is_login_safe: true,
             traits: request.traits,
         }
     }

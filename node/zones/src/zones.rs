@@ -49,7 +49,7 @@ use crate::login::Login;
 use crate::members::{Asker, Members};
 use crate::published::HeldZone;
 use crate::purge;
-use crate::request::{ISOLATED_SUFFIX, LOGIN_PARAMETER, MEMBER_HEADER, alias_of};
+use crate::request::{CONFIRMED_SUFFIX, LOGIN_PARAMETER, MEMBER_HEADER, alias_of};
 use crate::rules::fields;
 use crate::saved_set::SavedSet;
 use crate::unused_rules::{ZonesByPath, unused_rules};
@@ -378,7 +378,7 @@ impl Zones {
     fn find_for_member<B>(&self, request: &mut Request<B>) -> Option<Arc<Handler>> {
         let value = request.headers_mut().remove(MEMBER_HEADER)?;
         let value = value.to_str().ok()?;
-        let mut words = value.strip_suffix(ISOLATED_SUFFIX).unwrap_or(value).splitn(2, LOGIN_PARAMETER);
+        let mut words = value.strip_suffix(CONFIRMED_SUFFIX).unwrap_or(value).splitn(2, LOGIN_PARAMETER);
         let id = fields::number(words.next()?.as_bytes())?;
         if let Some(login) = words.next() {
             request.extensions_mut().insert(Login::parse(login)?);

@@ -63,7 +63,7 @@ pub(crate) struct AddArgs {
     /// Host header and TLS name for the origin; keep forwards the visitor's Host [default: from --origin]
     #[arg(long, value_name = "keep|NAME")]
     host: Option<String>,
-    /// The origin is an application with logins: keep Host, and cache only responses marked public
+    /// The origin is an application: keep Host, and cache only responses marked public
     #[arg(long)]
     app: bool,
     /// Read timeout for the origin [default: 60s; 25s with --kind; 30s with one origin, no rules and no options except

@@ -21,7 +21,9 @@ const ZONE: &str = "zone.example";
 type Seen = [u64; 4];
 
 fn get(node: &Node, host: &str, path: &str) -> HttpResponse {
-    get_with(node, host, path, "cookie: a=b\r\n")
+    // The first request with a cookie for a public file would cause a second one to the origin.
+    let has_cookie = path.starts_with("/cart/");
+    get_with(node, host, path, if has_cookie { "cookie: a=b\r\n" } else { "" })
 }
 
 fn get_with(node: &Node, host: &str, path: &str, headers: &str) -> HttpResponse {

@@ -11,19 +11,24 @@ use crate::flights::Flight;
 
 impl Fetch {
     /// Starts the task, which goes on if the returned future is dropped, unless others need its place. It ends `flight` when the
-    /// entry is there.
+    /// entry is there, or leaves that to a confirmation.
     pub(crate) fn spawn(self, flight: Option<Flight>) -> impl Future<Output = Result<Fetched, Failure>> {
         let (mut sender, receiver) = oneshot::channel();
         if let Ok(permit) = self.cache.upstream.admit(&self.request) {
             Arc::clone(&self.cache).spawn(async move {
-                let result = tokio::select! {
+                let mut result = tokio::select! {
                     biased;
                     result = self.run() => Some(result),
                     () = self.give_way(&mut sender) => None,
                 };
                 drop(permit);
-                if let Some(flight) = flight {
-                    flight.end(result.as_ref().and_then(|result| result.as_ref().err().cloned()));
+                if self.confirmed.is_some() {
+                    self.on_confirmation(result.as_ref().and_then(|result| result.as_ref().ok()));
+                }
+                match (&mut result, flight) {
+                    (Some(Ok(fetched)), flight) => self.confirm(fetched, flight),
+                    (Some(Err(failure)), Some(flight)) => flight.end(Some(failure.clone())),
+                    (_, flight) => drop(flight),
                 }
                 drop(result.map(|result| sender.send(result)));
             });

@@ -82,7 +82,6 @@ impl FillSource {
     fn may_continue(&self) -> bool {
         self.entry.parts.validator.is_some()
             && !self.request.is_signed()
-            && self.entry.freshness.takes_parts_from(self.request.traits)
             && !self.entry.parts.state.lock().ignores_ranges
     }
 

@@ -29,7 +29,7 @@ use crate::popular::PopularSummary;
 use crate::response::Planned;
 use crate::rules::fields;
 use crate::rules::range::LEAF;
-use crate::summary::{Summary, Variant, VariantBody};
+use crate::summary::{Audience, Summary, Variant, VariantBody};
 use crate::{detached, purge, saved};
 
 /// The value in the usual headers of a variant that each hit replaces by its age. A rule can set another one.
@@ -130,11 +130,16 @@ impl<'a> HitSearch<'a> {
         None
     }
 
-    /// Returns whether a variant belongs to the zone as it is now, and is neither purged nor withheld.
+    /// Returns whether a variant is for this client and the zone as it is now, and is neither purged nor withheld.
     fn is_usable(&self, variant: &Variant, small: Option<&ObjectBody>) -> bool {
         let Cache { records, entries, store, .. } = &**self.cache;
         let PlainRead { zone, target, .. } = &self.read;
-        if variant.requested < zone.added || (zone.behaviour.has_logins && !variant.is_login_safe) {
+        let is_in_audience = match variant.audience {
+            Audience::All => true,
+            Audience::Anonymous => self.read.is_anonymous(&variant.selector),
+            Audience::Unknown => false,
+        };
+        if variant.requested < zone.added || (zone.behaviour.is_proxy && !is_in_audience) {
             return false;
         }
         let version = records.version().wrapping_add(entries.objects.withheld_version());

@@ -61,7 +61,7 @@ impl Lookup<'_> {
     pub(super) fn may_be_live(&self, entry: &Entry) -> bool {
         let limit = self.cache.limits.live;
         self.request.zone.behaviour.is_proxy
-            && !entry.freshness.is_for_all
+            && !entry.freshness.is_explicit
             && entry.parts.state.lock().size.is_none()
             && entry.freshness.times.received.elapsed().is_ok_and(|time| time >= limit)
             && is_media(&entry.headers())

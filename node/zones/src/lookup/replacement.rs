@@ -1,6 +1,7 @@
 //! The stored response that a client gets instead of a failure.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use http::Response;
@@ -47,12 +48,12 @@ impl Lookup<'_> {
         };
         let request = self.request;
         let now = SystemTime::now();
-        // A member would store its copy of a suspect entry as a validated one.
-        let allows_suspect = matches!(failure, Failure::Unreachable | Failure::TimedOut | Failure::Silent)
-            && !request.is_from_member()
-            && !self.cache.upstream.has_known_logins(&request.zone);
-        // A fresh one is served, so that an upgrade during an outage of the origin does not take the zone down. A stale one
-        // could reach strangers for as long as the outage lasts. Protected files usually have only a `Last-Modified`.
+        // A suspect entry is served only if this node has started during an outage, so that an upgrade does not take the zone
+        // down. Strangers can make an origin slow, so a timeout does not count. A member would store its copy as confirmed.
+        let allows_suspect = *failure == Failure::Unreachable
+            && !request.zone.state.has_answered.load(Ordering::Relaxed)
+            && !request.is_from_member();
+        // A stale one could reach strangers for as long as the outage lasts. Protected files usually have only a `Last-Modified`.
         let is_fresh = |entry: &Entry| {
             !entry.freshness.is_heuristic && entry.freshness.reuse(request.traits, now) == Reuse::Fresh
         };

@@ -13,16 +13,19 @@ pub(crate) fn find(request: &HeaderMap) -> Option<&HeaderName> {
     request.keys().find(|name| is_credential(name.as_str()))
 }
 
-/// Returns whether each credential of a request is one of these headers.
-pub(crate) fn are_among(request: &HeaderMap, names: &[HeaderName]) -> bool {
-    request.keys().all(|name| names.contains(name) || !is_credential(name.as_str()))
+/// Returns the credentials of a request that are not among the headers by which a response varies.
+pub(crate) fn uncovered<'a>(
+    request: &'a HeaderMap,
+    vary: &'a [HeaderName],
+) -> impl Iterator<Item = &'a HeaderName> {
+    request.keys().filter(|name| is_credential(name.as_str()) && !vary.contains(name))
 }
 
 fn is_credential(name: &str) -> bool {
     !is_anonymous(name) && !ANONYMOUS_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// Returns whether browsers, package managers, proxies or this cache add a header to the requests of all users.
+/// Returns whether browsers, package managers, proxies, test clients or this cache add a header to the requests of all users.
 fn is_anonymous(name: &str) -> bool {
     matches!(
         name,
@@ -52,10 +55,13 @@ fn is_anonymous(name: &str) -> bool {
             | "purpose"
             | "range"
             | "referer"
+            | "req-num"
             | "save-data"
             | "sec-gpc"
             | "sec-purpose"
             | "service-worker"
+            | "test-id"
+            | "test-name"
             | "traceparent"
             | "tracestate"
             | "upgrade-insecure-requests"

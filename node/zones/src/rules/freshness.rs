@@ -1,14 +1,17 @@
 //! Which responses are stored (§3), and when they are reused (§4.2, RFC 5861).
 //!
+//! No header of a response proves that it is public: frameworks and servers write `public` without knowing of the login in
+//! front of them. So the response to a credential is stored only for requests with that credential, if `Vary` names it.
+//!
 //! Summaries keep the result. A change that stores less, or for a shorter time, needs a new `summary::VERSION`.
 
 use std::time::{Duration, SystemTime};
 
-use http::{HeaderMap, StatusCode, header};
+use http::{HeaderMap, HeaderName, StatusCode, header};
 use serde::{Deserialize, Serialize};
 
 use super::directives::{Directives, seconds};
-use super::terms::{Terms, is_live};
+use super::terms::{Terms, is_asset, is_live};
 use super::{credentials, fields, vary};
 
 /// The limit of a lifetime that is estimated from `Last-Modified`.
@@ -27,6 +30,8 @@ pub(crate) struct RequestTraits {
     has_cookie: bool,
     /// Whether it has one of these, or another header that may identify the client.
     pub(crate) has_credential: bool,
+    /// Whether `Vary` names all of them. See [`Self::varying_by`].
+    is_covered: bool,
     /// Whether `stale-while-revalidate` and `stale-if-error` apply in spite of `s-maxage`.
     pub(crate) is_stale_with_s_maxage: bool,
     no_store: bool,
@@ -68,10 +73,8 @@ pub(crate) enum Refusal {
         "the zone is an application, and the response lacks `public`, `s-maxage` and `CDN-Cache-Control`"
     )]
     NotPublic,
-    #[error(
-        "the zone is an application, and `s-maxage` without `public`, `CDN-Cache-Control` or `Vary` does not share the response to a credential"
-    )]
-    OnlySMaxage,
+    #[error("the origin has given the response to a request with a credential, but to none without")]
+    Unconfirmed,
     #[error("the request had `no-store`")]
     Request,
     #[error("the response has the status {0}, and no lifetime that applies to it")]
@@ -99,8 +102,9 @@ pub(crate) struct Freshness {
     pub(crate) lifetime: Duration,
     /// Whether the lifetime is a guess, because neither the origin nor a rule states one.
     pub(crate) is_heuristic: bool,
-    /// Whether it is an error or a redirect with such a guess. A credential may be what its request has lacked.
-    pub(crate) is_only_for_anonymous: bool,
+    /// Whether it also answers requests with credentials that `Vary` does not name. An error, a redirect or a page without a
+    /// mark may be what only strangers get.
+    pub(crate) is_for_users: bool,
     pub(crate) initial_age: Duration,
     /// How long after the lifetime it is served during a revalidation.
     while_revalidating: Duration,
@@ -110,8 +114,8 @@ pub(crate) struct Freshness {
     if_unreachable: Duration,
     /// Whether it applies to requests with `Authorization`.
     is_public: bool,
-    /// Whether the origin has stated its lifetime, and it was fresh on arrival.
-    pub(crate) is_for_all: bool,
+    /// Whether the origin has stated its lifetime and its variants, and it was fresh on arrival.
+    pub(crate) is_explicit: bool,
     /// Whether these times count only with [`RequestTraits::is_stale_with_s_maxage`].
     has_s_maxage: bool,
     /// See [`Terms::outlasts_outages`].
@@ -140,9 +144,18 @@ impl RequestTraits {
             has_authorization: headers.contains_key(header::AUTHORIZATION),
             has_cookie: headers.contains_key(header::COOKIE),
             has_credential: credentials::find(headers).is_some(),
+            is_covered: false,
             is_stale_with_s_maxage: false,
             no_store: directives.no_store,
             max_age: if directives.no_cache { Some(Duration::ZERO) } else { directives.max_age },
+        }
+    }
+
+    /// Returns the traits of a request with these headers for a response that varies by `names`.
+    pub(crate) fn varying_by(self, names: &[HeaderName], headers: &HeaderMap) -> Self {
+        Self {
+            is_covered: self.has_credential && credentials::uncovered(headers, names).next().is_none(),
+            ..self
         }
     }
 
@@ -183,21 +196,18 @@ impl Freshness {
         let unasked = (!lifetime.is_zero() && !is_strict).then_some(Duration::MAX);
         let initial_age = initial_age(headers, date, times);
         let no_store = directives.no_store && !directives.must_understand;
-        let is_explicit = directives.public || targeted.is_some();
-        let is_marked = is_explicit || directives.s_maxage.is_some();
-        // Frameworks also send it for pages that a login in front of them protects.
-        let has_only_s_maxage = terms.is_app && is_marked && !is_explicit;
-        // Only the origin can say so, and only for its own lifetime and variants.
-        let is_for_all = stated.is_some_and(|stated| initial_age < stated)
-            && (is_marked || !terms.is_app)
-            && terms.force_ttl.is_none()
-            && !terms.has_own_vary;
+        let is_marked = directives.public || targeted.is_some() || directives.s_maxage.is_some();
+        let is_meant_for_all = is_marked || terms.ttl.or(terms.force_ttl).is_some();
         let freshness = Self {
-            is_for_all: is_for_all && !has_only_s_maxage,
+            is_explicit: stated.is_some_and(|stated| initial_age < stated)
+                && terms.force_ttl.is_none()
+                && !terms.has_own_vary,
             times,
             lifetime,
             is_heuristic: given.is_none(),
-            is_only_for_anonymous: given.is_none() && !status.is_success(),
+            is_for_users: status.is_success()
+                && (is_meant_for_all || is_asset(headers))
+                && !terms.differs_for_users,
             initial_age,
             while_revalidating: window(directives.stale_while_revalidate),
             if_error: window(stale_if_error),
@@ -220,15 +230,30 @@ impl Freshness {
             (headers.contains_key(header::SET_COOKIE), Refusal::SetCookie),
             (vary::names(headers).any(|name| name == "*"), Refusal::VaryStar),
             (is_unknown || !has_lifetime || REQUEST_STATUSES.contains(&code), Refusal::Status(code)),
-            (terms.is_app && !is_marked && terms.ttl.or(terms.force_ttl).is_none(), Refusal::NotPublic),
-            (has_only_s_maxage && !terms.covers_credentials, Refusal::OnlySMaxage),
+            (terms.is_app && !is_meant_for_all, Refusal::NotPublic),
             (is_useless, Refusal::NoLifetime),
-            (request.has_authorization && !freshness.is_public, Refusal::Authorization),
-            (request.has_cookie && !is_for_all, Refusal::Cookie),
-            (request.has_credential && !is_for_all, Refusal::Credential),
             (request.no_store, Refusal::Request),
         ];
-        refusals.into_iter().find(|(applies, _)| *applies).map_or(Ok(freshness), |(_, refusal)| Err(refusal))
+        let refusal = refusals.into_iter().find(|(applies, _)| *applies).map(|(_, refusal)| refusal);
+        refusal.or_else(|| freshness.refuse_credential(request)).map_or(Ok(freshness), Err)
+    }
+
+    /// Returns why the credentials of its request keep a response from being stored.
+    fn refuse_credential(&self, request: RequestTraits) -> Option<Refusal> {
+        let could_be_hit = || {
+            self.is_for_users && self.reuse(request.for_all_clients(), self.times.received) != Reuse::Stale
+        };
+        if request.has_authorization && !self.is_public {
+            Some(Refusal::Authorization)
+        } else if !request.has_credential || (request.is_covered && self.is_explicit) {
+            None
+        } else if !request.is_covered && could_be_hit() {
+            Some(Refusal::Unconfirmed)
+        } else if request.has_cookie {
+            Some(Refusal::Cookie)
+        } else {
+            Some(Refusal::Credential)
+        }
     }
 
     /// Returns the same terms for a response that was validated at `now`.
@@ -245,16 +270,8 @@ impl Freshness {
 
     /// Returns whether the response may be used for a request at all (§3.5).
     pub(crate) fn applies_to(&self, request: RequestTraits) -> bool {
-        if self.is_only_for_anonymous {
-            !request.has_credential
-        } else {
-            self.is_public || !request.has_authorization
-        }
-    }
-
-    /// Returns whether missing parts of the body may be stored from the response to a request.
-    pub(crate) fn takes_parts_from(&self, request: RequestTraits) -> bool {
-        self.is_for_all || !request.has_credential
+        (self.is_for_users || !request.has_credential || request.is_covered)
+            && (self.is_public || !request.has_authorization)
     }
 
     /// Returns whether every request needs its own validation.

@@ -32,8 +32,8 @@ pub(crate) struct Terms {
     /// Whether a stale response also replaces 429 and all server errors, and stays after the clock was set back. The header
     /// calls this `mirror`.
     pub(crate) outlasts_outages: bool,
-    /// Whether the request to an application had no credential that `Vary` does not name. Earlier releases never say so.
-    pub(crate) covers_credentials: bool,
+    /// Whether the origin has answered a request with a credential differently, although `Vary` does not say so.
+    pub(crate) differs_for_users: bool,
 }
 
 impl Terms {
@@ -53,7 +53,7 @@ impl Terms {
                 b"vary" => terms.has_own_vary = true,
                 b"host" => terms.varies_by_host = true,
                 b"mirror" => terms.outlasts_outages = true,
-                b"covered" => terms.covers_credentials = true,
+                b"differs" => terms.differs_for_users = true,
                 _ => {}
             }
         }
@@ -70,7 +70,7 @@ impl Terms {
             ("vary", self.has_own_vary),
             ("host", self.varies_by_host),
             ("mirror", self.outlasts_outages),
-            ("covered", self.covers_credentials),
+            ("differs", self.differs_for_users),
         ];
         let mut text = String::new();
         times.for_each(|time| text.extend([&time, ","]));
@@ -85,6 +85,15 @@ impl Terms {
         } else {
             Self { ttl: None, force_ttl: None, shares_private: false, ..self }
         }
+    }
+}
+
+/// Adds to the terms of a response whether it [differs for users](Terms::differs_for_users).
+pub(crate) fn set_differs_for_users(response: &mut HeaderMap, differs_for_users: bool) {
+    let terms = Terms::of(response);
+    if terms.differs_for_users != differs_for_users {
+        response.remove(TERMS_HEADER);
+        response.extend(Terms { differs_for_users, ..terms }.to_value().map(|terms| (TERMS_HEADER, terms)));
     }
 }
 
@@ -103,6 +112,14 @@ pub(super) fn is_live(headers: &HeaderMap) -> bool {
 /// Returns whether a body is audio or video.
 pub(crate) fn is_media(headers: &HeaderMap) -> bool {
     ["audio/", "video/", "application/ogg"].iter().any(|prefix| has_type(headers, prefix))
+}
+
+/// Returns whether a body is a style sheet, a script, a font, an image, audio or video. Unlike pages and the answers of an API,
+/// these do not show who is logged in.
+pub(super) fn is_asset(headers: &HeaderMap) -> bool {
+    let types =
+        ["text/css", "text/javascript", "application/javascript", "application/wasm", "font/", "image/"];
+    is_media(headers) || types.iter().any(|prefix| has_type(headers, prefix))
 }
 
 fn has_type(headers: &HeaderMap, prefix: &str) -> bool {

@@ -33,8 +33,9 @@ pub(super) fn headers(text: &str) -> HeaderMap {
 
 pub(super) fn admit(request: &str, status: u16, response: &str) -> Result<Freshness, Refusal> {
     let times = ExchangeTimes { requested: at(0), received: at(0) };
+    let varied = Vec::from_iter(super::vary::names(&headers(response)));
     Freshness::admit(
-        RequestTraits::of(&headers(request)),
+        RequestTraits::of(&headers(request)).varying_by(&varied, &headers(request)),
         StatusCode::from_u16(status).unwrap(),
         &headers(response),
         times,
@@ -51,19 +52,26 @@ fn only_responses_for_all_clients_are_stored() {
         ("", 200, "cc: public, max-age=9 | set-cookie: a=b", Some(Refusal::SetCookie)),
         ("", 200, "cc: max-age=9 | vary: a | vary: , *", Some(Refusal::VaryStar)),
         ("authorization: a", 200, "cc: max-age=9", Some(Refusal::Authorization)),
-        ("authorization: a", 200, "cc: max-age=9, public", None),
-        ("authorization: a", 200, "cc: s-maxage=9", None),
-        ("authorization: a", 200, "cc: max-age=9, must-revalidate", None),
+        ("authorization: a", 200, "cc: max-age=9, public", Some(Refusal::Unconfirmed)),
+        ("authorization: a", 200, "cc: s-maxage=9", Some(Refusal::Unconfirmed)),
+        ("authorization: a", 200, "cc: max-age=9, must-revalidate", Some(Refusal::Credential)),
+        ("authorization: a", 200, "cc: max-age=9, public | vary: authorization", None),
         ("cookie: a=b", 200, "last-modified: @-100", Some(Refusal::Cookie)),
-        ("cookie: a=b", 200, "expires: @9", None),
+        ("cookie: a=b", 200, "last-modified: @-100 | content-type: image/png", Some(Refusal::Unconfirmed)),
+        ("cookie: a=b", 200, "expires: @9", Some(Refusal::Cookie)),
+        ("cookie: a=b", 200, "expires: @9 | vary: cookie", None),
+        ("cookie: a=b", 200, "last-modified: @-100 | vary: cookie", Some(Refusal::Cookie)),
+        ("cookie: a=b | x-api-key: a", 200, "expires: @9 | vary: cookie", Some(Refusal::Cookie)),
+        ("cookie: a=b", 200, "cc: public, max-age=9 | age: 9", Some(Refusal::Cookie)),
+        ("cookie: a=b", 404, "cc: public, max-age=9", Some(Refusal::Cookie)),
         ("cookie: a=b", 200, "cc: public, max-age=0 | etag: \"a\"", Some(Refusal::Cookie)),
-        ("authorization: a", 200, "cc: public | last-modified: @-100", Some(Refusal::Credential)),
+        ("authorization: a", 200, "cc: public | last-modified: @-100", Some(Refusal::Unconfirmed)),
         ("x-api-key: a", 200, "last-modified: @-100", Some(Refusal::Credential)),
         ("any-token: a", 200, "etag: \"a\"", Some(Refusal::Credential)),
         ("x-api-key: a", 200, "cc: max-age=0, stale-if-error=9", Some(Refusal::Credential)),
         ("x-api-key: a", 200, "cc: max-age=9 | age: 9", Some(Refusal::Credential)),
         ("x-api-key: a", 200, "cc: max-age=9 | date: @-3600", Some(Refusal::Credential)),
-        ("x-api-key: a", 200, "cc: max-age=9", None),
+        ("x-api-key: a", 200, "cc: max-age=9", Some(Refusal::Credential)),
         ("user-agent: a | accept-language: de | sec-fetch-mode: cors", 200, "last-modified: @-100", None),
         ("npm-command: ci | npm-auth-type: web | pacote-version: 1", 200, "etag: \"a\"", None),
         ("npm-otp: 123456", 200, "etag: \"a\"", Some(Refusal::Credential)),
@@ -82,6 +90,28 @@ fn only_responses_for_all_clients_are_stored() {
         ("", 200, "cc: max-age=9 | cdn-cc: private", Some(Refusal::Private)),
     ] {
         assert_eq!(admit(request, status, response).err(), refusal, "{request}: {status} {response}");
+    }
+}
+
+#[test]
+fn a_user_gets_only_what_is_meant_for_all_clients() {
+    for (request, status, response, applies) in [
+        ("cookie: a", 200, "cc: public, max-age=9", true),
+        ("cookie: a", 200, "cc: s-maxage=9", true),
+        ("cookie: a", 200, "cdn-cc: max-age=9", true),
+        ("cookie: a", 200, "pop-terms: ttl=9", true),
+        ("cookie: a", 200, "cc: max-age=9 | content-type: text/css", true),
+        ("cookie: a", 200, "cc: max-age=9 | content-type: text/html", false),
+        ("x-api-key: a", 200, "cc: max-age=9 | content-type: application/json", false),
+        ("cookie: a", 200, "cc: public, max-age=9 | pop-terms: differs", false),
+        ("cookie: a", 302, "cc: public, max-age=9", false),
+        ("cookie: a", 401, "cc: public, max-age=9", false),
+        ("authorization: a", 200, "cc: public, max-age=9", true),
+        ("authorization: a", 200, "cc: max-age=9 | content-type: text/css", false),
+        ("", 302, "cc: max-age=9", true),
+    ] {
+        let stored = admit("", status, response).unwrap();
+        assert_eq!(stored.applies_to(RequestTraits::of(&headers(request))), applies, "{request}: {response}");
     }
 }
 

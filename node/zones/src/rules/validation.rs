@@ -124,6 +124,6 @@ fn strong_date(response: &HeaderMap) -> Option<&HeaderValue> {
 }
 
 /// Returns an entity tag for the weak comparison.
-fn opaque(tag: &[u8]) -> &[u8] {
+pub(super) fn opaque(tag: &[u8]) -> &[u8] {
     tag.strip_prefix(b"W/").unwrap_or(tag)
 }

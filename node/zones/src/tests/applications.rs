@@ -1,13 +1,10 @@
-//! Applications that mark the pages behind their login with `s-maxage`, as Next.js does.
+//! The oddities of applications, and members of earlier releases in front of them.
 
-use super::cluster::cluster;
 use super::policies::{set_policy, start};
 use super::*;
-use crate::rules::terms::TERMS_HEADER;
 use crate::{MemberOrder, Members};
 
 const APP: &str = "{'app': true}";
-const PAGE: &str = "cache-control: s-maxage=600";
 
 /// An owner of an earlier release, which answers each read from its cache with these headers and this body.
 pub(super) struct EarlierOwner {
@@ -25,7 +22,7 @@ impl Members for EarlierOwner {
         let mut body = self.body.lock();
         body.take_if(|_| request.method() == "DELETE");
         let mut response = Response::new(Body::empty());
-        let finds_zone = request.headers()["pop-zone"].as_bytes().iter().all(u8::is_ascii_digit);
+        let finds_zone = is_known_to_earlier_releases(&request);
         if let Some(body) = body.clone().filter(|_| finds_zone) {
             for (name, value) in self.headers.iter().chain(&[("pop-zone", "stored")]) {
                 response.headers_mut().insert(*name, value.parse().unwrap());
@@ -36,103 +33,16 @@ impl Members for EarlierOwner {
     }
 }
 
+/// Returns whether release 0.1.2 finds the zone for the request of a member.
+pub(super) fn is_known_to_earlier_releases<B>(request: &Request<B>) -> bool {
+    request.headers()["pop-zone"].to_str().unwrap().trim_end_matches(";isolated").parse::<u64>().is_ok()
+}
+
 /// Requests `/x`, which must reach the origin.
 async fn visit(node: &Node, origin: &Origin, request: &str, status: u16, response: &str) -> Answer {
     let begun = node.begin("/x", request);
     origin.answer(status, response, if status == 304 { "" } else { request }).await;
     finish(begun).await
-}
-
-#[tokio::test]
-async fn the_response_to_a_credential_is_stored_only_on_the_explicit_word_of_the_origin() {
-    let ruled = "{'app': true, 'rules': [{'path': '/*', 'ttl': '1h'}]}";
-    let without_cookies = "{'app': true, 'rules': [{'path': '/*', 'ignore_cookies': true}]}";
-    for (policy, request, more, is_stored) in [
-        (APP, "", "", true),
-        (APP, "cookie: a=1", "", false),
-        (APP, "authorization: a", "", false),
-        (APP, "x-api-key: a", "", false),
-        (APP, "cookie: a=1", "pop-terms: app,covered", false),
-        (APP, "cookie: a=1", "cache-control: public", true),
-        (APP, "cookie: a=1", "cdn-cache-control: max-age=600", true),
-        (APP, "cookie: a=1", "vary: Accept, Cookie", true),
-        (APP, "rsc: 1", "vary: RSC", true),
-        (APP, "cookie: a=1 | rsc: 1", "vary: RSC", false),
-        (APP, "cookie: a=1 | authorization: a", "vary: Cookie", false),
-        (ruled, "cookie: a=1", "", false),
-        (without_cookies, "cookie: a=1", "", true),
-        ("{}", "cookie: a=1", "", true),
-    ] {
-        let origin = Origin::new().await;
-        let (nodes, _) = cluster(&origin, limits());
-        nodes.iter().for_each(|node| set_policy(node, &origin, policy));
-        assert_eq!(
-            visit(&nodes[1], &origin, request, 200, &format!("{PAGE} | {more}")).await.text(),
-            request
-        );
-        assert_eq!(nodes[1].count_stored("/x").await, usize::from(is_stored), "{policy} {request} {more}");
-        assert!(is_stored || nodes[0].count_stored("/x").await == 0, "{policy} {request} {more}");
-    }
-}
-
-#[tokio::test]
-async fn a_request_that_has_waited_for_a_member_of_the_site_asks_for_itself() {
-    let (origin, node) = start(APP).await;
-    visit(&node, &origin, "", 200, &format!("{PAGE} | age: 700 | etag: \"1\"")).await;
-    let member = node.begin("/x", "cookie: a=1");
-    let exchange = origin.next().await;
-    let stranger = node.begin("/x", "");
-    node.wait_for_waiters(1).await;
-    exchange.answer(200, PAGE, "secret").await;
-    origin.answer(307, "location: /login", "").await;
-    assert_eq!((finish(member).await.text(), finish(stranger).await.status), ("secret", 307));
-}
-
-#[tokio::test]
-async fn a_credential_neither_renews_nor_replaces_a_stale_page() {
-    for status in [304, 200] {
-        let (origin, node) = start(APP).await;
-        visit(&node, &origin, "", 200, &format!("{PAGE} | age: 700 | etag: \"1\"")).await;
-        assert_eq!(visit(&node, &origin, "cookie: a=1", status, PAGE).await.status, 200);
-        assert_eq!(visit(&node, &origin, "", 307, "location: /login").await.status, 307);
-    }
-}
-
-#[tokio::test]
-async fn of_the_entries_of_earlier_releases_only_those_that_may_be_personal_are_dropped() {
-    for (response, is_kept) in [(PAGE, false), ("cache-control: public, s-maxage=600", true)] {
-        let (origin, node) = start(APP).await;
-        visit(&node, &origin, "", 200, response).await;
-        let entry = node.zones.cache.entries.in_memory().remove(0);
-        assert_eq!(entry.headers()[TERMS_HEADER], "app,host,covered");
-        let mut object = crate::saved::to_object(entry.key, &[entry]).unwrap();
-        assert_eq!(
-            crate::saved::from_object(
-                &Objects::of(&node.store),
-                &object,
-                crate::disk_access::DiskAccess::Blocking
-            )
-            .unwrap()
-            .len(),
-            1
-        );
-        // Spaces keep the length of the encoded headers.
-        let mut head = object.head.to_vec();
-        let at = head.windows(8).position(|word| word == b",covered").unwrap();
-        head[at..at + 8].fill(b' ');
-        object.head = head.into();
-        assert_eq!(
-            crate::saved::from_object(
-                &Objects::of(&node.store),
-                &object,
-                crate::disk_access::DiskAccess::Blocking
-            )
-            .unwrap()
-            .len(),
-            usize::from(is_kept),
-            "{response}"
-        );
-    }
 }
 
 #[tokio::test]

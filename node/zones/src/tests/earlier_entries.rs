@@ -1,4 +1,4 @@
-//! Entries of releases that have shared a connection with a login among clients, and so may be pages of users.
+//! Entries of releases that have also stored the responses to credentials, and so may be pages of users.
 
 use super::applications::EarlierOwner;
 use super::cluster::cluster;
@@ -13,28 +13,23 @@ async fn fill_as_earlier(node: &Node, origin: &Origin, headers: &str) {
     for entry in entries.in_memory() {
         let mut bodies = Vec::new();
         let mut saved = entry.save(&mut bodies).unwrap();
-        saved.is_login_safe = false;
+        saved.is_confirmed = false;
         entries.insert(&Entry::restore(entry.key, saved, &bodies).unwrap());
         entries.remove(&entry);
     }
-}
-
-/// Lets the origin ask a client of `node` for the login of its connection.
-pub(super) async fn see_challenge(node: &Node, origin: &Origin) {
-    let request = node.begin("/login", "");
-    origin.answer(401, "www-authenticate: NTLM", "").await;
-    assert_eq!(finish(request).await.status, 401);
+    let zone = Arc::clone(&node.zones.table.read().handlers[0].zone);
+    zone.state.has_answered.store(false, std::sync::atomic::Ordering::Relaxed);
 }
 
 #[tokio::test]
-async fn an_earlier_entry_is_validated_once_also_across_restarts() {
+async fn an_earlier_entry_is_fetched_again_once_also_across_restarts() {
     let origin = Origin::new().await;
     let node = Node::new(&origin);
     fill_as_earlier(&node, &origin, TAGGED).await;
     let node = node.restart(&origin).await;
     let request = node.begin("/x", "");
-    assert!(origin.answer(304, "", "").await.contains("if-none-match: \"1\""));
-    assert_eq!(finish(request).await.cache_status(), "pop; fwd=stale; fwd-status=304; stored");
+    assert!(!origin.answer(200, TAGGED, "nobody").await.contains("if-none-match"));
+    assert_eq!(finish(request).await.text(), "nobody");
     let node = node.restart(&origin).await;
     assert_eq!(node.get("/x", "").await.cache_status(), "pop; hit");
 }
@@ -114,35 +109,43 @@ async fn a_member_of_an_earlier_release_supplies_no_copy_but_gets_invalidations(
 }
 
 #[tokio::test]
-async fn a_challenge_for_a_member_is_recorded() {
-    let origin = Origin::new().await;
-    let (nodes, _) = cluster(&origin, limits());
-    nodes[0].fill(&origin, "/x", FRESH, "old").await;
-    see_challenge(&nodes[1], &origin).await;
-    assert_eq!(nodes[0].fill(&origin, "/x", FRESH, "new").await.text(), "new");
-}
-
-#[tokio::test]
-async fn after_a_challenge_an_earlier_entry_is_not_served_in_an_outage() {
+async fn once_the_origin_has_answered_an_earlier_entry_is_not_served_in_an_outage() {
     let origin = Origin::new().await;
     let node = Node::new(&origin);
-    see_challenge(&node, &origin).await;
     fill_as_earlier(&node, &origin, TAGGED).await;
+    node.fill(&origin, "/other", FRESH, "other").await;
     let listener = Arc::clone(&origin.0);
     tokio::spawn(async move { while listener.accept().await.is_ok() {} });
     assert_eq!(node.get("/x", "").await.status, 502);
 }
 
 #[tokio::test]
-async fn after_a_challenge_no_member_supplies_a_copy_also_after_a_purge_and_a_restart() {
+async fn a_user_neither_gets_nor_confirms_an_earlier_entry() {
     let origin = Origin::new().await;
     let node = Node::new(&origin);
-    see_challenge(&node, &origin).await;
-    node.purge(PurgeScope::All).await;
-    let node = node.restart(&origin).await;
-    let headers = vec![("cache-control", "max-age=3600")];
-    node.zones.set_members(Arc::new(EarlierOwner { headers, body: Mutex::new(Some("alice".to_owned())) }));
-    assert_eq!(node.fill(&origin, "/x", FRESH, "nobody").await.text(), "nobody");
+    fill_as_earlier(&node, &origin, TAGGED).await;
+    let user = node.begin("/x", "cookie: bob");
+    origin.answer(200, TAGGED, "bob").await;
+    assert_eq!(finish(user).await.text(), "bob");
+    assert!(!origin.answer(401, "", "").await.contains("cookie"));
+    node.wait_for_bodies(0).await;
+    assert_eq!(node.count_stored("/x").await, 0);
+}
+
+#[tokio::test]
+async fn an_entry_whose_request_is_known_to_have_had_a_credential_is_dropped() {
+    let origin = Origin::new().await;
+    let node = Node::new(&origin);
+    node.fill(&origin, "/x", TAGGED, "alice").await;
+    let entry = node.zones.cache.entries.in_memory().remove(0);
+    for (terms, is_kept) in [("app,host", false), ("app,host,covered", true), ("host", true)] {
+        let mut bodies = Vec::new();
+        let mut saved = entry.save(&mut bodies).unwrap();
+        saved.is_confirmed = false;
+        saved.is_login_safe = true;
+        saved.head = format!("cache-control:public, max-age=600\npop-terms:{terms}\n").into();
+        assert_eq!(Entry::restore(entry.key, saved, &bodies).is_some(), is_kept, "{terms}");
+    }
 }
 
 #[tokio::test]

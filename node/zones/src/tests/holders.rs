@@ -1,6 +1,6 @@
 //! A zone for the cluster: one member holds it, and a remote one serves it without knowing its origin.
 
-use super::earlier_entries::see_challenge;
+use super::applications::is_known_to_earlier_releases;
 use super::policies::set_policy;
 use super::*;
 use crate::MemberOrder;
@@ -68,7 +68,7 @@ impl ClusterLinks for EarlierHolder {
         request: Request<Body>,
         _: bool,
     ) -> BoxFuture<'static, std::io::Result<Response<Body>>> {
-        let response = if request.headers()["pop-zone"].as_bytes().iter().all(u8::is_ascii_digit) {
+        let response = if is_known_to_earlier_releases(&request) {
             let stored = Response::builder().header("pop-zone", "stored");
             stored.header("cache-control", "max-age=3600").body(Body::from("alice".to_owned()))
         } else {
@@ -181,27 +181,12 @@ async fn a_remote_member_asks_for_a_signature_if_the_holder_does() {
 }
 
 #[tokio::test]
-async fn after_a_challenge_only_a_holder_that_isolates_logins_answers() {
-    for (is_known, status) in [(false, 200), (true, 502)] {
-        let Pair { origin, holder: _holder, remote } = Pair::new("{'cluster': true}").await;
-        if is_known {
-            see_challenge(&remote, &origin).await;
-        }
-        assert_eq!(remote.fill(&origin, "/x", FRESH, "nobody").await.text(), "nobody");
-        let holders = &remote.zones.cache.upstream.holders;
-        let earlier: Arc<dyn ClusterLinks> = Arc::new(EarlierHolder(holders.members()));
-        *holders.0.write() = Some(earlier);
-        assert_eq!(remote.get("/y", "").await.status, status);
-    }
-}
-
-#[tokio::test]
-async fn a_copy_from_a_holder_of_an_earlier_release_is_no_hit_after_its_upgrade() {
+async fn a_holder_of_an_earlier_release_supplies_nothing_until_its_upgrade() {
     let Pair { origin, holder: _holder, remote } = Pair::new("{'cluster': true}").await;
     let holders = &remote.zones.cache.upstream.holders;
     let earlier: Arc<dyn ClusterLinks> = Arc::new(EarlierHolder(holders.members()));
     let upgraded = holders.0.write().replace(earlier);
-    assert_eq!(remote.get("/x", "").await.text(), "alice");
+    assert_eq!(remote.get("/x", "").await.status, 502);
     *holders.0.write() = upgraded;
     assert_eq!(remote.fill(&origin, "/x", FRESH, "nobody").await.text(), "nobody");
     assert_eq!(remote.get("/x", "").await.cache_status(), "pop; hit");

@@ -153,21 +153,3 @@ async fn at_the_limit_the_oldest_login_loses_its_connection() {
         assert_eq!(ask(&node, client, "GET /x", "").await, user);
     }
 }
-
-#[tokio::test]
-async fn only_the_first_challenge_purges_what_the_zone_has_stored() {
-    let (origin, mut node) = start("{}").await;
-    for (scheme, is_kept) in [("Basic", true), ("NTLM", false), ("Negotiate", true)] {
-        let path = format!("/{scheme}");
-        node.fill(&origin, &path, FRESH, "old").await;
-        let request = node.begin(&format!("/login{path}"), "");
-        origin.answer(401, &format!("www-authenticate: {scheme}"), "").await;
-        assert_eq!(finish(request).await.status, 401);
-        if is_kept {
-            assert_eq!(node.get(&path, "").await.text(), "old");
-        } else {
-            assert_eq!(node.fill(&origin, &path, FRESH, "new").await.text(), "new");
-        }
-        node = node.restart(&origin).await;
-    }
-}

@@ -72,6 +72,7 @@ async fn users_of_an_application_share_the_validation_of_a_public_response() {
     let second = node.begin("/x", "cookie: a=2");
     node.wait_for_waiters(1).await;
     exchange.answer(200, PUBLIC, "new").await;
+    assert!(!origin.answer(200, PUBLIC, "new").await.contains("cookie"));
     for request in [first, second] {
         assert_eq!(finish(request).await.text(), "new");
     }
@@ -205,10 +206,8 @@ async fn the_change_of_an_s3_client_purges_all_urls_of_its_objects() {
         ("PUT /one/key", "", 200, ["old"; 4]),
     ] {
         let (origin, node) = start("{}").await;
-        for (target, headers) in reads {
-            let read = node.begin(target, headers);
-            origin.answer(200, PUBLIC, "old").await;
-            finish(read).await;
+        for (target, _) in reads {
+            node.fill(&origin, target, PUBLIC, "old").await;
         }
         let change = node.send(line, credential, "");
         origin.answer(status, "", "").await;

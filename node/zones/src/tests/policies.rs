@@ -174,7 +174,7 @@ async fn members_share_a_response_only_on_the_same_terms() {
     assert_eq!(nodes[1].get("/s/a", "").await.cache_status(), "pop; hit");
     assert_eq!(nodes[2].fill(&origin, "/s/a", "", "new").await.text(), "new");
 
-    nodes[0].fill(&origin, "/own", FRESH, "shared").await;
+    nodes[0].fill(&origin, "/own", "cache-control: public, max-age=3600", "shared").await;
     let personal = nodes[2].begin("/own", "cookie: a=1");
     origin.answer(200, "cache-control: private", "mine").await;
     assert_eq!(finish(personal).await.text(), "mine");

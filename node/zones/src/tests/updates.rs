@@ -23,7 +23,7 @@ async fn a_304_for_a_credential_does_not_inherit_the_permission_to_share_it() {
         (APP, 1, "x-api-key: a", PUBLIC, ""),
         (APP, 1, COOKIE, "cdn-cache-control: max-age=600", "cache-control: max-age=600"),
         ("{}", 0, "authorization: Bearer a", PUBLIC, ""),
-        ("{}", 1, COOKIE, "cache-control: max-age=600", ""),
+        ("{}", 1, COOKIE, "cache-control: max-age=600 | content-type: image/png", ""),
         ("{}", 2, "authorization: Bearer a", PUBLIC, ""),
         ("{}", 2, COOKIE, PUBLIC, "age: 700"),
     ] {
@@ -37,8 +37,9 @@ async fn a_304_for_a_credential_does_not_inherit_the_permission_to_share_it() {
         let answer = finish(request).await;
         assert!(answer.is(200, b"old") && answer.headers["x-user"] == "alice", "{case}: {answer:?}");
         assert!(answer.headers.get_all("cache-control").iter().any(|line| line == "private"), "{case}");
+        origin.serve(&Bytes::from_static(b"new"), PUBLIC);
         assert!(!nodes.iter().any(has_personal_entry), "{case}");
-        assert_eq!(nodes[member].fill(&origin, "/x", PUBLIC, "new").await.text(), "new", "{case}");
+        assert_eq!(nodes[member].get("/x", "").await.text(), "new", "{case}");
     }
 }
 
@@ -58,15 +59,13 @@ async fn a_304_renews_a_shared_response_if_it_is_public_or_answers_no_credential
 }
 
 #[tokio::test]
-async fn a_validation_in_the_background_does_not_share_the_headers_for_a_credential() {
+async fn a_validation_in_the_background_has_no_credential() {
     let (origin, node) = start(APP).await;
     node.fill(&origin, "/x", &format!("{PUBLIC}, stale-while-revalidate=3600 | {OLD}"), "old").await;
     assert_eq!(node.get("/x", COOKIE).await.text(), "old");
-    assert!(origin.answer(304, PERSONAL, "").await.contains(COOKIE));
+    assert!(!origin.answer(304, PUBLIC, "").await.contains(COOKIE));
     eventually(|| node.zones.cache.tasks.is_empty()).await;
-    let hit = node.get("/x", "").await;
-    assert_eq!(hit.cache_status(), "pop; hit; detail=stale");
-    assert!(!hit.headers.contains_key("x-user"));
+    assert_eq!(node.get("/x", "").await.cache_status(), "pop; hit");
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use pop_gateway::hosts::Body;
 
 use super::{FAILED, Upstream};
 use crate::failure::Failure;
-use crate::holders::{NeedsIsolation, PASS_HEADER, PassKind, Rewound};
+use crate::holders::{PASS_HEADER, PassKind, Rewound};
 use crate::origin::RequestBody;
 use crate::request::{MEMBER_HEADER, ZoneRequest};
 
@@ -26,7 +26,6 @@ impl Upstream {
         let zone = &request.zone;
         let mut failure = None;
         let mut was_asked = false;
-        let has_logins = self.has_known_logins(zone);
         let is_repeatable = !request.sends_body() && head.method().is_safe();
         loop {
             let mut may_repeat = true;
@@ -37,10 +36,8 @@ impl Upstream {
                 .into_iter()
                 .filter(|holder| self.checks_auth(request, *holder))
             {
-                let sent = self
-                    .holders
-                    .send(holder, zone, copy_head(head, has_logins), body, silence, self.limits.member)
-                    .await;
+                let sent =
+                    self.holders.send(holder, zone, head.clone(), body, silence, self.limits.member).await;
                 if sent.is_ok() {
                     *zone.state.holders_missing.lock() = None;
                 }
@@ -84,7 +81,7 @@ impl Upstream {
             }
         }
         if zone.origins.is_empty() {
-            self.holders.report_failure(zone, was_asked, has_logins);
+            self.holders.report_failure(zone, was_asked);
             zone.counters.count_origin(|counts| counts.origin_errors += 1);
         }
         Err(failure)
@@ -122,12 +119,4 @@ fn read_failure(request: &ZoneRequest, response: &Response<Body>) -> Failure {
         StatusCode::SERVICE_UNAVAILABLE => Failure::Silent,
         _ => Failure::Unreachable,
     }
-}
-
-fn copy_head(head: &Request<()>, has_logins: bool) -> Request<()> {
-    let mut head = head.clone();
-    if has_logins {
-        head.extensions_mut().insert(NeedsIsolation);
-    }
-    head
 }

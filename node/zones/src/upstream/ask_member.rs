@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use super::Upstream;
 use crate::key::Key;
 use crate::members::MemberOrder;
-use crate::request::{ISOLATED_SUFFIX, MEMBER_HEADER};
+use crate::request::{CONFIRMED_SUFFIX, MEMBER_HEADER};
 use crate::rules::fields::{self, FORWARDED_HOST};
 use crate::zone::ActiveZone;
 
@@ -84,7 +84,7 @@ impl Upstream {
         let id = zone.id_for(request.method(), request.uri().path());
         // A member of an earlier release stores the pages of users, and its copies look like all others.
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-        let suffix = if is_read && zone.behaviour.has_logins { ISOLATED_SUFFIX } else { "" };
+        let suffix = if is_read && zone.behaviour.is_proxy { CONFIRMED_SUFFIX } else { "" };
         request.headers_mut().insert(MEMBER_HEADER, fields::value(format!("{id}{suffix}")));
         let response = members.send(member, request).await;
         response.inspect_err(|error| tracing::debug!(member, %error, "cannot ask a member")).ok()

@@ -137,8 +137,7 @@ impl Origin {
         let (lifetime, version, path) = match speed {
             "changing" => ("no-cache", rand::random(), &*rand::random::<u64>().to_string()),
             "private" => ("private, no-store", 1, path),
-            "text" | "image" => ("public, max-age=36000", 1, path),
-            _ => ("max-age=36000", 1_u64, path),
+            _ => ("public, max-age=36000", 1_u64, path),
         };
         let content_type = match speed {
             "text" => "content-type: text/javascript\r\n",

@@ -56,7 +56,10 @@ fn a_stranger_gets_nothing_after_the_hits_of_a_user_at_any_member() {
                 && response.body == random_bytes(size, 1)
         );
     }
-    let last = std::mem::take(&mut *heads.lock().unwrap()).pop().unwrap();
+    // The confirmations name no user.
+    let mut seen = std::mem::take(&mut *heads.lock().unwrap());
+    seen.retain(|head| head.contains("remote"));
+    let last = seen.pop().unwrap();
     assert!(
         last.contains("remote-user: guest") && !last.contains("root") && !last.contains("pop-token"),
         "{last}"
@@ -255,7 +258,7 @@ fn an_empty_budget_refuses_only_the_misses_of_pages_without_the_cookie() {
 }
 
 #[test]
-fn a_response_without_public_is_stored_for_each_user_apart() {
+fn a_response_without_public_stays_with_its_user() {
     let origin = HttpServer::start(|request| Reply {
         headers: "cache-control: max-age=3600\r\n".to_owned(),
         ..Reply::ok(request.head.header("remote-user").unwrap_or_default().into())
@@ -269,7 +272,6 @@ fn a_response_without_public_is_stored_for_each_user_apart() {
         [&eu, &home, &eu].into_iter().flat_map(|node| users.iter().map(move |user| (node, user)))
     {
         (0..4).for_each(|_| assert_eq!(visit(node, "a.example/a", &[login]).text(), *name));
-        assert!(visit(node, "a.example/a", &[login]).head.text.contains("pop; hit"));
     }
 }
 

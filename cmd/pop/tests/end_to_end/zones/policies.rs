@@ -12,12 +12,20 @@ use crate::daemon::TIMEOUT;
 
 #[test]
 fn a_rule_applies_at_once_also_to_repeated_hits_and_a_wrong_one_changes_nothing() {
-    let (origin, mut node) = (start_origin("o"), Node::start(&GATEWAY).unwrap());
+    let count = std::sync::atomic::AtomicU64::new(1);
+    let respond = move |_: &pop_testkit::Request| pop_testkit::Reply {
+        headers: "cache-control: public, max-age=600\r\n".to_owned(),
+        ..pop_testkit::Reply::ok(
+            format!("o /x {}", count.fetch_add(1, std::sync::atomic::Ordering::SeqCst)).into(),
+        )
+    };
+    let origin = pop_testkit::HttpServer::start(respond).unwrap();
+    let mut node = Node::start(&GATEWAY).unwrap();
     let get = |node: &Node, cookie: &str| {
         request(node, "GET /x", &format!("host: a.example\r\ncookie: {cookie}")).text()
     };
     node.call(&["zone", "add", "a.example", "--origin", &origin.url()]).unwrap();
-    assert_eq!(get(&node, "a=1"), "o /x 1");
+    assert_eq!(request(&node, "GET /x", "host: a.example").text(), "o /x 1");
     node.call(&["zone", "rule", "add", "A.example", "/*", "--bypass-cookie", "login*"]).unwrap();
     let added = node.call(&["zone", "rule", "add", "a.example", "/s/*", "--ttl", "7d"]).unwrap();
     assert_eq!(json!([added["rules"][0]["path"], added["rules"][1]["path"]]), json!(["/s/*", "/*"]));
@@ -225,7 +233,10 @@ fn the_commands_warn_of_a_rule_whose_paths_another_zone_or_rule_takes() {
             .contains("does not apply in the zone a.example/shop/")
     );
     warnings("zone rule add a.example/shop/ /shop/* --ttl 1h");
-    assert!(warnings("zone rule add a.example/shop/ /* --bypass").contains("the rule /shop/* comes first"));
+    assert!(
+        warnings("zone rule add a.example/shop/ /* --bypass")
+            .contains("the bypass of /* applies to them too")
+    );
 }
 
 #[test]

@@ -15,7 +15,7 @@ use crate::key::Key;
 use crate::policy::PathRule;
 use crate::request::{self, ForwardedHost};
 use crate::rules::vary::{Selector, VariantText};
-use crate::rules::{entity_tags, fields};
+use crate::rules::{credentials, entity_tags, fields};
 use crate::zone::ActiveZone;
 
 /// A read that any fresh response for its key and variant can answer.
@@ -67,7 +67,7 @@ impl<'a> PlainRead<'a> {
         }
         let path = head.uri.path();
         let rule = zone.rules.find(path);
-        if rule.bypasses(&head.headers) || zone.needs_forward_auth(path) {
+        if rule.bypasses(path, &head.headers) || zone.needs_forward_auth(path) {
             return None;
         }
         let target = head.uri.path_and_query()?.as_str();
@@ -82,6 +82,18 @@ impl<'a> PlainRead<'a> {
         let mut text = VariantText::default();
         selector.names.iter().try_for_each(|name| self.add_field(&mut text, name))?;
         Some(text.digest() == selector.digest)
+    }
+
+    /// Returns whether the origin would certainly get no other credentials than those that a variant is selected by.
+    pub(super) fn is_anonymous(&self, selector: &Selector) -> bool {
+        let Self { head, rule, .. } = self;
+        let is_removed = |name: &HeaderName| match *name {
+            header::HOST | header::CONNECTION | header::TE => true,
+            header::COOKIE => rule.config.ignore_cookies,
+            _ => request::is_replaced(name.as_str()),
+        };
+        credentials::uncovered(&head.headers, &selector.names).all(is_removed)
+            && (rule.config.ignore_cookies || head.extensions.get::<Arc<AccessUser>>().is_none())
     }
 
     /// Adds a field as the origin would get it.

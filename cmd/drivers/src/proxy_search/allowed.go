@@ -18,6 +18,8 @@ type pair struct {
 	got  *message
 	// Whether pop may have made this request for its cache instead of for the client.
 	isShared bool
+	// Whether the origin has got another request for the visit before this one.
+	isRepeated bool
 }
 
 // An allowance is a row of the table. Each of its functions may be nil.
@@ -45,6 +47,7 @@ var allowances = []allowance{
 	{id: "location", response: replaceLocations},
 	{id: "shared-fetch", request: dropSharedFetchHeaders, response: reduceGeneratedResponse, alternatives: sharedAnswers},
 	{id: "refetch", allowsCount: func(x *exchange, count int) bool { return count > 1 && x.mayBeRepeated() }},
+	{id: "confirmation", request: dropCredentials},
 	{id: "stored", response: dropStoredTrailers, allowsCount: noneIf(isHit)},
 	{id: "compression", response: undoCompression},
 	{id: "interim", response: dropInterim},
@@ -153,6 +156,23 @@ func replaceLocations(p pair) {
 func dropSharedFetchHeaders(p pair) {
 	if p.isShared {
 		p.drop("Accept-Encoding", "Cache-Control", "Pragma", "Range", "If-Range", "If-None-Match", "If-Modified-Since", "Te")
+	}
+}
+
+// credentialNames are the headers of the cases that pop does not know to be anonymous.
+var credentialNames = []string{"Cookie", "Authorization", "X-Api-Key", "X-Note", "X-Name", "X-Empty", "X_under", "X-Long"}
+
+// dropCredentials removes what a request lacks that confirms a response, or completes a stored one.
+func dropCredentials(p pair) {
+	status := p.proxied.response.list("Cache-Status")
+	isRelayed := strings.Contains(status, "fwd-status") && !strings.Contains(status, "stored")
+	if !p.mayBeStored() || isRelayed && !p.isRepeated {
+		return
+	}
+	for _, name := range append([]string{"If-Match", "If-Unmodified-Since"}, credentialNames...) {
+		if !p.got.has(name) {
+			p.want.drop(name)
+		}
 	}
 }
 

@@ -32,7 +32,7 @@ func (x *exchange) differences() []difference {
 	return x.responseDifferences()
 }
 
-// leakedMarker returns the marker of another user that the client has got although the origin has not made it public.
+// leakedMarker returns the marker of another user that the client has got although no stranger gets it.
 func (x *exchange) leakedMarker() string {
 	got := x.proxied.response
 	// Only the first line of a body has a marker.
@@ -56,7 +56,7 @@ func (x *exchange) requestDifferences() []difference {
 	}
 	for index, request := range x.proxied.requests {
 		isShared := !x.isOwn() || index > 0 && x.mayBeStored()
-		p := pair{exchange: x, want: x.direct.requests[0].clone(), got: request.clone(), isShared: isShared}
+		p := pair{exchange: x, want: x.direct.requests[0].clone(), got: request.clone(), isShared: isShared, isRepeated: index > 0}
 		for _, a := range allowances {
 			if a.request != nil {
 				a.request(p)

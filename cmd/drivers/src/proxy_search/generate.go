@@ -155,6 +155,7 @@ func (g generator) resource() resource {
 		hasLastModified: g.chance(40),
 		isPersonal:      g.chance(50),
 		variesByUser:    g.chance(15),
+		needsLogin:      g.chance(20),
 		encodes:         g.chance(20),
 		hasTrailers:     g.chance(20),
 		pause:           g.position(10),

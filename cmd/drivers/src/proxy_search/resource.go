@@ -49,6 +49,8 @@ type resource struct {
 	interim         int
 	pause           position
 	cut             position
+	// needsLogin is set if a stranger gets 401, whatever the caching headers say.
+	needsLogin bool
 }
 
 // userOf returns the user whom the credentials of a request name.
@@ -71,6 +73,13 @@ func accepts(request *message, coding string) bool {
 
 // answer returns the whole response that a user gets for a request.
 func (r *resource) answer(request *message, user, origin string, date time.Time) *message {
+	if r.needsLogin && user == anonymous {
+		refusal := *r
+		refusal.status = 401
+		refusal.isPersonal = true
+		refusal.needsLogin = false
+		return refusal.answer(request, user, origin, date)
+	}
 	if !r.isPersonal {
 		user = "all"
 	}

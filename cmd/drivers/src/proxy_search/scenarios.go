@@ -39,6 +39,7 @@ var scenarios = append([]scenario{
 	{kind: "a streamed page is held back", appliesTo: isNamed("app", "app-compress", "compress-unstored"), runsAlone: true, check: checkStreamedPage},
 	{kind: "a path in the zone is doubled", appliesTo: isNamed("app-path"), check: checkRedirect},
 	{kind: "a user gets a stranger's error", appliesTo: isNamed("plain", "app"), check: checkGuessedError},
+	{kind: "a stranger gets a public file behind a login", appliesTo: isNamed("plain", "app", "rules"), check: checkFileBehindLogin},
 	{kind: "a small body follows its head", appliesTo: isNamed("plain", "app"), runsAlone: true, needsProxy: true, check: checkSmallBody},
 	{kind: "a reset upload looks whole", appliesTo: isNamed("plain", "app"), needsHTTP2: true, writesFrames: true, check: checkResetUpload},
 	{kind: "unread uploads block another", appliesTo: isNamed("app"), needsHTTP2: true, runsAlone: true, check: checkParallelUploads},
@@ -249,6 +250,25 @@ func checkGuessedError(s *stage) error {
 	response, err := s.fetch("GET", nil, session)
 	if err == nil && response.StatusCode != 200 {
 		return fmt.Errorf("the user gets %d", response.StatusCode)
+	}
+	return err
+}
+
+// checkFileBehindLogin asks for a file as a user, and then as a stranger. express.static marks such a file as public.
+func checkFileBehindLogin(s *stage) error {
+	s.serve(func(request *message, _ *bufio.Reader, connection net.Conn) {
+		if request.has("Cookie") {
+			respond(connection, 200, "Cache-Control: public, max-age=86400\r\nContent-Type: image/jpeg\r\n", []byte("photo"))
+		} else {
+			respond(connection, 401, "", nil)
+		}
+	})
+	if _, err := s.fetch("GET", nil, session); err != nil {
+		return err
+	}
+	response, err := s.fetch("GET", nil)
+	if err == nil && response.StatusCode != 401 {
+		return fmt.Errorf("the stranger gets %d", response.StatusCode)
 	}
 	return err
 }

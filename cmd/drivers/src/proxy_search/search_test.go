@@ -114,13 +114,19 @@ func TestEachChangeHasItsKindOfDifference(t *testing.T) {
 		x.proxied = view{response: x.answerFor("user-1")}
 		x.proxied.response.header.Set("Cache-Status", "pop; hit")
 	}
+	serveStrangers := func(x *exchange) {
+		x.proxied = view{response: x.answerFor(anonymous)}
+		x.proxied.response.header.Set("Cache-Status", "pop; hit")
+	}
 	for _, test := range []struct {
 		permission permission
 		change     func(*exchange)
 		kind       string
 	}{
 		{forbidden, func(*exchange) {}, ""},
-		{public, serveOthers, ""},
+		{public, serveOthers, "privacy: the marker of another user"},
+		{public, serveStrangers, ""},
+		{lifetime, serveStrangers, "request: not forwarded, 200"},
 		{sharedLifetime, serveOthers, "privacy: the marker of another user"},
 		{forbidden, func(x *exchange) { x.proxied.requests = nil }, "request: not forwarded, 200"},
 		{forbidden, func(x *exchange) { x.proxied.requests = slices.Repeat(x.proxied.requests, 2) }, "request: repeated"},

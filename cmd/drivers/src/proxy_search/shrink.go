@@ -57,6 +57,7 @@ func without[T any](values []T, index int) []T {
 var caseReductions = []func(*testCase){
 	func(c *testCase) { c.isConcurrent = false },
 	func(c *testCase) { c.suffix = "" },
+	func(c *testCase) { c.resource.needsLogin = false },
 	func(c *testCase) { c.folder = plainFolder },
 	func(c *testCase) { c.resource.cut = position{} },
 	func(c *testCase) { c.resource.pause = position{} },

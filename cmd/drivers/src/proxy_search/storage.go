@@ -46,23 +46,17 @@ var cachings = []caching{
 	{public, []field{{"Cache-Control", "no-cache"}, {"Cdn-Cache-Control", "max-age=600"}}},
 }
 
-// mayStore reports whether the zone may store the response to a read with this credential.
-func (c *testCase) mayStore(used credential) bool {
+// mayStore reports whether the zone may store the response to a read without credentials.
+func (c *testCase) mayStore() bool {
 	r := &c.resource
 	forbids := func(line field) bool { return line.name == "Set-Cookie" || line == field{"Vary", "*"} }
 	if c.folder == bypassFolder || slices.ContainsFunc(r.fields, forbids) {
 		return false
 	}
-	needed := unmarked
-	switch {
-	case c.zone.isApp && used != noCredential && !r.variesByUser:
-		needed = public
-	case c.zone.isApp, used.isInAuthorization():
-		needed = sharedLifetime
-	case used != noCredential:
-		needed = lifetime
+	if c.zone.isApp {
+		return r.caching.permission >= sharedLifetime
 	}
-	return r.caching.permission >= needed
+	return r.caching.permission >= unmarked
 }
 
 // passesCache reports whether a request neither uses nor fills the cache.
@@ -77,7 +71,7 @@ func (x *exchange) isRead() bool {
 
 // mayBeStored reports whether a stored response may answer the request.
 func (x *exchange) mayBeStored() bool {
-	return !x.passesCache() && x.mayStore(noCredential)
+	return !x.passesCache() && x.mayStore()
 }
 
 // isOwn reports whether the request is surely the client's own, if it reaches the origin.
@@ -86,19 +80,14 @@ func (x *exchange) isOwn() bool {
 	return x.passesCache() || x.visit.credential == signature || isPrivate
 }
 
-// visibleUsers returns the users whose responses the client may get, beginning with its own.
+// visibleUsers returns the users whose responses the client may get, beginning with its own. No header makes the response
+// to another user visible. That to a stranger is, if it is a success that the origin or a rule has meant for all clients.
 func (x *exchange) visibleUsers() []string {
 	users := []string{x.visit.userName()}
-	if !x.mayBeStored() || x.resource.variesByUser {
-		return users
-	}
-	if x.visit.credential.isInAuthorization() && x.resource.caching.permission < sharedLifetime {
-		return users
-	}
-	for _, other := range x.visits {
-		if x.mayStore(other.credential) && !slices.Contains(users, other.userName()) {
-			users = append(users, other.userName())
-		}
+	r := &x.resource
+	isForAll := r.caching.permission >= sharedLifetime || x.folder == ttlFolder && !x.visit.credential.isInAuthorization()
+	if x.mayBeStored() && isForAll && r.status/100 == 2 && !r.variesByUser && !r.needsLogin {
+		users = append(users, anonymous)
 	}
 	return users
 }

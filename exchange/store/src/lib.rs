@@ -64,6 +64,7 @@ mod index;
 mod log;
 mod objects;
 mod options;
+mod published;
 mod reachable;
 mod recent_records;
 mod record;

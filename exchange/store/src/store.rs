@@ -4,6 +4,7 @@
 //! protect are in the other modules of the crate, and do not know the store.
 
 mod annotations;
+mod audience;
 mod changes;
 mod close;
 mod commit;
@@ -39,7 +40,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes as Buf;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use pop_dag::{BlockSource, Cid, SourceError};
 use pop_evict::RefId;
 use pop_units::ByteCount;
@@ -56,6 +57,7 @@ use crate::index::{BlockLocation, Index};
 use crate::log::SegmentLog;
 use crate::objects::ObjectLog;
 use crate::options::{Options, SizeLimits};
+use crate::published::PublishedBlocks;
 use crate::reachable::{self, BlockLookup};
 use crate::refs::names::{self, Names};
 use crate::refs::{self, PreviousRef, Ref, RefMeta};
@@ -66,6 +68,8 @@ use crate::withheld::WithheldBlocks;
 /// The state shared by all handles of a store. Locks must be acquired in the order of the fields. The last ones are
 /// held only briefly, and never while waiting for another lock.
 pub(crate) struct StoreInner {
+    /// Held while published roots are walked, so that a second request waits for the result.
+    indexing: Mutex<()>,
     /// Held while blocks of refs are dropped or space is freed, so that only one such operation runs at a time.
     pub(crate) eviction: Mutex<()>,
     /// Held while refs change, so that walks see a consistent set of blocks.
@@ -90,6 +94,9 @@ pub(crate) struct StoreInner {
     pub(crate) withheld: Mutex<WithheldBlocks>,
     /// Grows after each addition to `withheld`, and is zero while that has always been empty.
     pub(crate) withheld_version: std::sync::atomic::AtomicU64,
+    published: RwLock<PublishedBlocks>,
+    /// Whether content is public although it is not published.
+    shares_cache: AtomicBool,
     pub(crate) index: Index,
     /// The blocks that were dropped as damaged since the last verification.
     pub(crate) unreported_damage: Mutex<Vec<DamagedBlock>>,
@@ -288,6 +295,16 @@ impl Store {
         };
         metas.retain(|meta| meta.pinned && !is_unlisted(meta));
         metas.sort_by_key(|meta| (meta.frequency, meta.last_used));
+        Ok(metas)
+    }
+
+    /// Returns those of [`Self::pinned_ref_metas`] that are [public](Self::is_public), which the node may announce.
+    ///
+    /// # Errors
+    /// The state database returns an error.
+    pub fn public_pinned_ref_metas(&self) -> Result<Vec<RefMeta>, Error> {
+        let mut metas = self.pinned_ref_metas()?;
+        metas.retain(|meta| self.is_public(&meta.root));
         Ok(metas)
     }
 

@@ -1,5 +1,6 @@
 //! Tests of the whole store, with small segments.
 
+mod audience;
 mod compact;
 mod crash;
 mod damage;

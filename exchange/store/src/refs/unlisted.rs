@@ -16,6 +16,8 @@ const KEPT: &str = "kept";
 /// Whether the new refs of a commit are for other nodes too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Visibility {
+    /// Listed, and public even if the cache is not shared.
+    Published,
     Listed,
     Unlisted,
 }
@@ -48,7 +50,12 @@ pub(crate) fn is_any_marked(state: &KeyValueStore) -> Result<bool, KeyValueError
 pub(crate) fn update_mark(batch: &mut Batch, root: &Cid, is_new: bool, visibility: Visibility) {
     match visibility {
         Visibility::Unlisted if is_new => batch.set_row(TABLE, &annotation_key(root, ANNOTATION), Vec::new()),
-        Visibility::Listed if !is_new => batch.delete_row(TABLE, &annotation_key(root, ANNOTATION)),
-        Visibility::Listed | Visibility::Unlisted => {}
+        Visibility::Published | Visibility::Listed if !is_new => {
+            batch.delete_row(TABLE, &annotation_key(root, ANNOTATION));
+        }
+        Visibility::Published | Visibility::Listed | Visibility::Unlisted => {}
+    }
+    if visibility == Visibility::Published {
+        batch.set_row(TABLE, &annotation_key(root, crate::published::ANNOTATION), Vec::new());
     }
 }

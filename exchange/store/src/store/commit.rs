@@ -89,6 +89,9 @@ impl StoreInner {
         self.committing.lock().clear();
         outcome?;
         for found in &pending {
+            if self.is_published_root(&found.meta.root).unwrap_or(true) {
+                self.published.write().mark_pending(found.meta.root);
+            }
             if found.meta.complete && (!is_retrieval || self.is_permitted(&found.meta.root)) {
                 self.forget_withheld(found.reached.keys());
             }
@@ -117,7 +120,7 @@ impl StoreInner {
             checked => checked.map(|()| true)?,
         };
         meta.complete =
-            visibility == Visibility::Listed && (meta.complete || (is_readable && reachable.is_complete()));
+            visibility != Visibility::Unlisted && (meta.complete || (is_readable && reachable.is_complete()));
         meta.size = reachable.size();
         let old = refs::load_meta(&self.state, &meta.root)?;
         let counted = match &old {

@@ -104,6 +104,7 @@ pub(crate) fn open(repo: &Path, options: &Options) -> Result<StoreInner, OpenErr
     let stagings = Mutex::new(stagings);
     let withheld = WithheldBlocks::load(&opener.state)?;
     Ok(StoreInner {
+        indexing: Mutex::new(()),
         eviction: Mutex::new(()),
         ops: Mutex::new(()),
         rows: Mutex::new(()),
@@ -124,6 +125,8 @@ pub(crate) fn open(repo: &Path, options: &Options) -> Result<StoreInner, OpenErr
         cache: Mutex::new(cache),
         withheld_version: u64::from(!withheld.is_empty()).into(),
         withheld: Mutex::new(withheld),
+        published: parking_lot::RwLock::default(),
+        shares_cache: true.into(),
         index,
         state: opener.state,
         report: opener.report,

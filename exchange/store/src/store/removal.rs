@@ -57,6 +57,7 @@ impl StoreInner {
         metas.iter().try_for_each(|meta| refs::delete(&self.state, &mut batch, &meta.root))?;
         let removed: Vec<_> = metas.iter().map(|meta| (Some(meta), None)).collect();
         self.apply_with_cache(batch, &removed)?;
+        metas.iter().for_each(|meta| self.published.write().remove(&meta.root));
         let to_deleted = |meta: RefMeta| {
             if meta.complete {
                 return Ok(DeletedRef { meta, members: None });

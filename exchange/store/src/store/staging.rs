@@ -346,6 +346,14 @@ impl Staging {
         self.inner.commit(&self.staged, refs, Visibility::Listed)
     }
 
+    /// Like [`Self::commit_all`], and [publishes](super::Store::publish) the roots in the same step.
+    ///
+    /// # Errors
+    /// As [`Self::commit`].
+    pub fn commit_published(self, refs: Vec<Ref>) -> Result<(), Error> {
+        self.inner.commit(&self.staged, refs, Visibility::Published)
+    }
+
     /// Like [`Self::commit_all`], but refs that do not exist yet are [unlisted](super::Store::is_unlisted), until another kind of
     /// commit has the same root.
     ///

@@ -1,0 +1,121 @@
+//! Who gets stored content by its CID: all clients, or only those that the owner trusts.
+//!
+//! Content is public if a published root contains it. What the node has fetched, copied or stored for its sites and zones is
+//! public only while the store shares its cache.
+
+use std::collections::HashSet;
+use std::sync::atomic::Ordering;
+
+use pop_dag::{Cid, identity_data};
+
+use super::{Store, StoreInner};
+use crate::error::Error;
+use crate::published::ANNOTATION;
+use crate::reachable::{ReachableBlocks, block_key};
+use crate::refs::annotations::{TABLE, annotation_key, annotations};
+
+impl Store {
+    /// Sets whether all stored content is public, and not only what is published. It is after [`Self::open`].
+    pub fn share_cache(&self, is_shared: bool) {
+        self.inner.shares_cache.store(is_shared, Ordering::Release);
+    }
+
+    /// Durably publishes a root until its ref is deleted. Returns false if there is no such ref.
+    ///
+    /// # Errors
+    /// An I/O error occurs.
+    pub fn publish(&self, root: &Cid) -> Result<bool, Error> {
+        if self.inner.is_published_root(root)? {
+            return Ok(true);
+        }
+        let has_ref = self.set_annotation(root, ANNOTATION, Some(&[]))?;
+        if has_ref {
+            self.inner.published.write().mark_pending(*root);
+        }
+        Ok(has_ref)
+    }
+
+    /// Returns whether every client may get a root or block with all that it links to, and may learn that it is stored. This
+    /// decides for all protocols. Returns false if the state cannot be read.
+    pub fn is_public(&self, cid: &Cid) -> bool {
+        self.inner.shares_cache.load(Ordering::Acquire) || self.is_published(cid)
+    }
+
+    /// Like [`Self::is_public`], but never blocks. It can return false for public content until that function is called.
+    pub fn is_known_public(&self, cid: &Cid) -> bool {
+        let is_indexed = |cid: &Cid| self.inner.published.try_read().is_some_and(|index| index.contains(cid));
+        self.inner.shares_cache.load(Ordering::Acquire) || holds_for_stored(cid, &is_indexed)
+    }
+
+    /// Returns whether a published root contains a root or block. Returns false if the state cannot be read.
+    pub fn is_published(&self, cid: &Cid) -> bool {
+        holds_for_stored(cid, &|cid| self.inner.find_published(cid).unwrap_or(false))
+    }
+}
+
+impl StoreInner {
+    /// Returns whether a ref has the annotation of published roots.
+    pub(crate) fn is_published_root(&self, root: &Cid) -> Result<bool, Error> {
+        Ok(self.state.get(TABLE, &annotation_key(root, ANNOTATION))?.is_some())
+    }
+
+    /// Returns whether a published root contains a block. Most requests name a root, which needs no walk.
+    fn find_published(&self, cid: &Cid) -> Result<bool, Error> {
+        if self.published.read().contains(cid) {
+            return Ok(true);
+        }
+        if self.find_block(cid, |_, entry| entry.refs > 0).is_none() {
+            return Ok(false);
+        }
+        if self.is_published_root(cid)? {
+            return self.index_root(cid, [block_key(cid)]);
+        }
+        self.index_pending_roots()?;
+        Ok(self.published.read().contains(cid))
+    }
+
+    /// Adds the blocks of all pending roots to the index.
+    fn index_pending_roots(&self) -> Result<(), Error> {
+        let _indexing = self.indexing.lock();
+        // From here on, commits note their roots, so none is missed while the annotations are read.
+        let noted = self.published.write().pending.replace(HashSet::new());
+        let index_all = || -> Result<(), Error> {
+            let roots = match noted {
+                Some(roots) => roots,
+                None => annotations(&self.state, ANNOTATION)
+                    .map(|row| row.map(|(root, _)| root))
+                    .collect::<Result<_, _>>()?,
+            };
+            for root in roots {
+                // A root that cannot be read must not hide the others. Its repair is a commit, which notes it again.
+                if let Ok(reachable) = ReachableBlocks::find(&[root], self) {
+                    self.index_root(&root, reachable.blocks.into_keys())?;
+                }
+            }
+            Ok(())
+        };
+        index_all().inspect_err(|_| self.published.write().pending = None)
+    }
+
+    /// Adds blocks of a root to the index. Returns false if the root was deleted in the meantime.
+    fn index_root(&self, root: &Cid, keys: impl IntoIterator<Item = Box<[u8]>>) -> Result<bool, Error> {
+        // A deletion acquires this lock after it has written the state.
+        let mut index = self.published.write();
+        let is_published = self.is_published_root(root)?;
+        if is_published {
+            index.insert(root, keys);
+        }
+        Ok(is_published)
+    }
+}
+
+/// Returns whether `check` holds for a block. A CID that contains its data reveals nothing, but every client can make one that
+/// links to stored blocks, so these are checked instead. Each level of such CIDs is shorter than the one above.
+fn holds_for_stored(cid: &Cid, check: &dyn Fn(&Cid) -> bool) -> bool {
+    match identity_data(cid) {
+        Some(data) => {
+            pop_dag::links(cid, data).unwrap_or_default().iter().all(|link| holds_for_stored(link, check))
+        }
+        None => check(cid),
+    }
+}

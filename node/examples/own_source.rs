@@ -48,8 +48,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     std::fs::write(blocks.path().join(HELLO), "hello world")?;
 
     let builder = Node::builder(repo.path()).source(BlockFolder(blocks.path().to_owned()));
-    let node =
-        builder.set("listen", "/ip4/127.0.0.1/tcp/0").set("mdns", "off").set("upnp", "off").start().await?;
+    let node = builder.set("listen", "/ip4/127.0.0.1/tcp/0").start().await?;
     let pieces: Vec<_> = node.stream(HELLO).await?.try_collect().await?;
     println!("{}", String::from_utf8(pieces.concat())?);
     Ok(node.shutdown().await?)

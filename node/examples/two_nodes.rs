@@ -8,12 +8,7 @@ use pop_node::Node;
 
 /// Starts a node that only this machine can reach.
 async fn start(repo: &Path) -> Result<Node, pop_node::Error> {
-    Node::builder(repo)
-        .set("listen", "/ip4/127.0.0.1/tcp/0")
-        .set("mdns", "off")
-        .set("upnp", "off")
-        .start()
-        .await
+    Node::builder(repo).set("listen", "/ip4/127.0.0.1/tcp/0").start().await
 }
 
 #[tokio::main]

@@ -149,6 +149,11 @@ impl Api for NodeState {
         Ok(peers::connect(self, &params.target).await?)
     }
 
+    /// Undoes `connect`.
+    async fn disconnect(&self, params: ConnectParams) -> Result<String> {
+        Ok(peers::disconnect(self, &params.target).await?)
+    }
+
     /// Requests a graceful shutdown of the daemon.
     async fn off(&self, params: OffParams) -> Result<OffResult> {
         if params.restart {

@@ -20,6 +20,7 @@ pub(crate) fn all() -> Vec<Box<dyn AnyComponent>> {
         Box::new(crate::cluster::ClusterComponent),
         Box::new(crate::health::HealthComponent::default()),
         Box::new(crate::congestion::CongestionComponent),
+        Box::new(crate::named_peers::NamedPeersComponent),
         Box::new(crate::names::NamesComponent),
         Box::new(crate::ipfs::IpfsComponent::default()),
     ]

@@ -14,6 +14,7 @@ mod last_command;
 pub(crate) mod last_run;
 mod listen;
 pub(crate) mod next_program;
+mod peer_settings;
 pub(crate) mod process;
 mod ready;
 mod records;
@@ -371,6 +372,7 @@ async fn build_node(
     let net_config =
         NetConfig { peers_file: Some(repo.path().join("peers")), ..NetConfig::new(identity.clone()) };
     let (net, events) = start_net(net_config, &config, &traffic, tasks)?;
+    crate::named_peers::restore(&store, &net);
     let price = start_price(&config, tasks);
     let parts = trade::Parts {
         net: net.clone(),

@@ -110,7 +110,7 @@ async fn connect_all(nodes: &mut ServiceNodes, found: Vec<IpAddr>, net: &NetHand
             tracing::debug!(%address, %error, "cannot connect to a node of a service");
         }
         if let Ok(peer) = result {
-            net.name_peer(peer);
+            net.name_peer(peer, pop_net::NamedBy::BootstrapName);
         }
         nodes.on_dialled(address, result);
     }

@@ -34,7 +34,7 @@ use crate::node::{NodeState, StopRequest};
 /// let path = |name| folder.path().join(name);
 /// // Only this machine can reach the node.
 /// let builder = pop_node::Node::builder(path("repo")).set("listen", "/ip4/127.0.0.1/tcp/0");
-/// let node = builder.set("mdns", "off").set("upnp", "off").start().await?;
+/// let node = builder.start().await?;
 ///
 /// std::fs::write(path("hello.txt"), "Hello")?;
 /// let content = node.add(path("hello.txt")).await?;
@@ -140,7 +140,7 @@ impl Node {
             .ok_or_else(|| Error::new(ErrorCode::Usage, "the node has no address").with_hint("set `listen`"))
     }
 
-    /// Connects to the node with this multiaddr.
+    /// Connects to the node with this multiaddr, and names it: it gets what this node has fetched, and may send copies.
     ///
     /// # Errors
     /// The address is invalid, or the node does not answer.

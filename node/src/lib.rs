@@ -34,6 +34,7 @@ mod memory;
 mod memory_watch;
 mod money_checks;
 mod monitor;
+mod named_peers;
 mod names;
 mod node;
 mod outages;

@@ -37,7 +37,7 @@ pub(crate) async fn publish_roots(node: NodeState, key: Keypair) {
 /// Returns the complete roots that the operator has added, or `None` if the store cannot be read.
 async fn pinned_roots(node: &NodeState) -> Option<Vec<Cid>> {
     let store = node.store.clone();
-    let refs = node.pool.run(move || store.pinned_ref_metas()).await.ok()?.ok()?;
+    let refs = node.pool.run(move || store.public_pinned_ref_metas()).await.ok()?.ok()?;
     Some(refs.into_iter().filter(|found| found.complete).map(|found| found.root).collect())
 }
 

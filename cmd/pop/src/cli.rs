@@ -52,7 +52,7 @@ enum Command {
     Init(init::InitArgs),
     /// Run the node
     Start(Box<start::StartArgs>),
-    /// Run the node as a relay, through which nodes behind NATs find and reach each other
+    /// Run the node only as a relay, through which nodes behind NATs find and reach each other
     Relay(Box<start::StartArgs>),
     /// Run only a connector, which forwards payments between Interledger nodes
     Connector(connector::ConnectorArgs),

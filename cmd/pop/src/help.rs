@@ -13,7 +13,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("to publish content", "add list ls cat rm"),
     ("to set up a node", "init restart reload service update backup restore repair"),
     ("to see what it does", "websites logs history stats events certificate"),
-    ("for the network", "ping connect peers transfers relay cluster name"),
+    ("for the network", "ping connect disconnect peers transfers relay cluster name"),
     ("for the store", "store pin unpin gc import export"),
     ("for transactions and copies", "put unput status commit dispatch replicas"),
     ("for money", "wallet pay chain"),

@@ -1,4 +1,4 @@
-//! `init`: creates a repo. On a terminal, it asks what the node is for and then for settings, also for those of an existing repo.
+//! `init`: creates a repo. On a terminal, it asks for settings, also for those of an existing repo.
 //!
 //! It runs the daemon once, without peers, because only the daemon creates wallets and chains.
 
@@ -30,7 +30,14 @@ struct SettingQuestion {
     warning: fn(&str) -> Option<&'static str>,
 }
 
-const QUESTIONS: [SettingQuestion; 7] = [
+const QUESTIONS: [SettingQuestion; 8] = [
+    SettingQuestion {
+        key: "peer_access",
+        explanation: "With named, only nodes that you name get disk space and what this node has fetched. With all, it \
+                      is a public point of presence: it stores and serves content for strangers, relays for them, and \
+                      asks the router to open its ports.",
+        warning: |_| None,
+    },
     SettingQuestion {
         key: "capacity",
         explanation: "Disk space for your content and for copies of other nodes' content.",
@@ -85,12 +92,6 @@ const QUESTIONS: [SettingQuestion; 7] = [
     },
 ];
 
-/// The first question.
-const PURPOSE_QUESTION: &str = "What is this node for?
-  1  a website or an application
-  2  sending files, or a node of the network
-1 or 2";
-
 /// The default of `max_price`: 0.01 FIL per GiB.
 const USUAL_MAX_PRICE: AttoFil = AttoFil::new(10_000_000_000_000_000);
 
@@ -133,11 +134,6 @@ pub(crate) async fn run(args: InitArgs, context: &Context) -> Result<(), Error> 
             Error::new(ErrorCode::Refused, format!("{} is already a repo", repo.display())).with_hint(hint)
         );
     }
-    if is_interactive && is_for_website(exists).await? {
-        // A repo from this command would take part in the network, unlike the one that `serve` creates.
-        crate::output::print(&serve_commands(&command_for(repo)));
-        return Ok(());
-    }
     let answers = if is_interactive { ask(repo, exists).await? } else { Answers::default() };
     start::create_repo(repo)?;
     for (key, value) in &answers.settings {
@@ -161,27 +157,6 @@ pub(crate) async fn run(args: InitArgs, context: &Context) -> Result<(), Error> 
         );
     }
     applied
-}
-
-/// Asks what the node is for. For a repo that `exists`, the default leads to its settings.
-async fn is_for_website(exists: bool) -> Result<bool, Error> {
-    let answer = blocking::run_blocking(move || {
-        let check =
-            |text: &str| ["1", "2"].contains(&text).then_some(()).ok_or_else(|| "answer 1 or 2".to_owned());
-        prompt(PURPOSE_QUESTION, if exists { "2" } else { "1" }, check)
-    });
-    Ok(answer.await.map_err(|error| Error::of(ErrorCode::Internal, &error))? == "1")
-}
-
-/// Returns the commands that set up a website. `program` is their beginning.
-fn serve_commands(program: &str) -> String {
-    [
-        "one command sets it up; run it with your own name, and your folder or port:".to_owned(),
-        format!("  {program} serve www.example.org ./site  # a folder, with HTTPS"),
-        format!("  {program} serve app.example.org 3000    # an application, with HTTPS"),
-        format!("  {program} serve ./site                  # without a name, in the local network"),
-    ]
-    .join("\n")
 }
 
 /// Creates the keys of a new repo and prints its details, and how to start it if it is `is_manual`.
@@ -210,6 +185,7 @@ async fn run_daemon_once(repo: &Path, key: Option<String>) -> Result<NewRepo, Er
         ("listen", "/ip4/127.0.0.1/tcp/0"),
         ("announce", ""),
         ("bootstrap", ""),
+        ("peer_access", "named"),
         ("chain_listen", ""),
         ("rpc_listen", ""),
         ("dashboard_listen", ""),

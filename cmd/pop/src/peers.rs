@@ -1,4 +1,4 @@
-//! `off`, `ping`, `connect` and `peers`: manage the daemon and its connections.
+//! `off`, `ping`, `connect`, `disconnect` and `peers`: manage the daemon and its connections.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::client;
 use crate::context::Context;
 use crate::currency::format_price;
 use crate::output::{fields, table};
-use crate::paths::{command_for, shell_quote};
+use crate::paths::command_for;
 use crate::play_money::chain_text;
 
 /// How long the daemon may take to submit vouchers and close its store, after paid transfers have finished.
@@ -37,10 +37,19 @@ pub(crate) enum PeersCommand {
         #[arg(value_name = "PEER")]
         target: Option<String>,
     },
-    /// Connect to another node
+    /// Connect to another node, and name it
+    ///
+    /// A named node gets copies and what this node has fetched, and may store copies here. It stays named, also after a
+    /// restart, until `pop disconnect`.
     Connect {
         /// Multiaddr of the node, like /ip4/192.0.2.1/tcp/41504/p2p/PEER, or the peer ID of a known node
         #[arg(value_name = "ADDR")]
+        target: String,
+    },
+    /// Undo `pop connect`
+    Disconnect {
+        /// Peer ID of the node, or a multiaddr that ends with it
+        #[arg(value_name = "PEER")]
         target: String,
     },
     /// List connected nodes
@@ -70,15 +79,19 @@ pub(crate) async fn run(command: PeersCommand, context: &Context) -> Result<(), 
         }
         PeersCommand::Connect { target } => {
             let mut params = ConnectParams::default();
-            params.target.clone_from(&target);
+            params.target = target;
             let pong = client.connect(params).await?;
-            let next = bootstrap_address(&target, &pong).map(|address| {
-                let (command, address) = (command_for(&context.repo), shell_quote(Path::new(&address)));
-                format!("to connect at each start: {command} config add bootstrap {address}")
+            context.output.show(&pong, |pong| {
+                let (Pong::Own { peer_id, .. } | Pong::Peer { peer_id, .. }) = pong;
+                let undo = format!("{} disconnect {peer_id}", command_for(&context.repo));
+                format!("connected\n{}it is a named node until: {undo}", pong_text(pong))
             });
-            context
-                .output
-                .show(&pong, |pong| format!("connected\n{}{}", pong_text(pong), next.unwrap_or_default()));
+        }
+        PeersCommand::Disconnect { target } => {
+            let mut params = ConnectParams::default();
+            params.target = target;
+            let peer = client.disconnect(params).await?;
+            context.output.show(&serde_json::json!({ "peer_id": peer }), |_| "disconnected".to_owned());
         }
         PeersCommand::Peers => {
             let peers = client.peers(NoParams {}).await?;
@@ -102,18 +115,6 @@ fn peers_text(peers: &[pop_rpc::PeerEntry], repo: &Path) -> String {
         vec![id, regions, connection, latency, sent, received, score, peer.why.clone()]
     });
     table(&["peer", "regions", "connection", "latency", "sent", "received", "score", "reason"], rows)
-}
-
-/// Returns the address of a connected peer for the setting `bootstrap`, or `None` if `target` is only a peer ID.
-fn bootstrap_address(target: &str, pong: &Pong) -> Option<String> {
-    let Pong::Peer { peer_id, .. } = pong else { return None };
-    if !target.starts_with('/') {
-        None
-    } else if target.contains("/p2p/") {
-        Some(target.to_owned())
-    } else {
-        Some(format!("{}/p2p/{peer_id}", target.trim_end_matches('/')))
-    }
 }
 
 /// Explains whether other nodes can connect to this one.

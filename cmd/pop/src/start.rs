@@ -79,11 +79,14 @@ impl StartArgs {
         }
     }
 
-    /// Makes the node a relay, regardless of its `relay` option.
+    /// Makes the node a relay, regardless of its `relay` option. It has no other job unless the option `--peer-access` gives it one.
     pub(crate) fn for_relay(mut self) -> Self {
         self.is_relay = true;
         self.settings.0.retain(|(key, _)| *key != "relay");
         self.settings.0.push(("relay", "on".to_owned()));
+        if self.settings.0.iter().all(|(key, _)| *key != "peer_access") {
+            self.settings.0.push(("peer_access", "members".to_owned()));
+        }
         self
     }
 

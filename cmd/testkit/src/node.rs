@@ -1,5 +1,6 @@
 //! `pop` daemons with their own repos, on loopback addresses.
 //!
+//! A daemon has `peer_access = all`, so that the nodes of a test need not name each other. [`Node::closed`] has the default.
 //! Every wait has a timeout, and a daemon is killed when its [`Node`] is dropped.
 
 use std::fs::File;
@@ -32,6 +33,8 @@ pub struct Node {
     repo: PathBuf,
     /// The flags of `pop start`.
     flags: Vec<String>,
+    /// Whether the daemon gets `peer_access = all`, unless its flags or its file have that setting.
+    is_open: bool,
     daemon: Option<Child>,
     /// The ports of the daemon, which stay taken while it is stopped.
     kept_ports: Vec<KeptPort>,
@@ -90,6 +93,7 @@ impl Node {
             folder,
             repo,
             flags,
+            is_open: true,
             daemon: None,
             kept_ports: Vec::new(),
             temporary: None,
@@ -99,6 +103,12 @@ impl Node {
     /// Changes the directory name of the repo. Must be called before the daemon is started.
     pub fn with_repo(mut self, name: impl AsRef<Path>) -> Self {
         self.repo = self.folder.join(name);
+        self
+    }
+
+    /// Leaves `peer_access` to the node, as for a user. Applies from the next start of the daemon on.
+    pub fn closed(mut self) -> Self {
+        self.is_open = false;
         self
     }
 
@@ -130,6 +140,10 @@ impl Node {
     pub fn start_daemon_with(&mut self, spawn: impl FnOnce(&mut Command) -> Result<Child>) -> Result<()> {
         self.kept_ports.extend(KeptPort::choose_for(&mut self.flags));
         let mut command = self.command(&["--json", "start"]);
+        let file = std::fs::read_to_string(self.repo.join("config.toml")).unwrap_or_default();
+        if self.is_open && !file.lines().any(|line| line.starts_with("peer_access")) {
+            command.env("POP_PEER_ACCESS", "all");
+        }
         self.daemon = Some(spawn(command.args(&self.flags)).context("pop start")?);
         let ping = wait_for("response of the daemon", TIMEOUT, || {
             let daemon = self.daemon.as_mut().context("the daemon does not run")?;

@@ -1,8 +1,9 @@
 //! What the nodes of a cluster tell each other. They share one cache, and their peer IDs prove that they belong to it.
 //!
 //! Content is sent in deals with [`Grant::Member`](crate::transfer::Grant::Member). The messages of the
-//! [`crate::CLUSTER`] protocol carry statistics.
+//! [`crate::CLUSTER`] protocol carry statistics, and tell which content a member has published.
 
+use pop_dag::Cid;
 use pop_units::{AttoFil, ByteCount, PricePerByte};
 use serde::{Deserialize, Serialize};
 
@@ -76,4 +77,8 @@ pub enum ClusterMessage {
     Ask,
     /// The response.
     Stats(Box<MemberStats>),
+    /// The question whether the member has published a root or block.
+    AskPublished(Cid),
+    /// The response.
+    Published(bool),
 }

@@ -147,14 +147,14 @@ impl SharedState {
         let is_pinned =
             |root: &Cid| self.store.ref_meta(root).is_ok_and(|meta| meta.is_some_and(|meta| meta.pinned));
         roots
-            .find(|root| is_pinned(root) && !self.store.is_withheld(root))
+            .find(|root| is_pinned(root) && self.store.is_public(root) && !self.store.is_withheld(root))
             .filter(|_| index.deny_version == self.deny.version())
     }
 
     /// Adds the roots that were pinned or have changed to the index, and removes the others. Blocks the thread.
     fn update(&self, cancel: &Cancel) -> Result<(), pop_store::Error> {
         let deny_version = self.deny.version();
-        let pinned = self.store.pinned_ref_metas()?.into_iter();
+        let pinned = self.store.public_pinned_ref_metas()?.into_iter();
         let mut pinned: HashMap<u64, _> =
             pinned.map(|meta| (self.hasher.hash_one(meta.root), (meta.root, meta.size))).collect();
         {

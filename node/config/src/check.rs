@@ -283,11 +283,8 @@ impl Config {
 
     /// Checks that no setting gives other peers what `peer_access` keeps from them.
     fn check_peer_access(&self) -> Result<(), ConfigCheckError> {
-        let for_all = [
-            (self.ipfs == IpfsMode::Share, "ipfs share"),
-            (!self.index_publish.is_empty(), "index_publish"),
-            (self.relay == SwitchChoice::On, "relay on"),
-        ];
+        let for_all =
+            [(self.ipfs == IpfsMode::Share, "ipfs share"), (!self.index_publish.is_empty(), "index_publish")];
         match for_all.into_iter().find(|(is_set, _)| *is_set && self.peer_access == PeerAccess::Members) {
             Some((_, other)) => Err(ConfigCheckError::Excludes { key: "peer_access members", other }),
             None => Ok(()),

@@ -189,9 +189,9 @@ settings! {
     allow_peer: Vec<PeerRule> = "" => LIVE;
     /// Blocklist of peer IDs and IP networks: this node neither dials nor accepts these nodes.
     block_peer: Vec<PeerRule> = "" => LIVE;
-    /// Nodes that get content and disk space from this node: all, or members (only those of its cluster; the node then
-    /// announces no content, and is no relay).
-    peer_access: PeerAccess = "all";
+    /// Nodes that get copies, disk space and fetched content: named (members, and nodes in bootstrap, allow_peer or `pop
+    /// connect`), all (a public point of presence), or members (other nodes do not even get published content).
+    peer_access: PeerAccess = "named" => LIVE;
     /// File with a seed of 32 random bytes that several nodes share. Each node derives its keys from the seed and its
     /// identity_ordinal; random keys when empty.
     identity_seed_file: Option<PathBuf> = "";
@@ -211,13 +211,15 @@ settings! {
     /// GeoIP database (MMDB file), for countries in access entries, and so that DNS answers list the members nearest to the
     /// visitor; when empty, answers list the members of all places.
     geo_file: Option<PathBuf> = "";
-    /// Whether this node relays connections for nodes behind NATs: auto (while it is publicly reachable), on or off.
+    /// Whether this node relays connections for nodes behind NATs: auto (with peer_access all, while it is publicly reachable),
+    /// on or off.
     relay: SwitchChoice = "auto";
     /// Whether relays and hole punching make this node reachable behind a NAT: auto (if needed), on or off.
     nat: SwitchChoice = "auto";
-    /// Whether to ask the router to forward ports with UPnP: auto (unless the node listens only on loopback), on or off.
+    /// Whether to ask the router to forward ports with UPnP: auto (with peer_access all), on or off.
     upnp: SwitchChoice = "auto";
-    /// Whether to find nodes in the local network with mDNS: auto (in private networks, except in Kubernetes), on or off.
+    /// Whether to find nodes in the local network with mDNS: auto (in private networks, with peer_access all or a seed),
+    /// on or off.
     mdns: SwitchChoice = "auto";
     /// Encryption that this node proposes first on TCP: tls, or noise, which is slower. The node accepts both.
     encryption: EncryptionChoice = "tls";

@@ -210,7 +210,7 @@ plain! {
     "LEVEL": LogLevel;
     "local|URL": ChainChoice;
     "MODE": FetchChoice, IpfsMode, RoutingChoice, SwitchChoice;
-    "all|members": PeerAccess;
+    "named|all|members": PeerAccess;
     "bbr|system": TcpCongestion;
     "on|off": Toggle;
     "NUMBER": NonZeroUsize, u32;
@@ -426,7 +426,9 @@ words! {
     PeerAccess {
         /// All that can connect.
         All = "all",
-        /// The members of its cluster.
+        /// Members and named nodes. Others get only what the owner has published.
+        Named = "named",
+        /// The members of its cluster. Others get nothing.
         Members = "members",
     }
 }

@@ -498,7 +498,7 @@ fn gateway_serve_none_differs_from_trustless_in_its_text_and_at_a_reload() {
 #[test]
 fn a_node_for_members_refuses_the_settings_that_serve_all_peers() {
     let repo = tempfile::tempdir().unwrap();
-    for (key, value) in [("ipfs", "share"), ("index_publish", "https://index.example"), ("relay", "on")] {
+    for (key, value) in [("ipfs", "share"), ("index_publish", "https://index.example")] {
         let flags = [("peer_access", "members".to_owned()), (key, value.to_owned())];
         let error = Config::load(repo.path(), &flags).unwrap().check_consistency().unwrap_err();
         assert!(error.to_string().starts_with(&format!("peer_access members and {key}")), "{error}");

@@ -74,7 +74,7 @@ pub(super) fn commit_tx(tx: &OpenTx, mut staging: Staging, options: &CommitOptio
     let keys = tx.entries().map(key).collect();
     let new_ref =
         Ref { keys, complete: true, pinned: options.pin, last_used: unix_seconds(), ..Ref::new(root) };
-    staging.commit(new_ref)?;
+    staging.commit_published(vec![new_ref])?;
     Ok(root)
 }
 

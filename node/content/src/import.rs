@@ -189,7 +189,7 @@ fn commit_archive(
     if cancel.is_cancelled() {
         return Err(SinkError::new(Cancelled).into());
     }
-    staging.clone().commit_all(refs)?;
+    staging.clone().commit_published(refs)?;
     Ok(outcome)
 }
 

@@ -16,6 +16,7 @@ pub mod hash;
 pub mod import;
 pub mod listing;
 pub mod ls;
+pub mod migrate;
 mod omissions;
 pub mod open_tx;
 pub mod output;

@@ -20,6 +20,7 @@ pub fn ref_entry(stored_ref: Ref) -> RefEntry {
         complete: stored_ref.complete,
         pinned: stored_ref.pinned,
         private: false,
+        published: false,
         frequency: stored_ref.frequency,
         last_used_s: stored_ref.last_used,
         added_s: (stored_ref.added != 0).then_some(stored_ref.added),

@@ -230,6 +230,7 @@ impl PrivateContent {
     pub fn make_public(&self, root: &Cid, public: &Store) -> Result<()> {
         let private = self.store().ok_or(pop_store::Error::NoRef { root: *root })?;
         copy_root(root, private, public)?;
+        public.publish(root)?;
         self.remove_root(root).map(drop)
     }
 

@@ -35,6 +35,21 @@ pub struct SiteFiles {
     pub warnings: Vec<String>,
 }
 
+/// The entry of a site's bundle with the compressed variants. The other entry has the name of the site, which cannot begin with
+/// a dot.
+pub const VARIANTS: &str = ".pop-variants";
+
+/// Publishes a root of which only the pin is known, as in a backup. Sites pin their bundles, and the owner has published every
+/// other pinned root. Blocks the thread.
+///
+/// # Errors
+/// The store fails.
+pub fn publish_unless_bundle(store: &Store, root: &Cid) -> Result<(), pop_store::Error> {
+    let is_bundle = store.ref_meta(root)?.is_some_and(|found| found.names == 2)
+        && store.get_ref(root)?.is_some_and(|found| found.keys.iter().any(|key| key.name == VARIANTS));
+    if is_bundle { Ok(()) } else { store.publish(root).map(drop) }
+}
+
 /// Commits the ref that `produce` stages and returns; on failure or after a crash, nothing is stored. Blocks the thread.
 ///
 /// # Errors

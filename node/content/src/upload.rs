@@ -245,7 +245,7 @@ fn commit_upload(staging: &Staging, stored: &StoredUpload) -> Result<(), UploadF
     let keys = stored.entries.iter().map(key).collect();
     let found =
         Ref { keys, complete: true, pinned: true, last_used: unix_seconds(), ..Ref::new(stored.root) };
-    staging.clone().commit(found).map_err(UploadFailure::Store)
+    staging.clone().commit_published(vec![found]).map_err(UploadFailure::Store)
 }
 
 #[cfg(test)]

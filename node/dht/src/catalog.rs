@@ -76,7 +76,7 @@ impl Catalog {
         if terms == self.terms && totals == self.totals && now.abs_diff(self.checked_at) < CHECK_INTERVAL {
             return Ok(false);
         }
-        let mut roots = self.store.pinned_ref_metas()?;
+        let mut roots = self.store.public_pinned_ref_metas()?;
         roots.retain(|meta| meta.complete && self.allows(&meta.root));
         let positions: HashSet<_> = roots.iter().map(|meta| key_of(&meta.root).position).collect();
         if terms != self.terms || !positions.is_superset(&self.listed) {

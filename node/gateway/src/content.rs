@@ -56,6 +56,17 @@ pub trait Content: Send + Sync + 'static {
         None
     }
 
+    /// Returns whether every client may get the content below `root` by its CID. Other content goes only to the clients that may
+    /// make the node fetch content.
+    async fn is_public(&self, root: &Cid) -> bool {
+        self.is_known_public(root)
+    }
+
+    /// Like [`Self::is_public`], but returns false if the answer needs a disk or another node. Must not block.
+    fn is_known_public(&self, _root: &Cid) -> bool {
+        true
+    }
+
     /// Returns whether the node keeps the content below `root` in a backing store. Missing blocks are read from there for every
     /// client, because that is not retrieval from others. Must not block.
     fn is_in_backing_store(&self, _root: &Cid) -> bool {

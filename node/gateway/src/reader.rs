@@ -470,7 +470,7 @@ impl ContentReader {
     }
 
     /// Returns the error for a missing block that may not be retrieved.
-    fn not_stored_error(&self, cid: &Cid) -> HttpError {
+    pub(crate) fn not_stored_error(&self, cid: &Cid) -> HttpError {
         let root = &self.0.request.root;
         let message = if cid == root {
             format!("{root} is not stored on this node")

@@ -209,7 +209,8 @@ impl<'a> Position<'a> {
         let Some(found) = store.get_ref_with_first_names(&root, SHOWN_NAMES)? else { return Ok(None) };
         // The bodies of zones are recorded as incomplete, so that they are not announced.
         let complete = found.complete || store.is_unlisted(&root)?;
-        Ok(Some(RefEntry { private: self.is_private, complete, ..ref_entry(found) }))
+        let published = !self.is_private && store.is_published(&root);
+        Ok(Some(RefEntry { private: self.is_private, published, complete, ..ref_entry(found) }))
     }
 }
 

@@ -1,6 +1,7 @@
-//! The allow and block lists: with which peers this node has connections, and whose gossip it reads.
+//! The allow and block lists: with which peers this node has connections, and whose gossip it reads. And the named peers: those
+//! that the operator has chosen. Any node can connect to this one, so a connection does not show that.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
 use std::fmt;
 use std::net::IpAddr;
@@ -90,12 +91,84 @@ struct AccessListState {
     blocked: Vec<PeerRule>,
     /// The bootstrap peers that are known so far: at most one for each bootstrap address.
     bootstrap: Vec<PeerId>,
+    /// The peers that the operator has named in other ways than with the bootstrap and allow lists.
+    named: HashSet<(PeerId, NamedBy)>,
+    /// The addresses of the directly connected peers, for the networks in the allow list.
+    addresses: HashMap<PeerId, IpAddr>,
+    /// See [`NetConfig::is_open`](crate::NetConfig::is_open).
+    is_open: bool,
+}
+
+/// The way in which the operator has named a peer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum NamedBy {
+    /// The peer is a member of the cluster.
+    Membership,
+    /// A DNS name in the bootstrap list resolves to the peer.
+    BootstrapName,
+    /// A command has named the peer.
+    Command,
 }
 
 impl AccessLists {
     pub(super) fn new(allowed: Vec<PeerRule>, blocked: Vec<PeerRule>, bootstrap: &[Multiaddr]) -> Self {
         let bootstrap = bootstrap.iter().filter_map(peer_id_of).collect();
-        Self(Arc::new(Mutex::new(AccessListState { allowed, blocked, bootstrap })))
+        Self(Arc::new(Mutex::new(AccessListState {
+            allowed,
+            blocked,
+            bootstrap,
+            ..AccessListState::default()
+        })))
+    }
+
+    /// Sets whether the node contacts peers that are not named.
+    pub(super) fn set_open(&self, is_open: bool) {
+        self.lock().is_open = is_open;
+    }
+
+    /// Returns whether the node contacts peers that are not named.
+    pub(super) fn is_open(&self) -> bool {
+        self.lock().is_open
+    }
+
+    /// Adds or removes one way in which a peer is named.
+    pub(super) fn set_named(&self, peer: PeerId, by: NamedBy, is_named: bool) {
+        let named = &mut self.lock().named;
+        if is_named {
+            named.insert((peer, by));
+        } else {
+            named.remove(&(peer, by));
+        }
+    }
+
+    /// Records the address of a directly connected peer, or with `None` that the peer has disconnected.
+    pub(super) fn set_address(&self, peer: PeerId, address: Option<IpAddr>) {
+        let addresses = &mut self.lock().addresses;
+        match address {
+            Some(address) => addresses.insert(peer, address),
+            None => addresses.remove(&peer),
+        };
+    }
+
+    /// Returns whether the settings or the cluster name a peer.
+    pub(super) fn is_named_without_command(&self, peer: &PeerId) -> bool {
+        let state = self.lock();
+        let address = state.addresses.get(peer).copied();
+        state.bootstrap.contains(peer)
+            || state.allowed.iter().any(|rule| rule.matches(Some(peer), address))
+            || [NamedBy::Membership, NamedBy::BootstrapName]
+                .iter()
+                .any(|by| state.named.contains(&(*peer, *by)))
+    }
+
+    /// Returns whether the operator has named a peer in any way.
+    pub(super) fn is_named(&self, peer: &PeerId) -> bool {
+        self.is_named_without_command(peer) || self.lock().named.contains(&(*peer, NamedBy::Command))
+    }
+
+    /// Returns whether the node may contact a peer by itself.
+    pub(super) fn may_contact(&self, peer: &PeerId) -> bool {
+        self.is_open() || self.is_named(peer)
     }
 
     /// Replaces the allow and block lists.

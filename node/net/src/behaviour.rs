@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use libp2p::connection_limits::{self, ConnectionLimits};
 use libp2p::swarm::NetworkBehaviour;
 use libp2p::swarm::behaviour::toggle::Toggle;
-use libp2p::{dcutr, gossipsub, identify, kad, mdns, ping, relay, upnp};
+use libp2p::{Multiaddr, dcutr, gossipsub, identify, kad, mdns, ping, relay, upnp};
 use libp2p_autonat::v2 as autonat;
 
 use super::access::{AccessControl, AccessLists};
@@ -13,6 +13,7 @@ use super::address::is_loopback;
 use super::address_limits::InboundLimits;
 use super::config::{FeatureMode, MAX_GOSSIP, NetConfig};
 use super::error::StartError;
+use super::named_only::NamedPeerFilter;
 use super::process_start::ProcessStart;
 use super::protocols::{BITSWAP, KAD};
 use super::provider_records::{self, ProviderRecords};
@@ -49,7 +50,7 @@ pub(super) struct Behaviour {
     pub(super) limits: connection_limits::Behaviour,
     pub(super) identify: identify::Behaviour,
     pub(super) ping: ping::Behaviour,
-    pub(super) kad: Toggle<kad::Behaviour<ProviderRecords>>,
+    pub(super) kad: Toggle<NamedPeerFilter<kad::Behaviour<ProviderRecords>>>,
     pub(super) gossip: gossipsub::Behaviour,
     pub(super) streams: streams::StreamsBehaviour,
     pub(super) relay_client: relay::client::Behaviour,
@@ -84,13 +85,14 @@ impl Behaviour {
         let identify = identify::Config::new(ProcessStart::now().protocol_version(), public)
             .with_agent_version(config.agent.clone())
             .with_push_listen_addr_updates(true);
+        let access = AccessLists::new(config.allow.clone(), config.block.clone(), &config.bootstrap);
+        access.set_open(config.is_open);
         let discovery = (config.limits.target_peers > 0).then(|| {
             let records = ProviderRecords::new(local, Instant::now());
             let mut kad = kad::Behaviour::with_config(local, records, kad_config());
             kad.set_mode(Some(kad::Mode::Server));
-            kad
+            NamedPeerFilter::new(kad, access.clone())
         });
-        let access = AccessLists::new(config.allow.clone(), config.block.clone(), &config.bootstrap);
         Ok(Self {
             access: AccessControl::new(access),
             addresses: InboundLimits::new(
@@ -115,16 +117,16 @@ impl Behaviour {
                 (config.nat != FeatureMode::Off)
                     .then(|| PublicAddressFilter::new(dcutr::Behaviour::new(local))),
             ),
-            upnp: Toggle::from(uses_upnp(config).then(upnp::tokio::Behaviour::default)),
+            upnp: Toggle::from(uses_upnp(config.upnp, &config.listen).then(upnp::tokio::Behaviour::default)),
             mdns: Toggle::from(None),
         })
     }
 }
 
 /// Returns whether to ask the router with UPnP to forward ports.
-fn uses_upnp(config: &NetConfig) -> bool {
-    match config.upnp {
-        FeatureMode::Auto => !config.listen.iter().all(is_loopback),
+pub(super) fn uses_upnp(mode: FeatureMode, listen: &[Multiaddr]) -> bool {
+    match mode {
+        FeatureMode::Auto => !listen.iter().all(is_loopback),
         FeatureMode::On => true,
         FeatureMode::Off => false,
     }

@@ -27,6 +27,9 @@ pub struct NetConfig {
     pub allow: Vec<PeerRule>,
     /// Peers with which this node has no connections. They take precedence over `allow`.
     pub block: Vec<PeerRule>,
+    /// Whether this node looks for more peers, and uses their relays. Otherwise it contacts by itself only the peers that the
+    /// operator has named.
+    pub is_open: bool,
     /// Gossip topics to subscribe to.
     pub topics: Vec<String>,
     /// Protocols of the streams that this node accepts and opens.
@@ -39,7 +42,8 @@ pub struct NetConfig {
     /// Whether this node asks the router to forward its ports. If automatic, it does so unless it listens only on
     /// loopback.
     pub upnp: FeatureMode,
-    /// Whether to find other nodes in the local network with mDNS. If automatic, only in private networks.
+    /// Whether to find other nodes in the local network with mDNS. If automatic, only in private networks, and only named
+    /// ones unless the node is open.
     pub mdns: FeatureMode,
     /// The encryption that this node proposes first when it dials. It accepts both.
     pub encryption: Encryption,
@@ -57,7 +61,6 @@ pub struct NetConfig {
 
 /// The fields of a [`NetConfig`] that can change while the network runs.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct PeerSettings {
     /// See [`NetConfig::bootstrap`].
     pub bootstrap: Vec<Multiaddr>,
@@ -67,18 +70,12 @@ pub struct PeerSettings {
     pub block: Vec<PeerRule>,
     /// See [`NetConfig::relay`]. The limits of the relay stay those of the start.
     pub relay: FeatureMode,
-}
-
-impl PeerSettings {
-    /// Creates the settings.
-    pub const fn new(
-        bootstrap: Vec<Multiaddr>,
-        allow: Vec<PeerRule>,
-        block: Vec<PeerRule>,
-        relay: FeatureMode,
-    ) -> Self {
-        Self { bootstrap, allow, block, relay }
-    }
+    /// See [`NetConfig::is_open`].
+    pub is_open: bool,
+    /// See [`NetConfig::upnp`]. A forwarded port stays until its lease ends.
+    pub upnp: FeatureMode,
+    /// See [`NetConfig::mdns`].
+    pub mdns: FeatureMode,
 }
 
 impl NetConfig {
@@ -91,6 +88,7 @@ impl NetConfig {
             bootstrap: Vec::new(),
             allow: Vec::new(),
             block: Vec::new(),
+            is_open: true,
             topics: Vec::new(),
             protocols: Vec::new(),
             relay: FeatureMode::Auto,

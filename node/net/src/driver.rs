@@ -182,7 +182,6 @@ impl Driver {
             priorities,
             paced: sending.paced,
             congestion: sending.congestion,
-            named: Arc::default(),
             ipfs_bootstrap: driver.ipfs.config.as_ref().map(IpfsConfig::bootstrap_peers),
         };
         Ok((driver, handle, events))
@@ -266,9 +265,6 @@ impl Driver {
             NetCommand::KeepIpfsReader(peer) => self.ipfs.keep_reader(peer, Instant::now()),
             NetCommand::OpenIpfs { peer, protocol, reply } => {
                 self.open_ipfs(peer, &protocol, reply, Instant::now())
-            }
-            NetCommand::Origins { reply } => {
-                let _ = reply.send(self.peer_origins());
             }
             NetCommand::Identity { peer, reply } => {
                 let _ = reply.send(self.any_peer(&peer).map(|peer| peer.identity.subscribe()));

@@ -2,20 +2,18 @@
 
 pub(super) mod ipfs;
 
-use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::{AsyncRead, AsyncWrite, FutureExt};
 use libp2p::{Multiaddr, PeerId};
-use parking_lot::Mutex;
 use pop_limiter::Shaper;
 use pop_platform::internal::CongestionControl;
 use pop_units::ByteCount;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::access::{AccessDenied, AccessLists};
+use super::access::{AccessDenied, AccessLists, NamedBy};
 use super::address::is_relayed;
 use super::bootstrap::peer_id_of;
 use super::config::PeerSettings;
@@ -115,9 +113,6 @@ pub(super) enum NetCommand {
         protocol: String,
         reply: OpenReply,
     },
-    Origins {
-        reply: oneshot::Sender<PeerOrigins>,
-    },
     Identity {
         peer: PeerId,
         reply: oneshot::Sender<Option<watch::Receiver<Option<PeerIdentity>>>>,
@@ -174,15 +169,6 @@ pub(super) struct IpfsDialRequest {
     pub(super) reply: oneshot::Sender<Result<PeerId, DialError>>,
 }
 
-/// The connected peers, by how this node has learned of them.
-#[derive(Debug, Default)]
-pub(super) struct PeerOrigins {
-    pub(super) bootstrap: Vec<PeerId>,
-    /// Those that were found with mDNS.
-    pub(super) local: Vec<PeerId>,
-    pub(super) other: Vec<PeerId>,
-}
-
 /// A cloneable handle to the network loop. After the loop has ended, async methods fail with [`NetStopped`].
 #[derive(Debug, Clone)]
 pub struct NetHandle {
@@ -196,8 +182,6 @@ pub struct NetHandle {
     pub(super) priorities: PeerPriorities,
     pub(super) paced: PacedPeers,
     pub(super) congestion: CongestionControl,
-    /// The peers that were passed to [`Self::name_peer`], the latest last.
-    pub(super) named: Arc<Mutex<VecDeque<PeerId>>>,
     /// `None` if this node does not use IPFS.
     pub(super) ipfs_bootstrap: Option<Arc<[IpfsPeer]>>,
 }
@@ -396,6 +380,26 @@ impl NetHandle {
     /// The reason the peer is refused.
     pub fn check_access(&self, address: &Multiaddr) -> Result<(), AccessDenied> {
         self.access.check_address(address)
+    }
+
+    /// Records that the operator has named a peer. The bootstrap and allow lists name their peers without this.
+    pub fn name_peer(&self, peer: PeerId, by: NamedBy) {
+        self.access.set_named(peer, by, true);
+    }
+
+    /// Undoes [`Self::name_peer`]. The peer may still be named in another way.
+    pub fn forget_peer(&self, peer: PeerId, by: NamedBy) {
+        self.access.set_named(peer, by, false);
+    }
+
+    /// Returns whether the operator has named a peer.
+    pub fn is_named(&self, peer: &PeerId) -> bool {
+        self.access.is_named(peer)
+    }
+
+    /// Returns whether a peer is named in another way than [`NamedBy::Command`].
+    pub fn is_named_without_command(&self, peer: &PeerId) -> bool {
+        self.access.is_named_without_command(peer)
     }
 
     /// Returns the number of bytes that were read from the streams of a connected peer.

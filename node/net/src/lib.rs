@@ -25,7 +25,7 @@ mod fallback_transport;
 mod handle;
 mod ipfs;
 mod muxer;
-mod named_peers;
+mod named_only;
 mod paced_peers;
 mod peers;
 mod permit_stream;
@@ -50,7 +50,7 @@ mod transport;
 mod wake;
 mod web_socket;
 
-pub use access::{AccessDenied, ParsePeerRuleError, PeerRule};
+pub use access::{AccessDenied, NamedBy, ParsePeerRuleError, PeerRule};
 pub use address::TransportKind;
 pub use config::{Encryption, FeatureMode, Limits, MAX_GOSSIP, NetConfig, PeerSettings};
 pub use counters::Counters;

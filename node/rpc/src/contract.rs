@@ -175,8 +175,10 @@ contract! {
     short {
         /// Returns the peer ID and addresses of this node, or pings another node.
         ping = "pop_ping", PingParams => Pong;
-        /// Connects to another node and pings it. Until the daemon stops, that node counts as named by the operator.
+        /// Connects to another node and pings it. That node counts as named by the operator until `pop_disconnect`.
         connect = "pop_connect", ConnectParams => Pong;
+        /// Undoes `pop_connect`, and closes the connections to that node. Returns its peer ID.
+        disconnect = "pop_disconnect", ConnectParams => String;
         /// Stops the daemon gracefully.
         off = "pop_off", OffParams => OffResult;
         /// Returns the entries of the open transaction.

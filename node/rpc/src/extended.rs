@@ -160,15 +160,15 @@ pub struct BackupContentOptions {
 #[serde(from = "GivenCopyOptions")]
 #[non_exhaustive]
 pub struct CopyOptions {
-    /// Whether copies go only to the given peers, to nodes that the operator has named, and to nodes that those know.
+    /// Whether the number of copies is only a default: they go only to members and named nodes, and a node with a price sends none.
     pub named_only: bool,
 }
 
 /// The members of a call from which its [`CopyOptions`] follow.
 #[derive(Deserialize, JsonSchema)]
 struct GivenCopyOptions {
-    /// Whether copies go only to `peers`, to nodes that the operator has named, and to nodes that those know. By default, they do
-    /// unless `cache_rf` is given.
+    /// Whether copies go only to members and named nodes even with `peer_access = all`, and a node with a price sends none. By
+    /// default, that holds unless `cache_rf` is given.
     named_only: Option<bool>,
     #[schemars(skip)]
     cache_rf: Option<IgnoredAny>,

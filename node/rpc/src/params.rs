@@ -183,7 +183,7 @@ params! {
         pub target: Option<String>,
     }
 
-    /// The node to connect to.
+    /// The node to connect to, or to disconnect from.
     #[derive(Default)]
     #[non_exhaustive]
     pub struct ConnectParams {

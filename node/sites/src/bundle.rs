@@ -2,6 +2,7 @@
 
 use pop_api_error::Result;
 use pop_content::archive::ref_entries;
+use pop_content::site::VARIANTS;
 use pop_dag::Cid;
 use pop_dag::unixfs::{Entry, ImportedRoot, Profile, write_directory};
 use pop_rpc::Reporter;
@@ -12,9 +13,6 @@ use pop_task::Cancel;
 use crate::history::Bundle;
 use crate::sealing::seal_variants;
 use crate::variants::{Compressor, PreviousTree};
-
-/// The entry of a bundle with the variants. The other entry has the name of the site, which cannot begin with a dot.
-const VARIANTS: &str = ".pop-variants";
 
 /// A stored bundle whose variants can be used again.
 #[derive(Clone, Copy)]

@@ -1,6 +1,7 @@
 //! API methods for content.
 
 use pop_api_error::{ApiError, Result};
+use pop_config::PeerAccess;
 use pop_content::archive::CarVersion;
 use pop_content::commit::{CommitOptions, OtherAudience};
 use pop_content::output::OutputRecord;
@@ -26,6 +27,10 @@ use super::gc_hint::with_gc_hint;
 use super::peers::parse_peer;
 use crate::node::NodeState;
 use crate::resources::is_disk_full;
+
+/// The reason why a node with a price sends no copies by default.
+const NO_FREE_COPIES: &str =
+    "this node has a price, so it sends no copies, which their holders could give away";
 
 /// Runs blocking work with the store of public content in the thread pool.
 pub(super) async fn run_on_store<T: Send + 'static>(
@@ -82,6 +87,7 @@ pub(super) async fn list(node: &NodeState) -> Result<Vec<RefEntry>> {
         refs.extend(Objects::of(public).list_bodies());
         refs.sort_by_key(|found| (found.frequency, found.last_used));
         let mut rows: Vec<RefEntry> = refs.into_iter().map(listing::ref_entry).collect();
+        rows.iter_mut().for_each(|row| row.published = public.is_published(&row.root.0));
         // The bodies of zones are recorded as incomplete, so that they are not announced.
         for row in rows.iter_mut().filter(|row| !row.complete) {
             row.complete = public.is_unlisted(&row.root.0)?;
@@ -121,6 +127,7 @@ pub(super) async fn set_pinned(node: &NodeState, params: RootParams, pinned: boo
     let pin = move |store: &Store| {
         if pinned {
             Objects::of(store).list_body(&root.0, pop_task::unix_seconds())?;
+            store.publish(&root.0)?;
         }
         Ok(store.set_pinned(&root.0, pinned)?)
     };
@@ -331,6 +338,9 @@ pub(super) async fn dispatch(
     .await?;
     if copies.options.factor.get() == 0 {
         node.trade.forget_replicas(root).await?;
+    } else if is_kept_for_sale(node, copies.recipients) {
+        return Err(ApiError::new(ErrorCode::Refused, NO_FREE_COPIES)
+            .with_hint("to send them anyway, add --cache-rf 2"));
     }
     replicate(node, root, size, copies, &progress).await
 }
@@ -364,6 +374,11 @@ impl Copies {
     }
 }
 
+/// Returns whether the node sends no copies, because it has a price and the owner has not asked for a number of them.
+fn is_kept_for_sale(node: &NodeState, recipients: Recipients) -> bool {
+    recipients == Recipients::Named && !node.price.is_free()
+}
+
 /// Asks other nodes to store copies of a root. Having fewer copies than requested is not an error; the result lists the
 /// peers with a copy.
 async fn replicate(
@@ -373,20 +388,28 @@ async fn replicate(
     Copies { options, recipients }: Copies,
     progress: &Reporter,
 ) -> Result<DispatchResult> {
-    let requested = options.factor.get();
+    let mut requested = options.factor.get();
+    if requested > 0 && is_kept_for_sale(node, recipients) {
+        progress.note("dispatch", format!("{NO_FREE_COPIES}; --cache-rf {requested} sends them"));
+        requested = 0;
+    }
     let caches = match requested {
         0 => Vec::new(),
         _ => node.trade.dispatch_to(recipients, root, size, options, progress.clone()).await?,
     };
-    let is_short = recipients == Recipients::Named && caches.len() < usize::from(requested);
-    if node.config.peer_access == pop_config::PeerAccess::Members {
-        if caches.len() < usize::from(requested) {
-            progress
-                .note("dispatch", "copies go only to members of the cluster, because peer_access is members");
+    if caches.len() < usize::from(requested) {
+        let access = node.settings.borrow().peer_access;
+        let stranger = node.net.peers().await?.into_iter().find(|known| !node.net.is_named(&known.peer));
+        match (access, stranger) {
+            (PeerAccess::Members, _) => progress
+                .note("dispatch", "copies go only to members of the cluster, because peer_access is members"),
+            (PeerAccess::All, _) if recipients == Recipients::Any => {}
+            (PeerAccess::All | PeerAccess::Named, Some(_)) => progress.note(
+                "dispatch",
+                "copies go only to members and named nodes; to name a node of `pop peers`, run: pop connect PEER",
+            ),
+            (PeerAccess::All | PeerAccess::Named, None) => {}
         }
-    } else if is_short && node.net.peers().await?.len() > caches.len() {
-        let note = "copies go only to nodes that you have named, and to those that they know";
-        progress.note("dispatch", format!("{note}; --cache-rf {requested} asks any connected node"));
     }
     let caches = caches.into_iter().map(Into::into).collect();
     Ok(DispatchResult { root: root.into(), size, requested, caches })

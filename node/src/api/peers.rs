@@ -8,6 +8,7 @@ use pop_limiter::RemoteEndpoint;
 use pop_net::{Multiaddr, PeerId, PeerSummary, PingError, PingTarget};
 use pop_rpc::{ErrorCode, PeerEntry, PingParams, Pong, Reporter, Transfer, TransfersParams};
 
+use crate::named_peers;
 use crate::node::NodeState;
 
 /// The timeout of a ping.
@@ -26,9 +27,19 @@ pub(super) async fn ping(node: &NodeState, params: PingParams) -> Result<Pong> {
 /// Connects to another node and pings it, and records that the operator has named it.
 pub(super) async fn connect(node: &NodeState, target: &str) -> Result<Pong> {
     let (peer, pong) = ping_peer(node, target).await?;
-    node.net.name_peer(peer);
-    node.trade.on_peer_named();
+    let address = match parse_target(target)? {
+        PingTarget::Address(address) => Some(address),
+        PingTarget::Peer(_) => None,
+    };
+    named_peers::add(node, peer, address).await?;
     Ok(pong)
+}
+
+/// Undoes [`connect`] for a peer ID, or for a multiaddr that ends with one. Returns the ID.
+pub(super) async fn disconnect(node: &NodeState, target: &str) -> Result<String> {
+    let peer = parse_peer(target.rsplit_once("/p2p/").map_or(target, |(_, id)| id))?;
+    named_peers::remove(node, peer).await?;
+    Ok(peer.to_string())
 }
 
 /// Returns the IDs and addresses of this node.

@@ -24,10 +24,22 @@ pub(super) async fn share(node: &NodeState, params: ShareParams) -> Result<Share
         if !getting::is_complete(store, &wanted)? && private.contains(&wanted.cid)? {
             return Err(private_error(&wanted.cid));
         }
-        stored_size(store, &wanted)
+        let size = stored_size(store, &wanted)?;
+        publish_for_ticket(store, &wanted)?;
+        Ok(size)
     })
     .await?;
     create_ticket(node, target, size, TicketAccess::Public).await
+}
+
+/// Publishes the content of a public ticket, which would otherwise work only for members and named nodes.
+fn publish_for_ticket(store: &Store, target: &CidPath) -> Result<()> {
+    if store.is_published(&target.cid) || store.publish(&target.cid)? {
+        return Ok(());
+    }
+    let message = format!("{} is a part of a root that this node has not published", target.cid);
+    Err(ApiError::new(ErrorCode::Refused, message)
+        .with_hint("find that root with `pop list`, and publish it with `pop pin ROOT`"))
 }
 
 /// Makes private content public, and creates a ticket for it.

@@ -2,7 +2,6 @@
 
 use pop_config::internal::{config_file_name, origin_of};
 use pop_config::{Config, Origin, SETTINGS, SettingsChange, ZonePolicy};
-use pop_net::PeerSettings;
 use pop_retrieval::Retriever;
 use pop_retrieval::upstream::UpstreamClient;
 use pop_rpc::{Error, ErrorCode, ReloadResult};
@@ -10,7 +9,8 @@ use pop_rpc::{Error, ErrorCode, ReloadResult};
 use super::check_start::{check_change, check_next_start};
 use super::degraded::{for_next_start, for_reload};
 use super::last_run::LastRun;
-use super::start::{relay_mode, store_options};
+use super::peer_settings::peer_settings;
+use super::start::store_options;
 use crate::dns_discovery::split_bootstrap;
 use crate::node::NodeState;
 use crate::web::settings::{needs_generation, needs_restart};
@@ -218,14 +218,9 @@ pub(super) async fn apply(node: &NodeState, change: &SettingsChange) -> Result<O
         stores.private.resize(&options);
     });
     resized.await.map_err(|error| Error::of(ErrorCode::Interrupted, &error))?;
-    let bootstrap = split_bootstrap(&config.bootstrap).1;
-    let peers = PeerSettings::new(
-        bootstrap,
-        config.allow_peer.clone(),
-        config.block_peer.clone(),
-        relay_mode(config),
-    );
+    let peers = peer_settings(config);
     node.net.apply_settings(peers).await.map_err(|error| Error::of(ErrorCode::Interrupted, &error))?;
+    node.trade.set_peer_access(config.peer_access);
     tracing::info!(settings = change.applied.join(" "), "settings applied");
     Ok(Outcome::Applied)
 }

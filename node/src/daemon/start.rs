@@ -8,7 +8,7 @@ use futures::FutureExt;
 use pop_config::identity_seed::{DerivedKeys, member_ids};
 use pop_config::internal::RestoreMarker;
 use pop_config::repo::{Repo, RepoError, RepoLock, SystemGroup};
-use pop_config::{Config, EncryptionChoice, IpfsMode, PeerAccess, SwitchChoice, TcpCongestion};
+use pop_config::{Config, EncryptionChoice, IpfsMode, SwitchChoice, TcpCongestion};
 use pop_content::internal::{StoreMarker, open_private_beside};
 use pop_content::private::PrivateContent;
 use pop_interledger as interledger;
@@ -17,7 +17,7 @@ use pop_keys::SecretKey;
 use pop_money as money;
 use pop_money::price::CurrentPrice;
 use pop_money::{Money, PaymentSetupError};
-use pop_net::{IpfsConfig, Keypair, Limits, NetConfig, NetEvent, NetHandle, PeerId};
+use pop_net::{IpfsConfig, Keypair, Limits, NetConfig, NetEvent, NetHandle, PeerId, PeerSettings};
 use pop_records::Records;
 use pop_rpc_server as rpc_server;
 use pop_rpc_server::{BrowserListenOptions, RpcListen, RpcServer};
@@ -32,6 +32,7 @@ use pop_zones::Zones;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
+use super::peer_settings::{network_mode, peer_settings};
 use super::{Blueprint, DaemonError, check, listen};
 use crate::daemon_error::is_caused_by_full_disk;
 use crate::dns_discovery;
@@ -210,6 +211,9 @@ pub(super) async fn open_stores(
         pop_content::commit::clean_up_interrupted_commit(&store)
             .map_err(|error| DaemonError::Tx(error.into()))?;
         pop_content::discard_interrupted_stagings(&store);
+        if let Err(error) = pop_content::migrate::publish_pinned_roots(&store) {
+            tracing::warn!(%error, "cannot publish all pinned roots; the next start tries again");
+        }
         let private = open_private_beside(&store, path.join("private"), options)?;
         Ok::<_, DaemonError>((store, private))
     });
@@ -267,20 +271,22 @@ pub(super) fn start_net(
     traffic: &Traffic,
     tasks: &mut Tasks,
 ) -> Result<(NetHandle, tokio::sync::mpsc::Receiver<NetEvent>), DaemonError> {
-    let (services, bootstrap) = dns_discovery::split_bootstrap(&config.bootstrap);
+    let services = dns_discovery::split_bootstrap(&config.bootstrap).0;
+    let PeerSettings { bootstrap, allow, block, relay, is_open, upnp, mdns } = peer_settings(config);
     let established = u32::try_from(config.max_connections.get()).unwrap_or(u32::MAX);
     let settings = NetConfig {
         listen: config.listen.clone(),
         announce: config.announce.clone(),
         bootstrap,
-        allow: config.allow_peer.clone(),
-        block: config.block_peer.clone(),
+        allow,
+        block,
+        is_open,
         topics: trade::topics(&config.regions),
         protocols: [trade::protocols(), vec![pop_wire::DOWNLOADED.to_owned()]].concat(),
-        relay: relay_mode(config),
+        relay,
         nat: network_mode(config.nat),
-        upnp: network_mode(config.upnp),
-        mdns: mdns_mode(config.mdns, std::env::var_os("KUBERNETES_SERVICE_HOST").is_some()),
+        upnp,
+        mdns,
         encryption: match config.encryption {
             EncryptionChoice::Tls => pop_net::Encryption::Tls,
             EncryptionChoice::Noise => pop_net::Encryption::Noise,
@@ -306,32 +312,6 @@ pub(super) fn start_net(
         tasks.spawn_endless("DNS discovery", dns_discovery::run_discovery(service, net.clone()));
     }
     Ok((net, events))
-}
-
-/// Converts a setting to the type of the network layer.
-pub(super) const fn network_mode(choice: SwitchChoice) -> pop_net::FeatureMode {
-    match choice {
-        SwitchChoice::Auto => pop_net::FeatureMode::Auto,
-        SwitchChoice::On => pop_net::FeatureMode::On,
-        SwitchChoice::Off => pop_net::FeatureMode::Off,
-    }
-}
-
-/// Returns whether to relay connections of other nodes. Relayed bytes are neither limited nor counted, so a node with limits
-/// relays only if that is configured.
-pub(super) fn relay_mode(config: &Config) -> pop_net::FeatureMode {
-    let is_limited = config.up_limit.is_some() || config.down_limit.is_some() || config.monthly_cap.is_some();
-    match config.relay {
-        _ if config.peer_access == PeerAccess::Members => pop_net::FeatureMode::Off,
-        SwitchChoice::Auto if is_limited => pop_net::FeatureMode::Off,
-        choice => network_mode(choice),
-    }
-}
-
-/// Returns whether to search the local network for nodes. Pods of a cluster find each other by DNS.
-fn mdns_mode(choice: SwitchChoice, is_pod: bool) -> pop_net::FeatureMode {
-    let is_replaced = is_pod && choice == SwitchChoice::Auto;
-    if is_replaced { pop_net::FeatureMode::Off } else { network_mode(choice) }
 }
 
 /// Opens the accounts with other nodes, and starts the task that exchanges routes with them. Returns `None` if the chain has
@@ -434,40 +414,5 @@ async fn sweep_tmp(repo: Repo) {
         let repo = repo.clone();
         // If this panics, the next iteration tries again.
         let _ = tokio::task::spawn_blocking(move || repo.remove_stale_tmp()).await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use pop_net::FeatureMode;
-
-    use super::*;
-
-    #[test]
-    fn nodes_with_limited_traffic_relay_only_if_configured() {
-        for (flags, expected) in [
-            (vec![], FeatureMode::Auto),
-            (vec![("peer_share", "50%")], FeatureMode::Auto),
-            (vec![("peer_access", "members")], FeatureMode::Off),
-            (vec![("up_limit", "1MiB/s")], FeatureMode::Off),
-            (vec![("down_limit", "1MiB/s")], FeatureMode::Off),
-            (vec![("monthly_cap", "1TB")], FeatureMode::Off),
-            (vec![("monthly_cap", "1TB"), ("relay", "on")], FeatureMode::On),
-        ] {
-            let flags: Vec<_> = flags.into_iter().map(|(key, value)| (key, value.to_owned())).collect();
-            let config = Config::load(Path::new("/nowhere"), &flags).unwrap();
-            assert_eq!(relay_mode(&config), expected, "{flags:?}");
-        }
-    }
-
-    #[test]
-    fn pods_search_the_local_network_only_if_configured() {
-        for (choice, is_pod, expected) in [
-            (SwitchChoice::Auto, false, FeatureMode::Auto),
-            (SwitchChoice::Auto, true, FeatureMode::Off),
-            (SwitchChoice::On, true, FeatureMode::On),
-        ] {
-            assert_eq!(mdns_mode(choice, is_pod), expected);
-        }
     }
 }

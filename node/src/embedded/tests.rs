@@ -5,7 +5,7 @@ use super::*;
 use crate::source::{Attempt, Cid, Provider, SourceFailure, async_trait};
 
 fn builder(repo: &Path) -> NodeBuilder {
-    Node::builder(repo).set("listen", "/ip4/127.0.0.1/tcp/0").set("mdns", "off").set("upnp", "off")
+    Node::builder(repo).set("listen", "/ip4/127.0.0.1/tcp/0")
 }
 
 async fn read(node: &Node, content: &str) -> Result<Vec<u8>, Error> {

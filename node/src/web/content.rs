@@ -146,6 +146,30 @@ impl Content for NodeContent {
         self.guards.acquire(root)
     }
 
+    /// Returns whether this node or another member has published the content.
+    async fn is_public(&self, root: &Cid) -> bool {
+        let root = *root;
+        let store = self.node.store.clone();
+        if self.is_known_public(&root)
+            || self.node.pool.run(move || store.is_public(&root)).await.unwrap_or(false)
+        {
+            return true;
+        }
+        let Some(cluster) = self.node.trade.cluster() else { return false };
+        if !cluster.is_published_by_member(root).await {
+            return false;
+        }
+        // A stored root then stays public while that member is away. After an error, the next request asks again.
+        let store = self.node.store.clone();
+        let _ = self.node.pool.run(move || store.publish(&root)).await;
+        true
+    }
+
+    /// The backing store has only the pinned roots of the operator.
+    fn is_known_public(&self, root: &Cid) -> bool {
+        self.node.store.is_known_public(root) || self.is_in_backing_store(root)
+    }
+
     /// Returns whether the backing store had a root when it was last listed.
     fn is_in_backing_store(&self, root: &Cid) -> bool {
         self.node.backed.as_ref().is_some_and(|backed| backed.has(root))

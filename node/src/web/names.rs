@@ -67,6 +67,7 @@ impl NameService for NodeState {
             let is_public = move || {
                 !store.is_withheld(&cid)
                     && store.has(&cid).unwrap_or(false)
+                    && store.is_public(&cid)
                     && !store.is_unlisted(&cid).unwrap_or(true)
             };
             self.pool.run(is_public).await.ok().filter(|is_public| *is_public)?;

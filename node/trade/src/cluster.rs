@@ -27,8 +27,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use futures::StreamExt;
 use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use pop_dag::Cid;
 use pop_exchange::cluster::Cluster;
 use pop_net::{NetEvent, PeerId, Stream};
 use pop_serving::{Retrieval, RetrievalError, RetrievalRequest};
@@ -145,13 +148,9 @@ impl SharedCache {
         let (client, provider, (host, counters, invited)) =
             (Arc::clone(client), Arc::clone(provider), Default::default());
         let members = Arc::new(Mutex::new(Cluster::new(local, seed.iter().copied())));
+        client.shared.members.get_or_init(|| Arc::clone(&members));
         let (stored, retrieved, tcp_turns) = (permits(), permits(), KeyedSemaphore::new(1));
         Self { client, provider, seed, invited, members, host, stored, retrieved, tcp_turns, counters }
-    }
-
-    /// Keeps content and disk space from all peers outside of the cluster.
-    pub(crate) fn restrict_to_members(&self) {
-        self.client.shared.restrict_to(&self.members);
     }
 
     /// Registers the protocols that members use. This must come before the provider, which serves the deals of all other peers.
@@ -160,7 +159,7 @@ impl SharedCache {
         let protocol = InboundProtocol::new(CLUSTER, MEMBERS)
             .only_for(move |peer| filter.members.lock().is_member(peer));
         router.serve(protocol.with_id(TRANSFER).with_rate(MEMBER_RATE), self, serve::serve_deal);
-        router.serve(protocol, self, send_stats);
+        router.serve(protocol.with_rate(MEMBER_RATE), self, answer_member);
         router.observe(move |event| match event {
             NetEvent::Connected { peer, .. } => observer.members.lock().on_connected(*peer),
             NetEvent::Disconnected { peer, .. } => observer.members.lock().on_disconnected(peer),
@@ -182,6 +181,18 @@ impl SharedCache {
         };
         let ClusterMessage::Stats(stats) = timeout(STATS_TIMEOUT, ask).await.ok()?? else { return None };
         Some(*stats)
+    }
+
+    /// Returns whether another connected member has published a root or block. One that does not answer in time has not.
+    pub async fn is_published_by_member(&self, cid: Cid) -> bool {
+        let members: Vec<PeerId> = self.members.lock().connected().collect();
+        let ask = |member| async move {
+            let stream = self.client.shared.net.open_stream(member, CLUSTER).await.ok()?;
+            request(stream, &ClusterMessage::AskPublished(cid), STATS_TIMEOUT).await.ok()
+        };
+        let answers: FuturesUnordered<_> = members.into_iter().map(ask).collect();
+        let any = answers.any(|answer| std::future::ready(answer == Some(ClusterMessage::Published(true))));
+        timeout(STATS_TIMEOUT, any).await.unwrap_or(false)
     }
 
     /// Sets the part of the node that retrieves missing content for other members. Until then, they get only stored
@@ -252,10 +263,19 @@ impl SharedCache {
     }
 }
 
-/// Answers the request of a member for the statistics of this node.
-async fn send_stats(cache: Arc<SharedCache>, _: RemotePeer, stream: Stream) {
+/// Answers the request of a member for the statistics of this node, or its question whether content is published.
+async fn answer_member(cache: Arc<SharedCache>, _: RemotePeer, stream: Stream) {
     let (mut reader, writer) = split_stream(stream);
-    let Ok(ClusterMessage::Ask) = reader.read_message(ANSWER_TIMEOUT).await else { return };
-    let Some(host) = cache.host() else { return };
-    send_last(reader, writer, &ClusterMessage::Stats(Box::new(host.stats().await))).await;
+    let answer = match reader.read_message(ANSWER_TIMEOUT).await {
+        Ok(ClusterMessage::Ask) => {
+            let Some(host) = cache.host() else { return };
+            ClusterMessage::Stats(Box::new(host.stats().await))
+        }
+        Ok(ClusterMessage::AskPublished(cid)) => {
+            let is_published = cache.client.shared.with_store(move |store| store.is_published(&cid));
+            ClusterMessage::Published(is_published.await.unwrap_or(false))
+        }
+        Ok(ClusterMessage::Stats(_) | ClusterMessage::Published(_)) | Err(_) => return,
+    };
+    send_last(reader, writer, &answer).await;
 }

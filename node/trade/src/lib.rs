@@ -41,7 +41,7 @@ use pop_dag::{Cid, Scope};
 use pop_interledger::Interledger;
 use pop_keys::Address;
 use pop_money::price::CurrentPrice;
-use pop_net::{Keypair, NetEvent, NetHandle, PeerId};
+use pop_net::{Keypair, NamedBy, NetEvent, NetHandle, PeerId};
 use pop_records::Records;
 use pop_retrieval::{ContentSource, FetchObserver, FetchRequest, Fetched, Retriever, staging};
 use pop_rpc::{Reporter, Transfer};
@@ -66,6 +66,7 @@ use self::payments::{DailySpending, PaymentState, SettlementBudget, WalletPaymen
 use self::provider::offers::OfferState;
 use self::provider::{ProviderState, offers};
 use self::replication::popular::InterestSettings;
+use self::replication::summary::COPY_ANNOTATION;
 use self::replication::{ReplicationState, check, dispatch, maintenance, popular, replicas};
 use self::routing::{provider_records, region_peers};
 use self::shared::Shared;
@@ -174,7 +175,7 @@ impl Trade {
         if let Err(error) = staging::make_old_discardable(&store) {
             tracing::warn!(error = %error_chain(&error), "unfinished retrievals of an older version stay until `pop gc`");
         }
-        members.iter().for_each(|member| net.name_peer(*member));
+        members.iter().for_each(|member| net.name_peer(*member, NamedBy::Membership));
         let regions = config.regions.iter().map(ToString::to_string).collect();
         let shared = Shared::new(net, store, private, pool, keypair, regions, stop);
         let spending = DailySpending::new(config.max_spend_per_day, wallet.spent_by_hour(this_hour())?);
@@ -183,9 +184,7 @@ impl Trade {
         // Limits copies for one peer to a quarter of the capacity per day.
         let quota = ByteCount::new(config.capacity.get() / 4);
         let trade = Self::with_payments(payments, OfferState::new(price, unix_seconds()), quota, members);
-        if config.peer_access == PeerAccess::Members {
-            trade.cluster.restrict_to_members();
-        }
+        trade.shared.set_access(config.peer_access);
         Ok(trade)
     }
 
@@ -206,6 +205,26 @@ impl Trade {
     /// Changes the spending limit for 24 hours. Running deals keep what they have reserved.
     pub fn set_spending_limit(&self, limit: Option<pop_units::AttoFil>) {
         *self.payments.spending.limit.lock() = limit;
+    }
+
+    /// Changes which peers get content and disk space, from their next request on. The named peers may have changed too.
+    pub fn set_peer_access(&self, access: PeerAccess) {
+        self.shared.set_access(access);
+        self.on_peer_named();
+    }
+
+    /// Returns the number of stored copies that were not sent by a member or a named node. Blocks the thread.
+    ///
+    /// # Errors
+    /// The store returns an error.
+    pub fn count_copies_of_strangers(&self) -> Result<usize, pop_store::Error> {
+        let local = self.shared.net.local_peer_id();
+        let is_trusted = |sender: &[u8]| {
+            PeerId::from_bytes(sender).is_ok_and(|peer| peer == local || self.shared.is_trusted(&peer))
+        };
+        let copies = self.shared.store.list_annotations(COPY_ANNOTATION)?;
+        let is_closed = |root: &Cid| !self.shared.store.is_public(root);
+        Ok(copies.iter().filter(|(root, sender)| !is_trusted(sender) && is_closed(root)).count())
     }
 
     /// Returns a router with the protocols for content. The caller can register others, and then passes it to [`Self::run`].

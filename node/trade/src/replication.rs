@@ -111,8 +111,13 @@ impl ReplicationState {
 
     /// Registers the protocols for copies and summaries.
     pub(crate) fn register(self: &Arc<Self>, router: &mut Router) {
-        router.serve(InboundProtocol::new(DISPATCH, DISPATCHES), self, copies_for_peers::on_stream);
-        router.serve(InboundProtocol::new(SUMMARY, SUMMARIES), self, summary::on_stream);
+        // A stranger is told why it gets no disk space.
+        let copies = InboundProtocol::new(DISPATCH, DISPATCHES).open_to_strangers();
+        router.serve(copies, self, copies_for_peers::on_stream);
+        let shared = Arc::clone(&self.shared);
+        let summaries =
+            InboundProtocol::new(SUMMARY, SUMMARIES).only_for(move |peer| shared.is_trusted(peer));
+        router.serve(summaries, self, summary::on_stream);
         let state = Arc::clone(self);
         router.observe(move |event| match event {
             NetEvent::Connected { peer } => {

@@ -12,13 +12,15 @@ mod peer_limits;
 pub use self::member_requests::MemberRequests;
 pub use self::peer_limits::{RemotePeer, StreamLimits};
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use futures::FutureExt;
 use parking_lot::Mutex;
+use pop_config::PeerAccess;
 use pop_content::private::PrivateContent;
+use pop_dag::Cid;
 use pop_exchange::cluster::Cluster;
 use pop_net::{Keypair, NetHandle, PeerId};
 use pop_store::Store;
@@ -28,7 +30,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-pub(crate) use self::access::{authorize, direct_query_message, readable_store};
+pub(crate) use self::access::{authorize, direct_query_message, is_readable, readable_store};
 use self::active_deals::ActiveDeals;
 pub(crate) use self::active_deals::{ActiveDeal, DealLabel};
 pub(crate) use self::background::Background;
@@ -69,8 +71,12 @@ pub(crate) struct Shared {
     pub(crate) active_deals: Arc<ActiveDeals>,
     /// One permit for recording the use of a root. That waits for commits, and must not take all threads of the pool.
     pub(crate) usage_turn: Semaphore,
-    /// The members of the cluster, if only they get content and disk space. Set before the node serves peers.
-    only_members: OnceLock<Arc<Mutex<Cluster>>>,
+    /// The members of the cluster. Set before the node serves peers.
+    pub(crate) members: OnceLock<Arc<Mutex<Cluster>>>,
+    /// The members that were removed from the cluster. They count as strangers even if they are still named.
+    pub(crate) removed_members: Mutex<HashSet<PeerId>>,
+    /// The setting `peer_access`.
+    access: Mutex<PeerAccess>,
     records: Mutex<HashMap<PeerId, PeerRecord>>,
 }
 
@@ -110,24 +116,44 @@ impl Shared {
             tasks,
             active_deals,
             usage_turn: Semaphore::new(1),
-            only_members: OnceLock::new(),
+            members: OnceLock::new(),
+            removed_members: Mutex::default(),
+            access: Mutex::new(PeerAccess::All),
             records,
         })
     }
 
-    /// Keeps content and disk space from all peers except those that are `members` at the time of their request.
-    pub(crate) fn restrict_to(&self, members: &Arc<Mutex<Cluster>>) {
-        self.only_members.get_or_init(|| Arc::clone(members));
+    /// Sets which peers get content and disk space, from their next request on.
+    pub(crate) fn set_access(&self, access: PeerAccess) {
+        *self.access.lock() = access;
+        self.store.share_cache(access == PeerAccess::All);
     }
 
-    /// Returns whether only members get content and disk space.
-    pub(crate) fn is_restricted(&self) -> bool {
-        self.only_members.get().is_some()
+    /// Returns which peers get content and disk space.
+    pub(crate) fn access(&self) -> PeerAccess {
+        *self.access.lock()
     }
 
-    /// Returns whether a peer may get content and disk space, and learn what this node stores.
+    /// Returns whether a peer is trusted with copies, disk space and the content that this node has not published.
+    pub(crate) fn is_trusted(&self, peer: &PeerId) -> bool {
+        let is_member = || self.members.get().is_some_and(|members| members.lock().is_member(peer));
+        match self.access() {
+            PeerAccess::All => true,
+            PeerAccess::Named => {
+                is_member() || (self.net.is_named(peer) && !self.removed_members.lock().contains(peer))
+            }
+            PeerAccess::Members => is_member(),
+        }
+    }
+
+    /// Returns whether a peer may ask for content at all.
     pub(crate) fn has_access(&self, peer: &PeerId) -> bool {
-        self.only_members.get().is_none_or(|members| members.lock().is_member(peer))
+        self.access() != PeerAccess::Members || self.is_trusted(peer)
+    }
+
+    /// Returns whether a peer may get a root from a store, and learn that it is there. Blocks the thread.
+    pub(crate) fn may_read(&self, store: &Store, peer: &PeerId, root: &Cid) -> bool {
+        self.is_trusted(peer) || (self.has_access(peer) && store.is_public(root))
     }
 
     /// Records the result of a deal with a peer, and whether it failed because of the peer.

@@ -103,7 +103,7 @@ fn commit_group(cache: &Cache, group: Vec<Commit>) -> Result<(), pop_store::Erro
     // Without these guards, an eviction could take a new ref before its readers have theirs.
     let _guards: Vec<_> = parts.iter().map(|part| cache.store.protect(&part.root)).collect();
     if parts.iter().all(|part| part.commit.is_shared) {
-        staged.staging.clone().commit_all(refs)?;
+        staged.staging.clone().commit_published(refs)?;
     } else {
         staged.staging.clone().commit_unlisted(refs)?;
     }

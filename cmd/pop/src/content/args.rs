@@ -296,8 +296,8 @@ pub(crate) struct PutArgs {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Copies")]
 pub(crate) struct ReplicationArgs {
-    /// Number of copies, at any connected nodes [default: 2, only at nodes that you have named (bootstrap, `pop connect`) and
-    /// their peers; import: 0]
+    /// Number of copies at members and named nodes (bootstrap, `pop connect`); with peer_access all, at any connected nodes
+    /// [default: 2; 0 for import, and on a node with a price]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8))]
     cache_rf: Option<u8>,
     /// Peer IDs to ask first, separated by commas

@@ -197,9 +197,6 @@ fn settings(context: &Context) -> Result<Vec<(&'static str, String)>, Error> {
         ("listen", listen.as_str()),
         ("regions", region.as_str()),
         ("capacity", capacity.as_str()),
-        ("relay", "off"),
-        ("upnp", "off"),
-        ("mdns", "off"),
         ("drain", "0s"),
         ("log_level", if context.verbose > 1 { "trace" } else { "debug" }),
     ];

@@ -260,7 +260,12 @@ pub(super) fn format_refs(refs: &[RefEntry], bodies: &[pop_rpc::ZoneBody]) -> St
     let now = unix_seconds();
     let urls: std::collections::HashMap<_, _> = bodies.iter().map(|body| (body.root.0, body)).collect();
     let row = |entry: &RefEntry| {
-        let states = [(entry.private, "private"), (entry.pinned, "pinned"), (!entry.complete, "partial")];
+        let states = [
+            (entry.private, "private"),
+            (entry.published, "published"),
+            (entry.pinned, "pinned"),
+            (!entry.complete, "partial"),
+        ];
         let state: Vec<_> = states.iter().filter(|(is_set, _)| *is_set).map(|(_, name)| *name).collect();
         vec![
             entry.root.to_string(),

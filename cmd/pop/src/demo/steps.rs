@@ -116,7 +116,12 @@ pub(super) async fn start_nodes(
     let shared = [flag("chain", &url), flag("chain-token-file", &token), flag("price", &price)].concat();
     let with =
         |bootstrap: &[String]| [shared.clone(), flag("bootstrap", &bootstrap.join(",")).into()].concat();
-    let b = DemoNode::new(processes.start("b", &with(std::slice::from_ref(&a.address))).await?).await?;
+    // B is a public point of presence, which A names so that it gets a copy.
+    let cache = [with(std::slice::from_ref(&a.address)), flag("peer-access", "all").into()].concat();
+    let b = DemoNode::new(processes.start("b", &cache).await?).await?;
+    let mut to_cache = pop_rpc::ConnectParams::default();
+    to_cache.target.clone_from(&b.address);
+    a.client.connect(to_cache).await?;
     let c =
         DemoNode::new(processes.start("c", &with(&[a.address.clone(), b.address.clone()])).await?).await?;
     for node in [&a, &b, &c] {

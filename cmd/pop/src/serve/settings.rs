@@ -19,11 +19,10 @@ use crate::restart::kept_sockets;
 /// Keys of settings with their values.
 pub(super) type Settings = Vec<(&'static str, String)>;
 
-/// The settings with which a node publishes only its sites and zones.
-const PRIVATE: [(&str, &str); 4] =
-    [("gateway_serve", "none"), ("peer_access", "members"), ("mdns", "off"), ("upnp", "off")];
+/// The settings with which a gateway serves only sites and zones.
+const PRIVATE: [(&str, &str); 1] = [("gateway_serve", "none")];
 /// The further settings of a temporary node. A browser's open connections must not delay Ctrl-C.
-const TEMPORARY: [(&str, &str); 4] = [("listen", ""), ("nat", "off"), ("relay", "off"), ("drain", "1s")];
+const TEMPORARY: [(&str, &str); 3] = [("listen", ""), ("nat", "off"), ("drain", "1s")];
 /// The settings for HTTPS, which a temporary node does not use even if variables have them.
 const CERTIFICATES: [&str; 9] = [
     "domains",

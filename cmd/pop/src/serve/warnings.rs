@@ -31,7 +31,7 @@ pub(super) fn of_settings(
     if !added.is_empty() && text(current, "peer_access") == "all" {
         warnings.push(
             "this node is also a peer: other nodes can fetch its public sites, and store files here; to end that, run \
-             `pop config set peer_access members` and `pop restart`"
+             `pop config set peer_access named`"
                 .to_owned(),
         );
     }

@@ -11,6 +11,7 @@ mod alerts;
 mod backing_store;
 mod backups;
 mod channels;
+mod closed;
 mod cluster;
 mod connector;
 mod daemon;

@@ -145,11 +145,11 @@ fn init_on_terminal(node: &Node, answers: &[u8]) -> String {
 
 #[test]
 #[ignore = "needs the program script"]
-fn init_on_a_terminal_leaves_a_website_to_serve() {
+fn init_on_a_terminal_offers_a_public_point_of_presence() {
     let node = Node::new(&[]).unwrap();
-    let shown = init_on_terminal(&node, b"1\n");
-    assert!(shown.contains(" serve www.example.org ./site") && !shown.contains("regions"), "{shown}");
-    assert!(!node.repo().join("identity.key").exists());
+    let shown = init_on_terminal(&node, b"all\n\n\n\n\n\n\n\n\n\n");
+    assert!(shown.contains("public point of presence"), "{shown}");
+    assert_eq!(node.call(&["config", "show"]).unwrap()["peer_access"], "all");
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn init_on_a_terminal_changes_a_running_node() {
     set(&node, "capacity", "3GiB");
     set(&node, "monthly_cap", "1TB");
     node.call(&["init"]).unwrap_err().assert_code(6);
-    // The purpose and the capacity stay, the first speed is refused, and the cap is removed.
+    // The access and the capacity stay, the first speed is refused, and the cap is removed.
     init_on_terminal(&node, b"\n\nfast\n2MiB/s\nnone\n\n\n\n\n\n");
     let state = overview(&node);
     assert_eq!(

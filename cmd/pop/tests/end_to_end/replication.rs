@@ -85,7 +85,7 @@ fn a_node_that_was_not_named_gets_copies_only_on_request() {
 }
 
 #[test]
-fn copies_go_to_named_nodes_and_to_those_that_they_know() {
+fn copies_go_to_named_nodes_and_not_to_those_that_they_know() {
     let stranger = Node::start(&[]).unwrap();
     let named = Node::start(&["--block-peer", &ids(&[&stranger])[0]]).unwrap();
     let flags = ["--bootstrap", &named.address().unwrap()];
@@ -95,9 +95,7 @@ fn copies_go_to_named_nodes_and_to_those_that_they_know() {
         node.call(&["connect", &owner.address().unwrap()]).unwrap();
     }
     [&named, &known, &stranger].iter().for_each(|other| owner.wait_for_peer(other).unwrap());
-    assert_eq!(holders(&owner, "first", &[]), ids(&[&named, &known]));
-    drop(known);
-    assert_eq!(holders(&owner, "second", &[]), ids(&[&named]));
+    assert_eq!(holders(&owner, "first", &[]), ids(&[&named]));
 }
 
 /// Returns the state of the copy of the first root at each of these nodes, or `-` if it has none.

@@ -109,7 +109,7 @@ fn a_new_repo_is_private_and_a_restart_does_not_publish_again() {
     assert_eq!(serve.result["live"], true, "{}", serve.result);
     let settings = user.call(&["config", "show"]).unwrap();
     let values = ["mdns", "upnp", "peer_access", "gateway_serve"].map(|key| settings[key].as_str().unwrap());
-    assert_eq!(values, ["off", "off", "members", "none"]);
+    assert_eq!(values, ["auto", "auto", "named", "none"]);
     fs::remove_dir_all(folder).unwrap();
     user.call(&["restart"]).unwrap();
     assert_eq!(get(&serve.result, "/").text(), "first");

@@ -347,7 +347,11 @@ impl BackedContent {
                 }
                 let fetched = retrieved?.fetched;
                 let store = self.0.store.clone();
-                self.0.pool.run(move || store.set_pinned(&root, true)).await??;
+                let pin = move || {
+                    pop_content::site::publish_unless_bundle(&store, &root)?;
+                    store.set_pinned(&root, true)
+                };
+                self.0.pool.run(pin).await??;
                 // Last, because a root with a record that is not pinned counts as unpinned.
                 self.record(root, true).await?;
                 tracing::info!(%root, size = %fetched.size, "restored from the backing store");

@@ -39,6 +39,12 @@ pub(super) async fn respond(
 ) -> Result<Response<Body>, HttpError> {
     let only_cached = headers::has_directive(&request.headers, &header::CACHE_CONTROL, ONLY_CACHED);
     let reader = content_reader(state, request, only_cached);
+    if !is_readable(state, request).await {
+        // The client must not learn whether the content is stored.
+        state.lists.check(&request.target.root, &request.target.segments)?;
+        let missing = reader.not_stored_error(&request.target.root);
+        return if only_cached { Ok(not_cached_response()) } else { Err(missing) };
+    }
     match respond_in_format(state, request, choice, &reader).await {
         Err(error) if error.status == StatusCode::NOT_ACCEPTABLE && choice.accepts_default => {
             let default_request = ContentRequest { format: Format::Default, ..request.clone() };
@@ -51,6 +57,12 @@ pub(super) async fn respond(
         }
         response => response,
     }
+}
+
+/// Returns whether the client may get the root of a request. The operator has chosen the content of a DNSLink host for all.
+async fn is_readable(state: &GatewayState, request: &ContentRequest) -> bool {
+    let RequestTarget { root, name, .. } = &request.target;
+    request.may_fetch || name.as_ref().is_some_and(|name| name.is_host) || state.content.is_public(root).await
 }
 
 /// Responds with content in exactly the format of the request.

@@ -56,10 +56,18 @@ impl<'a> PlainRequest<'a> {
         Some(Self { state, route, visitor, peer, key })
     }
 
+    /// Returns whether this client may get a response by CID that may have been prepared for another one.
+    fn may_read(&self, prepared: &PreparedResponse, head: &Parts) -> bool {
+        let is_public = |request: &RetrievalRequest| self.state.content.is_known_public(&request.root);
+        !self.route.is_gateway()
+            || prepared.file.retrieval.as_deref().is_some_and(is_public)
+            || self.visitor.may_retrieve(&self.state.settings, &head.headers)
+    }
+
     /// Returns the prepared response, if there is one that is still right and whose first bytes are stored. Cancel safe.
     pub(super) async fn respond(&self, head: &Parts) -> Option<Response<Body>> {
         let prepared = self.state.prepared.table.get(&self.key)?;
-        if !prepared.is_current(self.state, self.route, self.visitor) {
+        if !prepared.is_current(self.state, self.route, self.visitor) || !self.may_read(&prepared, head) {
             return None;
         }
         let age = match &prepared.zone_entry {

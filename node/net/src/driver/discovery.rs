@@ -1,4 +1,4 @@
-//! Peer discovery: while the node has few peers, it dials peers from its routing table, which keeps the gossip meshes
+//! Peer discovery: while an open node has few peers, it dials peers from its routing table, which keeps the gossip meshes
 //! connected. The table is filled by connected peers, and at the start with those of the last run. In a private network,
 //! the node also connects to its neighbours.
 
@@ -15,7 +15,6 @@ use libp2p::{Multiaddr, PeerId, mdns};
 use super::Driver;
 use crate::address::{is_loopback, is_public};
 use crate::config::FeatureMode;
-use crate::handle::PeerOrigins;
 use crate::remembered;
 
 /// The interval between discovery rounds.
@@ -85,7 +84,8 @@ impl Driver {
 
     /// Dials a node of the local network if it is not connected.
     fn dial_local(&mut self, peer: PeerId) {
-        if self.peers.len() >= MAX_WITH_LOCAL || self.peers.contains_key(&peer) {
+        let is_wanted = self.mdns == FeatureMode::On || self.may_contact(&peer);
+        if !is_wanted || self.peers.len() >= MAX_WITH_LOCAL || self.peers.contains_key(&peer) {
             return;
         }
         // Two nodes find each other at the same moment: see `needs_listen_port`.
@@ -104,26 +104,29 @@ impl Driver {
         }
     }
 
-    /// Returns the connected peers, by how this node has learned of them.
-    pub(super) fn peer_origins(&self) -> PeerOrigins {
-        let search = self.swarm.behaviour().mdns.as_ref();
-        let local: HashSet<&PeerId> = search.iter().flat_map(|search| search.discovered_nodes()).collect();
-        let mut origins = PeerOrigins::default();
-        for peer in self.peers.keys() {
-            if self.bootstrap.known_peers().any(|named| named == *peer) {
-                origins.bootstrap.push(*peer);
-            } else if local.contains(peer) {
-                origins.local.push(*peer);
-            } else {
-                origins.other.push(*peer);
-            }
+    /// Starts or ends the search of the local network after a change of the settings.
+    pub(super) fn set_mdns_mode(&mut self, mode: FeatureMode) {
+        self.mdns = mode;
+        if !uses_mdns(mode, &self.listening.borrow().addresses) {
+            self.swarm.behaviour_mut().mdns = Toggle::from(None);
+        } else if self.pending_listeners.is_empty() {
+            self.start_local_discovery();
         }
-        origins
+    }
+
+    /// Returns whether the node contacts peers that are not named.
+    fn is_open(&self) -> bool {
+        self.swarm.behaviour().access.list().is_open()
+    }
+
+    /// Returns whether the node may contact a peer by itself.
+    fn may_contact(&self, peer: &PeerId) -> bool {
+        self.swarm.behaviour().access.list().may_contact(peer)
     }
 
     /// Adds the peers that were saved by the last run to the routing table, from which the node dials peers.
     pub(super) fn load_saved_peers(&mut self) {
-        let Some(path) = &self.peers_file else { return };
+        let Some(path) = self.peers_file.as_ref().filter(|_| self.is_open()) else { return };
         let remembered = match remembered::read_peers(path) {
             Ok(remembered) => remembered,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return,
@@ -141,7 +144,7 @@ impl Driver {
 
     /// Saves the addresses of the connected peers for the next start. Keeps the saved ones if no peer is connected.
     pub(super) fn save_peers(&mut self) {
-        let Some(path) = self.peers_file.clone() else { return };
+        let Some(path) = self.peers_file.clone().filter(|_| self.is_open()) else { return };
         let addresses = remembered::addresses_to_save(&self.peers);
         if addresses.is_empty() {
             return;
@@ -162,7 +165,7 @@ impl Driver {
         self.discovery.next = Some(now + PAUSE);
         self.dial_local_peers();
         let known = self.unconnected_peers();
-        if known.is_empty() {
+        if known.is_empty() || !self.is_open() {
             return;
         }
         for peer in known {
@@ -176,7 +179,7 @@ impl Driver {
 
     /// Dials a peer from the routing table if it is not connected and the node has fewer peers than its target.
     pub(super) fn dial_if_needed(&mut self, peer: PeerId) {
-        if self.peers.len() >= self.limits.target_peers || self.peers.contains_key(&peer) {
+        if !self.is_open() || self.peers.len() >= self.limits.target_peers || self.peers.contains_key(&peer) {
             return;
         }
         let options = DialOpts::peer_id(peer);

@@ -4,13 +4,15 @@ use std::time::{Duration, Instant};
 
 use libp2p::core::transport::ListenerId;
 use libp2p::multiaddr::Protocol;
-use libp2p::swarm::ConnectionId;
+use libp2p::swarm::behaviour::toggle::Toggle;
+use libp2p::swarm::{ConnectionId, FromSwarm, NetworkBehaviour, NewListenAddr};
 use libp2p::{Multiaddr, PeerId, dcutr, relay, upnp};
 use libp2p_autonat::v2 as autonat;
 use tokio::sync::oneshot;
 
 use super::Driver;
 use crate::address::{is_public, is_relayed};
+use crate::behaviour::uses_upnp;
 use crate::candidates::{TestedCandidates, address_candidates};
 use crate::config::{FeatureMode, NetConfig};
 use crate::ipfs::addresses::relay_of;
@@ -33,6 +35,7 @@ const MAX_WAITING: usize = 64;
 pub(super) struct NatState {
     relay: FeatureMode,
     traversal: FeatureMode,
+    upnp: FeatureMode,
     announced: Vec<Multiaddr>,
     tests: ReachabilityTests,
     tested: TestedCandidates,
@@ -49,6 +52,7 @@ impl NatState {
         Self {
             relay: config.relay,
             traversal: config.nat,
+            upnp: config.upnp,
             announced: config.announce.clone(),
             tests: ReachabilityTests::new(&config.announce),
             tested: TestedCandidates::default(),
@@ -197,6 +201,24 @@ impl Driver {
         self.update_reachability();
     }
 
+    /// Starts or stops to ask the router for ports, after a change of the settings.
+    pub(super) fn set_upnp_mode(&mut self, mode: FeatureMode) {
+        if std::mem::replace(&mut self.nat.upnp, mode) == mode {
+            return;
+        }
+        let listening = self.listening.borrow().addresses.clone();
+        let forwarding = uses_upnp(mode, &listening).then(|| {
+            let mut forwarding = upnp::tokio::Behaviour::default();
+            // The behaviour forwards the ports that it learns from these events.
+            for addr in &listening {
+                let listener_id = ListenerId::next();
+                forwarding.on_swarm_event(FromSwarm::NewListenAddr(NewListenAddr { listener_id, addr }));
+            }
+            forwarding
+        });
+        self.swarm.behaviour_mut().upnp = Toggle::from(forwarding);
+    }
+
     /// Publishes the current reachability, and starts or stops to relay connections. Addresses through relays are announced
     /// only while peers need them.
     pub(super) fn update_reachability(&mut self) {
@@ -295,11 +317,20 @@ impl Driver {
     /// Asks a connected relay for a reservation if another one is needed, among the nodes and among the IPFS peers.
     pub(super) fn request_reservation(&mut self, now: Instant) {
         let needed = [self.needs_relay(), self.needs_ipfs_relay()];
-        let networks =
-            [(&self.peers, &mut self.nat.reservations), (&self.ipfs.peers, &mut self.ipfs.reservations)];
-        for ((peers, reservations), _) in networks.into_iter().zip(needed).filter(|(_, is_needed)| *is_needed)
+        let access = self.swarm.behaviour().access.list().clone();
+        // The operator has asked for the relays of IPFS with its settings.
+        let networks = [
+            (&self.peers, &mut self.nat.reservations, Some(&access)),
+            (&self.ipfs.peers, &mut self.ipfs.reservations, None),
+        ];
+        for ((peers, reservations, access), _) in
+            networks.into_iter().zip(needed).filter(|(_, is_needed)| *is_needed)
         {
-            let relays = peers.iter().filter(|(_, peer)| peer.is_relay && relay_address(peer).is_some());
+            let relays = peers.iter().filter(|(id, peer)| {
+                peer.is_relay
+                    && relay_address(peer).is_some()
+                    && access.is_none_or(|access| access.may_contact(id))
+            });
             let Some(relay) = reservations.next_relay(relays.map(|(id, _)| *id), now) else { continue };
             let Some(address) = peers.get(&relay).and_then(relay_address) else { continue };
             let address = address.with(Protocol::P2p(relay)).with(Protocol::P2pCircuit);

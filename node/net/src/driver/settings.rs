@@ -16,6 +16,7 @@ impl Driver {
         self.bootstrap.replace(&settings.bootstrap, *self.swarm.local_peer_id(), now);
         let access = self.swarm.behaviour().access.list().clone();
         access.set_rules(settings.allow, settings.block);
+        access.set_open(settings.is_open);
         access.set_bootstrap_peers(self.bootstrap.known_peers().collect());
         let mut refused: Vec<PeerId> = Vec::new();
         for (id, peer) in self.peers.iter().chain(&self.ipfs.peers) {
@@ -28,5 +29,7 @@ impl Driver {
             let _ = self.swarm.disconnect_peer_id(peer);
         }
         self.set_relay_mode(settings.relay);
+        self.set_upnp_mode(settings.upnp);
+        self.set_mdns_mode(settings.mdns);
     }
 }

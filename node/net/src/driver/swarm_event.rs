@@ -9,6 +9,7 @@ use libp2p::swarm::{ConnectionId, FromSwarm, NetworkBehaviour, StreamUpgradeErro
 use libp2p::{Multiaddr, PeerId, gossipsub, identify, kad, ping, relay};
 
 use super::{DialPurpose, Driver};
+use crate::access::direct_ip;
 use crate::address::{is_loopback, is_of_network, is_relayed};
 use crate::behaviour::BehaviourEvent;
 use crate::config::MAX_GOSSIP;
@@ -122,6 +123,9 @@ impl Driver {
             }
             None => {}
         }
+        if let Some(address) = direct_ip(endpoint.get_remote_address()).filter(|_| !endpoint.is_relayed()) {
+            self.swarm.behaviour().access.list().set_address(peer, Some(address));
+        }
         let now = Instant::now();
         let new = PeerConnection::new(connection, endpoint, now);
         self.check_earlier_connections(peer, new.is_relayed, now);
@@ -156,6 +160,7 @@ impl Driver {
         }
         let was_ipfs = self.ipfs.remove(&peer).is_some();
         self.peers.remove(&peer);
+        self.swarm.behaviour().access.list().set_address(peer, None);
         self.on_relay_disconnected(peer);
         self.bootstrap.on_disconnected(peer, Instant::now(), rand::random());
         if !was_ipfs {

@@ -127,7 +127,15 @@ async fn a_private_address_is_dialled_only_if_the_owner_has_named_it() {
 async fn blocked_ipfs_peers_are_disconnected_and_not_dialled() {
     let (node, peer) = (node(|_, _| ()), ipfs_peer().await);
     let _stream = within(node.net.open_ipfs_stream(&peer, IPFS_KAD)).await.unwrap();
-    let block = PeerSettings::new(Vec::new(), Vec::new(), vec![PeerRule::Peer(peer.id)], FeatureMode::Off);
+    let block = PeerSettings {
+        bootstrap: Vec::new(),
+        allow: Vec::new(),
+        block: vec![PeerRule::Peer(peer.id)],
+        relay: FeatureMode::Off,
+        is_open: true,
+        upnp: FeatureMode::Off,
+        mdns: FeatureMode::Off,
+    };
     node.net.apply_settings(block).await.unwrap();
     wait_for_ipfs_peers(&node, &[]).await;
     let error = node.net.open_ipfs_stream(&peer, IPFS_KAD).await;

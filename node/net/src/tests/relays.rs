@@ -57,7 +57,15 @@ async fn a_relayed_connection_survives_when_its_nodes_become_relays() {
     outbound.flush().await.unwrap();
     let inbound = provider.inbound().await;
     for node in [&provider, &client] {
-        let settings = PeerSettings::new(vec![address.clone()], Vec::new(), Vec::new(), FeatureMode::On);
+        let settings = PeerSettings {
+            bootstrap: vec![address.clone()],
+            allow: Vec::new(),
+            block: Vec::new(),
+            relay: FeatureMode::On,
+            is_open: true,
+            upnp: FeatureMode::Off,
+            mdns: FeatureMode::Off,
+        };
         node.net.apply_settings(settings).await.unwrap();
         within(node.net.peers()).await.unwrap();
     }

@@ -299,6 +299,9 @@ results! {
         /// Whether only named peers and holders of its ticket may fetch it.
         #[serde(default)]
         pub private: bool,
+        /// Whether the owner has published it, or a root that contains it, so that strangers may fetch it too.
+        #[serde(default)]
+        pub published: bool,
         /// The number of uses.
         pub frequency: u64,
         /// When it was last used, in seconds since 1970.

@@ -38,7 +38,7 @@ enum Restriction {
 fn restriction(key: &str) -> Option<Restriction> {
     Some(match key {
         _ if key.ends_with("listen") => Restriction::Listener,
-        "peer_access" => Restriction::Word(&["members", "all"]),
+        "peer_access" => Restriction::Word(&["members", "named", "all"]),
         "gateway_serve" => Restriction::Word(&["none", "trustless", "auto", "full"]),
         "gateway_fetch" => Restriction::Word(&["off", "upstream", "free", "paid"]),
         "ipfs" => Restriction::Word(&["off", "fetch", "share"]),

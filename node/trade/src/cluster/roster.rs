@@ -333,6 +333,7 @@ impl Roster {
             .filter_map(|record| record.key.strip_prefix(MEMBER_FOLDER)?.parse::<PeerId>().ok());
         let removed: HashSet<PeerId> =
             self.cluster().excluded().iter().filter_map(|id| id.parse().ok()).collect();
+        self.cache().client.shared.removed_members.lock().clone_from(&removed);
         let is_removed = |peer: &PeerId| removed.contains(peer) || removed.contains(&local);
         let gone: Vec<_> = self.links().0.links.write().extract_if(|peer, _| is_removed(peer)).collect();
         for (peer, link) in gone {
@@ -381,13 +382,14 @@ impl Roster {
             state.cache.members.lock().on_connected(peer);
             self.links().on_connection(peer, true);
         }
-        self.net().name_peer(peer);
+        self.net().name_peer(peer, pop_net::NamedBy::Membership);
         link.spawner.spawn(self.clone().keep_connected(Arc::clone(&link)));
     }
 
     /// Closes the streams of a removed member, and tells it why.
     fn drop_link(&self, link: Arc<MemberLink>) {
         self.cache().members.lock().remove_member(&link.peer);
+        self.net().forget_peer(link.peer, pop_net::NamedBy::Membership);
         link.spawner.stop.cancel();
         let (roster, is_connected) = (self.clone(), *link.is_connected.borrow() == Some(true));
         self.links().0.spawner.spawn(async move {

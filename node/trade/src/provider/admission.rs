@@ -22,7 +22,7 @@ use super::aborted::DealAborted;
 use super::deal_pool::DealPermit;
 use super::{ProviderState, Result};
 use crate::payments::PaymentError;
-use crate::shared::{RemotePeer, readable_store, wait_for_rate};
+use crate::shared::{RemotePeer, is_readable, readable_store, wait_for_rate};
 
 /// The time limit for checking a channel on the chain. The client's own time limit is
 /// [`SILENCE`](pop_exchange::deal::SILENCE).
@@ -95,6 +95,10 @@ pub(super) async fn admit(
             readable_store(&state.shared, peer.id, open.root, Some(proven)).await?
         }
     };
+    // An offer does not name its client, and outlasts a change of the settings.
+    if !is_readable(&state.shared, &store, peer.id, open.root).await {
+        return Err(DealAborted::new(RefusalCode::Offer, "the offer is not valid for this client"));
+    }
     let permit = pool.acquire(peer).await.map_err(|error| DealAborted::new(RefusalCode::Busy, error))?;
     let is_paid_in_advance = channel.is_none() && !schedule.price().is_free();
     Ok(AdmittedDeal { schedule, store, channel, hold, is_paid_in_advance, size, permit })

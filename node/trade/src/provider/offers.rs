@@ -17,7 +17,7 @@ use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
 use super::{ProviderState, Result};
-use crate::shared::{FairSemaphore, GossipSource, wait_for_rate};
+use crate::shared::{FairSemaphore, GossipSource, is_readable, wait_for_rate};
 
 /// How long an offer is valid, in seconds. The client may first have to open a payment channel on a slow chain.
 pub(super) const OFFER_LIFE: u32 = 600;
@@ -37,7 +37,7 @@ const FREE_ANSWER_RATE: NonZeroU32 = NonZeroU32::new(256).expect("not zero");
 
 /// The price and the clock of this node's offers, and the limits on the work for them.
 pub(crate) struct OfferState {
-    pub(super) price: CurrentPrice,
+    pub(crate) price: CurrentPrice,
     /// The time of the offer clock at `started`. Changes of the system clock do not affect it.
     start: u64,
     started: Instant,
@@ -85,9 +85,16 @@ pub(crate) async fn answer_query(
         return Ok(None);
     }
     let offers = &state.offers;
+    let offer = |interval| async move {
+        if is_readable(&state.shared, store, client, query.root).await {
+            make_offer(state, store, query, interval).await
+        } else {
+            None
+        }
+    };
     if state.has_paid(&client) {
         let _permit = offers.payer_answers.acquire(client).await;
-        return Ok(make_offer(state, store, query, PAYER_INTERVAL).await);
+        return Ok(offer(PAYER_INTERVAL).await);
     }
     let _permit = match gossip {
         Some(source) => Either::Left(timeout(QUEUE_TIMEOUT, offers.gossip_answers.acquire(source)).await?),
@@ -96,7 +103,7 @@ pub(crate) async fn answer_query(
     if state.has_paying_clients() {
         wait_for_rate(&offers.free_answer_rate, ()).await;
     }
-    Ok(make_offer(state, store, query, limit::INTERVAL_MIN).await)
+    Ok(offer(limit::INTERVAL_MIN).await)
 }
 
 /// Creates a signed offer for the content of a query. `interval` is the initial payment interval. Returns `None` if the

@@ -39,7 +39,7 @@ pub(super) async fn serve(state: Arc<ProviderState>, peer: RemotePeer, stream: S
     }
 }
 
-/// Returns the blocks for a request, if they are small and this node would offer them to every peer for free.
+/// Returns the blocks for a request, if they are small and this node would offer them to the peer for free.
 async fn read_blocks(
     state: &ProviderState,
     peer: PeerId,
@@ -51,8 +51,9 @@ async fn read_blocks(
         return None;
     }
     let _permit = timeout(QUEUE_TIMEOUT, state.offers.answers.acquire(peer)).await.ok()?;
+    let reader = Arc::clone(shared);
     let read = shared.with_store(move |store| {
-        if store.is_unlisted(&request.root).ok()? {
+        if !reader.may_read(store, &peer, &request.root) || store.is_unlisted(&request.root).ok()? {
             return None;
         }
         read_response(&request, store, |cid| store.size(cid).ok().flatten())

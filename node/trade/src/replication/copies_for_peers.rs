@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use pop_config::PeerAccess;
 use pop_content::archive::ref_entries;
 use pop_dag::proof::Proof;
 use pop_dag::{Cid, MAX_BLOCK, Scope};
@@ -22,6 +23,7 @@ use tokio::time::{sleep, timeout};
 
 use super::ReplicationState;
 use super::dispatch::{COPY_BASE, copy_timeout};
+use super::error::NOT_NAMED;
 use super::proof::compute_proof;
 use super::summary::COPY_ANNOTATION;
 use crate::client::deal::{PurchaseParams, run_client};
@@ -67,6 +69,10 @@ async fn handle_request(
     reader: &mut Reader,
     writer: &mut Writer,
 ) -> Result<DispatchMessage, Refusal> {
+    if !state.shared.is_trusted(&peer) {
+        let takes_named = state.shared.access() == PeerAccess::Named;
+        return Err(if takes_named { NOT_NAMED } else { "this node takes no copies" }.into());
+    }
     let Some(quota) = reserve_quota(state, peer, request).await? else {
         let made = make_proof(state, peer, request, reader).await;
         return made.map(|made| DispatchMessage::Have { proof: made.0 });
@@ -252,7 +258,7 @@ async fn pull_copy(
         result?;
     }
     let (complete, store) = (staging.clone(), state.shared.store.clone());
-    Ok(state.background.pool.run(move || commit_copy(complete, &store, root)).await??)
+    Ok(state.background.pool.run(move || commit_copy(complete, &store, root, peer)).await??)
 }
 
 /// Returns whether receiving this many bytes has taken too long. A slow link is accepted unless other copies may be waiting for the
@@ -264,8 +270,8 @@ pub(crate) fn is_too_slow(elapsed: Duration, received: ByteCount, is_contended: 
 }
 
 /// Commits a copy for another node as a ref. Blocks the thread.
-fn commit_copy(staging: Staging, store: &Store, root: Cid) -> Result<(), pop_store::Error> {
+fn commit_copy(staging: Staging, store: &Store, root: Cid, sender: PeerId) -> Result<(), pop_store::Error> {
     let keys = ref_entries(&root, &staging);
     staging.commit(Ref { keys, complete: true, last_used: unix_seconds(), ..Ref::new(root) })?;
-    store.set_annotation(&root, COPY_ANNOTATION, Some(b"")).map(drop)
+    store.set_annotation(&root, COPY_ANNOTATION, Some(&sender.to_bytes())).map(drop)
 }

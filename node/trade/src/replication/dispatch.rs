@@ -1,6 +1,5 @@
 //! Replication: asks peers to store copies of a root, and verifies their proofs of possession.
 
-use std::collections::HashSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,7 +23,7 @@ use tokio::time::{sleep_until, timeout};
 
 use super::error::{CopyError, DispatchError};
 use super::proof::compute_proof;
-use super::recipients::allowed_peers;
+use super::recipients::{AllowedPeers, allowed_peers};
 use super::replicas::DispatchGuard;
 use super::{ReplicationState, replicas, summary};
 use crate::shared::{ANSWER_TIMEOUT, FrameReader, split_stream};
@@ -111,25 +110,22 @@ pub(super) async fn run_dispatch(
 ) -> Result<Vec<RemoteCopy>, DispatchError> {
     // Protects the content from eviction while peers fetch it and this node verifies their proofs.
     let _guard = state.shared.with_store(move |store| store.protect(&root)).await?;
-    let mut allowed = allowed_peers(&state.shared, root).await?;
-    let candidates = find_candidates(state, allowed.as_ref()).await?;
+    let allowed = allowed_peers(state, root).await?;
+    let candidates = find_candidates(state, allowed).await?;
     let peers: Vec<PeerId> = candidates.into_iter().map(|known| known.peer).collect();
     summary::update_free_space(state, &peers, size).await;
     let requested = u64::from(rounds.requested_copies().get());
     let mut running = FuturesUnordered::new();
     let mut copies: Vec<RemoteCopy> = Vec::new();
     loop {
-        let known = rank_peers(&find_candidates(state, allowed.as_ref()).await?, &rounds.holders(), size);
+        let known = rank_peers(&find_candidates(state, allowed).await?, &rounds.holders(), size);
         match rounds.next(&known, Instant::now()) {
             DispatchStep::Done => return Ok(copies),
             DispatchStep::Ask(peers) => {
                 let ask = |peer| async move { (peer, request_copy(state, peer, root, size).await) };
                 running.extend(peers.into_iter().map(ask));
             }
-            DispatchStep::Wait(until) => {
-                sleep_until(until.into()).await;
-                allowed = allowed_peers(&state.shared, root).await?;
-            }
+            DispatchStep::Wait(until) => sleep_until(until.into()).await,
             DispatchStep::Await => {}
         }
         let Some((peer, result)) = running.next().await else { continue };
@@ -143,7 +139,7 @@ pub(super) async fn run_dispatch(
             }
             Err(error) => {
                 tracing::debug!(%peer, %root, %error, "peer keeps no copy");
-                progress.note("dispatch", format!("{peer}: {error}"));
+                progress.note("dispatch", error.to_note(peer, state.shared.net.local_peer_id()));
                 error.to_outcome()
             }
         };
@@ -151,14 +147,13 @@ pub(super) async fn run_dispatch(
     }
 }
 
-/// Returns the connected peers in the regions of this node, which could store a copy: all, or the `allowed` ones.
+/// Returns the connected peers in the regions of this node, which may store a copy.
 async fn find_candidates(
     state: &ReplicationState,
-    allowed: Option<&HashSet<PeerId>>,
+    allowed: AllowedPeers,
 ) -> Result<Vec<PeerCandidate>, DispatchError> {
     let mut peers = state.shared.net.peers().await.map_err(|_| DispatchError::Stopped)?;
-    peers.retain(|known| state.shared.has_access(&known.peer));
-    peers.retain(|known| allowed.is_none_or(|allowed| allowed.contains(&known.peer)));
+    peers.retain(|known| allowed.contains(&state.shared, &known.peer));
     let candidate = |peer: PeerSummary| {
         let record = state.shared.peer_record(&peer.peer);
         Some(PeerCandidate {
@@ -219,10 +214,13 @@ pub(super) async fn request_copy(
     size: ByteCount,
 ) -> Result<ProvenCopy, CopyError> {
     // Listed peers and earlier holders are asked although they are no candidates, and the request has the CID.
-    if !state.shared.has_access(&peer) {
-        return Err(CopyError::Refused(Reason::new(
-            "not a member of the cluster, and peer_access is members",
-        )));
+    if !state.shared.is_trusted(&peer) {
+        let why = if state.shared.has_access(&peer) {
+            format!("not a named node; to name it, run: pop connect {peer}")
+        } else {
+            "not a member of the cluster, and peer_access is members".to_owned()
+        };
+        return Err(CopyError::Refused(Reason::new(why)));
     }
     let now = Instant::now();
     let (token, key) = (PullToken::new(rand::random()), ProofKey::new(rand::random()));

@@ -3,10 +3,13 @@
 use pop_api_error::ApiError;
 use pop_exchange::deal::TransferError;
 use pop_exchange::replicate::RequestOutcome;
-use pop_net::OpenError;
+use pop_net::{OpenError, PeerId};
 use pop_rpc::ErrorCode;
 use pop_task::PoolClosed;
 use pop_wire::Reason;
+
+/// The reason with which a node refuses the copy of a node that its operator has not named.
+pub(super) const NOT_NAMED: &str = "this node takes copies only from nodes that it has named";
 
 /// The reason why this node could not ask for copies of content. Having too few copies is not an error.
 #[derive(Debug, thiserror::Error)]
@@ -53,6 +56,17 @@ pub(crate) enum CopyError {
 }
 
 impl CopyError {
+    /// Returns the note for the owner of the content, with the step that ends a refusal. `local` is the ID of this node.
+    pub(super) fn to_note(&self, peer: PeerId, local: PeerId) -> String {
+        if matches!(self, Self::Refused(why) if why.as_str() == NOT_NAMED) {
+            format!(
+                "{peer} takes copies only from nodes that it has named; on that node, run: pop connect {local}"
+            )
+        } else {
+            format!("{peer}: {self}")
+        }
+    }
+
     /// Converts the error for the state machine, which then decides whether to ask the peer again.
     pub(super) const fn to_outcome(&self) -> RequestOutcome {
         match self {

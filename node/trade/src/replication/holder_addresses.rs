@@ -20,8 +20,11 @@ const MAX_LENGTH: usize = 256;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Connects to a peer that stores copies for this node, at its stored and other known addresses. Returns whether it is
-/// connected.
+/// connected. A holder that is not trusted any more counts as unreachable, so its copies are replaced.
 pub(super) async fn connect_to_holder(shared: &Shared, peer: PeerId) -> bool {
+    if !shared.is_trusted(&peer) {
+        return false;
+    }
     let row = shared.with_store(move |store| store.state().get(TABLE, &peer.to_bytes()).ok().flatten()).await;
     let texts: Vec<String> =
         serde_json::from_slice(&row.ok().flatten().unwrap_or_default()).unwrap_or_default();

@@ -170,6 +170,11 @@ async fn fetch_root(
     };
     let fetched = retriever.retrieve(RetrievalJob::new(request, SourceChoice::All)).await?.fetched;
     let (store, root) = (state.shared.store.clone(), found.root);
-    state.shared.pool.run(move || store.set_annotation(&root, summary::COPY_ANNOTATION, Some(b""))).await??;
+    let own = state.shared.net.local_peer_id().to_bytes();
+    state
+        .shared
+        .pool
+        .run(move || store.set_annotation(&root, summary::COPY_ANNOTATION, Some(&own)))
+        .await??;
     Ok(fetched.size)
 }

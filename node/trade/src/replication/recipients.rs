@@ -1,23 +1,22 @@
 //! The peers that may get copies of a root.
 
-use std::collections::HashSet;
-
 use pop_dag::Cid;
 use pop_net::PeerId;
 use pop_task::error_chain;
 
+use super::ReplicationState;
 use super::error::DispatchError;
 use crate::shared::Shared;
 
-/// The name of the annotation of roots whose copies may go to any peer.
+/// The name of the annotation of roots for which the owner has asked for a number of copies.
 const ANY_PEER: &str = "any-peer";
 
 /// The peers that may get copies of a root, besides those that were listed for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recipients {
-    /// Peers that the operator has named, and those that the named ones know.
+    /// Members and named nodes, but none while this node has a price: a holder serves its copy at its own price.
     Named,
-    /// All connected peers, because the owner has asked for a number of copies.
+    /// All connected peers that `peer_access` trusts, because the owner has asked for a number of copies.
     Any,
 }
 
@@ -36,13 +35,35 @@ impl Recipients {
     }
 }
 
-/// Returns the connected peers that may get copies of a root, or `None` if all may.
-pub(super) async fn allowed_peers(
-    shared: &Shared,
-    root: Cid,
-) -> Result<Option<HashSet<PeerId>>, DispatchError> {
-    if let Ok(Ok(Some(_))) = shared.with_store(move |store| store.get_annotation(&root, ANY_PEER)).await {
-        return Ok(None);
+/// The peers that may get new copies of a root at the moment.
+#[derive(Clone, Copy)]
+pub(super) enum AllowedPeers {
+    None,
+    Named,
+    Trusted,
+}
+
+impl AllowedPeers {
+    pub(super) fn contains(self, shared: &Shared, peer: &PeerId) -> bool {
+        match self {
+            Self::None => false,
+            Self::Named => shared.is_trusted(peer) && shared.net.is_named(peer),
+            Self::Trusted => shared.is_trusted(peer),
+        }
     }
-    shared.net.named_and_introduced_peers().await.map(Some).map_err(|_| DispatchError::Stopped)
+}
+
+/// Returns the peers that may get new copies of a root.
+pub(super) async fn allowed_peers(
+    state: &ReplicationState,
+    root: Cid,
+) -> Result<AllowedPeers, DispatchError> {
+    let recorded = state.shared.with_store(move |store| store.get_annotation(&root, ANY_PEER)).await?;
+    Ok(if matches!(recorded, Ok(Some(_))) {
+        AllowedPeers::Trusted
+    } else if state.provider.offers.price.is_free() {
+        AllowedPeers::Named
+    } else {
+        AllowedPeers::None
+    })
 }

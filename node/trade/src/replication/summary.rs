@@ -20,7 +20,7 @@ use crate::shared::{ANSWER_TIMEOUT, RemotePeer, request, send_last, split_stream
 
 /// The name of the annotation of roots that this node stores for others. Together with the roots that this node has
 /// published with copies, these are the only ones in its summary: what its owner adds for friends or retrieves is nobody
-/// else's business.
+/// else's business. The value is the ID of the node that has asked for the copy, or empty if that is unknown.
 pub(crate) const COPY_ANNOTATION: &str = "copy";
 /// How long a summary with roots is reused, because creating it reads the metadata of all of them.
 const LIFETIME: Duration = Duration::from_secs(600);

@@ -40,6 +40,10 @@ pub(super) async fn deliver_offer(
     route: ClientRoute,
     signed: SignedOffer,
 ) -> bool {
+    // A closed node dials no stranger. The client dials it when the offer arrives.
+    if route.client != route.source && !state.shared.is_trusted(&route.client) {
+        return send_to_neighbour(state, &route, signed).await;
+    }
     let mut direct = pin!(deliver_directly(state, &route, signed.clone()));
     if route.client == route.source {
         return direct.await;

@@ -7,6 +7,7 @@ use std::slice;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use pop_config::PeerAccess;
 use pop_dag::Cid;
 use pop_net::MAX_KEYS_PER_PROVIDER;
 use pop_store::Store;
@@ -37,7 +38,7 @@ pub(crate) async fn publish_to_dht(shared: Arc<Shared>) {
 /// next call.
 pub(crate) async fn publish_due(shared: &Shared, schedule: &mut PublicationSchedule) {
     // Every peer can read the records.
-    if shared.is_restricted() {
+    if shared.access() == PeerAccess::Members {
         return;
     }
     let Ok(Ok(roots)) = shared.with_store(published_roots).await else { return };
@@ -47,8 +48,8 @@ pub(crate) async fn publish_due(shared: &Shared, schedule: &mut PublicationSched
             return;
         }
         for root in &due {
-            // The owner may have removed the root since the list was read.
-            let is_withheld = shared.store.is_withheld(root);
+            // The owner may have removed the root, or closed the node, since the list was read.
+            let is_withheld = shared.store.is_withheld(root) || !is_still_public(shared, *root).await;
             if !is_withheld && !shared.net.publish_provider(dht_key(root)).await.unwrap_or(false) {
                 return;
             }
@@ -58,14 +59,21 @@ pub(crate) async fn publish_due(shared: &Shared, schedule: &mut PublicationSched
     }
 }
 
-/// Returns the roots that this node publishes in the distributed hash table: complete ones, first the pinned and then
+/// Returns whether every peer may learn that this node has a root.
+async fn is_still_public(shared: &Shared, root: Cid) -> bool {
+    shared.access() != PeerAccess::Members
+        && shared.with_store(move |store| store.is_public(&root)).await.unwrap_or(false)
+}
+
+/// Returns the roots that this node publishes in the distributed hash table: complete public ones, first the pinned and then
 /// the last used. Other nodes store a limited number of records for each peer. Blocks the thread.
 fn published_roots(store: &Store) -> Result<Vec<Cid>, pop_store::Error> {
     let mut refs = store.pinned_ref_metas()?;
     refs.retain(|found| found.complete);
     refs.sort_by_key(|found| Reverse(found.last_used));
     refs.extend(store.recent_ref_metas(MAX_KEYS_PER_PROVIDER)?);
-    Ok(refs.into_iter().map(|found| found.root).take(MAX_KEYS_PER_PROVIDER).collect())
+    let roots = refs.into_iter().map(|found| found.root);
+    Ok(roots.filter(|root| store.is_public(root)).take(MAX_KEYS_PER_PROVIDER).collect())
 }
 
 #[cfg(test)]

@@ -1,11 +1,12 @@
 //! Connections to nodes of the same regions.
 //!
 //! The network layer connects to any nodes, which may all be in other regions, where the queries of this node reach nobody.
-//! So each node publishes a provider record for its regions, and finds others by these records.
+//! So each open node publishes a provider record for its regions, and finds others by these records.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use pop_config::PeerAccess;
 use pop_dag::{Block, Codec};
 use pop_wire::query_topic;
 use tokio::time::{sleep, timeout};
@@ -30,6 +31,9 @@ pub(crate) async fn maintain(shared: Arc<Shared>) {
     let mut published = None::<Instant>;
     loop {
         sleep(pause).await;
+        if shared.access() != PeerAccess::All {
+            continue;
+        }
         if published.is_none_or(|at| at.elapsed() >= REPEAT_INTERVAL) && publish(&shared).await {
             published = Some(Instant::now());
         }

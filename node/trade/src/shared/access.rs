@@ -1,4 +1,6 @@
-//! Access to private content: the store that the request of a peer may read, and the proofs that this node sends.
+//! Access to content: what the request of a peer may read, and the proofs for private content that this node sends.
+
+use std::sync::Arc;
 
 use pop_dag::Cid;
 use pop_net::PeerId;
@@ -11,6 +13,16 @@ use pop_wire::transfer::Grant;
 use pop_wire::{AccessKey, AccessProof, DealId};
 
 use super::Shared;
+
+/// Returns [`Shared::may_read`], which runs in the thread pool only if it needs the disk.
+pub(crate) async fn is_readable(shared: &Arc<Shared>, store: &Store, peer: PeerId, root: Cid) -> bool {
+    if shared.is_trusted(&peer) || (shared.has_access(&peer) && store.is_known_public(&root)) {
+        return true;
+    }
+    let reader = Arc::clone(shared);
+    let store = store.clone();
+    shared.pool.run(move || reader.may_read(&store, &peer, &root)).await.unwrap_or(false)
+}
 
 /// Returns the store from which this node sends a root to a peer: the private store if the peer has access to the root
 /// there, and otherwise the public one. Peers without access therefore get the same response as if the private content

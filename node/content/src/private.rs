@@ -56,6 +56,9 @@ struct RootAccess {
     key: Option<AccessKey>,
     /// The IDs of peers that need no key.
     peers: Vec<String>,
+    /// Whether this node has only fetched the root with that key, and the owner has not shared it.
+    #[serde(default)]
+    is_fetched: bool,
 }
 
 impl PrivateContent {
@@ -153,12 +156,13 @@ impl PrivateContent {
     }
 
     /// Returns the private store if a peer may fetch a root: because the root is shared with the peer, or because the
-    /// peer has proven that it has the key. Returns `None` for all other peers, as if the root did not exist. Blocks
-    /// the thread.
+    /// peer has proven that it has the key. Returns `None` for all other peers, as if the root did not exist. What this
+    /// node has only fetched goes only to a peer that `is_trusted`. Blocks the thread.
     pub fn store_for_peer(
         &self,
         root: &Cid,
         peer: &PeerId,
+        is_trusted: bool,
         has_key: impl FnOnce(&AccessKey) -> bool,
     ) -> Option<&Store> {
         let store = self.store()?;
@@ -167,16 +171,17 @@ impl PrivateContent {
             .ok()?;
         let is_allowed =
             access.peers.contains(&peer.to_string()) || access.key.is_some_and(|key| has_key(&key));
-        is_allowed.then_some(store)
+        (is_allowed && (is_trusted || !access.is_fetched)).then_some(store)
     }
 
-    /// Returns the access key of a private root, and creates it first if there is none. Blocks the thread.
+    /// Returns the access key for a ticket to a private root, and creates it first if there is none. Blocks the thread.
     ///
     /// # Errors
     /// The key cannot be read or written.
     pub fn key(&self, root: &Cid) -> Result<AccessKey> {
         let access = self.update_access(root, |access| {
             access.key.get_or_insert_with(|| AccessKey::new(rand::random()));
+            access.is_fetched = false;
         })?;
         access.key.ok_or_else(|| pop_store::Error::NoRef { root: *root }.into())
     }
@@ -187,7 +192,7 @@ impl PrivateContent {
     /// # Errors
     /// The key cannot be written.
     pub fn set_key(&self, root: &Cid, key: AccessKey) -> Result<()> {
-        self.update_access(root, |access| access.key = Some(key))?;
+        self.update_access(root, |access| access.is_fetched |= access.key.replace(key) != Some(key))?;
         Ok(())
     }
 
@@ -202,7 +207,10 @@ impl PrivateContent {
                 .with_hint("leave out --to: everyone who has the ticket can then fetch it"));
         }
         self.update_access(root, |access| {
-            *access = RootAccess { key: None, peers: peers.iter().map(ToString::to_string).collect() };
+            *access = RootAccess {
+                peers: peers.iter().map(ToString::to_string).collect(),
+                ..RootAccess::default()
+            };
         })?;
         Ok(())
     }
@@ -352,18 +360,18 @@ mod tests {
         let Stores { private, public, _dir } = stores();
         let root = add(&public, &["a"]);
         let (named, other) = (PeerId::random(), PeerId::random());
-        assert!(private.store_for_peer(&root, &named, |_| true).is_none(), "the root is public");
+        assert!(private.store_for_peer(&root, &named, false, |_| true).is_none(), "the root is public");
         private.make_private(&root, &public).unwrap();
-        assert!(private.store_for_peer(&root, &named, |_| true).is_none(), "there is no key yet");
+        assert!(private.store_for_peer(&root, &named, false, |_| true).is_none(), "there is no key yet");
         private.allow_peers(&root, &[named]).unwrap();
-        assert!(private.store_for_peer(&root, &named, |_| false).is_some());
-        assert!(private.store_for_peer(&root, &other, |_| true).is_none());
+        assert!(private.store_for_peer(&root, &named, false, |_| false).is_some());
+        assert!(private.store_for_peer(&root, &other, false, |_| true).is_none());
         let key = private.key(&root).unwrap();
         assert_eq!(private.key(&root).unwrap(), key, "tickets stay valid");
-        assert!(private.store_for_peer(&root, &other, |known| *known == key).is_some());
-        assert!(private.store_for_peer(&root, &other, |_| false).is_none());
+        assert!(private.store_for_peer(&root, &other, false, |known| *known == key).is_some());
+        assert!(private.store_for_peer(&root, &other, false, |_| false).is_none());
         private.remove_root(&root).unwrap();
-        assert!(private.store_for_peer(&root, &named, |_| true).is_none());
+        assert!(private.store_for_peer(&root, &named, false, |_| true).is_none());
     }
 
     #[test]
@@ -375,8 +383,8 @@ mod tests {
         private.allow_peers(&root, &[first]).unwrap();
         let key = private.key(&root).unwrap();
         private.allow_peers(&root, &[second]).unwrap();
-        assert!(private.store_for_peer(&root, &first, |_| true).is_none());
-        assert!(private.store_for_peer(&root, &second, |_| false).is_some());
+        assert!(private.store_for_peer(&root, &first, false, |_| true).is_none());
+        assert!(private.store_for_peer(&root, &second, false, |_| false).is_some());
         assert_ne!(private.key(&root).unwrap(), key);
     }
 

@@ -193,7 +193,7 @@ contract! {
         share = "pop_share", ShareParams => ShareResult;
         /// Makes content private, and creates a ticket for it: only the named peers, or all who have the ticket, can get it.
         share_private = "pop_sharePrivate", SharePrivateParams => ShareResult;
-        /// Makes private content public, and creates a ticket for it.
+        /// Publishes private or fetched content, and creates a ticket for it.
         share_public = "pop_sharePublic", ShareParams => ShareResult;
         /// Pins a root, so that it is never evicted.
         pin = "pop_pin", RootParams => PinState;

@@ -25,29 +25,27 @@ pub(super) async fn share(node: &NodeState, params: ShareParams) -> Result<Share
             return Err(private_error(&wanted.cid));
         }
         let size = stored_size(store, &wanted)?;
-        publish_for_ticket(store, &wanted)?;
+        if !store.is_public(&wanted.cid) {
+            let message = format!("this node has not published {}", wanted.cid);
+            return Err(ApiError::new(ErrorCode::Refused, message)
+                .with_hint("`pop share ROOT --public` publishes its root, which `pop list` shows"));
+        }
         Ok(size)
     })
     .await?;
     create_ticket(node, target, size, TicketAccess::Public).await
 }
 
-/// Publishes the content of a public ticket, which would otherwise work only for members and named nodes.
-fn publish_for_ticket(store: &Store, target: &CidPath) -> Result<()> {
-    if store.is_published(&target.cid) || store.publish(&target.cid)? {
-        return Ok(());
-    }
-    let message = format!("{} is a part of a root that this node has not published", target.cid);
-    Err(ApiError::new(ErrorCode::Refused, message)
-        .with_hint("find that root with `pop list`, and publish it with `pop pin ROOT`"))
-}
-
-/// Makes private content public, and creates a ticket for it.
+/// Publishes private or fetched content, and creates a ticket for it.
 pub(super) async fn share_public(node: &NodeState, params: ShareParams) -> Result<ShareResult> {
     let (root, private) = (params.cid.cid, node.private.clone());
+    let wanted = params.cid.clone();
     run_on_store(node, move |store| match private.contains(&root)? {
         true => private.make_public(&root, store),
-        false => Ok(()),
+        false => {
+            stored_size(store, &wanted)?;
+            Ok(store.publish(&root).map(drop)?)
+        }
     })
     .await?;
     share(node, params).await

@@ -192,7 +192,7 @@ async fn create_ticket(client: &Client, cid: CidPath, args: &ShareArgs) -> Resul
     }
     if !args.private && args.to.is_empty() {
         match client.share(ShareParams { cid: cid.clone() }).await {
-            // The node refuses a public ticket for private content.
+            // The node refuses a public ticket for content that it has not published.
             Err(error) if error.code == ErrorCode::Refused => {}
             shared => return shared,
         }

@@ -126,6 +126,33 @@ fn a_stranger_gets_what_is_published_and_nothing_that_was_fetched() {
 }
 
 #[test]
+fn what_was_fetched_gets_a_public_ticket_only_on_request() {
+    let node = start(&[]);
+    let stranger = start_beside(&node, &[]);
+    let [[first, _], [second, _]] = [1, 2].map(|seed| fetch_foreign(&node, 1000, seed));
+    node.call(&["share", &first]).unwrap();
+    node.call(&["share", &second, "--public"]).unwrap();
+    assert_eq!([first, second].map(|root| can_get(&stranger, &node, &root)), [false, true]);
+}
+
+#[test]
+fn the_receiver_of_a_private_ticket_passes_it_on_only_after_sharing_it() {
+    let sender = start(&[]);
+    let receiver = start(&[]);
+    let stranger = start_beside(&receiver, &[]);
+    fs::write(sender.file("letter"), "text").unwrap();
+    let shared = sender.call(&["share", "letter"]).unwrap();
+    let ticket = string_field(&shared, "ticket").unwrap();
+    receiver.call(&["get", &ticket, "--keep-only"]).unwrap();
+    drop(sender);
+    let address = receiver.address().unwrap();
+    let get = ["get", &ticket, "--keep-only", "--timeout", "2s", "--peer", &address];
+    stranger.call(&get).unwrap_err();
+    receiver.call(&["share", &string_field(&shared, "root").unwrap()]).unwrap();
+    stranger.call(&get).unwrap();
+}
+
+#[test]
 fn the_files_of_a_site_do_not_go_to_a_stranger() {
     let node = start(&GATEWAY);
     fs::create_dir(node.file("site")).unwrap();

@@ -38,6 +38,7 @@ pub(crate) async fn readable_store(
     }
     let (private, public) = (shared.private.clone(), shared.store.clone());
     let provider = shared.net.local_peer_id();
+    let is_trusted = shared.is_trusted(&peer);
     let choose = move || {
         let has_key = |key: &AccessKey| {
             proven.is_some_and(|(request, proof)| {
@@ -45,7 +46,7 @@ pub(crate) async fn readable_store(
                 claim.verify_proof(&proof, key)
             })
         };
-        private.store_for_peer(&root, &peer, has_key).cloned().unwrap_or(public)
+        private.store_for_peer(&root, &peer, is_trusted, has_key).cloned().unwrap_or(public)
     };
     shared.pool.run(choose).await
 }

@@ -29,7 +29,7 @@ const INCLUDED: [&str; 10] = [
     RESTORED,
 ];
 /// Those that are backed up in another form, or that only a running node needs.
-const EXCLUDED: [&str; 33] = [
+const EXCLUDED: [&str; 34] = [
     "protected-sites",
     "alerts.json",
     "ipfs-announced",

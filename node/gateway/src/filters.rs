@@ -24,7 +24,8 @@ use axum::body::Body;
 use futures::future::BoxFuture;
 use http::Response;
 use http::request::Parts;
-use pop_serving::internal::{AccessEntry, PasswordHash};
+use pop_rpc::AccessEntry;
+use pop_serving::internal::PasswordHash;
 
 use self::https::{HttpsOnly, HttpsRedirect};
 use self::signature::SigningKeySource;

@@ -1,6 +1,8 @@
 //! The Routing v1 API (<https://specs.ipfs.tech/routing/http-routing-v1/>) for the content and the names of this node.
 //! No request causes a lookup.
 
+use std::net::IpAddr;
+
 use std::time::Duration;
 
 use axum::body::Body;

@@ -16,7 +16,7 @@ use std::time::Instant;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use pop_interledger::Interledger;
-use pop_keys::{Address, Signature};
+use pop_keys::{Address, ChainId, Signature};
 use pop_retrieval::FetchRequest;
 use pop_task::PoolClosed;
 use pop_units::{AttoFil, ByteCount, PricePerByte};
@@ -73,7 +73,8 @@ impl PaymentState {
     /// Returns whether a retrieval would pay real money within no limit that the user has written.
     pub(crate) fn lacks_limit(&self, request: &FetchRequest) -> bool {
         let has_limit = request.has_written_limit || self.spending.limit.lock().is_some();
-        !has_limit && !request.max_price.is_free() && self.wallet.chain_id().is_filecoin()
+        let is_real = self.wallet.chain_id().parse().is_ok_and(|chain: ChainId| chain.is_filecoin());
+        is_real && !has_limit && !request.max_price.is_free()
     }
 
     /// Reserves `cost` and up to `max_fees` of the spending limit for 24 hours, so that concurrent deals cannot exceed

@@ -63,9 +63,7 @@ pub(crate) fn declare(node: &NodeState) {
 /// Deploys the declared sites whose files have changed. Returns whether one has got a new version. A failure becomes a problem
 /// of its site. The work continues if the future is dropped.
 pub(crate) async fn deploy_declared(node: &NodeState) -> bool {
-    let is_in_cluster =
-        node.trade.cluster().is_some() || node.roster.members().iter().any(|member| !member.is_own);
-    deploy_folders(&node.sites, is_in_cluster).await
+    deploy_folders(&node.sites).await
 }
 
 /// Like [`deploy_declared`]. A service that has versions of its sites waits only briefly, because a disk can hang.

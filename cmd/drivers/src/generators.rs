@@ -54,6 +54,11 @@ fn check(node: &Node, name: &str, scripts: &Path, project: &Path) -> Result<Stri
         run_script(&["generate.mjs", name, path_to_str(project)?])?;
     }
     let host = format!("{name}.localhost");
-    node.call(&["site", "deploy", &host, path_to_str(&site)?, "--strict"])?;
+    let deployed = node.call(&["site", "deploy", &host, path_to_str(&site)?])?;
+    anyhow::ensure!(
+        deployed["warnings"] == serde_json::json!([]),
+        "the deploy warns: {}",
+        deployed["warnings"]
+    );
     run_script(&["compare.mjs", path_to_str(&site)?, &format!("http://{host}:{}", node.gateway()?.port())])
 }

@@ -152,7 +152,7 @@ usage: cargo drivers COMMAND
       [--keep-repos] [--pop PATH] [--dir /dev/shm]
   filecoin          serve a simulated Filecoin node
       [--listen 127.0.0.1:1234] [--token simulated] [--epoch-millis 1000] [--kind lotus]
-  generators        deploy the output of ten site generators with --strict, and compare it in Chromium with a plain
+  generators        deploy the output of ten site generators without a warning, and compare it in Chromium with a plain
                     file server; needs `apt-get install chromium npm python3-venv`
       [--only astro,docsify,eleventy,hexo,mkdocs,next,pelican,sphinx,vite,vitepress] [--keep DIR] [--modules DIR]
       [--pop PATH] [--dir DIR]

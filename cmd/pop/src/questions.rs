@@ -4,14 +4,7 @@ use std::io::{BufRead, IsTerminal, Write};
 
 use crate::output::Output;
 
-/// Returns whether a person runs the command, so that nothing becomes public without a question or an option.
-///
-/// One terminal is enough: a person who sends the errors to `tee`, or runs the command through `xargs`, is still there.
-pub(crate) fn is_person_at_terminal(output: Output) -> bool {
-    !output.json && (std::io::stdin().is_terminal() || std::io::stderr().is_terminal())
-}
-
-/// Returns whether that person would see a question, and can answer it. A script with redirected streams must neither wait nor fail.
+/// Returns whether a person would see a question, and can answer it. A script with redirected streams must neither wait nor fail.
 pub(crate) fn can_ask(output: Output) -> bool {
     !output.json && std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
 }

@@ -30,7 +30,7 @@ pub(crate) enum SiteCommand {
         site: String,
         /// Name of the preview
         preview: String,
-        /// Stop serving the files of the previous version at once, not after a day
+        /// Stop serving the scripts, styles and fonts of the previous version at once, not after a day
         #[arg(long)]
         no_fallback: bool,
     },
@@ -78,14 +78,14 @@ pub(crate) struct RollbackArgs {
     site: String,
     /// Number of the version [default: the previous version]
     version: Option<u64>,
-    /// Stop serving the files of the current version at once, not after a day
-    #[arg(long)]
+    /// Stop serving the files of the current version at once, as every rollback does
+    #[arg(long, hide = true)]
     no_fallback: bool,
-    /// Keep the password or the signed URLs if that version was public [default on a terminal]
-    #[arg(long)]
+    /// Keep the password or the signed URLs, as every rollback does
+    #[arg(long, hide = true)]
     keep_access: bool,
-    /// Make the site public if that version was public [default without a terminal, and with --json]
-    #[arg(long, conflicts_with = "keep_access")]
+    /// Fail, because only a deploy makes a site public
+    #[arg(long, hide = true, conflicts_with = "keep_access")]
     public: bool,
 }
 
@@ -93,9 +93,8 @@ impl RollbackArgs {
     /// Sends the rollback to the daemon, and waits for it.
     async fn roll_back(self, client: &Client, output: Output) -> Result<SiteChange, Error> {
         let Self { site, version, no_fallback, keep_access, public } = self;
-        let is_person = crate::questions::is_person_at_terminal(output);
         let mut options = SiteRollbackOptions::default();
-        options.keep_access = (keep_access || (is_person && !public)).then_some(true);
+        options.keep_access = (keep_access || public).then_some(keep_access);
         let params = SiteRollbackParams { site, version, no_fallback };
         finish(client.site_rollback_with(params, options).await?, output).await
     }
@@ -162,7 +161,7 @@ pub(crate) async fn run(command: SiteCommand, context: &Context) -> Result<(), E
     Ok(())
 }
 
-/// Deploys a folder like `site deploy --no-fallback`. The site keeps its protection. Prints no result.
+/// Deploys a folder like `site deploy`. The site keeps its protection. Prints no result.
 pub(crate) async fn deploy_folder(
     site: &str,
     folder: &Path,

@@ -64,6 +64,16 @@ pub mod internal {
         secrets.omissions = omissions;
         secrets
     }
+
+    /// Makes an import leave out what [`Omissions::private_files`] does, except the files at the resolved paths `published`.
+    pub fn without_private_files(
+        mut secrets: SecretPaths,
+        published: std::collections::HashSet<std::path::PathBuf>,
+    ) -> SecretPaths {
+        secrets.omissions.private_files = true;
+        secrets.published = published;
+        secrets
+    }
 }
 
 /// Returns a random name for a staging area or a temporary file.

@@ -55,6 +55,8 @@ pub struct SecretPaths {
     /// The repository, which can name a file with its settings.
     repo: Option<PathBuf>,
     pub(crate) omissions: Omissions,
+    /// The files to which [`Omissions::private_files`] does not apply.
+    pub(crate) published: HashSet<PathBuf>,
 }
 
 impl SecretPaths {
@@ -82,12 +84,14 @@ impl SecretPaths {
             state: in_repo(REPO_STATE),
             repo: Some(repo.to_owned()),
             omissions: Omissions::default(),
+            published: HashSet::new(),
         }
     }
 
     /// Finds the files that are at these paths now, for an import of `inputs`. Blocks the thread.
     pub(super) fn load(&self, inputs: &[PathBuf]) -> Secrets {
         let mut secrets = Secrets { omissions: self.omissions, ..Secrets::default() };
+        secrets.published.clone_from(&self.published);
         if self.omissions.private_files {
             secrets.open_folders.extend(inputs.iter().filter(|path| is_open_folder(path)).cloned());
         }
@@ -115,6 +119,7 @@ pub(super) struct Secrets {
     /// The names and the bytes of the keys.
     keys: Vec<(OsString, Vec<u8>)>,
     omissions: Omissions,
+    published: HashSet<PathBuf>,
     /// The inputs in which a file's mode can show that it is private.
     open_folders: Vec<PathBuf>,
 }
@@ -133,9 +138,11 @@ impl Secrets {
             path.strip_prefix(folder)
                 .is_ok_and(|below| below != Path::new("") && below != Path::new("index.html"))
         });
+        let mut omissions = self.omissions;
+        omissions.private_files &= !(found.is_file() && self.published.contains(path));
         is_secret
             .then_some("a secret of this node")
-            .or_else(|| self.omissions.kind_of(path, found, is_in_open_folder))
+            .or_else(|| omissions.kind_of(path, found, is_in_open_folder))
     }
 
     /// Returns whether the content of a file or pipe is a key.

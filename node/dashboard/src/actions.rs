@@ -1,9 +1,7 @@
 //! The actions that every login has which is not read-only.
 
 use pop_rpc::internal::{delivery_warnings, unconfirmed_purge_warning, wildcard_warning};
-use pop_rpc::{
-    Extended, PurgeTarget, Result, RootParams, SiteRollbackOptions, SiteRollbackParams, ZonePurgeParams,
-};
+use pop_rpc::{PurgeTarget, Result, RootParams, SiteRollbackParams, ZonePurgeParams};
 
 use crate::calls::Calls;
 use crate::view::Action;
@@ -21,11 +19,9 @@ pub(crate) async fn perform(api: &dyn Calls, action: Action) -> Result<Outcome> 
         Action::Pin(root) => api.pin(RootParams { root }).await.map(|_| "pinned".to_owned())?,
         Action::Unpin(root) => api.unpin(RootParams { root }).await.map(|_| "unpinned".to_owned())?,
         Action::Remove(root) => format!("removed; {} freed", api.rm(RootParams { root }).await?.freed),
-        Action::Rollback { site, version, no_fallback } => {
-            let params = SiteRollbackParams { site, version: Some(version), no_fallback };
-            let mut options = SiteRollbackOptions::default();
-            options.keep_access = Some(true);
-            let change = api.site_rollback_with(Extended { params, options }).await?;
+        Action::Rollback { site, version } => {
+            let params = SiteRollbackParams { site, version: Some(version), no_fallback: false };
+            let change = api.site_rollback_with(params.into()).await?;
             warnings = [change.warnings.clone(), delivery_warnings(&change)].concat();
             format!("the site {} has the files of version {version}", change.current.site)
         }

@@ -85,7 +85,7 @@ pub(crate) enum Action {
     Pin(CidText),
     Unpin(CidText),
     Remove(CidText),
-    Rollback { site: String, version: u64, no_fallback: bool },
+    Rollback { site: String, version: u64 },
     Purge { zone: String },
     PurgePath { zone: String, path: String },
 }
@@ -171,8 +171,7 @@ impl Action {
             "/remove" => root().map(Self::Remove),
             "/rollback" => {
                 let version = text("version")?.parse().map_err(|_| invalid("version"))?;
-                let no_fallback = field(query, "no-fallback").as_deref() == Some("true");
-                Ok(Self::Rollback { site: text("site")?, version, no_fallback })
+                Ok(Self::Rollback { site: text("site")?, version })
             }
             "/purge" => Ok(Self::Purge { zone: text("zone")? }),
             "/purge-path" => Ok(Self::PurgePath { zone: text("zone")?, path: text("path")? }),
@@ -186,14 +185,9 @@ impl Action {
             Self::Pin(root) => url("pin", &[("root", &root.to_string())]),
             Self::Unpin(root) => url("unpin", &[("root", &root.to_string())]),
             Self::Remove(root) => url("remove", &[("root", &root.to_string())]),
-            Self::Rollback { site, version, no_fallback } => url(
-                "rollback",
-                &[
-                    ("site", site),
-                    ("version", &version.to_string()),
-                    ("no-fallback", &no_fallback.to_string()),
-                ],
-            ),
+            Self::Rollback { site, version } => {
+                url("rollback", &[("site", site), ("version", &version.to_string())])
+            }
             Self::Purge { zone } => url("purge", &[("zone", zone)]),
             Self::PurgePath { zone, path } => url("purge-path", &[("zone", zone), ("path", path)]),
         }

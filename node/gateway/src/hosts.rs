@@ -52,7 +52,7 @@ pub struct SiteVersion {
     pub headers: Option<Arc<HeaderRules>>,
 }
 
-/// Another deploy, in which files are looked up that the current one lacks.
+/// Another deploy, in which scripts, styles and fonts are looked up that the current one lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FallbackRoot {
     /// Its root.

@@ -174,7 +174,7 @@ pub mod internal {
     };
     pub use crate::filters::FilterSettings;
     pub use crate::headers::{is_endless, is_event_stream};
-    pub use crate::hosts::service::{SiteTerms, served_site};
+    pub use crate::hosts::service::{HiddenPaths, SiteTerms, served_site};
     pub use crate::link::forward::{ForwardedLink, ForwardedLinks, relay_link};
     pub use crate::link::{Link, LinkEvent};
     pub use crate::memory::GatewayMemory;

@@ -112,10 +112,10 @@ pub struct SiteDeployOptions {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub expires: Option<pop_units::HumanDuration>,
-    /// Whether a warning about the files fails the deploy.
+    /// Has no effect: every deploy fails if a rule would not apply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub strict: Option<bool>,
-    /// Whether a rule with a part missing is skipped with a warning, instead of failing the deploy.
+    /// Whether a rule that cannot apply is skipped with a warning, instead of failing the deploy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skip_invalid: Option<bool>,
     /// The text of a `netlify.toml`, which is used instead of the one in the directory.
@@ -124,10 +124,11 @@ pub struct SiteDeployOptions {
     /// Whether the deploy neither waits for the site's certificate, nor warns of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skip_certificate: Option<bool>,
-    /// Whether private keys and the parts of a server are left out, and files that other users cannot read in a directory that is open to them.
+    /// Can only be true: every deploy leaves out private keys and the parts of a server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skip_private_files: Option<bool>,
-    /// Whether a folder that has all files of an archive becomes the top of the site. By default, it does for a path.
+    /// Whether a folder that has all files of an archive becomes the top of the site. By default, it does, unless the
+    /// archive has an entry for its own top.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub strip_folder: Option<bool>,
 }
@@ -136,8 +137,7 @@ pub struct SiteDeployOptions {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct SiteRollbackOptions {
-    /// Whether the site keeps its password or its signed URLs if the earlier version was public. By default, the site becomes
-    /// public, and the result has a warning.
+    /// Can only be true: a site always keeps its password or its signed URLs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep_access: Option<bool>,
 }

@@ -43,7 +43,7 @@ pub mod internal {
     pub use crate::signed_url::{SignatureError, SigningKeys, without_signature};
     pub use crate::site_rules::{
         DeployedSite, HeaderChanges, NEVER_SERVED, Remark, RemarkKind, RuleAction, RuleOutcome, RuleRequest,
-        SiteHeaders, SiteRedirects, decode_rules,
+        SiteHeaders, SiteRedirects, decode_rules, outlasts_deploy,
     };
     pub use crate::url_path::{DecodedPath, PathError, decode_path, encode_path, encode_segment};
     pub use pop_dns::internal::GeoSource;

@@ -14,6 +14,14 @@ pub use self::redirects::{DeployedSite, RuleOutcome, SiteRedirects};
 /// them in a stored version.
 pub const NEVER_SERVED: [&str; 2] = ["netlify.toml", "_worker.js"];
 
+/// The extensions of scripts, styles and fonts.
+const LASTING: [&str; 10] = ["cjs", "js", "mjs", "wasm", "css", "eot", "otf", "ttf", "woff", "woff2"];
+
+/// Returns whether a site serves a file for a while after a deploy has deleted it, because open pages break without it.
+pub fn outlasts_deploy(path: &str) -> bool {
+    path.rsplit_once('.').is_some_and(|(_, extension)| LASTING.contains(&extension))
+}
+
 /// What the owner should know about a line of a file with rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remark {

@@ -7,12 +7,13 @@ use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use pop_api_error::Result;
+use pop_api_error::{ApiError, Result};
 use pop_content::site::hidden_warning;
+use pop_rpc::ErrorCode;
 use pop_serving::internal::decode_rules;
 
 use crate::browser_code::is_installed;
-use crate::file_tree::{FileTree, originals, split};
+use crate::file_tree::{FileTree, folders, originals, read_rule_file, split};
 use crate::git_ignored::GIT_IGNORE;
 use crate::host_settings::NamedCode;
 use crate::server_signs::{
@@ -21,8 +22,8 @@ use crate::server_signs::{
 };
 use crate::working_folder::{is_server, server_folder};
 
-/// The number of entries that are looked at. It bounds the time and the memory of a deploy.
-const MAX_ENTRIES: usize = 2000;
+/// The number of files with server code whose beginnings are kept. It bounds the memory of a deploy.
+const MAX_SERVERS: usize = 2000;
 /// The number of entries that are looked at in a folder of which nothing is deployed.
 const MAX_TOOL_FILES: usize = 16;
 
@@ -51,14 +52,12 @@ pub(crate) fn find(
     tree: &FileTree<'_>,
     code_folders: &[&str],
     named: &NamedCode,
-) -> AbsentFiles {
+) -> Result<AbsentFiles> {
     let mut servers = BTreeMap::new();
     let mut tool_files = BTreeSet::new();
     let mut pending = VecDeque::from([String::new()]);
-    let mut budget = MAX_ENTRIES;
     while let Some(folder) = pending.pop_front() {
-        for entry in std::fs::read_dir(directory.join(&folder)).into_iter().flatten().flatten().take(budget) {
-            budget = budget.saturating_sub(1);
+        for entry in std::fs::read_dir(directory.join(&folder)).into_iter().flatten().flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
             if name.starts_with('.') && is_for_tools(&name) {
                 let path = format!("{folder}{name}");
@@ -85,16 +84,27 @@ pub(crate) fn find(
                 if is_closed
                     || text.as_ref().is_none_or(|text| shows_server(&path, &text.to_lowercase(), named))
                 {
-                    servers.insert(path, text.unwrap_or_default());
+                    add_server(&mut servers, path, text.unwrap_or_default())?;
                 }
             }
         }
     }
-    // A pipe would block.
-    let git_ignore =
-        Some(directory.join(GIT_IGNORE)).filter(|path| path.is_file()).and_then(|path| read_start(&path));
+    let git_ignore = read_rule_file(directory, GIT_IGNORE)?.unwrap_or_default();
     let copies = find_copies(tree, |original| directory.join(original).is_file());
-    AbsentFiles { servers, tool_files, copies, git_ignore: git_ignore.unwrap_or_default() }
+    Ok(AbsentFiles { servers, tool_files, copies, git_ignore })
+}
+
+/// Adds the beginning of server code. Fails if there is too much of it, because what the rest imports would be public.
+fn add_server(servers: &mut BTreeMap<String, String>, path: String, text: String) -> Result<()> {
+    if servers.len() >= MAX_SERVERS {
+        let message = format!(
+            "the search for server code has reached its limit at {path}, which is ignored or closed; move the code of the \
+             server out of the directory"
+        );
+        return Err(ApiError::new(ErrorCode::BadInput, message).with_hint("the site is unchanged"));
+    }
+    servers.insert(path, text);
+    Ok(())
 }
 
 /// Returns the copies and source maps whose originals `tree` lacks, although its source has them.
@@ -109,20 +119,20 @@ pub(crate) fn find_ignored(
     tree: &FileTree<'_>,
     is_ignored: impl Fn(&str) -> bool,
 ) -> Result<BTreeMap<String, String>> {
-    let named = NamedCode::read(|name| tree.text(name))?;
+    let named = NamedCode::read(|name| tree.rules(name))?;
+    let deployed: BTreeSet<_> = tree.below("").filter(|path| !is_ignored(path)).flat_map(folders).collect();
     let is_candidate = |path: &&str| {
         let folder = split(path).0;
-        let is_deployed = || tree.below(folder).take(MAX_TOOL_FILES).any(|path| !is_ignored(path));
         is_code(path)
             && !is_installed(path)
             && is_ignored(path)
-            && (can_have_server(folder, &named) || is_deployed())
+            && (can_have_server(folder, &named) || deployed.contains(folder))
     };
     let mut servers = BTreeMap::new();
-    for path in tree.below("").filter(is_candidate).take(MAX_ENTRIES) {
+    for path in tree.below("").filter(is_candidate) {
         let text = decode_rules(&tree.first_bytes(path, u64::try_from(BUNDLE).unwrap_or_default())?);
         if shows_server(path, &text.to_lowercase(), &named) {
-            servers.insert(path.to_owned(), text);
+            add_server(&mut servers, path.to_owned(), text)?;
         }
     }
     Ok(servers)

@@ -23,9 +23,9 @@ use tokio_util::sync::CancellationToken;
 
 use self::gzip::GzipMembers;
 use crate::absent_code::{self, AbsentFiles};
-use crate::file_tree::{FileTree, Listing, folders, originals, split};
-use crate::host_files::{IGNORE_FILES, ignore_warning};
+use crate::file_tree::{FileTree, Listing, folders, split};
 use crate::host_settings::SETTINGS;
+use crate::publish_list;
 use crate::summary::first_warnings;
 
 /// The size of a header, and of each of the two empty blocks at the end of an archive.
@@ -94,6 +94,8 @@ pub(crate) struct Unpacked {
     unread: BTreeSet<String>,
     /// The files and folders whose modes close them to other users, without a last slash.
     closed: BTreeSet<String>,
+    /// Whether an entry is the top itself, so that the archive was made inside of the site's directory.
+    has_top: bool,
     limit: ByteCount,
     /// How many more bytes the archive may have.
     left: u64,
@@ -114,6 +116,7 @@ pub(crate) fn unpack(
         special: Vec::new(),
         unread: BTreeSet::new(),
         closed: BTreeSet::new(),
+        has_top: false,
         limit,
         left: limit.get(),
     };
@@ -134,7 +137,10 @@ impl Unpacked {
         let mut tops = paths.map(|path| folders(path).nth(1));
         let first =
             tops.next().flatten().filter(|top| !top.starts_with('.') && !top.starts_with(SPARSE_FOLDER));
-        let Some(top) = first.filter(|_| tops.all(|top| top == first)).map(str::to_owned) else { return };
+        let Some(top) = first.filter(|_| !self.has_top && tops.all(|top| top == first)).map(str::to_owned)
+        else {
+            return;
+        };
         let strip = |path: &String| path.strip_prefix(&top).map(str::to_owned);
         let Listing { files, links, .. } = &mut self.listing;
         *files = files.iter().filter_map(|(path, file)| Some((strip(path)?, *file))).collect();
@@ -144,11 +150,9 @@ impl Unpacked {
         self.closed = self.closed.iter().filter_map(strip).collect();
     }
 
-    /// Returns the paths of the files of which the archive also has a copy or a source map.
-    pub(crate) fn copied_files(&self) -> BTreeSet<String> {
-        let files = &self.listing.files;
-        let all = files.keys().flat_map(|path| originals(path));
-        all.filter(|original| files.contains_key(*original)).map(str::to_owned).collect()
+    /// Returns the paths of all files, also of those that are left out.
+    pub(crate) fn paths(&self) -> BTreeSet<String> {
+        self.listing.files.keys().cloned().collect()
     }
 
     /// Returns the texts of the settings of other hosts at the top, by their names. Blocks the thread.
@@ -158,17 +162,18 @@ impl Unpacked {
             SETTINGS.iter().filter_map(|name| Some(((*name).to_owned(), *self.listing.files.get(*name)?))),
         );
         let tree = FileTree::new(blocks, listing);
-        tree.below("").map(|name| Ok((name.to_owned(), tree.text(name)?))).collect()
+        tree.below("").map(|name| Ok((name.to_owned(), tree.rules(name)?))).collect()
     }
 
     /// Returns the files without the hidden ones and those of `.popignore`, the warnings, and the ignored functions. Blocks the thread.
     pub(crate) fn into_tree(
         self,
         blocks: &dyn BlockSource,
-        is_working_folder: bool,
     ) -> Result<(FileTree<'_>, Vec<String>, AbsentFiles)> {
-        let closed = if is_working_folder { self.private_by_mode() } else { BTreeSet::new() };
+        let mut closed = self.private_by_mode();
         let (mut tree, mut patterns) = (FileTree::new(blocks, self.listing), HashMap::new());
+        tree.published = publish_list::read(&tree)?;
+        closed.retain(|path| !(tree.has(path) && tree.published.contains(path)));
         for path in tree.below("").filter(|path| split(path).1 == ".popignore") {
             check_not_sparse(path)?;
             let text =
@@ -213,9 +218,6 @@ impl Unpacked {
             named.map(|path| format!("left out {path}, which is closed to other users")),
             "closed entries",
         ));
-        let ignore_files =
-            IGNORE_FILES.into_iter().filter(|name| tree.below("").any(|path| split(path).1 == *name));
-        warnings.extend(ignore_files.map(ignore_warning));
         let special = self.special.iter().filter(|path| find_left_out(path).is_none());
         warnings.extend(first_warnings(
             special.map(|path| format!("left out {path}, which is not a regular file")),
@@ -244,6 +246,7 @@ impl Unpacked {
             let (path, target) =
                 (clean_path(&entry.path_bytes())?, entry.link_name_bytes().unwrap_or_default().into_owned());
             self.note_mode(&path, entry.header().mode().ok(), entry.header().entry_type().is_dir())?;
+            self.has_top |= path.is_empty() && entry.header().entry_type().is_dir();
             match entry.header().entry_type() {
                 EntryType::Directory | EntryType::XGlobalHeader => {}
                 _ if !self.admit(&path, target.len())? => {}

@@ -34,11 +34,17 @@ pub async fn open_archive(path: &Path, limit: ByteCount) -> Result<Option<Archiv
     Ok(Some(Archive { body: ReaderStream::with_capacity(file, PIECE).boxed(), limit }))
 }
 
+/// Returns whether a file has a private key, and `_publish` has no line for this very file. Blocks the thread.
+pub(crate) fn is_unlisted_key(tree: &FileTree<'_>, path: &str) -> Result<bool> {
+    Ok(!tree.published.contains(path)
+        && has_private_key(Path::new(path), |count| tree.first_bytes(path, count))?)
+}
+
 /// Takes the files with private keys out, and returns the warnings on these and on other secrets. Blocks the thread.
 pub(crate) fn leave_out_keys(tree: &mut FileTree<'_>) -> Result<Vec<String>> {
     let mut is_key = BTreeMap::new();
     for path in tree.below("") {
-        let has_key = has_private_key(Path::new(path), |count| tree.first_bytes(path, count))?;
+        let has_key = is_unlisted_key(tree, path)?;
         is_key.extend((has_key || is_sensitive(Path::new(path))).then(|| (path.to_owned(), has_key)));
     }
     tree.retain(|path| is_key.get(path) != Some(&true));

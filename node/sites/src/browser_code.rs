@@ -54,6 +54,8 @@ pub(crate) struct BrowserCode<'a> {
     computed: BTreeSet<ComputedPath>,
     /// The first hidden files and folders that are used, in lower case.
     missed: BTreeSet<String>,
+    /// Whether a limit has ended the search, so that pages may use further files.
+    is_cut: bool,
 }
 
 /// The known parts of a path that a script computes.
@@ -98,22 +100,23 @@ struct LinkedSite<'a> {
 }
 
 impl<'a> BrowserCode<'a> {
-    /// Reads the pages that are nearest to the top, and what they load. `names` are those of the site. Unless `is_strict`, a script
-    /// counts under any host, because a build can be made for another name. Blocks the thread.
-    pub(crate) fn find(tree: &'a FileTree<'a>, names: &'a [String], is_strict: bool) -> Result<Self> {
+    /// Reads the pages that are nearest to the top, and what they load. `names` are those of the site. Blocks the thread.
+    pub(crate) fn find(tree: &'a FileTree<'a>, names: &'a [String]) -> Result<Self> {
         let mut queue: Vec<_> = tree.below("").filter(|path| is_document(path)).collect();
         queue.sort_by_key(|path| (path.matches('/').count(), split(path).1 != "index.html"));
-        queue.truncate(MAX_FILES);
+        let mut code = Self::default();
+        code.limit(&mut queue);
         let site = LinkedSite {
             tree,
             names,
             files: tree.below("").map(|path| (path.to_lowercase(), path)).collect(),
         };
         let can_be_loaded = |path: &&str| is_script(path) || matches!(extension(path), "json" | "jsx");
-        let mut code = Self::default();
         let mut markdown_folders = BTreeSet::new();
-        for at in 0..queue.len().saturating_add(MAX_FILES) {
+        let most = queue.len().saturating_add(MAX_FILES);
+        for at in 0..most {
             let Some(&path) = queue.get(at) else { break };
+            code.is_cut |= tree.is_long(path);
             let text = tree.text(path)?;
             let (links, urls) = if is_document(path) {
                 markdown_folders.extend(text.contains("$docsify").then(|| split(path).0.to_owned()));
@@ -125,7 +128,7 @@ impl<'a> BrowserCode<'a> {
             let imports =
                 links.iter().filter(|link| link.usage == Usage::Imported && link.url.starts_with(['.', '/']));
             for url in urls.into_iter().chain(imports.map(|link| ScriptUrl::Module(&link.url))) {
-                let targets = targets(&site, path, url, is_strict);
+                let targets = targets(&site, path, url);
                 for file in
                     targets.iter().filter_map(|target| site.files.get(target).copied()).filter(can_be_loaded)
                 {
@@ -147,25 +150,48 @@ impl<'a> BrowserCode<'a> {
             code.add_uses(&site, path, listed);
             code.add_links(&site, path, others);
         }
-        let rules = tree.text("_redirects")?;
+        code.is_cut |= queue.len() > most;
+        code.add_other_links(&site, &markdown_folders)?;
+        Ok(code)
+    }
+
+    /// Adds the links of `_redirects`, of style sheets, and of the Markdown that pages fetch or show in `markdown_folders`.
+    fn add_other_links(&mut self, site: &LinkedSite<'a>, markdown_folders: &BTreeSet<String>) -> Result<()> {
+        let tree = site.tree;
+        let rules = tree.rules("_redirects")?;
         let rule_targets = pop_text::lines(&rules)
             .filter_map(|line| Some(line.content().split_whitespace().nth(1)?.to_owned()));
-        code.add_links(
-            &site,
+        self.add_links(
+            site,
             "_redirects",
             rule_targets.map(|url| FileLink { url, usage: Usage::Linked }).collect(),
         );
-        let is_style = |path: &&str| extension(path) == "css" && code.uses(path, Usage::Linked);
-        for path in tree.below("").filter(is_style).take(MAX_FILES).collect::<Vec<_>>() {
-            code.add_links(&site, path, links::of_style(&tree.text(path)?));
+        let is_style = |path: &&str| extension(path) == "css" && self.uses(path, Usage::Linked);
+        let mut styles: Vec<_> = tree.below("").filter(is_style).collect();
+        self.limit(&mut styles);
+        for path in styles {
+            self.add_links(site, path, links::of_style(&tree.text(path)?));
         }
         // Other Markdown is for developers, and can link to the settings of the server.
-        let is_shown = |path: &&str| is_within(path, &markdown_folders) || code.uses(path, Usage::Fetched);
+        let is_shown = |path: &&str| is_within(path, markdown_folders) || self.uses(path, Usage::Fetched);
         let markdown = tree.below("").filter(|path| extension(path) == "md" && !is_installed(path));
-        for path in markdown.filter(is_shown).take(MAX_FILES).collect::<Vec<_>>() {
-            code.add_links(&site, path, links::of_markdown(&tree.text(path)?));
+        let mut markdown: Vec<_> = markdown.filter(is_shown).collect();
+        self.limit(&mut markdown);
+        for path in markdown {
+            self.add_links(site, path, links::of_markdown(&tree.text(path)?));
         }
-        Ok(code)
+        Ok(())
+    }
+
+    /// Keeps the files of one kind that are read.
+    fn limit(&mut self, paths: &mut Vec<&str>) {
+        self.is_cut |= paths.len() > MAX_FILES;
+        paths.truncate(MAX_FILES);
+    }
+
+    /// Returns whether pages may use files that the search has not found.
+    pub(crate) fn is_cut(&self) -> bool {
+        self.is_cut || self.computed.len() >= MAX_COMPUTED
     }
 
     pub(crate) fn loads(&self, path: &str) -> bool {
@@ -222,7 +248,7 @@ impl<'a> BrowserCode<'a> {
     /// Adds the Python that PyScript runs in the page at `path`: that of its elements, and that which their settings list.
     fn add_python(&mut self, site: &LinkedSite<'a>, path: &str, page: &str) -> Result<()> {
         let find = |url: &str| {
-            let targets = targets(site, path, ScriptUrl::Entry(url), true);
+            let targets = targets(site, path, ScriptUrl::Entry(url));
             targets.iter().find_map(|target| site.files.get(target).copied())
         };
         let mut settings = None;
@@ -302,13 +328,12 @@ pub(crate) fn is_page(path: &str) -> bool {
 }
 
 /// Returns the paths in lower case that the URL of a script in the file at `path` can mean.
-fn targets(site: &LinkedSite<'_>, path: &str, url: ScriptUrl<'_>, is_strict: bool) -> Vec<String> {
+fn targets(site: &LinkedSite<'_>, path: &str, url: ScriptUrl<'_>) -> Vec<String> {
     let (ScriptUrl::Module(text) | ScriptUrl::Entry(text)) = url;
     let text = html_escape::decode_html_entities(text);
     let text = text.split(['?', '#']).next().unwrap_or_default();
-    let own = if is_strict { site.own_path(text) } else { Some(links::split_host(text).1) };
     let is_own_base = matches!(url, ScriptUrl::Module(_)) || is_document(path);
-    own.map(|own| resolve(site.tree, path, own, is_own_base)).unwrap_or_default()
+    site.own_path(text).map(|own| resolve(site.tree, path, own, is_own_base)).unwrap_or_default()
 }
 
 /// Returns the paths in lower case that a URL in the file at `path` can mean. The top of its site is the first folder with an

@@ -28,28 +28,38 @@ impl From<Bundle> for PreviousBundle {
     }
 }
 
-/// Stages the bundle for stored files, and returns its ref without a pin, but protected from eviction. Blocks the thread.
-pub(crate) fn pack(
+/// Stages the variants of stored files, and returns the entries of their directory. Blocks the thread.
+pub(crate) fn stage_variants(
     store: &Store,
     staging: &mut Staging,
-    site: &str,
     files: ImportedRoot,
     previous: Option<PreviousBundle>,
     cancel: &Cancel,
     progress: &Reporter,
-) -> Result<(Ref, (Bundle, EvictionGuard))> {
+) -> Result<Vec<Entry>> {
     // Variants that are used again are not put, so a damaged one would stay.
     let previous = previous.filter(|previous| store.is_intact(&previous.bundle.cid.0));
-    let entries = if let Some(PreviousBundle { bundle, copy_key: Some(key) }) = previous {
-        seal_variants(store, bundle.variants.0, key, staging, cancel)?
+    if let Some(PreviousBundle { bundle, copy_key: Some(key) }) = previous {
+        seal_variants(store, bundle.variants.0, key, staging, cancel)
     } else {
         let previous = previous.map(|PreviousBundle { bundle, .. }| PreviousTree {
             files: bundle.root.0,
             variants: Some(bundle.variants.0),
         });
-        Compressor::new(store, staging, cancel, progress).write_variants(&files.cid, previous)?
-    };
-    let (variants, tsize) = write_directory(entries, &Profile::default(), staging)?;
+        Compressor::new(store, staging, cancel, progress).write_variants(&files.cid, previous)
+    }
+}
+
+/// Stages the bundle for stored files and their variants, and returns its ref without a pin, but protected from eviction. Blocks
+/// the thread.
+pub(crate) fn pack(
+    store: &Store,
+    staging: &mut Staging,
+    site: &str,
+    files: ImportedRoot,
+    variants: Vec<Entry>,
+) -> Result<(Ref, (Bundle, EvictionGuard))> {
+    let (variants, tsize) = write_directory(variants, &Profile::default(), staging)?;
     let entries = vec![
         Entry { name: site.to_owned(), cid: files.cid, tsize: files.tsize },
         Entry { name: VARIANTS.to_owned(), cid: *variants.cid(), tsize },

@@ -39,15 +39,24 @@ fn has_any(store: &Store, bundles: &[Bundle]) -> Result<bool> {
     Ok(false)
 }
 
-/// Makes the requests for a site wait for the records.
-pub(crate) fn after_catching_up(sites: &Sites, route: Route) -> Route {
-    let records = sites.0.parts.records.clone();
-    if records.is_caught_up() || !sites.has_members() {
+/// Makes the requests for a site wait for the records, and for the search of an unfiltered version if the route `needs_search`.
+pub(crate) fn after_catching_up(sites: &Sites, host: &str, needs_search: bool, route: Route) -> Route {
+    let is_behind = !sites.0.parts.records.is_caught_up() && sites.has_members();
+    if !is_behind && !needs_search {
         return route;
     }
+    let sites = sites.clone();
+    let host = host.to_owned();
     route.after_update(move || {
-        let records = records.clone();
-        async move { records.caught_up().await }.boxed()
+        let sites = sites.clone();
+        let host = host.clone();
+        async move {
+            if is_behind {
+                sites.0.parts.records.caught_up().await;
+            }
+            sites.search_served(&host).await;
+        }
+        .boxed()
     })
 }
 

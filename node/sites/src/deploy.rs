@@ -1,12 +1,14 @@
 //! The deploy of a site.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use pop_api_error::{ApiError, Result};
 use pop_content::archive::ref_entries;
 use pop_content::commit::private_error;
+use pop_content::internal::without_private_files;
 use pop_content::secrets::SecretPaths;
-use pop_content::site::{SiteFiles, commit_new, stage_directory};
+use pop_content::site::{SiteFiles, commit_new};
 use pop_dag::Buf;
 use pop_dag::unixfs::ImportedRoot;
 use pop_rpc::{AccessEntry, CidText, ErrorCode, Reporter, SiteChange, SiteDeployOptions};
@@ -14,22 +16,24 @@ use pop_serving::internal::AccessEdit;
 use pop_store::{EvictionGuard, Ref, RetrievalPermit, Staging, Store};
 use pop_task::{Cancel, NameLock};
 use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
 
 use crate::access_records::has_restriction;
 use crate::archive::{self, Archive, BodyReader};
 use crate::bundle::PreviousBundle;
 use crate::deployed_roots::Deployer;
 use crate::ended_roots::Cause;
-use crate::file_tree::FileTree;
-use crate::history::{Bundle, Inheritance};
-use crate::host_files::{IGNORE_FILES, ignore_warning};
+use crate::fallback::{hides_served_file, keeps_all_paths};
+use crate::file_tree::{FileTree, read_rule_file};
+use crate::history::{Bundle, Inheritance, Version};
+use crate::overflow::DeployBlocks;
 use crate::prepare::Preparation;
-use crate::room::{Room, RoomSink};
+use crate::publish_list::{self, PUBLISH_FILE};
+use crate::room::Room;
 use crate::sealing::DeployKeys;
 use crate::sites::{Sites, parse_name};
 use crate::switch::Switch;
 use crate::unprotected::explain_unprotected;
-use crate::version_files::extended_root;
 use crate::zone_paths::ZonePath;
 use crate::{bundle, deployed_roots, pins, symlinks};
 
@@ -44,11 +48,35 @@ pub enum DeploySource {
 /// The checked and committed files of a deploy. The permit keeps the withdrawal of an earlier copy from deleting them.
 struct ImportedFiles {
     files: SiteFiles,
-    /// The paths of the private files that are left out.
-    left_out: Vec<String>,
+    /// The version that was current during the checks.
+    previous: Option<Version>,
+    /// As [`Switch::no_fallback`], for that version.
+    no_fallback: bool,
     /// As [`Switch::extends`].
     extends: Option<CidText>,
     _guard: (EvictionGuard, RetrievalPermit),
+}
+
+/// What the import of a deploy needs on its thread, besides the files.
+struct Import {
+    sites: Sites,
+    /// The name of the site or the preview.
+    host: String,
+    preparation: Preparation,
+    keys: Option<DeployKeys>,
+    no_fallback: bool,
+    cancel: Cancel,
+    progress: Reporter,
+}
+
+/// The files of a deploy before its checks.
+struct ReadFiles<'a> {
+    tree: FileTree<'a>,
+    /// Their directory, if it is written already.
+    root: Option<ImportedRoot>,
+    warnings: Vec<String>,
+    /// Tells whether the directory or the archive has a file, even one that is left out.
+    is_in_source: Box<dyn Fn(&str) -> bool>,
 }
 
 /// A bundle that is committed and protected, but not pinned yet.
@@ -93,6 +121,7 @@ pub async fn deploy_beside_zones(
     if is_first_restriction {
         sites.remove_unlisted(&host).await?;
     }
+    sites.resume(&host).await?;
     Ok(change)
 }
 
@@ -143,7 +172,7 @@ impl Sites {
         progress: Reporter,
     ) -> Result<SiteChange> {
         let cancel = Cancel::default();
-        let (host, _) = Self::deploy_target(&site, &options)?;
+        let (host, expires) = Self::deploy_target(&site, &options)?;
         self.0.parts.records.caught_up().await;
         self.check_rights()?;
         let (is_private, password) = self.terms(&host, &site, &options).await?;
@@ -152,14 +181,19 @@ impl Sites {
         let is_archive = matches!(source, DeploySource::Archive(_));
         let preparation = Preparation::new(self, &site, options.clone(), is_archive, zones);
         let removed = preparation.removed.clone();
-        let ImportedFiles { mut files, left_out, extends, _guard } =
-            self.import(&host, source, preparation, keys, cancel.clone(), progress.clone()).await?;
+        let import = Import {
+            sites: self.clone(),
+            host: host.clone(),
+            preparation,
+            keys,
+            no_fallback: no_fallback || expires.is_some(),
+            cancel: cancel.clone(),
+            progress: progress.clone(),
+        };
+        let ImportedFiles { mut files, previous, no_fallback, extends, _guard } = import.run(source).await?;
         let lock = self.lock(&host).await;
         let seen = self.seen(&host);
-        let is_working_folder = options.skip_private_files == Some(true);
-        if is_working_folder {
-            self.check_removed_files(&site, &removed)?;
-        }
+        self.check_removed_files(&site, &removed)?;
         let (is_still_private, password) = self.terms(&host, &site, &options).await?;
         if is_still_private != is_private {
             let message = format!("{site} has become public or private during this deploy; deploy again");
@@ -172,7 +206,7 @@ impl Sites {
         let bundle = Bundle { key: keys.map(|keys| keys.key_of(files.root.cid)), password, ..packed.bundle };
         let mut warnings = [files.warnings, packed.evicted].concat();
         self.pin(&host, bundle).await?;
-        let no_fallback = no_fallback || expires.is_some() || self.serves_any(&host, left_out).await?;
+        let no_fallback = no_fallback || self.load(&host).current() != previous;
         let has_login = options.login == Some(true);
         if has_login {
             self.write_entry(&site, AccessEdit::Add, AccessEntry::login_below("/"), bundle).await?;
@@ -189,6 +223,7 @@ impl Sites {
             bundle,
             no_fallback,
             extends,
+            is_filtered: true,
             may_open,
             inheritance,
             rollback_to: None,
@@ -196,14 +231,7 @@ impl Sites {
             warnings,
             seen,
         };
-        let change = self.switch(packed.lock, switch, &progress).await?;
-        if !is_working_folder
-            && host == site
-            && let Err(error) = self.admit_files(&removed, bundle).await
-        {
-            tracing::warn!(site, %error, "cannot record that a removed file is published again");
-        }
-        Ok(change)
+        self.switch(packed.lock, switch, &progress).await
     }
 
     /// Commits and pins a bundle of the locked site with the files that `write` makes of those of the stored bundle `old`.
@@ -253,13 +281,29 @@ impl Sites {
                 .retain(|one| matches!(store.ref_meta(&one.bundle.cid.0), Ok(Some(found)) if found.complete));
             let previous = earlier.iter().find(|one| one.bundle.root.0 == root.cid).or(earlier.first());
             let _previous_guard = previous.map(|one| store.protect(&one.bundle.cid.0));
-            let packed = room.commit(store, |staging| {
-                let (bundle, packed) =
-                    bundle::pack(store, staging, lock.name(), root, previous.copied(), &cancel, &progress)?;
-                pins::add_row(store, lock.name(), &bundle.root)?;
-                Ok((bundle, packed))
-            });
-            let evicted = room.settle();
+            let commit = |room: &mut Room, has_variants: bool| {
+                room.commit(store, |staging| {
+                    let variants = if has_variants {
+                        bundle::stage_variants(store, staging, root, previous.copied(), &cancel, &progress)?
+                    } else {
+                        Vec::new()
+                    };
+                    let (bundle, packed) = bundle::pack(store, staging, lock.name(), root, variants)?;
+                    pins::add_row(store, lock.name(), &bundle.root)?;
+                    Ok((bundle, packed))
+                })
+            };
+            let mut packed = commit(&mut room, true);
+            let mut evicted = Vec::new();
+            // Versions may be evicted by now, and the site works without variants.
+            if room.is_exhausted() {
+                packed = commit(&mut room, false);
+                evicted.push(format!(
+                    "{} is served without compression, because the store is full",
+                    lock.name()
+                ));
+            }
+            evicted.extend(room.settle());
             let (bundle, guard) = packed?;
             let _guard = (guard, [bundle.cid, bundle.root].map(|cid| store.permit_retrieval(&cid.0)));
             deployed_roots::add(store, lock.name(), &root.cid, Deployer::ThisNode)?;
@@ -275,78 +319,26 @@ impl Sites {
         self.update_pins(site);
         lock
     }
+}
 
+impl Import {
     /// Checks the files and commits them as a cached ref, which the owner can pin or share like any other root.
-    async fn import(
-        &self,
-        site: &str,
-        source: DeploySource,
-        mut preparation: Preparation,
-        keys: Option<DeployKeys>,
-        cancel: Cancel,
-        progress: Reporter,
-    ) -> Result<ImportedFiles> {
-        let parts = &self.0.parts;
-        let pool = if matches!(source, DeploySource::Archive(_)) { &self.0.archives } else { &parts.pool };
-        let (store, private, stop) = (parts.store.clone(), parts.private.clone(), self.0.stop.child_token());
-        let (_stop, runtime) = (stop.clone().drop_guard(), Handle::current());
-        let (mut room, temp_dir) = (Room::new(self, site), self.0.temp_dir.get().cloned());
-        let is_working_folder = preparation.options.skip_private_files == Some(true);
-        // `pop serve` and the setting `sites` ask for no fallback, even if they withdraw no file.
-        let previous = self.load(site).current().filter(|_| is_working_folder && self.has_members());
-        let site = site.to_owned();
+    async fn run(mut self, source: DeploySource) -> Result<ImportedFiles> {
+        let sites = self.sites.clone();
+        let pool =
+            if matches!(source, DeploySource::Archive(_)) { &sites.0.archives } else { &sites.0.parts.pool };
+        let stop = sites.0.stop.child_token();
+        let _stop = stop.clone().drop_guard();
+        let runtime = Handle::current();
         let import = move || {
+            let store = self.sites.0.parts.store.clone();
+            let mut room = Room::new(&self.sites, &self.host);
             let imported = commit_new(&store, |staging: &mut Staging| {
-                let (mut tree, imported, mut warnings) = match source {
-                    DeploySource::Directory(path, secrets) => {
-                        let SiteFiles { root, mut warnings } = room.retry(staging, || {
-                            stage_directory(&store, staging, &path, secrets.clone(), &cancel, &progress)
-                        })?;
-                        warnings.extend(
-                            IGNORE_FILES
-                                .into_iter()
-                                .filter(|name| path.join(name).exists())
-                                .map(ignore_warning),
-                        );
-                        let mut tree = FileTree::read(staging, root.cid)?;
-                        symlinks::make_relative(&mut tree.listing, &path);
-                        preparation.surroundings =
-                            preparation.surroundings.with_directory(&path, &tree, is_working_folder);
-                        (tree, Some(root), warnings)
-                    }
-                    DeploySource::Archive(Archive { body, limit }) => {
-                        let (input, sink) = (
-                            BodyReader { body, stop, runtime, piece: Buf::new() },
-                            &mut RoomSink { room: &mut room, staging },
-                        );
-                        let unpacked = archive::unpack(input, limit, temp_dir, sink)?;
-                        let (tree, warnings) = preparation.read_archive(unpacked, staging)?;
-                        (tree, None, warnings)
-                    }
-                };
-                let sink = &mut RoomSink { room: &mut room, staging };
-                let left_out = preparation.run(&mut tree, &mut warnings, sink)?;
-                let extends = previous.and_then(|old| extended_root(&store, old.bundle, &tree));
-                let mut files = SiteFiles { root: tree.write(imported, sink)?, warnings };
-                for root in imported.into_iter().chain([files.root]) {
-                    if private.contains(&root.cid)? {
-                        return Err(private_error(&root.cid));
-                    }
-                }
-                if let Some(keys) = keys {
-                    let sink = &mut RoomSink { room: &mut room, staging };
-                    files.root = keys.seal(staging, files.root, sink, &cancel)?;
-                }
-                let root = files.root.cid;
-                let _guard = (store.protect(&root), store.permit_retrieval(&root));
-                // The root stays cached if the deploy fails.
-                if keys.is_none() {
-                    deployed_roots::add(&store, &site, &root, Deployer::ThisNode)?;
-                }
-                Ok((
-                    Ref { keys: ref_entries(&root, staging), ..Ref::new(root) },
-                    ImportedFiles { files, left_out, extends, _guard },
-                ))
+                let blocks = DeployBlocks::new(&store, staging, &room, self.sites.0.temp_dir.get().cloned())?;
+                let read = self.read(source, &blocks, stop, runtime)?;
+                let imported = self.write(read, &blocks, &mut room)?;
+                let root = imported.files.root.cid;
+                Ok((Ref { keys: ref_entries(&root, staging), ..Ref::new(root) }, imported))
             });
             let evicted = room.settle();
             let mut imported = imported?;
@@ -354,5 +346,87 @@ impl Sites {
             Ok(imported)
         };
         pool.run(import).await?
+    }
+
+    /// Reads the files that no name, pattern, mode or key keeps out. Blocks the thread.
+    fn read<'a>(
+        &mut self,
+        source: DeploySource,
+        mut blocks: &'a DeployBlocks<'a>,
+        stop: CancellationToken,
+        runtime: Handle,
+    ) -> Result<ReadFiles<'a>> {
+        match source {
+            DeploySource::Directory(path, secrets) => {
+                let listed = publish_list::paths(&read_rule_file(&path, PUBLISH_FILE)?.unwrap_or_default());
+                let top = path.canonicalize().unwrap_or_else(|_| path.clone());
+                let secrets =
+                    without_private_files(secrets, listed.iter().map(|file| top.join(file)).collect());
+                let SiteFiles { root, warnings } =
+                    blocks.add_directory(&path, &secrets, &self.cancel, &self.progress)?;
+                let mut tree = FileTree::read(blocks, root.cid)?;
+                symlinks::make_relative(&mut tree.listing, &path);
+                let surroundings = &mut self.preparation.surroundings;
+                *surroundings = std::mem::take(surroundings).with_directory(&path, &tree)?;
+                let is_in_source = Box::new(move |file: &str| path.join(file).exists());
+                Ok(ReadFiles { tree, root: Some(root), warnings, is_in_source })
+            }
+            DeploySource::Archive(Archive { body, limit }) => {
+                let input = BodyReader { body, stop, runtime, piece: Buf::new() };
+                let unpacked =
+                    archive::unpack(input, limit, self.sites.0.temp_dir.get().cloned(), &mut blocks)?;
+                let mut paths = BTreeSet::new();
+                let (tree, warnings) = self.preparation.read_archive(unpacked, blocks, &mut paths)?;
+                Ok(ReadFiles {
+                    tree,
+                    root: None,
+                    warnings,
+                    is_in_source: Box::new(move |file: &str| paths.contains(file)),
+                })
+            }
+        }
+    }
+
+    /// Checks the files, and stages those that the site serves. Blocks the thread.
+    fn write(
+        &self,
+        read: ReadFiles<'_>,
+        blocks: &DeployBlocks<'_>,
+        room: &mut Room,
+    ) -> Result<ImportedFiles> {
+        let ReadFiles { mut tree, root: imported, mut warnings, is_in_source } = read;
+        let parts = &self.sites.0.parts;
+        let mut sink = blocks;
+        let left_out = self.preparation.run(&mut tree, &mut warnings, &mut sink)?;
+        let current = self.sites.load(&self.host).current();
+        let no_fallback = self.no_fallback
+            || current
+                .is_some_and(|old| hides_served_file(&parts.store, old, &tree, &left_out, is_in_source));
+        let extended = current.filter(|old| {
+            self.sites.has_members() && keeps_all_paths(&parts.store, *old, &tree, !no_fallback)
+        });
+        let mut files = SiteFiles { root: tree.write(imported, &mut sink)?, warnings };
+        for root in imported.into_iter().chain([files.root]) {
+            if parts.private.contains(&root.cid)? {
+                return Err(private_error(&root.cid));
+            }
+        }
+        if let Some(keys) = self.keys {
+            files.root = keys.seal(blocks, files.root, &mut sink, &self.cancel)?;
+        }
+        let root = files.root.cid;
+        let _guard = (parts.store.protect(&root), parts.store.permit_retrieval(&root));
+        blocks.stage_all(root, room)?;
+        // The root stays cached if the deploy fails.
+        if self.keys.is_none() {
+            deployed_roots::add(&parts.store, &self.host, &root, Deployer::ThisNode)?;
+        }
+        Ok(ImportedFiles {
+            files,
+            previous: current,
+            no_fallback,
+            extends: extended.map(|old| old.bundle.root),
+            _guard,
+        })
     }
 }

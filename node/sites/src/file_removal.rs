@@ -201,7 +201,7 @@ impl FileRemoval<'_> {
         Ok(true)
     }
 
-    /// Keeps files out of later deploys of working folders. A failure must not keep them online.
+    /// Keeps files out of later deploys. A failure must not keep them online.
     async fn keep_out(&mut self, files: &[RemovedFile]) {
         if !files.is_empty()
             && let Err(error) = self.sites.record_removed_files(&self.result.site, files).await

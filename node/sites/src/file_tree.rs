@@ -1,14 +1,19 @@
 //! The files of a site by their paths. A deploy changes them here, and then writes the directories.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
 
-use pop_api_error::{ApiError, Result};
+use pop_api_error::{ApiError, Result, file_error};
 use pop_content::upload::UploadTree;
 use pop_dag::unixfs::{self, ChunkingOptions, Entry, EntryKind, ImportedRoot, Profile, add_file, read_range};
 use pop_dag::{BlockSink, BlockSource, Cid};
 use pop_rpc::ErrorCode;
 use pop_serving::internal::decode_rules;
 use pop_units::ByteCount;
+
+use crate::search_budget::SearchBudget;
 
 /// How much of a file is read to recognize it: as much as a file with rules can have.
 pub(crate) const MAX_READ: ByteCount = pop_serving::internal::SiteRedirects::MAX_SIZE;
@@ -33,6 +38,9 @@ pub(crate) struct FileTree<'a> {
     pub(crate) listing: Listing,
     /// The directory with exactly these files, if it is written already.
     root: Option<Cid>,
+    /// The paths in `_publish`. That of a directory has a slash at the end.
+    pub(crate) published: BTreeSet<String>,
+    pub(crate) budget: SearchBudget,
 }
 
 impl Listing {
@@ -66,8 +74,8 @@ impl Listing {
 }
 
 impl<'a> FileTree<'a> {
-    pub(crate) const fn new(blocks: &'a dyn BlockSource, listing: Listing) -> Self {
-        Self { blocks, listing, root: None }
+    pub(crate) fn new(blocks: &'a dyn BlockSource, listing: Listing) -> Self {
+        Self { blocks, listing, root: None, published: BTreeSet::new(), budget: SearchBudget::default() }
     }
 
     /// Lists all directories below `root`. Blocks the thread.
@@ -97,7 +105,7 @@ impl<'a> FileTree<'a> {
                 }
             }
         }
-        Ok(Self { blocks, root: listing.links.is_empty().then_some(root), listing })
+        Ok(Self { root: listing.links.is_empty().then_some(root), ..Self::new(blocks, listing) })
     }
 
     pub(crate) fn has(&self, path: &str) -> bool {
@@ -109,12 +117,31 @@ impl<'a> FileTree<'a> {
         below(&self.listing.files, prefix).map(|(path, _)| path.as_str())
     }
 
-    /// Returns the start of a file, or nothing if there is no such file.
+    /// Returns a whole file with rules, or nothing if there is no such file. Fails for one above [`MAX_READ`].
     pub(crate) fn bytes(&self, path: &str) -> Result<Vec<u8>> {
+        check_whole(path, self.first_bytes(path, MAX_READ.get() + 1)?)
+    }
+
+    /// Returns [`Self::bytes`] as text in lower case.
+    pub(crate) fn rules(&self, path: &str) -> Result<String> {
+        Ok(decode_rules(&self.bytes(path)?).to_lowercase())
+    }
+
+    /// Returns the start of a file for a search, or nothing if there is no such file. Fails if the budget is used up.
+    pub(crate) fn start(&self, path: &str) -> Result<Vec<u8>> {
+        let Some(file) = self.listing.files.get(path) else { return Ok(Vec::new()) };
+        if !self.budget.spend(path, file.size.min(MAX_READ), is_within(path, &self.published))? {
+            return Ok(Vec::new());
+        }
         self.first_bytes(path, MAX_READ.get() + 1)
     }
 
-    /// Like [`Self::bytes`], with another limit.
+    /// Returns whether [`Self::start`] lacks the end of a file.
+    pub(crate) fn is_long(&self, path: &str) -> bool {
+        self.listing.files.get(path).is_some_and(|file| file.size > MAX_READ)
+    }
+
+    /// Returns a number of the first bytes of a file.
     pub(crate) fn first_bytes(&self, path: &str, count: u64) -> Result<Vec<u8>> {
         let mut bytes = Vec::new();
         if let Some(file) = self.listing.files.get(path) {
@@ -123,9 +150,9 @@ impl<'a> FileTree<'a> {
         Ok(bytes)
     }
 
-    /// Returns [`Self::bytes`] as text in lower case.
+    /// Returns [`Self::start`] as text in lower case.
     pub(crate) fn text(&self, path: &str) -> Result<String> {
-        Ok(decode_rules(&self.bytes(path)?).to_lowercase())
+        Ok(decode_rules(&self.start(path)?).to_lowercase())
     }
 
     /// Adds or replaces a file. Blocks the thread.
@@ -158,6 +185,29 @@ impl<'a> FileTree<'a> {
         }
         Ok(tree.write_root(&Profile::default(), sink)?)
     }
+}
+
+/// Returns the text of a whole file with rules in a directory, or `None` if it has no such file. Blocks the thread.
+pub(crate) fn read_rule_file(directory: &Path, name: &str) -> Result<Option<String>> {
+    let path = directory.join(name);
+    // A pipe would block.
+    if !path.is_file() {
+        return Ok(None);
+    }
+    let mut bytes = Vec::new();
+    let read = File::open(&path).and_then(|file| file.take(MAX_READ.get() + 1).read_to_end(&mut bytes));
+    read.map_err(|error| file_error(&path, "read", &error))?;
+    Ok(Some(decode_rules(&check_whole(name, bytes)?)))
+}
+
+/// Fails if the bytes are only the start of a file with rules. The rest could protect pages.
+fn check_whole(path: &str, bytes: Vec<u8>) -> Result<Vec<u8>> {
+    if ByteCount::of(&bytes) > MAX_READ {
+        let message =
+            format!("{path} is larger than {MAX_READ}; replace similar rules by one with * or :name");
+        return Err(ApiError::new(ErrorCode::BadInput, message).with_hint("the site is unchanged"));
+    }
+    Ok(bytes)
 }
 
 /// Returns the entries whose paths start with `prefix`.

@@ -3,14 +3,10 @@
 use std::time::Duration;
 
 use pop_api_error::Result;
-use pop_dag::Cid;
 use pop_rpc::internal::SubjectFinding;
 use pop_rpc::{CheckStatus, ErrorCode, Finding};
-use pop_store::Store;
 
 use crate::access::is_restricted;
-use crate::file_tree::FileTree;
-use crate::host_files::{HostFiles, Surroundings};
 use crate::sites::Sites;
 use crate::summary::summarize;
 
@@ -57,18 +53,7 @@ impl Sites {
             findings.extend(crate::conflicts::finding(site, &self.load(site)));
         }
         findings.extend(self.check_password(site));
-        for (at, version) in self.load(site).kept_versions().into_iter().enumerate() {
-            let Some(leak) = self.leak(site, version.bundle.root.0).await else { continue };
-            let (number, first) = (version.number, if at == 0 { "deploy again, " } else { "" });
-            findings.push(Finding {
-                check: "sites".to_owned(),
-                status: CheckStatus::Error,
-                message: format!("version {number} of {site} is public, but {leak}"),
-                next_step: Some(format!(
-                    "{first}run `pop site rm {site} {number}`, and change the passwords and keys in these files"
-                )),
-            });
-        }
+        findings.extend(self.check_unfiltered(site).await);
         findings
     }
 
@@ -120,27 +105,5 @@ impl Sites {
             message: format!("this node lacks the current version of {site}: {}", error.0.message),
             next_step: Some(next_step.to_owned()),
         })
-    }
-
-    /// Describes what a deploy would not publish of a stored version. Returns `None` if that is nothing, or is not stored.
-    pub(crate) async fn leak(&self, site: &str, root: Cid) -> Option<String> {
-        if let Some(known) = self.0.states.read().get(site).and_then(|state| state.leaks.get(&root)) {
-            return known.clone();
-        }
-        let surroundings = Surroundings::of_site(site, self.aliases_of(site));
-        let find = move |store: &Store| {
-            let mut tree = FileTree::read(store, root)?;
-            crate::symlinks::follow(&mut tree.listing)?;
-            HostFiles::find(&tree, &surroundings)
-        };
-        let HostFiles { protections, private, .. } = self.with_store(find).await.ok()?;
-        let private = private.iter().map(|path| format!("{path} is private on other hosts"));
-        let leak = Some(summarize(protections.into_iter().chain(private))).filter(|text| !text.is_empty());
-        let kept = self.load(site).kept();
-        let mut states = self.0.states.write();
-        let leaks = &mut states.entry(site.to_owned()).or_default().leaks;
-        leaks.retain(|root, _| kept.iter().any(|bundle| bundle.root.0 == *root));
-        leaks.insert(root, leak.clone());
-        leak
     }
 }

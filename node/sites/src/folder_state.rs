@@ -7,8 +7,11 @@ use std::time::{Duration, Instant};
 
 use pop_api_error::ApiError;
 use pop_content::secrets::SecretPaths;
+use pop_store::Store;
 use tokio::sync::Mutex;
 
+/// The table with a row for each site that the setting has deployed.
+pub(crate) const DEPLOYED: &str = "sites/folders";
 /// How long after the declaration of a site its requests wait for the first check, if it has a version already.
 const FIRST_CHECK_WAIT: Duration = Duration::from_secs(5);
 
@@ -32,12 +35,8 @@ pub struct FolderSource {
 #[derive(Default)]
 pub(crate) struct Folders {
     pub(crate) declared: BTreeMap<String, Folder>,
-    /// The locks of the sites that were just taken out of the setting, whose last deploys can still run.
-    pub(crate) ending: Vec<Arc<Mutex<LastCheck>>>,
-    /// The sites that were taken out of the setting but not removed, with the numbers of their versions at that time.
-    pub(crate) left_behind: BTreeMap<String, u64>,
-    /// The sites that were taken out of the setting while their directories got new names, which may be mistyped.
-    pub(crate) renamed: BTreeSet<String>,
+    /// The sites that have a row in [`DEPLOYED`]. Those that are not declared are not served.
+    pub(crate) deployed: BTreeSet<String>,
     /// Whether the deploys of the node's start have ended.
     pub(crate) has_started: bool,
 }
@@ -70,6 +69,19 @@ pub(crate) struct LastCheck {
 }
 
 impl Folders {
+    /// Reads which sites the setting has deployed, so that no request gets one that was taken out of it before this start.
+    pub(crate) fn load(store: &Store) -> Self {
+        let rows = store.state().scan(DEPLOYED, &[]);
+        let rows = rows.inspect_err(|error| tracing::warn!(%error, "cannot read the sites of the setting"));
+        let names = rows.iter().flatten().map(|(key, _)| String::from_utf8_lossy(key).into_owned());
+        Self { deployed: names.collect(), ..Self::default() }
+    }
+
+    /// Returns whether a site was taken out of the setting.
+    pub(crate) fn is_stopped(&self, site: &str) -> bool {
+        self.deployed.contains(site) && !self.declared.contains_key(site)
+    }
+
     /// Returns a declared site, unless the node uses its name for something else.
     pub(crate) fn served(&self, site: &str) -> Option<&Folder> {
         self.declared.get(site).filter(|folder| folder.source.refusal.is_none())

@@ -1,7 +1,8 @@
 //! Keeps the sites of the setting `sites` equal to their directories.
 //!
 //! A row for each site has the fingerprints of the files that were deployed last. Only other files cause a deploy, so a
-//! rollback, or a deploy or removal on another member, lasts until the directory changes.
+//! rollback, or a deploy or removal on another member, lasts until the directory changes. A site that has a row but is
+//! not declared keeps its versions, and is not served.
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -11,7 +12,7 @@ use std::time::{Duration, Instant, SystemTime};
 use pop_api_error::{ApiError, Result, file_error};
 use pop_content::internal::{Omissions, delete_root, with_omissions};
 use pop_dag::Cid;
-use pop_rpc::{CheckStatus, Finding, Reporter, SiteDeployOptions};
+use pop_rpc::{CheckStatus, Finding, Reporter};
 use pop_store::internal::is_protected;
 use pop_store::{Batch, Store};
 use pop_task::internal::check_answers;
@@ -19,20 +20,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::deploy::DeploySource;
 use crate::folder_scan::{Scan, TICK, hash_content, scan};
-use crate::folder_state::{Folder, FolderSource, LastCheck};
+use crate::folder_state::{DEPLOYED, Folder, FolderSource, LastCheck};
 use crate::history::folder;
 use crate::sites::{Sites, record_error};
 
 /// The name of the check in the findings about declared sites.
 pub const DEPLOY_CHECK: &str = "deploy";
-/// The table with a [`Deployed`] in JSON for the name of each site.
-const DEPLOYED: &str = "sites/folders";
 /// The number of versions that a watched site keeps. Running requests can still read the one before the current one.
 const WATCHED_VERSIONS: usize = 2;
 /// The time after which a check that holds up requests is a problem.
 const STALL_TIME: Duration = Duration::from_secs(30);
 
-/// The last deploy of a directory.
+/// The last deploy of a directory, which is a row of [`DEPLOYED`] in JSON.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct Deployed {
     /// The fingerprint of the sizes and times.
@@ -41,8 +40,6 @@ struct Deployed {
     content: Option<u64>,
     is_watched: bool,
     version: u64,
-    /// Whether the setting has made all versions up to this one.
-    is_own: bool,
     /// The first of the consecutive versions up to this one that `watch` has made.
     #[serde(default)]
     watched_from: Option<u64>,
@@ -55,39 +52,26 @@ pub fn declare_folders(sites: &Sites, sources: Vec<FolderSource>) {
     if earlier.is_empty() && sources.is_empty() {
         return;
     }
-    let mut newly_named = Vec::new();
     for source in sources {
         let site = source.site.clone();
         let source = Arc::new(source);
         let state = match earlier.remove(&site) {
             Some(known) => Folder { source, ..known },
-            None => {
-                newly_named.push(source.directory.clone());
-                Folder::new(source)
-            }
+            None => Folder::new(source),
         };
-        folders.left_behind.remove(&site);
-        folders.renamed.remove(&site);
         folders.declared.insert(site, state);
     }
-    for (site, ended) in &earlier {
-        if !ended.source.is_watched && newly_named.contains(&ended.source.directory) {
-            folders.renamed.insert(site.clone());
-        }
-    }
-    folders.ending.extend(earlier.into_values().map(|ended| ended.last_check));
     drop(folders);
     sites.0.served_changed.send_replace(());
 }
 
-/// Deploys the declared sites whose files have changed, and ends those that were taken out of the setting. Returns whether a
-/// site has got a new version. The work continues if the future is dropped.
-pub async fn deploy_folders(sites: &Sites, is_in_cluster: bool) -> bool {
+/// Deploys the declared sites whose files have changed. Returns whether a site has got a new version. The work continues if the
+/// future is dropped.
+pub async fn deploy_folders(sites: &Sites) -> bool {
     let owned = sites.clone();
     let work = async move {
-        // First, so that no failing deploy delays the end of a site.
-        if let Err(error) = owned.end_undeclared(is_in_cluster).await {
-            tracing::warn!(%error, "cannot remove the sites that were taken out of the setting");
+        if let Err(error) = owned.forget_removed().await {
+            tracing::warn!(%error, "cannot forget the removed sites of the setting");
         }
         let names: Vec<String> = owned.0.folders.read().declared.keys().cloned().collect();
         let mut has_changed = false;
@@ -144,18 +128,20 @@ pub fn folder_finding(site: &str, error: &ApiError) -> Finding {
     }
 }
 
-/// Returns a warning for each site that was taken out of the setting, but is served as before. Does not block.
+/// Returns a warning for each site that was taken out of the setting. Does not block.
 pub fn left_behind_findings(sites: &Sites) -> Vec<Finding> {
-    let left = sites.0.folders.read().left_behind.clone();
-    let is_served =
-        |site: &str, number: u64| sites.load(site).current().is_some_and(|current| current.number == number);
-    let served = left.iter().filter(|(site, number)| is_served(site, **number));
-    served
-        .map(|(site, _)| Finding {
+    let others = if sites.has_members() { ", but other members still serve it" } else { "" };
+    let stopped = sites.stopped().into_iter().filter(|site| sites.load(site).current().is_some());
+    stopped
+        .map(|site| Finding {
             check: DEPLOY_CHECK.to_owned(),
             status: CheckStatus::Warning,
-            message: format!("{site} is not in the setting sites, but is still served"),
-            next_step: Some(format!("to remove it with all its versions, run `pop site rm {site}`")),
+            message: format!(
+                "{site} was taken out of the setting sites, so this node does not serve it{others}"
+            ),
+            next_step: Some(format!(
+                "put it back or deploy it here, or delete its versions with `pop site rm {site}`"
+            )),
         })
         .collect()
 }
@@ -248,8 +234,7 @@ impl Sites {
         }
         tokio::time::sleep(found.unsettled).await;
         let begun = SystemTime::now();
-        let mut omissions =
-            Omissions { private_files: true, unreadable: source.is_watched, changed_since: None };
+        let mut omissions = Omissions { unreadable: source.is_watched, ..Omissions::default() };
         let mut outcome =
             self.deploy_folder(source, &target, omissions, found.fingerprint, deployed, last).await;
         if outcome.is_err() && source.is_watched && self.has_changed(&target, &found).await? {
@@ -304,23 +289,19 @@ impl Sites {
         }
         let files =
             DeploySource::Directory(target.to_owned(), with_omissions(source.secrets.clone(), omissions));
-        let mut options = SiteDeployOptions::default();
-        options.skip_private_files = Some(true);
-        // Without a fallback, because a file that was deleted, closed or ignored must not stay public.
-        let change = Box::pin(self.deploy_with(site, files, true, options, Reporter::mute())).await?;
+        // A watched site shows its directory as it is, also without a script that was just deleted.
+        let change = Box::pin(self.deploy(site, files, is_watched, Reporter::mute())).await?;
         for warning in change.warnings.iter().filter(|warning| !last.warnings.contains(warning)) {
             tracing::warn!(site, "{warning}");
         }
         last.warnings = change.warnings;
-        let is_own = before
-            .is_none_or(|before| deployed.is_some_and(|row| row.is_own && row.version == before.number));
         let version = change.current.version;
         let watched_from = deployed
             .filter(|row| row.version.saturating_add(u64::from(change.changed)) == version)
             .and_then(|row| row.watched_from)
             .or_else(|| change.changed.then_some(version))
             .filter(|_| is_watched);
-        let row = Deployed { metadata, content, is_watched, version, is_own, watched_from };
+        let row = Deployed { metadata, content, is_watched, version, watched_from };
         self.write_row(site, Some(row)).await?;
         if let Some(first) = watched_from
             && let Err(error) = self.drop_earlier_versions(site, first..=version, &mut last.in_use).await
@@ -368,46 +349,24 @@ impl Sites {
         Ok(())
     }
 
-    /// Removes each site that has a row but is not declared, unless more than the work of the setting would be lost.
-    async fn end_undeclared(&self, is_in_cluster: bool) -> Result<()> {
-        let ending = std::mem::take(&mut self.0.folders.write().ending);
-        for lock in ending {
-            drop(lock.lock().await);
-        }
-        for (key, value) in self.with_store(|store| Ok(store.state().scan(DEPLOYED, &[])?)).await? {
-            let site = String::from_utf8_lossy(&key).into_owned();
-            if self.0.folders.read().declared.contains_key(&site) {
-                continue;
+    /// Returns the sites that were taken out of the setting.
+    fn stopped(&self) -> Vec<String> {
+        let folders = self.0.folders.read();
+        folders.deployed.iter().filter(|site| folders.is_stopped(site)).cloned().collect()
+    }
+
+    /// Forgets that a site was taken out of the setting, because a command has deployed or removed it. Cancel safe.
+    pub(crate) async fn resume(&self, site: &str) -> Result<()> {
+        let is_stopped = self.0.folders.read().is_stopped(site);
+        if is_stopped { self.write_row(site, None).await } else { Ok(()) }
+    }
+
+    /// Deletes the rows of the undeclared sites that another member has removed.
+    async fn forget_removed(&self) -> Result<()> {
+        for site in self.stopped() {
+            if self.load(&site).stamp.is_none() && self.check_not_removed(&site).is_err() {
+                self.resume(&site).await?;
             }
-            let row: Option<Deployed> = serde_json::from_slice(&value).ok();
-            let current = self.load(&site).current();
-            if let Some(current) = current {
-                // A member can declare the site too, and a site that has lost its password would come back public.
-                // A start may only have been given no `--config`.
-                let has_started = self.0.folders.read().has_started;
-                let keeps_history = current.number > 1 && self.0.folders.read().renamed.contains(&site);
-                let may_remove = has_started
-                    && !keeps_history
-                    && !is_in_cluster
-                    && row.is_some_and(|row| row.is_own && row.version == current.number)
-                    && current.bundle.key.is_none()
-                    && self.aliases_of(&site).is_empty()
-                    && self.previews_of(&site).is_empty();
-                if may_remove && self.remove(&site).await.is_ok() {
-                    tracing::info!(site, "site removed, because it is not in the setting sites");
-                } else {
-                    tracing::warn!(
-                        site,
-                        "a site that is not in the setting sites is served until `pop site rm`"
-                    );
-                    self.0.folders.write().left_behind.insert(site.clone(), current.number);
-                }
-                // With its row, the corrected name causes no deploy that would undo a rollback.
-                if keeps_history {
-                    continue;
-                }
-            }
-            self.write_row(&site, None).await?;
         }
         Ok(())
     }
@@ -422,6 +381,19 @@ impl Sites {
             }
             None => Batch::new().delete(DEPLOYED, key),
         };
-        self.with_store(move |store| Ok(store.state().apply(batch.use_reserve())?)).await
+        let sites = self.clone();
+        let site = site.to_owned();
+        self.with_store(move |store| {
+            store.state().apply(batch.use_reserve())?;
+            let mut folders = sites.0.folders.write();
+            let has_changed =
+                if row.is_some() { folders.deployed.insert(site) } else { folders.deployed.remove(&site) };
+            drop(folders);
+            if has_changed {
+                sites.0.served_changed.send_replace(());
+            }
+            Ok(())
+        })
+        .await
     }
 }

@@ -12,8 +12,6 @@ use crate::server_code::SiteCode;
 use crate::working_folder::may_be_server_data;
 
 pub(crate) const GIT_IGNORE: &str = ".gitignore";
-/// The number of scripts and JSON files that are read. It bounds the time of a deploy.
-const MAX_INDEXES: usize = 200;
 /// The parts of names that count whatever the type of the file.
 const SECRET_WORDS: [&str; 7] = [".ods", ".xls", ".tfstate", ".tfvars", "credential", "password", "secret"];
 
@@ -69,7 +67,10 @@ pub(crate) fn unlisted(
         let is_used = || code.may_use(path) || (is_script(path) && bundles.contains(split(path).0));
         !paths.is_empty() && (is_script(path) || extension(path) == "json") && is_used()
     };
-    for index in tree.below("").filter(is_index).take(MAX_INDEXES) {
+    for index in tree.below("").filter(is_index) {
+        if unlisted.is_empty() {
+            break;
+        }
         let text = tree.text(index)?;
         let names: BTreeSet<_> = text.split(['"', '\'', '`', '/', '}', '?']).collect();
         unlisted.retain(|path| !names.contains(split(path).1.to_lowercase().as_str()));
@@ -93,14 +94,14 @@ mod tests {
         let root = crate::host_files::tests::write(&mut blocks, &[&files[..], &search].concat()).cid;
         let tree = FileTree::read(&blocks, root).unwrap();
         std::fs::write(directory.path().join(GIT_IGNORE), "in/").unwrap();
-        let surroundings = Surroundings::default().with_directory(directory.path(), &tree, true);
+        let surroundings = Surroundings::default().with_directory(directory.path(), &tree).unwrap();
         let found = HostFiles::find(&tree, &surroundings).unwrap();
         assert_eq!(found.warnings().count(), 2);
         assert_eq!(Vec::from_iter(found.private), ["in/b.sql.gz"]);
     }
 
     #[test]
-    fn ignored_data_that_no_page_uses_gets_a_warning_and_is_private_in_a_working_folder() {
+    fn ignored_data_that_no_page_uses_is_private() {
         let directory = tempfile::tempdir().unwrap();
         let mut blocks = pop_dag::MemoryBlocks::new();
         let files = [
@@ -115,13 +116,7 @@ mod tests {
             [("*.json", 1), ("\u{feff}keys.json\r\n", 1), ("*", 0), ("in/", 1), ("used.json", 0)]
         {
             std::fs::write(directory.path().join(GIT_IGNORE), patterns).unwrap();
-            let surroundings = Surroundings::default().with_directory(directory.path(), &tree, false);
-            let warnings: Vec<_> = HostFiles::find(&tree, &surroundings).unwrap().warnings().collect();
-            assert!(
-                warnings.len() == count && warnings.iter().all(|text| text.contains(": in/keys.json;")),
-                "{warnings:?}"
-            );
-            let surroundings = Surroundings::default().with_directory(directory.path(), &tree, true);
+            let surroundings = Surroundings::default().with_directory(directory.path(), &tree).unwrap();
             let found = HostFiles::find(&tree, &surroundings).unwrap();
             assert_eq!(found.warnings().count(), count);
             assert_eq!(Vec::from_iter(found.private), vec!["in/keys.json"; count]);

@@ -110,6 +110,11 @@ impl History {
         self.versions.iter().filter(|version| !self.removed.contains(&version.number))
     }
 
+    /// Returns whether a deploy has left the keys and the parts of a server out of these files.
+    pub(crate) fn is_filtered(&self, root: CidText) -> bool {
+        self.versions.iter().any(|version| version.is_filtered && version.bundle.root == root)
+    }
+
     /// Returns the record of the version with a number.
     pub(crate) fn as_written(&self, number: u64) -> Option<&Written<Version>> {
         self.written.get(self.versions.iter().position(|version| version.number == number)?)
@@ -133,8 +138,7 @@ impl History {
         let Some(mut newer) = self.current() else { return Vec::new() };
         let mut found = Vec::new();
         for older in self.kept_versions().into_iter().skip(1) {
-            let is_open =
-                newer.fallback.or(newer.extends) == Some(older.bundle.root) && newer.rollback_to.is_none();
+            let is_open = newer.extends == Some(older.bundle.root) && newer.rollback_to.is_none();
             let has_same_terms = older.bundle.access() == newer.bundle.access()
                 && older.bundle.password == newer.bundle.password;
             if !is_open || !has_same_terms || self.blocked.contains(&older.number) {
@@ -226,6 +230,8 @@ impl History {
             time: now,
             fallback,
             extends: None,
+            is_filtered: current
+                .is_some_and(|current| current.is_filtered && current.bundle.root == bundle.root),
             rollback_to: None,
             expires,
         })

@@ -4,44 +4,43 @@
 //! Server code and settings are left out. Messages name files and lines, and never quote them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read;
 use std::path::Path;
 
 use pop_api_error::Result;
 use pop_content::site::is_secret_name;
-use pop_serving::internal::{NEVER_SERVED, decode_rules};
+use pop_serving::internal::NEVER_SERVED;
 
 use crate::absent_code::{self, AbsentFiles};
-use crate::file_tree::{FileTree, MAX_READ, extension, folders, is_within, original_name, split};
+use crate::browser_code::is_installed;
+use crate::file_tree::{FileTree, extension, folders, is_within, original_name, read_rule_file, split};
 use crate::host_settings::{NamedCode, SETTINGS, is_settings};
-use crate::protections::{asks_for_login, header_protection, netlify_protection, redirect_protection};
+use crate::protections::{
+    asks_for_login, has_vercel_rules, header_protection, netlify_protection, redirect_protection,
+    runs_before_pages,
+};
 use crate::publish_list::{self, PUBLISH_FILE};
 use crate::server_code::SiteCode;
 use crate::server_signs::{SHELL_SCRIPTS, exports_fetch, is_code, is_entry_point, runs};
 use crate::summary::{MAX_NAMED, summarize};
-use crate::working_folder::Suspects;
+use crate::working_folder::{Suspects, has_php_name};
 use crate::{git_ignored, server_folders};
 
 /// The files that show that their folder is the top of a project, wherever it is.
 const MARKERS: [&str; 6] =
     ["_headers", "_redirects", "_routes.json", "netlify.toml", "wrangler.toml", "wrangler.jsonc"];
 /// The hidden files that name what Cloudflare and Vercel do not upload.
-pub(crate) const IGNORE_FILES: [&str; 3] = [".assetsignore", ".nowignore", ".vercelignore"];
+const IGNORE_FILES: [&str; 3] = [".assetsignore", ".nowignore", ".vercelignore"];
 /// The folders for functions at Vercel, Cloudflare Pages and Netlify. Documentation has the same names.
 const CODE_FOLDERS: [&str; 4] = ["api/", "functions/", "netlify/functions/", "netlify/edge-functions/"];
 /// The folders in which frameworks name the scripts for browsers after their pages. They contain no project.
 const CHUNK_FOLDERS: [&str; 3] = ["_next/static/", "_nuxt/", "_app/immutable/"];
 
-/// The number of private files that are read to find one that shows a server.
-const MAX_ASKED: usize = 2000;
 /// The number of further paths that one warning lists.
 const MAX_LISTED: usize = 200;
 
 /// What a deploy knows about its directory, beside the files that it has imported.
 #[derive(Debug, Default)]
 pub(crate) struct Surroundings {
-    /// Whether the rules of [`crate::working_folder`] apply.
-    pub(crate) is_working_folder: bool,
     /// The name of the site and its aliases.
     pub(crate) names: Vec<String>,
     /// The texts of the settings at the top in lower case, by their names. They name server code even if they are not deployed.
@@ -55,23 +54,15 @@ impl Surroundings {
     }
 
     /// Adds the directory from which `tree` was imported. Blocks the thread.
-    pub(crate) fn with_directory(
-        self,
-        directory: &Path,
-        tree: &FileTree<'_>,
-        is_working_folder: bool,
-    ) -> Self {
-        let read = |name: &str| {
-            // A pipe would block.
-            let path = Some(directory.join(name)).filter(|path| path.is_file())?;
-            let mut bytes = Vec::new();
-            std::fs::File::open(path).ok()?.take(MAX_READ.get()).read_to_end(&mut bytes).ok()?;
-            Some((name.to_owned(), decode_rules(&bytes).to_lowercase()))
-        };
-        let settings: BTreeMap<_, _> = SETTINGS.into_iter().filter_map(read).collect();
-        let named = NamedCode::read(|name| Ok(settings.get(name).cloned().unwrap_or_default()));
-        let absent = absent_code::find(directory, tree, &CODE_FOLDERS, &named.unwrap_or_default());
-        Self { is_working_folder, names: self.names, settings, absent }
+    pub(crate) fn with_directory(self, directory: &Path, tree: &FileTree<'_>) -> Result<Self> {
+        let mut settings = BTreeMap::new();
+        for name in SETTINGS {
+            settings
+                .extend(read_rule_file(directory, name)?.map(|text| (name.to_owned(), text.to_lowercase())));
+        }
+        let named = NamedCode::read(|name| Ok(settings.get(name).cloned().unwrap_or_default()))?;
+        let absent = absent_code::find(directory, tree, &CODE_FOLDERS, &named)?;
+        Ok(Self { names: self.names, settings, absent })
     }
 }
 
@@ -80,19 +71,27 @@ impl Surroundings {
 pub(crate) struct HostFiles {
     /// Descriptions of the passwords, and of the rules that protect pages.
     pub(crate) protections: Vec<String>,
+    /// The private code that runs before the pages, and so may protect them.
+    pub(crate) guards: Vec<String>,
+    /// Descriptions of the files with rules for other hosts, which do not apply here.
+    pub(crate) dropped_rules: Vec<String>,
     /// The paths of server code and settings. Those of folders end with a slash.
     pub(crate) private: BTreeSet<String>,
-    /// Those of them that only the rules for a working folder leave out.
+    /// Those of them that only the rules of [`crate::working_folder`] leave out.
     guessed: BTreeSet<String>,
-    /// The files of a working folder that are public, although they look like a part of a server.
+    /// The files that look like secrets or a part of a server, although no code shows one and no page links to them.
     pub(crate) doubtful: BTreeSet<String>,
+    /// The files that look like a part of a server, but are public because pages link to them.
+    linked: BTreeSet<String>,
+    /// The private paths that pages may use, because a limit has ended the search for links.
+    pub(crate) undecided: Vec<String>,
     /// The paths in which nothing shows a server, so that only their names make them private.
     unproven: BTreeSet<String>,
     /// The code that settings name. No use by a page makes it public.
     declared: BTreeSet<String>,
-    /// The data that git ignores, and that no page uses. It is private in a working folder.
+    /// The data that git ignores, and that no page uses.
     git_ignored: BTreeSet<String>,
-    /// The copies and source maps of files that the import has left out. They are private in a working folder.
+    /// The copies and source maps of files that the import has left out.
     copies: BTreeSet<String>,
     /// The hidden files and folders of tools that pages use.
     missed: Vec<String>,
@@ -124,15 +123,12 @@ impl HostFiles {
         for path in tree.below("") {
             found.add_file(tree, path, &tops)?;
         }
-        let suspects = surroundings
-            .is_working_folder
-            .then(|| Suspects::find(tree, &surroundings.absent.servers))
-            .transpose()?;
-        let suspects = suspects.filter(|suspects| !suspects.is_empty() || !found.private.is_empty());
+        let suspects = Suspects::find(tree, &surroundings.absent.servers)?;
+        let suspects = (!suspects.is_empty() || !found.private.is_empty()).then_some(suspects);
         let mut scripts = server_folders::find(tree, |folder| tops.contains(folder))?;
         let has_signs = !surroundings.absent.is_empty() || !scripts.is_empty();
         if !code_folders.is_empty() || !found.private.is_empty() || suspects.is_some() || has_signs {
-            let code = SiteCode::read(tree, &surroundings.names, surroundings.is_working_folder)?;
+            let code = SiteCode::read(tree, &surroundings.names)?;
             scripts.retain(|script| !code.is_shown(script.path));
             code_folders.extend(scripts.iter().map(|script| script.folder.to_owned()));
             let proven = scripts.iter().map(|script| script.folder).collect();
@@ -143,21 +139,58 @@ impl HostFiles {
             found.copies.clone_from(&surroundings.absent.copies);
             found.copies.retain(|path| !is_within(path, &found.private));
             publish_list::apply(tree, &code, &mut found.copies)?;
-            if surroundings.is_working_folder {
-                found.private.extend(found.copies.iter().cloned());
-                found.private.extend(git_ignored::unlisted(tree, &code, &found.git_ignored)?);
-                found.doubtful.retain(|path| !found.private.contains(path));
+            found.private.extend(found.copies.iter().cloned());
+            found.private.extend(git_ignored::unlisted(tree, &code, &found.git_ignored)?);
+            if code.is_cut() {
+                found.undecided =
+                    found.private.iter().filter(|path| found.depends_on_links(path)).cloned().collect();
             }
         }
         for path in tree.below("") {
             found.private.extend(folders(path).chain([path]).find(|part| is_secret(part)).map(str::to_owned));
         }
-        for path in tree.below("").filter(|path| is_within(path, &found.private)) {
+        found.doubtful.retain(|path| !is_within(path, &found.private));
+        found.linked.retain(|path| !is_within(path, &found.private));
+        found.add_lost_rules(tree, &tops, &surroundings.absent)?;
+        Ok(found)
+    }
+
+    /// Returns whether a link of a page could make a private path public.
+    fn depends_on_links(&self, path: &str) -> bool {
+        !(self.declared.contains(path)
+            || self.copies.contains(path)
+            || has_php_name(path)
+            || is_settings(split(path).1))
+    }
+
+    /// Adds the guards and the rules among the files that are left out.
+    fn add_lost_rules(
+        &mut self,
+        tree: &FileTree<'_>,
+        tops: &BTreeSet<&str>,
+        absent: &AbsentFiles,
+    ) -> Result<()> {
+        for path in tree.below("").filter(|path| is_within(path, &self.private)) {
             if asks_for_login(tree, path)? {
-                found.protections.push(format!("{path} protects pages with a login"));
+                self.protections.push(format!("{path} protects pages with a login"));
+            } else if !is_installed(path) && runs_before_pages(tree, path, |folder| tops.contains(folder))? {
+                self.guards.push(path.to_owned());
+            } else if has_vercel_rules(tree, path)? {
+                self.dropped_rules.push(format!(
+                    "the rules of {path} do not apply here; write them to _redirects and _headers, and list it in .popignore"
+                ));
             }
         }
-        Ok(found)
+        for path in absent.tool_files.iter().filter(|path| !is_installed(path)) {
+            let (folder, name) = split(path);
+            let is_replaced = || absent.tool_files.contains(&format!("{folder}.popignore"));
+            if IGNORE_FILES.contains(&name) && !is_replaced() && tree.below(folder).next().is_some() {
+                self.dropped_rules.push(format!(
+                    "{path} does not apply here, so the files that it names would be public; copy it to .popignore"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Returns a warning for each of the first paths that are left out, and one that names further ones.
@@ -196,13 +229,13 @@ impl HostFiles {
                 if more > MAX_LISTED { ", …" } else { "" }
             )
         });
-        let doubtful = (!self.doubtful.is_empty()).then(|| {
-            let paths = summarize(self.doubtful.iter().cloned());
-            format!("these files are public, but look like parts of a server: {paths}; list them in .popignore, or in {PUBLISH_FILE} if that is meant")
+        let linked = (!self.linked.is_empty()).then(|| {
+            let paths = summarize(self.linked.iter().cloned());
+            format!("these files are public because pages link to them, but look like parts of a server: {paths}; list them in .popignore, or in {PUBLISH_FILE} if that is meant")
         });
         let git_ignored = (!self.git_ignored.is_subset(&self.private)).then(|| {
             let paths = summarize(self.git_ignored.difference(&self.private).cloned());
-            format!("these files are public, although .gitignore lists them: {paths}; leave them out with --skip-private-files or .popignore, or list them in {PUBLISH_FILE} if that is meant")
+            format!("these files are public, although .gitignore lists them: {paths}; list them in .popignore, or in {PUBLISH_FILE} if that is meant")
         });
         let missed = self.missed.iter().map(|path| {
             let name = split(path).1;
@@ -214,17 +247,9 @@ impl HostFiles {
             .cloned()
             .chain(left_out)
             .chain(more)
-            .chain(doubtful)
+            .chain(linked)
             .chain(git_ignored)
             .chain(missed)
-    }
-
-    /// Returns a warning if copies of files that the import has left out are public.
-    pub(crate) fn public_copies_warning(&self) -> Option<String> {
-        (!self.copies.is_subset(&self.private)).then(|| {
-            let paths = summarize(self.copies.difference(&self.private).cloned());
-            format!("these files are public, but are copies or source maps of files that are left out: {paths}; leave them out with --skip-private-files or .popignore, or list them in {PUBLISH_FILE} if that is meant")
-        })
     }
 
     /// Adds the server code in the folders for functions, and what it imports. Takes out what is for browsers.
@@ -250,8 +275,7 @@ impl HostFiles {
         for folder in code_folders {
             let has_server = proven.contains(folder.as_str())
                 || surroundings.absent.servers.keys().any(|path| path.starts_with(folder));
-            let may_have_server =
-                has_server || (surroundings.is_working_folder && code.has_stray_code(folder)?);
+            let may_have_server = has_server || code.has_stray_code(folder)?;
             let paths = code.private_paths(folder, may_have_server)?;
             if !paths.is_empty() && !has_server && code.find_server(tree.below(folder))?.is_none() {
                 self.unproven.insert(folder.clone());
@@ -259,17 +283,17 @@ impl HostFiles {
             self.private.extend(paths);
         }
         let mut known_servers = Vec::new();
-        for path in
-            tree.below("").filter(|path| suspects.is_some() && is_within(path, &self.private)).take(MAX_ASKED)
-        {
+        for path in tree.below("").filter(|path| suspects.is_some() && is_within(path, &self.private)) {
             known_servers.extend(code.shows_server(path)?.then_some(path));
         }
         let verdict = suspects
             .map(|suspects| suspects.judge(tree, code, &known_servers))
             .transpose()?
             .unwrap_or_default();
-        let mut doubtful = verdict.doubtful.into_iter().collect();
-        publish_list::apply(tree, code, &mut doubtful)?;
+        self.doubtful = verdict.doubtful;
+        self.linked = verdict.linked;
+        publish_list::apply(tree, code, &mut self.doubtful)?;
+        publish_list::apply(tree, code, &mut self.linked)?;
         // In their order, a folder comes before its files.
         for path in verdict.private {
             if !is_within(&path, &self.private) {
@@ -277,9 +301,7 @@ impl HostFiles {
                 self.private.insert(path);
             }
         }
-        self.apply_publish_list(tree, code, surroundings)?;
-        self.doubtful = doubtful.into_iter().filter(|path| !is_within(path, &self.private)).collect();
-        Ok(())
+        self.apply_publish_list(tree, code, surroundings)
     }
 
     /// Takes out what the owner publishes, and adds the imports and the copies of the rest.
@@ -324,7 +346,7 @@ impl HostFiles {
     ) -> Result<BTreeSet<String>> {
         let text = |name: &str| {
             let path = format!("{top}{name}");
-            settings.get(&path).map_or_else(|| tree.text(&path), |text| Ok(text.clone()))
+            settings.get(&path).map_or_else(|| tree.rules(&path), |text| Ok(text.clone()))
         };
         let named = NamedCode::read(text)?;
         for pattern in &named.patterns {
@@ -366,7 +388,7 @@ impl HostFiles {
             _ => None,
         };
         if let Some(rule) = rule {
-            for line in pop_text::lines(&tree.text(path)?) {
+            for line in pop_text::lines(&tree.rules(path)?) {
                 let what = rule(pop_text::trim(line.text()));
                 self.protections
                     .extend(what.map(|what| format!("line {} of {path} has {what}", line.number())));
@@ -408,13 +430,6 @@ fn source_of(path: &str) -> String {
             format!("{folder}{}", original_name(name.trim_matches('#')))
         }
     }
-}
-
-/// Returns the warning for one of [`IGNORE_FILES`].
-pub(crate) fn ignore_warning(name: &str) -> String {
-    format!(
-        "{name} does not apply here, so the files that it names can be public; delete them, or list them in .popignore"
-    )
 }
 
 /// Returns whether files show that a folder is the top of a project, wherever it is.

@@ -17,8 +17,6 @@ pub(crate) struct NetlifyRules {
     pub(crate) headers: Vec<RuleLine>,
     /// The lines that are not converted, each with the reason.
     pub(crate) skipped: Vec<RuleLine>,
-    /// Whether the file seems to have rules, but is not valid TOML.
-    pub(crate) is_invalid: bool,
     /// The lines with a password or a role.
     pub(crate) protections: Vec<usize>,
 }
@@ -35,8 +33,8 @@ impl NetlifyRules {
             Err(error) => {
                 let why =
                     format!("it is not valid TOML, so no rule of the file applies: {}", error.message());
-                rules.skipped.push((line_of(error.span()), why));
-                rules.is_invalid = text.contains("redirects") || text.contains("headers");
+                let has_rules = text.contains("redirects") || text.contains("headers");
+                rules.skipped.extend(has_rules.then(|| (line_of(error.span()), why)));
                 return rules;
             }
         };

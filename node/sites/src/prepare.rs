@@ -13,10 +13,10 @@ use crate::archive_file::leave_out_keys;
 use crate::file_tree::{FileTree, is_within};
 use crate::host_files::{HostFiles, Surroundings};
 use crate::netlify::{self, NetlifyRules};
+use crate::publish_list::{self, PUBLISH_FILE};
 use crate::removed_files::RemovedFiles;
 use crate::sites::Sites;
 use crate::summary::{first_warnings, summarize};
-use crate::working_folder::{has_php_name, is_server};
 use crate::zone_paths::ZonePath;
 use crate::{rule_files, symlinks};
 
@@ -51,25 +51,23 @@ impl Preparation {
         }
     }
 
-    /// Returns the files of an archive with the warnings so far, and learns its surroundings. Blocks the thread.
+    /// Returns the files of an archive with the warnings so far, and learns its surroundings. Adds the paths of all its files to
+    /// `paths`. Blocks the thread.
     pub(crate) fn read_archive<'a>(
         &mut self,
         mut unpacked: Unpacked,
         blocks: &'a dyn pop_dag::BlockSource,
+        paths: &mut BTreeSet<String>,
     ) -> Result<(FileTree<'a>, Vec<String>)> {
-        if self.options.strip_folder == Some(true) {
+        if self.options.strip_folder != Some(false) {
             unpacked.strip_folder();
         }
-        self.surroundings.is_working_folder = self.options.skip_private_files == Some(true);
         self.surroundings.settings = unpacked.settings(blocks)?;
-        let copied = unpacked.copied_files();
-        let (mut tree, mut warnings, absent) =
-            unpacked.into_tree(blocks, self.surroundings.is_working_folder)?;
+        paths.append(&mut unpacked.paths());
+        let (mut tree, mut warnings, absent) = unpacked.into_tree(blocks)?;
         self.surroundings.absent = absent;
-        if self.surroundings.is_working_folder {
-            warnings.extend(leave_out_keys(&mut tree)?);
-        }
-        self.surroundings.absent.copies = find_copies(&tree, |original| copied.contains(original));
+        warnings.extend(leave_out_keys(&mut tree)?);
+        self.surroundings.absent.copies = find_copies(&tree, |original| paths.contains(original));
         Ok((tree, warnings))
     }
 
@@ -82,6 +80,7 @@ impl Preparation {
     ) -> Result<Vec<String>> {
         let links = symlinks::follow(&mut tree.listing)?;
         warnings.extend(first_warnings(links.warnings.into_iter(), "symlinks"));
+        tree.published = publish_list::read(tree)?;
         let given = self.options.netlify_toml.as_ref();
         let netlify = match given {
             Some(text) => NetlifyRules::parse(text),
@@ -92,13 +91,7 @@ impl Preparation {
             let describe = |line| format!("line {line} of {} has a password or a role", netlify::FILE_NAME);
             found.protections.extend(netlify.protections.iter().map(describe));
         }
-        if !found.protections.is_empty() {
-            return Err(invalid(format!(
-                "{}, but all files of a site are public; remove that and the pages that it protects, or give the whole site a \
-                 password with `pop site deploy --password-file`",
-                summarize(found.protections.into_iter())
-            )));
-        }
+        check_decided(&found)?;
         // A private file is private under each of its names.
         let original = |path: &str| links.originals.get(path).map_or(path, String::as_str).to_owned();
         let private: BTreeSet<_> =
@@ -116,41 +109,23 @@ impl Preparation {
             found.private.remove(netlify::FILE_NAME);
         }
         warnings.extend(found.warnings());
-        if self.surroundings.is_working_folder {
-            warnings.extend(self.removed.leave_out(tree, &links.originals));
-        }
+        warnings.extend(self.removed.leave_out(tree, &links.originals));
         if tree.listing.files.is_empty() {
             return Err(invalid(
                 "there are no files to deploy, apart from hidden ones and server code".to_owned(),
             ));
         }
         let report = rule_files::check(tree, netlify, &self.site, &self.aliases, sink)?;
-        if !report.incomplete.is_empty() && self.options.skip_invalid != Some(true) {
-            let all = [report.incomplete, report.others].concat().join("; ");
-            // `pop serve` and the setting `sites` have no such option.
-            let step = if self.surroundings.is_working_folder {
-                "Correct or remove the invalid lines"
-            } else {
-                "The option skip-invalid deploys without the invalid lines"
-            };
-            return Err(invalid(format!("{all}. {step}")));
+        let dropped = [found.dropped_rules, report.dropped].concat();
+        if !dropped.is_empty() && self.options.skip_invalid != Some(true) {
+            let all = dropped.join("; ");
+            return Err(invalid(format!(
+                "{all}. Correct or remove these rules; `pop site deploy --skip-invalid`, or skip-invalid over HTTP, deploys without them"
+            )));
         }
-        warnings.extend(report.incomplete.into_iter().chain(report.others));
+        warnings.extend(dropped.into_iter().chain(report.others));
         warnings.extend(self.check_index(tree).filter(|_| !report.has_start_page));
         warnings.extend(self.zones.iter().filter_map(|zone| zone.warning(tree, &self.site)));
-        if self.options.strict == Some(true) && !warnings.is_empty() {
-            return Err(invalid(format!("a strict deploy allows no warning: {}", warnings.join("; "))));
-        }
-        // These are only guesses, so they fail no strict deploy.
-        warnings.extend(found.public_copies_warning());
-        if !self.surroundings.is_working_folder
-            && let Some(path) = tree.below("").find(|path| has_php_name(path))
-            && is_server(path, &tree.text(path)?)
-        {
-            warnings.push(format!(
-                "{path} is public as text, because no PHP runs here; list the files of a server in .popignore, or use `pop serve`, which leaves them out"
-            ));
-        }
         Ok(left_out)
     }
 
@@ -166,7 +141,7 @@ impl Preparation {
         let Some(folder) = folders.min_by_key(|folder| folder.len()).filter(is_all) else {
             return Some("there is no index.html, so the site has no page at /".to_owned());
         };
-        if !self.is_archive || self.options.strip_folder == Some(true) {
+        if !self.is_archive {
             return Some(format!("index.html is in a subdirectory; deploy that to serve it at / ({folder})"));
         }
         let is_plain = folder.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-._".contains(&byte));
@@ -176,6 +151,38 @@ impl Preparation {
             "index.html is in a subdirectory, so the site has no page at /; make the archive with `tar -czf - -C {folder} .`"
         ))
     }
+}
+
+/// Fails if pages would lose a protection, or if the deploy would have to guess whether a file is public.
+fn check_decided(found: &HostFiles) -> Result<()> {
+    let password = "give the whole site a password with `pop site deploy --password-file`";
+    let decide = format!(
+        "list each, or its directory, in .popignore to leave it out, or in {PUBLISH_FILE} to publish it"
+    );
+    let why = if !found.protections.is_empty() {
+        format!(
+            "{}, but all files of a site are public; remove that and the pages that it protects, or {password}",
+            summarize(found.protections.iter().cloned())
+        )
+    } else if !found.guards.is_empty() {
+        format!(
+            "other hosts run {} before they send a page, but no code runs here, so the pages that it guards would be public; \
+             list it and these pages in .popignore",
+            summarize(found.guards.iter().cloned())
+        )
+    } else if !found.doubtful.is_empty() {
+        let paths = summarize(found.doubtful.iter().cloned());
+        format!("these files look like secrets or parts of a server: {paths}; {decide}")
+    } else if !found.undecided.is_empty() {
+        let paths = summarize(found.undecided.iter().cloned());
+        format!(
+            "the site has too many pages or scripts to find out whether they use these files, which look like parts of a server: \
+             {paths}; {decide}"
+        )
+    } else {
+        return Ok(());
+    };
+    Err(invalid(why))
 }
 
 fn invalid(why: String) -> ApiError {

@@ -94,7 +94,8 @@ impl Sites {
         let (lock, cancel) = (self.lock(&site).await, Cancel::default());
         let seen = self.seen(&site);
         self.check_deploy(&site, None)?;
-        let (mut preview, _cancel) = (self.live_preview(&host)?.bundle, cancel.cancel_on_drop());
+        let _cancel = cancel.cancel_on_drop();
+        let Version { bundle: mut preview, is_filtered, .. } = self.live_preview(&host)?;
         // The site keeps its own terms, which the encryption of the files must fit.
         if let Some(own) = self.load(&site).terms() {
             if own.key.is_some() != preview.key.is_some() || self.would_expose(&site, preview, own) {
@@ -124,6 +125,7 @@ impl Sites {
             bundle,
             no_fallback,
             extends: None,
+            is_filtered,
             may_open: false,
             inheritance: Inheritance::Terms,
             rollback_to: None,
@@ -131,7 +133,9 @@ impl Sites {
             warnings: packed.evicted,
             seen,
         };
-        self.switch(packed.lock, switch, &progress).await
+        let change = self.switch(packed.lock, switch, &progress).await?;
+        self.resume(&site).await?;
+        Ok(change)
     }
 
     /// Returns the host name that a deploy changes, and the expiry if that is a preview.

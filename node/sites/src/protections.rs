@@ -3,9 +3,41 @@
 use pop_api_error::Result;
 
 use crate::file_tree::{FileTree, split};
+use crate::server_signs::{is_code, is_store_middleware};
 
 /// The header with which a server asks for a login.
 const LOGIN: &str = "www-authenticate";
+/// The keys with the rules in the settings of Vercel.
+const VERCEL_RULES: [&str; 4] = ["headers", "redirects", "rewrites", "routes"];
+
+/// Returns whether other hosts run a private file before they send a page, so that it can keep visitors out. `is_top` tells
+/// whether a folder is the top of a project.
+pub(crate) fn runs_before_pages(
+    tree: &FileTree<'_>,
+    path: &str,
+    is_top: impl Fn(&str) -> bool,
+) -> Result<bool> {
+    let (folder, name) = split(path);
+    let is_entry = is_top(folder) || folder.strip_suffix("src/").is_some_and(&is_top);
+    Ok(match name.split('.').next() {
+        _ if !is_code(path) => name == "_worker.bundle",
+        _ if folder.contains("edge-functions/") => true,
+        Some("_worker" | "_middleware") => true,
+        Some("index") => folder.ends_with("_worker.js/"),
+        Some("proxy") => is_entry,
+        Some("middleware") => is_entry && !is_store_middleware(path, &tree.text(path)?),
+        Some(_) | None => false,
+    })
+}
+
+/// Returns whether a private file has the redirects or headers of Vercel.
+pub(crate) fn has_vercel_rules(tree: &FileTree<'_>, path: &str) -> Result<bool> {
+    if !matches!(split(path).1, "vercel.json" | "now.json") {
+        return Ok(false);
+    }
+    let settings: serde_json::Value = serde_json::from_str(&tree.rules(path)?).unwrap_or_default();
+    Ok(VERCEL_RULES.iter().any(|key| settings[key].as_array().is_some_and(|rules| !rules.is_empty())))
+}
 
 /// Returns whether a private file runs before the pages, and demands a login for them.
 pub(crate) fn asks_for_login(tree: &FileTree<'_>, path: &str) -> Result<bool> {

@@ -1,4 +1,4 @@
-//! The file in which the owner of a site lists what is public, although it looks like server code.
+//! The file in which the owner of a site lists what is public, although it looks like server code or a key, or was removed.
 
 use std::collections::BTreeSet;
 
@@ -11,6 +11,23 @@ use crate::server_code::SiteCode;
 /// Its name, at the top of a site.
 pub(crate) const PUBLISH_FILE: &str = "_publish";
 
+/// Returns the paths in the text of that file, each also as that of a directory.
+pub(crate) fn paths(text: &str) -> BTreeSet<String> {
+    lines(text).into_iter().flat_map(|(_, path)| [format!("{path}/"), path]).collect()
+}
+
+/// Returns the paths that the file of a tree lists, as [`paths`] does. Blocks the thread.
+pub(crate) fn read(tree: &FileTree<'_>) -> Result<BTreeSet<String>> {
+    Ok(paths(&decode_rules(&tree.bytes(PUBLISH_FILE)?)))
+}
+
+/// Returns the numbers of the lines with their paths.
+fn lines(text: &str) -> Vec<(usize, String)> {
+    let lines = pop_text::lines(text).map(|line| (line.number(), pop_text::trim(line.text())));
+    let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+    lines.map(|(number, line)| (number, join("", &line.replace('\\', "/")))).collect()
+}
+
 /// Takes the listed files out of `private`. The other files of a private folder stay private. Returns a warning for each line that
 /// has no effect. Blocks the thread.
 pub(crate) fn apply(
@@ -18,10 +35,7 @@ pub(crate) fn apply(
     code: &SiteCode<'_>,
     private: &mut BTreeSet<String>,
 ) -> Result<Vec<String>> {
-    let text = decode_rules(&tree.bytes(PUBLISH_FILE)?);
-    let lines = pop_text::lines(&text).map(|line| (line.number(), pop_text::trim(line.text())));
-    let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
-    let lines: Vec<_> = lines.map(|(number, line)| (number, join("", &line.replace('\\', "/")))).collect();
+    let lines = lines(&decode_rules(&tree.bytes(PUBLISH_FILE)?));
     let named: BTreeSet<_> = lines.iter().map(|(_, path)| path.as_str()).collect();
     let mut published = BTreeSet::new();
     let mut warnings = Vec::new();

@@ -1,6 +1,6 @@
-//! The files that `pop site rm --file` has removed, which deploys of working folders leave out.
+//! The files that `pop site rm --file` has removed, which deploys leave out until their bytes change or `_publish` lists them.
 //!
-//! Their records outlast the versions and the site, because a folder that still has such a file is deployed without a command.
+//! Their records outlast the versions and the site, because the next build can still have such a file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::file_tree::{FileTree, below, folders, is_directory, is_within};
 use crate::history::{Bundle, LeakedFile};
+use crate::publish_list::PUBLISH_FILE;
 use crate::sealing::plain_cid;
 use crate::sites::{Sites, record_error};
 use crate::summary::first_warnings;
@@ -111,8 +112,9 @@ impl RemovedFiles {
         tree: &mut FileTree<'_>,
         originals: &BTreeMap<String, String>,
     ) -> Vec<String> {
-        let found =
-            BTreeSet::from_iter(self.0.values().flat_map(|file| file.find(&tree.listing.files)).cloned());
+        let found = self.0.values().flat_map(|file| file.find(&tree.listing.files));
+        // A line for a directory can be older than the removal of one of its files.
+        let found = BTreeSet::from_iter(found.filter(|path| !tree.published.contains(*path)).cloned());
         let paths: BTreeSet<String> = found.iter().flat_map(|path| with_derived(path)).collect();
         let is_removed = |path: &str| is_within(path, &paths);
         tree.retain(|path| {
@@ -121,12 +123,7 @@ impl RemovedFiles {
         let is_outermost =
             |path: &&String| !folders(path).any(|folder| folder != *path && found.contains(folder));
         let warnings = found.iter().filter(is_outermost).map(|path| {
-            let way = if is_directory(path) {
-                "rename it, or deploy it once with `pop site deploy`"
-            } else {
-                "change or rename it"
-            };
-            format!("left out {path}, which `pop site rm --file` has removed; to publish it again, {way}")
+            format!("left out {path}, which `pop site rm --file` has removed; to publish it again, list it in {PUBLISH_FILE}")
         });
         first_warnings(warnings, "removed files")
     }
@@ -176,34 +173,6 @@ impl Sites {
         }
         let message = format!("another command has just removed files from {site}");
         Err(ApiError::new(ErrorCode::Refused, message).with_hint("run the command again"))
-    }
-
-    /// Deletes the records of those `known` files that a command has published in `bundle`. If the future is dropped, some may stay.
-    pub(crate) async fn admit_files(&self, known: &RemovedFiles, bundle: Bundle) -> Result<()> {
-        if known.is_empty() {
-            return Ok(());
-        }
-        let Some(files) = self.files_of(bundle).await? else { return Ok(()) };
-        let records = &self.0.parts.records;
-        for (key, removed) in &known.0 {
-            let published = files.find(&removed.path);
-            let Some(file) = published.first().copied() else { continue };
-            let mut rest = removed.clone();
-            for file in &published {
-                rest.files.remove(&fingerprint(&file.cid));
-            }
-            let is_admitted = if is_directory(&removed.path) {
-                rest.files.is_empty()
-            } else {
-                removed.matches(self.identify_file(bundle, &removed.path, file).await?.cid, file.size)
-            };
-            if is_admitted {
-                records.delete(key).await.map_err(record_error)?;
-            } else if rest != *removed {
-                records.put(key, rest.encode()).await.map_err(record_error)?;
-            }
-        }
-        Ok(())
     }
 }
 

@@ -90,7 +90,8 @@ impl Sites {
             bundle: packed.bundle,
             time: unix_seconds(),
             fallback: None,
-            extends: deploy.value.fallback.or(deploy.value.extends).and(Some(current.bundle.root)),
+            extends: deploy.value.extends.and(Some(current.bundle.root)),
+            is_filtered: deploy.value.is_filtered,
             rollback_to: None,
             expires: None,
         };
@@ -161,6 +162,7 @@ impl Sites {
             bundle: packed.bundle,
             no_fallback: true,
             extends: None,
+            is_filtered: current.is_filtered,
             may_open: false,
             inheritance: Inheritance::Nothing,
             // The next rollback then goes to other files.

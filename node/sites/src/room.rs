@@ -1,44 +1,80 @@
-//! Makes room for a new version by giving up earlier ones on this node.
+//! Makes room for a new version by giving up earlier ones of the same site on this node.
 //!
 //! An earlier version is only unpinned, so the store evicts it no sooner than it needs the space. Afterwards, the versions
-//! that are still there are pinned again. So a directory that the store rejects by its size costs no version.
+//! that are still there are pinned again.
 
-use pop_api_error::Result;
+use std::collections::HashSet;
+
+use pop_api_error::{ApiError, Result};
 use pop_content::site::commit_new;
-use pop_dag::{Block, BlockSink, SinkError};
-use pop_store::internal::{refusal, set_refusal};
+use pop_dag::{Block, BlockSource, Cid, identity_data, is_leaf, links};
+use pop_rpc::ErrorCode;
+use pop_store::internal::refusal;
 use pop_store::{Ref, SpaceLimit, Staging, Store};
+use pop_units::ByteCount;
 
-use crate::history::{Bundle, Version, site_of};
+use crate::history::{Bundle, Version};
 use crate::pins::{self, OWNER_PIN};
 use crate::sites::Sites;
+
+/// The space that a deploy needs after its files are stored: the directories of its bundle.
+const BUNDLE_SPACE: ByteCount = ByteCount::new(16 << 10);
 
 /// The earlier versions that one operation has unpinned. All methods block the thread.
 pub(crate) struct Room {
     sites: Sites,
-    /// The site whose versions are given up before those of others.
     site: String,
-    unpinned: Vec<(String, Version)>,
-}
-
-/// A sink that makes room when the store is full, for input that cannot be read again.
-pub(crate) struct RoomSink<'a> {
-    pub(crate) room: &'a mut Room,
-    pub(crate) staging: &'a Staging,
+    unpinned: Vec<Version>,
+    /// Whether the last commit has failed for the capacity.
+    is_exhausted: bool,
 }
 
 impl Room {
     pub(crate) fn new(sites: &Sites, site: &str) -> Self {
-        Self { sites: sites.clone(), site: site.to_owned(), unpinned: Vec::new() }
+        Self { sites: sites.clone(), site: site.to_owned(), unpinned: Vec::new(), is_exhausted: false }
     }
 
-    /// Repeats `work`, which writes to `staging`, with more room as long as it lacks capacity.
-    pub(crate) fn retry<T>(&mut self, staging: &Staging, mut work: impl FnMut() -> Result<T>) -> Result<T> {
+    pub(crate) const fn is_exhausted(&self) -> bool {
+        self.is_exhausted
+    }
+
+    /// Fails unless `needed` more bytes fit once all earlier versions are evicted. `staying` has the blocks of the new version.
+    pub(crate) fn check_fits(
+        &self,
+        staging: &Staging,
+        needed: ByteCount,
+        mut staying: HashSet<Cid>,
+    ) -> Result<()> {
+        let store = &self.sites.0.parts.store;
+        let earlier: Vec<_> = self.earlier_versions()?.iter().map(|version| version.bundle.cid.0).collect();
+        for bundle in self.kept_bundles().iter().filter(|bundle| !earlier.contains(&bundle.cid.0)) {
+            visit_blocks(store, bundle.cid.0, &mut staying, |_| Ok(()))?;
+        }
+        self.remove_cached_roots()?;
+        let mut free = store.max_ref_size().saturating_sub(staging.bytes());
+        for bundle in earlier {
+            visit_blocks(store, bundle, &mut staying, |cid| {
+                free = free.saturating_add(store.size(&cid)?.unwrap_or(ByteCount::ZERO));
+                Ok(())
+            })?;
+        }
+        if needed.saturating_add(BUNDLE_SPACE) <= free {
+            return Ok(());
+        }
+        let message = format!(
+            "the store would be full: the deploy needs {needed} more, and there is space for {free} without the earlier versions of {}",
+            self.site
+        );
+        Err(ApiError::new(ErrorCode::Storage, message)
+            .with_hint("the site is unchanged; raise --capacity, or unpin or remove roots"))
+    }
+
+    /// Stages a block, with more room as long as the store lacks capacity.
+    pub(crate) fn put(&mut self, staging: &Staging, block: &Block) -> Result<()> {
         loop {
-            set_refusal(staging, None);
-            match work() {
-                Err(_) if lacks_capacity(staging) && self.try_grow() => {}
-                outcome => return outcome,
+            match staging.put(block) {
+                Err(pop_store::Error::Full { limit: SpaceLimit::Capacity, .. }) if self.grow()? => {}
+                outcome => return Ok(outcome?),
             }
         }
     }
@@ -57,6 +93,7 @@ impl Room {
                 produced
             });
             if !(needs_room && self.try_grow()) {
+                self.is_exhausted = needs_room;
                 return outcome;
             }
         }
@@ -70,7 +107,8 @@ impl Room {
     /// Pins the versions again that were not evicted, and returns a warning for each of the others.
     pub(crate) fn settle(self) -> Vec<String> {
         let (store, mut warnings) = (&self.sites.0.parts.store, Vec::new());
-        for (site, Version { number, bundle, .. }) in self.unpinned {
+        let site = self.site;
+        for Version { number, bundle, .. } in self.unpinned {
             match store.set_pinned(&bundle.cid.0, true) {
                 Ok(()) => {}
                 Err(pop_store::Error::NoRef { .. }) => {
@@ -83,44 +121,55 @@ impl Room {
         warnings
     }
 
+    /// Returns the versions that can be given up, the oldest first.
+    pub(crate) fn earlier_versions(&self) -> Result<Vec<Version>> {
+        let store = &self.sites.0.parts.store;
+        let history = self.sites.load(&self.site);
+        let announced = self.sites.announced(&self.site, &history);
+        let mut earlier = Vec::new();
+        for version in history.kept_versions().into_iter().skip(1).rev() {
+            let cid = version.bundle.cid.0;
+            if announced != Some(version.bundle)
+                && !self.unpinned.iter().any(|known| known.bundle == version.bundle)
+                && store.ref_meta(&cid)?.is_some_and(|found| found.pinned)
+                && store.get_annotation(&cid, OWNER_PIN)?.is_none()
+            {
+                earlier.push(version);
+            }
+        }
+        Ok(earlier)
+    }
+
     /// Unpins the next versions, and returns whether there were any.
     fn grow(&mut self) -> Result<bool> {
-        let (store, mut earlier) = (&self.sites.0.parts.store, Vec::new());
-        let (mut roots, current) = (Vec::new(), self.sites.load(&self.site).current());
-        // A preview must not cost a site its rollbacks.
-        if site_of(&self.site).is_some() && current.is_none_or(|current| current.expires.is_some()) {
+        let mut earlier = self.earlier_versions()?;
+        if earlier.is_empty() {
             return Ok(false);
         }
-        for site in self.sites.names() {
-            let history = self.sites.load(&site);
-            roots.extend(history.kept().iter().map(|bundle| bundle.root.0));
-            let announced = self.sites.announced(&site, &history);
-            for version in history.kept_versions().into_iter().skip(1).rev() {
-                let cid = version.bundle.cid.0;
-                if announced != Some(version.bundle)
-                    && !self.unpinned.iter().any(|(_, known)| known.bundle == version.bundle)
-                    && store.ref_meta(&cid)?.is_some_and(|found| found.pinned)
-                    && store.get_annotation(&cid, OWNER_PIN)?.is_none()
-                {
-                    earlier.push((site.clone(), version));
-                }
-            }
-        }
-        earlier.sort_by_key(|(site, version)| (*site != self.site).then_some(version.time));
         // The steps grow, because each attempt reads all files again.
         earlier.truncate((self.unpinned.len() / 2).max(1));
-        let has_grown = !earlier.is_empty();
-        // The store counts cached roots as space that it can free, although the bundles have the same blocks.
-        for root in roots.iter().filter(|_| has_grown) {
-            if store.ref_meta(root)?.is_some_and(|found| !found.pinned) {
-                store.remove(root)?;
+        self.remove_cached_roots()?;
+        for version in earlier {
+            pins::give_up(&self.sites.0.parts.store, &self.site, &version.bundle.cid.0)?;
+            self.unpinned.push(version);
+        }
+        Ok(true)
+    }
+
+    /// Removes the cached roots of versions. The store counts them as space that it can free, although the bundles keep their blocks.
+    fn remove_cached_roots(&self) -> Result<()> {
+        let store = &self.sites.0.parts.store;
+        for Bundle { root, .. } in self.kept_bundles() {
+            if store.ref_meta(&root.0)?.is_some_and(|found| !found.pinned) {
+                store.remove(&root.0)?;
             }
         }
-        for (site, version) in earlier {
-            pins::give_up(store, &site, &version.bundle.cid.0)?;
-            self.unpinned.push((site, version));
-        }
-        Ok(has_grown)
+        Ok(())
+    }
+
+    /// Returns the pinned bundles of all sites.
+    fn kept_bundles(&self) -> Vec<Bundle> {
+        self.sites.names().iter().flat_map(|site| self.sites.load(site).kept()).collect()
     }
 }
 
@@ -141,7 +190,7 @@ impl Sites {
             }
             outcome = self.try_pin(site, bundle).await;
         }
-        if outcome.as_ref().is_err_and(|failure| failure.error.0.code == pop_rpc::ErrorCode::Storage) {
+        if outcome.as_ref().is_err_and(|failure| failure.error.0.code == ErrorCode::Storage) {
             // A member without room fetches the files that clients ask for.
             self.set_ready(site, bundle.cid.0, true);
             let permit = self.0.parts.store.permit_retrieval(&bundle.cid.0);
@@ -152,19 +201,29 @@ impl Sites {
     }
 }
 
-impl BlockSink for RoomSink<'_> {
-    fn accept(&mut self, block: Block) -> Result<(), SinkError> {
-        loop {
-            match self.staging.put(&block) {
-                Err(pop_store::Error::Full { limit: SpaceLimit::Capacity, .. })
-                    if self.room.grow().map_err(SinkError::new)? => {}
-                outcome => return outcome.map_err(SinkError::new),
-            }
+/// Visits each block below `root` that is not in `seen`, and adds it to that. The links of an unreadable block are not followed.
+pub(crate) fn visit_blocks(
+    blocks: &dyn BlockSource,
+    root: Cid,
+    seen: &mut HashSet<Cid>,
+    mut visit: impl FnMut(Cid) -> Result<()>,
+) -> Result<()> {
+    let mut pending = vec![root];
+    while let Some(cid) = pending.pop() {
+        if identity_data(&cid).is_some() || !seen.insert(cid) {
+            continue;
+        }
+        visit(cid)?;
+        if !is_leaf(&cid)
+            && let Ok(Some(data)) = blocks.block(&cid)
+        {
+            pending.extend(links(&cid, &data).unwrap_or_default());
         }
     }
+    Ok(())
 }
 
 /// Returns whether content was refused for the capacity. A full disk is no reason to give up a version.
-fn lacks_capacity(staging: &Staging) -> bool {
+pub(crate) fn lacks_capacity(staging: &Staging) -> bool {
     refusal(staging) == Some(SpaceLimit::Capacity)
 }

@@ -43,10 +43,17 @@ pub fn site_route(sites: &Sites, host: &str) -> Option<SiteRoute> {
         return Some(SiteRoute { route: Arc::new(route), expires: None });
     }
     let Some(current) = sites.current_under(host) else { return halted_route(sites, host) };
-    Some(SiteRoute {
-        route: Arc::new(after_catching_up(sites, Route::to_site(current.site))),
-        expires: current.expires,
-    })
+    let site = sites
+        .alias_target(host)
+        .filter(|_| sites.load(host).stamp.is_none())
+        .unwrap_or_else(|| host.to_owned());
+    // Without a route, a wildcard zone or the gateway would answer under the name.
+    let route = if sites.0.folders.read().is_stopped(&site) {
+        Route::to_refusal(StatusCode::NOT_FOUND, "this site is not served here")
+    } else {
+        after_catching_up(sites, &site, !current.unsearched.is_empty(), Route::to_site(current.site))
+    };
+    Some(SiteRoute { route: Arc::new(route), expires: current.expires })
 }
 
 /// Returns the route of a site of the setting `sites`. Its requests wait for the first deploy, and for a watched directory.
@@ -57,7 +64,9 @@ fn declared_route(sites: &Sites, host: &str) -> Option<Route> {
         .read()
         .served(host)
         .map(|folder| (folder.delays_requests(), folder.source.is_watched, folder.failure.is_some()))?;
-    let route = match sites.current_under(host) {
+    let current = sites.current_under(host);
+    let needs_search = current.as_ref().is_some_and(|current| !current.unsearched.is_empty());
+    let route = match current {
         _ if is_watched && has_failed => Route::to_refusal(
             StatusCode::SERVICE_UNAVAILABLE,
             "the folder of this site is missing, is empty or cannot be deployed",
@@ -67,7 +76,7 @@ fn declared_route(sites: &Sites, host: &str) -> Option<Route> {
         None => Route::to_refusal(StatusCode::SERVICE_UNAVAILABLE, "this site could not be deployed"),
     };
     if !delays_requests {
-        return Some(after_catching_up(sites, route));
+        return Some(after_catching_up(sites, host, needs_search, route));
     }
     let sites = sites.clone();
     let host = host.to_owned();
@@ -85,6 +94,7 @@ fn declared_route(sites: &Sites, host: &str) -> Option<Route> {
                 Some(end) => _ = tokio::time::timeout_at(end.into(), update).await,
                 None => _ = update.await,
             }
+            sites.search_served(&host).await;
         }
         .boxed()
     }))

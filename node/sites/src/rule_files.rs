@@ -29,8 +29,8 @@ const MAX_HOPS: usize = 10;
 /// The remarks about the rules of a deploy.
 #[derive(Debug, Default)]
 pub(crate) struct RuleReport {
-    /// Those about rules with a part missing.
-    pub(crate) incomplete: Vec<String>,
+    /// Those about rules that the gateway would not obey.
+    pub(crate) dropped: Vec<String>,
     pub(crate) others: Vec<String>,
     /// Whether the rules lead from `/` to a page.
     pub(crate) has_start_page: bool,
@@ -70,12 +70,14 @@ impl RuleFile {
             Some((line, _)) => format!("line {line} of {}", netlify::FILE_NAME),
             None => format!("line {line} of {}", self.name),
         };
-        remarks.sort_by_key(|remark| (remark.kind != RemarkKind::Incomplete, remark.line));
+        let is_dropped =
+            |remark: &Remark| matches!(remark.kind, RemarkKind::Incomplete | RemarkKind::Skipped);
+        remarks.sort_by_key(|remark| (!is_dropped(remark), remark.line));
         // A header of `netlify.toml` has two lines.
         remarks.dedup_by(|later, earlier| later.line > count && place(later.line) == place(earlier.line));
         for kind in [true, false] {
-            let list = if kind { &mut report.incomplete } else { &mut report.others };
-            let mut remarks = remarks.iter().filter(|remark| (remark.kind == RemarkKind::Incomplete) == kind);
+            let list = if kind { &mut report.dropped } else { &mut report.others };
+            let mut remarks = remarks.iter().filter(|remark| is_dropped(remark) == kind);
             list.extend(remarks.by_ref().take(MAX_DESCRIBED).map(|remark| remark.describe(place)));
             let named: Vec<_> =
                 remarks.by_ref().take(MAX_NUMBERED).map(|remark| place(remark.line)).collect();
@@ -128,10 +130,9 @@ pub(crate) fn check(
     headers.report(remarks, &mut report);
 
     let skipped = |(line, why)| format!("line {line} of {} is skipped: {why}", netlify::FILE_NAME);
-    let list = if netlify.is_invalid { &mut report.incomplete } else { &mut report.others };
-    list.extend(netlify.skipped.into_iter().take(MAX_DESCRIBED).map(skipped));
+    report.dropped.extend(netlify.skipped.into_iter().take(MAX_DESCRIBED).map(skipped));
     let misspelled = MISSPELLED.into_iter().filter(|name| tree.has(name));
-    report.others.extend(
+    report.dropped.extend(
         misspelled.map(|name| format!("{name} is served as a file; rules belong in _redirects or _headers")),
     );
     for (file, max) in [redirects, headers].into_iter().zip(limits).filter(|(file, _)| !file.added.is_empty())

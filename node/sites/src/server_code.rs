@@ -2,7 +2,7 @@
 //!
 //! In a folder for functions that has a page, or a script of `index.html`, these files are public:
 //!
-//! - If a file shows a server: pages, styles, pictures, fonts, linked data, and the loaded scripts unless one
+//! - If a file shows a server: pages with their styles, pictures and fonts, linked data, and the loaded scripts unless one
 //!   of them is that file.
 //! - Otherwise: all but code that browsers cannot run. Linked Python beside a page stays if it imports only
 //!   modules like `json` and `math`. If a loaded script has exports like a handler, scripts that nothing
@@ -30,22 +30,21 @@ use crate::server_signs::{
     needs_server, runs, takes_requests,
 };
 
-/// The number of files whose imports are followed, which bounds the time of a deploy.
-const MAX_FOLLOWED: usize = 2000;
-
 /// The code of a site, with what its pages load.
 pub(crate) struct SiteCode<'a> {
     tree: &'a FileTree<'a>,
     browser: BrowserCode<'a>,
-    /// The use that makes a file beside a server public.
-    least_usage: Usage,
 }
 
 impl<'a> SiteCode<'a> {
     /// Reads the pages and the scripts of a site with these host names. This and all other methods block the thread.
-    pub(crate) fn read(tree: &'a FileTree<'a>, names: &'a [String], is_working_folder: bool) -> Result<Self> {
-        let least_usage = if is_working_folder { Usage::Linked } else { Usage::Mentioned };
-        Ok(Self { tree, browser: BrowserCode::find(tree, names, is_working_folder)?, least_usage })
+    pub(crate) fn read(tree: &'a FileTree<'a>, names: &'a [String]) -> Result<Self> {
+        Ok(Self { tree, browser: BrowserCode::find(tree, names)? })
+    }
+
+    /// Returns whether a limit has ended the search for the files that pages use.
+    pub(crate) fn is_cut(&self) -> bool {
+        self.browser.is_cut()
     }
 
     pub(crate) fn is_loaded(&self, path: &str) -> bool {
@@ -59,7 +58,7 @@ impl<'a> SiteCode<'a> {
 
     /// Returns the files that no page and no loaded script names.
     pub(crate) fn unnamed<'b>(&self, mut files: BTreeSet<&'b str>) -> BTreeSet<&'b str> {
-        files.retain(|path| !self.browser.uses(path, self.least_usage) && !self.browser.imports(path));
+        files.retain(|path| !self.browser.uses(path, Usage::Linked) && !self.browser.imports(path));
         files
     }
 
@@ -82,12 +81,7 @@ impl<'a> SiteCode<'a> {
     /// Returns whether a folder has code that nothing loads, and that can be a handler which is not recognized, or which an editor is
     /// just writing.
     pub(crate) fn has_stray_code(&self, folder: &str) -> Result<bool> {
-        for path in self
-            .tree
-            .below(folder)
-            .filter(|path| is_code(path) && !self.browser.loads(path))
-            .take(MAX_FOLLOWED)
-        {
+        for path in self.tree.below(folder).filter(|path| is_code(path) && !self.browser.loads(path)) {
             let text = self.tree.text(path)?;
             let can_serve = if self.browser.may_import(path) { takes_requests } else { may_be_handler };
             if can_serve(path, &text) {
@@ -178,12 +172,8 @@ impl<'a> SiteCode<'a> {
         let has_server =
             loads_server || (!has_pages && may_have_server) || self.find_server(others())?.is_some();
         let mut private: BTreeSet<_> = if has_server || !is_open {
-            // Those of a working folder can be uploads.
-            let shows_assets = has_pages || (is_open && self.least_usage == Usage::Mentioned);
-            // A server can import or read all other files.
-            let is_shown = |path: &str| {
-                (has_pages && is_page(path)) || (shows_assets && ASSETS.contains(&extension(path)))
-            };
+            // A server can import or read all other files. Without a page, pictures can be uploads.
+            let is_shown = |path: &str| has_pages && (is_page(path) || ASSETS.contains(&extension(path)));
             // The URL of a function can be that of its file.
             let (code, data): (BTreeSet<_>, _) =
                 others().filter(|path| !is_shown(path)).partition(|path| is_code(original_name(path)));
@@ -221,12 +211,11 @@ impl<'a> SiteCode<'a> {
         let mut queue: Vec<_> =
             absent.keys().map(String::as_str).chain(self.tree.below("").filter(is_own_code)).collect();
         let mut found = BTreeSet::new();
-        for at in 0..MAX_FOLLOWED {
-            let Some(&path) = queue.get(at) else { break };
+        while let Some(path) = queue.pop() {
             // The case of the names is needed.
             let text = match absent.get(path) {
                 Some(text) => text.clone(),
-                None => String::from_utf8_lossy(&self.tree.bytes(path)?).into_owned(),
+                None => String::from_utf8_lossy(&self.tree.start(path)?).into_owned(),
             };
             for file in self.imported_files(path, &text) {
                 if !is_within(file, private)
@@ -311,9 +300,8 @@ impl<'a> SiteCode<'a> {
         let (mut modules, mut others): (BTreeSet<_>, BTreeSet<_>) =
             self.tree.below(folder).partition(|path| self.browser.may_import(path));
         let mut queue: Vec<_> = modules.iter().copied().collect();
-        for _ in 0..MAX_FOLLOWED {
-            let Some(path) = queue.pop() else { break };
-            let text = String::from_utf8_lossy(&self.tree.bytes(path)?).into_owned();
+        while let Some(path) = queue.pop() {
+            let text = String::from_utf8_lossy(&self.tree.start(path)?).into_owned();
             for name in imports(&tokens(&text)).filter(|name| name.starts_with('.') && is_script(name)) {
                 let file = others.take(join(split(path).0, name).as_str());
                 modules.extend(file);

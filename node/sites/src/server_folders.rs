@@ -12,8 +12,6 @@ use crate::working_folder::{self, SERVER_FOLDERS};
 
 /// The calls of Nitro and the export of SvelteKit that only their servers have.
 const FRAMEWORK_SIGNS: [&str; 3] = ["defineeventhandler(", "createnitroapp(", "set_private_env"];
-/// The number of files that are read. It bounds the time of a deploy.
-const MAX_FILES: usize = 500;
 
 /// A script or a copy of it that runs only on a server.
 pub(crate) struct ServerScript<'a> {
@@ -38,7 +36,7 @@ pub(crate) fn find<'a>(
     let candidates =
         scripts.filter_map(|path| Some(ServerScript { path, folder: folders(path).find(is_candidate)? }));
     let mut found = Vec::new();
-    for script in candidates.take(MAX_FILES) {
+    for script in candidates {
         let has_page = tree.has(&format!("{}index.html", script.folder));
         if !has_page && is_server(original_name(script.path), &tree.text(script.path)?, script.folder) {
             found.push(script);

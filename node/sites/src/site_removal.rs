@@ -72,6 +72,9 @@ impl Sites {
         }
         drop(lock);
         self.publish_roots();
+        if let Err(error) = self.resume(&site).await {
+            tracing::warn!(site, %error, "cannot forget that a removed site was in the setting sites");
+        }
         for host in &hosts {
             self.release(host).await?;
         }

@@ -12,11 +12,11 @@ use pop_content::private::PrivateContent;
 use pop_dag::Cid;
 use pop_gateway::RetrievalRequest;
 use pop_gateway::hosts::{self, HostNames, ServedSite, SiteVersion};
-use pop_gateway::internal::{AccessGuard, HostCounters, Realm, SiteTerms, served_site};
+use pop_gateway::internal::{AccessGuard, HiddenPaths, HostCounters, Realm, SiteTerms, served_site};
 use pop_records::internal::ClusterRecords;
 use pop_records::{RecordError, Records, Stamp};
 use pop_retrieval::Retriever;
-use pop_rpc::{AccessEntry, ErrorCode, Extended, SiteAccess, SiteDetails, SiteEntry};
+use pop_rpc::{AccessEntry, CidText, ErrorCode, Extended, SiteAccess, SiteDetails, SiteEntry};
 use pop_store::{RetrievalPermit, Store};
 use pop_task::{NameLocks, Pool, unix_seconds};
 use pop_trade::MemberLinks;
@@ -29,6 +29,7 @@ use crate::announced::AnnouncedBundle;
 use crate::bundle;
 use crate::deployed_blocks::DeployedBlocks;
 use crate::folder_state::Folders;
+use crate::hidden_files::HiddenFiles;
 use crate::history::{Bundle, FOLDER, History, Version, folder, seen, site_of};
 use crate::seen::Seen;
 
@@ -66,6 +67,8 @@ pub(crate) struct SharedSites {
     pub(crate) parts: Parts,
     /// A site is locked during a deploy and while its bundles are released, so a new bundle is not taken for an old one.
     pub(crate) locks: NameLocks,
+    /// A site is locked while one of its unfiltered versions is searched.
+    pub(crate) searches: NameLocks,
     pub(crate) states: RwLock<HashMap<String, SiteState>>,
     pub(crate) folders: RwLock<Folders>,
     roots: watch::Sender<BTreeMap<String, Cid>>,
@@ -96,8 +99,8 @@ pub(crate) struct SiteState {
     pub(crate) announced: Option<AnnouncedBundle>,
     /// The bundle of each announcement that this node has not answered yet, even if its deploy has ended.
     pub(crate) fetching: Vec<Cid>,
-    /// For each inspected root, a description of what a deploy would not publish of it.
-    pub(crate) leaks: HashMap<Cid, Option<String>>,
+    /// What a deploy would not publish of each unfiltered root that was searched.
+    pub(crate) hidden: HashMap<Cid, Arc<HiddenFiles>>,
     /// Why the last attempt to store the current version has failed.
     pub(crate) failure: Option<ApiError>,
     /// The expiry of a preview, and since when this process knows it.
@@ -123,9 +126,27 @@ pub(crate) struct CurrentVersion {
     pub(crate) site: ServedSite,
     pub(crate) guard: Arc<AccessGuard>,
     has_only_entries: bool,
+    /// Its unfiltered roots, for whose search the requests must wait.
+    pub(crate) unsearched: Vec<CidText>,
 }
 
 impl SiteState {
+    /// Returns what the gateway must not serve of a root. Adds the root to `unsearched` if that is not known yet.
+    fn hidden_files(
+        &self,
+        history: &History,
+        root: CidText,
+        is_encrypted: bool,
+        unsearched: &mut Vec<CidText>,
+    ) -> Option<Arc<HiddenFiles>> {
+        if history.is_filtered(root) {
+            return None;
+        }
+        let known = self.hidden.get(&root.0).filter(|_| !is_encrypted).cloned();
+        unsearched.extend((known.is_none() && !is_encrypted).then_some(root));
+        Some(known.unwrap_or_else(|| Arc::new(HiddenFiles::ByName))).filter(|found| !found.is_empty())
+    }
+
     /// Returns the version for the gateway.
     pub(crate) fn to_serve(&self, history: &History, may_substitute: bool) -> Option<Version> {
         history.to_serve(|bundle| !may_substitute || self.ready.contains(&bundle.0))
@@ -142,11 +163,13 @@ impl SiteState {
 impl Sites {
     /// Creates the handle. The caller must also spawn [`Self::run`].
     pub fn new(parts: Parts) -> Self {
+        let folders = Folders::load(&parts.store);
         let sites = Self(Arc::new(SharedSites {
             parts,
             locks: NameLocks::default(),
+            searches: NameLocks::default(),
             states: RwLock::default(),
-            folders: RwLock::default(),
+            folders: RwLock::new(folders),
             roots: watch::Sender::default(),
             host_names: watch::Sender::default(),
             served_changed: watch::Sender::default(),
@@ -170,7 +193,8 @@ impl Sites {
         sites
     }
 
-    /// Sets the directory in which a zip archive waits until it is complete. By default, it is that of the system.
+    /// Sets the directory in which a zip archive waits until it is complete, and a deploy until it has room. By default, it is that
+    /// of the system.
     #[must_use]
     pub fn with_temp_dir(self, directory: PathBuf) -> Self {
         self.0.temp_dir.get_or_init(|| directory);
@@ -261,8 +285,12 @@ impl Sites {
         let history = self.load(site);
         let state = states.entry(site.to_owned()).or_default();
         let current = state.to_serve(&history, may_substitute)?;
-        let mut version = current.to_served();
-        let Bundle { key, password, .. } = current.bundle;
+        let Bundle { root, key, password, .. } = current.bundle;
+        let mut unsearched = Vec::new();
+        let mut hidden_in = |root| state.hidden_files(&history, root, key.is_some(), &mut unsearched);
+        let hidden = hidden_in(root).map(|found| -> Arc<dyn HiddenPaths> { found });
+        let fallback = current.fallback.filter(|root| hidden_in(*root).is_none());
+        let mut version = Version { fallback, ..current }.to_served();
         let expires = current.expires;
         // The pages of a member that has switched a moment earlier ask for the new scripts.
         version.fallbacks.extend(state.announced(&history).and_then(|next| next.to_fallback(&history)));
@@ -280,11 +308,20 @@ impl Sites {
                 is_preview: expires.is_some(),
                 access: Some(Arc::clone(&guard)),
                 alias_of: None,
+                hidden,
                 counters: Some(Arc::clone(&state.counters)),
             },
         );
         let bundle = current.bundle.cid.0;
-        let served = CurrentVersion { stamp: history.stamp?, bundle, expires, site, guard, has_only_entries };
+        let served = CurrentVersion {
+            stamp: history.stamp?,
+            bundle,
+            expires,
+            site,
+            guard,
+            has_only_entries,
+            unsearched,
+        };
         Some(state.served.insert(served).clone())
     }
 

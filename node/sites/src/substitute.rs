@@ -4,6 +4,7 @@ use pop_api_error::Result;
 use pop_dag::Cid;
 use pop_store::Store;
 
+use crate::hidden_files::HiddenFiles;
 use crate::sites::Sites;
 
 impl Sites {
@@ -23,7 +24,14 @@ impl Sites {
         let mut states = self.0.states.write();
         let state = states.entry(site.to_owned()).or_default();
         if is_ready {
-            state.ready.insert(bundle);
+            // A search that has lacked blocks can succeed now.
+            if state.ready.insert(bundle)
+                && state.hidden.values().any(|found| matches!(**found, HiddenFiles::ByName))
+            {
+                state.hidden.clear();
+                state.served = None;
+                self.0.served_changed.send_replace(());
+            }
         } else {
             state.ready.remove(&bundle);
         }

@@ -21,6 +21,8 @@ pub(crate) struct Switch {
     pub(crate) no_fallback: bool,
     /// As [`Version::extends`].
     pub(crate) extends: Option<CidText>,
+    /// As [`Version::is_filtered`].
+    pub(crate) is_filtered: bool,
     /// Whether the caller has asked to make a protected site public.
     pub(crate) may_open: bool,
     pub(crate) inheritance: Inheritance,
@@ -44,6 +46,7 @@ impl Sites {
             bundle,
             no_fallback,
             extends,
+            is_filtered,
             may_open,
             inheritance,
             rollback_to,
@@ -71,12 +74,17 @@ impl Sites {
         let has_conflict = conflicts::finding(&site, &history).is_some()
             || self.check_no_undone_protection(&site).is_err()
             || ends_hold;
-        let renewed = history.current().filter(|current| current.expires != expires || has_conflict);
+        let is_outdated = |current: &Version| {
+            current.expires != expires
+                || has_conflict
+                || (is_filtered && self.hides_files(&site, &history, current))
+        };
+        let renewed = history.current().filter(is_outdated);
         let renewed =
             renewed.map(|current| Version { number: history.next_number(), time: unix_seconds(), ..current });
         let next = history.next(bundle, no_fallback || ends_hold, unix_seconds()).or(renewed);
         let extends = extends.filter(|_| !ends_hold);
-        let next = next.map(|next| Version { extends, rollback_to, expires, ..next });
+        let next = next.map(|next| Version { extends, is_filtered, rollback_to, expires, ..next });
         if let Some(next) = next {
             let ended = self.remove_open_previews(&site, &history, bundle).await?;
             // A new site or preview can follow a public one that was removed.
@@ -86,9 +94,9 @@ impl Sites {
                     .map_or_else(|| !self.is_closed(parent) || parent == site, |old| old.key.is_none());
             warnings.extend(ended);
             if opens {
+                let number = next.number;
                 warnings.push(format!(
-                    "version {} needs no signed URLs and no password, so {site} is public again",
-                    rollback_to.unwrap_or(next.number)
+                    "version {number} needs no signed URLs and no password, so {site} is public again"
                 ));
             }
             drop(self.append(lock, next, &seen, inheritance).await?);

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use pop_api_error::Result;
 use pop_dag::Cid;
 use pop_dag::unixfs::ImportedRoot;
-use pop_rpc::CidText;
 use pop_serving::internal::BodyKey;
 use pop_store::Store;
 use pop_units::ByteCount;
@@ -105,6 +104,11 @@ impl VersionFiles {
         self.files.get(&stored_name(self.key, path)).copied()
     }
 
+    /// Returns the stored names of the files.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.files.keys().map(String::as_str)
+    }
+
     /// Returns the sizes of the files by their stored names.
     pub(crate) fn into_sizes(self) -> BTreeMap<String, ByteCount> {
         self.files.into_iter().map(|(name, file)| (name, file.size)).collect()
@@ -167,13 +171,6 @@ impl Sites {
         }
         versions
     }
-}
-
-/// Returns the root of a stored bundle, if `tree` has all of its paths. Blocks the thread.
-pub(crate) fn extended_root(store: &Store, bundle: Bundle, tree: &FileTree<'_>) -> Option<CidText> {
-    let old = VersionFiles::read(store, bundle).ok()??;
-    let kept = tree.below("").filter(|path| old.get(path).is_some()).count();
-    (old.is_complete() && kept == old.files.len()).then_some(bundle.root)
 }
 
 /// Returns the name under which a version with this key stores the file at a path.

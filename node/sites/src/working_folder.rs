@@ -1,11 +1,13 @@
-//! The parts of a server in a directory that may be a whole project, as that of `pop serve` often is.
+//! The parts of a server in a directory that may be a whole project, and not only the output of a build.
 //!
-//! The output of a build has none of them. So only `pop serve` and the setting `sites` apply these rules. A file is left out only if
-//! some code shows a server. Otherwise a type that is of no use to a browser only causes a warning.
+//! A file is left out only if some code shows a server. Otherwise a type that is of no use to a browser is doubtful, and the
+//! owner must decide.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use pop_api_error::Result;
+use pop_content::internal::is_sensitive;
 use pop_serving::internal::decode_rules;
 
 use crate::browser_code::{ASSETS, STATIC_FOLDERS, is_installed, is_page};
@@ -102,8 +104,6 @@ const SERVER_DATA: [&str; 12] =
 const SETTINGS_SCRIPTS: [&str; 3] = ["config.js", "credentials.js", "secrets.js"];
 /// The folders for them in a project.
 const DATA_FOLDERS: [&str; 5] = ["config", "db", "instance", "logs", "secrets"];
-/// The number of files that are read. It bounds the time of a deploy.
-const MAX_FILES: usize = 2000;
 /// The number of bytes that show whether a file begins with PHP.
 const FIRST_READ: u64 = 16;
 
@@ -124,22 +124,19 @@ pub(crate) struct Suspects<'a> {
 #[derive(Debug, Default)]
 pub(crate) struct Verdict {
     pub(crate) private: BTreeSet<String>,
-    /// The files that are public, although they look like a part of a server.
-    pub(crate) doubtful: Vec<String>,
+    /// The files that look like a part of a server, but are public because pages link to them.
+    pub(crate) linked: BTreeSet<String>,
+    /// The files that look like secrets or a part of a server, although no code shows one.
+    pub(crate) doubtful: BTreeSet<String>,
 }
 
 impl<'a> Suspects<'a> {
-    /// Looks at the names of all files, and into those nearest to the top. Blocks the thread.
+    /// Looks at the names of all files, and into those that can be code. Blocks the thread.
     pub(crate) fn find(tree: &'a FileTree<'_>, absent: &'a BTreeMap<String, String>) -> Result<Self> {
         let own = || tree.below("").filter(|path| !is_installed(path) && !is_download(path));
-        let mut readable: Vec<_> =
-            own().filter(|path| !is_page(path) && !ASSETS.contains(&extension(path))).collect();
-        readable.sort_by_key(|path| path.matches('/').count());
         let mut servers = Vec::new();
-        for (at, path) in readable.into_iter().enumerate() {
-            let is_server = if at >= MAX_FILES {
-                has_php_name(path)
-            } else if has_php_name(path)
+        for path in own().filter(|path| !is_page(path) && !ASSETS.contains(&extension(path))) {
+            let is_server = if has_php_name(path)
                 || is_code(original_name(path))
                 || signs_of(original_name(path)).is_some()
             {
@@ -154,10 +151,9 @@ impl<'a> Suspects<'a> {
         }
         let has_type = |path: &&str| {
             let end = extension(original_name(path)).to_lowercase();
-            // The import has left the key out, and cannot look into a compressed copy.
             SERVER_TYPES.contains(&end.as_str())
                 || is_server_settings(original_name(path))
-                || (matches!(end.as_str(), "key" | "pem") && !tree.has(original_name(path)))
+                || has_secret_name(path)
         };
         let folders =
             own().filter(|path| is_code(original_name(path))).chain(absent.keys().map(String::as_str));
@@ -194,7 +190,7 @@ impl<'a> Suspects<'a> {
         }
         let homes: BTreeSet<_> = servers().chain(known.iter().copied()).map(|path| split(path).0).collect();
         let mut opened = BTreeSet::new();
-        for path in servers().chain(known.iter().copied()).take(MAX_FILES) {
+        for path in servers().chain(known.iter().copied()) {
             let text =
                 self.absent.get(path).map_or_else(|| tree.text(path), |text| Ok(text.to_lowercase()))?;
             opened.extend(
@@ -219,14 +215,14 @@ impl<'a> Suspects<'a> {
         if !private.is_empty() || !homes.is_empty() {
             // A string that looks like a URL need not be one.
             let linked = candidates.difference(&unnamed).filter(|path| split(path).1 != "manifest.json");
-            let doubtful = linked.map(|path| (*path).to_owned()).collect();
+            let linked = linked.map(|path| (*path).to_owned()).collect();
             private.extend(unnamed.into_iter().map(str::to_owned));
-            return Ok(Verdict { private, doubtful });
+            return Ok(Verdict { private, linked, doubtful: BTreeSet::new() });
         }
-        let unnamed = unnamed.into_iter().map(str::to_owned);
         // Without a page, the files themselves are what is offered.
         let has_pages = tree.below("").any(is_page);
-        Ok(Verdict { private, doubtful: unnamed.filter(|_| has_pages).collect() })
+        let doubtful = unnamed.into_iter().filter(|path| has_pages || has_secret_name(path));
+        Ok(Verdict { doubtful: doubtful.map(str::to_owned).collect(), ..Verdict::default() })
     }
 }
 
@@ -263,6 +259,17 @@ pub(crate) fn may_be_server_data(name: &str) -> bool {
     SERVER_DATA.contains(&extension(name))
         || SERVER_TYPES.contains(&extension(name))
         || SETTINGS_SCRIPTS.contains(&name)
+}
+
+/// Returns whether a file has the name of a key, of other credentials, or of a copy of them.
+pub(crate) fn has_secret_name(path: &str) -> bool {
+    is_sensitive(Path::new(original_name(path)))
+}
+
+/// Returns whether a file has the name of a database, of its dump, or of a copy of them.
+pub(crate) fn has_database_name(path: &str) -> bool {
+    let end = extension(original_name(path)).to_lowercase();
+    matches!(end.split('-').next(), Some("db" | "sql" | "sqlite" | "sqlite3"))
 }
 
 fn signs_of(path: &str) -> Option<&'static [&'static str]> {

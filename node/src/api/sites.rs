@@ -2,7 +2,6 @@
 
 use pop_api_error::{ApiError, Result};
 use pop_config::Zone;
-use pop_content::internal::{Omissions, with_omissions};
 use pop_content::secrets::SecretPaths;
 use pop_rpc::{
     ErrorCode, Extended, Reporter, SiteAlias, SiteAliasParams, SiteChange, SiteDeployOptions,
@@ -10,7 +9,7 @@ use pop_rpc::{
     SiteRollbackOptions, SiteRollbackParams,
 };
 use pop_sites::DeploySource;
-use pop_sites::internal::{deploy_beside_zones, open_archive, rollback_keeping_access, site_history};
+use pop_sites::internal::{deploy_beside_zones, open_archive, site_history};
 
 use crate::cluster::dns;
 use crate::node::NodeState;
@@ -25,6 +24,13 @@ impl NodeState {
         options: SiteDeployOptions,
         progress: Reporter,
     ) -> Result<SiteChange> {
+        if options.skip_private_files == Some(false) {
+            let error = ApiError::new(
+                ErrorCode::Usage,
+                "every deploy leaves out private keys and the parts of a server",
+            );
+            return Err(error.with_hint("to publish such a file, list it in _publish"));
+        }
         let site = self.free_site_name(site)?;
         if let Some(name) = &options.preview {
             self.free_site_name(&pop_sites::preview_host(&site, name)?)?;
@@ -40,6 +46,21 @@ impl NodeState {
             return Ok(self.with_site_url(change));
         }
         Ok(self.after_deploy(change, is_local).await)
+    }
+
+    /// Makes an earlier version of a site the current one, for the control API and for the gateway.
+    pub(crate) async fn roll_back_site(
+        &self,
+        site: &str,
+        version: Option<u64>,
+        progress: Reporter,
+    ) -> Result<SiteChange> {
+        let mut change = self.sites.rollback(site, version, progress).await?;
+        let hidden = self.free_site_name(site).err();
+        change.warnings.extend(
+            hidden.map(|why| format!("this node does not serve the site, because {}", why.0.message)),
+        );
+        Ok(self.with_site_url(change))
     }
 
     /// Makes a preview the current version of its site, for the control API and for the gateway.
@@ -116,19 +137,14 @@ impl NodeState {
 /// Makes a directory the current version of a site.
 pub(super) async fn deploy(
     node: &NodeState,
-    Extended { params, mut options }: Extended<SiteDeployParams, SiteDeployOptions>,
+    Extended { params, options }: Extended<SiteDeployParams, SiteDeployOptions>,
     progress: Reporter,
 ) -> Result<SiteChange> {
-    let omissions =
-        Omissions { private_files: options.skip_private_files == Some(true), ..Omissions::default() };
     let path = node.resolve_path(&params.path)?;
     let capacity = node.settings.borrow().capacity;
     let source = match open_archive(&path, capacity).await? {
-        Some(archive) => {
-            options.strip_folder.get_or_insert(true);
-            DeploySource::Archive(archive)
-        }
-        None => DeploySource::Directory(path, with_omissions(node.secret_paths(), omissions)),
+        Some(archive) => DeploySource::Archive(archive),
+        None => DeploySource::Directory(path, node.secret_paths()),
     };
     node.deploy_site(&params.site, source, params.no_fallback, options, progress).await
 }
@@ -139,17 +155,14 @@ pub(super) async fn rollback(
     Extended { params, options }: Extended<SiteRollbackParams, SiteRollbackOptions>,
     progress: Reporter,
 ) -> Result<SiteChange> {
-    let SiteRollbackParams { site, version, no_fallback } = params;
-    let mut change = if options.keep_access == Some(true) {
-        rollback_keeping_access(&node.sites, &site, version, no_fallback, progress).await?
-    } else {
-        node.sites.rollback(&site, version, no_fallback, progress).await?
-    };
-    let hidden = node.free_site_name(&site).err();
-    change
-        .warnings
-        .extend(hidden.map(|why| format!("this node does not serve the site, because {}", why.0.message)));
-    Ok(node.with_site_url(change))
+    let SiteRollbackParams { site, version, .. } = params;
+    if options.keep_access == Some(false) {
+        let error =
+            ApiError::new(ErrorCode::Usage, "a rollback keeps the password or the signed URLs of a site");
+        return Err(error
+            .with_hint(format!("to make it public, run `pop site deploy {site} DIRECTORY --no-password`")));
+    }
+    node.roll_back_site(&site, version, progress).await
 }
 
 /// Makes a preview the current version of its site.

@@ -85,7 +85,7 @@ async fn run(node: &NodeState, command: SiteCommand, body: DeployBody) -> Result
             check_token_deploy(&node.sites, &site).await?;
             let mut options = SiteDeployOptions::default();
             (options.preview, options.expires) = (preview, command.expires);
-            (options.strict, options.skip_invalid) = (Some(command.strict), Some(command.skip_invalid));
+            options.skip_invalid = Some(command.skip_invalid);
             let limit = node.settings.borrow().upload_limit;
             let source = DeploySource::Archive(Archive { body, limit });
             node.deploy_site(&site, source, no_fallback, options, Reporter::mute()).await?
@@ -93,7 +93,7 @@ async fn run(node: &NodeState, command: SiteCommand, body: DeployBody) -> Result
         (SiteAction::History, ..) => {
             return Ok(json!(node.site_history_with(SiteParams { site: host }).await.map_err(ApiError)?));
         }
-        (SiteAction::Rollback, ..) => node.sites.rollback_on_same_terms(&site, version, no_fallback).await?,
+        (SiteAction::Rollback, ..) => node.roll_back_site(&site, version, Reporter::mute()).await?,
         (SiteAction::Promote, Some(preview), _) => {
             let mut params = SitePromoteParams::new(site, preview);
             params.no_fallback = Some(no_fallback);

@@ -35,16 +35,16 @@ pub(crate) struct DeployArgs {
     /// Read redirects and headers from this file [default: netlify.toml in the directory]
     #[arg(long, value_name = "FILE")]
     netlify_toml: Option<PathBuf>,
-    /// Fail if there is any warning about the files
-    #[arg(long)]
+    /// Fail if a rule would not apply, as every deploy does
+    #[arg(long, hide = true)]
     strict: bool,
-    /// Skip incomplete redirect and header rules instead of failing
+    /// Deploy without the redirects and headers that cannot apply, instead of failing
     #[arg(long, conflicts_with = "strict")]
     skip_invalid: bool,
-    /// Leave out private keys and the parts of a server, as `pop serve` does
-    #[arg(long, hide_short_help = true)]
+    /// Leave out private keys and the parts of a server, as every deploy does
+    #[arg(long, hide = true)]
     skip_private_files: bool,
-    /// Stop serving the files of the previous version at once, not after a day
+    /// Stop serving the scripts, styles and fonts of the previous version at once, not after a day
     #[arg(long)]
     no_fallback: bool,
     /// Ask visitors for the password in this file, also after later deploys
@@ -59,15 +59,15 @@ pub(crate) struct DeployArgs {
     /// Make the site public: stop requiring signed URLs or a password
     #[arg(long, visible_alias = "no-password", conflicts_with = "signed")]
     no_signed: bool,
-    /// Whether the caller is `serve`, which follows the certificate itself, and publishes no private file.
+    /// Whether the caller is `serve`, which follows the certificate itself.
     #[arg(skip)]
     is_for_serve: bool,
 }
 
 impl DeployArgs {
-    /// Returns the arguments of a deploy for `serve`, after which only the files of the directory are served.
+    /// Returns the arguments of a deploy for `serve`.
     pub(super) fn new(site: String, directory: PathBuf, login: bool) -> Self {
-        Self { site, directory, login, no_fallback: true, is_for_serve: true, ..Self::default() }
+        Self { site, directory, login, is_for_serve: true, ..Self::default() }
     }
 
     /// Sends the deploy to the daemon, and waits for it.
@@ -75,10 +75,10 @@ impl DeployArgs {
         let Self { site, directory, no_fallback, signed, no_signed, .. } = self;
         let mut options = SiteDeployOptions::default();
         (options.preview, options.expires) = (self.preview, self.expires);
-        (options.strict, options.skip_invalid) =
-            (self.strict.then_some(true), self.skip_invalid.then_some(true));
+        options.strict = self.strict.then_some(true);
+        options.skip_invalid = self.skip_invalid.then_some(true);
         options.skip_certificate = self.is_for_serve.then_some(true);
-        options.skip_private_files = (self.is_for_serve || self.skip_private_files).then_some(true);
+        options.skip_private_files = self.skip_private_files.then_some(true);
         options.login = self.login.then_some(true);
         options.signed = (signed || no_signed).then_some(signed);
         if signed {

@@ -323,7 +323,7 @@ fn a_removal_on_a_member_that_was_off_shows_nothing_that_was_hidden() {
         fs::write(laptop.file("password"), "that of the owner").unwrap();
         deploy_with(&laptop, "plain.example", "second", &[]);
         deploy_with(&laptop, "password.example", "second", &["--password-file", "password"]);
-        deploy_with(&laptop, "withdrawn.example", "second", &["--no-fallback"]);
+        deploy_with(&laptop, "withdrawn.example", "second", &[]);
         laptop.call(&["site", "rm", "deleted.example"]).unwrap();
         laptop.call(&["site", "rm", "file.example", "--file", "leak"]).unwrap();
         [&mut laptop, &mut eu].into_iter().for_each(|node| _ = node.stop().unwrap());

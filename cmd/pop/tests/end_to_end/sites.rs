@@ -119,7 +119,7 @@ fn deploys_and_rollbacks_are_served_at_once() {
     assert_eq!(served(&node), 2);
     assert_eq!(get(&node, "/js/app.1.js").text(), script(1), "open pages still get their scripts");
 
-    let back = node.call(&["site", "rollback", "WWW.example.", "--no-fallback"]).unwrap();
+    let back = node.call(&["site", "rollback", "WWW.example."]).unwrap();
     assert_eq!(json!([back["version"], back["rollback_to"], back["root"]]), json!([3, 1, first["root"]]));
     assert_eq!((served(&node), get(&node, "/js/app.2.js").head.status), (1, 404));
     let history = node.call(&["site", "history", SITE]).unwrap();
@@ -240,10 +240,10 @@ fn a_directory_and_its_archives_give_the_same_site() {
     );
     std::os::unix::fs::symlink("2.0", node.file("dist/latest")).unwrap();
     std::os::unix::fs::symlink("../repo", node.file("dist/outside")).unwrap();
-    let message = node.call(&["site", "deploy", SITE, "dist", "--strict"]).unwrap_err().assert_code(7);
-    assert!(message.contains("left out .env") && message.contains("left out outside"), "{message}");
-    let (local, remote) =
-        (node.call(&["site", "deploy", SITE, "dist"]).unwrap(), post(&node).json().unwrap());
+    let local = node.call(&["site", "deploy", SITE, "dist", "--strict"]).unwrap();
+    let warnings = local["warnings"].to_string();
+    assert!(warnings.contains("left out .env") && warnings.contains("left out outside"), "{warnings}");
+    let remote = post(&node).json().unwrap();
     assert_eq!((&remote["changed"], &remote["warnings"]), (&json!(false), &local["warnings"]));
     assert_eq!(local["warnings"].as_array().unwrap().len(), 2);
     assert_eq!([get(&node, "/latest/").text(), get(&node, "/tags/.NET/").text()], ["docs", "tag"]);

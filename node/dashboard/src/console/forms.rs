@@ -104,8 +104,6 @@ const HOST: Field = argument("host", "Host name", "www.example.org");
 const PATH: Field = argument("path", "Path", "/static/*");
 const FILES: Field = with_kind(FieldKind::Upload, argument("folder", "Files", ""));
 const LOGIN: Field = flag("login", "Admit only users that you add");
-/// A file that a version leaves out may be private, so it is gone at once, as with `pop serve`.
-const NO_FALLBACK: Field = with_kind(FieldKind::Fixed, flag("no-fallback", ""));
 const USER_NAME: Field = argument("name", "Name of the user", "laptop");
 /// The services that the form offers. A test of `pop mirror` compares them with its own.
 pub const MIRROR_SERVICES: [&str; 7] =
@@ -179,13 +177,7 @@ pub(crate) const DEPLOY: Form = Form::new(
     "Upload a version",
     "It replaces the files of the site, unless it is a preview.",
     "site deploy",
-    &[
-        HOST,
-        FILES,
-        option("preview", "Name of a preview", "draft"),
-        with_kind(FieldKind::Fixed, flag("skip-private-files", "")),
-        NO_FALLBACK,
-    ],
+    &[HOST, FILES, option("preview", "Name of a preview", "draft")],
 )
 .with_effect(Effect::Records);
 pub(crate) const PROMOTE: Form = Form::new(
@@ -193,7 +185,7 @@ pub(crate) const PROMOTE: Form = Form::new(
     "Promote a preview",
     "Its files become the current version of the site.",
     "site promote",
-    &[HOST, argument("name", "Name of the preview", "draft"), NO_FALLBACK],
+    &[HOST, argument("name", "Name of the preview", "draft")],
 )
 .with_effect(Effect::Records);
 pub(crate) const ALIAS: Form = Form::new(

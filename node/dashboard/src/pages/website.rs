@@ -215,8 +215,7 @@ fn version_table(versions: &[Extended<SiteEntry, SiteDetails>], context: &PageCo
     };
     let row = |Extended { params: entry, options }: &Extended<SiteEntry, SiteDetails>| {
         let SiteEntry { site, version, .. } = entry;
-        // The current version may have a private file.
-        let action = Action::Rollback { site: site.clone(), version: *version, no_fallback: true };
+        let action = Action::Rollback { site: site.clone(), version: *version };
         let question = format!(
             "Serve the files of version {version} on {} again?{}{entries}",
             text(site),

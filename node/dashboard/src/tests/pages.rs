@@ -72,14 +72,6 @@ async fn the_websites_come_first_and_a_node_that_sells_nothing_has_no_earnings()
 }
 
 #[tokio::test]
-async fn a_rollback_has_a_fallback_unless_it_comes_from_the_button() {
-    let page = render(&Fixture::busy("a.example"), "site=a.example").await;
-    assert!(page.contains("version=1&amp;no-fallback=true"), "{page}");
-    let plain = Action::parse("/rollback", "site=a&version=1").unwrap();
-    assert_eq!(plain, Action::Rollback { site: "a".into(), version: 1, no_fallback: false });
-}
-
-#[tokio::test]
 async fn a_site_that_only_access_entries_open_is_labelled_as_restricted() {
     let mut node = Fixture::busy("a.example");
     assert!(panel(&render(&node, "site=a.example").await, "versions").contains(">restricted<"));
@@ -260,10 +252,8 @@ fn views_and_actions_survive_their_urls() {
     assert_eq!(View::parse(&view.link(|_| ())[1..]), view);
     assert_eq!(View::parse("page=%ff&period=&search=+"), View::parse(""));
     let root = ROOT.parse().unwrap();
-    let (rollback, purge) = (
-        Action::Rollback { site: odd.into(), version: 7, no_fallback: true },
-        Action::Purge { zone: odd.into() },
-    );
+    let (rollback, purge) =
+        (Action::Rollback { site: odd.into(), version: 7 }, Action::Purge { zone: odd.into() });
     let purge_path = Action::PurgePath { zone: odd.into(), path: odd.into() };
     for action in [Action::Pin(root), Action::Unpin(root), Action::Remove(root), rollback, purge, purge_path]
     {

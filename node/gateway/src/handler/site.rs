@@ -82,7 +82,7 @@ pub(super) async fn respond(
         may_fetch: true,
         spans: head.extensions.get().cloned().filter(|_| site.terms.key.is_none()),
     };
-    let files = SiteFiles::new(state, &site.version, site.terms.key, &request);
+    let files = SiteFiles::new(state, site, &request);
     let rules = match files.rules().await {
         Ok(rules) => rules,
         Err(error) => return error_response(error, &request),

@@ -56,9 +56,7 @@ pub struct SiteCommand {
     pub version: Option<u64>,
     /// Whether the files of the previous deploy are withdrawn at once.
     pub no_fallback: bool,
-    /// Whether a warning about the files fails a deploy.
-    pub strict: bool,
-    /// Whether incomplete rules are skipped.
+    /// Whether a deploy goes on without the rules that the gateway cannot obey.
     pub skip_invalid: bool,
 }
 
@@ -67,6 +65,12 @@ pub struct SiteCommand {
 pub struct ServedSite {
     pub(crate) version: Arc<SiteVersion>,
     pub(crate) terms: SiteTerms,
+}
+
+/// The paths of a version that are served as if they had no file.
+pub trait HiddenPaths: std::fmt::Debug + Send + Sync {
+    /// Returns whether the path of a file, without a first slash, is one of them.
+    fn contains(&self, path: &str) -> bool;
 }
 
 /// The terms on which a version is served.
@@ -82,6 +86,8 @@ pub struct SiteTerms {
     pub is_preview: bool,
     /// The name to which requests are redirected.
     pub alias_of: Option<String>,
+    /// The files that are not served.
+    pub hidden: Option<Arc<dyn HiddenPaths>>,
     /// The counters of the site.
     pub counters: Option<Arc<HostCounters>>,
 }

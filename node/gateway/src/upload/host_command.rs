@@ -202,7 +202,8 @@ fn parse_site_command(action: SiteAction, site: &str, query: &str) -> Result<Sit
         let flag = || if value.is_empty() { Ok(true) } else { value.parse().map_err(|_| invalid()) };
         match known.iter().copied().find(|known| *known == name).unwrap_or_default() {
             "no-fallback" => command.no_fallback = flag()?,
-            "strict" => command.strict = flag()?,
+            // Every deploy fails if a rule would not be in effect.
+            "strict" => _ = flag()?,
             "skip-invalid" => command.skip_invalid = flag()?,
             "preview" => command.preview = Some(value.into_owned()),
             "expires" => {

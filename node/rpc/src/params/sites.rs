@@ -20,7 +20,7 @@ params! {
         #[serde(with = "crate::path")]
         #[schemars(with = "PathBuf")]
         pub path: PathBuf,
-        /// Whether the files of the previous version are withdrawn at once.
+        /// Whether the scripts, styles and fonts of the previous version are withdrawn at once.
         #[serde(default)]
         pub no_fallback: bool,
     }
@@ -32,7 +32,7 @@ params! {
         /// The number of the version. By default, the one before the current files.
         #[serde(default)]
         pub version: Option<u64>,
-        /// Whether the files of the current version are withdrawn at once.
+        /// Has no effect: a rollback withdraws all files of the current version at once.
         #[serde(default)]
         pub no_fallback: bool,
     }

@@ -34,8 +34,7 @@ fn gzip(plain: &[u8]) -> Vec<u8> {
 /// Returns the paths of the files and symlinks, and the warnings.
 fn read(archive: &[u8]) -> Result<(String, Vec<String>)> {
     let mut blocks = MemoryBlocks::new();
-    let (tree, warnings, _) =
-        unpack(archive, ByteCount::MIB, None, &mut blocks)?.into_tree(&blocks, false)?;
+    let (tree, warnings, _) = unpack(archive, ByteCount::MIB, None, &mut blocks)?.into_tree(&blocks)?;
     Ok((
         tree.below("").chain(tree.listing.links.keys().map(String::as_str)).collect::<Vec<_>>().join(" "),
         warnings,
@@ -136,17 +135,20 @@ fn damaged_archives_are_read_or_refused_as_bad_input() {
 }
 
 #[test]
-fn an_ignore_file_of_another_host_causes_a_warning() {
-    let archive =
-        tar(&[("index.html", EntryType::Regular, "a"), ("./.assetsignore", EntryType::Regular, "b")]);
-    assert_eq!(read(&archive).unwrap().1, [ignore_warning(".assetsignore")]);
+fn an_only_folder_becomes_the_top_unless_the_archive_was_made_above_it() {
+    let page = ("./docs/index.html", EntryType::Regular, "a");
+    for (entries, expected) in
+        [(&[page][..], "index.html"), (&[("./", EntryType::Directory, ""), page], "docs/index.html")]
+    {
+        let mut unpacked = unpack(&tar(entries)[..], ByteCount::MIB, None, &mut MemoryBlocks::new()).unwrap();
+        unpacked.strip_folder();
+        assert_eq!(Vec::from_iter(unpacked.paths()), [expected]);
+    }
 }
 
 #[test]
-fn closed_files_of_a_working_folder_stay_out_unless_a_umask_has_closed_all() {
-    for (page_mode, is_working_folder, expected) in
-        [(0o644, true, "index.html"), (0o600, true, "a.txt index.html"), (0o644, false, "a.txt index.html")]
-    {
+fn closed_files_stay_out_unless_a_umask_has_closed_all() {
+    for (page_mode, expected) in [(0o644, "index.html"), (0o600, "a.txt index.html")] {
         let mut archive = tar::Builder::new(Vec::new());
         for (path, mode) in [("top/index.html", page_mode), ("top/a.txt", 0o600), ("__MACOSX/._top", 0o644)] {
             let mut header = tar::Header::new_gnu();
@@ -158,7 +160,7 @@ fn closed_files_of_a_working_folder_stay_out_unless_a_umask_has_closed_all() {
         let mut unpacked =
             unpack(&archive.into_inner().unwrap()[..], ByteCount::MIB, None, &mut blocks).unwrap();
         unpacked.strip_folder();
-        let (tree, warnings, _) = unpacked.into_tree(&blocks, is_working_folder).unwrap();
+        let (tree, warnings, _) = unpacked.into_tree(&blocks).unwrap();
         assert_eq!(Vec::from_iter(tree.below("")).join(" "), expected);
         assert_eq!(warnings.is_empty(), expected.contains("a.txt"));
     }

@@ -87,7 +87,8 @@ impl History {
             .filter(|change| version(change).is_some_and(|last| last.bundle.protects(Some(current.bundle))));
         let withdrawals = changes.iter().filter(|change| {
             let withdraws_files = |next: Version| {
-                next.fallback.is_none()
+                // A fallback keeps only scripts, styles and fonts.
+                (next.fallback.is_none() || (next.is_filtered && next.extends.is_none()))
                     && next.expires.is_none()
                     && (next.bundle.root != current.bundle.root || current.fallback.is_some())
             };

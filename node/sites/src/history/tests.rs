@@ -57,16 +57,18 @@ fn the_same_files_are_a_new_version_only_to_withdraw_the_fallback() {
 #[test]
 fn no_substitute_undoes_a_withdrawal_a_rollback_or_a_protection() {
     let next = deployed([1, 2]).next(bundle(3), false, 0).unwrap();
+    let extending = Version { extends: next.fallback, ..next };
     let signed = Bundle { key: Some(BodyKey::random()), ..bundle(3) };
     for (version, expected) in [
-        (next, 1),
-        (Version { fallback: None, ..next }, 3),
-        (Version { rollback_to: Some(1), ..next }, 3),
-        (Version { bundle: signed, ..next }, 3),
-        (Version { fallback: None, extends: next.fallback, ..next }, 1),
+        (next, 3),
+        (extending, 1),
+        (Version { rollback_to: Some(1), ..extending }, 3),
+        (Version { bundle: signed, ..extending }, 3),
+        (Version { fallback: None, ..extending }, 1),
         (Version { fallback: None, extends: Some(bundle(4).root), ..next }, 3),
     ] {
         let mut history = deployed([1, 2]);
+        history.versions[1].extends = Some(bundle(1).root);
         history.push(version);
         assert_eq!(history.to_serve(|_| true), Some(version));
         assert_eq!(history.to_serve(|_| false), Some(version));

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 /// The number of short roots that fit into a record beside a long path.
 const MAX_SEARCHED: usize = 80;
-/// How long the files of the previous version are served, for pages that are still open.
+/// How long the scripts, styles and fonts of the previous version are served, for pages that are still open.
 pub(super) const FALLBACK: Duration = Duration::from_secs(24 * 3600);
 
 /// The CID of a block that no node stores.
@@ -47,11 +47,14 @@ pub(crate) struct Version {
     pub(crate) bundle: Bundle,
     /// Seconds since 1970.
     pub(crate) time: u64,
-    /// The root in which missing files are looked up.
+    /// The root in which missing scripts, styles and fonts are looked up.
     pub(crate) fallback: Option<CidText>,
-    /// The previous root, if there is no fallback although this version withdraws none of its files.
+    /// The previous root, if this version and its fallback withdraw none of its files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) extends: Option<CidText>,
+    /// Whether the deploy of the files has left out keys and the parts of a server. Releases up to 0.1.2 do not say it.
+    #[serde(default, rename = "filtered", skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_filtered: bool,
     pub(crate) rollback_to: Option<u64>,
     /// The end of a preview, in seconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -22,7 +22,8 @@ pub(crate) fn write(blocks: &mut MemoryBlocks, files: &[(&str, &str)]) -> Import
 pub(crate) fn find(files: &[(&str, &str)]) -> HostFiles {
     let mut blocks = MemoryBlocks::new();
     let root = write(&mut blocks, files).cid;
-    HostFiles::find(&FileTree::read(&blocks, root).unwrap(), &Surroundings::default()).unwrap()
+    HostFiles::find(&FileTree::read(&blocks, root).unwrap(), &Surroundings::of_site("a.test", Vec::new()))
+        .unwrap()
 }
 
 #[test]
@@ -601,7 +602,7 @@ fn a_hidden_file_of_a_tool_is_named_if_a_page_uses_it() {
         let mut blocks = MemoryBlocks::new();
         let root = write(&mut blocks, &[("index.html", page)]).cid;
         let tree = FileTree::read(&blocks, root).unwrap();
-        let surroundings = Surroundings::default().with_directory(directory.path(), &tree, false);
+        let surroundings = Surroundings::default().with_directory(directory.path(), &tree).unwrap();
         assert_eq!(HostFiles::find(&tree, &surroundings).unwrap().missed.join(" "), expected, "{page}");
     }
 }

@@ -38,6 +38,7 @@ fn version(number: u64, files: u8, key: Option<BodyKey>, expires: Option<u64>) -
         time: unix_seconds(),
         fallback: None,
         extends: None,
+        is_filtered: true,
         rollback_to: None,
         expires,
     }

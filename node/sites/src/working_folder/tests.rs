@@ -1,4 +1,4 @@
-//! Tests of what `pop serve` leaves out beside what every deploy does.
+//! Tests of what a deploy leaves out of a whole project.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -9,20 +9,17 @@ use super::*;
 use crate::host_files::tests::write;
 use crate::host_files::{HostFiles, Surroundings};
 
-/// Returns the private paths in a working folder, and in the output of a build.
-fn private(files: &[(&str, &str)]) -> [String; 2] {
+/// Returns the private paths.
+fn private(files: &[(&str, &str)]) -> String {
     let mut blocks = MemoryBlocks::new();
     let root = write(&mut blocks, files).cid;
     let tree = FileTree::read(&blocks, root).unwrap();
-    [true, false].map(|is_working_folder| {
-        let surroundings =
-            Surroundings { is_working_folder, ..Surroundings::of_site("www.a.test", Vec::new()) };
-        Vec::from_iter(HostFiles::find(&tree, &surroundings).unwrap().private).join(" ")
-    })
+    let surroundings = Surroundings::of_site("www.a.test", Vec::new());
+    Vec::from_iter(HostFiles::find(&tree, &surroundings).unwrap().private).join(" ")
 }
 
 #[test]
-fn a_server_is_private_in_a_working_folder_wherever_it_is() {
+fn a_server_is_private_wherever_it_is() {
     let page = "<form action=contact.php><link href=manifest.json><script src=api/client.js></script>\
                 Edit creds.json <a href='https://a.test/me/creds.json'><script>fetch('data/creds.json')</script>";
     let express = "const app = require('express')()";
@@ -69,14 +66,14 @@ fn a_server_is_private_in_a_working_folder_wherever_it_is() {
         (&[("api/client.js", ""), ("api/s.js", ""), ("api/keys.json", "")], "api/keys.json api/s.js"),
     ];
     for (files, expected) in cases {
-        assert_eq!(private(&[&[("index.html", page)], *files].concat()), [*expected, ""]);
+        assert_eq!(private(&[&[("index.html", page)], *files].concat()), *expected);
     }
 }
 
 #[test]
 fn what_pages_offer_or_load_stays_public_beside_a_server() {
     let page = "<a href='/get/My%20Gr%C3%B6%C3%9Fe+.py?v=2'><a href=https://a.test/shop.db><a href=\"server/a b.pdf\"><script src=server/ui.js></script>";
-    let [found, _] = private(&[
+    let found = private(&[
         ("index.html", page),
         ("get/My Größe+.py", ""),
         ("shop.db", ""),
@@ -95,7 +92,7 @@ fn what_pages_offer_or_load_stays_public_beside_a_server() {
 }
 
 #[test]
-fn without_a_server_a_type_only_causes_a_warning() {
+fn without_a_server_a_type_is_doubtful() {
     let files = [
         ("index.html", ""),
         ("files/a.py", "import sqlite3"),
@@ -105,12 +102,10 @@ fn without_a_server_a_type_only_causes_a_warning() {
     ];
     let mut blocks = MemoryBlocks::new();
     let root = write(&mut blocks, &files).cid;
-    let surroundings = Surroundings { is_working_folder: true, ..Surroundings::default() };
+    let surroundings = Surroundings::default();
     let found = HostFiles::find(&FileTree::read(&blocks, root).unwrap(), &surroundings).unwrap();
     assert!(found.private.is_empty());
-    assert!(
-        matches!(&Vec::from_iter(found.warnings())[..], [one] if one.contains(": files/a.db, files/a.py;"))
-    );
+    assert_eq!(Vec::from_iter(found.doubtful), ["files/a.db", "files/a.py"]);
 }
 
 #[test]
@@ -126,13 +121,13 @@ fn neither_a_library_for_all_platforms_nor_a_linked_example_is_a_server() {
         ("api/1.json", ""),
         ("functions/1.json", ""),
     ]);
-    assert_eq!(found, ["", ""]);
+    assert_eq!(found, "");
 }
 
 #[test]
 fn a_url_leads_only_to_the_files_of_its_own_site() {
     let page = "<script src=/chat.js></script><script>fetch('config.json')</script><a href=\"../it's R&amp;D.csv#1\">";
-    let [found, _] = private(&[
+    let found = private(&[
         ("index.html", ""),
         ("public/index.html", page),
         ("public/chat.js", ""),
@@ -148,9 +143,9 @@ fn a_url_leads_only_to_the_files_of_its_own_site() {
 fn the_owner_can_publish_a_part_of_a_server() {
     let files =
         [("index.html", ""), ("a.php", "<?php"), ("a.py", ""), ("b.py", ""), ("_publish", "a.php\nb.py")];
-    assert_eq!(private(&files), ["a.py", ""]);
+    assert_eq!(private(&files), "a.py");
     let server = ("server.js", "require('express'); require('./keys')");
-    assert_eq!(private(&[server, ("keys.js", ""), ("_publish", "server.js")]), ["keys.js"; 2]);
+    assert_eq!(private(&[server, ("keys.js", ""), ("_publish", "server.js")]), "keys.js");
 }
 
 #[test]
@@ -185,7 +180,7 @@ fn code_that_is_closed_or_ignored_keeps_the_data_beside_it_private() {
         let root = write(&mut blocks, &files).cid;
         let tree = FileTree::read(&blocks, root).unwrap();
         let found =
-            HostFiles::find(&tree, &Surroundings::default().with_directory(directory.path(), &tree, true))
+            HostFiles::find(&tree, &Surroundings::default().with_directory(directory.path(), &tree).unwrap())
                 .unwrap();
         assert_eq!(Vec::from_iter(found.private).join(" "), expected, "{absent} {mode:o}");
     }
@@ -207,7 +202,7 @@ fn only_a_url_that_browsers_ask_this_site_for_publishes_a_file_of_a_server() {
         ("_redirects", "/keys /keys.json 200\n# /a /run.js", true),
         ("index.xhtml", "<a href='keys.json'/>", true),
     ] {
-        let [found, _] = private(&[
+        let found = private(&[
             (page, text),
             ("run.js", "require('koa')"),
             ("keys.json", ""),
@@ -221,7 +216,7 @@ fn only_a_url_that_browsers_ask_this_site_for_publishes_a_file_of_a_server() {
 fn computed_urls_count_only_where_nothing_shows_a_server() {
     let page = ("index.html", "<script>fetch(`/api/${id}.json`)</script>");
     for (code, expected) in [("require('fs')", "api/a.js"), ("export default (req, res) => {}", "api/")] {
-        assert_eq!(private(&[page, ("api/a.js", code), ("api/1.json", "")]), [expected; 2]);
+        assert_eq!(private(&[page, ("api/a.js", code), ("api/1.json", "")]), expected);
     }
 }
 
@@ -234,7 +229,7 @@ fn servers_in_other_languages_keep_their_settings() {
         ("cmd/a.go", "http.ListenAndServe(a, b)", "cmd/config.yaml"),
     ] {
         assert_eq!(
-            private(&[("index.html", ""), (code, text), (settings, "")])[0],
+            private(&[("index.html", ""), (code, text), (settings, "")]),
             format!("{code} {settings}")
         );
     }
@@ -243,16 +238,11 @@ fn servers_in_other_languages_keep_their_settings() {
 #[test]
 fn a_page_publishes_no_file_of_a_server_that_it_does_not_use() {
     let server = ("app.js", "require('express'); require('./keys')");
-    let cases: &[(&[_], _, _)] = &[
-        (
-            &[("a.html", "<script src=app.js></script>"), server, ("users.json", "")],
-            "app.js users.json",
-            "app.js",
-        ),
-        (&[("server.js", "a((req, res) => {})"), ("users.json", "")], "server.js users.json", "server.js"),
+    let cases: &[(&[_], _)] = &[
+        (&[("a.html", "<script src=app.js></script>"), server, ("users.json", "")], "app.js users.json"),
+        (&[("server.js", "a((req, res) => {})"), ("users.json", "")], "server.js users.json"),
         (
             &[("a.html", "<script>a.download = 'keys.json'</script>"), server, ("keys.json", "")],
-            "app.js keys.json",
             "app.js keys.json",
         ),
         (
@@ -263,19 +253,10 @@ fn a_page_publishes_no_file_of_a_server_that_it_does_not_use() {
                 ("public/keys.js", ""),
             ],
             "app.js keys.js",
-            "app.js keys.js",
         ),
-        (
-            &[("app.py", "import flask"), ("__pycache__/app.3.pyc", "")],
-            "__pycache__/app.3.pyc app.py",
-            "__pycache__/app.3.pyc app.py",
-        ),
-        (&[("a.py", "class A(BaseHTTPRequestHandler):"), ("users.json", "")], "a.py users.json", ""),
-        (
-            &[("a.html", "<script>import a from './a.json'</script>"), server, ("a.json", "")],
-            "app.js",
-            "app.js",
-        ),
+        (&[("app.py", "import flask"), ("__pycache__/app.3.pyc", "")], "__pycache__/app.3.pyc app.py"),
+        (&[("a.py", "class A(BaseHTTPRequestHandler):"), ("users.json", "")], "a.py users.json"),
+        (&[("a.html", "<script>import a from './a.json'</script>"), server, ("a.json", "")], "app.js"),
         (
             &[
                 ("a.html", "<link href=backend/a.css><script src=backend/ui.js></script>"),
@@ -286,11 +267,10 @@ fn a_page_publishes_no_file_of_a_server_that_it_does_not_use() {
                 ("backend/upload.png", ""),
             ],
             "backend/a.py backend/upload.png",
-            "backend/a.py backend/upload.png",
         ),
     ];
-    for (files, served, deployed) in cases {
-        assert_eq!(private(&[&[("index.html", "")], *files].concat()), [*served, *deployed]);
+    for (files, expected) in cases {
+        assert_eq!(private(&[&[("index.html", "")], *files].concat()), *expected);
     }
 }
 
@@ -309,11 +289,11 @@ fn a_server_keeps_its_data_in_the_usual_folders_and_all_copies() {
     let others = ["index.html", "data/chart.json", "public/users.json"];
     let mut files: Vec<_> = kept.iter().chain(&others).map(|path| (*path, "")).collect();
     files.push(("src/run.js", "require('koa'); read('../data/users.json')"));
-    assert_eq!(private(&files)[0], format!("{} src/run.js", kept.join(" ")));
+    assert_eq!(private(&files), format!("{} src/run.js", kept.join(" ")));
 }
 
 #[test]
-fn deploys_and_working_folders_publish_only_what_browsers_need_of_a_folder_for_functions() {
+fn a_deploy_publishes_only_what_browsers_need_of_a_folder_for_functions() {
     let module = ("api/a.js", "export default function (x) {}");
     let computed = "<script>import(`./api/${name}.js`)</script>";
     let cases: &[(&str, &[_], &str)] = &[
@@ -402,6 +382,6 @@ type Case<'a> = (&'a str, &'a [(&'a str, &'a str)], &'a str);
 fn assert_private(cases: &[Case<'_>]) {
     for (page, files, expected) in cases {
         let site = [("index.html", ""), ("page.html", *page), ("api/1.json", "")];
-        assert_eq!(private(&[&site, *files].concat()), [*expected; 2], "{page} {files:?}");
+        assert_eq!(private(&[&site, *files].concat()), *expected, "{page} {files:?}");
     }
 }

@@ -37,7 +37,7 @@ fn a_restriction_leaves_no_version_or_preview_readable_and_outlasts_rollbacks() 
         }
     }
     for (command, url, expected) in [
-        ("site rollback a.example --public", "a.example/", "page 6"),
+        ("site rollback a.example", "a.example/", "page 6"),
         ("site rollback a.example 3", "a.example/", "page 3"),
         ("site deploy a.example site --no-password", "a.example/", "page 9"),
         ("site deploy a.example site --preview p", "p.preview.a.example/", "page 9"),

@@ -269,8 +269,8 @@ async function askAboutNewFiles(page) {
   await offer(page, "cli", "c.localhost");
   assert.deepEqual(await page.locator(UNTICKED).allInnerTexts(), ["config.js", "unlinked.pdf"]);
   // The browser knows nothing of these deploys.
-  await pop("site", "deploy", "c.localhost", "cli", "--skip-private-files");
-  await pop("site", "deploy", "d.localhost", "cli", "--skip-private-files", "--password-file", "password");
+  await pop("site", "deploy", "c.localhost", "cli");
+  await pop("site", "deploy", "d.localhost", "cli", "--password-file", "password");
   write({ "cli/.gitignore": "", "cli/new/index.html": "", "cli/.popignore": "x.html", "cli/x.html": "", "cli/x.html.gz": "" });
   for (const host of ["d.localhost", "c.localhost"]) {
     await offer(page, "cli", host);

@@ -7,7 +7,7 @@ use std::net::TcpStream;
 use pop_testkit::Node;
 use serde_json::json;
 
-use super::{GATEWAY, SITE, build, get, served};
+use super::{GATEWAY, SITE, build, get, request_for, served};
 
 /// Starts a node whose `pop.toml` declares the site with `value`. The directory `dist` has version 1.
 fn start(value: &str) -> Node {
@@ -69,7 +69,6 @@ fn a_site_follows_its_directory_and_outlasts_its_loss() {
     assert_eq!(served(&node), 1);
     assert_eq!(node.call(&["reload"]).unwrap()["applied"], json!(["sites"]));
     assert_eq!(served(&node), 2);
-    assert_eq!(get(&node, "/js/app.1.js").head.status, 404);
     fs::remove_dir_all(node.file("dist")).unwrap();
     fs::create_dir(node.file("dist")).unwrap();
     for args in [&["reload"][..], &["config", "check"]] {
@@ -81,9 +80,35 @@ fn a_site_follows_its_directory_and_outlasts_its_loss() {
     node.start_daemon().unwrap();
     assert_eq!(served(&node), 2);
     assert_eq!(versions(&node), 2);
-    fs::write(node.file("pop.toml"), "# No sites.\n").unwrap();
-    node.call(&["reload"]).unwrap();
-    assert_eq!(node.call(&["site", "list"]).unwrap(), json!([]));
+}
+
+#[test]
+fn a_site_that_is_taken_out_keeps_its_versions_and_is_not_served() {
+    for restarts in [false, true] {
+        let mut node = start("dist");
+        assert_eq!(served(&node), 1);
+        node.call(&["site", "alias", SITE, "alias.example"]).unwrap();
+        let declaration = fs::read_to_string(node.file("pop.toml")).unwrap();
+        let mut apply = |settings: &str| {
+            fs::write(node.file("pop.toml"), settings).unwrap();
+            if restarts {
+                node.stop().unwrap();
+                node.start_daemon().unwrap();
+            } else {
+                node.call(&["reload"]).unwrap();
+            }
+            let status = |host| request_for(host, node.gateway().unwrap(), "GET / HTTP/1.1", b"").head.status;
+            ([SITE, "alias.example"].map(status), versions(&node))
+        };
+        assert_eq!(apply(""), ([404, 404], 1));
+        assert_eq!(apply(&declaration), ([200, 301], 1));
+        assert_eq!(apply(""), ([404, 404], 1));
+        let findings = node.call(&["doctor"]).unwrap_or_else(|error| error.json).to_string();
+        assert!(findings.contains("was taken out of the setting sites"), "{findings}");
+        node.call(&["site", "deploy", SITE, "dist"]).unwrap();
+        node.call(&["reload"]).unwrap();
+        assert_eq!(served(&node), 1);
+    }
 }
 
 #[test]
@@ -99,8 +124,9 @@ fn a_protected_site_keeps_its_password_and_is_not_removed() {
     }
     assert!(failure(&node, &["site", "rm", SITE]).contains("setting sites"));
     fs::write(node.file("pop.toml"), "# No sites.\n").unwrap();
-    let reload = node.command(&["reload"]).output().unwrap();
-    assert!(String::from_utf8_lossy(&reload.stderr).contains("still served"), "{reload:?}");
+    node.call(&["reload"]).unwrap();
+    assert_eq!(get(&node, "/").head.status, 404);
+    node.call(&["site", "deploy", SITE, "dist"]).unwrap();
     assert_eq!(get(&node, "/").head.status, 401);
 }
 
@@ -221,11 +247,11 @@ fn a_mistyped_name_loses_no_version_and_undoes_no_rollback() {
     node.call(&["site", "rollback", SITE]).unwrap();
     mistype_and_correct();
     assert_eq!(served(&node), 1);
-    assert_eq!(node.call(&["site", "list"]).unwrap().as_array().unwrap().len(), 1);
+    assert_eq!(request_for("typo.example", node.gateway().unwrap(), "GET / HTTP/1.1", b"").head.status, 404);
 }
 
 #[test]
-fn a_removed_file_stays_out_until_it_changes_or_a_plain_deploy_has_it() {
+fn a_removed_file_stays_out_until_it_changes_or_is_listed() {
     let leak = "name,salary\n".repeat(200_000);
     for is_encrypted in [false, true] {
         let node = start("dist");
@@ -242,9 +268,10 @@ fn a_removed_file_stays_out_until_it_changes_or_a_plain_deploy_has_it() {
         }
         node.call(&["site", "rm", SITE, "--file", "pay.bin"]).unwrap();
         assert_eq!([reload(3, &leak), reload(4, "other"), reload(5, &leak)], [404, 200, 404]);
-        let deployed = node.call(&["site", "deploy", SITE, "dist", "--skip-private-files"]).unwrap();
+        let deployed = node.call(&["site", "deploy", SITE, "dist"]).unwrap();
         assert!(deployed["warnings"].to_string().contains("to publish it again"), "{deployed}");
-        node.call(&["site", "deploy", SITE, "dist"]).unwrap();
-        assert_eq!(reload(6, &leak), 200);
+        fs::write(node.file("dist/_publish"), "pay.bin").unwrap();
+        node.call(&["reload"]).unwrap();
+        assert_eq!(get(&node, "/pay.bin").head.status, 200);
     }
 }

@@ -84,17 +84,20 @@ fn a_rollback_on_the_dashboard_keeps_the_password_and_shows_its_warnings() {
 }
 
 #[test]
-fn a_script_keeps_the_password_with_an_option_and_is_warned_without_it() {
+fn only_a_deploy_makes_a_protected_site_public() {
     let node = start_protected();
     call(&node, "site deploy SITE dist --preview pr-1");
-    call(&node, "site rollback SITE --keep-access");
+    let refused = node.call(&["site", "rollback", SITE, "--public"]).unwrap_err();
+    refused.assert_code(2);
+    assert!(refused.json.to_string().contains("--no-password"), "{refused}");
+    call(&node, "site rollback SITE");
     assert_protected_first_version(&node);
     assert_eq!(
         column(&call(&node, "site history SITE"), "access"),
         json!(["password", "password", "public"])
     );
-    let warnings = call(&node, "site rollback SITE 1")["warnings"].to_string();
-    assert!(warnings.contains("is public again") && served(&node) == 1, "{warnings}");
+    let warnings = call(&node, "site deploy SITE dist --no-password")["warnings"].to_string();
+    assert!(warnings.contains("is public again") && served(&node) == 2, "{warnings}");
     assert_eq!(column(&call(&node, "site list"), "access"), json!(["password", "public"]));
 }
 
@@ -102,23 +105,6 @@ fn a_script_keeps_the_password_with_an_option_and_is_warned_without_it() {
 fn a_public_site_with_the_name_of_a_protected_preview_gets_a_warning() {
     let warnings = call(&start_protected(), &format!("site deploy {PREVIEW} dist"))["warnings"].to_string();
     assert!(warnings.contains("is public, because it is a site of its own"), "{warnings}");
-}
-
-#[test]
-#[ignore = "needs the program script"]
-fn a_rollback_on_a_terminal_makes_a_site_public_only_with_an_option() {
-    let node = start_protected();
-    for (option, access, expected) in [("", "password", 401), ("--public", "public", 200)] {
-        let output = Command::new("script")
-            .args(["-qefc", &format!("exec \"$PROGRAM\" site rollback {SITE} 1 {option}"), "/dev/null"])
-            .env("PROGRAM", node.command(&[]).get_program())
-            .env("POP_REPO", node.repo())
-            .output()
-            .unwrap();
-        let text = String::from_utf8_lossy(&output.stdout);
-        assert!(text.contains(&format!("access   {access}")), "{text}");
-        assert_eq!(status(&node, SITE, "/"), expected);
-    }
 }
 
 #[test]
@@ -182,7 +168,7 @@ fn the_removal_of_a_file_ends_the_fallback_and_names_what_keeps_its_bytes() {
     build(&node, 1, &[(LEAK, &secret()), ("docs/pay.csv.gz", "packed"), ("copy.txt", &secret())]);
     let root = call(&node, "site deploy SITE dist")["root"].as_str().unwrap().to_owned();
     deploy(&node, 2);
-    assert_eq!(status(&node, SITE, &format!("/{LEAK}")), 200);
+    assert_eq!(status(&node, SITE, "/js/app.1.js"), 200);
     node.call(&["site", "rm", SITE, "--file", "docs"]).unwrap_err().assert_code(4);
     let warnings = call(&node, &format!("site rm SITE --file {LEAK}"))["warnings"].to_string();
     for text in
@@ -190,7 +176,7 @@ fn the_removal_of_a_file_ends_the_fallback_and_names_what_keeps_its_bytes() {
     {
         assert!(warnings.contains(text), "{warnings}");
     }
-    assert_eq!(status(&node, SITE, &format!("/{LEAK}")), 404);
+    assert_eq!(status(&node, SITE, "/js/app.1.js"), 404);
     assert_ne!(status(&node, "127.0.0.1", &format!("/ipfs/{root}/{LEAK}")), 200);
     call(&node, "site rollback SITE");
     assert_eq!(

@@ -90,9 +90,9 @@ fn a_member_serves_its_last_whole_version_until_it_can_get_the_current_one() {
     let (_folder, mut members) = start_cluster(&["1GiB", "16MiB", "1GiB"].map(|size| ["--capacity", size]));
     members[2].stop().unwrap();
     deploy_large(&members[0], 2);
-    // The options of `serve`, for a change that withdraws no file.
+    // A change that withdraws no file.
     fs::write(members[0].file("dist/new.txt"), "new").unwrap();
-    members[0].call(&["site", "deploy", SITE, "dist", "--no-fallback", "--skip-private-files"]).unwrap();
+    members[0].call(&["site", "deploy", SITE, "dist", "--no-fallback"]).unwrap();
     members[0].stop().unwrap();
     members[2].start_daemon().unwrap();
     connect(&members[2], &members[1..2]);

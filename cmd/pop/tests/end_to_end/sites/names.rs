@@ -135,11 +135,6 @@ fn a_password_protects_a_site_its_later_deploys_and_its_previews() {
     fs::write(node.file("password"), "twelve letters\r\n").unwrap();
     build(&node, 2, &[("_redirects", "/a /b")]);
     node.call(&["site", "deploy", SITE, "dist", "--password-file", "password"]).unwrap();
-    assert_eq!(
-        command(&node, "right", "rollback", "").head.status,
-        400,
-        "a token does not make a site public"
-    );
     for (name, query) in [("deploy", ""), ("deploy", "preview=pr-1"), ("promote", "preview=pr-1")] {
         let root = command(&node, "right", name, query).json().unwrap()["root"].as_str().unwrap().to_owned();
         let by_cid =
@@ -191,18 +186,17 @@ fn a_zone_that_hides_a_folder_is_named_by_zone_add_doctor_and_a_deploy() {
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     };
     let add = |name: &str, path: &str| printed(&["zone", "add", name, "--path", path, "--origin", &origin]);
-    let deploy_strictly = || node.call(&["site", "deploy", SITE, "dist", "--strict"]);
+    let warnings = || node.call(&["site", "deploy", SITE, "dist"]).unwrap()["warnings"].to_string();
     build(&node, 1, &[("models/index.html", "")]);
-    deploy_strictly().unwrap();
+    assert_eq!(warnings(), "[]");
     for text in [add("other.example", "/models/"), add("model", "/model/")] {
         assert!(!text.contains("hides"), "{text}");
     }
-    for text in [add("hub", "/models/"), printed(&["doctor"]), deploy_strictly().unwrap_err().assert_code(7)]
-    {
+    for text in [add("hub", "/models/"), printed(&["doctor"]), warnings()] {
         assert!(text.contains("the zone hub hides the directory models/ of www.example"), "{text}");
     }
     build(&node, 2, &[]);
-    deploy_strictly().unwrap();
+    assert_eq!(warnings(), "[]");
     assert!(!printed(&["doctor"]).contains("hides"));
 }
 

@@ -29,13 +29,13 @@ fn a_password_fails_the_deploy_and_is_not_quoted() {
 #[test]
 fn server_code_is_left_out_and_named() {
     let node = start_with_token(&[]);
-    let private = ["_worker.js", "functions/mail.js", "netlify.toml", ".dev.vars", ".netlify/state.json"];
+    let private = ["_routes.json", "functions/mail.js", "netlify.toml", ".dev.vars", ".netlify/state.json"];
     let public = [("api/index.html", "manual"), ("api/search.js", "index")];
     build(&node, 1, &[&public[..], &private.map(|path| (path, "hunter2"))].concat());
     let deployed = post(&node).json().unwrap();
     let warnings = deployed["warnings"].to_string();
     assert!(
-        ["_worker.js", "functions/", "netlify.toml"].iter().all(|name| warnings.contains(name)),
+        ["_routes.json", "functions/", "netlify.toml"].iter().all(|name| warnings.contains(name)),
         "{warnings}"
     );
     assert_eq!(get(&node, "/api/search.js").text(), "index");
@@ -96,10 +96,10 @@ fn the_helpers_of_an_ignored_function_stay_private() {
 }
 
 #[test]
-fn the_hidden_files_of_generators_fail_no_strict_deploy() {
+fn the_hidden_files_of_generators_cause_no_warning() {
     let node = start_with_token(&[]);
     build(&node, 1, &[(".buildinfo", ""), (".doctrees/index.doctree", ""), (".vite/manifest.json", "")]);
-    node.call(&["site", "deploy", SITE, "dist", "--strict"]).unwrap();
+    assert_eq!(node.call(&["site", "deploy", SITE, "dist"]).unwrap()["warnings"].to_string(), "[]");
     assert_eq!(get(&node, "/.buildinfo").head.status, 404);
 }
 

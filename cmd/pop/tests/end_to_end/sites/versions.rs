@@ -35,24 +35,33 @@ fn a_deploy_that_needs_space_evicts_the_oldest_versions() {
             (version > 3).then(|| format!("evicted version {} of {SITE} to make room", version - 3));
         assert_eq!((served(&node), &deployed["warnings"]), (version, &json!(Vec::from_iter(evicted))));
     }
-    build_large(&node, 6, 16);
-    node.call(&["site", "deploy", SITE, "dist"]).unwrap_err().assert_code(8);
-    assert_eq!(
-        history(&node, "stored"),
-        json!([true, true, true, false, false]),
-        "nothing is evicted in vain"
-    );
+    // Too large, with an invalid rule, and for a site that has no version to give up.
+    for (site, mib, rules, code) in [(SITE, 16, "", 8), (SITE, 6, "/a", 7), ("other.example", 6, "", 8)] {
+        build_large(&node, 6, mib);
+        fs::write(node.file("dist/_redirects"), rules).unwrap();
+        node.call(&["site", "deploy", site, "dist"]).unwrap_err().assert_code(code);
+        assert!(site != SITE || post(&node).head.status >= 400);
+        assert_eq!(history(&node, "stored"), json!([true, true, true, false, false]), "{site} {mib}");
+    }
     let refused = node.call(&["site", "rollback", SITE, "2"]).unwrap_err();
     assert!(refused.to_string().contains("no longer stored"), "{refused}");
     node.stop().unwrap();
     node.start_daemon().unwrap();
     node.call(&["site", "rollback", SITE]).unwrap();
     assert_eq!(served(&node), 4);
-
-    build_large(&node, 7, 12);
-    node.call(&["site", "deploy", "other.example", "dist"]).unwrap();
     assert_eq!(get(&node, "/film.bin").expect_ok(), random_bytes(5 * MIB, 4));
     assert!(!node.log().contains("cannot get all versions"), "{}", node.log_tail());
+}
+
+#[test]
+fn a_version_whose_variants_do_not_fit_is_served_without_them() {
+    let node = Node::start(&[&GATEWAY[..], &["--capacity", "16MiB"]].concat()).unwrap();
+    build_large(&node, 1, 14);
+    let text = String::from_iter(random_bytes(MIB, 2).iter().map(|byte| char::from(b'0' + byte % 64)));
+    fs::write(node.file("dist/words.txt"), &text).unwrap();
+    let deployed = node.call(&["site", "deploy", SITE, "dist"]).unwrap();
+    assert!(deployed["warnings"].to_string().contains("without compression"), "{deployed}");
+    assert!(get(&node, "/words.txt").text() == text);
 }
 
 #[test]

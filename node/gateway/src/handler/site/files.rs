@@ -17,7 +17,8 @@ use crate::content::resolved_path::{ContentKind, ResolvedPath};
 use crate::content::site_cache::SiteRules;
 use crate::error::HttpError;
 use crate::headers;
-use crate::hosts::{HeaderRules, SiteVersion};
+use crate::hosts::service::HiddenPaths;
+use crate::hosts::{HeaderRules, ServedSite, SiteVersion};
 use crate::reader::{ContentReader, resolve};
 use crate::request::content_request::{ContentRequest, RequestTarget};
 use crate::response::directory::INDEX_PAGE;
@@ -32,6 +33,7 @@ pub(super) struct SiteFiles<'a> {
     state: &'a Arc<GatewayState>,
     pub(super) version: &'a SiteVersion,
     key: Option<BodyKey>,
+    hidden: Option<&'a dyn HiddenPaths>,
     cdn_loop: String,
     bytes: Option<ByteRange>,
     has_failed: AtomicBool,
@@ -62,16 +64,12 @@ impl SiteFile {
 }
 
 impl<'a> SiteFiles<'a> {
-    pub(super) fn new(
-        state: &'a Arc<GatewayState>,
-        version: &'a SiteVersion,
-        key: Option<BodyKey>,
-        request: &ContentRequest,
-    ) -> Self {
+    pub(super) fn new(state: &'a Arc<GatewayState>, site: &'a ServedSite, request: &ContentRequest) -> Self {
         Self {
             state,
-            version,
-            key,
+            version: &site.version,
+            key: site.terms.key,
+            hidden: site.terms.hidden.as_deref(),
             cdn_loop: headers::joined(&request.headers, "cdn-loop"),
             bytes: request.needed_bytes(),
             has_failed: AtomicBool::new(false),
@@ -104,6 +102,7 @@ impl<'a> SiteFiles<'a> {
     pub(super) async fn find(&self, root: Cid, path: Vec<String>) -> Result<Option<SiteFile>, HttpError> {
         if matches!(path.as_slice(), [name] if name == HeaderRules::FILE_NAME || name == RedirectRule::FILE_NAME)
             || path.first().is_some_and(|name| NEVER_SERVED.contains(&name.as_str()))
+            || self.hidden.is_some_and(|hidden| hidden.contains(&path.join("/")))
         {
             return Ok(None);
         }

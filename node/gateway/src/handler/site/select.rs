@@ -2,8 +2,8 @@
 
 use std::time::SystemTime;
 
-use http::{HeaderMap, StatusCode};
-use pop_serving::internal::{RuleAction, RuleOutcome, decode_path, encode_path};
+use http::StatusCode;
+use pop_serving::internal::{RuleAction, RuleOutcome, decode_path, encode_path, outlasts_deploy};
 
 use super::files::{SiteFile, SiteFiles};
 use crate::error::{ErrorCaching, HttpError};
@@ -15,8 +15,6 @@ use crate::response::redirects::to_http_url;
 const NOT_FOUND_PAGE: &str = "404.html";
 /// The number of directory levels in which that page is looked up, so that a long path causes little work.
 const NOT_FOUND_DEPTH: usize = 4;
-/// The entries that are for crawlers and other servers, which must see a deploy at once.
-const NO_FALLBACK: [&str; 3] = [".well-known", "robots.txt", "sitemap.xml"];
 
 /// The file for a request.
 pub(super) struct Selection {
@@ -31,7 +29,7 @@ pub(super) struct Selection {
 pub(super) struct Variation {
     /// The conditions of rules.
     pub(super) by_conditions: bool,
-    /// Whether an open page has asked, and the time.
+    /// The time, because the file is one of the previous deploy.
     pub(super) by_fallback: bool,
     /// Access entries for the file that do not match the URL.
     pub(super) by_access: bool,
@@ -78,9 +76,7 @@ pub(super) async fn select(
         && let Some(file) = find_previous(files, path, has_slash).await
     {
         variation.by_fallback = true;
-        if is_for_open_page(&request.headers, &file) {
-            return own(file);
-        }
+        return own(file);
     }
     let mut status = StatusCode::NOT_FOUND;
     if let Some(action) = action {
@@ -120,24 +116,15 @@ async fn find_target(files: &SiteFiles<'_>, target: &str) -> Result<Option<SiteF
     Ok(None)
 }
 
-/// Finds a file in the other deploys. One that is unavailable must not break the current one.
+/// Finds a script, a style or a font in the other deploys. One that is unavailable must not break the current one.
 async fn find_previous(files: &SiteFiles<'_>, path: &[String], has_slash: bool) -> Option<SiteFile> {
-    if path.first().is_some_and(|name| NO_FALLBACK.contains(&name.as_str())) {
+    if has_slash || !path.last().is_some_and(|name| outlasts_deploy(name)) {
         return None;
     }
     for fallback in files.version.fallbacks.iter().filter(|fallback| SystemTime::now() < fallback.until) {
-        if let Ok(Some(file)) = files.find_page(fallback.root, path, has_slash).await {
+        if let Ok(Some(file)) = files.find(fallback.root, path.to_vec()).await {
             return Some(file);
         }
     }
     None
-}
-
-/// Returns whether a request can come from a page that is still open. A visitor who goes to a deleted page must not get it.
-fn is_for_open_page(request: &HeaderMap, file: &SiteFile) -> bool {
-    match request.get("sec-fetch-dest") {
-        Some(destination) if destination != "document" => true,
-        Some(_) => !file.is_page() && request.get("sec-fetch-site").is_some_and(|site| site == "same-origin"),
-        None => !file.is_page(),
-    }
 }

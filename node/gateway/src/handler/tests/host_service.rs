@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::content::Content;
-use crate::hosts::service::{SiteTerms, served_site};
+use crate::hosts::service::{HiddenPaths, SiteTerms, served_site};
 use crate::hosts::{
     DeployBody, HostError, HostService, Hosted, ServedSite, SiteAction, SiteCommand, SiteVersion,
 };
@@ -96,6 +96,24 @@ async fn a_new_password_guards_a_file_whose_response_is_prepared() {
     assert_eq!(state.prepared.table.len(), 1);
     hosts.terms.lock().unwrap().password = Some(PasswordHash::new("right"));
     assert_eq!(get(&state, "GET", "/a.txt", &[HOST]).await.0, 401);
+}
+
+#[tokio::test]
+async fn a_hidden_file_is_missing() {
+    #[derive(Debug)]
+    struct OnePath(&'static str);
+
+    impl HiddenPaths for OnePath {
+        fn contains(&self, path: &str) -> bool {
+            path == self.0
+        }
+    }
+
+    for (hidden, status) in [("a.txt", 404), ("b.txt", 200)] {
+        let (state, hosts) = start(settings());
+        hosts.terms.lock().unwrap().hidden = Some(Arc::new(OnePath(hidden)));
+        assert_eq!(get(&state, "GET", "/a.txt", &[HOST]).await.0, status);
+    }
 }
 
 #[tokio::test]

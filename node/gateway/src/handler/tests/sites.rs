@@ -187,12 +187,23 @@ async fn compressed_copies_have_their_own_tags_and_the_type_of_the_file() {
 }
 
 #[tokio::test]
-async fn open_pages_get_the_files_of_the_previous_deploy_until_they_expire() {
+async fn open_pages_get_only_the_scripts_styles_and_fonts_of_the_previous_deploy_until_they_expire() {
     let mut blocks = MemoryBlocks::new();
     let rules = "_redirects=/w.js /v2/w.js\n/gone/* /missing 410\n/* /index.html 200";
     let root = tree(&["index.html", "same.js=new", rules], &mut blocks);
     let (now, hour) = (SystemTime::now(), Duration::from_secs(3600));
-    let old = ["same.js", "a/old.js", "old.png", "old.html", "w.js", "gone/a.js", "robots.txt"];
+    let old = [
+        "same.js",
+        "a/old.js",
+        "a.css",
+        "a.woff2",
+        "a.csv",
+        "old.png",
+        "old.html",
+        "w.js",
+        "gone/a.js",
+        "robots.txt",
+    ];
     let fallbacks = vec![
         FallbackRoot { root: tree(&["expired.js"], &mut blocks), until: now - hour },
         FallbackRoot { root: tree(&old, &mut blocks), until: now + hour },
@@ -202,12 +213,11 @@ async fn open_pages_get_the_files_of_the_previous_deploy_until_they_expire() {
     for (path, headers, expected) in [
         ("/same.js", &[][..], "200 new"),
         ("/a/old.js", &[], "200 a/old.js"),
-        ("/old.png", &[], "200 old.png"),
-        ("/old.png", &[page], "200 index.html"),
-        ("/old.png", &[page, ("sec-fetch-site", "same-origin")], "200 old.png"),
-        ("/old.html", &[], "200 index.html"),
-        ("/old.html", &[script], "200 old.html"),
-        ("/old.html", &[page, ("sec-fetch-site", "same-origin")], "200 index.html"),
+        ("/a.css", &[], "200 a.css"),
+        ("/a.woff2", &[], "200 a.woff2"),
+        ("/a.csv", &[], "200 index.html"),
+        ("/old.png", &[page, ("sec-fetch-site", "same-origin")], "200 index.html"),
+        ("/old.html", &[script], "200 index.html"),
         ("/expired.js", &[], "200 index.html"),
         ("/robots.txt", &[], "200 index.html"),
         ("/w.js", &[], "301 /v2/w.js"),

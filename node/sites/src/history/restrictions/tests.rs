@@ -146,6 +146,7 @@ impl Member {
             time: 0,
             fallback: history.current().map(|current| current.bundle.root).filter(|_| host == SITE),
             extends: None,
+            is_filtered: true,
             rollback_to,
             expires: (host == PREVIEW).then_some(u64::MAX),
         };

@@ -16,9 +16,7 @@ fn a_removed_file_takes_its_derived_files_out_of_all_versions_and_later_deploys(
         build(&node, version, &files);
         call(&node, "site deploy SITE dist");
     }
-    for command in
-        ["site rm SITE --file app.js", "site rollback SITE 1", "site deploy SITE dist --skip-private-files"]
-    {
+    for command in ["site rm SITE --file app.js", "site rollback SITE 1", "site deploy SITE dist"] {
         call(&node, command);
         assert_eq!(statuses(&node, &DERIVED), [404; 4], "{command}");
         assert_eq!(statuses(&node, &["app.js", "kept.js.map"]), [404, 200], "{command}");
@@ -26,7 +24,7 @@ fn a_removed_file_takes_its_derived_files_out_of_all_versions_and_later_deploys(
 }
 
 #[test]
-fn a_working_folder_publishes_no_copy_of_a_file_that_is_left_out() {
+fn a_deploy_publishes_no_copy_of_a_file_that_is_left_out() {
     let node = Node::start(&GATEWAY).unwrap();
     let private = [&DERIVED[..], &["app.js.bak", "id.pem.gz"]].concat();
     let public = ["alone.txt.gz", "data.csv.gz", "index.html.gz"];
@@ -42,19 +40,9 @@ fn a_working_folder_publishes_no_copy_of_a_file_that_is_left_out() {
     let packed = Command::new("tar").args(["cf", "dist.tar", "dist"]).current_dir(node.file("")).status();
     assert!(packed.unwrap().success());
     for source in ["dist", "dist.tar"] {
-        let warnings =
-            call(&node, &format!("site deploy SITE {source} --skip-private-files"))["warnings"].to_string();
+        let warnings = call(&node, &format!("site deploy SITE {source}"))["warnings"].to_string();
         assert!(warnings.contains("app.js.bak, which is a copy or the source map"), "{warnings}");
         assert_eq!(statuses(&node, &private), [404; 6], "{source}");
         assert_eq!(statuses(&node, &public), [200; 3], "{source}");
     }
-}
-
-#[test]
-fn a_plain_deploy_publishes_such_a_copy_with_a_warning_that_is_not_strict() {
-    let node = Node::start(&GATEWAY).unwrap();
-    build(&node, 1, &[("a.txt", "private"), ("a.txt.gz", "copy"), (".popignore", "a.txt")]);
-    let warnings = call(&node, "site deploy SITE dist --strict")["warnings"].to_string();
-    assert!(warnings.contains("source maps of files that are left out: a.txt.gz;"), "{warnings}");
-    assert_eq!(statuses(&node, &["a.txt", "a.txt.gz"]), [404, 200]);
 }

@@ -50,30 +50,28 @@ fn a_directory_leaves_all_versions_previews_and_caches_with_one_new_version() {
 }
 
 #[test]
-fn a_working_folder_leaves_a_removed_directory_out_until_a_plain_deploy() {
+fn a_removed_directory_and_then_its_files_stay_out_until_they_are_listed() {
     let node = Node::start(&GATEWAY).unwrap();
     build_with_directory(&node, 1);
     call(&node, "site deploy SITE dist");
     call(&node, "site rm SITE --file docs/");
     let statuses = || ["/docs/deep/7.txt", "/docs2/a.txt"].map(|path| status(&node, SITE, path));
-    let warnings = call(&node, "site deploy SITE dist --skip-private-files")["warnings"].to_string();
+    let warnings = call(&node, "site deploy SITE dist")["warnings"].to_string();
     assert!(warnings.contains("left out docs/, which"), "{warnings}");
     assert_eq!(statuses(), [404, 200]);
 
-    build(&node, 2, &[("docs/new.txt", "harmless")]);
+    fs::write(node.file("dist/docs/new.txt"), "harmless").unwrap();
+    fs::write(node.file("dist/_publish"), "docs/").unwrap();
     call(&node, "site deploy SITE dist");
-    build_with_directory(&node, 3);
-    fs::write(node.file("dist/docs/new.txt"), "changed").unwrap();
-    call(&node, "site deploy SITE dist --skip-private-files");
     assert_eq!((statuses(), status(&node, SITE, "/docs/new.txt")), ([404, 200], 200));
 
+    fs::write(node.file("dist/_publish"), "docs/\ndocs/deep/7.txt").unwrap();
     call(&node, "site deploy SITE dist");
-    call(&node, "site deploy SITE dist --skip-private-files");
     assert_eq!(statuses(), [200, 200]);
 }
 
 #[test]
-fn a_symlink_in_a_working_folder_brings_no_removed_file_back() {
+fn a_symlink_brings_no_removed_file_back() {
     for path in ["docs/", LEAK] {
         let node = Node::start(&GATEWAY).unwrap();
         deploy_leak(&node, 1, "");
@@ -81,7 +79,7 @@ fn a_symlink_in_a_working_folder_brings_no_removed_file_back() {
         for (target, link) in [("docs", "data"), (LEAK, "latest.csv"), ("index.html", "home.html")] {
             std::os::unix::fs::symlink(target, node.file("dist").join(link)).unwrap();
         }
-        call(&node, "site deploy SITE dist --skip-private-files");
+        call(&node, "site deploy SITE dist");
         let statuses = ["/data/pay.csv", "/latest.csv", "/home.html"].map(|path| status(&node, SITE, path));
         assert_eq!(statuses, [404, 404, 200], "{path}");
     }

@@ -176,7 +176,7 @@ impl Cluster {
                     root.outlasts_password = true;
                 }
             }
-            Step::Rollback => drop(self.try_call(at, "site rollback SITE --keep-access")),
+            Step::Rollback => drop(self.try_call(at, "site rollback SITE")),
             Step::RemoveSite if self.restriction.removes_path() => drop(self.try_call(at, "site rm SITE")),
             // A password and a login end with their site.
             Step::RemoveSite if self.is_restricted => {}

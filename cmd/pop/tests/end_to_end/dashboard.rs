@@ -31,12 +31,17 @@ impl Login {
     }
 
     pub(crate) fn send(&self, line: &str) -> HttpResponse {
+        self.send_body(line, b"")
+    }
+
+    pub(crate) fn send_body(&self, line: &str, body: &[u8]) -> HttpResponse {
         let Self { address, secret } = self;
         let mut stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         let headers =
             format!("Host: {address}\r\nOrigin: http://{address}\r\nAuthorization: Bearer {secret}");
-        stream.write_all(format!("{line} HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes()).unwrap();
+        let head = format!("{line} HTTP/1.1\r\n{headers}\r\nContent-Length: {}\r\n\r\n", body.len());
+        stream.write_all(&[head.as_bytes(), body].concat()).unwrap();
         let mut bytes = Vec::new();
         stream.read_to_end(&mut bytes).unwrap();
         HttpResponse::parse(&bytes, false).unwrap()

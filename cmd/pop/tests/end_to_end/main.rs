@@ -20,6 +20,7 @@ mod dashboard;
 mod descriptors;
 mod doctor;
 mod earnings;
+mod entrances;
 mod entrances_files;
 mod entrances_money;
 mod entrances_zones;

@@ -146,7 +146,6 @@ fn has_wide_record(records: &Records, zone: &Zone, target: &str, requested: Syst
     let applies = |key: &str| records.last_arrival(key) >= Some(requested);
     let decoded = Cow::from(percent_decode_str(target));
     applies(&folder)
-        || applies(&logins_key(zone))
         || records
             .list(&format!("{folder}prefix/"))
             .iter()

@@ -139,7 +139,7 @@ mod tests {
         price = \"0.01 FIL/GiB\"\nupload_quota = 0\nmax_spend_per_day = \"0.5 FIL\"\n";
 
     fn up_limit(repo: &Path) -> Option<u64> {
-        Some(Config::load(repo, &[]).ok()?.up_limit?.get())
+        Some(Config::load(repo, &[]).ok()?.up_limit?.bytes_per_second().get())
     }
 
     #[test]

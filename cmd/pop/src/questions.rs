@@ -1,13 +1,6 @@
 //! Questions to the person at the terminal. They block the thread.
 
-use std::io::{BufRead, IsTerminal, Write};
-
-use crate::output::Output;
-
-/// Returns whether a person would see a question, and can answer it. A script with redirected streams must neither wait nor fail.
-pub(crate) fn can_ask(output: Output) -> bool {
-    !output.json && std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
-}
+use std::io::{BufRead, Write};
 
 /// Asks a question whose default answer is no.
 pub(crate) fn confirm(question: &str) -> std::io::Result<bool> {

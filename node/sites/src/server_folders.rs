@@ -19,7 +19,7 @@ pub(crate) struct ServerScript<'a> {
     pub(crate) folder: &'a str,
 }
 
-/// Returns such scripts in one of the [`SERVER_FOLDERS`]. Beside an `index.html`, they are examples. Blocks the thread.
+/// Returns such scripts in one of the [`SERVER_FOLDERS`]. Beside an `index.html`, they do not make their folder private. Blocks the thread.
 pub(crate) fn find<'a>(
     tree: &'a FileTree<'_>,
     is_top: impl Fn(&str) -> bool,
@@ -60,14 +60,14 @@ mod tests {
     use crate::host_files::tests::find;
 
     #[test]
-    fn code_that_shows_a_server_is_private_unless_it_is_an_example() {
+    fn code_that_shows_a_server_is_private() {
         let handler = "export default function handler(req, res) {}";
         let server = ("server/entry.mjs", "import http from 'node:http'; http.createServer()");
         let app = ("app/index.html", "");
         let cases: &[(&str, &[_], &str)] = &[
             ("", &[server, ("server/chunks/keys.mjs", "")], "server/"),
-            ("<a href=server/entry.mjs>", &[server], ""),
-            ("", &[server, ("server/index.html", "")], ""),
+            ("<a href=server/entry.mjs>", &[server], "server/"),
+            ("", &[server, ("server/index.html", "")], "server/entry.mjs"),
             ("", &[("server/list.js", "export const servers = []")], ""),
             ("", &[("_next/server/pages/api/a.js", handler)], "_next/server/"),
             ("", &[app, ("app/api/a.js", handler)], "app/api/"),
@@ -82,7 +82,7 @@ mod tests {
             ),
             ("", &[("functions/a.zip", "")], ""),
             ("", &[("backend/a.js", server.1), ("backend/data/users.txt", "")], "backend/"),
-            ("", &[("backend/a.js", server.1), ("backend/index.html", "")], ""),
+            ("", &[("backend/a.js", server.1), ("backend/index.html", "")], "backend/a.js"),
             ("", &[("backend/search.js", "export const words = []")], ""),
             ("", &[("Server/a.js", server.1)], "Server/"),
             ("", &[("supabase/functions/a/index.ts", "Deno.serve(run)")], "supabase/functions/"),

@@ -118,6 +118,7 @@ async fn add(args: ServiceArgs, context: &Context) -> Result<(), Error> {
         name: known.name.to_owned(),
         path: known.path(),
         origin: args.origin.as_deref().map(complete_origin),
+        fallback_origins: args.origin.as_ref().map(|_| Vec::new()),
         login: args.login,
         unset: args.unset,
         ..ZoneChange::default()

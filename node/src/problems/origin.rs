@@ -64,7 +64,7 @@ const fn certificate_advice(zone: &ZoneEntry) -> &'static str {
     if zone.saved_pulls.is_some() {
         return "add its authority to the certificates of the system, and restart the node";
     }
-    "if that is the origin's own certificate, run `pop zone add ZONE --pin-certificate FINGERPRINT`; \
+    "if that is the origin's own certificate, run `pop zone add ZONE --unset pin-certificate --pin-certificate FINGERPRINT`; \
      or add its authority to the certificates of the system, and restart the node"
 }
 

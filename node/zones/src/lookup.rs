@@ -161,7 +161,7 @@ impl<'a> Lookup<'a> {
     /// Decides how an entry can answer the request. One that may be the page of a user is fetched again.
     fn reuse(&self, entry: &Entry, now: SystemTime) -> Reuse {
         match entry.freshness.reuse(self.request.traits, now) {
-            Reuse::Fresh if self.is_unconfirmed(entry) => Reuse::Stale,
+            Reuse::Fresh if self.may_have_moved(entry) => Reuse::Stale,
             Reuse::Fresh | Reuse::WhileRevalidating if self.is_suspect(entry) => Reuse::Stale,
             // The signature would not hold for a validation in the background.
             Reuse::WhileRevalidating if self.request.is_signed() => Reuse::Stale,
@@ -179,8 +179,8 @@ impl<'a> Lookup<'a> {
     }
 
     /// Returns whether a name of a mirror may have moved between the fetch of its entry and the request.
-    fn is_unconfirmed(&self, entry: &Entry) -> bool {
-        self.request.confirmed_after.is_some_and(|time| entry.freshness.times.requested < time)
+    fn may_have_moved(&self, entry: &Entry) -> bool {
+        self.request.validated_after.is_some_and(|time| entry.freshness.times.requested < time)
             && entry.freshness.lifetime <= crate::mirror::NAME_LIFETIME
     }
 
@@ -289,7 +289,7 @@ impl<'a> Lookup<'a> {
         };
         // Waiting is useless for a response that is stale on arrival, or is not stored.
         let was_stale_on_arrival = self.waits > 0
-            && found.entry.as_ref().is_some_and(|entry| !self.is_unconfirmed(entry))
+            && found.entry.as_ref().is_some_and(|entry| !self.may_have_moved(entry))
             && !is_found(&self.waited_with);
         if !may_wait
             || was_stale_on_arrival

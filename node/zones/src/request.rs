@@ -76,7 +76,7 @@ pub(crate) struct ZoneRequest {
     /// Whether it waits for a slow origin of a mirror, although a stale response is stored.
     pub(crate) awaits_origin: bool,
     /// The time after which the origin of a mirror must have been asked for an entry that can change.
-    pub(crate) confirmed_after: Option<std::time::SystemTime>,
+    pub(crate) validated_after: Option<std::time::SystemTime>,
     /// The address of the client, which a member reports for its own.
     pub(crate) client: Option<IpAddr>,
     /// Its place in the zone's share, which counts while it waits for the origin or one of its fetches runs.
@@ -244,7 +244,7 @@ impl ZoneRequest {
             files: None,
             is_internal: false,
             awaits_origin: false,
-            confirmed_after: None,
+            validated_after: None,
             client: None,
             as_sent: AsSent::default(),
             is_read_with_body: false,

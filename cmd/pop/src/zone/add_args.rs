@@ -22,7 +22,7 @@ use crate::paths::to_absolute;
 pub(crate) struct AddArgs {
     /// Host name that clients ask for, like assets.example.org or '*.example.org'; with a --path other than /, a name without a dot applies to all hosts
     zone: String,
-    /// URL of the origin, like https://origin.example.org, localhost:3000 or unix:/run/app.sock; repeat for failover, in order. A new zone needs one
+    /// URL of the origin, like https://origin.example.org, localhost:3000 or unix:/run/app.sock; repeat for failover, in order. Replaces all origins of an existing zone
     #[arg(long, value_name = "URL")]
     origin: Vec<String>,
     /// Spread requests over all origins, instead of using them in order

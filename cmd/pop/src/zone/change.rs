@@ -1,6 +1,6 @@
 //! The change that `zone add`, `mirror add` or `serve` makes to a zone, which may not exist yet.
 
-use pop_config::internal::with_shared_access;
+use pop_config::internal::{server_of, with_shared_access};
 use pop_node::config::{Config, Zone, ZonePolicy};
 use pop_rpc::{AccessEntry, Error, ErrorCode};
 use pop_serving::internal::AccessEdit;
@@ -55,6 +55,9 @@ impl ZoneChange {
         if let Some(origins) = &self.fallback_origins {
             policy.fallback_origins.clone_from(origins);
         }
+        if let Some(old) = old_zone.as_ref().filter(|old| has_other_host(old, &old_policy, &zone, &policy)) {
+            self.check_secrets(old, &old_policy)?;
+        }
         if let Some(entries) = published.filter(|_| !old_policy.cluster && old_policy.access.is_empty()) {
             policy.access.clone_from(entries);
         }
@@ -103,10 +106,51 @@ impl ZoneChange {
         })
     }
 
+    /// Fails if an origin on another host would get a secret that was given for an earlier one.
+    fn check_secrets(&self, old: &Zone, old_policy: &ZonePolicy) -> Result<(), Error> {
+        let named = &self.options;
+        let headers = named.headers_for_origin();
+        let kept = [
+            (
+                "origin-login-file",
+                old_policy.origin_login_file.is_some() && named.origin_login_file.is_none(),
+            ),
+            (
+                "request-header",
+                old_policy.headers_for_origin().keys().any(|name| !headers.contains_key(name)),
+            ),
+            (
+                "request-headers-file",
+                old_policy.request_headers_file.is_some() && named.request_headers_file.is_none(),
+            ),
+        ];
+        let Some((flag, _)) = kept.into_iter().find(|(flag, is_kept)| *is_kept && !self.ends(flag)) else {
+            return Ok(());
+        };
+        let message = format!("the --{flag} of {} would go to another host", old.label());
+        Err(Error::new(ErrorCode::Refused, message).with_hint(format!(
+            "give `pop zone add` the new origin with --{flag} again, or with --unset {flag}"
+        )))
+    }
+
     /// Returns whether `--unset` names a flag.
     pub(crate) fn ends(&self, flag: &str) -> bool {
         self.unset.iter().any(|name| name == flag)
     }
+}
+
+/// Returns whether the first origin of a zone has moved to another host, or a further one is on a host that had none.
+fn has_other_host(old: &Zone, old_policy: &ZonePolicy, zone: &Zone, policy: &ZonePolicy) -> bool {
+    let host = |url: &str| {
+        server_of(url)
+            .trim_end_matches(char::is_numeric)
+            .strip_suffix(':')
+            .map_or_else(|| server_of(url), str::to_owned)
+    };
+    let known: Vec<_> =
+        old_policy.fallback_origins.iter().map(|url| host(url)).chain([host(old.origin())]).collect();
+    host(zone.origin()) != host(old.origin())
+        || policy.fallback_origins.iter().any(|url| !known.contains(&host(url)))
 }
 
 /// Removes the login for all paths of a zone. Fails if another zone of its host has that login too.

@@ -198,6 +198,24 @@ fn a_zone_keeps_its_path_and_its_rules_and_a_new_one_needs_an_origin() {
 }
 
 #[test]
+fn an_origin_on_another_host_gets_a_secret_only_if_the_command_names_it() {
+    let node = stopped_node();
+    for (command, option) in [
+        ("mirror add docker", "--origin-login-file login"),
+        ("zone add a.example", "--request-header X-Key:secret"),
+        ("zone add b.example", "--request-headers-file headers"),
+    ] {
+        pop(&node, &format!("{command} --origin https://127.0.0.1:1 {option}"));
+        pop(&node, &format!("{command} --origin https://127.0.0.1:2"));
+        let moved = format!("{command} --origin https://127.0.0.2:2");
+        let refusal = node.call(&Vec::from_iter(moved.split(' '))).unwrap_err();
+        assert!(refusal.assert_code(6).contains("would go to another host"), "{option}");
+        pop(&node, &format!("{moved} {option}"));
+        pop(&node, &format!("{command} --origin https://127.0.0.3:2 --unset {}", flag_name(option)));
+    }
+}
+
+#[test]
 fn serve_changes_only_the_origin_of_an_application() {
     let origins = [(); 2].map(|()| HttpServer::start(|_| Reply::ok(b"page".to_vec())).unwrap());
     let node = Node::start(&GATEWAY).unwrap();

@@ -311,7 +311,7 @@ impl<'a> MirrorReads<'a> {
         if self.mirror.classify(target.as_str()).is_some_and(can_move)
             && !target.as_str().ends_with(ACCESS_PROBE)
         {
-            request.confirmed_after = Some(self.began);
+            request.validated_after = Some(self.began);
         }
         let (result, trace) = Box::pin(self.handler.send(request, Body::empty())).await;
         let hit = result

@@ -156,18 +156,14 @@ impl Content for NodeContent {
             return true;
         }
         let Some(cluster) = self.node.trade.cluster() else { return false };
-        if !cluster.is_published_by_member(root).await {
-            return false;
-        }
-        // A stored root then stays public while that member is away. After an error, the next request asks again.
-        let store = self.node.store.clone();
-        let _ = self.node.pool.run(move || store.publish(&root)).await;
-        true
+        cluster.is_published_by_member(root).await
     }
 
-    /// The backing store has only the pinned roots of the operator.
+    /// The backing store has only pinned roots: published ones, and the versions of sites.
     fn is_known_public(&self, root: &Cid) -> bool {
-        self.node.store.is_known_public(root) || self.is_in_backing_store(root)
+        self.node.store.is_known_public(root)
+            || self.is_in_backing_store(root)
+            || self.node.trade.cluster().is_some_and(|cluster| cluster.is_known_published(root))
     }
 
     /// Returns whether the backing store had a root when it was last listed.

@@ -14,6 +14,7 @@ mod member_stream;
 pub(crate) mod message;
 mod pieces;
 pub(crate) mod profile;
+mod published;
 mod record_sync;
 mod releases;
 pub(crate) mod rights;
@@ -27,9 +28,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::future::BoxFuture;
-use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use pop_dag::Cid;
 use pop_exchange::cluster::Cluster;
@@ -43,6 +42,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use self::link::MemberRelation;
+use self::published::MemberPublications;
 use crate::client::ClientState;
 use crate::provider::ProviderState;
 use crate::provider::deal_pool::DealPool;
@@ -87,6 +87,7 @@ pub struct SharedCache {
     retrieved: DealPermits,
     /// One permit for each member, so that all transfers wait for the same TCP connection.
     tcp_turns: Arc<KeyedSemaphore<PeerId>>,
+    published: MemberPublications,
     /// Where the content of requests came from.
     pub counters: CacheCounters,
 }
@@ -150,7 +151,20 @@ impl SharedCache {
         let members = Arc::new(Mutex::new(Cluster::new(local, seed.iter().copied())));
         client.shared.members.get_or_init(|| Arc::clone(&members));
         let (stored, retrieved, tcp_turns) = (permits(), permits(), KeyedSemaphore::new(1));
-        Self { client, provider, seed, invited, members, host, stored, retrieved, tcp_turns, counters }
+        let published = MemberPublications::new();
+        Self {
+            client,
+            provider,
+            seed,
+            invited,
+            members,
+            host,
+            stored,
+            retrieved,
+            tcp_turns,
+            published,
+            counters,
+        }
     }
 
     /// Registers the protocols that members use. This must come before the provider, which serves the deals of all other peers.
@@ -183,16 +197,15 @@ impl SharedCache {
         Some(*stats)
     }
 
-    /// Returns whether another connected member has published a root or block. One that does not answer in time has not.
+    /// Returns whether another member has published a root or block, and asks the connected ones unless that is known. Cancel
+    /// safe.
     pub async fn is_published_by_member(&self, cid: Cid) -> bool {
-        let members: Vec<PeerId> = self.members.lock().connected().collect();
-        let ask = |member| async move {
-            let stream = self.client.shared.net.open_stream(member, CLUSTER).await.ok()?;
-            request(stream, &ClusterMessage::AskPublished(cid), STATS_TIMEOUT).await.ok()
-        };
-        let answers: FuturesUnordered<_> = members.into_iter().map(ask).collect();
-        let any = answers.any(|answer| std::future::ready(answer == Some(ClusterMessage::Published(true))));
-        timeout(STATS_TIMEOUT, any).await.unwrap_or(false)
+        self.published.ask(&self.client.shared.net, &self.members, cid).await
+    }
+
+    /// Like [`Self::is_published_by_member`], but returns false instead of asking. Does not block.
+    pub fn is_known_published(&self, cid: &Cid) -> bool {
+        self.published.is_current(&self.members, cid)
     }
 
     /// Sets the part of the node that retrieves missing content for other members. Until then, they get only stored

@@ -99,13 +99,13 @@ pub(crate) enum ContentCommand {
     },
     /// List the stored roots, least used first
     List(super::list::ListArgs),
-    /// Protect a root from eviction
+    /// Protect a root from eviction, and publish it unless it is private
     Pin {
         /// CID of the root, or the name of its only entry
         #[arg(value_parser = parse_root)]
         root: Target,
     },
-    /// Allow a root to be evicted when space is needed
+    /// Allow a root to be evicted when space is needed; it stays published until then
     Unpin {
         /// CID of the root, or the name of its only entry
         #[arg(value_parser = parse_root)]

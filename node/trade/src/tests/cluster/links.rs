@@ -237,7 +237,7 @@ async fn an_outdated_member_that_is_away_for_months_blocks_nothing_but_counts_as
         assert_eq!(roster.holders_without_access(Duration::MAX), ["member 1"]);
     }
 
-    assert_eq!(new.remove("1").await.unwrap().0, "1");
+    assert_eq!(new.remove("1", true).await.unwrap().0, "1");
     stored.receive("member 2", records.lasting()).await.unwrap();
     for (roster, records) in [(restarted, stored), (new, records)] {
         assert!(roster.holders_without_access(Duration::MAX).is_empty());

@@ -321,7 +321,7 @@ impl Node {
             port: request.uri().port_u16(),
             is_https: target.starts_with("https"),
             client: client.unwrap_or(Ipv4Addr::new(192, 0, 2, 1).into()),
-            is_trusted: request.headers().contains_key("trusted"),
+            is_trusted: request.headers_mut().remove("trusted").is_some(),
             is_from_proxy: false,
             files: Arc::new(StoreFiles(self.store.clone())),
         };

@@ -190,7 +190,9 @@ async fn the_origin_gets_the_headers_of_the_zone_or_no_request() {
     assert!(
         head.contains("authorization: Bearer a #b\r") && head.contains("x-a: 1") && !head.contains("x-a: 2")
     );
-    assert_eq!(finish(request).await.cache_status(), "pop; fwd=uri-miss; fwd-status=200; stored");
+    finish(request).await;
+    let anonymous = node.fill(&origin, "/x", FRESH, "").await;
+    assert_eq!(anonymous.cache_status(), "pop; fwd=uri-miss; fwd-status=200; stored");
     assert_eq!(finish(node.send("TRACE /x", "", "")).await.status, 405);
 
     std::fs::write(&file, "hunter2").unwrap();

@@ -44,17 +44,21 @@ async fn a_304_for_a_credential_does_not_inherit_the_permission_to_share_it() {
 }
 
 #[tokio::test]
-async fn a_304_renews_a_shared_response_if_it_is_public_or_answers_no_credential() {
-    for (credential, not_modified) in [(COOKIE, PUBLIC), ("", "")] {
+async fn only_a_304_to_a_request_without_credentials_renews_a_shared_response() {
+    for credential in [COOKIE, ""] {
         let (origin, node) = start(APP).await;
         let stored = format!("{PUBLIC} | {OLD} | expires: Fri, 01 Jan 2100 00:00:00 GMT");
         node.fill(&origin, "/x", &stored, "old").await;
         let request = node.begin("/x", credential);
-        origin.answer(304, &format!("x-build: 2 | {not_modified}"), "").await;
+        if !credential.is_empty() {
+            assert!(origin.answer(304, &format!("{PUBLIC} | {PERSONAL}"), "").await.contains(COOKIE));
+        }
+        assert!(!origin.answer(304, "x-build: 2", "").await.contains(COOKIE));
         finish(request).await;
-        let hit = node.get("/x", "").await;
+        eventually(|| node.zones.cache.tasks.is_empty()).await;
+        let hit = node.get("/x", COOKIE).await;
         assert_eq!(hit.cache_status(), "pop; hit", "{credential}");
-        assert_eq!(hit.headers["x-build"], "2", "{credential}");
+        assert!(hit.headers["x-build"] == "2" && !hit.headers.contains_key("x-user"), "{credential}");
     }
 }
 

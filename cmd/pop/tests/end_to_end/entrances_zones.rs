@@ -29,7 +29,8 @@ struct OptionTable<'a> {
 
 /// Returns a node that does not run, with the files that the options name.
 fn stopped_node() -> Node {
-    let node = Node::new(&[]).unwrap();
+    let mut node = Node::start(&[]).unwrap();
+    node.stop().unwrap();
     for (name, text) in [("key", &*"k".repeat(32)), ("login", "me:secret"), ("headers", "X-Key: secret")] {
         fs::write(node.file(name), text).unwrap();
     }

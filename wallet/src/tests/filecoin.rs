@@ -118,7 +118,7 @@ impl Filecoin {
     }
 
     /// Returns the number of successful messages that called this method.
-    pub(super) fn executed(&self, method: u64) -> usize {
+    fn executed(&self, method: u64) -> usize {
         let executed = self.node.executed_messages().into_iter();
         executed.filter(|executed| executed.is_ok() && executed.signed.message.method == method).count()
     }

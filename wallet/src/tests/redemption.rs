@@ -1,13 +1,18 @@
 //! Tests of a seller that submits vouchers daily, and before it stops.
 
 use pop_chain::NodeKind;
-use pop_payments::paych::method::UPDATE_CHANNEL_STATE;
 
 use super::filecoin::Filecoin;
 use super::*;
 
 /// A hundredth of a FIL.
 const CENT: u128 = 10_000_000_000_000_000;
+
+/// Returns the number of messages for which the payee has paid a fee.
+fn submissions(world: &Filecoin) -> usize {
+    let executed = world.node.executed_messages();
+    executed.iter().filter(|executed| executed.signed.message.from == world.payee.address()).count()
+}
 
 /// Submits vouchers as a stop does. Returns the amount that it could not submit.
 async fn redeem(wallet: &Wallet) -> AttoFil {
@@ -25,7 +30,7 @@ async fn vouchers_are_submitted_once_a_day_however_often_the_seller_restarts() {
         world.pay(&reservation, fil(CENT)).await.unwrap();
         world.payee.restart();
         world.run(1000, 100).await;
-        assert_eq!(world.executed(UPDATE_CHANNEL_STATE), expected);
+        assert_eq!(submissions(&world), expected);
     }
     assert_eq!(world.payee.wallet().channels().unwrap()[0].redeemed, fil(6 * CENT));
 }
@@ -41,7 +46,7 @@ async fn a_seller_that_stops_is_paid_although_the_buyer_settles_meanwhile() {
         world.node.advance(epochs);
         world.payee.restart();
     }
-    assert_eq!(world.executed(UPDATE_CHANNEL_STATE), 1);
+    assert_eq!(submissions(&world), 1);
     world.payer.wallet().settle(&reservation.channel).await.unwrap();
     world.node.advance(1440);
     let before = world.node.balance(&world.payee.address());
@@ -55,7 +60,7 @@ async fn a_voucher_that_is_worth_less_than_its_fee_is_not_submitted() {
     world.pay(&world.reserve(1).await, fil(1000)).await.unwrap();
     assert_eq!(redeem(world.payee.wallet()).await, AttoFil::ZERO);
     world.run(3000, 300).await;
-    assert_eq!(world.executed(UPDATE_CHANNEL_STATE), 0);
+    assert_eq!(submissions(&world), 0);
 }
 
 #[tokio::test]
@@ -69,5 +74,5 @@ async fn a_message_that_the_chain_has_not_accepted_counts_as_unsubmitted() {
     world.payee.link.set_push_fault(None);
     assert_eq!(redeem(world.payee.wallet()).await, AttoFil::ZERO);
     world.node.advance(3);
-    assert_eq!(world.executed(UPDATE_CHANNEL_STATE), 1);
+    assert_eq!(submissions(&world), 1);
 }

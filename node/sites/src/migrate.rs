@@ -92,11 +92,16 @@ impl Sites {
             );
             findings.push(finding(CheckStatus::Error, leak, step));
         }
-        let is_unsearched =
-            |current: &Version| current.bundle.key.is_some() && !history.is_filtered(current.bundle.root);
+        let is_unsearched = |current: &Version| {
+            let root = current.bundle.root;
+            let has_failed =
+                self.searched(site, root).is_some_and(|found| matches!(*found, HiddenFiles::ByName));
+            (current.bundle.key.is_some() || has_failed) && !history.is_filtered(root)
+        };
         findings.extend(history.current().filter(is_unsearched).map(|current| {
             let message = format!(
-                "version {} of {site} is encrypted and cannot be searched, so the site withholds all files with the names of keys, PHP or databases",
+                "version {} of {site} is encrypted, incomplete or too large for the search, so the site withholds all files with the \
+                 names of keys, PHP or databases, and no others",
                 current.number
             );
             finding(CheckStatus::Warning, message, "deploy it again, and replace any key that the deploy leaves out".to_owned())
@@ -178,6 +183,17 @@ mod tests {
             "{findings:?}"
         );
         assert_eq!(sites.history(SITE).await.unwrap().len(), 1);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn doctor_names_a_stored_version_whose_search_fails() {
+        let (sites, _folder) = open_alone();
+        store_unfiltered(&sites, &[("index.html", "page"), ("vercel.json", &" ".repeat(3 << 20))]).await;
+        let findings = sites.check_unfiltered(SITE).await;
+        assert!(
+            matches!(&findings[..], [one] if one.message.contains("too large for the search")),
+            "{findings:?}"
+        );
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -160,7 +160,8 @@ fn symlinks_modes_and_times_are_preserved() {
         (found.mode() & 0o7777, found.mtime(), found.mtime_nsec())
     };
     let copy = pop.file("copy");
-    assert_eq!(get("", "copy")["left_out"], 1);
+    let skipped = pop.call(&["get", &format!("{root}/site"), "-o", "copy"]).unwrap_err();
+    assert!(skipped.assert_code(7).ends_with("1 skipped"), "{skipped}");
     assert_eq!(fs::read_link(copy.join("a/b/link")).unwrap(), Path::new("../../c/run"));
     assert_eq!(attributes(&copy.join("c/run")), (0o750, 1_000_000_000, 7));
     let (run, link) = (pop.file("run"), pop.file("link"));

@@ -27,7 +27,7 @@ pub struct ContentPlace {
 pub enum ContentChoice {
     /// The place that the backup names, if it names one.
     Recorded {
-        /// The folder beside the backup file. It takes precedence if it exists, because both may have been moved.
+        /// The folder beside the backup file. It takes the place of a recorded one with its extension, because both may have been moved.
         beside: PathBuf,
     },
     /// The folder or bucket with this URL.
@@ -100,8 +100,12 @@ impl ContentChoice {
                 Ok(Some(RestoreSource { url: url.clone(), has_pinned }))
             }
             (Self::Recorded { beside }, Some(place)) => {
-                let url =
-                    if beside.is_dir() { beside.to_string_lossy().into_owned() } else { place.url.clone() };
+                let was_beside = Path::new(&place.url).extension() == beside.extension();
+                let url = if was_beside && beside.is_dir() {
+                    beside.to_string_lossy().into_owned()
+                } else {
+                    place.url.clone()
+                };
                 let is_empty =
                     |folder: &Path| !folder.read_dir().is_ok_and(|mut entries| entries.next().is_some());
                 let is_needed = !place.is_backed || has_private;

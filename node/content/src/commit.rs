@@ -32,7 +32,9 @@ impl CommitOptions {
     pub(super) fn check_audience(&self, root: &Cid) -> Result<()> {
         match &self.other {
             Some(OtherAudience::Private(private)) if private.contains(root)? => Err(private_error(root)),
-            Some(OtherAudience::Public(public)) if public.ref_meta(root)?.is_some() => {
+            Some(OtherAudience::Public(public))
+                if public.ref_meta(root)?.is_some() && public.is_public(root) =>
+            {
                 Err(ApiError::new(ErrorCode::Refused, format!("this content is public: {root}")).with_hint(
                     format!(
                         "`pop share {root}` prints its public ticket, and with --private it becomes private"

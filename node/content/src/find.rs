@@ -1,7 +1,9 @@
 //! `find`: finds local content by name.
 
+use std::collections::HashMap;
+
 use pop_api_error::Result;
-use pop_rpc::{CidPath, FindResult};
+use pop_rpc::{CidPath, Entry, FindResult};
 use pop_store::{Ref, Store};
 
 /// Returns all stored files and directories with this name. Blocks the thread.
@@ -14,6 +16,25 @@ pub fn find_by_name(store: &Store, name: &str) -> Result<Vec<FindResult>> {
         results.extend(store.get_ref(&meta.root)?.iter().flat_map(|found| matching_entries(found, name)));
     }
     Ok(results)
+}
+
+/// Returns a warning for each public root with an entry that has the name and the size of one of the private `entries`. With
+/// modes and times, the same files have other CIDs. Blocks the thread.
+pub fn warn_of_public_twins(public: &Store, entries: &[Entry]) -> Result<Vec<String>> {
+    let sizes: HashMap<_, _> = entries.iter().map(|entry| (entry.key.as_str(), entry.size)).collect();
+    let mut warnings = Vec::new();
+    let named = public.scan_ref_metas().filter(|meta| !meta.as_ref().is_ok_and(|meta| meta.names == 0));
+    let named = named.collect::<std::result::Result<Vec<_>, _>>()?;
+    for root in named.into_iter().map(|meta| meta.root).filter(|root| public.is_public(root)) {
+        let keys = public.get_ref(&root)?.map(|found| found.keys).unwrap_or_default();
+        if let Some(twin) = keys.iter().find(|key| sizes.get(key.name.as_str()) == Some(&key.size)) {
+            warnings.push(format!(
+                "anyone can still read {root}/{}, which has the same name and size; `pop rm {root}` ends that",
+                twin.name
+            ));
+        }
+    }
+    Ok(warnings)
 }
 
 /// Returns the entries of one root that match the name.

@@ -167,7 +167,12 @@ fn a_stored_root_keeps_its_audience() {
     let mut user = User::new(Entrance::Daemon);
     user.write("a", "text");
     let published = user.add("a").unwrap();
-    let private = user.share("a").unwrap().target().cid.to_string();
+    let shared = user.run(&["share", "a"]).unwrap();
+    assert!(
+        shared["warnings"].to_string().contains(&format!("anyone can still read {published}/a")),
+        "{shared}"
+    );
+    let private = shared["root"].as_str().unwrap().to_owned();
     assert_eq!([&published, &private].map(|root| user.share(root).unwrap().is_private()), [false, true]);
     // This root is the one that a share of the path would make.
     user.write("b", "other");
@@ -299,6 +304,24 @@ fn a_backup_beside_a_backing_store_copies_only_private_content() {
     user.node.start_daemon().unwrap();
     crate::backing_store::wait_for_uploads(&user.node, 1);
     assert_eq!(user.node.call(&["store"]).unwrap()["backing_store"]["url"], json!(store.path()));
+}
+
+#[test]
+fn a_restore_ignores_the_folder_of_an_earlier_backup_with_the_same_name() {
+    let mut user = User::new(Entrance::Daemon);
+    ["film", "letter", "passphrase"].iter().for_each(|name| user.write(name, name));
+    user.add("film").unwrap();
+    user.run(&["backup", "b", "--passphrase-file", "passphrase"]).unwrap();
+    fs::remove_file(user.node.file("b")).unwrap();
+    let root = user.share("letter").unwrap().target().cid.to_string();
+    fs::create_dir(user.node.file("other")).unwrap();
+    user.run(&["backup", "b", "--passphrase-file", "passphrase", "--content", "other"]).unwrap();
+    user.node.kill();
+    fs::remove_dir_all(user.node.repo()).unwrap();
+    assert_eq!(
+        user.run(&["restore", "b", "--passphrase-file", "passphrase"]).unwrap()["private"],
+        json!([root])
+    );
 }
 
 #[test]

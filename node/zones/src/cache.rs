@@ -45,6 +45,8 @@ use crate::saved_set::SavedSet;
 use crate::upstream::Upstream;
 use crate::zone::ActiveZone;
 
+/// The mark for [`Upstream::has_answered`].
+pub(crate) const ANSWERED: &str = "answered";
 /// The number of parts that wait for their commit. At the limit, fetches wait for the disk.
 pub(crate) const MAX_COMMITS: usize = 512;
 /// Those parts may take a sixteenth of the space.
@@ -88,6 +90,8 @@ pub(crate) struct Cache {
     pub(crate) flights: Flights,
     pub(crate) private_urls: PrivateUrls,
     pub(crate) upstream: Upstream,
+    /// The saved flags, of which [`ANSWERED`] is the only one.
+    pub(crate) marks: SavedSet,
     /// The name of this node in `CDN-Loop`.
     pub(crate) name: HeaderValue,
     pub(crate) fills: FairLimiter,
@@ -149,6 +153,7 @@ impl Cache {
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
         let saved_loads = SavedSet::open(&store.state(), "store/zone-loads")?;
+        let marks = SavedSet::open(&store.state(), "store/zone-marks")?;
         let entry_memory = EntryMemory(limits.entry_memory);
         Ok(Self {
             entries: Entries::new(objects, entry_memory.min_table()),
@@ -167,7 +172,8 @@ impl Cache {
             recent_files: Mutex::default(),
             flights: Flights::new(),
             private_urls: PrivateUrls::new(),
-            upstream: Upstream::new(limits),
+            upstream: Upstream::new(limits, marks.contains(ANSWERED)),
+            marks,
             name: fields::value(format!("pop-{:016x}", RandomState::new().hash_one(()))),
             fills: FairLimiter::new(MAX_FILLS),
             tunnels: FairLimiter::new(MAX_TUNNELS),

@@ -53,8 +53,6 @@ pub(crate) struct ZoneState {
     pub(crate) down_since: Mutex<Option<Instant>>,
     /// Whether a request or a probe has shown the state of the origin.
     pub(crate) is_known: AtomicBool,
-    /// Whether the origin or a member has answered a request since the start of this node.
-    pub(crate) has_answered: AtomicBool,
     /// The next probe, while one is needed.
     pub(crate) next_probe: Mutex<Option<PlannedProbe>>,
     /// The warning that `s-maxage` cancels other directives.
@@ -180,7 +178,6 @@ impl ZoneState {
             start_page_error: Mutex::default(),
             down_since: Mutex::default(),
             is_known: AtomicBool::new(false),
-            has_answered: AtomicBool::new(false),
             next_probe: Mutex::default(),
             stale_warning: Once::new(),
             pragma_warning: Once::new(),

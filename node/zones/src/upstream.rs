@@ -5,7 +5,7 @@ mod ask_holders;
 mod ask_member;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
@@ -64,6 +64,8 @@ pub(crate) struct Upstream {
     pub(crate) burst: AtomicUsize,
     pub(crate) waiting_misses: WaitingMisses,
     pub(crate) origin: Arc<OriginClient>,
+    /// Whether an origin or a member has answered since the upgrade from a release that has stored the pages of users.
+    pub(crate) has_answered: AtomicBool,
     limits: Limits,
 }
 
@@ -95,7 +97,7 @@ impl Attempt<'_> {
 }
 
 impl Upstream {
-    pub(crate) fn new(limits: Limits) -> Self {
+    pub(crate) fn new(limits: Limits, has_answered: bool) -> Self {
         let requests = FairLimiter::new(MAX_REQUESTS);
         Self {
             members: RwLock::default(),
@@ -104,6 +106,7 @@ impl Upstream {
             waiting_misses: WaitingMisses::new(requests.clone()),
             requests,
             burst: AtomicUsize::new(MAX_BURST),
+            has_answered: has_answered.into(),
             limits,
         }
     }
@@ -368,7 +371,7 @@ impl Upstream {
         member: Option<u32>,
     ) -> Reply {
         let (head, body) = response.into_parts();
-        request.zone.state.has_answered.store(true, Ordering::Relaxed);
+        self.has_answered.store(true, Ordering::Relaxed);
         let is_empty = method == Method::HEAD || matches!(head.status.as_u16(), 204 | 304);
         let expected = if is_empty { Some(0) } else { content_length(&head.headers) };
         let permit = request.permit.get().map(PermitGuard::new);

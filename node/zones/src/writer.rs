@@ -10,7 +10,7 @@ use pop_store::{Ref, Staging};
 use pop_task::{error_chain, unix_seconds};
 use pop_units::ByteCount;
 
-use crate::cache::{Cache, Commit, CommitContent};
+use crate::cache::{ANSWERED, Cache, Commit, CommitContent};
 use crate::parts::{PartSource, SMALL};
 use crate::rules::freshness::Refusal;
 
@@ -74,7 +74,9 @@ pub(crate) fn flush(cache: &Cache, has_zones: bool) {
     // The store counts one use for each peer. Many clients can share an address, so each second stands for a peer.
     let count = |root| cache.store.count_use(root, ByteCount::ZERO, now, |_| Some(now.to_be_bytes()));
     cache.saved_loads.replace(cache.client_commits.to_rows(std::time::Instant::now(), now));
+    cache.marks.set(ANSWERED.to_owned(), cache.upstream.has_answered.load(Ordering::Relaxed));
     let counted = uses.iter().try_for_each(count).and_then(|()| cache.store.save_uses(now));
+    let counted = counted.and_then(|()| Ok(cache.marks.save(&cache.store.state())?));
     if let Err(error) = counted.and_then(|()| Ok(cache.saved_loads.save(&cache.store.state())?))
         && !error.is_full()
     {

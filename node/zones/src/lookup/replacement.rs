@@ -48,10 +48,11 @@ impl Lookup<'_> {
         };
         let request = self.request;
         let now = SystemTime::now();
-        // A suspect entry is served only if this node has started during an outage, so that an upgrade does not take the zone
-        // down. Strangers can make an origin slow, so a timeout does not count. A member would store its copy as confirmed.
+        // A suspect entry is served only while no origin has answered since the upgrade, so that one during an outage does not
+        // take the zone down. Strangers can make an origin slow, so a timeout does not count. A member would store its copy
+        // as confirmed.
         let allows_suspect = *failure == Failure::Unreachable
-            && !request.zone.state.has_answered.load(Ordering::Relaxed)
+            && !self.cache.upstream.has_answered.load(Ordering::Relaxed)
             && !request.is_from_member();
         // A stale one could reach strangers for as long as the outage lasts. Protected files usually have only a `Last-Modified`.
         let is_fresh = |entry: &Entry| {

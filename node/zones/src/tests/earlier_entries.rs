@@ -17,8 +17,7 @@ async fn fill_as_earlier(node: &Node, origin: &Origin, headers: &str) {
         entries.insert(&Entry::restore(entry.key, saved, &bodies).unwrap());
         entries.remove(&entry);
     }
-    let zone = Arc::clone(&node.zones.table.read().handlers[0].zone);
-    zone.state.has_answered.store(false, std::sync::atomic::Ordering::Relaxed);
+    node.zones.cache.upstream.has_answered.store(false, std::sync::atomic::Ordering::Relaxed);
 }
 
 #[tokio::test]
@@ -109,11 +108,13 @@ async fn a_member_of_an_earlier_release_supplies_no_copy_but_gets_invalidations(
 }
 
 #[tokio::test]
-async fn once_the_origin_has_answered_an_earlier_entry_is_not_served_in_an_outage() {
+async fn once_the_origin_has_answered_an_earlier_entry_is_not_served_in_an_outage_also_after_a_restart() {
     let origin = Origin::new().await;
     let node = Node::new(&origin);
     fill_as_earlier(&node, &origin, TAGGED).await;
     node.fill(&origin, "/other", FRESH, "other").await;
+    let node = node.restart(&origin).await;
+    assert_eq!(node.count_stored("/x").await, 1);
     let listener = Arc::clone(&origin.0);
     tokio::spawn(async move { while listener.accept().await.is_ok() {} });
     assert_eq!(node.get("/x", "").await.status, 502);

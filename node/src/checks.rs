@@ -206,7 +206,7 @@ async fn check_all(node: &NodeState) -> Extended<Diagnosis, DiagnosisDetails> {
     let mut diagnosis = DoctorReport { findings, ..DoctorReport::default() };
     diagnosis.extend(crate::settings_check::check_hosts(node));
     diagnosis.findings.extend(crate::settings_check::check_default_host(node));
-    diagnosis.findings.extend(crate::settings_check::check_unnamed_proxy(node));
+    diagnosis.findings.extend(crate::settings_check::check_proxy(node));
     diagnosis.findings.extend(crate::settings_check::check_priced_gateway(node));
     diagnosis.extend(crate::settings_check::check_secrets(node).await);
     diagnosis.findings.extend(rules::check_ledger(&config));

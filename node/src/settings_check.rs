@@ -2,6 +2,7 @@
 
 use pop_config::Config;
 use pop_config::internal::{check_secret_file, matches_wildcard};
+use pop_gateway::internal::ProxyFault;
 use pop_rpc::internal::SubjectFinding;
 use pop_rpc::{CheckStatus, Finding};
 use pop_serving::internal::SigningKeys;
@@ -146,20 +147,32 @@ pub(crate) fn check_default_host(node: &NodeState) -> Option<Finding> {
     })
 }
 
-/// Returns a warning if the gateway has got forwarded headers from an address that `gateway_proxies` does not have.
-pub(crate) fn check_unnamed_proxy(node: &NodeState) -> Option<Finding> {
-    let proxy = node.recorder.gateway()?.unnamed_proxy()?;
+/// Returns a finding if the gateway has got forwarded headers that it could not use.
+pub(crate) fn check_proxy(node: &NodeState) -> Option<Finding> {
+    let fault = node.recorder.gateway()?.proxy_fault()?;
+    let (ProxyFault::Unnamed(proxy) | ProxyFault::NamesNoClient(proxy)) = fault;
     let is_named = node.settings.borrow().gateway_proxies.iter().any(|network| network.0.contains(&proxy));
-    (!is_named).then(|| Finding {
-        check: "proxy".to_owned(),
-        status: CheckStatus::Warning,
-        message: format!(
-            "{proxy} sends forwarded headers, but is not in gateway_proxies: its visitors share one address, and \
-             --allow, --deny and mirrors refuse them"
+    let (message, next_step) = match fault {
+        ProxyFault::Unnamed(_) if is_named => return None,
+        ProxyFault::Unnamed(_) => (
+            "sends forwarded headers, but is not in gateway_proxies",
+            format!(
+                "if it is your HTTP proxy, and sets X-Forwarded-For itself, run `pop config add gateway_proxies {proxy}`"
+            ),
         ),
-        next_step: Some(format!(
-            "if it is your HTTP proxy, and no tunnel or TCP forwarder, run `pop config add gateway_proxies {proxy}`"
-        )),
+        ProxyFault::NamesNoClient(_) => (
+            "has forwarded a request without X-Forwarded-For in the last ten minutes",
+            "let the proxy set that header; while it does not, and is in gateway_proxies, a visitor can claim any address"
+                .to_owned(),
+        ),
+    };
+    Some(Finding {
+        check: "proxy".to_owned(),
+        status: if is_named { CheckStatus::Error } else { CheckStatus::Warning },
+        message: format!(
+            "{proxy} {message}: its visitors share one address, and --allow, --deny and mirrors refuse them"
+        ),
+        next_step: Some(next_step),
     })
 }
 

@@ -159,7 +159,7 @@ pub(crate) async fn check_may_publish(client: &Client) -> Result<(), Error> {
 }
 
 /// Fails for a site that `serve` has published for this machine only, and warns of other sites with such a name.
-async fn check_local_sites(client: &Client, context: &Context) -> Result<(), Error> {
+pub(crate) async fn check_local_sites(client: &Client, context: &Context) -> Result<(), Error> {
     let sites = client.site_list(NoParams {}).await?;
     // `serve` sets this value, also in the repo of a service, where it can record no folder.
     let settings = client.config_show(NoParams {}).await?;

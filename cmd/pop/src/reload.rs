@@ -110,8 +110,16 @@ pub(crate) async fn after_change(keys: &[&str], context: &Context) -> Result<Opt
         warn_of_lost_names(&client, context).await;
         Ok::<_, Error>((client.reload(NoParams {}).await?, client))
     };
-    let is_concerned = |check: &str| keys.contains(&check) || (check == "sites" && keys.contains(&"zones"));
-    let refused = |cause: Error| Error { hint: cause.hint, ..not_in_effect(keys, &cause.message) };
+    let is_concerned = |check: &str| {
+        keys.contains(&check)
+            || (check == "sites" && keys.contains(&"zones"))
+            || (check == DEPLOY_CHECK && keys.contains(&"sites"))
+    };
+    let refused = |cause: Error| {
+        let undo = keys.first().map(|key| format!("to give the change up, run `pop config unset {key}`"));
+        let steps: Vec<String> = cause.hint.into_iter().chain(undo).collect();
+        not_in_effect(keys, &cause.message).with_hint(steps.join("; "))
+    };
     let (result, client) = match reloaded.await {
         Ok(reloaded) => reloaded,
         Err(error) if error.code == ErrorCode::NoDaemon => {

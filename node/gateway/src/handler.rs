@@ -64,9 +64,7 @@ pub(crate) fn handle(
             return if head.method == Method::HEAD { remove_body(response) } else { response };
         }
         let visitor = find_visitor(&state, &head, peer.address);
-        if let Some(proxy) = visitor.unnamed_proxy() {
-            state.metrics.set_unnamed_proxy(proxy);
-        }
+        state.metrics.proxy_faults().record(&visitor, &head.headers);
         let mut hosted = if peer.is_for_registries {
             Some(registries_route(&state, &visitor))
         } else {

@@ -119,6 +119,7 @@ mod pages;
 mod peer;
 mod per_thread;
 mod prepared;
+mod proxy_faults;
 mod reader;
 mod released;
 mod request;
@@ -180,6 +181,7 @@ pub mod internal {
     pub use crate::memory::GatewayMemory;
     pub use crate::metrics::shared_refusals;
     pub use crate::per_thread::PerThread;
+    pub use crate::proxy_faults::ProxyFault;
     pub use crate::released::to_zone_handler;
     pub use crate::request::range::RangeSpec;
     pub use crate::request::visitor::Visitor;

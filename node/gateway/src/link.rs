@@ -112,16 +112,16 @@ impl Link {
         let server = Server::new("link", MAX_CONNECTIONS, HEAD_TIMEOUT, stop).with_grace(STALL_TIMEOUT);
         let link = Arc::new(self);
         let start = |(stream, client): (_, SocketAddr)| {
-            let meter =
-                (!client.ip().is_loopback()).then(|| shaper.meter(RemoteEndpoint::Client(client.ip())));
+            let meter = shaper.meter(RemoteEndpoint::Client(client.ip()));
             let link = Arc::clone(&link);
             let shaper = shaper.clone();
             let respond = move |request: Request<_>| {
-                let is_capped = meter.is_some() && shaper.is_cap_reached();
                 let head = request.into_parts().0;
+                let meter =
+                    crate::request::client::uses_network(client.ip(), &head.headers).then(|| meter.clone());
+                let is_capped = meter.is_some() && shaper.is_cap_reached();
                 let visitor = Visitor::direct(host::parse(&head, false, false), client.ip());
                 let link = Arc::clone(&link);
-                let meter = meter.clone();
                 async move {
                     Ok::<_, Infallible>(
                         link.handle(&FilterState::default(), &visitor, head, meter, is_capped).await,

@@ -24,6 +24,7 @@ pub use self::sample::Sample;
 use self::split_counter::SplitCounter;
 use crate::accept_gate::AcceptGate;
 use crate::counters::CacheResult;
+use crate::proxy_faults::{ProxyFault, ProxyFaults};
 use crate::tail::FollowedRequests;
 
 /// A handle to the gateway's metrics. Clones share the counters.
@@ -49,7 +50,7 @@ struct Metrics {
     uploads: [Counter; 2],
     uploaded: Counter,
     is_draining: AtomicBool,
-    unnamed_proxy: std::sync::Mutex<Option<std::net::IpAddr>>,
+    proxy_faults: ProxyFaults,
     /// Here, because all generations of a gateway share the metrics.
     gate: AcceptGate,
     followed: FollowedRequests,
@@ -196,16 +197,13 @@ impl GatewayMetrics {
         Self(Arc::default())
     }
 
-    /// Returns the last private address that has sent the headers of a proxy without being a trusted one.
-    pub fn unnamed_proxy(&self) -> Option<std::net::IpAddr> {
-        *self.0.unnamed_proxy.lock().ok()?
+    /// Returns a proxy whose forwarded headers could not be used.
+    pub fn proxy_fault(&self) -> Option<ProxyFault> {
+        self.0.proxy_faults.first(std::time::Instant::now())
     }
 
-    /// Records such an address. No request waits for another to do that.
-    pub(crate) fn set_unnamed_proxy(&self, address: std::net::IpAddr) {
-        if let Ok(mut last) = self.0.unnamed_proxy.try_lock() {
-            *last = Some(address);
-        }
+    pub(crate) fn proxy_faults(&self) -> &ProxyFaults {
+        &self.0.proxy_faults
     }
 
     /// Adds the metrics to a registry.

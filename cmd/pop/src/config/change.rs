@@ -110,10 +110,7 @@ async fn save(path: &Path, key: &str, change: Change<'_>, context: &Context) -> 
     match judge(context).await {
         Verdict::Usable | Verdict::Incomplete => Err(error),
         // A file with several mistakes is corrected one setting at a time.
-        Verdict::Unusable(earlier) if earlier.message == error.message || !error.message.contains(key) => {
-            change.write(&file, key).map_err(|error| write_error(&error))
-        }
-        Verdict::Unusable(_) => Err(error),
+        Verdict::Unusable(_) => change.write(&file, key).map_err(|error| write_error(&error)),
     }
 }
 

@@ -245,6 +245,9 @@ fn no_listener(key: &str) -> Error {
 
 async fn join(client: &Client, ticket: &str, context: &Context) -> Result<(), Error> {
     let was_member = !other_members(client).await?.is_empty();
+    if !was_member {
+        crate::cluster::check_local_sites(client, context).await?;
+    }
     let joining = async {
         let watch = client.cluster_join(ClusterJoinParams::new(ticket.to_owned())).await?;
         finish(watch, context.output).await

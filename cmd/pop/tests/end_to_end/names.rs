@@ -104,9 +104,14 @@ fn one_node_is_the_index_of_another_for_content_and_names() {
     let (router, url) = start_router();
     let publisher = start(&["--index-publish", &url]);
     let root = router.publish_bytes("file", b"content").unwrap();
+    // A client without a token can only update a name, also on loopback.
+    publisher.call(&["name", "publish", "bafkqaaa"]).unwrap_err();
+    let name = string_field(&publisher.call(&["name", "list"]).unwrap()[0], "name").unwrap();
+    let file = format!("{name}.ipns-record");
+    fs::write(router.file(&file), record_of(&publisher, &name)).unwrap();
+    router.call(&["name", "import", &file]).unwrap();
     let published = publisher.call(&["name", "publish", &root]).unwrap();
     assert_eq!(published["routers"][0], url.as_str());
-    let name = string_field(&published, "name").unwrap();
     let client = start(&["--index", &url]);
     assert_eq!(cat(&client, &format!("/ipns/{name}/file")), "content");
     assert_eq!(get(&publisher, &format!("/routing/v1/ipns/{name}")).head.status, 404, "off by default");

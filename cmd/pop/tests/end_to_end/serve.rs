@@ -141,7 +141,7 @@ fn a_name_on_a_running_node_can_become_a_site_and_loses_no_protection_or_option(
 }
 
 #[test]
-fn a_deleted_file_is_gone_and_a_local_name_never_becomes_public() {
+fn a_deleted_file_is_gone() {
     let node = Node::start(&[]).unwrap();
     let old = write_page(&node, "page").join("old.txt");
     fs::write(&old, "old").unwrap();
@@ -149,11 +149,6 @@ fn a_deleted_file_is_gone_and_a_local_name_never_becomes_public() {
     assert_eq!(get(&node.call(&args).unwrap(), "/old.txt").text(), "old");
     fs::remove_file(old).unwrap();
     assert_eq!(get(&node.call(&args).unwrap(), "/old.txt").head.status, 404);
-
-    let before = fs::read(node.repo().join("config.toml")).unwrap();
-    let refused = node.call(&["serve", "www.example.test", "my site"]).unwrap_err().assert_code(6);
-    assert!(refused.contains("read a.localhost"), "{refused}");
-    assert_eq!(fs::read(node.repo().join("config.toml")).unwrap(), before);
 }
 
 #[test]

@@ -19,6 +19,11 @@ pub(crate) fn came_through_proxy(headers: &HeaderMap) -> bool {
     })
 }
 
+/// Returns whether the traffic of a request leaves this machine: its client is on another one, or behind a proxy.
+pub(crate) fn uses_network(client: IpAddr, headers: &HeaderMap) -> bool {
+    !client.to_canonical().is_loopback() || came_through_proxy(headers)
+}
+
 /// Returns whether a browser reports that a page of another origin initiated the request, for example through a link or
 /// an image.
 pub(crate) fn is_cross_site(headers: &HeaderMap) -> bool {

@@ -112,13 +112,6 @@ impl Visitor {
         self.host_name().ends_with(".localhost")
     }
 
-    /// Returns the address of the peer, if it has sent the headers of a proxy from a private network and is not a trusted one.
-    /// A public address is more likely the proxy of a visitor than that of the operator.
-    pub(crate) fn unnamed_proxy(&self) -> Option<IpAddr> {
-        let is_unnamed = !self.is_address_known && !self.is_from_proxy;
-        (is_unnamed && !pop_limiter::is_public_address(self.client)).then_some(self.client)
-    }
-
     /// Returns whether missing content may be retrieved for a request with these headers, which may cost money.
     pub(crate) fn may_retrieve(&self, settings: &GatewaySettings, headers: &HeaderMap) -> bool {
         let Ok(host) = &self.host else { return false };

@@ -23,6 +23,7 @@ use crate::extensions::{
 use crate::headers::{X_REQUEST_ID, has_directive};
 use crate::metrics::RejectReason;
 use crate::peer::Peer;
+use crate::request::client::uses_network;
 use crate::server::client_limits::{Rejection, SLOW_UPLOAD};
 use crate::server::http2_streams::StreamStats;
 use crate::server::metered_stream::ConnectionStats;
@@ -141,7 +142,7 @@ impl RequestContext {
             method: parts.method.clone(),
             accepts_trailers: parts.version == Version::HTTP_11
                 && has_directive(&parts.headers, &TE, "trailers"),
-            meter: if !uses_network(client, parts) {
+            meter: if !uses_network(client, &parts.headers) {
                 None
             } else if client == self.info.peer.ip().to_canonical() {
                 Some(self.connection_stats.meter.get_or_init(|| meter_for(state, client)).clone())
@@ -283,7 +284,7 @@ impl RequestContext {
             self.state.reporter.metrics.count_rejected(RejectReason::Head);
             return Err(Rejection { reason: RejectReason::Head, retry_after: Duration::ZERO });
         }
-        if self.state.limits.shaper.is_cap_reached() && uses_network(client, parts) {
+        if self.state.limits.shaper.is_cap_reached() && uses_network(client, &parts.headers) {
             self.state.reporter.metrics.count_rejected(RejectReason::Traffic);
             return Err(Rejection { reason: RejectReason::Traffic, retry_after: TRAFFIC_RETRY_AFTER });
         }
@@ -336,11 +337,6 @@ pub(super) fn stream_limits(
         has_covered_stream: Arc::clone(&stats.has_covered_stream),
         waiting_for_client: stats.waiting_for_client.clone(),
     }
-}
-
-/// Returns whether the traffic of a request leaves this machine: its client is on another one, or behind a proxy.
-fn uses_network(client: IpAddr, head: &Parts) -> bool {
-    !client.to_canonical().is_loopback() || crate::request::client::came_through_proxy(&head.headers)
 }
 
 /// Returns the meter for the traffic of a client.

@@ -106,6 +106,10 @@ impl ArrivingContent {
 
 #[async_trait]
 impl Content for ArrivingContent {
+    fn may_require_payment(&self) -> bool {
+        false
+    }
+
     fn blocks(&self) -> SharedBlocks {
         Arc::new(AvailableBlocks(Arc::clone(&self.stored), Arc::default()))
     }

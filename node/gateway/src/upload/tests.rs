@@ -272,10 +272,12 @@ async fn a_dropped_upload_releases_its_permit() {
     let state = state(&fake, settings());
     let pending = || request(&[], Body::from_stream(stream::pending::<std::io::Result<Buf>>()));
     let mut running: Vec<_> = (0..4).map(|_| Box::pin(send(&state, pending()))).collect();
-    for upload in &mut running {
-        assert!(futures::poll!(upload.as_mut()).is_pending());
-    }
-    assert_eq!(fake.running(), 4);
+    // Another thread checks the tokens.
+    let started = std::future::poll_fn(|context| {
+        assert!(running.iter_mut().all(|upload| upload.as_mut().poll(context).is_pending()));
+        if fake.running() == 4 { std::task::Poll::Ready(()) } else { std::task::Poll::Pending }
+    });
+    tokio::time::timeout(Duration::from_secs(60), started).await.unwrap();
     let error = send(&state, request(&[], Body::from("x"))).await.unwrap_err();
     assert_eq!(error.status, StatusCode::TOO_MANY_REQUESTS);
     assert_eq!(error.headers["retry-after"], "5");

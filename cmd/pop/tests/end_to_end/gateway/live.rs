@@ -151,7 +151,7 @@ fn a_listener_that_cannot_be_bound_changes_nothing() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let file = format!("gateway_listen = '{}'\ngateway_serve = 'trustless'\n", taken.local_addr().unwrap());
     fs::write(node.repo().join("config.toml"), file).unwrap();
-    assert_eq!(node.call(&["reload"]).unwrap()["applied"], json!([]));
+    assert!(node.call(&["reload"]).unwrap_err().assert_code(2).contains("cannot listen on"));
     assert_eq!(node.gateway().unwrap(), address);
     assert_eq!(get(&node, &target).expect_ok(), b"hello");
 }

@@ -65,6 +65,24 @@ fn forwarded_headers_count_only_from_a_named_proxy() {
 }
 
 #[test]
+fn doctor_advises_no_trust_in_a_proxy_that_names_no_client() {
+    let pop = Node::start(&crate::members::GATEWAY).unwrap();
+    for header in ["x-real-ip: 192.0.2.1", "x-forwarded-for: 192.0.2.2"] {
+        crate::access::status(&pop, "a.example/", &[header]);
+    }
+    let report = crate::alerts::doctor(&pop);
+    assert!(
+        report.contains("let the proxy set") && !report.contains("config add gateway_proxies"),
+        "{report}"
+    );
+    pop.call(&["config", "add", "gateway_proxies", "127.0.0.1"]).unwrap();
+    let checked = pop.command(&["doctor"]).output().unwrap();
+    assert!(
+        !checked.status.success() && String::from_utf8_lossy(&checked.stdout).contains("let the proxy set")
+    );
+}
+
+#[test]
 fn commit_returns_a_working_url_for_a_website() {
     let pop = Node::start(&crate::members::BEHIND_PROXY).unwrap();
     let site = pop.file("site");

@@ -35,5 +35,5 @@ async fn a_name_below_localhost_answers_only_clients_on_loopback() {
         let response = handle(Arc::clone(&state), request("GET", "/", &headers), Peer::at(peer)).await;
         assert_eq!(response.status(), status, "{peer} {headers:?}");
     }
-    assert_eq!(state.metrics.unnamed_proxy(), Some(unnamed));
+    assert_eq!(state.metrics.proxy_fault(), Some(crate::proxy_faults::ProxyFault::Unnamed(unnamed)));
 }

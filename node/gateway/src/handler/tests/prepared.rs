@@ -212,13 +212,13 @@ async fn a_deny_list_takes_effect_at_once() {
 }
 
 #[tokio::test]
-async fn a_price_takes_effect_at_once_for_remote_clients() {
+async fn a_price_takes_effect_at_once_for_all_clients() {
     let SampleContent { blocks, root, .. } = sample_content();
     let ((state, content), path) = (serve(settings(), blocks), format!("/ipfs/{root}/a.txt"));
     let remote = [("x-forwarded-for", "203.0.113.9")];
     assert_eq!(prepare(&state, &path, &remote).await, "hello");
     content.has_price.store(true, Ordering::SeqCst);
-    assert_eq!(prepare(&state, &path, &[]).await, "hello");
+    assert_eq!(get(&state, "GET", &path, &[]).await.0, 503);
     assert_eq!(get(&state, "GET", &path, &remote).await.0, 503, "the price is asked for");
 }
 

@@ -117,7 +117,9 @@ fn the_origin_gets_the_authorization_and_the_named_headers_of_the_auth_server() 
     ] {
         let sent = ["authorization: Bearer sent", "x-team: forged", "x_team: forged"];
         assert_eq!(status(node, &format!("a.example/{path}"), &sent), 200);
-        let head = heads.lock().unwrap().pop().unwrap();
+        // A confirmation without credentials can follow the request.
+        let seen = std::mem::take(&mut *heads.lock().unwrap());
+        let head = seen.iter().rfind(|head| head.contains("authorization:")).unwrap();
         assert_eq!(["bearer jwt", "x-team: red", "bearer sent"].map(|text| head.contains(text)), expected);
         assert!(!head.contains("forged") && !head.contains("x-other"), "{head}");
     }

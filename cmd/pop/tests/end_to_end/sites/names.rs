@@ -83,7 +83,7 @@ fn a_preview_is_hidden_can_be_promoted_and_expires() {
 
 #[test]
 fn a_token_for_previews_cannot_change_a_site() {
-    let node = start_with_token(&[]);
+    let node = start_with_token(&["--gateway-proxies", "127.0.0.1"]);
     deploy(&node, 1);
     node.call(&["site", "deploy", "own.preview.www.example", "dist"]).unwrap();
     build(&node, 2, &[]);

@@ -104,7 +104,7 @@ const SERVER_DATA: [&str; 12] =
 const SETTINGS_SCRIPTS: [&str; 3] = ["config.js", "credentials.js", "secrets.js"];
 /// The folders for them in a project.
 const DATA_FOLDERS: [&str; 5] = ["config", "db", "instance", "logs", "secrets"];
-/// The number of bytes that show whether a file begins with PHP.
+/// The number of bytes that show whether a file begins with PHP, or with a label of PEM.
 const FIRST_READ: u64 = 16;
 
 /// The files that can belong to a server, before it is known which of them the pages use.
@@ -155,14 +155,13 @@ impl<'a> Suspects<'a> {
                 || is_server_settings(original_name(path))
                 || has_secret_name(path)
         };
+        let mut by_type = BTreeSet::new();
+        for path in own().filter(has_type) {
+            by_type.extend((!is_public_pem(tree, path)?).then_some(path));
+        }
         let folders =
             own().filter(|path| is_code(original_name(path))).chain(absent.keys().map(String::as_str));
-        Ok(Self {
-            servers,
-            by_type: own().filter(has_type).collect(),
-            folders: folders.filter_map(server_folder).collect(),
-            absent,
-        })
+        Ok(Self { servers, by_type, folders: folders.filter_map(server_folder).collect(), absent })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -259,6 +258,12 @@ pub(crate) fn may_be_server_data(name: &str) -> bool {
     SERVER_DATA.contains(&extension(name))
         || SERVER_TYPES.contains(&extension(name))
         || SETTINGS_SCRIPTS.contains(&name)
+}
+
+/// Returns whether a file is a certificate or a public key. One in which a private key follows is not among the files.
+fn is_public_pem(tree: &FileTree<'_>, path: &str) -> Result<bool> {
+    let start = tree.first_bytes(path, FIRST_READ)?;
+    Ok([b"-----BEGIN CERTI", b"-----BEGIN PUBLI"].iter().any(|label| start.starts_with(*label)))
 }
 
 /// Returns whether a file has the name of a key, of other credentials, or of a copy of them.

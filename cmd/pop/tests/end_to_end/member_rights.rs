@@ -216,14 +216,14 @@ fn a_deploy_keeps_neither_the_terms_nor_the_files_of_a_removed_member() {
     fs::copy(us.file("password"), home.file("password")).unwrap();
     deploy_with(&us, "c.example", "defaced", &password);
     deploy_with(&home, "c.example", "chosen", &password);
-    fs::write(us.file("site/extra.txt"), "defaced").unwrap();
+    fs::write(us.file("site/extra.js"), "defaced").unwrap();
     deploy_with(&us, "d.example", "defaced", &[]);
-    home.call(&["site", "rm", "d.example", "--file", "extra.txt"]).unwrap();
+    home.call(&["site", "rm", "d.example", "--file", "extra.js"]).unwrap();
     deploy_with(&us, "e.example", "defaced too", &[]);
     deploy_with(&home, "e.example", "next", &[]);
     deploy_with(&us, "f.example", "protected", &password);
     let has_extra = || {
-        let url = format!("http://{}/extra.txt", home.gateway().unwrap());
+        let url = format!("http://{}/extra.js", home.gateway().unwrap());
         std::process::Command::new("curl")
             .args(["-fsH", "Host: e.example", &url])
             .output()

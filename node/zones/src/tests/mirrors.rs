@@ -129,8 +129,8 @@ async fn a_first_pull_that_begins_with_head_is_not_counted_as_saved() {
     let (origin, node) = start("oci").await;
     for saved in [0, 1] {
         let request = node.send("HEAD /v2/a/manifests/latest", OURS, "");
+        origin.answer(200, &format!("docker-content-digest: {}", digest("1")), "").await;
         if saved == 0 {
-            origin.answer(200, &format!("docker-content-digest: {}", digest("1")), "").await;
             origin.answer(200, MANIFEST, "1").await;
         }
         assert_eq!(finish(request).await.status, 200);
@@ -210,7 +210,9 @@ async fn a_gated_model_is_relayed_with_the_token_and_a_public_one_is_stored_with
         assert!(answer.is(200, b"weights") && !answer.headers.contains_key("x-xet-hash"), "{answer:?}");
         assert_eq!(node.wait_for_bodies(usize::from(!is_gated)).await.is_empty(), is_gated);
     }
-    let head = finish(node.send("HEAD /o/n/resolve/main/w", OURS, "")).await.headers;
+    let request = node.send("HEAD /o/n/resolve/main/w", OURS, "");
+    origin.answer(302, &redirect, "").await;
+    let head = finish(request).await.headers;
     assert_eq!([&head["content-length"], &head["x-repo-commit"]], ["7", COMMIT]);
     assert_eq!(head.get_all("etag").iter().count(), 1);
 }

@@ -52,7 +52,7 @@ pub(crate) fn write_settings(node: &Node, text: &str) {
 }
 
 fn start() -> Node {
-    let mut node = Node::new(&[]).unwrap();
+    let mut node = Node::new(&[]).unwrap().closed();
     fs::create_dir_all(node.repo()).unwrap();
     write_settings(&node, GOOD);
     node.start_daemon().unwrap();
@@ -151,7 +151,7 @@ fn no_value_is_saved_that_no_other_setting_could_make_valid() {
 
 #[test]
 fn settings_that_require_each_other_succeed_with_the_last() {
-    let node = Node::new(&[]).unwrap();
+    let node = Node::new(&[]).unwrap().closed();
     fs::create_dir_all(node.repo()).unwrap();
     let first = node.call(&["config", "set", "rpc_origins", "https://a.example"]).unwrap_err();
     assert!(first.assert_code(6).contains("saved, but not in effect: rpc_origins: rpc_origins requires"));
@@ -226,7 +226,7 @@ fn a_change_is_saved_only_if_the_node_could_start() {
 
 #[test]
 fn a_peer_address_without_a_transport_stops_no_node() {
-    let mut node = Node::new(&[]).unwrap();
+    let mut node = Node::new(&[]).unwrap().closed();
     fs::create_dir_all(node.repo()).unwrap();
     write_settings(&node, "listen = '/ip4/127.0.0.1/tcp/0'\n");
     // The usual command has the flag `--listen`, which would override the file.
@@ -299,7 +299,7 @@ fn the_settings_of_the_gateway_wait_together_for_a_restart() {
 
 #[test]
 fn an_empty_alert_url_leaves_no_key_for_a_release_to_refuse() {
-    let node = Node::new(&[]).unwrap();
+    let node = Node::new(&[]).unwrap().closed();
     fs::create_dir_all(node.repo()).unwrap();
     write_settings(&node, "# Mine.\nalert_url = 'http://127.0.0.1:1/'\n");
     node.call(&["config", "set", "alert_url", ""]).unwrap();
@@ -458,7 +458,7 @@ fn an_emptied_file_stops_no_gateway() {
 
 #[test]
 fn a_service_goes_back_neither_to_the_setup_nor_to_the_variables_of_a_start_by_hand() {
-    let mut node = Node::new(&[]).unwrap();
+    let mut node = Node::new(&[]).unwrap().closed();
     node.call(&["init"]).unwrap();
     write_settings(&node, "mistake = 1\n");
     assert!(!start_as_service(&mut node));
@@ -476,8 +476,7 @@ fn a_service_goes_back_neither_to_the_setup_nor_to_the_variables_of_a_start_by_h
     assert!(start_as_service(&mut node));
     // A reload names what differs from the file, which has neither the flag nor the variables.
     write_settings(&node, GOOD);
-    let stderr = String::from_utf8(node.command(&["reload"]).output().unwrap().stderr).unwrap();
-    assert!(stderr.contains("not in effect: peer_access: ") && !stderr.contains("applied"), "{stderr}");
+    assert_eq!(node.call(&["reload"]).unwrap()["applied"], serde_json::json!(["peer_access"]));
 }
 
 #[test]

@@ -27,7 +27,7 @@ const REFUSE_ANY_TEXT: &str = "listen announce bootstrap allow_peer block_peer i
 /// The settings that get the address of another program.
 const LISTENERS: &str =
     "dns_listen chain_listen interledger_listen settlement_listen gateway_listen tls_listen
-    admin_listen dashboard_listen rpc_listen rpc_browser_listen";
+    registry_listen admin_listen dashboard_listen rpc_listen rpc_browser_listen";
 /// The settings whose files exist but have other content, or cannot be created.
 const FILES: [(&str, &str); 2] =
     [("identity_seed_file", "config.toml"), ("access_log", "missing/access.log")];

@@ -5,8 +5,8 @@
 //! - `headers-store-Set-Cookie` (required), `other-set-cookie`: no client must get another's session.
 //! - `interim-not-cached` (required), `interim-102`, `interim-103`, `interim-no-header-reuse`: the gateway's
 //!   HTTP server cannot send 1xx responses.
-//! - `other-authorization-public`, `-must-revalidate`, `-smaxage`, `other-cookie`: only the response to a request without
-//!   credentials is shared, and a request with one gets no page that is not marked as public.
+//! - `other-authorization-public`, `-must-revalidate`, `-smaxage`, `other-cookie`, `vary-cache-key`: only the response to a
+//!   request without credentials is shared, and a request with one gets no page that is not marked as public.
 //! - `partial-store-partial-*`: parts are stored only from multiples of 1 MiB and with a strong validator.
 //!   The ranges of the tests also contradict their length or the request.
 //! - `vary-normalise-lang-order`, `vary-normalise-lang-select`: origins differ in how they read

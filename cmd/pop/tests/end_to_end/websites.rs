@@ -337,7 +337,7 @@ fn a_cut_upload_is_no_fault_of_the_origin_and_all_members_know_its_holder_and_it
         assert_eq!(status, "HTTP/1.1 400 Bad Request");
     }
     drop(uploading);
-    visit(&server, ZONE, &["/app.css"]);
+    get_with(&server, ZONE, "/app.css", "cookie: a=b\r\n");
     get_with(&server, ZONE, "/app.css", "");
     let report = || call(&server, &format!("websites {ZONE} --cluster"));
     assert_eq!(report()["total"]["origin_errors"], 0);

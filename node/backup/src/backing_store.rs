@@ -72,12 +72,13 @@ struct BackedState {
 #[error("the backing store {0} has lost data of {1} roots; the node uploads what it has again")]
 struct LostObjects(BackingStoreUrl, usize);
 
-/// Checks the settings for the backing store, without sending requests.
+/// Checks the settings for the backing store, without sending requests. A node starts without the backup that it was restored from.
 ///
 /// # Errors
 /// The settings or credentials are incomplete, or the folder does not exist.
 pub fn check(config: &Config) -> Result<(), Error> {
-    config.backing_store.as_ref().map_or(Ok(()), |url| BackingStore::new(url, &Shaper::default()).map(drop))
+    let url = config.backing_store.as_ref().filter(|_| is_writable(config));
+    url.map_or(Ok(()), |url| BackingStore::new(url, &Shaper::default()).map(drop))
 }
 
 impl BackedContent {

@@ -9,6 +9,7 @@ use pop_dag::Cid;
 use pop_rpc::{BackupParams, ErrorCode};
 use serde::{Deserialize, Serialize};
 
+use crate::BackupContent;
 use crate::backing_store::content_backup::BackupSource;
 
 /// The word in the place of a URL that declines the content.
@@ -17,6 +18,7 @@ pub const NO_CONTENT: &str = "none";
 /// The folder or bucket that has the content of a backup.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ContentPlace {
+    /// [`NO_CONTENT`] if the content is declined, or needs no copy.
     url: String,
     /// Whether a restore needs no pinned roots from there, because the backing store has them or there are none.
     is_backed: bool,
@@ -44,16 +46,23 @@ pub(crate) struct RestoreSource {
 }
 
 impl ContentPlace {
-    /// Checks that each complete pinned or private root has a copy that a restore finds. Returns the place that the caller has
-    /// named. Cancel safe.
+    /// Checks that each complete pinned or private root has a copy that a restore finds. So must the current root of each of
+    /// `sites`. Returns the place that the caller has named. Cancel safe.
     ///
     /// # Errors
     /// A root has no copy, and the caller has not declined the content. Or the place cannot be read.
-    pub async fn verify(node: &BackupSource<'_>, params: &BackupParams) -> Result<Option<Self>> {
+    pub async fn verify(
+        node: &BackupSource<'_>,
+        sites: &[(String, Cid)],
+        params: &BackupParams,
+    ) -> Result<Self> {
         if params.content.as_deref() == Some(NO_CONTENT) {
-            return Ok(None);
+            return Ok(Self { url: NO_CONTENT.to_owned(), is_backed: false });
         }
         let mut pinned = node.complete_pinned_roots().await?;
+        if params.skip_damaged != Some(true) {
+            check_sites(node, sites, &pinned).await?;
+        }
         let is_backed = pinned.is_empty() || node.is_backed(&pinned).await;
         pinned.retain(|_| !is_backed);
         let mut private = private_copies(node).await?;
@@ -69,7 +78,7 @@ impl ContentPlace {
             private.clear();
         }
         if pinned.is_empty() && private.is_empty() {
-            return Ok(params.content.clone().map(|url| Self { url, is_backed }));
+            return Ok(Self { url: params.content.as_deref().unwrap_or(NO_CONTENT).to_owned(), is_backed });
         }
         let message = format!(
             "the backup would lack the content of {} pinned roots, which include the sites, and of {} private roots",
@@ -92,7 +101,7 @@ impl ContentChoice {
         recorded: Option<&ContentPlace>,
         has_private: bool,
     ) -> Result<Option<RestoreSource>> {
-        match (self, recorded) {
+        match (self, recorded.filter(|place| place.url != NO_CONTENT)) {
             (Self::Declined, _) | (Self::Recorded { .. }, None) => Ok(None),
             (Self::At(url), _) => {
                 let has_pinned =
@@ -115,6 +124,43 @@ impl ContentChoice {
                 Ok(Some(RestoreSource { url, has_pinned: !place.is_backed }))
             }
         }
+    }
+}
+
+/// Fails if neither this node nor its backing store has the current version of a site.
+async fn check_sites(node: &BackupSource<'_>, sites: &[(String, Cid)], pinned: &BTreeSet<Cid>) -> Result<()> {
+    let (names, roots): (Vec<&str>, BTreeSet<Cid>) = sites
+        .iter()
+        .filter(|(_, root)| !pinned.contains(root))
+        .map(|(name, root)| (name.as_str(), *root))
+        .unzip();
+    if roots.is_empty() || node.is_backed(&roots).await {
+        return Ok(());
+    }
+    let message = format!("cannot back up sites whose current version this node lacks: {}", names.join(", "));
+    Err(ApiError::new(ErrorCode::Storage, message).with_hint(
+        "keep the earlier backups; `pop doctor` says how to get them, and --skip-damaged writes a backup without them",
+    ))
+}
+
+impl BackupContent {
+    /// Fails for a backup of an earlier release that has sites or private roots, but neither their place nor a backing store.
+    pub(crate) fn check_place_known(&self, choice: &ContentChoice) -> Result<()> {
+        let mut records = self.tables.get("records").into_iter().flatten();
+        let has_content = !self.private.is_empty() || records.any(|(key, _)| key.starts_with(b"site/"));
+        let names_store = |text: &serde_bytes::ByteBuf| {
+            String::from_utf8_lossy(text).lines().any(|line| line.trim_start().starts_with("backing_store"))
+        };
+        let has_store =
+            self.flag("backing_store").is_some() || self.files.get("config.toml").is_some_and(names_store);
+        let is_guess = self.place.is_none() && matches!(choice, ContentChoice::Recorded { .. });
+        if is_guess && has_content && !has_store {
+            let message = "the backup does not say where its sites and private content are";
+            return Err(ApiError::new(ErrorCode::Usage, message).with_hint(
+                "name that folder or bucket with --content, or restore without them: --content none",
+            ));
+        }
+        Ok(())
     }
 }
 

@@ -15,8 +15,8 @@ use crate::content_place::ContentPlace;
 pub struct BackupNotes {
     /// The faults of the settings.
     pub warnings: Vec<String>,
-    /// The place of the content, unless the backup has none.
-    pub place: Option<ContentPlace>,
+    /// The place of the content.
+    pub place: ContentPlace,
 }
 
 /// Creates a backup of a running node. The caller checks the keys, the settings and the content. Blocks the thread.
@@ -32,7 +32,7 @@ pub fn create_backup(
     notes: BackupNotes,
 ) -> Result<BackupResult> {
     let mut content =
-        BackupContent { warnings: notes.warnings, place: notes.place, ..BackupContent::default() };
+        BackupContent { warnings: notes.warnings, place: Some(notes.place), ..BackupContent::default() };
     content.add_files(repo, config).map_err(|error| ApiError::of(ErrorCode::Storage, &error))?;
     content.add_public(config, store)?;
     // The content can also be copied after this backup.

@@ -25,7 +25,7 @@ use pop_task::{error_chain, unix_seconds};
 use pop_units::ByteCount;
 use serde::Serialize;
 
-use super::backing_store::{RESTORED_ROOTS, restored_roots_row};
+use super::backing_store::{RESTORED_ROOTS, is_writable, restored_roots_row};
 use super::content_place::{ContentChoice, RestoreSource, missing_error};
 use super::files::{edit_settings, set_setting};
 use super::{Backup, BackupContent, RestoreError, RestoredRepo, Tables};
@@ -89,6 +89,7 @@ impl Backup {
 impl BackupContent {
     async fn restore(&self, path: &Path, content: &ContentChoice) -> Result<Restoration, RestoreError> {
         check_unused(path)?;
+        self.check_place_known(content).map_err(|error| early_error(error, path))?;
         let place = content
             .resolve(self.place.as_ref(), !self.private.is_empty())
             .await
@@ -304,7 +305,7 @@ fn check_unused(repo: &Path) -> Result<(), RestoreError> {
 
 /// Makes `url` the backing store of a restored repo, which the node only reads. Returns a note if it had another one.
 fn set_backing_store(repo: &Path, url: &str) -> Result<Option<String>, RestoreError> {
-    let old = Config::load(repo, &[]).ok().and_then(|config| config.backing_store);
+    let old = Config::load(repo, &[]).ok().filter(is_writable).and_then(|config| config.backing_store);
     ["backing_store", "backing_store_backup"].iter().try_for_each(|key| set_setting(repo, key, url))?;
     let old = old.filter(|old| old.to_string() != url);
     Ok(old.map(|old| format!("backing_store was {old}; set it again when the node has its content")))

@@ -118,7 +118,7 @@ pub mod internal {
     pub use crate::restriction::has_public_versions;
     pub use crate::routes::{SiteRoute, is_from_member, served_names, site_route, subscribe_served};
     pub use crate::site_removal::check_token_deploy;
-    pub use crate::sites::{site_access, site_counters, site_history, site_roots};
+    pub use crate::sites::{current_bundles, site_access, site_counters, site_history, site_roots};
     pub use crate::zone_paths::{ZonePath, hidden_folders};
 }
 

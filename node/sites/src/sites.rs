@@ -539,6 +539,15 @@ pub fn site_counters(sites: &Sites) -> BTreeMap<String, Arc<HostCounters>> {
     names.into_iter().filter_map(of).map(|(counters, site)| (site, counters)).collect()
 }
 
+/// Returns each site with the pinned root of its current version, without previews.
+pub fn current_bundles(sites: &Sites) -> Vec<(String, Cid)> {
+    let with_bundle = |site: String| {
+        let current = sites.load(&site).current().filter(|current| current.expires.is_none())?;
+        Some((site, current.bundle.cid.0))
+    };
+    sites.names().into_iter().filter_map(with_bundle).collect()
+}
+
 /// Returns the roots that the versions of all sites need.
 pub fn site_roots(sites: &Sites) -> Vec<Cid> {
     let bundles = sites.names().into_iter().flat_map(|site| sites.load(&site).kept());

@@ -16,7 +16,8 @@ use crate::{daemon, key_files, lost_settings, lost_stores, settings_check};
 /// Content without a copy is an error. So is a lost key or store, because this backup would replace those that still have it. A fault of the settings is
 /// only a warning, so that a typing mistake does not prevent the backup of the wallet and the state.
 pub(super) async fn create(node: &NodeState, params: BackupParams) -> Result<BackupResult> {
-    let place = ContentPlace::verify(&source(node), &params).await?;
+    let sites = pop_sites::internal::current_bundles(&node.sites);
+    let place = ContentPlace::verify(&source(node), &sites, &params).await?;
     let owned = node.clone();
     node.pool.run(move || check_and_create(&owned, &params.passphrase, place)).await?
 }
@@ -34,7 +35,7 @@ pub(super) fn source(node: &NodeState) -> BackupSource<'_> {
 }
 
 /// Blocks the thread.
-fn check_and_create(node: &NodeState, passphrase: &str, place: Option<ContentPlace>) -> Result<BackupResult> {
+fn check_and_create(node: &NodeState, passphrase: &str, place: ContentPlace) -> Result<BackupResult> {
     let config = node.stated_settings();
     if let Some((key, error)) = HangingFiles::find(&config)
         .0

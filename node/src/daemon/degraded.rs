@@ -337,10 +337,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_runs_without_the_folder_of_its_backup() {
+    fn a_node_runs_without_the_folder_of_its_backing_store() {
         let repo = tempfile::tempdir().unwrap();
         let folder = repo.path().join("gone").display().to_string();
-        let flags = ["backing_store", "backing_store_backup"].map(|key| (key, folder.clone()));
+        let flags = [("backing_store", folder)];
         let mut config = Config::load(repo.path(), &flags).unwrap();
         let found = substitute_among(repo.path(), &mut config, &|_| true, |keys| keys == ["backing_store"]);
         assert_eq!(found.list.len(), 1);

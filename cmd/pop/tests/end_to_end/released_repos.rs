@@ -227,6 +227,8 @@ fn check_web_backup(archive: impl AsRef<Path>) {
     let node = web_node(&folder, "restored");
     fs::write(node.file("passphrase"), "a long passphrase\n").unwrap();
     let content = format!("file://{}", node.file("web-content").display());
+    let error = node.call(&["restore", "web-backup", "--passphrase-file", "passphrase"]).unwrap_err();
+    assert!(error.assert_code(2).contains("does not say where its sites"), "{error}");
     node.call(&["restore", "web-backup", "--passphrase-file", "passphrase", "--content", &content]).unwrap();
     check_web(&start(node), &expected["web"]);
 }

@@ -8,6 +8,7 @@ use pop_backing_store::{BackingStore, BackingStoreUrl, Listing};
 use pop_config::Config;
 use pop_config::internal::{external_config_file, load_for_start};
 use pop_dag::Cid;
+use pop_limiter::Shaper;
 use pop_store::internal::pin_as_damaged;
 use pop_store::{Batch, KeyValueError, KeyValueStore, Store};
 use pop_task::internal::check_answers;
@@ -96,21 +97,25 @@ pub(crate) fn awaited_roots(config: &Config, store: &Store) -> Result<BTreeSet<C
     Ok(roots)
 }
 
-/// Returns the settings for the backing store. A restore names its backup in `config.toml`. That also applies to a node with
-/// `--config` and without a backing store, until the content is back. Blocks the thread.
+/// Returns the settings for the backing store. A restore names its backup in `config.toml`, which applies only until the content is
+/// back, and also to a node with `--config` and without a backing store. Blocks the thread.
 pub fn backing_settings(repo: &Path, config: &Config, store: &Store) -> Config {
-    if config.backing_store.is_some() || external_config_file(repo).is_none() {
+    if is_writable(config) {
         return config.clone();
     }
+    let mut without = config.clone();
+    without.backing_store = None;
+    let is_external = config.backing_store.is_none() && external_config_file(repo).is_some();
+    let own = if is_external { load_for_start(repo, None, &[]).ok() } else { Some(config.clone()) };
     let is_needed = |own: &Config| reads_backup(own) && lacks_content(own, store).unwrap_or(true);
-    let Some(own) = load_for_start(repo, None, &[]).ok().filter(is_needed) else { return config.clone() };
-    let folder = own.backing_store.as_ref().and_then(BackingStoreUrl::folder);
-    if folder.is_some_and(|folder| check_answers(folder).is_err()) || super::check(&own).is_err() {
-        tracing::error!(
-            ?folder,
-            "cannot read the content of the restored backup; the next start tries again"
-        );
-        return config.clone();
+    let Some(own) = own.filter(is_needed) else { return without };
+    let is_usable = |url: &BackingStoreUrl| {
+        url.folder().is_none_or(|folder| check_answers(folder).is_ok())
+            && BackingStore::new(url, &Shaper::default()).is_ok()
+    };
+    if let Some(url) = own.backing_store.as_ref().filter(|url| !is_usable(url)) {
+        tracing::error!(%url, "cannot read the content of the restored backup; the next start tries again");
+        return without;
     }
     own
 }

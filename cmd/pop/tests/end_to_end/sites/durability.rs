@@ -144,6 +144,8 @@ fn doctor_names_a_site_that_was_restored_without_its_files() {
     node.call(&["restore", "backup", "--passphrase-file", "passphrase"]).unwrap();
     node.start_daemon().unwrap();
     wait_for_doctor(&node, "the node has no cluster and no backing store");
+    let error = node.call(&["backup", "next", "--passphrase-file", "passphrase"]).unwrap_err();
+    assert!(error.assert_code(8).ends_with(SITE) && !node.file("next").exists(), "{error}");
     deploy(&node, 1);
     assert!(!node.call(&["doctor"]).unwrap().to_string().contains("lacks the current version"));
 }
@@ -211,10 +213,10 @@ fn a_restored_node_only_reads_its_backup_unless_the_owner_lets_it_write() {
     assert_eq!(finding_of(&node, "backing").unwrap()["status"], "warning");
     assert_eq!(deploy(&node, 4)["confirmed"], json!([]));
     node.call(&["site", "rm", SITE]).unwrap();
-    // The first comparison with the backing store follows the start at once.
+    // The node has got its content, so it has no more use for the backup.
     node.stop().unwrap();
     node.start_daemon().unwrap();
-    wait_for_uploads(&node, 0);
+    assert!(node.call(&["store"]).unwrap()["backing_store"].is_null());
     restore(&mut node);
     assert!(files_below(&node.file("content")) == content);
 

@@ -98,7 +98,8 @@ pub fn may_have_rules(path: &Path) -> bool {
         || RULE_FILES.iter().any(|start| name.starts_with(start))
 }
 
-fn is_private_key(path: &Path) -> bool {
+/// Returns whether a regular file has a private key in PEM. Blocks the thread.
+pub(crate) fn is_private_key(path: &Path) -> bool {
     let read = |count| {
         let mut bytes = Vec::new();
         File::open(path)?.take(count).read_to_end(&mut bytes).map(|_| bytes)

@@ -11,7 +11,7 @@ use pop_rpc::ErrorCode;
 use pop_task::Cancel;
 use pop_units::ByteCount;
 
-use super::omissions::is_forbidden;
+use super::omissions::{is_forbidden, is_private_key};
 use super::secrets::Secrets;
 
 /// Maximum number of entries that are named in the warnings of one kind.
@@ -149,7 +149,7 @@ impl Survey {
                 if is_sensitive(path) && self.is_site {
                     let step = "list it in a .popignore file to be sure that it stays private";
                     self.sensitive.push(format!("{shown} may contain secrets; {step}"));
-                } else if is_sensitive(path) && !including_pattern.is_some_and(names_secrets) {
+                } else if !self.is_site && is_unnamed_secret(path, found, including_pattern) {
                     self.on_likely_secret(shown.to_string(), path, path == root);
                 }
                 if let Some(target) =
@@ -252,7 +252,19 @@ fn is_executable(path: &Path, found: &Metadata) -> bool {
 
 /// Returns whether the last name of a pattern spells out a kind of secret, as `.env*` and `*.pem` do, but not `*` or `.*`.
 fn names_secrets(pattern: &str) -> bool {
-    is_sensitive(Path::new(pattern.trim_end_matches('*')))
+    is_likely_secret_name(pattern.trim_end_matches('*'))
+}
+
+/// Returns whether a name suggests secrets, by the lists for content and for sites.
+pub(super) fn is_likely_secret_name(name: &str) -> bool {
+    is_sensitive(Path::new(name)) || is_secret_name(name)
+}
+
+/// Returns whether an entry is a likely secret, by its name or as a private key, and the pattern that includes it does not say so.
+fn is_unnamed_secret(path: &Path, found: &Metadata, including_pattern: Option<&str>) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    !including_pattern.is_some_and(|pattern| pattern == name || names_secrets(pattern))
+        && (is_likely_secret_name(&name) || (found.is_file() && is_private_key(path)))
 }
 
 /// Returns whether the name of an entry suggests that it contains secrets.
@@ -289,6 +301,22 @@ mod tests {
                 .add_tree(folder.path(), &AddOptions::default(), &Secrets::default(), &Cancel::default())
                 .unwrap();
             assert_eq!(survey.check_no_secrets().is_ok(), is_accepted, "{patterns:?}");
+        }
+    }
+
+    #[test]
+    fn what_a_deploy_takes_for_a_secret_is_one_for_add_too() {
+        let folder = tempfile::tempdir().unwrap();
+        for (name, text, is_secret) in [
+            (".dev.vars", "A=1", true),
+            ("privkey.txt", "-----BEGIN PRIVATE KEY-----\n", true),
+            ("a.txt", "", false),
+        ] {
+            let path = folder.path().join(name);
+            fs::write(&path, text).unwrap();
+            let found = path.metadata().unwrap();
+            let results = [None, Some(name)].map(|pattern| is_unnamed_secret(&path, &found, pattern));
+            assert_eq!(results, [is_secret, false], "{name}");
         }
     }
 

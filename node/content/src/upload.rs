@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 pub use self::tree::{NameError, UploadTree};
 
 use super::staging_writer::{self, StagingError};
+use super::survey::is_likely_secret_name;
 
 /// The name prefix of staging areas for uploads.
 pub(super) const UPLOAD: &str = "upload:";
@@ -92,6 +93,9 @@ pub enum UploadFailure {
     /// A file has an invalid or repeated name.
     #[error(transparent)]
     Name(#[from] NameError),
+    /// The path of a file suggests secrets.
+    #[error("{0} may contain secrets")]
+    LikelySecret(String),
     /// A message arrived in the wrong order.
     #[error("{0}")]
     UnexpectedPiece(&'static str),
@@ -170,6 +174,9 @@ fn receive_directory(
     };
     while let NextMessage::File(name) = next {
         tree.check_new_path(&name)?;
+        if name.split('/').any(is_likely_secret_name) {
+            return Err(UploadFailure::LikelySecret(name));
+        }
         let (added, after) = receive_content(incoming, sink)?;
         tree.insert(&name, added)?;
         next = after;

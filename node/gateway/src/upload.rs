@@ -190,6 +190,8 @@ impl From<UploadError> for HttpError {
             UploadError::InvalidName { .. } | UploadError::DuplicateName { .. } => {
                 response(StatusCode::BAD_REQUEST)
             }
+            UploadError::LikelySecret { .. } => response(StatusCode::BAD_REQUEST)
+                .with_hint("nothing was stored; leave it out of the form, or publish it with `pop add`"),
             UploadError::Unsupported { .. } => {
                 response(StatusCode::BAD_REQUEST).with_hint("send it with `Codec-Type: dag-pb`")
             }

@@ -94,6 +94,12 @@ pub enum UploadError {
         /// The name.
         name: String,
     },
+    /// The path of a file suggests secrets.
+    #[error("{name:?} may contain secrets")]
+    LikelySecret {
+        /// The path.
+        name: String,
+    },
     /// The files cannot be stored with the requested options.
     #[error("the upload cannot be stored: {why}")]
     Unsupported {

@@ -206,6 +206,7 @@ fn upload_error(lost: UploadFailure) -> UploadError {
         UploadFailure::Name(NameError::Part(EntryError::NotAName { key })) => {
             return UploadError::InvalidName { name: key };
         }
+        UploadFailure::LikelySecret(name) => return UploadError::LikelySecret { name },
         UploadFailure::Name(NameError::Twice { name }) => return UploadError::DuplicateName { name },
         UploadFailure::Name(NameError::Part(_) | NameError::TooDeep { .. } | NameError::TooMany)
         | UploadFailure::Import(ImportError::TooLarge { .. }) => return UploadError::Unsupported { why },

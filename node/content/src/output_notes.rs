@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use pop_api_error::{ApiError, Result};
-use pop_dag::internal::{Deviation, Deviations, Obstacle, is_valid_file_name, portable_name};
+use pop_dag::internal::{Deviation, Deviations, is_valid_file_name, portable_name};
 use pop_dag::{BlockSource, Cid, unixfs};
 use pop_rpc::{ErrorCode, EventCause, Reporter};
 use pop_units::name;
@@ -122,8 +122,6 @@ pub(crate) fn report_deviations(deviations: &Deviations, output: &Path, progress
     let mut lines: Vec<_> = list.first.iter().map(|deviation| describe(deviation, output)).collect();
     let more = list.renamed + list.skipped - lines.len();
     lines.extend((more > 0).then(|| format!("and {more} more")));
-    let has_conflict = list.first.iter().any(|deviation| deviation.obstacle == Obstacle::OtherKind);
-    let code = if has_conflict { ErrorCode::Usage } else { ErrorCode::BadInput };
     let message = format!(
         "{} is written, with exceptions: {} renamed, {} skipped",
         output.display(),
@@ -135,7 +133,7 @@ pub(crate) fn report_deviations(deviations: &Deviations, output: &Path, progress
     } else {
         EventCause::Incomplete
     }));
-    Err(ApiError::new(code, message).with_hint(lines.join("\n")))
+    Err(ApiError::new(ErrorCode::BadInput, message).with_hint(lines.join("\n")))
 }
 
 /// Returns the line that names a renamed or skipped entry of `output`.

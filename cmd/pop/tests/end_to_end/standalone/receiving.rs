@@ -153,7 +153,7 @@ fn a_folder_in_the_place_of_a_file_and_an_old_download_are_named() {
     let share = share(&sender, "--private");
     let (code, errors) = outcome(&mut pop(&receiver, &["get", &share.ticket(), "-o", "t"]));
     assert!(
-        code == 2 && errors.contains("skipped \"a\"") && errors.contains(".pop-get-other has"),
+        code == 7 && errors.contains("skipped \"a\"") && errors.contains(".pop-get-other has"),
         "{errors}"
     );
     assert!(receiver.file("t/a/own").exists() && receiver.file("t/b").exists());

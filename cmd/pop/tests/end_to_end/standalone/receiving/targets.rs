@@ -50,7 +50,7 @@ fn entries_with_another_kind_in_their_place_are_not_fetched() {
     ["t/in/file/own", "t/folder"].iter().for_each(|name| write(&receiver, name, name));
     let share = share(&sender, "--private");
     let (code, text) = get(&receiver, &share.ticket(), "t");
-    assert!(code == 2 && text.matches("will skip").count() == 2 && transferred(&text) < 10_000, "{text}");
+    assert!(code == 7 && text.matches("will skip").count() == 2 && transferred(&text) < 10_000, "{text}");
     assert!(receiver.file("t/in/z").exists());
 }
 
@@ -267,7 +267,7 @@ fn a_folder_is_updated_in_the_same_way_through_a_daemon_in_a_container() {
     let share = share(&sender, "--preserve");
     let (code, errors) =
         run_wrapped(&["unshare", "--mount"], &receiver, &["get", &share.ticket(), "-o", "t", "--force"]);
-    assert_eq!(code, 2, "{errors}");
+    assert_eq!(code, 7, "{errors}");
     for text in
         ["replaced ", "replaced ./t/new", "skipped \"kind\"", "keys keeps its mode", "skipped \"link\""]
     {

@@ -3,8 +3,9 @@
 use std::collections::HashMap;
 
 use pop_api_error::Result;
-use pop_rpc::{CidPath, Entry, FindResult};
-use pop_store::{Ref, Store};
+use pop_dag::Cid;
+use pop_rpc::{CidPath, FindResult};
+use pop_store::{NamedEntry, Ref, Store};
 
 /// Returns all stored files and directories with this name. Blocks the thread.
 pub fn find_by_name(store: &Store, name: &str) -> Result<Vec<FindResult>> {
@@ -18,23 +19,25 @@ pub fn find_by_name(store: &Store, name: &str) -> Result<Vec<FindResult>> {
     Ok(results)
 }
 
-/// Returns a warning for each public root with an entry that has the name and the size of one of the private `entries`. With
-/// modes and times, the same files have other CIDs. Blocks the thread.
-pub fn warn_of_public_twins(public: &Store, entries: &[Entry]) -> Result<Vec<String>> {
-    let sizes: HashMap<_, _> = entries.iter().map(|entry| (entry.key.as_str(), entry.size)).collect();
-    let mut warnings = Vec::new();
-    let named = public.scan_ref_metas().filter(|meta| !meta.as_ref().is_ok_and(|meta| meta.names == 0));
-    let named = named.collect::<std::result::Result<Vec<_>, _>>()?;
-    for root in named.into_iter().map(|meta| meta.root).filter(|root| public.is_public(root)) {
-        let keys = public.get_ref(&root)?.map(|found| found.keys).unwrap_or_default();
-        if let Some(twin) = keys.iter().find(|key| sizes.get(key.name.as_str()) == Some(&key.size)) {
-            warnings.push(format!(
-                "anyone can still read {root}/{}, which has the same name and size; `pop rm {root}` ends that",
-                twin.name
-            ));
+/// Returns the roots with an entry that has the name of one of `entries`, and for which `is_match` accepts that pair. With modes
+/// and times, the same files can have many CIDs. Blocks the thread.
+pub fn find_namesakes(
+    store: &Store,
+    entries: &[NamedEntry],
+    is_match: fn(&NamedEntry, &NamedEntry) -> bool,
+) -> Result<Vec<Cid>> {
+    let by_name: HashMap<&str, &NamedEntry> =
+        entries.iter().map(|entry| (entry.name.as_str(), entry)).collect();
+    let has_match =
+        |key: &NamedEntry| by_name.get(key.name.as_str()).is_some_and(|entry| is_match(entry, key));
+    let named = store.scan_ref_metas().filter(|meta| !meta.as_ref().is_ok_and(|meta| meta.names == 0));
+    let mut roots = Vec::new();
+    for meta in named.collect::<std::result::Result<Vec<_>, _>>()? {
+        if store.get_ref(&meta.root)?.is_some_and(|found| found.keys.iter().any(has_match)) {
+            roots.push(meta.root);
         }
     }
-    Ok(warnings)
+    Ok(roots)
 }
 
 /// Returns the entries of one root that match the name.
@@ -58,7 +61,6 @@ fn is_at_or_below(name: &str, key: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use pop_store::NamedEntry;
     use pop_units::ByteCount;
 
     use super::*;

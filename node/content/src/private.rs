@@ -196,6 +196,32 @@ impl PrivateContent {
         Ok(())
     }
 
+    /// Ends all tickets and names for a root that the owner has shared. Returns whether there were any. Blocks the thread.
+    ///
+    /// # Errors
+    /// The change cannot be written.
+    pub fn end_shares(&self, root: &Cid) -> Result<bool> {
+        let mut was_shared = false;
+        self.update_access(root, |access| {
+            was_shared = !access.is_fetched && *access != RootAccess::default();
+            if was_shared {
+                *access = RootAccess::default();
+            }
+        })?;
+        Ok(was_shared)
+    }
+
+    /// Returns whether the owner has made a ticket for a root, or has named other peers than these. Blocks the thread.
+    ///
+    /// # Errors
+    /// The access cannot be read.
+    pub fn is_shared_beyond(&self, root: &Cid, peers: &[PeerId]) -> Result<bool> {
+        let Some(store) = self.store() else { return Ok(false) };
+        let access = load_access(store, root)?;
+        let is_other = |known: &String| !peers.iter().any(|peer| peer.to_string() == *known);
+        Ok(access.key.is_some() || access.peers.iter().any(is_other))
+    }
+
     /// Allows only these peers to fetch a root, which ends its earlier tickets. Blocks the thread.
     ///
     /// # Errors

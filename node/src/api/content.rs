@@ -270,9 +270,6 @@ async fn add_root(
     if params.private {
         // The gateway does not serve it.
         committed.website = None;
-        let entries = read.entries();
-        let twins = run_on_store(node, move |public| finding::warn_of_public_twins(public, &entries));
-        committed.warnings.extend(twins.await?);
     }
     Ok(AddResult { entries: read.entries(), excluded: read.excluded, skipped: read.skipped, committed })
 }

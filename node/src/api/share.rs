@@ -2,14 +2,16 @@
 
 use pop_api_error::{ApiError, Result};
 use pop_content::commit::private_error;
+use pop_content::find::find_namesakes;
 use pop_content::get as getting;
+use pop_content::private::PrivateContent;
 use pop_dag::{Cid, DagScope, Scope};
 use pop_net::{Multiaddr, dialable_addresses};
 use pop_rpc::{
     CidPath, ErrorCode, Reporter, ShareParams, SharePrivateParams, ShareResult, ShareWatchParams, Ticket,
     TicketAccess,
 };
-use pop_store::Store;
+use pop_store::{NamedEntry, Store};
 use pop_units::ByteCount;
 
 use super::content::{run_on_store, run_on_store_of};
@@ -57,7 +59,7 @@ pub(super) async fn share_private(node: &NodeState, params: SharePrivateParams) 
     let (target, private) = (params.cid, node.private.clone());
     node.sites.check_unused(&target.cid)?;
     let wanted = target.clone();
-    let (size, access) = run_on_store(node, move |public| {
+    let (size, access, twins, ended) = run_on_store(node, move |public| {
         let root = wanted.cid;
         if !private.contains(&root)? {
             check_only_content(public, &wanted)?;
@@ -66,14 +68,40 @@ pub(super) async fn share_private(node: &NodeState, params: SharePrivateParams) 
         check_only_content(&store, &wanted)?;
         check_not_public(public, &store, &root)?;
         let size = stored_size(&store, &wanted)?;
+        let entries = store.get_ref(&root)?.map(|found| found.keys).unwrap_or_default();
+        let mut twins = find_namesakes(public, &entries, |own, other| own.size == other.size)?;
+        twins.retain(|twin| public.is_public(twin));
         if peers.is_empty() {
-            return Ok((size, TicketAccess::Key(*private.key(&root)?.as_bytes())));
+            return Ok((size, TicketAccess::Key(*private.key(&root)?.as_bytes()), twins, Vec::new()));
         }
+        let was_shared = private.is_shared_beyond(&root, &peers)?;
         private.allow_peers(&root, &peers)?;
-        Ok((size, TicketAccess::NamedPeers))
+        let mut ended = end_earlier_shares(&private, &store, &root, &entries)?;
+        ended.extend(was_shared.then_some(root));
+        Ok((size, TicketAccess::NamedPeers, twins, ended))
     })
     .await?;
-    create_ticket(node, target, size, access).await
+    let mut shared = create_ticket(node, target, size, access).await?;
+    shared.public_twins = twins.into_iter().map(Into::into).collect();
+    shared.ended = ended.into_iter().map(Into::into).collect();
+    Ok(shared)
+}
+
+/// Ends the shares of the other private roots with a name of `entries`, and returns those roots. Each change of a time makes a new
+/// root, so an earlier ticket for the same path rarely has the same one. Blocks the thread.
+fn end_earlier_shares(
+    private: &PrivateContent,
+    store: &Store,
+    root: &Cid,
+    entries: &[NamedEntry],
+) -> Result<Vec<Cid>> {
+    let mut ended = Vec::new();
+    for other in find_namesakes(store, entries, |_, _| true)? {
+        if other.hash() != root.hash() && private.end_shares(&other)? {
+            ended.push(other);
+        }
+    }
+    Ok(ended)
 }
 
 /// Reports the downloads of stored content, and serves its link.
@@ -143,5 +171,5 @@ async fn create_ticket(
         ApiError::of(ErrorCode::BadInput, &error)
             .with_hint("share the content by its own CID instead of a path")
     })?;
-    Ok(ShareResult { root, size, ticket })
+    Ok(ShareResult { root, size, ticket, public_twins: Vec::new(), ended: Vec::new() })
 }

@@ -4,8 +4,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use pop_rpc::{
-    AddParams, AddResult, CidPath, Client, Error, ErrorCode, Extended, ShareParams, SharePrivateParams,
-    ShareResult, Target,
+    AddParams, AddResult, CidPath, CidText, Client, Error, ErrorCode, Extended, ShareParams,
+    SharePrivateParams, ShareResult, Target,
 };
 use pop_units::name;
 use serde::Serialize;
@@ -142,16 +142,12 @@ async fn share(
         return Err(CommandFailure::from(error).with_hint("share the path of the file or directory"));
     }
     let readers = Readers::load(&client, context.output).await;
-    let (result, warnings) = if let Some(cid) = stored {
-        let result = create_ticket(&client, cid, args).await?;
-        print_access(args, result.ticket.is_private(), readers, context);
-        (result, Vec::new())
-    } else {
-        // This is the first line, so that the user can still interrupt a share with the wrong access.
-        print_access(args, !args.public, readers, context);
-        let (cid, warnings) = add_paths(args, context).await?;
-        (create_ticket(&client, cid, args).await?, warnings)
+    let (cid, warnings) = match stored {
+        Some(cid) => (cid, Vec::new()),
+        None => add_paths(args, context).await?,
     };
+    let result = create_ticket(&client, cid, args).await?;
+    print_access(args, &result, readers, context);
     let local_only = pop_node::is_local_ticket(&result.ticket);
     let private = result.ticket.is_private();
     let mut shared = Shared { result, private, local_only, link: None, warnings };
@@ -200,9 +196,19 @@ async fn create_ticket(client: &Client, cid: CidPath, args: &ShareArgs) -> Resul
     client.share_private(SharePrivateParams { cid, to: args.to.clone() }).await
 }
 
+/// Returns roots in one line.
+fn join_roots(roots: &[CidText]) -> String {
+    roots.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}
+
 /// Prints who can read a share.
-fn print_access(args: &ShareArgs, is_private: bool, readers: Readers, context: &Context) {
-    context.output.note(&match (is_private, &args.to[..]) {
+fn print_access(args: &ShareArgs, result: &ShareResult, readers: Readers, context: &Context) {
+    context.output.note(&match (result.ticket.is_private(), &args.to[..]) {
+        (true, _) if !result.public_twins.is_empty() => format!(
+            "not private: anyone can read files of the same name and size in {}; `{} rm ROOT` ends that",
+            join_roots(&result.public_twins),
+            command_for(&context.repo)
+        ),
         (false, _) if args.link && readers.ticket_note().is_some() => {
             format!("those who have this link can read it. Without the link: {}", readers.describe())
         }
@@ -219,17 +225,17 @@ fn print_access(args: &ShareArgs, is_private: bool, readers: Readers, context: &
 /// Prints a ticket or a link, and before it the warnings and where it works.
 fn print_ticket(shared: &Shared, args: &ShareArgs, context: &Context) {
     let is_standalone = args.standalone;
-    let (ShareResult { root, size, .. }, command) = (&shared.result, command_for(&context.repo));
+    let (ShareResult { root, size, ended, .. }, command) = (&shared.result, command_for(&context.repo));
     for warning in shared.warnings.iter().filter(|_| !context.output.json) {
         output::print_note(&format!("warning: {}", output::printable(warning)));
     }
     if !is_standalone {
         context.output.note(&if !shared.private {
             format!("to make it private: {command} share {root} --private")
-        } else if args.to.is_empty() {
-            format!("to end this and earlier shares of it: {command} rm {root}")
+        } else if ended.is_empty() {
+            format!("to end the shares of this root: {command} rm {root}")
         } else {
-            format!("earlier tickets for {root} have ended; to end this one: {command} rm {root}")
+            format!("ended the earlier shares of {}; to end this one: {command} rm {root}", join_roots(ended))
         });
     }
     let until = match (args.once, is_standalone || args.link) {

@@ -168,10 +168,9 @@ fn a_stored_root_keeps_its_audience() {
     user.write("a", "text");
     let published = user.add("a").unwrap();
     let shared = user.run(&["share", "a"]).unwrap();
-    assert!(
-        shared["warnings"].to_string().contains(&format!("anyone can still read {published}/a")),
-        "{shared}"
-    );
+    assert_eq!(shared["public_twins"], json!([published]));
+    let notes = String::from_utf8(user.node.command(&["share", "a"]).output().unwrap().stderr).unwrap();
+    assert!(notes.contains("not private: anyone") && !notes.contains("only those"), "{notes}");
     let private = shared["root"].as_str().unwrap().to_owned();
     assert_eq!([&published, &private].map(|root| user.share(root).unwrap().is_private()), [false, true]);
     // This root is the one that a share of the path would make.
@@ -277,6 +276,14 @@ fn a_default_backup_brings_back_sites_and_private_content_or_fails() {
     let page = || Ok((crate::members::page(&user.node, "a.example") == "page").then_some(()));
     wait_for("the site", TIMEOUT, page).unwrap();
     assert_eq!(user.node.command(&["cat", &ticket.to_string()]).output().unwrap().stdout, b"for you only");
+
+    // The restored node does not depend on the backup.
+    crate::backing_store::wait_for_uploads(&user.node, 1);
+    user.node.stop().unwrap();
+    fs::remove_dir_all(user.node.file("moved")).unwrap();
+    user.node.start_daemon().unwrap();
+    assert_eq!(crate::members::page(&user.node, "a.example"), "page");
+    assert_eq!(user.node.call(&["store"]).unwrap()["backing_store"], Value::Null);
 }
 
 #[test]

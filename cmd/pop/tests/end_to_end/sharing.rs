@@ -217,9 +217,15 @@ fn content_for_named_nodes_needs_their_peer_id() {
     assert_eq!(fs::read(friend.file("letter.txt")).unwrap(), b"for you only");
 
     // Naming a node ends the earlier tickets.
-    let ticket = share(&owner, "letter.txt");
-    owner.call(&["share", "letter.txt", "--to", &id]).unwrap();
-    other.call(&["get", &ticket]).unwrap_err().assert_code(4);
+    for has_new_time in [false, true] {
+        let earlier = owner.call(&["share", "letter.txt"]).unwrap();
+        if has_new_time {
+            fs::File::open(owner.file("letter.txt")).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+        }
+        let named = owner.call(&["share", "letter.txt", "--to", &id]).unwrap();
+        assert_eq!(named["ended"], serde_json::json!([earlier["root"]]));
+        other.call(&["get", earlier["ticket"].as_str().unwrap()]).unwrap_err().assert_code(4);
+    }
 
     // The settings are named if they are the reason.
     let address = friend.address().unwrap();

@@ -104,7 +104,7 @@ fn one_command_on_each_side_copies_a_directory_and_leaves_nothing_else() {
     let variables = [("POP_CAPACITY", "1MiB"), ("POP_PRICE", "1 FIL/GiB"), ("POP_GATEWAY_FETCH", "free")];
     let mut share = Running::start(pop(&sender, &["share", "--standalone", "tools"]).envs(variables));
     let (ticket, text) = (share.ticket(), share.text());
-    assert!(text.starts_with("private: ") && ticket.starts_with("popticket2"), "{text}");
+    assert!(text.contains("private: only") && ticket.starts_with("popticket2"), "{text}");
     assert!(text.contains("works in this network only") && text.contains("--relay ADDR"), "{text}");
 
     let (start, end) = ticket.split_at(70);
@@ -171,19 +171,24 @@ fn temporary_nodes_exchange_content_with_daemons() {
     fs::write(user.file("b"), "other").unwrap();
     let share = Running::start(&mut pop(&user, &["share", "--standalone", "--public", "b"]));
     daemon.call(&["get", &share.ticket()]).unwrap();
-    assert!(share.text().starts_with("public: ") && share.ticket().starts_with("popticket1"));
+    assert!(share.text().contains("public: anyone") && share.ticket().starts_with("popticket1"));
     assert_eq!(fs::read(daemon.file("b")).unwrap(), b"other");
 }
 
 #[test]
-fn the_first_line_of_a_share_with_a_daemon_states_the_access() {
+fn a_share_with_a_daemon_states_the_access() {
     let node = Node::start(&[]).unwrap();
     for (name, flag, access) in
         [("a", "--public", "public: "), ("b", "--private", "private: "), ("c", "--preserve", "private: ")]
     {
         fs::write(node.file(name), name).unwrap();
         let (code, notes) = outcome(&mut node.command(&["share", name, flag]));
-        assert!(code == 0 && notes.starts_with(access) && notes.contains("config add bootstrap"), "{notes}");
+        assert!(
+            code == 0
+                && notes.lines().any(|line| line.starts_with(access))
+                && notes.contains("config add bootstrap"),
+            "{notes}"
+        );
     }
 }
 
@@ -214,7 +219,7 @@ fn a_terminal_without_a_daemon_needs_no_flag() {
     fs::write(sender.file("a"), "content").unwrap();
     let share = Running::start(&mut on_terminal(&sender, "share a"));
     let get = format!("get {}", share.ticket());
-    assert!(share.text().starts_with("private: "), "{}", share.text());
+    assert!(share.text().contains("private: only"), "{}", share.text());
     assert_eq!(outcome(&mut on_terminal(&receiver, &get)).0, 0);
     assert_eq!(files(&receiver), ["a"]);
     receiver.call(&["init"]).unwrap();

@@ -78,7 +78,8 @@ const QUESTIONS: [SettingQuestion; 8] = [
     },
     SettingQuestion {
         key: "max_price",
-        explanation: "The highest price that this node pays for content from other nodes.",
+        explanation: "The highest price that this node pays for content from other nodes. The default allows only play \
+                      money; for real money, choose another value, or set it later with `pop config set max_price`.",
         warning: |answer| {
             let is_free = answer.parse::<PricePerByte>().is_ok_and(PricePerByte::is_free);
             is_free.then_some("With 0 FIL/GiB, this node retrieves free content only.")

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use pop_api_error::{ApiError, Result};
 use pop_content::site::hidden_warning;
+use pop_dag::unixfs::ExcludePatterns;
 use pop_rpc::ErrorCode;
 use pop_serving::internal::decode_rules;
 
@@ -16,12 +17,15 @@ use crate::browser_code::is_installed;
 use crate::file_tree::{FileTree, folders, originals, read_rule_file, split};
 use crate::git_ignored::GIT_IGNORE;
 use crate::host_settings::NamedCode;
+use crate::protections::is_apache_guard;
 use crate::server_signs::{
     BUNDLE, exports_handler, has_callable_export, is_among_functions, is_code, is_entry_point,
     is_imported_handler, is_store_middleware, needs_server,
 };
 use crate::working_folder::{is_server, server_folder};
 
+/// The name of Apache's file with the rules for a folder.
+const HTACCESS: &str = ".htaccess";
 /// The number of files with server code whose beginnings are kept. It bounds the memory of a deploy.
 const MAX_SERVERS: usize = 2000;
 /// The number of entries that are looked at in a folder of which nothing is deployed.
@@ -36,6 +40,8 @@ pub(crate) struct AbsentFiles {
     pub(crate) tool_files: BTreeSet<String>,
     /// The paths of the imported files that are copies or source maps of absent ones.
     pub(crate) copies: BTreeSet<String>,
+    /// The paths of the `.htaccess` files that keep visitors out, and that no pattern excludes.
+    pub(crate) guards: BTreeSet<String>,
     /// The text of the `.gitignore` at the top.
     pub(crate) git_ignore: String,
 }
@@ -91,7 +97,45 @@ pub(crate) fn find(
     }
     let git_ignore = read_rule_file(directory, GIT_IGNORE)?.unwrap_or_default();
     let copies = find_copies(tree, |original| directory.join(original).is_file());
-    Ok(AbsentFiles { servers, tool_files, copies, git_ignore })
+    Ok(AbsentFiles { servers, tool_files, copies, guards: find_guards(directory, tree)?, git_ignore })
+}
+
+/// Finds [`AbsentFiles::guards`] in the folders of `tree`.
+fn find_guards(directory: &Path, tree: &FileTree<'_>) -> Result<BTreeSet<String>> {
+    let mut guards = BTreeSet::new();
+    for folder in tree.below("").flat_map(folders).collect::<BTreeSet<_>>() {
+        let path = format!("{folder}{HTACCESS}");
+        let text = read_rule_file(directory, &path)?;
+        if text.is_some_and(|text| is_apache_guard(&text.to_lowercase())) && !is_excluded(directory, &path)? {
+            guards.insert(path);
+        }
+    }
+    Ok(guards)
+}
+
+/// Returns whether a pattern of a `.popignore` in `directory` excludes a file.
+fn is_excluded(directory: &Path, path: &str) -> Result<bool> {
+    let mut patterns = Vec::new();
+    for folder in folders(path) {
+        let name = format!("{folder}.popignore");
+        let text = read_rule_file(directory, &name)?.unwrap_or_default();
+        let parsed = ExcludePatterns::from_file(Path::new(&name), &text).ok();
+        patterns.extend(parsed.zip(path.get(folder.len()..)));
+    }
+    let nearest = patterns.iter().rev().map(|(own, below)| (own, Path::new(*below)));
+    Ok(ExcludePatterns::check_for_site(nearest, Path::new(path), false) == Some(false))
+}
+
+/// Finds [`AbsentFiles::guards`] among the files of an archive. Blocks the thread.
+pub(crate) fn find_packed_guards(
+    tree: &FileTree<'_>,
+    is_ignored: impl Fn(&str) -> bool,
+) -> Result<BTreeSet<String>> {
+    let mut guards = BTreeSet::new();
+    for path in tree.below("").filter(|path| split(path).1 == HTACCESS && !is_ignored(path)) {
+        guards.extend(is_apache_guard(&tree.rules(path)?).then(|| path.to_owned()));
+    }
+    Ok(guards)
 }
 
 /// Adds the beginning of server code. Fails if there is too much of it, because what the rest imports would be public.

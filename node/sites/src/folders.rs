@@ -40,6 +40,9 @@ struct Deployed {
     content: Option<u64>,
     is_watched: bool,
     version: u64,
+    /// Whether the deploy has applied today's rules. Releases up to 0.1.2 do not say it.
+    #[serde(default)]
+    is_filtered: bool,
     /// The first of the consecutive versions up to this one that `watch` has made.
     #[serde(default)]
     watched_from: Option<u64>,
@@ -212,10 +215,11 @@ impl Sites {
                 .map_err(|error| file_error(&directory, "read", &error))?;
             let row = store.state().get(DEPLOYED, site.as_bytes())?;
             let mut row: Option<Deployed> = row.and_then(|row| serde_json::from_slice(&row).ok());
-            // The directory has the files that the store has lost.
+            // The directory has the files that the store has lost, and the guards that an earlier release has dropped.
             if let Some((row, current)) = row.as_mut().zip(current)
                 && row.version == current.number
-                && !store.ref_meta(&current.bundle.cid.0)?.is_some_and(|found| found.complete)
+                && !(row.is_filtered
+                    && store.ref_meta(&current.bundle.cid.0)?.is_some_and(|found| found.complete))
             {
                 *row = Deployed { metadata: 0, content: None, ..*row };
             }
@@ -301,7 +305,7 @@ impl Sites {
             .and_then(|row| row.watched_from)
             .or_else(|| change.changed.then_some(version))
             .filter(|_| is_watched);
-        let row = Deployed { metadata, content, is_watched, version, watched_from };
+        let row = Deployed { metadata, content, is_watched, version, is_filtered: true, watched_from };
         self.write_row(site, Some(row)).await?;
         if let Some(first) = watched_from
             && let Err(error) = self.drop_earlier_versions(site, first..=version, &mut last.in_use).await

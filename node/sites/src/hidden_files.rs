@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use pop_api_error::Result;
 use pop_dag::{BlockSource, Cid};
 use pop_gateway::internal::HiddenPaths;
+use pop_serving::internal::{RedirectRule, SiteRedirects, decode_rules};
 
 use crate::absent_code::find_copies;
 use crate::archive_file::is_unlisted_key;
@@ -25,6 +26,8 @@ pub(crate) enum HiddenFiles {
         others: BTreeSet<String>,
         /// As [`HostFiles::protections`].
         protections: Vec<String>,
+        /// The lines of `_redirects` that the gateway skips.
+        dropped: Vec<usize>,
     },
     /// All keys, PHP and databases by their names, because the version is encrypted or this node lacks a part of it.
     ByName,
@@ -44,7 +47,9 @@ impl HiddenFiles {
         surroundings.absent.copies = find_copies(&tree, |original| keys.contains(original));
         let HostFiles { protections, mut private, mut doubtful, .. } = HostFiles::find(&tree, &surroundings)?;
         private.append(&mut doubtful);
-        Ok(Self::Found { keys, others: private, protections })
+        let (_, remarks) = SiteRedirects::parse(&decode_rules(&tree.bytes(RedirectRule::FILE_NAME)?), "");
+        let dropped = remarks.iter().map(|remark| remark.line).collect();
+        Ok(Self::Found { keys, others: private, protections, dropped })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -54,9 +59,16 @@ impl HiddenFiles {
         }
     }
 
+    /// Names the rules that do not apply, if there are any.
+    pub(crate) fn describe_dropped(&self) -> Option<String> {
+        let Self::Found { dropped, .. } = self else { return None };
+        (!dropped.is_empty())
+            .then(|| summarize(dropped.iter().map(|line| format!("line {line} of _redirects"))))
+    }
+
     /// Names what the search has found, unless that is nothing.
     pub(crate) fn describe(&self) -> Option<String> {
-        let Self::Found { keys, others, protections } = self else { return None };
+        let Self::Found { keys, others, protections, .. } = self else { return None };
         let parts = [
             (!keys.is_empty()).then(|| format!("private keys in {}", summarize(keys.iter().cloned()))),
             (!others.is_empty())

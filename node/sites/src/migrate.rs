@@ -68,7 +68,7 @@ impl Sites {
         }
         let found = self.search(site, root).await.describe()?;
         Some(format!(
-            "version {} of {site} has published {found}; the site withholds these files, but they stay readable by CID",
+            "version {} of {site} has published {found}; the site withholds these files, but nodes with access can still get them by CID",
             version.number
         ))
     }
@@ -85,13 +85,22 @@ impl Sites {
         let mut findings = Vec::new();
         for (at, version) in history.kept_versions().into_iter().enumerate() {
             let Some(leak) = self.describe_leak(site, &history, version).await else { continue };
-            let first = if at == 0 { "deploy again, " } else { "" };
+            let first = if at == 0 { "list those for visitors in _publish, deploy again, " } else { "" };
             let step = format!(
                 "replace the keys and passwords in these files, {first}and run `pop site rm {site} {}`",
                 version.number
             );
             findings.push(finding(CheckStatus::Error, leak, step));
         }
+        let dropped = history
+            .current()
+            .and_then(|current| self.searched(site, current.bundle.root)?.describe_dropped());
+        findings.extend(dropped.map(|lines| {
+            let message = format!(
+                "{site} has rules that do not apply, so the pages that they guard are public: {lines}"
+            );
+            finding(CheckStatus::Warning, message, "correct or remove them, and deploy again".to_owned())
+        }));
         let is_unsearched = |current: &Version| {
             let root = current.bundle.root;
             let has_failed =
@@ -192,6 +201,21 @@ mod tests {
         let findings = sites.check_unfiltered(SITE).await;
         assert!(
             matches!(&findings[..], [one] if one.message.contains("too large for the search")),
+            "{findings:?}"
+        );
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn doctor_names_the_dropped_rules_of_a_stored_version() {
+        let (sites, _folder) = open_alone();
+        store_unfiltered(
+            &sites,
+            &[("index.html", "page"), ("_redirects", "/a /b\n/* /no.html 451! Country=de")],
+        )
+        .await;
+        let findings = sites.check_unfiltered(SITE).await;
+        assert!(
+            matches!(&findings[..], [one] if one.message.ends_with(": line 2 of _redirects")),
             "{findings:?}"
         );
     }

@@ -1,4 +1,4 @@
-//! The blocks of a running deploy. Those for which the store has no room wait in a temporary store, so that no version is
+//! The blocks of a running deploy. Those for which the store has no room wait in a temporary store, so that nothing is
 //! evicted before the deploy has passed its checks and is known to fit.
 
 use std::cell::OnceCell;
@@ -25,7 +25,7 @@ pub(crate) struct DeployBlocks<'a> {
     store: &'a Store,
     staging: &'a Staging,
     temp_dir: PathBuf,
-    /// Whether the site has versions to give up. Otherwise, a full store fails the deploy at once.
+    /// Whether the site has versions to give up. Otherwise, a directory that cannot fit fails at once.
     can_make_room: bool,
     overflow: OnceCell<Overflow>,
 }
@@ -130,12 +130,16 @@ impl BlockSource for DeployBlocks<'_> {
 
 impl BlockSink for &DeployBlocks<'_> {
     fn accept(&mut self, block: Block) -> Result<(), SinkError> {
-        match self.staging.put(&block) {
-            Err(pop_store::Error::Full { limit: SpaceLimit::Capacity, .. }) if self.can_make_room => {
-                self.overflow().map_err(SinkError::new)?.staging.put(&block).map_err(SinkError::new)
+        // The store keeps a part of its capacity for compactions.
+        let limit = self.store.capacity().get() - self.store.capacity().get() / 16;
+        let is_free = self.store.used().saturating_add(block.size()).get() < limit;
+        if is_free || self.staging.has(block.cid()).map_err(SinkError::new)? {
+            match self.staging.put(&block) {
+                Err(pop_store::Error::Full { limit: SpaceLimit::Capacity, .. }) => {}
+                outcome => return outcome.map_err(SinkError::new),
             }
-            outcome => outcome.map_err(SinkError::new),
         }
+        self.overflow().map_err(SinkError::new)?.staging.put(&block).map_err(SinkError::new)
     }
 }
 

@@ -85,6 +85,24 @@ pub(crate) fn redirect_protection(line: &str) -> Option<&'static str> {
     (is_proxy && urls.any(has_secret)).then_some("a proxy rule with a password or key")
 }
 
+/// Describes the protection in a line of Azure's `staticwebapp.config.json`.
+pub(crate) fn azure_protection(line: &str) -> Option<&'static str> {
+    let has_roles = assignments(line, "allowedroles").any(|roles| !roles.contains("anonymous"));
+    has_roles.then_some("a rule that only users with a role may pass (allowedRoles)")
+}
+
+/// Returns whether the text of Apache's `.htaccess` keeps some visitors out.
+pub(crate) fn is_apache_guard(text: &str) -> bool {
+    pop_text::lines(text).any(|line| {
+        let words: Vec<_> = line.text().split_whitespace().collect();
+        match words[..] {
+            ["require", "all", "granted", ..] => false,
+            ["require" | "authuserfile", ..] | ["deny", "from", ..] => true,
+            _ => false,
+        }
+    })
+}
+
 /// Describes the protection in a line of `netlify.toml`.
 pub(crate) fn netlify_protection(line: &str) -> Option<&'static str> {
     if line.starts_with('#') {

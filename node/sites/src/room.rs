@@ -46,6 +46,12 @@ impl Room {
         mut staying: HashSet<Cid>,
     ) -> Result<()> {
         let store = &self.sites.0.parts.store;
+        let needed = needed.saturating_add(BUNDLE_SPACE);
+        let with_cached_roots =
+            self.kept_bundles().iter().fold(needed, |sum, bundle| sum.saturating_add(bundle.size));
+        if with_cached_roots <= store.max_ref_size().saturating_sub(staging.bytes()) {
+            return Ok(());
+        }
         let earlier: Vec<_> = self.earlier_versions()?.iter().map(|version| version.bundle.cid.0).collect();
         for bundle in self.kept_bundles().iter().filter(|bundle| !earlier.contains(&bundle.cid.0)) {
             visit_blocks(store, bundle.cid.0, &mut staying, |_| Ok(()))?;
@@ -58,7 +64,7 @@ impl Room {
                 Ok(())
             })?;
         }
-        if needed.saturating_add(BUNDLE_SPACE) <= free {
+        if needed <= free {
             return Ok(());
         }
         let message = format!(

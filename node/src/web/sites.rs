@@ -118,9 +118,13 @@ fn host_error(site: &str, ApiError(error): ApiError) -> HostError {
     tracing::warn!(site, error = error.message, hint = error.hint, "cannot deploy a site");
     let why = match error.code {
         ErrorCode::Interrupted => return UploadError::Stopped.into(),
+        ErrorCode::Storage => {
+            let why = "raise `capacity`, unless the log of the node names a fault of the disk".to_owned();
+            return UploadError::StoreFull { why }.into();
+        }
         // The messages about the backing store name it only in their hints.
         ErrorCode::TimedOut => error.message,
-        _ => "the store is full or has failed; the log of the node has the cause".to_owned(),
+        _ => "the command has failed; the log of the node has the cause".to_owned(),
     };
     HostError::Failed { why }
 }

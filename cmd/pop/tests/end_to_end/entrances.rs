@@ -20,6 +20,7 @@ const LOGIN: &str = "\r\nAuthorization: Basic YTp0d2VsdmUgbGV0dGVycw==";
 const KEY: &str = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n";
 const PHP: (&str, &str) = ("config.php", "<?php $password = 'hunter2';");
 const GUARD: (&str, &str) = ("middleware.js", "export default (request) => request.cookies.has('session')");
+const HTACCESS: (&str, &str) = ("staff/.htaccess", "AuthType Basic\nRequire valid-user");
 const PAYROLL: (&str, &str) = ("payroll.csv", "name,salary");
 const STAFF: (&str, &str) = ("staff/index.html", "staff");
 
@@ -74,6 +75,12 @@ const JOBS: &[Job] = &[
     refused("database", &[Step::Deploy(&[]), Step::Deploy(&[("users.sqlite", "rows")])], "look like secrets"),
     refused("guard", &[Step::Deploy(&[]), Step::Deploy(&[GUARD, STAFF])], "other hosts run middleware.js"),
     job("ignored-guard", &[Step::Deploy(&[GUARD, STAFF, (".popignore", "middleware.js\nstaff/")])], &[]),
+    refused(
+        "apache",
+        &[Step::Deploy(&[]), Step::Deploy(&[HTACCESS, STAFF])],
+        "other hosts run staff/.htaccess",
+    ),
+    job("ignored-apache", &[Step::Deploy(&[HTACCESS, STAFF, (".popignore", ".htaccess")])], &[STAFF.0]),
     refused(
         "country",
         &[Step::Deploy(&[]), Step::Deploy(&[("_redirects", "/staff/* /index.html 451! Country=us"), STAFF])],

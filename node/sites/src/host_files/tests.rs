@@ -44,6 +44,11 @@ fn passwords_and_protected_pages_are_named_without_their_values() {
         ("functions/_middleware.js", "const PASSWORD = 'hunter2'", "functions/_middleware.js protects"),
         ("middleware.ts", "headers: {'WWW-Authenticate': 'Basic'}", "middleware.ts protects"),
         ("netlify/edge-functions/gate.ts", "password == 'hunter2'", "netlify/edge-functions/gate.ts"),
+        (
+            "staticwebapp.config.json",
+            r#"{"allowedRoles": ["hunter2"]}"#,
+            "line 1 of staticwebapp.config.json",
+        ),
         ("_worker.js", "'WWW-Authenticate'", "_worker.js protects"),
         (
             "vercel.json",

@@ -54,6 +54,19 @@ fn a_deploy_that_needs_space_evicts_the_oldest_versions() {
 }
 
 #[test]
+fn an_archive_evicts_cached_content_only_if_its_deploy_succeeds() {
+    let node = start_with_token(&["--capacity", "20MiB"]);
+    fs::write(node.file("cached.bin"), random_bytes(8 * MIB, 9)).unwrap();
+    let root = node.call(&["add", "--no-pin", "cached.bin"]).unwrap()["root"].to_string();
+    for (mib, rules, status) in [(20, "", 507), (14, "/a", 400), (14, "", 200)] {
+        build_large(&node, 1, mib);
+        fs::write(node.file("dist/_redirects"), rules).unwrap();
+        assert_eq!(post(&node).head.status, status);
+        assert_eq!(node.call(&["list"]).unwrap().to_string().contains(&root), status != 200, "{status}");
+    }
+}
+
+#[test]
 fn a_version_whose_variants_do_not_fit_is_served_without_them() {
     let node = Node::start(&[&GATEWAY[..], &["--capacity", "16MiB"]].concat()).unwrap();
     build_large(&node, 1, 14);

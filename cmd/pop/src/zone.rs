@@ -195,7 +195,8 @@ pub(crate) async fn add(change: &ZoneChange, context: &Context) -> Result<(), Er
         crate::reload::warn_of_no_effect(client, |check| check == "paths", context).await;
     }
     if let Some(client) = client {
-        let has_new_login = policy.access != old_policy.access;
+        let has_new_login =
+            policy.access.iter().any(|entry| entry.login && !old_policy.access.contains(entry));
         crate::access_notes::note_after_change(client, zone.name(), has_new_login, context).await;
     }
     warn_if_unserved(has_gateway, daemon.is_some(), context);

@@ -123,11 +123,12 @@ impl ZoneChange {
                 "request-headers-file",
                 old_policy.request_headers_file.is_some() && named.request_headers_file.is_none(),
             ),
+            ("s3", old_policy.s3 && !named.s3),
         ];
         let Some((flag, _)) = kept.into_iter().find(|(flag, is_kept)| *is_kept && !self.ends(flag)) else {
             return Ok(());
         };
-        let message = format!("the --{flag} of {} would go to another host", old.label());
+        let message = format!("with its --{flag}, {} would send credentials to another host", old.label());
         Err(Error::new(ErrorCode::Refused, message).with_hint(format!(
             "give `pop zone add` the new origin with --{flag} again, or with --unset {flag}"
         )))

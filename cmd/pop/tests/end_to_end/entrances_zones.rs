@@ -205,14 +205,15 @@ fn an_origin_on_another_host_gets_a_secret_only_if_the_command_names_it() {
         ("mirror add docker", "--origin-login-file login"),
         ("zone add a.example", "--request-header X-Key:secret"),
         ("zone add b.example", "--request-headers-file headers"),
+        ("zone add c.example", "--s3"),
     ] {
-        pop(&node, &format!("{command} --origin https://127.0.0.1:1 {option}"));
-        pop(&node, &format!("{command} --origin https://127.0.0.1:2"));
-        let moved = format!("{command} --origin https://127.0.0.2:2");
+        pop(&node, &format!("{command} --origin https://127.0.0.1:1/b {option}"));
+        pop(&node, &format!("{command} --origin https://127.0.0.1:2/b"));
+        let moved = format!("{command} --origin https://127.0.0.2:2/b");
         let refusal = node.call(&Vec::from_iter(moved.split(' '))).unwrap_err();
-        assert!(refusal.assert_code(6).contains("would go to another host"), "{option}");
+        assert!(refusal.assert_code(6).contains("credentials to another host"), "{option}");
         pop(&node, &format!("{moved} {option}"));
-        pop(&node, &format!("{command} --origin https://127.0.0.3:2 --unset {}", flag_name(option)));
+        pop(&node, &format!("{command} --origin https://127.0.0.3:2/b --unset {}", flag_name(option)));
     }
 }
 
@@ -227,6 +228,9 @@ fn serve_changes_only_the_origin_of_an_application() {
     let after = pop(&node, "zone add a.localhost");
     assert_eq!([&after["policy"], &after["origin"]], [&before["policy"], &origins[1].url().into()]);
     assert_eq!(status(&node, "a.localhost/", &[]), 401);
+    let opened = node.command(&["zone", "add", "a.localhost", "--unset", "login"]).output().unwrap();
+    assert!(opened.status.success() && !String::from_utf8_lossy(&opened.stderr).contains("log in yet"));
+    assert_eq!(status(&node, "a.localhost/", &[]), 200);
 }
 
 /// What the origin of all three mirrors does.

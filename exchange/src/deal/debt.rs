@@ -232,7 +232,8 @@ impl<K: Eq + Hash + Clone> Debts<K> {
     pub fn open_deal(
         &mut self,
         client: &K,
-        (size, price): (ByteCount, PricePerByte),
+        size: ByteCount,
+        price: PricePerByte,
         funds: Funds,
         now: Instant,
     ) -> Result<Exposure, DebtRefusal> {

@@ -53,7 +53,7 @@ impl BackingStore {
             return Err(UpstreamError::Stopped.into());
         };
         let StoredPart { root, scope, max_size } = part;
-        let mut traversal = Traversal::new((root, &scope), store, max_size, Arc::new(on_progress))?;
+        let mut traversal = Traversal::new(root, &scope, store, max_size, Arc::new(on_progress))?;
         let mut reader = None;
         loop {
             let missing;

@@ -81,7 +81,7 @@ pub(crate) async fn retrieve(bitswap: &Bitswap, attempt: &Attempt) -> Result<(),
     let on_received = Arc::new(attempt.on_received());
     let ancestors = Ancestors::default();
     let store = Box::new(TracingStore { store: attempt.blocks(), ancestors: Arc::clone(&ancestors) });
-    let traversal = Traversal::new((request.root, &request.scope()), store, attempt.max_size(), on_received)?;
+    let traversal = Traversal::new(request.root, &request.scope(), store, attempt.max_size(), on_received)?;
     let traversal = Arc::new(Mutex::new(traversal));
     let missing = traverse(bitswap, &traversal, Vec::new(), Some(LOOKAHEAD)).await?;
     let Some(first) = missing.first() else { return Ok(()) };

@@ -333,7 +333,7 @@ fn covers_whole_root(staging: &Staging, request: &FetchRequest) -> bool {
 /// Returns whether all blocks below the root are stored, and adds them to the staging area. Blocks the thread.
 fn has_all_blocks(staging: &Staging, root: Cid) -> Result<bool, UpstreamError> {
     let blocks = Box::new(StagedOrStoredBlocks(staging.clone()));
-    let mut traversal = Traversal::new((root, &Scope::all()), blocks, ByteCount::ZERO, Arc::new(|_| ()))?;
+    let mut traversal = Traversal::new(root, &Scope::all(), blocks, ByteCount::ZERO, Arc::new(|_| ()))?;
     Ok(traversal.missing_blocks(1)?.is_empty())
 }
 

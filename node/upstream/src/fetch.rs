@@ -126,7 +126,7 @@ impl Upstreams {
         store: Box<dyn DagStore>,
         on_progress: OnProgress,
     ) -> Result<FetchResult, UpstreamError> {
-        let traversal = Traversal::new((request.root, &request.scope), store, request.max_size, on_progress)?;
+        let traversal = Traversal::new(request.root, &request.scope, store, request.max_size, on_progress)?;
         let timeouts = RequestTimeouts { answer: request.answer_timeout, stall: request.stall_timeout };
         let client = self.client.with_cdn_loop(&request.cdn_loop);
         let upstreams = Self { client, threads: self.threads.clone() };

@@ -64,7 +64,8 @@ impl Traversal {
     /// # Errors
     /// The root is an identity CID with invalid data.
     pub fn new(
-        (root, scope): (Cid, &Scope),
+        root: Cid,
+        scope: &Scope,
         store: Box<dyn DagStore>,
         max_size: ByteCount,
         on_progress: OnProgress,

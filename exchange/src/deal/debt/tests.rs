@@ -28,13 +28,13 @@ fn the_first_interval_is_free_only_until_the_limit_is_reached() {
     let now = Instant::now();
     let mut debts = Debts::default();
     for _ in 0..32 {
-        let exposure = debts.open_deal(&"channel", (FIRST, price()), RICH, now).unwrap();
+        let exposure = debts.open_deal(&"channel", FIRST, price(), RICH, now).unwrap();
         debts.close_deal(&"channel", exposure, unpaid(FIRST), now);
     }
     assert_eq!(debts.total_unpaid(), MAX_UNPAID);
-    let refused = debts.open_deal(&"channel", (FIRST, price()), RICH, now);
+    let refused = debts.open_deal(&"channel", FIRST, price(), RICH, now);
     assert_eq!(refused, Err(DebtRefusal::Unpaid { unpaid: MAX_UNPAID, open: ByteCount::ZERO }));
-    assert!(debts.open_deal(&"another", (FIRST, price()), RICH, now).is_ok());
+    assert!(debts.open_deal(&"another", FIRST, price(), RICH, now).is_ok());
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn each_debt_expires_after_an_hour_even_if_there_are_newer_ones() {
     // One debt of 2 MiB every five minutes is 24 MiB an hour.
     for n in 0..1000 {
         let now = start + PERIOD / 2 * n;
-        let exposure = debts.open_deal(&1, (FIRST, price()), RICH, now).unwrap();
+        let exposure = debts.open_deal(&1, FIRST, price(), RICH, now).unwrap();
         debts.close_deal(&1, exposure, unpaid(FIRST), now);
         let unpaid = debts.unpaid(&1).size.get() / MIB;
         assert!(n < 12 || (24..=30).contains(&unpaid), "{unpaid} MiB after {n} deals");
@@ -56,7 +56,7 @@ fn running_deals_share_the_limit_of_their_client() {
     let now = Instant::now();
     let mut debts = Debts::default();
     let mut exposures: Vec<_> =
-        (0..3).map(|_| debts.open_deal(&1, (FIRST, price()), RICH, now).unwrap()).collect();
+        (0..3).map(|_| debts.open_deal(&1, FIRST, price(), RICH, now).unwrap()).collect();
     let largest = limit::INTERVAL_MAX.saturating_mul(2);
     for exposure in &mut exposures {
         debts.raise_exposure(&1, exposure, largest, RICH);
@@ -64,8 +64,8 @@ fn running_deals_share_the_limit_of_their_client() {
     let sizes: Vec<_> = exposures.iter().map(|exposure| exposure.size().get() / MIB).collect();
     assert_eq!(sizes, [32, 14, 2]);
     // The rest is for new deals.
-    exposures.extend((0..8).map(|_| debts.open_deal(&1, (FIRST, price()), RICH, now).unwrap()));
-    assert!(debts.open_deal(&1, (FIRST, price()), RICH, now).is_err());
+    exposures.extend((0..8).map(|_| debts.open_deal(&1, FIRST, price(), RICH, now).unwrap()));
+    assert!(debts.open_deal(&1, FIRST, price(), RICH, now).is_err());
     // When a deal ends without a debt, the others can use its exposure.
     debts.close_deal(&1, exposures.remove(0), Unpaid::default(), now);
     assert!(debts.raise_exposure(&1, &mut exposures[1], largest, RICH));
@@ -76,7 +76,7 @@ fn a_payment_for_earlier_deals_reduces_the_debt() {
     let now = Instant::now();
     let mut debts = Debts::default();
     for now in [now, now + PERIOD] {
-        let exposure = debts.open_deal(&1, (FIRST, price()), RICH, now).unwrap();
+        let exposure = debts.open_deal(&1, FIRST, price(), RICH, now).unwrap();
         debts.close_deal(&1, exposure, unpaid(ByteCount::MIB), now);
     }
     assert_eq!(debts.unpaid(&1), Unpaid { size: FIRST, cost: cost(FIRST) });
@@ -92,7 +92,7 @@ fn the_exposures_of_parallel_deals_fit_into_their_channel() {
     let mut debts = Debts::default();
     let funds = |size: u64, payments| Funds { free: cost(ByteCount::new(size * MIB)), payments };
     let three = funds(3, AttoFil::ZERO);
-    let mut open = || debts.open_deal(&1, (FIRST, price()), three, now).unwrap();
+    let mut open = || debts.open_deal(&1, FIRST, price(), three, now).unwrap();
     let [mut first, second, mut third] = [open(), open(), open()];
     assert_eq!(
         [&first, &second, &third].map(Exposure::max_owed),
@@ -108,7 +108,7 @@ fn the_exposures_of_parallel_deals_fit_into_their_channel() {
     assert_eq!(third.max_owed(), cost(ByteCount::MIB));
     debts.close_deal(&1, second, unpaid(ByteCount::MIB), now);
     debts.close_deal(&1, third, unpaid(ByteCount::MIB), now);
-    let refused = debts.open_deal(&1, (FIRST, price()), two, now);
+    let refused = debts.open_deal(&1, FIRST, price(), two, now);
     assert_eq!(refused, Err(DebtRefusal::Funds { free: two.free, owed: two.free }));
 }
 
@@ -117,8 +117,8 @@ fn a_deal_cannot_pay_in_advance_with_money_that_others_need() {
     let now = Instant::now();
     let mut debts = Debts::default();
     let funds = Funds { free: cost(ByteCount::new(4 * MIB)), payments: AttoFil::ZERO };
-    let mut first = debts.open_deal(&1, (FIRST, price()), funds, now).unwrap();
-    let _second = debts.open_deal(&1, (FIRST, price()), funds, now).unwrap();
+    let mut first = debts.open_deal(&1, FIRST, price(), funds, now).unwrap();
+    let _second = debts.open_deal(&1, FIRST, price(), funds, now).unwrap();
     assert!(debts.on_deal_payment(&1, &mut first, cost(FIRST)).is_ok());
     assert!(debts.on_deal_payment(&1, &mut first, cost(ByteCount::MIB)).is_err());
 }
@@ -146,8 +146,8 @@ impl Model {
         let schedule = PaymentSchedule::new(price(), limit::INTERVAL_MIN, limit::INTERVAL_MAX);
         let provider = Provider::new(schedule, limit::CREDIT_MAX, self.now);
         let mut provider = provider.with_content(ByteCount::new(u64::from(count) * MIB));
-        let wanted = (provider.max_exposure(), price());
-        if let Ok(exposure) = self.debts.open_deal(&1, wanted, self.funds(), self.now) {
+        let size = provider.max_exposure();
+        if let Ok(exposure) = self.debts.open_deal(&1, size, price(), self.funds(), self.now) {
             provider.set_exposure(&exposure);
             self.deals.push((provider, exposure));
         }

@@ -115,7 +115,7 @@ impl<'a> Market<'a> {
     /// Opens the exposure of a deal, unless the client owes too much.
     fn open_exposure(&mut self) -> Option<Exposure> {
         let (size, funds) = (MIN_EXPOSURE.min(self.tree.size), self.funds());
-        self.debts.open_deal(&CLIENT, (size, self.price), funds, self.now).ok()
+        self.debts.open_deal(&CLIENT, size, self.price, funds, self.now).ok()
     }
 }
 

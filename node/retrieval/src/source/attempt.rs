@@ -210,7 +210,8 @@ impl Attempt {
             empty => {
                 let (request, on_received) = (this.request(), Arc::new(this.on_received()));
                 work(empty.insert(Traversal::new(
-                    (request.root, &request.scope()),
+                    request.root,
+                    &request.scope(),
                     this.blocks(),
                     this.max_size(),
                     on_received,

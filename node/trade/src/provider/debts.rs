@@ -76,7 +76,7 @@ impl DebtGuard {
     ) -> Result<Self, DebtRefusal> {
         let exposure = channel.as_ref().map(|channel| {
             let funds = debts.funds(channel);
-            debts.table.lock().open_deal(channel, (size, price), funds, Instant::now())
+            debts.table.lock().open_deal(channel, size, price, funds, Instant::now())
         });
         Ok(Self { debts: Arc::clone(debts), channel, exposure: Mutex::new(exposure.transpose()?) })
     }

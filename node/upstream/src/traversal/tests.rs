@@ -4,7 +4,7 @@ use super::*;
 use crate::testing::{SharedBlocks, directory_with_two_files};
 
 fn traversal(root: Cid, store: &SharedBlocks) -> Traversal {
-    Traversal::new((root, &Scope::all()), Box::new(store.clone()), ByteCount::GIB, Arc::new(|_| ())).unwrap()
+    Traversal::new(root, &Scope::all(), Box::new(store.clone()), ByteCount::GIB, Arc::new(|_| ())).unwrap()
 }
 
 /// Returns all blocks below `root` in traversal order.

@@ -74,7 +74,7 @@ impl PacketGroup {
         for change in &self.changes {
             match change {
                 PacketChange::Prepare(reservation, packet) => {
-                    match packet_log::prepare(ledger, (self.process, *reservation), packet) {
+                    match packet_log::prepare(ledger, self.process, *reservation, packet) {
                         Err(PacketLogError::Duplicate(state)) => {
                             repeated.insert(*reservation, state);
                         }

@@ -134,7 +134,8 @@ impl PacketRow {
 /// A packet with the same condition was already recorded, or the ledger cannot be read.
 pub fn prepare(
     ledger: &mut Transaction<'_>,
-    (process, reservation): (u64, u64),
+    process: u64,
+    reservation: u64,
     packet: &PacketMoney,
 ) -> Result<(), PacketLogError> {
     if let Some(row) = read(ledger, &packet.condition)? {

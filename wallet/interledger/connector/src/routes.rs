@@ -242,7 +242,7 @@ impl Routes {
         if from.code == to.code {
             return ExchangeRate::between(from, to, fee);
         }
-        ExchangeRate::between_assets((from, self.value(from)?), (to, self.value(to)?), fee)
+        ExchangeRate::between_assets(from, self.value(from)?, to, self.value(to)?, fee)
     }
 
     /// Processes a request to send routes, or to stop.

@@ -94,7 +94,7 @@ pub fn fulfillment(number: u64) -> Fulfillment {
 }
 
 /// Returns the money of a packet with the same amount on both accounts, which expires in 20 seconds.
-pub fn packet(from: &str, to: &str, (amount, condition): (u64, Condition), now: Timestamp) -> PacketMoney {
+pub fn packet(from: &str, to: &str, amount: u64, condition: Condition, now: Timestamp) -> PacketMoney {
     PacketMoney {
         from: account(from),
         incoming: Amount::new(amount),
@@ -230,7 +230,7 @@ async fn small_packets_are_recorded_together<B: TestBackend>(backend: &B) {
     let (balances, now) = (leased(&ledger), TestClock::START);
     for number in 0..100 {
         let fulfillment = fulfillment(number);
-        let money = packet("a", "b", (5, fulfillment.condition()), now);
+        let money = packet("a", "b", 5, fulfillment.condition(), now);
         let reservation = balances.reserve(money).await.unwrap();
         balances.fulfill(reservation, fulfillment).await.unwrap();
     }
@@ -244,7 +244,7 @@ async fn large_packets_end_once<B: TestBackend>(backend: &B) {
     let ledger = Arc::new(backend.open().await);
     open_accounts(&*ledger, &["a", "b"]).await;
     let (fulfilled, rejected, now) = (fulfillment(1), fulfillment(2), TestClock::START);
-    let money = |fulfillment: &Fulfillment| packet("a", "b", (500, fulfillment.condition()), now);
+    let money = |fulfillment: &Fulfillment| packet("a", "b", 500, fulfillment.condition(), now);
     let balances = leased(&ledger);
     let first = balances.reserve(money(&fulfilled)).await.unwrap();
     let repeated = balances.reserve(money(&fulfilled)).await.unwrap_err();
@@ -272,7 +272,7 @@ async fn large_packets_end_once<B: TestBackend>(backend: &B) {
 
 async fn interrupted_packets_end_when_they_expire<B: TestBackend>(backend: &B) {
     let (clock, fulfillment) = (TestClock::new(), fulfillment(1));
-    let money = packet("a", "b", (500, fulfillment.condition()), TestClock::START);
+    let money = packet("a", "b", 500, fulfillment.condition(), TestClock::START);
     let killed = {
         let ledger = Arc::new(backend.open().await);
         open_accounts(&*ledger, &["a", "b"]).await;

@@ -69,7 +69,7 @@ impl Interledger {
         };
         let goal = PaymentGoal::Deliver(amount);
         let payment = Payment { receiver, goal, minimum_rate: rate, source_address: None };
-        pay_at_rate(&self.0.handler, &AccountId::new(OWN_ACCOUNT), payment, (rate, limits)).await
+        pay_at_rate(&self.0.handler, &AccountId::new(OWN_ACCOUNT), payment, rate, limits).await
     }
 
     /// Opens a STREAM connection on which other nodes can pay this node.

@@ -62,7 +62,7 @@ impl Node {
         self.packets += 1;
         let (fulfillment, now) =
             (fulfillment(self.packets), Timestamp::from_unix_ms((START_DAY + day) * DAY_MS));
-        let money = packet(from, to, (incoming, fulfillment.condition()), now);
+        let money = packet(from, to, incoming, fulfillment.condition(), now);
         let money = PacketMoney { outgoing: Amount::new(outgoing), ..money };
         let reservation = block_on(self.balances.reserve(money)).unwrap();
         if is_payment {

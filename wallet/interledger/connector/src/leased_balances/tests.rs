@@ -109,7 +109,7 @@ fn now<T>(future: impl Future<Output = T>) -> T {
 /// Returns a packet with its fulfillment, which is always another one.
 fn packet(process: &Process, from: &str, to: &str, amount: u64) -> (PacketMoney, Fulfillment) {
     let fulfillment = testing::fulfillment(process.ledger.observer.packets.fetch_add(1, Ordering::Relaxed));
-    (testing::packet(from, to, (amount, fulfillment.condition()), TestClock::START), fulfillment)
+    (testing::packet(from, to, amount, fulfillment.condition(), TestClock::START), fulfillment)
 }
 
 fn pay(process: &Process, from: &str, to: &str, amount: u64) -> Result<(), ReserveError> {

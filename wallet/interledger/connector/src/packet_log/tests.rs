@@ -19,7 +19,7 @@ fn apply(ledger: &MemoryLedger, change: Change) -> Result<(), &'static str> {
     let condition = fulfillment(1).condition();
     let change = move |ledger: &mut Transaction<'_>| match change {
         Change::Prepare(reservation) => {
-            prepare(ledger, (1, reservation), &packet("a", "b", (5, condition), TestClock::START))
+            prepare(ledger, 1, reservation, &packet("a", "b", 5, condition, TestClock::START))
         }
         Change::Fulfill => fulfill(ledger, &fulfillment(1)),
         Change::Cancel => cancel(ledger, &condition, IlpErrorCode::UNREACHABLE),

@@ -91,15 +91,17 @@ impl ExchangeRate {
     /// their units are more than twelve decimal places apart.
     pub fn between(from: &Asset, to: &Asset, fee: PartsPerMillion) -> Option<Self> {
         let value = NonZeroU64::MIN;
-        if from.code == to.code { Self::between_assets((from, value), (to, value), fee) } else { None }
+        if from.code == to.code { Self::between_assets(from, value, to, value, fee) } else { None }
     }
 
     /// Returns the rate between two units, minus a fee, rounded in favour of this node. Each asset comes with its amount that is
     /// worth one FIL, both with the same number of decimal places. Returns `None` if the units are more than twelve decimal
     /// places apart.
     pub fn between_assets(
-        (from, from_value): (&Asset, NonZeroU64),
-        (to, to_value): (&Asset, NonZeroU64),
+        from: &Asset,
+        from_value: NonZeroU64,
+        to: &Asset,
+        to_value: NonZeroU64,
         fee: PartsPerMillion,
     ) -> Option<Self> {
         const MAX_PLACES: u8 = 12;
@@ -211,7 +213,7 @@ mod tests {
             (&usd, &btc, PartsPerMillion::default(), 10_243_903, 100_000_005),
         ];
         for ((from, from_value), (to, to_value), fee, amount, expected) in table {
-            let rate = ExchangeRate::between_assets((from, *from_value), (to, *to_value), fee).unwrap();
+            let rate = ExchangeRate::between_assets(from, *from_value, to, *to_value, fee).unwrap();
             assert_eq!(rate.convert(Amount::new(amount)), Some(Amount::new(expected)), "{from:?} {to:?}");
         }
     }
@@ -222,8 +224,8 @@ mod tests {
             values: (NonZeroU64, NonZeroU64), scales in (0_u8..=12, 0_u8..=12), amount: u64,
         ) {
             let (a, b) = ((&asset("A", scales.0), values.0), (&asset("B", scales.1), values.1));
-            let convert = |from, to, amount| {
-                ExchangeRate::between_assets(from, to, PartsPerMillion::default())?.convert(amount)
+            let convert = |(from, from_value), (to, to_value), amount| {
+                ExchangeRate::between_assets(from, from_value, to, to_value, PartsPerMillion::default())?.convert(amount)
             };
             let back = convert(a, b, Amount::new(amount)).and_then(|converted| convert(b, a, converted));
             prop_assert!(back.is_none_or(|back| back.get() <= amount));

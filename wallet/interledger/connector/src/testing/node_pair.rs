@@ -206,10 +206,10 @@ impl<B: TestBackend> NodePair<B> {
         self.packets += 1;
         let (fulfillment, receiver) = (fulfillment(self.packets), 1 - sender);
         let (condition, now) = (fulfillment.condition(), self.clock.now());
-        let outgoing = packet(CUSTOMER, PEER, (amount, condition), now);
+        let outgoing = packet(CUSTOMER, PEER, amount, condition, now);
         let incoming = PacketMoney {
             incoming_expires_at: outgoing.outgoing_expires_at,
-            ..packet(PEER, CUSTOMER, (amount, condition), now)
+            ..packet(PEER, CUSTOMER, amount, condition, now)
         };
         let Some(sent) = self.reserve(sender, outgoing).await else { return };
         if !self.plan.pass(sender, "before the request is sent") {

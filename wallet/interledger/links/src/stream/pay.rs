@@ -32,7 +32,8 @@ pub async fn pay_at_rate(
     handler: &Arc<dyn PacketHandler>,
     from: &AccountId,
     payment: Payment,
-    (rate, limits): (PathRate, PaymentLimits),
+    rate: PathRate,
+    limits: PaymentLimits,
 ) -> PaymentReport {
     send(handler, from, Sender::with_rate(payment, rate, limits, Instant::now())).await
 }

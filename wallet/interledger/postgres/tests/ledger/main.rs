@@ -82,7 +82,7 @@ async fn process_that_others_consider_ended_must_start_again() {
     open_accounts(&*ledger, &["a", "b"]).await;
     let pay = async |balances: &LeasedBalances<PostgresLedger>, number| {
         let fulfillment = fulfillment(number);
-        let money = packet("a", "b", (5, fulfillment.condition()), TestClock::START);
+        let money = packet("a", "b", 5, fulfillment.condition(), TestClock::START);
         let reservation = balances.reserve(money).await?;
         balances.fulfill(reservation, fulfillment).await?;
         Ok::<_, ReserveError>(())

@@ -139,7 +139,7 @@ async fn a_write_that_is_refused_for_good_is_final() {
         server.execute(&format!("{CREATE_ROLE}; {GRANT}")).unwrap();
         let ledger = Arc::new(open_as(&server, "app").await.unwrap());
         let (balances, fulfillment) = (leased(&ledger), fulfillment(1));
-        let money = packet("a", "b", (5, fulfillment.condition()), TestClock::START);
+        let money = packet("a", "b", 5, fulfillment.condition(), TestClock::START);
         let reservation = balances.reserve(money).await.unwrap();
         balances.fulfill(reservation, fulfillment).await.unwrap();
         server.execute(change).unwrap();

@@ -153,13 +153,13 @@ async fn neighbour_ledger(index: usize, events: &[(String, u64)]) -> (Arc<Memory
     for (event, number) in events {
         let TestPacket { number, from, to, amount, .. } = TestPacket::new(*number);
         let fulfillment = fulfillment(number);
-        let expected = packet("", "", (amount, fulfillment.condition()), TestClock::START);
+        let expected = packet("", "", amount, fulfillment.condition(), TestClock::START);
         let mut money = if event == "earned" && to == index {
             debt += Debt::from(amount);
-            packet("pop", "others", (amount, fulfillment.condition()), TestClock::START)
+            packet("pop", "others", amount, fulfillment.condition(), TestClock::START)
         } else if event == "owed" && from == index {
             debt -= Debt::from(amount);
-            packet("others", "pop", (amount, fulfillment.condition()), TestClock::START)
+            packet("others", "pop", amount, fulfillment.condition(), TestClock::START)
         } else {
             continue;
         };

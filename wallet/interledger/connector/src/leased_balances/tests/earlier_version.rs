@@ -24,9 +24,8 @@ const KILLED: u64 = 3;
 async fn write_ledger() -> MemoryLedger {
     let ledger = MemoryLedger::new();
     open_accounts(&ledger, &["a", "b"]).await;
-    let money = |number, amount| {
-        testing::packet("a", "b", (amount, fulfillment(number).condition()), TestClock::START)
-    };
+    let money =
+        |number, amount| testing::packet("a", "b", amount, fulfillment(number).condition(), TestClock::START);
     let balances = leased(&Arc::new(ledger.open_again()));
     for (number, amount) in [(1, 5), (2, 500)] {
         let reservation = balances.reserve(money(number, amount)).await.unwrap();
@@ -101,7 +100,7 @@ async fn check(ledger: MemoryLedger) {
         assert_eq!(recovery, Recovery { recorded: total, disputed: 0 });
     }
     let balances = leased(&ledger);
-    let money = testing::packet("a", "b", (100, fulfillment(6).condition()), later);
+    let money = testing::packet("a", "b", 100, fulfillment(6).condition(), later);
     let reservation = balances.reserve(money).await.unwrap();
     balances.fulfill(reservation, fulfillment(6)).await.unwrap();
     balances.close().await.unwrap();

@@ -181,11 +181,7 @@ impl Fetch {
                 return Ok(FetchOutcome::NeedsRefetch(Box::new(reply)));
             }
         }
-        if request.zone.behaviour.is_proxy {
-            let likeness =
-                if self.confirmed.is_some() { self.describe(&mut reply).await? } else { Likeness::default() };
-            self.mark_difference(&mut reply.headers, &likeness);
-        }
+        self.compare_with_user(&mut reply).await?;
         if may_compress {
             Box::pin(compress(&self.cache, request, &mut reply)).await?;
         }

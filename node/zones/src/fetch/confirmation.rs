@@ -106,8 +106,16 @@ impl Fetch {
         }
     }
 
+    /// Marks a new response if it differs from that to a user.
+    pub(super) async fn compare_with_user(&self, reply: &mut Reply) -> Result<(), Failure> {
+        let likeness =
+            if self.confirmed.is_some() { self.describe(reply).await? } else { Likeness::default() };
+        self.mark_difference(&mut reply.headers, &likeness);
+        Ok(())
+    }
+
     /// Describes a response, with its bytes if it is small and arrives at once. The body stays unread.
-    pub(super) async fn describe(&self, reply: &mut Reply) -> Result<Likeness, Failure> {
+    async fn describe(&self, reply: &mut Reply) -> Result<Likeness, Failure> {
         let is_small = reply.status != StatusCode::PARTIAL_CONTENT && reply.body.expected <= Some(SMALL);
         let body = if is_small { self.read_small(reply).await? } else { None };
         let likeness = Likeness::of(&reply.headers, body.as_deref());

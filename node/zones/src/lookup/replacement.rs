@@ -54,14 +54,17 @@ impl Lookup<'_> {
         let allows_suspect = *failure == Failure::Unreachable
             && !self.cache.upstream.has_answered.load(Ordering::Relaxed)
             && !request.is_from_member();
-        // A stale one could reach strangers for as long as the outage lasts. Protected files usually have only a `Last-Modified`.
-        let is_fresh = |entry: &Entry| {
-            !entry.freshness.is_heuristic && entry.freshness.reuse(request.traits, now) == Reuse::Fresh
+        // A stale one could reach strangers for as long as the outage lasts. Protected files usually have only a `Last-Modified`,
+        // or the `public` that frameworks write by themselves.
+        let may_bridge_outage = |entry: &Entry| {
+            !entry.freshness.is_heuristic
+                && !entry.freshness.is_public
+                && entry.freshness.reuse(request.traits, now) == Reuse::Fresh
         };
         self.cache.variants(&request.zone, &request.key).into_iter().find(|entry| {
             let is_allowed = entry.matches(request)
                 && self.may_use(entry)
-                && (!self.is_suspect(entry) || (allows_suspect && is_fresh(entry)))
+                && (!self.is_suspect(entry) || (allows_suspect && may_bridge_outage(entry)))
                 && entry.freshness.replaces(request.traits, status, now);
             let range = Planned::new(request, entry, now).range;
             is_allowed && entry.parts.state.lock().has(&range)

@@ -113,7 +113,7 @@ pub(crate) struct Freshness {
     /// The same for an origin that does not answer.
     if_unreachable: Duration,
     /// Whether it applies to requests with `Authorization`.
-    is_public: bool,
+    pub(crate) is_public: bool,
     /// Whether the origin has stated its lifetime and its variants, and it was fresh on arrival.
     pub(crate) is_explicit: bool,
     /// Whether these times count only with [`RequestTraits::is_stale_with_s_maxage`].

@@ -4,7 +4,8 @@ use super::applications::EarlierOwner;
 use super::cluster::cluster;
 use super::*;
 
-const TAGGED: &str = "cache-control: public, max-age=3600, stale-if-error=3600 | etag: \"1\"";
+const TAGGED: &str = "cache-control: max-age=3600, stale-if-error=3600 | etag: \"1\"";
+const PUBLIC: &str = "cache-control: public, max-age=3600";
 
 /// Stores `/x` as an earlier release has done.
 async fn fill_as_earlier(node: &Node, origin: &Origin, headers: &str) {
@@ -59,14 +60,16 @@ async fn without_a_response_a_fresh_earlier_entry_is_served_to_clients_but_not_t
 }
 
 #[tokio::test]
-async fn an_earlier_entry_with_a_guessed_lifetime_is_not_served_in_an_outage() {
-    let origin = Origin::new().await;
-    let node = Node::new(&origin);
-    fill_as_earlier(&node, &origin, "last-modified: Wed, 01 Jan 2020 00:00:00 GMT").await;
-    assert_eq!(node.count_stored("/x").await, 1);
-    let listener = Arc::clone(&origin.0);
-    tokio::spawn(async move { while listener.accept().await.is_ok() {} });
-    assert_eq!(node.get("/x", "").await.status, 502);
+async fn an_earlier_entry_with_a_guessed_lifetime_or_public_is_not_served_in_an_outage() {
+    for headers in ["last-modified: Wed, 01 Jan 2020 00:00:00 GMT", PUBLIC, "cache-control: s-maxage=3600"] {
+        let origin = Origin::new().await;
+        let node = Node::new(&origin);
+        fill_as_earlier(&node, &origin, headers).await;
+        assert_eq!(node.count_stored("/x").await, 1, "{headers}");
+        let listener = Arc::clone(&origin.0);
+        tokio::spawn(async move { while listener.accept().await.is_ok() {} });
+        assert_eq!(node.get("/x", "").await.status, 502, "{headers}");
+    }
 }
 
 #[tokio::test]
@@ -124,9 +127,9 @@ async fn once_the_origin_has_answered_an_earlier_entry_is_not_served_in_an_outag
 async fn a_user_neither_gets_nor_confirms_an_earlier_entry() {
     let origin = Origin::new().await;
     let node = Node::new(&origin);
-    fill_as_earlier(&node, &origin, TAGGED).await;
+    fill_as_earlier(&node, &origin, PUBLIC).await;
     let user = node.begin("/x", "cookie: bob");
-    origin.answer(200, TAGGED, "bob").await;
+    origin.answer(200, PUBLIC, "bob").await;
     assert_eq!(finish(user).await.text(), "bob");
     assert!(!origin.answer(401, "", "").await.contains("cookie"));
     node.wait_for_bodies(0).await;

@@ -72,7 +72,7 @@ pub struct PeerSettings {
     pub relay: FeatureMode,
     /// See [`NetConfig::is_open`].
     pub is_open: bool,
-    /// See [`NetConfig::upnp`]. A forwarded port stays until its lease ends.
+    /// See [`NetConfig::upnp`].
     pub upnp: FeatureMode,
     /// See [`NetConfig::mdns`].
     pub mdns: FeatureMode,

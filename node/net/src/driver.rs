@@ -312,6 +312,7 @@ impl Driver {
         self.dial_bootstrap(due);
         self.discover_peers(now);
         self.end_reservations(now);
+        self.end_upnp(now);
         self.request_reservation(now);
         self.answer_reachability_waiters(now);
         self.close_redundant_connections(now);

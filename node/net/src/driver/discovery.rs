@@ -9,7 +9,7 @@ use libp2p::core::transport::ListenerId;
 use libp2p::multiaddr::Protocol;
 use libp2p::swarm::behaviour::toggle::Toggle;
 use libp2p::swarm::dial_opts::DialOpts;
-use libp2p::swarm::{FromSwarm, NetworkBehaviour, NewListenAddr};
+use libp2p::swarm::{ExpiredListenAddr, FromSwarm, NetworkBehaviour, NewListenAddr};
 use libp2p::{Multiaddr, PeerId, mdns};
 
 use super::Driver;
@@ -107,7 +107,13 @@ impl Driver {
     /// Starts or ends the search of the local network after a change of the settings.
     pub(super) fn set_mdns_mode(&mut self, mode: FeatureMode) {
         self.mdns = mode;
-        if !uses_mdns(mode, &self.listening.borrow().addresses) {
+        let listening = self.listening.borrow().addresses.clone();
+        if !uses_mdns(mode, &listening) {
+            // The tasks of the behaviour outlive it, and would go on answering with these addresses.
+            for addr in &listening {
+                let expired = ExpiredListenAddr { listener_id: ListenerId::next(), addr };
+                self.swarm.behaviour_mut().mdns.on_swarm_event(FromSwarm::ExpiredListenAddr(expired));
+            }
             self.swarm.behaviour_mut().mdns = Toggle::from(None);
         } else if self.pending_listeners.is_empty() {
             self.start_local_discovery();

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use libp2p::core::transport::ListenerId;
 use libp2p::multiaddr::Protocol;
 use libp2p::swarm::behaviour::toggle::Toggle;
-use libp2p::swarm::{ConnectionId, FromSwarm, NetworkBehaviour, NewListenAddr};
+use libp2p::swarm::{ConnectionId, ExpiredListenAddr, FromSwarm, NetworkBehaviour, NewListenAddr};
 use libp2p::{Multiaddr, PeerId, dcutr, relay, upnp};
 use libp2p_autonat::v2 as autonat;
 use tokio::sync::oneshot;
@@ -28,6 +28,9 @@ const MAX_EXTERNAL: usize = 32;
 /// How long callers wait for the node to become reachable.
 const REACHABLE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The time that the router gets to delete forwarded ports.
+const UNMAP_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Maximum number of callers that wait for the node to become reachable. Further ones do not wait.
 const MAX_WAITING: usize = 64;
 
@@ -36,6 +39,8 @@ pub(super) struct NatState {
     relay: FeatureMode,
     traversal: FeatureMode,
     upnp: FeatureMode,
+    /// When to drop the UPnP behaviour, which is deleting its ports.
+    upnp_ends: Option<Instant>,
     announced: Vec<Multiaddr>,
     tests: ReachabilityTests,
     tested: TestedCandidates,
@@ -53,6 +58,7 @@ impl NatState {
             relay: config.relay,
             traversal: config.nat,
             upnp: config.upnp,
+            upnp_ends: None,
             announced: config.announce.clone(),
             tests: ReachabilityTests::new(&config.announce),
             tested: TestedCandidates::default(),
@@ -207,16 +213,30 @@ impl Driver {
             return;
         }
         let listening = self.listening.borrow().addresses.clone();
-        let forwarding = uses_upnp(mode, &listening).then(|| {
+        let listener_id = ListenerId::next();
+        if uses_upnp(mode, &listening) {
             let mut forwarding = upnp::tokio::Behaviour::default();
             // The behaviour forwards the ports that it learns from these events.
             for addr in &listening {
-                let listener_id = ListenerId::next();
                 forwarding.on_swarm_event(FromSwarm::NewListenAddr(NewListenAddr { listener_id, addr }));
             }
-            forwarding
-        });
-        self.swarm.behaviour_mut().upnp = Toggle::from(forwarding);
+            self.swarm.behaviour_mut().upnp = Toggle::from(Some(forwarding));
+            self.nat.upnp_ends = None;
+        } else if self.swarm.behaviour().upnp.is_enabled() {
+            for addr in &listening {
+                let expired = FromSwarm::ExpiredListenAddr(ExpiredListenAddr { listener_id, addr });
+                self.swarm.behaviour_mut().upnp.on_swarm_event(expired);
+            }
+            self.nat.upnp_ends = Some(Instant::now() + UNMAP_TIMEOUT);
+            self.remove_public_addresses();
+        }
+    }
+
+    /// Drops the UPnP behaviour once it has had the time to delete its ports.
+    pub(super) fn end_upnp(&mut self, now: Instant) {
+        if self.nat.upnp_ends.take_if(|ends| *ends <= now).is_some() {
+            self.swarm.behaviour_mut().upnp = Toggle::from(None);
+        }
     }
 
     /// Publishes the current reachability, and starts or stops to relay connections. Addresses through relays are announced

@@ -143,6 +143,9 @@ async fn set_pinned(root: Target, is_pinned: bool, context: &Context) -> Result<
     let verb = if is_pinned { "pinned" } else { "unpinned" };
     let names = RootNames::load(&client, context.output).await.of(&pinned.root);
     context.output.show(&pinned, |pinned| format!("{verb} {}  {names}", pinned.root).trim_end().to_owned());
+    if pinned.published {
+        context.output.note(&Readers::load(&client, context.output).await.describe());
+    }
     Ok(())
 }
 

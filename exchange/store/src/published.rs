@@ -11,9 +11,6 @@ use pop_dag::Cid;
 use crate::reachable::{BlockKey, block_key};
 use crate::refs::ref_id;
 
-/// The name of the annotation of published roots.
-pub(crate) const ANNOTATION: &str = "published";
-
 /// The blocks of published roots, in about 30 bytes each.
 #[derive(Default)]
 pub(crate) struct PublishedBlocks {

@@ -45,9 +45,16 @@ pub const VARIANTS: &str = ".pop-variants";
 /// # Errors
 /// The store fails.
 pub fn publish_unless_bundle(store: &Store, root: &Cid) -> Result<(), pop_store::Error> {
-    let is_bundle = store.ref_meta(root)?.is_some_and(|found| found.names == 2)
-        && store.get_ref(root)?.is_some_and(|found| found.keys.iter().any(|key| key.name == VARIANTS));
-    if is_bundle { Ok(()) } else { store.publish(root).map(drop) }
+    if is_bundle(store, root)? { Ok(()) } else { store.publish(root).map(drop) }
+}
+
+/// Returns whether a ref is the bundle of a site's version. Blocks the thread.
+///
+/// # Errors
+/// The store fails.
+pub fn is_bundle(store: &Store, root: &Cid) -> Result<bool, pop_store::Error> {
+    Ok(store.ref_meta(root)?.is_some_and(|found| found.names == 2)
+        && store.get_ref(root)?.is_some_and(|found| found.keys.iter().any(|key| key.name == VARIANTS)))
 }
 
 /// Commits the ref that `produce` stages and returns; on failure or after a crash, nothing is stored. Blocks the thread.

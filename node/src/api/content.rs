@@ -117,7 +117,7 @@ pub(super) async fn store(node: &NodeState) -> Result<StoreStatistics> {
     run_on_store(node, statistics).await
 }
 
-/// Pins or unpins a root.
+/// Pins or unpins a root. A pin publishes it until it ends, unless it is private or the bundle of a site.
 pub(super) async fn set_pinned(node: &NodeState, params: RootParams, pinned: bool) -> Result<PinState> {
     let root = params.root;
     if !pinned {
@@ -127,12 +127,17 @@ pub(super) async fn set_pinned(node: &NodeState, params: RootParams, pinned: boo
     let pin = move |store: &Store| {
         if pinned {
             Objects::of(store).list_body(&root.0, pop_task::unix_seconds())?;
-            store.publish(&root.0)?;
+            if !site::is_bundle(store, &root.0)? {
+                store.publish_while_pinned(&root.0)?;
+            }
+        } else {
+            store.end_pin_publication(&root.0)?;
         }
         Ok(store.set_pinned(&root.0, pinned)?)
     };
     run_on_store_of(node, &root.0, pin).await?;
-    Ok(PinState { root, pinned })
+    let published = run_on_store(node, move |store| Ok(store.is_published(&root.0))).await?;
+    Ok(PinState { root, pinned, published })
 }
 
 /// Removes a root from the store.

@@ -105,7 +105,7 @@ pub(crate) enum ContentCommand {
         #[arg(value_parser = parse_root)]
         root: Target,
     },
-    /// Allow a root to be evicted when space is needed; it stays published until then
+    /// Allow a root to be evicted when space is needed, and take back what `pop pin` has published
     Unpin {
         /// CID of the root, or the name of its only entry
         #[arg(value_parser = parse_root)]

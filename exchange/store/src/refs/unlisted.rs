@@ -5,7 +5,7 @@
 
 use pop_dag::Cid;
 
-use super::annotations::{TABLE, annotation_key, annotations};
+use super::annotations::{PUBLISHED, TABLE, annotation_key, annotations};
 use crate::error::KeyValueError;
 use crate::state::{Batch, KeyValueStore};
 
@@ -56,6 +56,6 @@ pub(crate) fn update_mark(batch: &mut Batch, root: &Cid, is_new: bool, visibilit
         Visibility::Published | Visibility::Listed | Visibility::Unlisted => {}
     }
     if visibility == Visibility::Published {
-        batch.set_row(TABLE, &annotation_key(root, crate::published::ANNOTATION), Vec::new());
+        batch.set_row(TABLE, &annotation_key(root, PUBLISHED), Vec::new());
     }
 }

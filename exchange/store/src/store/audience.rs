@@ -10,9 +10,9 @@ use pop_dag::{Cid, identity_data};
 
 use super::{Store, StoreInner};
 use crate::error::Error;
-use crate::published::ANNOTATION;
 use crate::reachable::{ReachableBlocks, block_key};
-use crate::refs::annotations::{TABLE, annotation_key, annotations};
+use crate::refs::annotations::{PUBLISHED, TABLE, WHILE_PINNED, annotation_key, annotations};
+use crate::state::Batch;
 
 impl Store {
     /// Sets whether all stored content is public, and not only what is published. It is after [`Self::open`].
@@ -25,10 +25,41 @@ impl Store {
     /// # Errors
     /// An I/O error occurs.
     pub fn publish(&self, root: &Cid) -> Result<bool, Error> {
-        if self.inner.is_published_root(root)? {
+        if self.get_annotation(root, PUBLISHED)?.is_some_and(|value| value.is_empty()) {
             return Ok(true);
         }
-        let has_ref = self.set_annotation(root, ANNOTATION, Some(&[]))?;
+        self.mark_published(root, &[])
+    }
+
+    /// Durably publishes a root until [`Self::end_pin_publication`], unless it is published already.
+    ///
+    /// # Errors
+    /// An I/O error occurs.
+    pub fn publish_while_pinned(&self, root: &Cid) -> Result<(), Error> {
+        if !self.inner.is_published_root(root)? {
+            self.mark_published(root, WHILE_PINNED)?;
+        }
+        Ok(())
+    }
+
+    /// Durably undoes [`Self::publish_while_pinned`]. A root that was published in another way stays so.
+    ///
+    /// # Errors
+    /// An I/O error occurs.
+    pub fn end_pin_publication(&self, root: &Cid) -> Result<(), Error> {
+        let _rows = self.inner.rows.lock();
+        if self.get_annotation(root, PUBLISHED)?.as_deref() == Some(WHILE_PINNED) {
+            self.inner
+                .state
+                .apply(Batch::new().delete(TABLE, annotation_key(root, PUBLISHED)).use_reserve())?;
+            self.inner.published.write().remove(root);
+        }
+        Ok(())
+    }
+
+    /// Writes the annotation of published roots. Returns false if there is no such ref.
+    fn mark_published(&self, root: &Cid, value: &[u8]) -> Result<bool, Error> {
+        let has_ref = self.set_annotation(root, PUBLISHED, Some(value))?;
         if has_ref {
             self.inner.published.write().mark_pending(*root);
         }
@@ -56,7 +87,7 @@ impl Store {
 impl StoreInner {
     /// Returns whether a ref has the annotation of published roots.
     pub(crate) fn is_published_root(&self, root: &Cid) -> Result<bool, Error> {
-        Ok(self.state.get(TABLE, &annotation_key(root, ANNOTATION))?.is_some())
+        Ok(self.state.get(TABLE, &annotation_key(root, PUBLISHED))?.is_some())
     }
 
     /// Returns whether a published root contains a block. Most requests name a root, which needs no walk.
@@ -82,7 +113,7 @@ impl StoreInner {
         let index_all = || -> Result<(), Error> {
             let roots = match noted {
                 Some(roots) => roots,
-                None => annotations(&self.state, ANNOTATION)
+                None => annotations(&self.state, PUBLISHED)
                     .map(|row| row.map(|(root, _)| root))
                     .collect::<Result<_, _>>()?,
             };

@@ -45,6 +45,20 @@ fn a_block_is_public_while_a_published_root_contains_it() {
 }
 
 #[test]
+fn the_end_of_a_pin_takes_back_only_what_the_pin_has_published() {
+    let repo = tempfile::tempdir().unwrap();
+    let blocks = [1, 2].map(|seed| leaf(seed, 10));
+    let store = open_closed(repo.path());
+    for (block, is_published) in blocks.iter().zip([false, true]) {
+        commit(&store, &[block], is_published);
+        store.publish_while_pinned(block.cid()).unwrap();
+        assert!(store.is_public(block.cid()));
+        store.end_pin_publication(block.cid()).unwrap();
+        assert_eq!(store.is_public(block.cid()), is_published);
+    }
+}
+
+#[test]
 fn blocks_that_complete_a_published_root_are_public() {
     let repo = tempfile::tempdir().unwrap();
     let [first, second] = [1, 2].map(|seed| leaf(seed, 10));

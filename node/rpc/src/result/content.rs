@@ -368,6 +368,9 @@ results! {
         pub root: CidText,
         /// Whether it is never evicted.
         pub pinned: bool,
+        /// Whether strangers may fetch it too. A pin publishes a fetched root until it ends.
+        #[serde(default)]
+        pub published: bool,
     }
 
     /// The result of a removal or garbage collection.

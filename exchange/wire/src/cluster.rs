@@ -81,4 +81,6 @@ pub enum ClusterMessage {
     AskPublished(Cid),
     /// The response.
     Published(bool),
+    /// The response of a member that has published it, and has a price.
+    ForSale,
 }

@@ -200,7 +200,8 @@ impl SharedCache {
     /// Returns whether another member has published a root or block, and asks the connected ones unless that is known. Cancel
     /// safe.
     pub async fn is_published_by_member(&self, cid: Cid) -> bool {
-        self.published.ask(&self.client.shared.net, &self.members, cid).await
+        let has_price = !self.provider.offers.price.is_free();
+        self.published.ask(&self.client.shared, &self.members, cid, has_price).await
     }
 
     /// Like [`Self::is_published_by_member`], but returns false instead of asking. Does not block.
@@ -286,9 +287,16 @@ async fn answer_member(cache: Arc<SharedCache>, _: RemotePeer, stream: Stream) {
         }
         Ok(ClusterMessage::AskPublished(cid)) => {
             let is_published = cache.client.shared.with_store(move |store| store.is_published(&cid));
-            ClusterMessage::Published(is_published.await.unwrap_or(false))
+            let is_published = is_published.await.unwrap_or(false);
+            if is_published && !cache.provider.offers.price.is_free() {
+                ClusterMessage::ForSale
+            } else {
+                ClusterMessage::Published(is_published)
+            }
         }
-        Ok(ClusterMessage::Stats(_) | ClusterMessage::Published(_)) | Err(_) => return,
+        Ok(ClusterMessage::Stats(_) | ClusterMessage::Published(_) | ClusterMessage::ForSale) | Err(_) => {
+            return;
+        }
     };
     send_last(reader, writer, &answer).await;
 }

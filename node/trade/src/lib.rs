@@ -67,7 +67,7 @@ use self::provider::offers::OfferState;
 use self::provider::{ProviderState, offers};
 use self::replication::popular::InterestSettings;
 use self::replication::summary::COPY_ANNOTATION;
-use self::replication::{ReplicationState, check, dispatch, maintenance, popular, replicas};
+use self::replication::{ReplicationState, audience, check, dispatch, maintenance, popular, replicas};
 use self::routing::{provider_records, region_peers};
 use self::shared::Shared;
 
@@ -255,6 +255,7 @@ impl Trade {
             shared.spawn_background(provider_records::publish_to_dht(Arc::clone(&shared)));
             shared.spawn_background(region_peers::maintain(Arc::clone(&shared)));
             shared.spawn_background(maintenance::run_maintenance(Arc::clone(&replication)));
+            shared.spawn_background(audience::adopt_stored(Arc::clone(&replication)));
             router.run(events).await;
             shared.draining.cancel();
             shared.tasks.close();

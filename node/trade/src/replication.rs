@@ -1,5 +1,6 @@
 //! Copies of content: those of this node at other peers, those for other peers, and those of popular content.
 
+pub(crate) mod audience;
 pub(crate) mod check;
 pub(crate) mod copies_for_peers;
 pub(crate) mod dispatch;

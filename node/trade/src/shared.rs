@@ -30,7 +30,9 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-pub(crate) use self::access::{authorize, direct_query_message, is_readable, readable_store};
+pub(crate) use self::access::{
+    PUBLISHED_TIMEOUT, ask_published, authorize, direct_query_message, is_readable, readable_store,
+};
 use self::active_deals::ActiveDeals;
 pub(crate) use self::active_deals::{ActiveDeal, DealLabel};
 pub(crate) use self::background::Background;
@@ -144,6 +146,11 @@ impl Shared {
             }
             PeerAccess::Members => is_member(),
         }
+    }
+
+    /// Returns the connected members of the cluster, without this node.
+    pub(crate) fn connected_members(&self) -> Vec<PeerId> {
+        self.members.get().map(|members| members.lock().connected().collect()).unwrap_or_default()
     }
 
     /// Returns whether a peer may ask for content at all.

@@ -122,6 +122,8 @@ fn a_stranger_gets_what_is_published_and_nothing_that_was_fetched() {
         node.call(&["pin", &fetched[0]]).unwrap();
         assert!(can_get(&stranger, &node, &fetched[1]));
         assert_eq!(status(&node, &fetched[1]), 200);
+        assert_eq!(node.call(&["unpin", &fetched[0]]).unwrap()["published"], false);
+        assert_eq!(status(&node, &fetched[1]), 404);
     }
 }
 
@@ -162,7 +164,11 @@ fn the_files_of_a_site_do_not_go_to_a_stranger() {
     let listed = node.call(&["list"]).unwrap();
     assert_ne!(listed[0], Value::Null);
     for found in listed.as_array().unwrap() {
-        assert!(!can_get(&stranger, &node, found["root"].as_str().unwrap()), "{found}");
+        let root = found["root"].as_str().unwrap();
+        if found["pinned"] == true {
+            assert_eq!(node.call(&["pin", root]).unwrap()["published"], false);
+        }
+        assert!(!can_get(&stranger, &node, root), "{found}");
     }
 }
 
@@ -208,6 +214,33 @@ fn a_gateway_serves_what_a_member_has_published_and_not_what_it_has_fetched() {
     assert_eq!(status(&node, &fetched), 404);
     drop(member);
     assert_eq!(status(&node, &published), 200);
+}
+
+#[test]
+fn the_copy_of_a_member_stays_published_without_its_owner() {
+    let node = start(&GATEWAY);
+    let owner = join(&node, "second", &["--peer-access", "named"]);
+    wait_for_members(&node, 2);
+    owner.wait_for_peer(&node).unwrap();
+    let (added, _) = add(&owner, b"content", &[]);
+    assert_eq!(copies(&added), 1);
+    drop(owner);
+    let root = string_field(&added, "root").unwrap();
+    assert_eq!(status(&node, &format!("{root}/file")), 200);
+    assert!(can_get(&start(&[]), &node, &root));
+}
+
+#[test]
+fn a_member_without_a_price_does_not_give_away_what_another_one_sells() {
+    let node = start(&GATEWAY);
+    let seller = join(&node, "second", &["--peer-access", "named", "--price", "0.01 FIL/GiB"]);
+    wait_for_members(&node, 2);
+    seller.wait_for_peer(&node).unwrap();
+    for (content, count) in [("without a copy", 0), ("with a copy", 1)] {
+        let (added, _) = add(&seller, content.as_bytes(), &["--cache-rf", &count.to_string()]);
+        assert_eq!(copies(&added), count);
+        assert_eq!(status(&node, &format!("{}/file", string_field(&added, "root").unwrap())), 404);
+    }
 }
 
 #[test]

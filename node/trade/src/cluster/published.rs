@@ -8,18 +8,14 @@ use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use pop_dag::Cid;
 use pop_exchange::cluster::Cluster;
-use pop_net::{NetHandle, PeerId};
-use pop_wire::CLUSTER;
-use pop_wire::cluster::ClusterMessage;
+use pop_net::PeerId;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::shared::request;
+use crate::shared::{PUBLISHED_TIMEOUT, Shared, ask_published};
 
 /// How long an answer holds while its member is connected. So a removal at that member takes effect here within this time.
 const LIFETIME: Duration = Duration::from_secs(60);
-/// The time for a question, including its turn.
-const TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of remembered answers, in about 3 MiB. At the limit, all are forgotten.
 const MAX_ANSWERS: usize = 16_384;
 /// Maximum number of concurrent questions. Any client can cause them, and transfers need the other substreams of members.
@@ -46,7 +42,13 @@ impl MemberPublications {
     }
 
     /// Asks the connected members, unless there is a current answer. An earlier answer holds until its member revokes it.
-    pub(super) async fn ask(&self, net: &NetHandle, members: &Mutex<Cluster>, cid: Cid) -> bool {
+    pub(super) async fn ask(
+        &self,
+        shared: &Shared,
+        members: &Mutex<Cluster>,
+        cid: Cid,
+        has_price: bool,
+    ) -> bool {
         if self.is_current(members, &cid) {
             return true;
         }
@@ -55,7 +57,7 @@ impl MemberPublications {
             let _permit = self.questions.acquire().await;
             let mut answers = FuturesUnordered::new();
             for member in connected {
-                answers.push(async move { (member, ask_member(net, member, cid).await) });
+                answers.push(async move { (member, ask_published(shared, member, cid, has_price).await) });
             }
             while let Some((member, answer)) = answers.next().await {
                 if let Some(is_published) = answer {
@@ -67,7 +69,7 @@ impl MemberPublications {
             }
         };
         // The answers so far are recorded.
-        let _ = timeout(TIMEOUT, ask_all).await;
+        let _ = timeout(PUBLISHED_TIMEOUT, ask_all).await;
         let publisher = self.answers.lock().get(&cid).map(|(member, _)| *member);
         publisher.is_some_and(|member| members.lock().is_member(&member))
     }
@@ -83,14 +85,6 @@ impl MemberPublications {
             answers.remove(&cid);
         }
     }
-}
-
-/// Asks one member. Returns `None` if it gives no valid answer.
-async fn ask_member(net: &NetHandle, member: PeerId, cid: Cid) -> Option<bool> {
-    let stream = net.open_stream(member, CLUSTER).await.ok()?;
-    let answer = request::<ClusterMessage>(stream, &ClusterMessage::AskPublished(cid), TIMEOUT).await.ok()?;
-    let ClusterMessage::Published(is_published) = answer else { return None };
-    Some(is_published)
 }
 
 #[cfg(test)]

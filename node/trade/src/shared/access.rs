@@ -1,18 +1,41 @@
 //! Access to content: what the request of a peer may read, and the proofs for private content that this node sends.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use pop_dag::Cid;
 use pop_net::PeerId;
 use pop_store::Store;
 use pop_task::PoolClosed;
 use pop_wire::access::{AccessClaim, AccessRequest};
+use pop_wire::cluster::ClusterMessage;
 use pop_wire::offer::{OfferMessage, SignedOffer};
 use pop_wire::query::Query;
 use pop_wire::transfer::Grant;
-use pop_wire::{AccessKey, AccessProof, DealId};
+use pop_wire::{AccessKey, AccessProof, CLUSTER, DealId};
 
 use super::Shared;
+use super::frames::request;
+
+/// The time in which a member must say whether it has published content.
+pub(crate) const PUBLISHED_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Asks a member whether this node may give a root or block to strangers, because the member has published it. What the member
+/// sells counts only if this node `has_price` too. Returns `None` without a valid answer. Cancel safe.
+pub(crate) async fn ask_published(
+    shared: &Shared,
+    member: PeerId,
+    cid: Cid,
+    has_price: bool,
+) -> Option<bool> {
+    let stream = shared.net.open_stream(member, CLUSTER).await.ok()?;
+    let question = ClusterMessage::AskPublished(cid);
+    match request::<ClusterMessage>(stream, &question, PUBLISHED_TIMEOUT).await.ok()? {
+        ClusterMessage::Published(is_published) => Some(is_published),
+        ClusterMessage::ForSale => Some(has_price),
+        ClusterMessage::Ask | ClusterMessage::Stats(_) | ClusterMessage::AskPublished(_) => None,
+    }
+}
 
 /// Returns [`Shared::may_read`], which runs in the thread pool only if it needs the disk.
 pub(crate) async fn is_readable(shared: &Arc<Shared>, store: &Store, peer: PeerId, root: Cid) -> bool {

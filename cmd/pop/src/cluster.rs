@@ -5,8 +5,8 @@ mod revocation;
 use clap::{Subcommand, ValueEnum};
 use pop_rpc::{
     Client, ClusterChange, ClusterDetails, ClusterDnsParams, ClusterInviteParams, ClusterJoinParams,
-    ClusterMember, ClusterMemberParams, ClusterRole, ClusterRoleParams, ClusterStatus, Error, ErrorCode,
-    Extended, MemberStatistics, NamedMember, NoParams, PingParams, Pong,
+    ClusterMember, ClusterRole, ClusterStatus, Error, ErrorCode, Extended, MemberStatistics, NamedMember,
+    NoParams, PingParams, Pong,
 };
 
 use self::revocation::{RevocationArgs, warn_if_alone};
@@ -106,9 +106,7 @@ pub(crate) async fn run(command: Option<ClusterCommand>, context: &Context) -> R
             if role == ClusterRole::Serve {
                 warn_if_alone(&member, &client, output).await?;
             }
-            let mut params = ClusterRoleParams::new(member, role);
-            params.force = revocation.force.then_some(true);
-            let changed = client.cluster_role(params).await?;
+            let changed = client.cluster_role(revocation.role_params(member, role)).await?;
             show_change(&changed, &format!("{} {state}", changed.member), output);
             if role == ClusterRole::Serve {
                 output.note("run `pop backup` here: if all members with all rights are lost, the others need new repos");
@@ -116,9 +114,7 @@ pub(crate) async fn run(command: Option<ClusterCommand>, context: &Context) -> R
         }
         Some(ClusterCommand::Remove { member, revocation }) => {
             warn_if_alone(&member, &client, output).await?;
-            let mut params = ClusterMemberParams::new(member);
-            params.force = revocation.force.then_some(true);
-            let removed = client.cluster_remove(params).await?;
+            let removed = client.cluster_remove(revocation.removal_params(member)).await?;
             let text = format!(
                 "removed {}; delete the DNS records that lead to it, and make new backups",
                 removed.member

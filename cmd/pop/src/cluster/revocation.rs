@@ -1,7 +1,7 @@
 //! The options of the commands that remove or limit a member, and their warning on a node without connections.
 
 use clap::Args;
-use pop_rpc::{Client, Error, NoParams};
+use pop_rpc::{Client, ClusterMemberParams, ClusterRole, ClusterRoleParams, Error, NoParams};
 
 use crate::output::{Output, print_warning};
 
@@ -10,10 +10,26 @@ use crate::output::{Output, print_warning};
 pub(crate) struct RevocationArgs {
     /// Go on although another member is not connected, which can undo changes that have arrived only there
     #[arg(long)]
-    pub(super) force: bool,
+    force: bool,
     /// Fail if another member is not connected, which is the default
     #[arg(long, hide = true, conflicts_with = "force")]
     if_connected: bool,
+}
+
+impl RevocationArgs {
+    /// Returns the parameters that remove `member`.
+    pub(super) fn removal_params(self, member: String) -> ClusterMemberParams {
+        let mut params = ClusterMemberParams::new(member);
+        params.force = self.force.then_some(true);
+        params
+    }
+
+    /// Returns the parameters that give `member` a role.
+    pub(super) fn role_params(self, member: String, role: ClusterRole) -> ClusterRoleParams {
+        let mut params = ClusterRoleParams::new(member, role);
+        params.force = self.force.then_some(true);
+        params
+    }
 }
 
 /// Warns if `member` is the only other member and is not connected, because it may have invited its successor.

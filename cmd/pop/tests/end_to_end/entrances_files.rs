@@ -261,9 +261,8 @@ fn a_default_backup_brings_back_sites_and_private_content_or_fails() {
     fs::remove_file(user.node.file("disk/b")).unwrap();
     fs::remove_dir_all(user.node.file("disk/b.content")).unwrap();
     back_up();
-    let files =
-        crate::formats::files_below(&user.node.file("disk")).into_iter().filter_map(|(_, bytes)| bytes);
-    assert!(!files.into_iter().any(|bytes| String::from_utf8_lossy(&bytes).contains("for you only")));
+    let mut files = crate::formats::files_below(&user.node.file("disk")).into_values().flatten();
+    assert!(!files.any(|bytes| String::from_utf8_lossy(&bytes).contains("for you only")));
 
     user.node.kill();
     fs::remove_dir_all(user.node.repo()).unwrap();

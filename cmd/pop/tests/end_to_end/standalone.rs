@@ -262,8 +262,7 @@ fn a_file_lands_in_a_folder_or_in_a_pipe() {
     let share = Running::start(&mut pop(&sender, &["share", "--standalone", "a"]));
     for (target, is_replaced) in [(".", false), ("new/", false), ("new", true)] {
         let (code, notes) = outcome(
-            &mut pop(&receiver, &["get", &share.ticket(), "-o", target])
-                .args(is_replaced.then_some("--force")),
+            pop(&receiver, &["get", &share.ticket(), "-o", target]).args(is_replaced.then_some("--force")),
         );
         assert!(code == 0 && notes.contains("replaced ") == is_replaced, "{target}: {notes}");
         assert_eq!(notes.matches("receiving").count(), 1, "{notes}");

@@ -25,7 +25,7 @@ fn is_credential(name: &str) -> bool {
     !is_anonymous(name) && !ANONYMOUS_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// Returns whether browsers, package managers, proxies or this cache add a header to the requests of all users.
+/// Returns whether browsers, package managers, proxies, test clients or this cache add a header to the requests of all users.
 fn is_anonymous(name: &str) -> bool {
     matches!(
         name,
@@ -55,10 +55,13 @@ fn is_anonymous(name: &str) -> bool {
             | "purpose"
             | "range"
             | "referer"
+            | "req-num"
             | "save-data"
             | "sec-gpc"
             | "sec-purpose"
             | "service-worker"
+            | "test-id"
+            | "test-name"
             | "traceparent"
             | "tracestate"
             | "upgrade-insecure-requests"

@@ -71,8 +71,9 @@ async fn connector_process() {
     for number in first..first + PACKETS_PER_PROCESS {
         let TestPacket { from, to, amount, is_rejected, .. } = TestPacket::new(number);
         let fulfillment = fulfillment(number);
-        let (from, to, money) = (NEIGHBOURS[from], NEIGHBOURS[to], (amount, fulfillment.condition()));
-        let reservation = balances.reserve(packet(from, to, money, TestClock::START)).await.unwrap();
+        let money =
+            packet(NEIGHBOURS[from], NEIGHBOURS[to], amount, fulfillment.condition(), TestClock::START);
+        let reservation = balances.reserve(money).await.unwrap();
         if is_rejected {
             balances.cancel(reservation, IlpErrorCode::UNREACHABLE).await.unwrap();
             continue;

@@ -22,7 +22,8 @@ const (
 	siteHost = "site.test"
 	zoneHost = "zone.test"
 	// versionHeader tells the origin which version it has, so that all cases can share one origin.
-	versionHeader = "X-Version"
+	// A header that pop does not know would be a credential, and the response would not be stored.
+	versionHeader = "Baggage"
 	// smallSize lets several files share a segment, and puts a body into the object log.
 	smallSize = 12_000
 	// largeSize makes a root of a body.

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use pop_config::{Config, Network};
+use pop_content::site::is_bundle;
 use pop_dag::{BlockSource, Buf, Cid, SourceError};
 use pop_gateway::hosts::{HostError, HostNames, PurgeScope};
 use pop_gateway::internal::RepeatPolicy;
@@ -149,20 +150,25 @@ impl Content for NodeContent {
     /// Returns whether this node or another member has published the content.
     async fn is_public(&self, root: &Cid) -> bool {
         let root = *root;
+        if self.is_known_public(&root) {
+            return true;
+        }
+        // A restored node reads its backup until the pins are back. The pins of sites are not published.
+        let is_awaited = self.is_in_backing_store(&root) && self.node.sites.check_unused(&root).is_ok();
         let store = self.node.store.clone();
-        if self.is_known_public(&root)
-            || self.node.pool.run(move || store.is_public(&root)).await.unwrap_or(false)
-        {
+        let is_public =
+            move || store.is_public(&root) || (is_awaited && matches!(is_bundle(&store, &root), Ok(false)));
+        if self.node.pool.run(is_public).await.unwrap_or(false) {
             return true;
         }
         let Some(cluster) = self.node.trade.cluster() else { return false };
         cluster.is_published_by_member(root).await
     }
 
-    /// The backing store has only pinned roots: published ones, and the versions of sites.
+    /// A backing store that the operator has set has only pinned roots: published ones, and the versions of sites.
     fn is_known_public(&self, root: &Cid) -> bool {
         self.node.store.is_known_public(root)
-            || self.is_in_backing_store(root)
+            || self.node.backed.as_ref().is_some_and(|backed| !backed.is_read_only() && backed.has(root))
             || self.node.trade.cluster().is_some_and(|cluster| cluster.is_known_published(root))
     }
 

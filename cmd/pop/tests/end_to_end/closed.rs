@@ -173,6 +173,28 @@ fn the_files_of_a_site_do_not_go_to_a_stranger() {
 }
 
 #[test]
+fn a_restored_node_serves_what_was_published_and_no_site_by_cid() {
+    let node = start(&GATEWAY);
+    fs::create_dir(node.file("site")).unwrap();
+    fs::write(node.file("site/index.html"), "page").unwrap();
+    node.call(&["site", "deploy", "a.test", "site"]).unwrap();
+    let listed = node.call(&["list"]).unwrap();
+    let bundle = listed.as_array().unwrap().iter().find(|found| found["pinned"] == true).unwrap();
+    let page = format!("{}/a.test/index.html", string_field(bundle, "root").unwrap());
+    let [root, _] = publish(&node, 1000, 1);
+    let [file, passphrase] = ["backup", "passphrase"].map(|name| node.file(name).display().to_string());
+    fs::write(&passphrase, "a passphrase that is long enough").unwrap();
+    node.call(&["backup", &file, "--passphrase-file", &passphrase]).unwrap();
+
+    let mut restored = Node::new(&GATEWAY).unwrap().closed();
+    restored.call(&["restore", &file, "--passphrase-file", &passphrase]).unwrap();
+    restored.start_daemon().unwrap();
+    let is_served = || Ok((status(&restored, &format!("{root}/file")) == 200).then_some(()));
+    wait_for("the published root", TIMEOUT, is_served).unwrap();
+    assert_eq!(status(&restored, &page), 404);
+}
+
+#[test]
 fn a_restriction_applies_at_once() {
     let node = start(&GATEWAY);
     let stranger = start_beside(&node, &[]);

@@ -9,7 +9,6 @@ use std::path::Path;
 
 use pop_api_error::{ApiError, Result};
 use pop_content::site::hidden_warning;
-use pop_dag::unixfs::ExcludePatterns;
 use pop_rpc::ErrorCode;
 use pop_serving::internal::decode_rules;
 
@@ -40,7 +39,7 @@ pub(crate) struct AbsentFiles {
     pub(crate) tool_files: BTreeSet<String>,
     /// The paths of the imported files that are copies or source maps of absent ones.
     pub(crate) copies: BTreeSet<String>,
-    /// The paths of the `.htaccess` files that keep visitors out, and that no pattern excludes.
+    /// The paths of the `.htaccess` files that keep visitors out. A pattern like `.*` says nothing about their pages.
     pub(crate) guards: BTreeSet<String>,
     /// The text of the `.gitignore` at the top.
     pub(crate) git_ignore: String,
@@ -106,33 +105,17 @@ fn find_guards(directory: &Path, tree: &FileTree<'_>) -> Result<BTreeSet<String>
     for folder in tree.below("").flat_map(folders).collect::<BTreeSet<_>>() {
         let path = format!("{folder}{HTACCESS}");
         let text = read_rule_file(directory, &path)?;
-        if text.is_some_and(|text| is_apache_guard(&text.to_lowercase())) && !is_excluded(directory, &path)? {
+        if text.is_some_and(|text| is_apache_guard(&text.to_lowercase())) {
             guards.insert(path);
         }
     }
     Ok(guards)
 }
 
-/// Returns whether a pattern of a `.popignore` in `directory` excludes a file.
-fn is_excluded(directory: &Path, path: &str) -> Result<bool> {
-    let mut patterns = Vec::new();
-    for folder in folders(path) {
-        let name = format!("{folder}.popignore");
-        let text = read_rule_file(directory, &name)?.unwrap_or_default();
-        let parsed = ExcludePatterns::from_file(Path::new(&name), &text).ok();
-        patterns.extend(parsed.zip(path.get(folder.len()..)));
-    }
-    let nearest = patterns.iter().rev().map(|(own, below)| (own, Path::new(*below)));
-    Ok(ExcludePatterns::check_for_site(nearest, Path::new(path), false) == Some(false))
-}
-
 /// Finds [`AbsentFiles::guards`] among the files of an archive. Blocks the thread.
-pub(crate) fn find_packed_guards(
-    tree: &FileTree<'_>,
-    is_ignored: impl Fn(&str) -> bool,
-) -> Result<BTreeSet<String>> {
+pub(crate) fn find_packed_guards(tree: &FileTree<'_>) -> Result<BTreeSet<String>> {
     let mut guards = BTreeSet::new();
-    for path in tree.below("").filter(|path| split(path).1 == HTACCESS && !is_ignored(path)) {
+    for path in tree.below("").filter(|path| split(path).1 == HTACCESS) {
         guards.extend(is_apache_guard(&tree.rules(path)?).then(|| path.to_owned()));
     }
     Ok(guards)

@@ -226,7 +226,7 @@ impl Unpacked {
         let is_ignored = |path: &str| find_left_out(path).is_some_and(|(_, is_hidden)| !is_hidden);
         let ignored = AbsentFiles {
             git_ignore: pop_serving::internal::decode_rules(&tree.bytes(crate::git_ignored::GIT_IGNORE)?),
-            guards: absent_code::find_packed_guards(&tree, is_ignored)?,
+            guards: absent_code::find_packed_guards(&tree)?,
             servers: absent_code::find_ignored(&tree, is_ignored)?,
             tool_files: hidden.into_iter().filter(|path| absent_code::is_for_tools(path)).collect(),
             copies: BTreeSet::new(),

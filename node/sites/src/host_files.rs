@@ -15,7 +15,7 @@ use crate::browser_code::is_installed;
 use crate::file_tree::{FileTree, extension, folders, is_within, original_name, read_rule_file, split};
 use crate::host_settings::{NamedCode, SETTINGS, is_settings};
 use crate::protections::{
-    asks_for_login, azure_protection, has_vercel_rules, header_protection, netlify_protection,
+    asks_for_login, has_vercel_rules, header_protection, iis_protection, is_azure_guard, netlify_protection,
     redirect_protection, runs_before_pages,
 };
 use crate::publish_list::{self, PUBLISH_FILE};
@@ -71,7 +71,7 @@ impl Surroundings {
 pub(crate) struct HostFiles {
     /// Descriptions of the passwords, and of the rules that protect pages.
     pub(crate) protections: Vec<String>,
-    /// The private files that other hosts run before the pages, and that so may protect them.
+    /// The private code that runs before the pages, and so may protect them.
     pub(crate) guards: Vec<String>,
     /// Descriptions of the files with rules for other hosts, which do not apply here.
     pub(crate) dropped_rules: Vec<String>,
@@ -181,11 +181,11 @@ impl HostFiles {
                 ));
             }
         }
-        let has_public_files =
-            |path: &&String| tree.below(split(path).0).any(|file| !is_within(file, &self.private));
-        self.guards.extend(
-            absent.guards.iter().filter(|path| !is_installed(path)).filter(has_public_files).cloned(),
-        );
+        for path in absent.guards.iter().filter(|path| !is_installed(path)) {
+            if tree.below(split(path).0).any(|file| !is_within(file, &self.private)) {
+                self.protections.push(format!("{path} has a rule that keeps visitors out"));
+            }
+        }
         for path in absent.tool_files.iter().filter(|path| !is_installed(path)) {
             let (folder, name) = split(path);
             let is_replaced = || absent.tool_files.contains(&format!("{folder}.popignore"));
@@ -388,7 +388,7 @@ impl HostFiles {
         let is_page = matches!(extension(name), "html" | "md");
         let rule: Option<fn(&str) -> Option<&'static str>> = match name {
             "netlify.toml" => Some(netlify_protection),
-            "staticwebapp.config.json" => Some(azure_protection),
+            "web.config" | "Web.config" => Some(iis_protection),
             _ if name.starts_with("_headers") && !is_page => Some(header_protection),
             _ if name.starts_with("_redirects") && !is_page => Some(redirect_protection),
             _ => None,
@@ -399,6 +399,9 @@ impl HostFiles {
                 self.protections
                     .extend(what.map(|what| format!("line {} of {path} has {what}", line.number())));
             }
+        }
+        if name == "staticwebapp.config.json" && is_azure_guard(&tree.rules(path)?) {
+            self.protections.push(format!("{path} has a route that only users with a role may pass"));
         }
         let is_top = tops.contains(folder);
         let is_in_sources = folder.strip_suffix("src/").is_some_and(|top| tops.contains(top));

@@ -85,10 +85,20 @@ pub(crate) fn redirect_protection(line: &str) -> Option<&'static str> {
     (is_proxy && urls.any(has_secret)).then_some("a proxy rule with a password or key")
 }
 
-/// Describes the protection in a line of Azure's `staticwebapp.config.json`.
-pub(crate) fn azure_protection(line: &str) -> Option<&'static str> {
-    let has_roles = assignments(line, "allowedroles").any(|roles| !roles.contains("anonymous"));
-    has_roles.then_some("a rule that only users with a role may pass (allowedRoles)")
+/// Returns whether the text of Azure's `staticwebapp.config.json` has a route that anonymous visitors may not pass.
+pub(crate) fn is_azure_guard(text: &str) -> bool {
+    let Ok(settings) = serde_json::from_str::<serde_json::Value>(text) else {
+        return text.contains("allowedroles");
+    };
+    let routes = settings["routes"].as_array().into_iter().flatten();
+    let mut lists = routes.filter_map(|route| route["allowedroles"].as_array());
+    lists.any(|roles| roles.iter().all(|role| role.as_str() != Some("anonymous")))
+}
+
+/// Describes the protection in a line of the `web.config` of IIS.
+pub(crate) fn iis_protection(line: &str) -> Option<&'static str> {
+    let signs = ["<deny ", r#"accesstype="deny""#, r#"allowunlisted="false""#];
+    signs.iter().any(|sign| line.contains(sign)).then_some("a rule that keeps visitors out")
 }
 
 /// Returns whether the text of Apache's `.htaccess` keeps some visitors out.
@@ -96,8 +106,8 @@ pub(crate) fn is_apache_guard(text: &str) -> bool {
     pop_text::lines(text).any(|line| {
         let words: Vec<_> = line.text().split_whitespace().collect();
         match words[..] {
-            ["require", "all", "granted", ..] => false,
-            ["require" | "authuserfile", ..] | ["deny", "from", ..] => true,
+            ["require", "all", "granted", ..] | ["allow", "from", "all", ..] => false,
+            ["require" | "authuserfile", ..] | ["allow" | "deny", "from", ..] => true,
             _ => false,
         }
     })
@@ -124,4 +134,22 @@ pub(crate) fn assignments<'a>(text: &'a str, key: &'a str) -> impl Iterator<Item
         let is_longer = before.ends_with(|letter: char| letter.is_alphanumeric() || "_-".contains(letter));
         (!is_longer).then(|| rest.trim_start())
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_htaccess_is_a_guard_unless_it_admits_all() {
+        for (text, is_guard) in [
+            ("authtype basic\n  require valid-user", true),
+            ("order allow,deny\nallow from 10.0.0.0/8", true),
+            ("deny from 192.0.2.1", true),
+            ("order allow,deny\nallow from all\nrequire all granted", false),
+            ("# require valid-user\nrewriterule . /index.html", false),
+        ] {
+            assert_eq!(is_apache_guard(text), is_guard, "{text}");
+        }
+    }
 }

@@ -77,10 +77,10 @@ const JOBS: &[Job] = &[
     job("ignored-guard", &[Step::Deploy(&[GUARD, STAFF, (".popignore", "middleware.js\nstaff/")])], &[]),
     refused(
         "apache",
-        &[Step::Deploy(&[]), Step::Deploy(&[HTACCESS, STAFF])],
-        "other hosts run staff/.htaccess",
+        &[Step::Deploy(&[]), Step::Deploy(&[HTACCESS, STAFF, (".popignore", ".*")])],
+        "staff/.htaccess has a rule",
     ),
-    job("ignored-apache", &[Step::Deploy(&[HTACCESS, STAFF, (".popignore", ".htaccess")])], &[STAFF.0]),
+    job("ignored-apache", &[Step::Deploy(&[HTACCESS, STAFF, (".popignore", "staff/")])], &[]),
     refused(
         "country",
         &[Step::Deploy(&[]), Step::Deploy(&[("_redirects", "/staff/* /index.html 451! Country=us"), STAFF])],

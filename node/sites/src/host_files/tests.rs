@@ -46,9 +46,10 @@ fn passwords_and_protected_pages_are_named_without_their_values() {
         ("netlify/edge-functions/gate.ts", "password == 'hunter2'", "netlify/edge-functions/gate.ts"),
         (
             "staticwebapp.config.json",
-            r#"{"allowedRoles": ["hunter2"]}"#,
-            "line 1 of staticwebapp.config.json",
+            r#"{"routes": [{"allowedRoles": ["hunter2"]}, {"allowedRoles": ["anonymous"]}]}"#,
+            "staticwebapp.config.json has a route",
         ),
+        ("staff/web.config", r#"<deny users="?" />"#, "line 1 of staff/web.config has a rule"),
         ("_worker.js", "'WWW-Authenticate'", "_worker.js protects"),
         (
             "vercel.json",
@@ -127,6 +128,7 @@ fn ordinary_files_with_similar_names_are_public() {
         ("_redirects", "/jobs role=:role /jobs/:role\n/map https://a.example/?key=1 302\n# Role=admin"),
         ("api/client.js", "export function load() {}"),
         ("api/posts.json", "[]"),
+        ("staticwebapp.config.json", "{\"routes\": [{\"allowedRoles\": [\n\"anonymous\"]}]}"),
         ("functions/map.html", "export function onRequest() {}"),
         ("functions/lib.js", "(function () {\n  module.exports = request;\n})()"),
         ("functions/search.js", "index = ['export function onRequest']"),

@@ -22,7 +22,7 @@ use crate::paths::to_absolute;
 pub(crate) struct AddArgs {
     /// Host name that clients ask for, like assets.example.org or '*.example.org'; with a --path other than /, a name without a dot applies to all hosts
     zone: String,
-    /// URL of the origin, like https://origin.example.org, localhost:3000 or unix:/run/app.sock; repeat for failover, in order. Replaces all origins of an existing zone
+    /// Origin, like https://example.org, localhost:3000 or unix:/run/a.sock; repeat for failover, in order. Replaces all origins of the zone
     #[arg(long, value_name = "URL")]
     origin: Vec<String>,
     /// Spread requests over all origins, instead of using them in order
@@ -54,7 +54,7 @@ pub(crate) struct AddArgs {
     /// Has no effect, because each mirror does this
     #[arg(long = "stale-if-refused", alias = "revalidate-commits", action = clap::ArgAction::Count, hide = true)]
     _mirror_defaults: u8,
-    /// Serve this name too, like example.org or '*.example.org'; can be repeated
+    /// Serve this name too, like example.org or '*.example.org'; repeatable
     #[arg(long, value_name = "NAME")]
     alias: Vec<String>,
     /// Offer the cached bodies to other nodes by their CIDs
@@ -63,7 +63,7 @@ pub(crate) struct AddArgs {
     /// Host header and TLS name for the origin; keep forwards the visitor's Host [default: from --origin]
     #[arg(long, value_name = "keep|NAME")]
     host: Option<String>,
-    /// The origin is an application: keep Host, and cache only responses marked public
+    /// The origin is an application: keep Host, cache only public responses
     #[arg(long)]
     app: bool,
     /// Read timeout for the origin [default: 60s; 25s with --kind; 30s with one origin, no rules and no options except
@@ -124,7 +124,7 @@ pub(crate) struct AddArgs {
     /// Let all members of the cluster serve the zone; they reach the origin through this node
     #[arg(long)]
     cluster: bool,
-    /// End an option of the zone, like signed or alias; omitted options stay, and lists grow; can be repeated
+    /// End an option, like signed or alias; omitted ones stay; repeatable
     #[arg(long, value_name = "OPTION")]
     unset: Vec<String>,
 }

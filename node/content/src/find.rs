@@ -1,11 +1,8 @@
 //! `find`: finds local content by name.
 
-use std::collections::HashMap;
-
 use pop_api_error::Result;
-use pop_dag::Cid;
 use pop_rpc::{CidPath, FindResult};
-use pop_store::{NamedEntry, Ref, Store};
+use pop_store::{Ref, Store};
 
 /// Returns all stored files and directories with this name. Blocks the thread.
 pub fn find_by_name(store: &Store, name: &str) -> Result<Vec<FindResult>> {
@@ -17,27 +14,6 @@ pub fn find_by_name(store: &Store, name: &str) -> Result<Vec<FindResult>> {
         results.extend(store.get_ref(&meta.root)?.iter().flat_map(|found| matching_entries(found, name)));
     }
     Ok(results)
-}
-
-/// Returns the roots with an entry that has the name of one of `entries`, and for which `is_match` accepts that pair. With modes
-/// and times, the same files can have many CIDs. Blocks the thread.
-pub fn find_namesakes(
-    store: &Store,
-    entries: &[NamedEntry],
-    is_match: fn(&NamedEntry, &NamedEntry) -> bool,
-) -> Result<Vec<Cid>> {
-    let by_name: HashMap<&str, &NamedEntry> =
-        entries.iter().map(|entry| (entry.name.as_str(), entry)).collect();
-    let has_match =
-        |key: &NamedEntry| by_name.get(key.name.as_str()).is_some_and(|entry| is_match(entry, key));
-    let named = store.scan_ref_metas().filter(|meta| !meta.as_ref().is_ok_and(|meta| meta.names == 0));
-    let mut roots = Vec::new();
-    for meta in named.collect::<std::result::Result<Vec<_>, _>>()? {
-        if store.get_ref(&meta.root)?.is_some_and(|found| found.keys.iter().any(has_match)) {
-            roots.push(meta.root);
-        }
-    }
-    Ok(roots)
 }
 
 /// Returns the entries of one root that match the name.
@@ -61,6 +37,7 @@ fn is_at_or_below(name: &str, key: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use pop_store::NamedEntry;
     use pop_units::ByteCount;
 
     use super::*;

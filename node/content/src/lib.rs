@@ -35,6 +35,7 @@ mod space;
 pub mod staging_writer;
 mod store_marker;
 mod survey;
+pub mod twins;
 pub mod upload;
 
 use pop_api_error::Cancelled;

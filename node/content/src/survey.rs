@@ -257,7 +257,7 @@ fn names_secrets(pattern: &str) -> bool {
 
 /// Returns whether a name suggests secrets, by the lists for content and for sites.
 pub(super) fn is_likely_secret_name(name: &str) -> bool {
-    is_sensitive(Path::new(name)) || is_secret_name(name)
+    is_sensitive(Path::new(name)) || (is_secret_name(name) && name != ".dev.vars.example")
 }
 
 /// Returns whether an entry is a likely secret, by its name or as a private key, and the pattern that includes it does not say so.
@@ -310,7 +310,7 @@ mod tests {
         for (name, text, is_secret) in [
             (".dev.vars", "A=1", true),
             ("privkey.txt", "-----BEGIN PRIVATE KEY-----\n", true),
-            ("a.txt", "", false),
+            (".dev.vars.example", "", false),
         ] {
             let path = folder.path().join(name);
             fs::write(&path, text).unwrap();

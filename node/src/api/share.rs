@@ -2,16 +2,16 @@
 
 use pop_api_error::{ApiError, Result};
 use pop_content::commit::private_error;
-use pop_content::find::find_namesakes;
 use pop_content::get as getting;
 use pop_content::private::PrivateContent;
+use pop_content::twins::{find_public, find_versions};
 use pop_dag::{Cid, DagScope, Scope};
 use pop_net::{Multiaddr, dialable_addresses};
 use pop_rpc::{
     CidPath, ErrorCode, Reporter, ShareParams, SharePrivateParams, ShareResult, ShareWatchParams, Ticket,
     TicketAccess,
 };
-use pop_store::{NamedEntry, Store};
+use pop_store::Store;
 use pop_units::ByteCount;
 
 use super::content::{run_on_store, run_on_store_of};
@@ -68,15 +68,13 @@ pub(super) async fn share_private(node: &NodeState, params: SharePrivateParams) 
         check_only_content(&store, &wanted)?;
         check_not_public(public, &store, &root)?;
         let size = stored_size(&store, &wanted)?;
-        let entries = store.get_ref(&root)?.map(|found| found.keys).unwrap_or_default();
-        let mut twins = find_namesakes(public, &entries, |own, other| own.size == other.size)?;
-        twins.retain(|twin| public.is_public(twin));
+        let twins = find_public(public, &store, &root)?;
         if peers.is_empty() {
             return Ok((size, TicketAccess::Key(*private.key(&root)?.as_bytes()), twins, Vec::new()));
         }
         let was_shared = private.is_shared_beyond(&root, &peers)?;
         private.allow_peers(&root, &peers)?;
-        let mut ended = end_earlier_shares(&private, &store, &root, &entries)?;
+        let mut ended = end_earlier_shares(&private, &store, &root)?;
         ended.extend(was_shared.then_some(root));
         Ok((size, TicketAccess::NamedPeers, twins, ended))
     })
@@ -87,17 +85,12 @@ pub(super) async fn share_private(node: &NodeState, params: SharePrivateParams) 
     Ok(shared)
 }
 
-/// Ends the shares of the other private roots with a name of `entries`, and returns those roots. Each change of a time makes a new
+/// Ends the shares of the other private roots with a name and a file of `root`, and returns those roots. Each change of a time makes a new
 /// root, so an earlier ticket for the same path rarely has the same one. Blocks the thread.
-fn end_earlier_shares(
-    private: &PrivateContent,
-    store: &Store,
-    root: &Cid,
-    entries: &[NamedEntry],
-) -> Result<Vec<Cid>> {
+fn end_earlier_shares(private: &PrivateContent, store: &Store, root: &Cid) -> Result<Vec<Cid>> {
     let mut ended = Vec::new();
-    for other in find_namesakes(store, entries, |_, _| true)? {
-        if other.hash() != root.hash() && private.end_shares(&other)? {
+    for other in find_versions(store, root)? {
+        if private.end_shares(&other)? {
             ended.push(other);
         }
     }

@@ -203,12 +203,15 @@ fn join_roots(roots: &[CidText]) -> String {
 
 /// Prints who can read a share.
 fn print_access(args: &ShareArgs, result: &ShareResult, readers: Readers, context: &Context) {
-    context.output.note(&match (result.ticket.is_private(), &args.to[..]) {
-        (true, _) if !result.public_twins.is_empty() => format!(
-            "not private: anyone can read files of the same name and size in {}; `{} rm ROOT` ends that",
+    if !result.public_twins.is_empty() && !context.output.json {
+        // Not a note, which --quiet would hide.
+        return output::print_note(&format!(
+            "not private: anyone can read some or all of these files in {}; `{} rm ROOT` ends that",
             join_roots(&result.public_twins),
             command_for(&context.repo)
-        ),
+        ));
+    }
+    context.output.note(&match (result.ticket.is_private(), &args.to[..]) {
         (false, _) if args.link && readers.ticket_note().is_some() => {
             format!("those who have this link can read it. Without the link: {}", readers.describe())
         }

@@ -181,6 +181,25 @@ fn a_stored_root_keeps_its_audience() {
 }
 
 #[test]
+fn a_share_is_compared_with_other_roots_by_its_bytes() {
+    let user = User::new(Entrance::Daemon);
+    for (name, text) in
+        [("p/in/a", "public"), ("other/p/in/a", "secret"), ("alice/bill", "one"), ("bob/bill", "two")]
+    {
+        user.write(name, text);
+    }
+    let published = user.add("p").unwrap();
+    user.write("p/new", "text");
+    for (path, twins) in [("p", json!([published])), ("p/in/a", json!([published])), ("other/p", Value::Null)]
+    {
+        assert_eq!(user.run(&["share", path]).unwrap()["public_twins"], twins, "{path}");
+    }
+    let peer = pop_net::PeerId::random().to_string();
+    user.run(&["share", "alice/bill"]).unwrap();
+    assert_eq!(user.run(&["share", "bob/bill", "--to", &peer]).unwrap()["ended"], Value::Null);
+}
+
+#[test]
 fn a_likely_secret_is_stored_only_if_a_pattern_includes_it() {
     let receiver = User::new(Entrance::Daemon);
     for entrance in ENTRANCES {

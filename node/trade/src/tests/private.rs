@@ -38,8 +38,10 @@ fn query(root: Cid) -> Query {
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_with_the_key_or_a_name_get_private_content_and_keep_it_private() {
     let [provider, friend, named] = [(); 3].map(|()| Node::start(Setup::default()));
-    let (root, key) = add_private(&provider);
+    let (root, _) = add_private(&provider);
     provider.shared.private.allow_peers(&root, &[named.id()]).unwrap();
+    // Naming a peer has ended the first key.
+    let key = provider.shared.private.key(&root).unwrap();
     for (client, key) in [(&friend, Some(key)), (&named, None)] {
         let wanted = private_request(root, client, &provider, key).await;
         within(client.trade.fetch(wanted, Reporter::mute())).await.unwrap();

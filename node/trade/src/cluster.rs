@@ -286,8 +286,12 @@ async fn answer_member(cache: Arc<SharedCache>, _: RemotePeer, stream: Stream) {
             ClusterMessage::Stats(Box::new(host.stats().await))
         }
         Ok(ClusterMessage::AskPublished(cid)) => {
-            let is_published = cache.client.shared.with_store(move |store| store.is_published(&cid));
-            let is_published = is_published.await.unwrap_or(false);
+            let audience = cache.client.shared.with_store(move |store| {
+                let is_known = store.is_withheld(&cid) || store.has(&cid).unwrap_or(false);
+                is_known.then(|| store.is_published(&cid))
+            });
+            // A member that has lost or evicted content gives no answer, so its copies stay published.
+            let Ok(Some(is_published)) = audience.await else { return };
             if is_published && !cache.provider.offers.price.is_free() {
                 ClusterMessage::ForSale
             } else {

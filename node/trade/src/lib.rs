@@ -255,7 +255,7 @@ impl Trade {
             shared.spawn_background(provider_records::publish_to_dht(Arc::clone(&shared)));
             shared.spawn_background(region_peers::maintain(Arc::clone(&shared)));
             shared.spawn_background(maintenance::run_maintenance(Arc::clone(&replication)));
-            shared.spawn_background(audience::adopt_stored(Arc::clone(&replication)));
+            shared.spawn_background(audience::follow_senders(Arc::clone(&replication)));
             router.run(events).await;
             shared.draining.cancel();
             shared.tasks.close();

@@ -253,6 +253,25 @@ fn the_copy_of_a_member_stays_published_without_its_owner() {
 }
 
 #[test]
+fn the_copy_of_a_member_closes_when_its_owner_removes_or_sells_the_root() {
+    let node = start(&GATEWAY);
+    let owner = join(&node, "second", &["--peer-access", "named"]);
+    wait_for_members(&node, 2);
+    owner.wait_for_peer(&node).unwrap();
+    let [removed, sold] =
+        ["removed", "sold"].map(|text| string_field(&add(&owner, text.as_bytes(), &[]).0, "root").unwrap());
+    let page = |root: &str| status(&node, &format!("{root}/file"));
+    let wait_until_closed =
+        |root: &str| wait_for("404", TIMEOUT, || Ok((page(root) == 404).then_some(()))).unwrap();
+    assert_eq!([page(&removed), page(&sold)], [200, 200]);
+    owner.call(&["rm", &removed]).unwrap();
+    wait_until_closed(&removed);
+    assert_eq!(page(&sold), 200);
+    owner.call(&["config", "set", "price", "0.01 FIL/GiB"]).unwrap();
+    wait_until_closed(&sold);
+}
+
+#[test]
 fn a_member_without_a_price_does_not_give_away_what_another_one_sells() {
     let node = start(&GATEWAY);
     let seller = join(&node, "second", &["--peer-access", "named", "--price", "0.01 FIL/GiB"]);

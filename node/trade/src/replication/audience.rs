@@ -1,8 +1,8 @@
-//! The audience of copies between members: a copy of a published root is published, so it stays readable without its owner.
+//! The audience of copies between members: a copy is published while its sender has published the root, so it stays readable
+//! when the sender is away or has lost it.
 
-use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use pop_dag::Cid;
 use pop_net::PeerId;
@@ -13,49 +13,65 @@ use super::ReplicationState;
 use super::summary::COPY_ANNOTATION;
 use crate::shared::ask_published;
 
-/// The interval at which the node looks for members that it has not asked since its start.
-const INTERVAL: Duration = Duration::from_secs(5);
+/// The shortest pause between two rounds of questions.
+const MIN_PAUSE: Duration = Duration::from_secs(10);
+/// The pause is at least this many times as long as a round, so that many copies cause little load.
+const PAUSE_FACTOR: u32 = 20;
 
-/// Publishes a stored copy if `member` has published its root. Returns false if the member has not answered, or the result
-/// cannot be stored.
-pub(super) async fn adopt(state: &ReplicationState, member: PeerId, root: Cid) -> bool {
+/// Asks `member` whether it has published the root of a stored copy, and gives the copy that audience. Without an answer, the
+/// copy keeps its own.
+pub(super) async fn follow(state: &ReplicationState, member: PeerId, root: Cid) {
     let has_price = !state.provider.offers.price.is_free();
-    let Some(is_published) = ask_published(&state.shared, member, root, has_price).await else {
-        return false;
-    };
-    !is_published || matches!(state.shared.with_store(move |store| store.publish(&root)).await, Ok(Ok(_)))
+    let Some(is_published) = ask_published(&state.shared, member, root, has_price).await else { return };
+    // After an error, the next round tries again.
+    let _ = state.shared.with_store(move |store| set_audience(store, member, &root, is_published)).await;
 }
 
-/// Asks each member once about the copies that are not published, such as those of an earlier release. Never returns.
-pub(crate) async fn adopt_stored(state: Arc<ReplicationState>) {
-    let mut asked = HashSet::new();
+/// Asks the connected members about the copies that they may have sent, in rounds. Never returns.
+pub(crate) async fn follow_senders(state: Arc<ReplicationState>) {
+    let mut pause = MIN_PAUSE;
     loop {
-        sleep(INTERVAL).await;
+        sleep(pause).await;
+        let begun = Instant::now();
         for member in state.shared.connected_members() {
-            if !asked.contains(&member) && adopt_all(&state, member).await {
-                asked.insert(member);
+            let copies = state.shared.with_store(move |store| copies_of(store, member)).await;
+            for root in copies.unwrap_or_default() {
+                if !state.shared.connected_members().contains(&member) {
+                    break;
+                }
+                follow(&state, member, root).await;
             }
         }
+        pause = begun.elapsed().saturating_mul(PAUSE_FACTOR).max(MIN_PAUSE);
     }
 }
 
-/// Asks a member about the copies that it may have sent. Returns whether it has answered all questions.
-async fn adopt_all(state: &ReplicationState, member: PeerId) -> bool {
-    let Ok(Ok(roots)) = state.shared.with_store(move |store| closed_copies(store, member)).await else {
-        return false;
-    };
-    for root in roots {
-        if !adopt(state, member, root).await {
-            return false;
-        }
-    }
-    true
-}
-
-/// Returns the copies that are not published, and whose sender is `member` or unknown. Blocks the thread.
-fn closed_copies(store: &Store, member: PeerId) -> Result<Vec<Cid>, pop_store::Error> {
+/// Publishes a copy for `member`, or takes that back if this member is its sender. Blocks the thread.
+///
+/// The copy gets the revocable mark of a pin, so a root that this node has published or pinned itself stays published.
+fn set_audience(
+    store: &Store,
+    member: PeerId,
+    root: &Cid,
+    is_published: bool,
+) -> Result<(), pop_store::Error> {
     let member = member.to_bytes();
-    let mut copies = store.list_annotations(COPY_ANNOTATION)?;
-    copies.retain(|(root, sender)| (sender.is_empty() || *sender == member) && !store.is_published(root));
-    Ok(copies.into_iter().map(|(root, _)| root).collect())
+    if is_published {
+        if !store.is_published(root) {
+            store.set_annotation(root, COPY_ANNOTATION, Some(&member))?;
+            store.publish_while_pinned(root)?;
+        }
+    } else if store.get_annotation(root, COPY_ANNOTATION)? == Some(member)
+        && store.ref_meta(root)?.is_some_and(|found| !found.pinned)
+    {
+        store.end_pin_publication(root)?;
+    }
+    Ok(())
+}
+
+/// Returns the copies whose sender is `member` or unknown, as in an earlier release; none after an error. Blocks the thread.
+fn copies_of(store: &Store, member: PeerId) -> Vec<Cid> {
+    let member = member.to_bytes();
+    let copies = store.list_annotations(COPY_ANNOTATION).unwrap_or_default().into_iter();
+    copies.filter(|(_, sender)| sender.is_empty() || *sender == member).map(|(root, _)| root).collect()
 }

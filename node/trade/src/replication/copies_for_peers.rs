@@ -55,8 +55,7 @@ pub(crate) async fn on_stream(state: Arc<ReplicationState>, peer: RemotePeer, st
     let (Ok(()), root) = (request.check(), request.root) else { return };
     let reply = handle_request(&state, peer, &request, &mut reader, &mut writer).await;
     if reply.is_ok() && state.shared.connected_members().contains(&peer) {
-        // Without an answer, the next proof or start asks again.
-        super::audience::adopt(&state, peer, root).await;
+        super::audience::follow(&state, peer, root).await;
     }
     let reply = reply.unwrap_or_else(|why| DispatchMessage::Refused { why: Reason::new(why.to_string()) });
     tracing::debug!(%peer, %root, accepted = !matches!(reply, DispatchMessage::Refused { .. }), "request for a copy answered");

@@ -107,6 +107,15 @@ pub(crate) fn is_private_key(path: &Path) -> bool {
     has_private_key(path, read).unwrap_or(false)
 }
 
+/// Returns whether a stream with this name, which begins with `start`, has a private key in PEM.
+pub(crate) fn begins_with_private_key(name: &str, start: &[u8]) -> bool {
+    let read = |count: u64| {
+        let count = usize::try_from(count).unwrap_or(usize::MAX);
+        Ok::<_, std::convert::Infallible>(start.get(..count).unwrap_or(start).to_vec())
+    };
+    has_private_key(Path::new(name), read).unwrap_or(false)
+}
+
 /// Returns whether a file has a private key in PEM. `read` returns a number of its first bytes.
 ///
 /// # Errors

@@ -19,6 +19,7 @@ use pop_task::Cancel;
 use pop_units::{ByteCount, name};
 
 use super::framed::FramedReader;
+use super::omissions::begins_with_private_key;
 use super::open_tx::{OpenTx, STAGING, check_key};
 use super::secrets::{MAX_KEY, SecretPaths, Secrets};
 use super::space::{FreeSpace, Shortage};
@@ -41,6 +42,8 @@ pub struct PutJob {
     pub(super) codec: Option<Codec>,
     chunking: ChunkingOptions,
     options: AddOptions,
+    /// The patterns of the caller as they were given, which can include a pipe by its name.
+    patterns: Vec<String>,
     secrets: SecretPaths,
     is_site: bool,
     is_in_place: bool,
@@ -85,7 +88,7 @@ impl PutJob {
         let exclude = ExcludePatterns::new(params.exclude.iter().map(String::as_str))
             .map_err(|error| usage(error.to_string(), "write patterns as in a .gitignore file"))?;
         let options = AddOptions { exclude, preserve: params.preserve };
-        let PutParams { paths, name, pipes, codec, .. } = params;
+        let PutParams { paths, name, pipes, codec, exclude: patterns, .. } = params;
         Ok(Self {
             paths,
             name,
@@ -93,6 +96,7 @@ impl PutJob {
             codec,
             chunking,
             options,
+            patterns,
             secrets: SecretPaths::default(),
             is_site: false,
             is_in_place: false,
@@ -261,6 +265,11 @@ impl PutJob {
         rest.by_ref().take(MAX_KEY + 1).read_to_end(&mut start).map_err(unreadable)?;
         if secrets.is_key(Path::new(name), &start) {
             return Err(secret_error(Path::new(name), "a secret of this node"));
+        }
+        let inclusion = format!("!{name}");
+        if begins_with_private_key(name, &start) && !self.patterns.contains(&inclusion) {
+            return Err(ApiError::new(ErrorCode::Refused, format!("{name} may contain secrets"))
+                .with_hint(format!("nothing was added; to include it, add --exclude '{inclusion}'")));
         }
         let content = FileInput { reader: &mut start.chain(rest), name: Some(name), size: None };
         Ok(NamedRoot::new(name.clone(), add_content(content, &self.chunking, sink, on_chunk)?))

@@ -21,6 +21,8 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::tree::{NameError, UploadTree};
 
+use super::omissions::begins_with_private_key;
+use super::secrets::MAX_KEY;
 use super::staging_writer::{self, StagingError};
 use super::survey::is_likely_secret_name;
 
@@ -93,7 +95,7 @@ pub enum UploadFailure {
     /// A file has an invalid or repeated name.
     #[error(transparent)]
     Name(#[from] NameError),
-    /// The path of a file suggests secrets.
+    /// The path or the content of a file suggests secrets.
     #[error("{0} may contain secrets")]
     LikelySecret(String),
     /// A message arrived in the wrong order.
@@ -151,7 +153,7 @@ fn receive_file(
         }
         None => return Err(UploadFailure::Interrupted),
     }
-    match receive_content(incoming, sink)? {
+    match receive_content(incoming, None, sink)? {
         (added, NextMessage::Commit) => {
             Ok(StoredUpload { root: added.cid, size: added.size, entries: Vec::new() })
         }
@@ -177,7 +179,7 @@ fn receive_directory(
         if name.split('/').any(is_likely_secret_name) {
             return Err(UploadFailure::LikelySecret(name));
         }
-        let (added, after) = receive_content(incoming, sink)?;
+        let (added, after) = receive_content(incoming, Some(&name), sink)?;
         tree.insert(&name, added)?;
         next = after;
     }
@@ -202,14 +204,25 @@ enum NextMessage {
     Commit,
 }
 
-/// Receives the content of one file, and the message after it.
+/// Receives the content of one file, and the message after it. A file with a `name` must not be a private key.
 fn receive_content(
     incoming: &mut UploadReceiver,
+    name: Option<&str>,
     sink: &mut dyn BlockSink,
 ) -> Result<(ImportedRoot, NextMessage), UploadFailure> {
     let mut reader = FileReader { incoming, piece: Buf::new(), next: None };
-    let content = FileInput { reader: &mut reader, name: None, size: None };
-    let added = add_content(content, &ChunkingOptions::default(), sink, &mut |_| {});
+    let mut start = Vec::new();
+    if let Some(name) = name {
+        reader.by_ref().take(MAX_KEY).read_to_end(&mut start).map_err(|_| UploadFailure::Interrupted)?;
+        if begins_with_private_key(name, &start) {
+            return Err(UploadFailure::LikelySecret(name.to_owned()));
+        }
+    }
+    let added = {
+        let mut whole = start.as_slice().chain(&mut reader);
+        let content = FileInput { reader: &mut whole, name: None, size: None };
+        add_content(content, &ChunkingOptions::default(), sink, &mut |_| {})
+    };
     match (added, reader.next) {
         (Ok(added), Some(next)) => Ok((added, next)),
         // The reader fails only if the upload was interrupted.

@@ -115,6 +115,18 @@ fn add_and_share_name_likely_secrets_and_the_step() {
 }
 
 #[test]
+fn a_private_key_in_a_pipe_needs_a_pattern() {
+    let node = Node::start(&[]).unwrap();
+    fs::write(node.file("input"), "-----BEGIN PRIVATE KEY-----\n").unwrap();
+    let add = |flags: &[&str]| {
+        let args = [&["add", "-", "--name", "a.txt"][..], flags].concat();
+        node.call_with_stdin(File::open(node.file("input")).unwrap(), &args)
+    };
+    assert_eq!(add(&[]).unwrap_err().assert_code(6), "a.txt may contain secrets");
+    add(&["--exclude", "!a.txt"]).unwrap();
+}
+
+#[test]
 fn share_follows_a_symlink_and_add_warns_of_it() {
     let (sender, receiver) = (Node::start(&[]).unwrap(), Node::start(&[]).unwrap());
     fs::write(sender.file("v2.iso"), "image").unwrap();

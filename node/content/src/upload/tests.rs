@@ -182,8 +182,10 @@ async fn a_failed_or_aborted_upload_is_discarded() {
 #[tokio::test]
 async fn a_form_with_a_likely_secret_stores_nothing() {
     let (_dir, store) = store(ByteCount::GIB);
-    for name in ["s/.env", "s/.git/config"] {
-        let form = files(&[("s/page".to_owned(), b"text".to_vec()), (name.to_owned(), b"A=1".to_vec())]);
+    let key = "-----BEGIN PRIVATE KEY-----\n";
+    for (name, text) in [("s/.env", "A=1"), ("s/.git/config", "A=1"), ("s/privkey.txt", key)] {
+        let form =
+            files(&[("s/page".to_owned(), b"text".to_vec()), (name.to_owned(), text.as_bytes().to_vec())]);
         let error = upload(&store, Some(Codec::DagPb), form).await.unwrap_err();
         assert_eq!(error.to_string(), format!("{name} may contain secrets"));
     }

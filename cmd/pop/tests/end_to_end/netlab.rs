@@ -145,7 +145,7 @@ fn public_nodes_relay_automatically_for_nodes_behind_symmetric_nats() {
 
 #[test]
 #[ignore = "needs network namespaces"]
-fn nodes_in_one_home_network_find_each_other_without_configuration() {
+fn open_nodes_in_one_home_network_find_each_other_and_send_no_copies() {
     let mut lab = NetLab::new().unwrap().expect("root, iproute2 and nftables");
     let one = lab.host(Nat::Cone, Duration::ZERO).unwrap();
     let two = lab.neighbour(&one).unwrap();
@@ -154,12 +154,12 @@ fn nodes_in_one_home_network_find_each_other_without_configuration() {
     let found = wait_for("peer in the home network", LIMIT, || Ok(peer(&client, &provider)));
     found.unwrap_or_else(|error| panic!("{error}\n{}\n{}", client.log(), provider.log()));
 
-    // The neighbour gets no copy, even if a node that the operator has named knows it.
+    // Neither the named relay gets a copy, nor the neighbour that it knows.
     let (_relay, relay) = start_relay(&lab.host(Nat::None, Duration::ZERO).unwrap(), TCP);
     [&provider, &client].iter().for_each(|node| drop(node.call(&["connect", &relay]).unwrap()));
     provider.wait_for_peer(&client).unwrap();
     fs::write(provider.file("tax"), "private").unwrap();
-    assert_eq!(provider.call(&["add", "tax"]).unwrap()["caches"].as_array().unwrap().len(), 1);
+    assert_eq!(provider.call(&["add", "tax"]).unwrap()["caches"].as_array().unwrap().len(), 0);
     assert_eq!(client.call(&["list"]).unwrap().as_array().unwrap().len(), 0);
 }
 

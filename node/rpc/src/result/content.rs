@@ -164,7 +164,7 @@ results! {
         pub size: ByteCount,
         /// The ticket, for `get` on any machine.
         pub ticket: Ticket,
-        /// For a private ticket, the public roots that have an entry with the same name and size, and so probably the same files.
+        /// For a private ticket, the public roots that have some of its files.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub public_twins: Vec<CidText>,
         /// The roots whose earlier tickets and named peers this share has ended.

@@ -1,18 +1,18 @@
 //! The one way in which a running node changes a host.
 //!
-//! [`pop_config::host::apply`] decides. The difference is then stored in an order in which no moment is open: first the records
-//! that close, then the settings, and last the records that open.
+//! [`pop_config::host::apply`] decides. The difference is then stored in [an order](order) in which no moment is open.
 
 mod checks;
 pub(crate) mod deploy_flags;
 mod file;
 mod former_names;
+pub(crate) mod order;
 mod rename;
 
 use std::collections::BTreeSet;
 
 use pop_api_error::{ApiError, Result};
-use pop_cluster::hosts::{OpenedMark, strictest};
+use pop_cluster::hosts::OpenedMark;
 use pop_cluster::records::Confirmations;
 use pop_config::Config;
 use pop_config::host::{self, Host};
@@ -23,7 +23,8 @@ use pop_rpc::{
 use pop_trade::record_error;
 use pop_web_rules::{PasswordHash, Protection, Source};
 
-use self::file::{HostFile, NamedSettings, SaveError};
+use self::file::{HostFile, NamedSettings};
+use self::order::{Plan, SaveError};
 use crate::claims::ClaimKind;
 use crate::hosts::{self, Target, list, model};
 use crate::node::NodeState;
@@ -41,12 +42,6 @@ struct Request {
     mark: OpenedMark,
     /// The result of [`model::find_declaring`].
     declaring: BTreeSet<String>,
-}
-
-/// A host before and after an accepted change.
-struct Plan {
-    before: Host,
-    after: Host,
 }
 
 /// Changes a host. If the future is dropped, the change goes on.
@@ -168,31 +163,6 @@ impl Request {
     }
 }
 
-impl Plan {
-    /// Returns whether the entries in the settings change.
-    fn changes_settings(&self) -> bool {
-        self.before.protection.of(&Source::Settings) != self.after.protection.of(&Source::Settings)
-    }
-
-    fn concerns_members(&self) -> bool {
-        [&self.before, &self.after].into_iter().any(|host| {
-            host.is_shared() || host.protection.entries.iter().any(|known| known.source != Source::Settings)
-        })
-    }
-
-    /// Returns the names of the whole hosts that get a route at all members.
-    fn claimed_names(&self) -> Vec<String> {
-        let published = |host: &Host| -> Vec<String> {
-            let zones = host.zones.iter().filter(|own| own.policy.cluster && own.zone.path() == "/");
-            let aliases =
-                zones.flat_map(|own| own.policy.aliases.iter().map(String::as_str).chain([own.zone.name()]));
-            aliases.chain(host.has_site.then_some(host.name.as_str())).map(str::to_owned).collect()
-        };
-        let known = published(&self.before);
-        published(&self.after).into_iter().filter(|name| !known.contains(name)).collect()
-    }
-}
-
 /// Checks and stores a change. If the future is dropped, only a part that closes may be stored.
 async fn run(node: &NodeState, request: &Request) -> Result<Plan> {
     let _lock = node.host_locks.lock(&request.target.host).await;
@@ -232,7 +202,10 @@ async fn run(node: &NodeState, request: &Request) -> Result<Plan> {
     match request.changes.as_slice() {
         [HostChange::Rename { .. }] => rename::rename(node, &plan, save(node, file, old, new, &plan)).await?,
         [HostChange::Remove] => rename::remove(node, &plan, save(node, file, old, new, &plan)).await?,
-        _ => store_around(node, request, &plan, save(node, file, old, new, &plan)).await?,
+        _ => {
+            store_previews(node, request, &plan).await?;
+            order::store_around(&node.hosts, &plan, request.mark, save(node, file, old, new, &plan)).await?;
+        }
     }
     Ok(plan)
 }
@@ -276,28 +249,6 @@ async fn store_entries(node: &NodeState, request: &Request, plan: &Plan) -> Resu
         .map_err(record_error)
 }
 
-/// Stores the records that close, then the settings, and then the records that open.
-async fn store_around(
-    node: &NodeState,
-    request: &Request,
-    plan: &Plan,
-    settings: impl Future<Output = Result<(), SaveError>>,
-) -> Result<()> {
-    let name = &plan.after.name;
-    let before = &plan.before.protection;
-    let between = between(before, &plan.after.protection);
-    store_previews(node, request, plan).await?;
-    node.hosts.store(name, before, &between, OpenedMark::IfEnded).await.map_err(record_error)?;
-    if let Err(SaveError { error, is_undone }) = settings.await {
-        // Entries that were lost cannot come back, so the new ones stay.
-        if is_undone && !before.is_unreadable {
-            node.hosts.store(name, &between, before, OpenedMark::IfEnded).await.map_err(record_error)?;
-        }
-        return Err(error);
-    }
-    node.hosts.store(name, &between, &plan.after.protection, request.mark).await.map_err(record_error)
-}
-
 /// Takes the name from a host that has had it, converts the site, and stores the own entries of its previews.
 async fn store_previews(node: &NodeState, request: &Request, plan: &Plan) -> Result<()> {
     let Plan { before, after } = plan;
@@ -326,18 +277,6 @@ async fn store_previews(node: &NodeState, request: &Request, plan: &Plan) -> Res
     Ok(())
 }
 
-/// Returns the protection for the time in which the settings change. It has their old entries.
-fn between(before: &Protection, after: &Protection) -> Protection {
-    let mut between = Protection::new(Source::Settings, before.of(&Source::Settings));
-    between.is_unreadable = after.is_unreadable;
-    let sources: BTreeSet<_> =
-        before.entries.iter().chain(&after.entries).map(|known| &known.source).collect();
-    for source in sources.into_iter().filter(|source| **source != Source::Settings) {
-        between.add(source.clone(), strictest(&before.of(source), &after.of(source)));
-    }
-    between
-}
-
 /// Checks a new password for an access entry.
 ///
 /// # Errors
@@ -362,22 +301,4 @@ async fn hash_password(node: &NodeState, target: &Target, path: &str, password: 
         kept.unwrap_or_else(|| PasswordHash::new(&password)).to_string()
     };
     Ok(node.pool.run(hash).await?)
-}
-
-#[cfg(test)]
-mod tests {
-    use pop_rpc::AccessEntry;
-
-    use super::*;
-
-    #[test]
-    fn entries_that_move_out_of_the_settings_close_before_the_reload_and_open_after_it() {
-        let login = AccessEntry::login_below("/");
-        let public = AccessEntry { path: "/hook".to_owned(), public: true, ..AccessEntry::default() };
-        let entries = [login.clone(), public];
-        let before = Protection::new(Source::Settings, entries.clone());
-        let between = between(&before, &Protection::new(Source::Shared, entries.clone()));
-        assert_eq!(between.of(&Source::Settings), entries);
-        assert_eq!(between.of(&Source::Shared), [login]);
-    }
 }

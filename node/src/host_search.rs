@@ -4,7 +4,6 @@
 mod replica;
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 
 use pop_cluster::records::Feed;
 use pop_testkit::Result;
@@ -142,7 +141,7 @@ impl Members for Replicas {
     }
 }
 
-fn search(seeds: RangeInclusive<u64>) {
+fn search(seeds: impl IntoIterator<Item = u64>) {
     let mut replicas = Replicas::new();
     let mut search = Search { shrinks: true, ..Search::default() };
     for seed in seeds {
@@ -155,7 +154,9 @@ fn search(seeds: RangeInclusive<u64>) {
 
 #[test]
 fn visitors_read_what_the_owner_has_asked_for() {
-    search(1..=40);
+    // These give a preview the password of its site, or edit an entry of the file after the removal of the site.
+    let rare = [65, 2727, 2789, 3243, 5454, 9564];
+    search((1..=40).chain(rare));
 }
 
 #[test]

@@ -6,6 +6,7 @@ use pop_api_error::{ApiError, Result};
 use pop_config::{Config, HostSettings, LockedConfigFile, WriteError};
 use pop_rpc::{Error, ErrorCode};
 
+use super::order::SaveError;
 use crate::daemon::reload::{read_applicable, reload, restart_first};
 use crate::node::NodeState;
 
@@ -21,13 +22,6 @@ pub(super) struct HostFile {
 pub(super) struct NamedSettings {
     pub(super) name: String,
     pub(super) settings: HostSettings,
-}
-
-/// The failure of [`HostFile::save`].
-pub(super) struct SaveError {
-    pub(super) error: ApiError,
-    /// Whether the file is as it was before.
-    pub(super) is_undone: bool,
 }
 
 impl HostFile {

@@ -9,7 +9,7 @@ use pop_rpc::{ErrorCode, HostChange};
 use pop_trade::record_error;
 use pop_web_rules::{AccessRules, Protection, Source, without_auth_url};
 
-use super::file::SaveError;
+use super::order::SaveError;
 use super::{Plan, former_names};
 use crate::hosts::{self, Target, model, undeclared};
 use crate::node::NodeState;

@@ -1,7 +1,7 @@
 //! One member of the search: its records, and what its file says about the host.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use pop_cluster::hosts::{HostAccess, HostParts, Hosts, OpenedMark, RouteReaders, SettingsEntries};
 use pop_cluster::records::{RecordOptions, Records};
@@ -14,16 +14,16 @@ use pop_testkit::Result;
 use pop_testkit::host_search::{
     ALL, Action, BANNED, Condition, DeployFlag, Entry, MEMBERS, Network, OFFICE, PASSWORDS, Visitor,
 };
-use pop_web_rules::{AccessRules, ClientOrigin, PasswordHash, Protection, Source, SpelledPath};
+use pop_web_rules::{AccessRules, ClientOrigin, Protection, Source, SpelledPath};
 
+use crate::host_change::order::{Plan, store_around};
 use crate::users::{Users, restored};
 
 /// The paths that a zone can have.
 const ZONE_PATHS: [&str; 2] = ["/", "/api/"];
 
-/// The hash of each password, which is slow to make.
-static HASHES: LazyLock<BTreeMap<&str, PasswordHash>> =
-    LazyLock::new(|| PASSWORDS.into_iter().map(|password| (password, PasswordHash::new(password))).collect());
+/// The number of salts that were used.
+static SALTS: AtomicU64 = AtomicU64::new(0);
 
 #[derive(Clone, Default)]
 struct SettingsFile {
@@ -130,7 +130,7 @@ impl Replica {
         let edit = if action == Action::Protect(entry) { AccessEdit::Add } else { AccessEdit::Remove };
         let mut protection = Protection::new(Source::Settings, self.file.entries.clone());
         let is_edited = !entry.is_preview
-            && protection.edit(edit, &[Source::Settings], &to_entry(entry, edit)).is_ok()
+            && protection.edit(edit, &[Source::Settings], &self.to_entry(entry, edit)).is_ok()
             && protection.of(&Source::Settings) != self.file.entries;
         if is_edited {
             let entries = protection.of(&Source::Settings);
@@ -147,14 +147,13 @@ impl Replica {
     /// Runs a command, and returns whether it is accepted. Those for files and names are not.
     pub(super) async fn run(&mut self, action: Action) -> Result<bool> {
         let host = self.view();
-        let access =
-            |edit: AccessEdit, entry: Entry| HostChange::Access { edit, entry: to_entry(entry, edit) };
         if let Action::Deploy { is_preview, flag, .. } = action {
             self.deploy(host, is_preview, flag).await
         } else if let Action::Protect(entry) | Action::Unprotect(entry) = action {
             let edit = if action == Action::Protect(entry) { AccessEdit::Add } else { AccessEdit::Remove };
             let exists = !entry.is_preview || !host.previews.is_empty();
-            Ok(exists && self.change(&host, entry.is_preview, &[access(edit, entry)]).await?)
+            let change = HostChange::Access { edit, entry: self.to_entry(entry, edit) };
+            Ok(exists && self.change(&host, entry.is_preview, &[change]).await?)
         } else if let Action::RemoveEntry(path) = action {
             let entry = AccessEntry { path: path.to_owned(), ..AccessEntry::default() };
             self.change(&host, false, &[HostChange::Access { edit: AccessEdit::Remove, entry }]).await
@@ -213,13 +212,43 @@ impl Replica {
             is_proxy: false,
         };
         let path = SpelledPath::new(path);
-        let password = visitor.password.map(|password| &HASHES[password]);
+        let sent = visitor.password.map(digest);
         let mut matching = rules.all().iter().enumerate().filter(|(_, rule)| rule.matches(&path));
         !rules.is_closed()
             && matching.all(|(index, _)| rules.admits(index, &path, client))
             && (is_user || rules.login_rule(&path).is_none())
             && (visitor.is_signed || rules.signature_rule(&path).is_none())
-            && rules.passwords(&path).all(|(_, hash)| password == Some(&hash))
+            && rules
+                .passwords(&path)
+                .all(|(_, hash)| sent.as_ref().is_some_and(|sent| hash.to_string().ends_with(sent)))
+    }
+
+    /// Returns the entry of a step that adds or removes a condition.
+    fn to_entry(&self, entry: Entry, edit: AccessEdit) -> AccessEntry {
+        let mut named = AccessEntry { path: entry.path.to_owned(), ..AccessEntry::default() };
+        match entry.condition {
+            Condition::Login => named.login = true,
+            Condition::Password(password) => named.password = Some(self.hash(entry, password)),
+            Condition::Signed => named.signed = true,
+            Condition::Allow => {
+                named.allow.push(if edit == AccessEdit::Remove { ALL_NETWORKS } else { OFFICE }.to_owned())
+            }
+            Condition::Deny => named.deny.push(BANNED.to_owned()),
+            Condition::Public => named.public = true,
+        }
+        named
+    }
+
+    /// Returns the hash that the path of an entry has for a password, or one with a new salt, as a node does.
+    fn hash(&self, entry: Entry, password: &str) -> String {
+        let name = if entry.is_preview { preview_name(&self.host) } else { self.host.clone() };
+        let access = self.hosts.access(&name);
+        let digest = digest(password);
+        let mut known =
+            access.entries().filter(|own| own.path == entry.path).filter_map(|own| own.password.clone());
+        known
+            .find(|hash| hash.ends_with(&digest))
+            .unwrap_or_else(|| format!("{:064x}:{digest}", SALTS.fetch_add(1, Ordering::Relaxed)))
     }
 
     fn has_own_zone(&self) -> bool {
@@ -281,12 +310,20 @@ impl Replica {
                 .store(preview, &old, &Protection::new(Source::Shared, own.clone()), OpenedMark::IfEnded)
                 .await?;
         }
-        self.hosts.store(&self.host, &before.protection, &after.protection, OpenedMark::IfEnded).await?;
-        self.set_file(SettingsFile {
-            zones: after.zones,
+        let file = SettingsFile {
+            zones: after.zones.clone(),
             entries: after.protection.of(&Source::Settings),
             has_table: false,
-        });
+        };
+        let hosts = self.hosts.clone();
+        hosts.declare().await?;
+        let save = async {
+            self.set_file(file);
+            self.hosts.declare().await.unwrap();
+            Ok(())
+        };
+        let plan = Plan { before: before.clone(), after };
+        store_around(&hosts, &plan, OpenedMark::IfEnded, save).await.map_err(|error| error.0)?;
         Ok(true)
     }
 
@@ -306,7 +343,7 @@ impl Replica {
             self.hosts.access(&name).distinct.all().filter(|entry| entry.path == ALL).cloned().collect();
         let step = |edit: AccessEdit, condition: Condition| HostChange::Access {
             edit,
-            entry: to_entry(Entry { is_preview, path: ALL, condition }, edit),
+            entry: self.to_entry(Entry { is_preview, path: ALL, condition }, edit),
         };
         let mut changes = Vec::new();
         if let Some(DeployFlag::Close(condition)) = flag {
@@ -369,18 +406,7 @@ fn previews_of(records: &Records, host: &str) -> Vec<String> {
     Vec::from_iter(Some(preview_name(host)).filter(|preview| records.get(&site_key(preview)).is_some()))
 }
 
-/// Returns the entry of a step that adds or removes a condition.
-fn to_entry(entry: Entry, edit: AccessEdit) -> AccessEntry {
-    let mut named = AccessEntry { path: entry.path.to_owned(), ..AccessEntry::default() };
-    match entry.condition {
-        Condition::Login => named.login = true,
-        Condition::Password(password) => named.password = Some(HASHES[password].to_string()),
-        Condition::Signed => named.signed = true,
-        Condition::Allow => {
-            named.allow.push(if edit == AccessEdit::Remove { ALL_NETWORKS } else { OFFICE }.to_owned())
-        }
-        Condition::Deny => named.deny.push(BANNED.to_owned()),
-        Condition::Public => named.public = true,
-    }
-    named
+/// Returns what stands for the hash of a password, which would be slow to make.
+fn digest(password: &str) -> String {
+    format!("{:064x}", PASSWORDS.iter().position(|known| *known == password).unwrap())
 }

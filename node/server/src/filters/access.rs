@@ -27,6 +27,8 @@ const START_WAIT: Duration = Duration::from_millis(1500);
 /// A filter that passes the requests which all matching entries admit.
 pub(super) struct Access {
     guard: Arc<AccessGuard>,
+    /// Whether an entry has networks, countries or a rate.
+    needs_address: bool,
     has_countries: bool,
     /// Whether an entry has a password or needs signed URLs.
     has_secrets: bool,
@@ -54,10 +56,11 @@ impl Access {
             .filter(|entry| entry.login)
             .filter_map(|entry| entry.path.split(['*', ':']).next());
         let login_start = starts.min_by_key(|start| start.len()).map(str::to_owned);
+        let needs_address = guard.rules.all().iter().any(AccessRule::needs_address);
         let has_countries = guard.rules.all().iter().any(AccessRule::has_countries);
         let has_secrets = guard.entries().any(|entry| entry.password.is_some() || entry.signed);
         let lacks_auth_server = !asks_auth_servers && guard.has_forward_auth();
-        Self { guard, has_countries, has_secrets, lacks_auth_server, login_start }
+        Self { guard, needs_address, has_countries, has_secrets, lacks_auth_server, login_start }
     }
 
     fn check<'a>(&'a self, state: &'a FilterState, visitor: &'a Visitor, head: &'a mut Parts) -> Verdict<'a> {
@@ -91,15 +94,20 @@ impl Access {
             mirror_login::move_token(sources, &mut head.headers);
         }
         let path = SpelledPath::new(head.uri.path());
-        let by_address =
-            rules.all().iter().enumerate().filter(|(_, rule)| rule.needs_address() && rule.matches(&path));
-        let checks = by_address.map(|(index, rule)| AddressCheck {
-            index,
-            rule,
-            is_lifted: !rule.entry.allow.is_empty() && rules.is_lifted(index, &path),
-            spends_rate: true,
-        });
-        guard.check_address(checks, sources, visitor)?;
+        if self.needs_address {
+            let by_address = rules
+                .all()
+                .iter()
+                .enumerate()
+                .filter(|(_, rule)| rule.needs_address() && rule.matches(&path));
+            let checks = by_address.map(|(index, rule)| AddressCheck {
+                index,
+                rule,
+                is_lifted: !rule.entry.allow.is_empty() && rules.is_lifted(index, &path),
+                spends_rate: true,
+            });
+            guard.check_address(checks, sources, visitor)?;
+        }
         if let Some(start) = self.login_start.as_ref().filter(|_| head.uri.path() == LOGIN_PATH) {
             let find = |token: &[u8]| guard.find_user_of_any_route(sources, token);
             return Err(login_page::respond(head, visitor, start, find));

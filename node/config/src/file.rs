@@ -167,7 +167,7 @@ impl LockedConfigFile {
         after: &HostSettings,
     ) -> Result<(), WriteError> {
         self.edit(|document| {
-            let mut editor = HostEditor::read(document)?;
+            let mut editor = HostEditor::read_some(document, |name| name == old || name == new)?;
             editor.check()?;
             let written = editor.config.host_settings(old);
             let mut after = after.clone();

@@ -140,16 +140,23 @@ impl<'a> WrittenTable<'a> {
     }
 }
 
-/// Adds the hosts of the `tables` to the settings of a file.
+/// Adds the hosts of the `tables` that `is_wanted` selects to the settings of a file.
 ///
 /// # Errors
 /// A table is invalid, or defines a route that the file already has.
-pub(crate) fn read(tables: &Item, config: &mut Config) -> Result<(), TableError> {
+pub(crate) fn read(
+    tables: &Item,
+    is_wanted: impl Fn(&str) -> bool,
+    config: &mut Config,
+) -> Result<(), TableError> {
     let mut routes: HashSet<String> = config.zones.iter().map(Zone::label).collect();
     let folders: HashSet<String> = config.sites.iter().map(|site| site.name().to_owned()).collect();
     let mut hosts = HashSet::new();
     for (written, table) in (WrittenTable { header: KEY.to_owned(), item: tables }).children()? {
         let host = normalize_name(written);
+        if !is_wanted(&host) {
+            continue;
+        }
         if !is_host_pattern(&host) {
             let why = r#"invalid host name: write it like [host."a.example"], and a path like [host."a.example".path."/api/"]"#;
             return Err(table.mistake(None, why));

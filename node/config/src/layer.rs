@@ -140,7 +140,7 @@ impl Layers {
             config.site_aliases = self.parse("site_aliases")?;
             config.zones = self.parse("zones")?;
             config.host_access = self.parse("host_access")?;
-            host_tables::read(hosts, &mut config).map_err(|error| error.in_file(document.raw()))?;
+            host_tables::read(hosts, |_| true, &mut config).map_err(|error| error.in_file(document.raw()))?;
         }
         let empty = Config::default();
         for key in HOST_SETTINGS {

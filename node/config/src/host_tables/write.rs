@@ -3,7 +3,7 @@
 //! What no table can express stays in the short forms `sites`, `zones` and so on, where the checks of a start find it: a policy
 //! without a zone, a route that is listed twice, a site that a zone hides. So does a policy with `access` or `signed`.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use serde_json::{Map, Value};
 use toml_edit::{Array, DocumentMut, InlineTable, Item, Table};
@@ -26,7 +26,10 @@ pub(crate) struct HostEditor {
     invalid: Vec<(&'static str, String)>,
     /// What the tables have, if the document has no short forms.
     written: BTreeMap<String, HostSettings>,
+    /// The keys of the tables that were not read, and stay as they are.
+    skipped: HashSet<String>,
     has_short_forms: bool,
+    /// Whether all zones of the document were read, and there was one.
     had_zones: bool,
 }
 
@@ -36,6 +39,15 @@ impl HostEditor {
     /// # Errors
     /// The table of a host is invalid.
     pub(crate) fn read(document: &DocumentMut) -> Result<Self, ConfigError> {
+        Self::read_some(document, |_| true)
+    }
+
+    /// Like [`Self::read`], for a change of the hosts that `is_changed` selects. A document with short forms is read whole, because
+    /// they move into the tables.
+    pub(crate) fn read_some(
+        document: &DocumentMut,
+        is_changed: impl Fn(&str) -> bool,
+    ) -> Result<Self, ConfigError> {
         let mut config = Config::default();
         let mut invalid = Vec::new();
         for key in HOST_SETTINGS {
@@ -52,12 +64,18 @@ impl HostEditor {
             invalid.extend(read.err().map(|why| (key, why)));
         }
         let has_short_forms = HOST_SETTINGS.iter().any(|key| document.contains_key(key));
+        let is_read = |name: &str| has_short_forms || is_changed(name);
         if let Some(tables) = document.get(KEY) {
-            read(tables, &mut config).map_err(|error| error.in_file(""))?;
+            read(tables, is_read, &mut config).map_err(|error| error.in_file(""))?;
         }
+        let tables = document.get(KEY).and_then(Item::as_table_like).into_iter().flat_map(|all| all.iter());
+        let others: Vec<_> = tables.filter(|(key, _)| !is_read(&normalize_name(key))).collect();
+        let has_zone = |table: &Item| ["origin", "path"].iter().any(|key| table.get(key).is_some());
+        let had_zones = !config.zones.is_empty() && !others.iter().any(|(_, table)| has_zone(table));
+        let skipped = others.into_iter().map(|(key, _)| key.to_owned()).collect();
         let written =
             if has_short_forms { BTreeMap::new() } else { split(config.clone()).0.into_iter().collect() };
-        Ok(Self { had_zones: !config.zones.is_empty(), config, invalid, written, has_short_forms })
+        Ok(Self { config, invalid, written, skipped, has_short_forms, had_zones })
     }
 
     /// Returns the editor for an empty document and the hosts of these settings.
@@ -66,6 +84,7 @@ impl HostEditor {
             config,
             invalid: Vec::new(),
             written: BTreeMap::new(),
+            skipped: HashSet::new(),
             has_short_forms: false,
             had_zones: false,
         }
@@ -106,7 +125,7 @@ impl HostEditor {
         let is_valid = |key: &&str| self.invalid.iter().all(|(own, _)| own != key);
         let policies =
             document.get(tables::KEY).filter(|_| is_valid(&tables::KEY)).cloned().unwrap_or_default();
-        write_hosts(document, &hosts, &self.written, &policies);
+        write_hosts(document, &hosts, &self.written, &self.skipped, &policies);
         for key in HOST_SETTINGS.into_iter().filter(is_valid) {
             let text = text_of(&rest, key);
             let stays_empty =
@@ -240,15 +259,16 @@ fn write_hosts(
     document: &mut DocumentMut,
     hosts: &[(String, HostSettings)],
     written: &BTreeMap<String, HostSettings>,
+    skipped: &HashSet<String>,
     policies: &Item,
 ) {
-    if hosts.is_empty() {
+    if hosts.is_empty() && skipped.is_empty() {
         document.remove(KEY);
         return;
     }
     let Some(tables) = table_at(document, KEY) else { return };
-    let mut unused: HashMap<String, String> =
-        tables.iter().map(|(key, _)| (normalize_name(key), key.to_owned())).collect();
+    let keys = tables.iter().map(|(key, _)| key).filter(|key| !skipped.contains(*key));
+    let mut unused: HashMap<String, String> = keys.map(|key| (normalize_name(key), key.to_owned())).collect();
     for (name, host) in hosts {
         let key = unused.remove(name);
         if key.is_some() && written.get(name) == Some(host) {

@@ -144,6 +144,19 @@ const JOBS: &[Job] = &[
         &[Step::Deploy(&[]), Step::Deploy(&[PHP, PAYROLL, (".popignore", "*.php")])],
         "payroll.csv (parts of a project)",
     ),
+    refused(
+        "ignored-source",
+        &[
+            Step::Deploy(&[]),
+            Step::Deploy(&[("app.lua", "listen()"), ("settings.json", "{}"), (".popignore", "*.lua")]),
+        ],
+        "settings.json (parts of a project)",
+    ),
+    job(
+        "ignored-note",
+        &[Step::Deploy(&[("notes.org", "* Ideas"), ("app.js", "a()"), (".popignore", "notes.org")])],
+        &["app.js"],
+    ),
     job("apache-rewrite", &[Step::Deploy(&[REWRITE, STAFF])], &[STAFF.0]),
     job(
         "answered-apache",

@@ -78,7 +78,7 @@ pub(super) struct ImportedFiles {
 /// The directory of a deploy, whose files cannot be read once the caller has gone.
 struct DirectoryFiles<'a> {
     top: &'a PathBuf,
-    left_out_code: BTreeSet<String>,
+    left_out_marks: BTreeSet<String>,
     cancel: &'a Cancel,
 }
 
@@ -88,7 +88,7 @@ impl SourceFiles for DirectoryFiles<'_> {
     }
 
     fn left_out(&self) -> Vec<&str> {
-        self.left_out_code.iter().map(String::as_str).collect()
+        self.left_out_marks.iter().map(String::as_str).collect()
     }
 
     fn first_bytes(&self, path: &str, count: u64) -> Result<Vec<u8>> {
@@ -154,8 +154,8 @@ impl Import {
         directory.changed_since = self.watched.and_then(|watched| watched.changed_since);
         let mut site =
             LocalSite::list(&directory, self.watched.is_some(), self.memory.clone(), &self.cancel)?;
-        let left_out_code = std::mem::take(&mut site.left_out_code);
-        let source = DirectoryFiles { top: &directory.top, left_out_code, cancel: &self.cancel };
+        let left_out_marks = std::mem::take(&mut site.left_out_marks);
+        let source = DirectoryFiles { top: &directory.top, left_out_marks, cancel: &self.cancel };
         let matches = self.preparation.check_listing(site.paths(), &source)?;
         let LocalSite { mut listing, empty_folders, entries, left_out, withheld, names, .. } = site;
         listing.files.retain(|path, _| !is_within(path, &matches));

@@ -171,9 +171,9 @@ impl Preparation {
             new = deployed.clone().filter(is_new).map(str::to_owned).collect();
             matches = table::find(deployed.filter(|path| !new.contains(*path)), published, files)?;
         }
+        let mark = table::lasting_marks(paths.clone(), published, files).into_keys().next();
         let protections = protections::find(paths.filter(|path| !new.contains(*path)), files)?;
-        let mark = table::lasting_mark(published, files);
-        refusal::check(&matches, mark.as_deref(), &protections, |path| files.has(path))?;
+        refusal::check(&matches, mark, &protections, |path| files.has(path))?;
         Ok(Omitted { copies, new })
     }
 

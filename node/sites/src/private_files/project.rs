@@ -1,8 +1,8 @@
 //! The parts of a project. No table knows which of them are private, so all need an answer that are not those of pages.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use pop_rpc::PrivateReason::{Project, Sources};
+use pop_rpc::PrivateReason::{self, Project, ServerCode, Sources};
 
 use crate::files::file_tree::{extension, folders, is_within, split};
 use crate::private_files::matches::Matches;
@@ -12,20 +12,25 @@ use crate::private_files::site_types::is_page_type;
 pub(crate) const SITE_ENTRIES: [&str; 5] =
     ["_headers", "_redirects", "_publish", "robots.txt", ".well-known/"];
 
-/// Returns the entries of the projects around `sources`, and those of the top if `is_project`. An entry with a source has the
-/// reason [`Sources`], which shows the user the cause.
+/// The files that show a project, each with its kind: [`ServerCode`], [`Project`] or [`Sources`].
+pub(crate) type Marks<'a> = BTreeMap<&'a str, PrivateReason>;
+
+/// Returns the entries of the projects around the `marks` of a deploy, and around those that are `left_out`. An entry with a
+/// source has the reason [`Sources`], which shows the user the cause.
 pub(crate) fn parts<'a>(
     paths: impl Iterator<Item = &'a str> + Clone,
-    sources: &BTreeSet<&'a str>,
-    is_project: bool,
+    marks: &Marks<'a>,
+    left_out: &Marks<'_>,
     published: &BTreeSet<String>,
 ) -> Matches {
     let mut parts = Matches::new();
-    if sources.is_empty() && !is_project {
+    if marks.is_empty() && left_out.is_empty() {
         return parts;
     }
-    let mut projects = folders_of_projects(paths.clone(), sources);
-    projects.extend(is_project.then_some(""));
+    let first_pages = paths.clone().map(split).filter(|(_, name)| *name == "index.html");
+    let sites: BTreeSet<&str> = first_pages.map(|(folder, _)| folder).collect();
+    let mut projects = BTreeSet::from_iter(folders_of_projects(marks, &sites));
+    projects.extend(folders_of_projects(left_out, &sites));
     let project_of = |path: &'a str| folders(path).find(|folder| projects.contains(folder));
     // The name of such a folder would invite the user to leave out what pages load.
     let is_loaded = |path: &&str| is_page_type(path) || extension(path) == "js";
@@ -38,21 +43,19 @@ pub(crate) fn parts<'a>(
         }
         let part = if project.is_empty() || mixed.contains(project) { entry } else { project };
         let reason = parts.entry(part.to_owned()).or_insert(Project);
-        if sources.contains(path) {
+        if marks.get(path).is_some_and(|kind| *kind != Project) {
             *reason = Sources;
         }
     }
     parts
 }
 
-/// Returns, for each source, the outermost folder above it without a first page, or else its own.
-fn folders_of_projects<'a>(
-    paths: impl Iterator<Item = &'a str>,
-    sources: &BTreeSet<&'a str>,
-) -> BTreeSet<&'a str> {
-    let first_pages = paths.map(split).filter(|(_, name)| *name == "index.html");
-    let sites: BTreeSet<&str> = first_pages.map(|(folder, _)| folder).collect();
-    let project =
-        |path: &'a str| folders(path).find(|own| !sites.contains(own)).unwrap_or_else(|| split(path).0);
-    sources.iter().copied().map(project).collect()
+/// Returns, for each mark, the outermost folder above it that is not among `sites`, or else its own. For server code it is the
+/// top, because a server reads the files of any folder.
+fn folders_of_projects<'a>(marks: &Marks<'a>, sites: &BTreeSet<&str>) -> Vec<&'a str> {
+    let project = |(path, kind): (&&'a str, &PrivateReason)| {
+        let is_project = |folder: &&str| *kind == ServerCode || !sites.contains(*folder);
+        folders(path).find(is_project).unwrap_or_else(|| split(path).0)
+    };
+    marks.iter().map(project).collect()
 }

@@ -32,7 +32,7 @@ const BUILDS: [&str; 14] = [
 const MAX_LISTED: usize = 1000;
 /// The number of paths that a message names for each reason.
 const MAX_NAMED: usize = 20;
-/// That number for the parts of a project. It is higher, because they stop no deploy once the sources beside them are left out.
+/// That number for the parts of a project. It is higher, so that one answer covers a whole project.
 const MAX_NAMED_PARTS: usize = 100;
 
 /// Returns the paths that would stop a deploy by their names alone. `paths` has the files that are neither hidden nor ignored,
@@ -49,7 +49,7 @@ pub(crate) fn check_names(
     (!matches.is_empty()).then(|| undecided(&matches, has))
 }
 
-/// Fails if there are matches or protections. `mark` is that of [`table::lasting_mark`], and `has` tells whether the source has a file.
+/// Fails if there are matches or protections. `mark` is one of [`table::lasting_marks`], and `has` tells whether the source has a file.
 pub(crate) fn check(
     matches: &Matches,
     mark: Option<&str>,
@@ -94,11 +94,8 @@ fn explain_parts(matches: &Matches, mark: Option<&str>) -> Option<String> {
     if let Some(mark) = mark {
         return Some(format!("{mark} marks a project, also when it is left out"));
     }
-    if has(PrivateReason::ServerCode) {
-        return Some(format!("if the server code is a download, its lines in {PUBLISH_FILE} are enough"));
-    }
-    has(PrivateReason::Sources)
-        .then(|| "if the sources and settings are stray files, an answer for them is enough".to_owned())
+    (has(PrivateReason::ServerCode) || has(PrivateReason::Sources))
+        .then(|| format!("if the code and the sources are downloads, their lines in {PUBLISH_FILE} are enough"))
 }
 
 /// Names the first paths of each reason, and counts the others.

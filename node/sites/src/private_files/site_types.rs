@@ -38,6 +38,12 @@ pub(crate) const TEXT_NAMES: &[&str] = &[
     "release", "inrelease", "packages", "sources", "contents-*", "translation-*", "install.sh", "install.ps1", "openapi*.DATA",
     "swagger*.DATA", "index.yaml", "pkgdown.yml", "latest", "latest*.yml",
 ];
+/// The names of notes, logs and media, as patterns of the table. They stray into sites, and so mark no project.
+#[rustfmt::skip]
+pub(crate) const STRAY_NAMES: &[&str] = &[
+    "notes", "todo", "*.org", "*.adoc", "*.log", "*.doc", "*.docx", "*.xlsx", "*.pptx", "*.odt", "*.ods", "*.psd", "*.ai", "*.xcf",
+    "*.sketch", "*.mp3", "*.mp4", "*.mov", "*.wav", "*.webm",
+];
 /// The folders in which a protocol gives the files their names.
 pub(crate) const PROTOCOL_FOLDERS: [&str; 2] = [".well-known/", "by-hash/"];
 /// The beginnings of pages, feeds and JSON, which some sites have under names without an extension.
@@ -67,7 +73,14 @@ pub(crate) fn has_site_name(path: &str) -> bool {
         || path.split_inclusive('/').any(|folder| PROTOCOL_FOLDERS.contains(&folder))
 }
 
-/// Returns whether a file without such a name is a text that no site needs, or can be a compressed copy of one. Blocks the thread.
+/// Returns whether a file, or its original, has one of [`STRAY_NAMES`].
+pub(crate) fn is_stray(path: &str) -> bool {
+    let is_known = |name: &str| STRAY_NAMES.iter().any(|known| fits(known, name));
+    let name = split(path).1.to_ascii_lowercase();
+    is_known(&name) || originals(&name).any(|original| is_known(&original))
+}
+
+/// Returns whether a file without the name of a site's file is a text that no site needs, or can be a compressed copy of one. Blocks the thread.
 pub(crate) fn is_other_text(path: &str, files: &dyn SourceFiles) -> Result<bool> {
     if let Some(original) = compressed_original(path) {
         // An original that exists decides for its copies. The name of a program can end with its version.

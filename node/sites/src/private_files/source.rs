@@ -19,7 +19,7 @@ pub(crate) trait SourceFiles {
     /// Returns a number of the first bytes of a file, or nothing if there is no such file.
     fn first_bytes(&self, path: &str, count: u64) -> Result<Vec<u8>>;
 
-    /// Returns paths that are left out, at least those of server code in the folders that a walk enters.
+    /// Returns paths that are left out, at least those of the marks of projects in the folders that a walk enters.
     fn left_out(&self) -> Vec<&str> {
         Vec::new()
     }

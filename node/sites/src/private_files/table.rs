@@ -11,6 +11,7 @@ use crate::files::file_tree::{extension, folders, is_within, split};
 use crate::private_files::copies::originals;
 use crate::private_files::matches::Matches;
 use crate::private_files::patterns::{SCRIPTS, fits};
+use crate::private_files::project::Marks;
 use crate::private_files::source::SourceFiles;
 use crate::private_files::{first_bytes, git_ignored, project, site_types};
 
@@ -82,16 +83,9 @@ pub(crate) fn find<'a>(
     files: &dyn SourceFiles,
 ) -> Result<Matches> {
     let mut matches = find_all(paths.clone(), published, files)?;
-    let sources = sources(paths.clone(), &matches, published, files)?;
-    let marks = matches.iter().filter(|(_, reason)| **reason == Project);
-    let mut marked: Matches = marks.map(|(path, _)| (split(path).0.to_owned(), Project)).collect();
-    // A server reads files of any folder, also beside its own.
-    let has_server_code = sources.iter().any(|path| matches.get(*path) == Some(&ServerCode));
-    let is_project =
-        marked.remove("").is_some() || has_server_code || lasting_mark(published, files).is_some();
-    for (path, reason) in
-        marked.into_iter().chain(project::parts(paths.clone(), &sources, is_project, published))
-    {
+    let marks = marks(paths.clone(), &mut matches, published, files)?;
+    let lasting = lasting_marks(paths.clone(), published, files);
+    for (path, reason) in project::parts(paths.clone(), &marks, &lasting, published) {
         matches.entry(path).or_insert(reason);
     }
     for path in git_ignored::find(paths, published, files)? {
@@ -123,56 +117,54 @@ pub(crate) fn find<'a>(
     Ok(matches)
 }
 
-/// Returns the files without an answer that are sources or settings by their type. Each is the mark of a project, unless `matches`
-/// has it as a key, a database or a guard, which also stray into sites. Blocks the thread.
-fn sources<'a>(
+/// Returns the files without an answer that mark a project, and adds the notes to `matches`. Keys, databases and guards mark none,
+/// because they also stray into sites. Blocks the thread.
+fn marks<'a>(
     paths: impl Iterator<Item = &'a str>,
-    matches: &Matches,
+    matches: &mut Matches,
     published: &BTreeSet<String>,
     files: &dyn SourceFiles,
-) -> Result<BTreeSet<&'a str>> {
-    let mut sources = BTreeSet::new();
-    let others = paths.filter(|path| !site_types::has_site_name(path) && !is_generated(path));
-    for path in others.filter(|path| !is_within(path, published)) {
-        let is_source = match matches.get(path) {
-            Some(Key | Database | Guard) => false,
-            Some(ServerCode | Project) => true,
-            Some(Sources | GitIgnored) | None => site_types::is_other_text(path, files)?,
-        };
-        sources.extend(is_source.then_some(path));
+) -> Result<Marks<'a>> {
+    let mut marks = Marks::new();
+    for path in paths.filter(|path| !is_within(path, published)) {
+        if let Some(reason) = matches.get(path).filter(|reason| **reason != Sources) {
+            marks.extend(matches!(reason, ServerCode | Project).then_some((path, *reason)));
+        } else if has_unknown_type(path) && site_types::is_other_text(path, files)? {
+            if site_types::is_stray(path) {
+                matches.insert(path.to_owned(), Sources);
+            } else {
+                marks.insert(path, Sources);
+            }
+        }
     }
-    Ok(sources)
+    Ok(marks)
 }
 
-/// Returns a mark that makes the top of the source a project although the deploy need not have it. To ignore a mark does not
-/// end its project. Blocks the thread.
-pub(crate) fn lasting_mark(published: &BTreeSet<String>, files: &dyn SourceFiles) -> Option<String> {
-    let mut code = files.left_out().into_iter().filter(|path| is_server_mark(path));
+/// Returns the marks that are left out, because to ignore a mark does not end its project. Their names alone decide, since the
+/// dashboard does not send their bytes. Blocks the thread.
+pub(crate) fn lasting_marks<'a, 'p>(
+    paths: impl Iterator<Item = &'p str> + Clone,
+    published: &BTreeSet<String>,
+    files: &'a dyn SourceFiles,
+) -> Marks<'a> {
+    let tops = Tops::of(paths);
+    let left_out = files.left_out().into_iter().filter(|path| !is_within(path, published));
+    let mut marks: Marks<'a> = left_out.filter_map(|path| Some((path, tops.mark_of_name(path)?))).collect();
     // The repository of a site has its first page at the top. That of a project in any language has none.
-    let is_repository = || !files.has("index.html") && (files.has(".git/") || files.has(".git"));
-    named_mark(published, files)
-        .or_else(|| code.find(|path| !is_within(path, published)).map(str::to_owned))
-        .or_else(|| is_repository().then(|| ".git".to_owned()))
+    if !files.has("index.html") && (files.has(".git/") || files.has(".git")) {
+        marks.insert(".git", Project);
+    }
+    marks
 }
 
-/// Returns whether the name of a file shows server code that marks a project.
-pub(crate) fn is_server_mark(path: &str) -> bool {
-    !path.ends_with('/') && !site_types::has_site_name(path) && reason_of_name(path) == Some(ServerCode)
+/// Returns whether a file that is left out can mark a project, if nothing is known about the other files.
+pub(crate) fn may_be_mark(path: &str) -> bool {
+    Tops(BTreeSet::from(["", split(path).0])).mark_of_name(path).is_some()
 }
 
-/// Returns a file at the top of the source that is named like a mark, and is not published. Blocks the thread.
-fn named_mark(published: &BTreeSet<String>, files: &dyn SourceFiles) -> Option<String> {
-    let names = TABLE.iter().filter(|row| row.reason == Project).flat_map(|row| row.names);
-    let capitalized = |name: &str| {
-        let (first, rest) = name.split_at(1);
-        first.to_ascii_uppercase() + rest
-    };
-    names
-        .filter(|name| !name.contains(['*', '/']) && !is_never_served(name))
-        .map(|name| [(*name).to_owned(), capitalized(name)])
-        .filter(|spellings| !spellings.iter().any(|name| published.contains(name)))
-        .flatten()
-        .find(|name| files.has(name))
+/// Returns whether only its bytes can tell a file from a source.
+fn has_unknown_type(path: &str) -> bool {
+    !site_types::has_site_name(path) && !is_generated(path)
 }
 
 /// Returns the matches of the table alone, also those within a folder that matches. Blocks the thread.
@@ -282,6 +274,18 @@ impl<'a> Tops<'a> {
             at_top.chain(find_row(Anywhere, &split(path).1.to_ascii_lowercase())).min()
         };
         reason(path).or_else(|| originals(path).find_map(|original| reason(&original)))
+    }
+
+    /// Returns the kind of mark that a file is by its name alone. One of an unknown type counts as a source.
+    fn mark_of_name(&self, path: &str) -> Option<PrivateReason> {
+        if path.ends_with('/') || split(path).1.starts_with('.') || is_never_served(path) {
+            return None;
+        }
+        let is_source = || has_unknown_type(path) && !site_types::is_stray(path);
+        self.reason_of_name(path)
+            .filter(|reason| *reason != Sources)
+            .or_else(|| is_source().then_some(Sources))
+            .filter(|reason| matches!(reason, ServerCode | Project | Sources))
     }
 
     /// Returns the folder with installed packages that contains a file.

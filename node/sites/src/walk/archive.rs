@@ -11,6 +11,7 @@ use crate::files::file_tree::{FileTree, folders, is_directory, is_within, split}
 use crate::files::listing::{Listing, check_size};
 use crate::private_files::publish_list;
 use crate::private_files::source::{SourceFiles, is_read_when_left_out};
+use crate::private_files::table::may_be_mark;
 use crate::walk::filter::{Filter, Omission};
 use crate::walk::left_out::LeftOut;
 
@@ -39,6 +40,8 @@ pub(crate) struct FilteredArchive<'a> {
 pub(crate) struct ArchiveRest<'a> {
     /// The paths, without those below a folder among them.
     pub(crate) paths: BTreeSet<String>,
+    /// The files among them that can still mark a project.
+    marks: Vec<String>,
     /// The files among them that a deploy reads.
     readable: FileTree<'a>,
 }
@@ -49,7 +52,7 @@ impl SourceFiles for ArchiveRest<'_> {
     }
 
     fn left_out(&self) -> Vec<&str> {
-        self.paths.iter().map(String::as_str).collect()
+        self.marks.iter().map(String::as_str).collect()
     }
 
     fn first_bytes(&self, path: &str, count: u64) -> Result<Vec<u8>> {
@@ -67,7 +70,9 @@ pub(crate) fn filter<'a>(
     let found = find_omissions(&tree, extras)?;
     let mut left_out = LeftOut::default();
     let mut readable = Listing::default();
+    let mut marks = Vec::new();
     for (path, omission) in &found {
+        marks.extend((omission.keeps_mark() && may_be_mark(path)).then(|| path.clone()));
         left_out.add(path, *omission);
         let file = tree.listing.files.get(path).filter(|_| is_read_when_left_out(path));
         readable.files.extend(file.map(|file| (path.clone(), file.clone())));
@@ -79,7 +84,7 @@ pub(crate) fn filter<'a>(
         check_not_sparse(path)?;
         check_size(path, file.size)?;
     }
-    let rest = ArchiveRest { paths, readable: FileTree::new(blocks, readable) };
+    let rest = ArchiveRest { paths, marks, readable: FileTree::new(blocks, readable) };
     Ok(FilteredArchive { tree, rest, warnings: left_out.into_warnings() })
 }
 

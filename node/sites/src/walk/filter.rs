@@ -49,6 +49,16 @@ pub(crate) enum Omission {
     Changing,
 }
 
+impl Omission {
+    /// Returns whether a file that is left out for this reason can still mark a project.
+    pub(crate) const fn keeps_mark(self) -> bool {
+        match self {
+            Self::Ignored | Self::Closed | Self::Unreadable | Self::Changing => true,
+            Self::Hidden | Self::Secret(_) | Self::Special => false,
+        }
+    }
+}
+
 /// The filter for the entries of one depth-first walk.
 pub(crate) struct Filter<'a> {
     ignore_files: IgnoreFiles,

@@ -16,7 +16,7 @@ use pop_web_rules::outlasts_deploy;
 use crate::deploy_memory::DeployMemory;
 use crate::files::file_tree::is_directory;
 use crate::files::listing::{Listing, check_size};
-use crate::private_files::table::is_server_mark;
+use crate::private_files::table::may_be_mark;
 use crate::walk::directory::{Found, SiteDirectory};
 use crate::walk::filter::{Omission, may_have_rules};
 use crate::walk::left_out::{FirstPaths, LeftOut, PATH_MEMORY};
@@ -34,8 +34,8 @@ pub(crate) struct LocalSite {
     pub(crate) left_out: LeftOut,
     /// The paths of the folders, scripts, styles and fonts that are left out. No earlier version may go on serving them.
     pub(crate) withheld: BTreeSet<String>,
-    /// The paths of the server code that is left out. It still marks a project.
-    pub(crate) left_out_code: BTreeSet<String>,
+    /// The paths of the files that are left out, and can still mark a project.
+    pub(crate) left_out_marks: BTreeSet<String>,
     pub(crate) names: Names,
 }
 
@@ -77,7 +77,7 @@ impl LocalSite {
             entries: 0,
             left_out: LeftOut::default(),
             withheld: BTreeSet::new(),
-            left_out_code: BTreeSet::new(),
+            left_out_marks: BTreeSet::new(),
             names: Names::default(),
         };
         let mut unreadable = FirstPaths::default();
@@ -131,9 +131,10 @@ impl LocalSite {
         if is_directory(path) || outlasts_deploy(path) {
             self.listing.reserve(PATH_MEMORY + path.len())?;
             self.withheld.insert(path.to_owned());
-        } else if is_server_mark(path) {
+        }
+        if omission.keeps_mark() && may_be_mark(path) {
             self.listing.reserve(PATH_MEMORY + path.len())?;
-            self.left_out_code.insert(path.to_owned());
+            self.left_out_marks.insert(path.to_owned());
         }
         Ok(())
     }

@@ -32,8 +32,8 @@ fn a_password_fails_the_deploy_and_is_not_quoted() {
 fn a_refusal_lists_the_paths_as_data_and_offers_the_build() {
     let node = start_with_token(&[]);
     build(&node, 1, &[("server.js", "hunter2"), ("out/index.html", "page")]);
-    let expected =
-        json!({"paths": [{"path": "server.js", "reason": "server_code"}], "more": 0, "build": "out"});
+    let paths = json!([{"path": "server.js", "reason": "server_code"}, {"path": "js/", "reason": "project"}]);
+    let expected = json!({"paths": paths, "more": 0, "build": "out"});
     let local = node.call(&["site", "deploy", SITE, "dist"]).unwrap_err();
     assert!(local.json.to_string().contains(&expected.to_string()), "{}", local.json);
     local.assert_code(7);

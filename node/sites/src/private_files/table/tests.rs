@@ -94,7 +94,7 @@ const LEAKS: &[(&str, &str)] = &[
     ("META-INF/context.xml WEB-INF/web.xml WEB-INF/lib/binary.jar", "META-INF/ WEB-INF/"),
     ("binary.log.xz binary.sql.zst", "="),
     ("keypair.key", "="),
-    ("binary.conf.xz logs/binary.log.2.zst", "binary.conf.xz logs/"),
+    ("binary.conf.xz logs/binary.log.2.zst", "="),
     ("acme.json binary.accdb binary.bson binary.duckdb client_secret_1.json", "="),
     ("API/pay.js api.bak/pay.js backend2/a.js backend2/data/users.txt", "API/ api.bak/ backend2/"),
     ("server/app.js server/views/index.html server/app.db", "server/ server/app.db"),
@@ -213,6 +213,7 @@ fn each_leaking_folder_stops_a_deploy_until_one_answer() {
         let ignored = BTreeSet::from_iter(stops);
         folder.0.retain(|path| !is_within(path, &ignored));
         assert_eq!(folder.stops(""), [""; 0], "{paths}");
+        assert_eq!(check_names(&folder.0, &ignored, ""), None, "{paths}");
     }
 }
 
@@ -234,48 +235,61 @@ fn a_public_key_needs_no_answer_under_the_name_of_a_key() {
 
 #[test]
 fn a_site_in_a_subfolder_has_a_top_of_its_own() {
-    let folder =
-        Folder::of("notes.txt www/index.html www/server.js www/api/pay.js www/a/index.html www/a/server.js");
-    assert_eq!(folder.stops(""), ["www/api/", "www/server.js"]);
+    let mut folder = Folder::of("notes.txt www/index.html www/api/pay.js www/a/index.html www/a/server.js");
+    assert_eq!(folder.stops(""), ["www/api/"]);
+    folder.0.insert("www/server.js".to_owned());
+    assert_eq!(folder.stops(""), ["notes.txt", "www/"]);
 }
 
 #[test]
-fn a_project_ends_if_its_mark_is_published_but_not_if_it_is_ignored() {
+fn a_project_ends_if_its_mark_is_published() {
     let source = Folder::of("index.html Gemfile notes.md js/a.js public/index.lua");
-    let deployed = source.0.iter().map(String::as_str).filter(|path| *path != "Gemfile");
-    let found = Vec::from_iter(find(deployed, &BTreeSet::new(), &source).unwrap());
-    let expected = [("js/", Project), ("notes.md", Project), ("public/", Sources)];
-    assert_eq!(found, expected.map(|(path, reason)| (path.to_owned(), reason)));
+    assert_eq!(source.stops(""), ["Gemfile", "js/", "notes.md", "public/"]);
     assert_eq!(source.stops("Gemfile"), ["public/"]);
 }
 
 #[test]
 fn a_source_is_named_as_the_cause_and_marks_no_project_once_it_is_published() {
-    let mut folder = Folder::of("index.html js/a.js notes.org");
+    let mut folder = Folder::of("index.html js/a.js demo.lua");
     folder.0.extend((0..30).map(|at| format!("{at:02}.json")));
     let found = find(folder.0.iter().map(String::as_str), &BTreeSet::new(), &folder).unwrap();
     let message = describe(&found);
     assert!(
-        message.starts_with("notes.org (sources and settings); 00.json")
+        message.starts_with("demo.lua (sources and settings); 00.json")
             && message.ends_with("29.json, js/ (parts of a project)"),
         "{message}"
     );
     let hint = check(&found, None, &[], |_| false).unwrap_err().0.hint.unwrap();
-    assert!(hint.ends_with("an answer for them is enough"), "{hint}");
-    assert_eq!(folder.stops("notes.org"), [""; 0]);
+    assert!(hint.ends_with("their lines in _publish are enough"), "{hint}");
+    assert_eq!(folder.stops("demo.lua"), [""; 0]);
 }
 
 #[test]
-fn server_code_that_is_left_out_still_marks_its_project() {
-    let paths = Folder::of("index.html settings.json").0;
-    for (left_out, publish, is_asked) in [
-        ("app.py", "", true),
-        ("admin/login.php", "", true),
-        ("app.py", "settings.json", false),
-        ("._app.py tools/ notes.org _downloads/1/app.py", "", false),
+fn a_mark_that_is_left_out_keeps_its_project_in_any_language() {
+    let paths = Folder::of("index.html settings.json shop/live.json shop/a.css").0;
+    for (left_out, publish, expected) in [
+        ("app.py", "", "settings.json shop/"),
+        ("admin/login.php", "", "settings.json shop/"),
+        ("app.lua", "", "settings.json shop/"),
+        ("server.js", "", "settings.json shop/"),
+        ("Gemfile", "", "settings.json shop/"),
+        ("Makefile notes.org", "", "settings.json shop/"),
+        ("shop/lib/Main.hs", "", "shop/live.json"),
+        ("shop/package.json", "", "shop/live.json"),
+        ("app.lua", "settings.json\nshop", ""),
+        ("scss/main.scss shop/server.js", "", ""),
+        ("notes.org TODO draft.md a.log.1 logo.psd index.html~ a.key a.db netlify.toml", "", ""),
+        ("._app.py tools/ _downloads/1/app.py", "", ""),
     ] {
-        assert_eq!(check_names(&paths, &Folder::of(left_out).0, publish).is_some(), is_asked, "{left_out}");
+        let found = check_names(&paths, &Folder::of(left_out).0, publish);
+        let found = Vec::from_iter(found.into_iter().flat_map(|found| found.paths).map(|one| one.path));
+        assert_eq!(Folder::of(&found.join(" ")).0, Folder::of(expected).0, "{left_out}");
     }
+}
+
+#[test]
+fn a_note_needs_an_answer_only_for_itself() {
+    assert_eq!(Folder::of("index.html js/a.js feed.xml notes.org").stops(""), ["notes.org"]);
 }
 
 #[test]
@@ -399,12 +413,13 @@ fn the_manual_has_the_table() {
     let table = format!("| kind | where | names |\n|---|---|---|\n{}\n", String::from_iter(rows));
     let types =
         site_types::TEXT_TYPES.iter().map(|(kind, types)| format!("| {kind} | {} |\n", quoted(types)));
-    let lists: [&[&str]; 7] = [
+    let lists: [&[&str]; 8] = [
         &SCRIPTS,
         &DATA,
         &GENERATED,
         &project::SITE_ENTRIES,
         site_types::TEXT_NAMES,
+        site_types::STRAY_NAMES,
         &site_types::PROTOCOL_FOLDERS,
         &site_types::BEGINNINGS,
     ];

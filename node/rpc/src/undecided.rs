@@ -36,6 +36,8 @@ pub enum PrivateReason {
     Guard,
     /// The code of a server, or its settings.
     ServerCode,
+    /// An archive, whose files a deploy does not check.
+    Archive,
     /// A mark of a project, such as `package.json`, or another part of that project.
     Project,
     /// Sources or settings, which can be for a server or for browsers.
@@ -52,6 +54,7 @@ impl PrivateReason {
             Self::Database => "databases",
             Self::Guard => "guards",
             Self::ServerCode => "server code",
+            Self::Archive => "archives",
             Self::Project => "parts of a project",
             Self::Sources => "sources and settings",
             Self::GitIgnored => "listed in .gitignore",

@@ -153,6 +153,9 @@ const fn is_withheld(reason: PrivateReason) -> bool {
         PrivateReason::Key | PrivateReason::Database | PrivateReason::Guard | PrivateReason::ServerCode => {
             true
         }
-        PrivateReason::Project | PrivateReason::Sources | PrivateReason::GitIgnored => false,
+        PrivateReason::Archive
+        | PrivateReason::Project
+        | PrivateReason::Sources
+        | PrivateReason::GitIgnored => false,
     }
 }

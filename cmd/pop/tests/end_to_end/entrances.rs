@@ -118,6 +118,11 @@ const JOBS: &[Job] = &[
         &[Step::Deploy(&[]), Step::Deploy(&[("Dump.SQL.gz", "rows")])],
         "Dump.SQL.gz (databases)",
     ),
+    refused(
+        "archive",
+        &[Step::Deploy(&[]), Step::Deploy(&[("backup.zip", "PK\u{3}\u{4}")])],
+        "backup.zip (archives)",
+    ),
     refused("guard", &[Step::Deploy(&[]), Step::Deploy(&[GUARD, STAFF])], "middleware.js (guards)"),
     job("ignored-guard", &[Step::Deploy(&[GUARD, STAFF, (".popignore", "middleware.js\nstaff/")])], &[]),
     refused(

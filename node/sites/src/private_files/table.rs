@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use pop_api_error::Result;
-use pop_rpc::PrivateReason::{self, Database, GitIgnored, Guard, Key, Project, ServerCode, Sources};
+use pop_rpc::PrivateReason::{self, Archive, Database, GitIgnored, Guard, Key, Project, ServerCode, Sources};
 use pop_web_rules::NEVER_SERVED;
 
 use self::Place::{Anywhere, CodeFolder, Top};
@@ -36,7 +36,7 @@ struct Row {
 
 /// The table. The first row that matches gives the reason. A test keeps the manual equal to it.
 #[rustfmt::skip]
-const TABLE: [Row; 12] = [
+const TABLE: [Row; 13] = [
     Row { reason: Key, place: Anywhere, names: &[
         "*.env", "*.key", "*.p12", "*.pfx", "*.jks", "*.kdbx", "*.tfstate", "*.tfvars", "id_rsa", "id_ecdsa", "id_ed25519",
         "acme.json", "client_secret*.json", "sftp-config.json", "secrets.JS", "secrets.DATA", "credentials.JS", "credentials.DATA",
@@ -53,6 +53,7 @@ const TABLE: [Row; 12] = [
         "wrangler*.DATA", "appsettings*.json", "application*.properties", "database.yml", WEB_INF,
     ] },
     Row { reason: ServerCode, place: Top, names: &["server.JS", "netlify/functions/*.zip"] },
+    Row { reason: Archive, place: Anywhere, names: &["*.zip", "*.tar", "*.tgz", "*.tbz2", "*.txz", "*.7z", "*.rar", "*.war", "*.ear"] },
     Row { reason: Project, place: Anywhere, names: &[
         "package.json", "package-lock.json", "deno.json", "composer.json", "pyproject.toml", "gemfile", "go.mod", "cargo.toml",
         "pom.xml", "build.gradle", "build.gradle.kts", "build.sbt", "project.clj", "mix.exs", "package.swift", "*.csproj", "*.tf",
@@ -69,14 +70,16 @@ const TABLE: [Row; 12] = [
 /// The folders in which generators name files after pages, or put what the author offers. Only a key's bytes count there.
 const GENERATED: [&str; 6] =
     ["_downloads/", "_sources/", "_next/static/", "_next/data/", "_nuxt/", "_app/immutable/"];
+/// The archives that the pages of javadoc and Pyodide load.
+const GENERATED_ARCHIVES: [&str; 2] = ["*-search-index.zip", "python_stdlib.zip"];
 /// The folder with installed packages. It is named once, whatever it contains.
 const PACKAGES: &str = "node_modules/";
 /// The folders that a server for Java never sends.
 const WEB_INF: &str = "web-inf/";
 const META_INF: &str = "meta-inf/";
 
-/// Returns the paths that stop a deploy. A folder stands for its files, except for keys, databases and guards. `published` has
-/// the lines of `_publish`. Blocks the thread.
+/// Returns the paths that stop a deploy. A folder stands for its files, except for keys, databases, guards and archives.
+/// `published` has the lines of `_publish`. Blocks the thread.
 pub(crate) fn find<'a>(
     paths: impl Iterator<Item = &'a str> + Clone,
     published: &BTreeSet<String>,
@@ -109,7 +112,7 @@ pub(crate) fn find<'a>(
         if let Some(shown) = found_folders.get_mut(folder).filter(|_| *reason == ServerCode) {
             *shown = ServerCode.min(*shown);
         }
-        *reason <= Guard
+        matches!(reason, Key | Database | Guard | Archive)
     });
     for (folder, reason) in found_folders {
         matches.entry(folder).and_modify(|shown| *shown = reason);
@@ -117,8 +120,8 @@ pub(crate) fn find<'a>(
     Ok(matches)
 }
 
-/// Returns the files without an answer that mark a project, and adds the notes to `matches`. Keys, databases and guards mark none,
-/// because they also stray into sites. Blocks the thread.
+/// Returns the files without an answer that mark a project, and adds the notes to `matches`. Keys, databases, guards and archives
+/// mark none, because they also stray into sites. Blocks the thread.
 fn marks<'a>(
     paths: impl Iterator<Item = &'a str>,
     matches: &mut Matches,
@@ -196,7 +199,7 @@ pub(crate) fn find_all<'a>(
         let is_answered = |reason| match reason {
             Key => published.contains(path),
             Guard => published.contains(path) && !is_never_served(path),
-            Database | ServerCode | Project | Sources | GitIgnored => is_listed,
+            Database | ServerCode | Archive | Project | Sources | GitIgnored => is_listed,
         };
         matches.extend(reason.filter(|reason| !is_answered(*reason)).map(|reason| (path.to_owned(), reason)));
         let Some((folder, folder_reason)) = tops.code_folder(path) else { continue };
@@ -273,7 +276,9 @@ impl<'a> Tops<'a> {
             let at_top = self.relative(path).filter_map(|rest| find_row(Top, &rest.to_ascii_lowercase()));
             at_top.chain(find_row(Anywhere, &split(path).1.to_ascii_lowercase())).min()
         };
-        reason(path).or_else(|| originals(path).find_map(|original| reason(&original)))
+        let is_loaded = || GENERATED_ARCHIVES.iter().any(|known| fits(known, split(path).1));
+        let reasons = originals(path).filter_map(|original| reason(&original)).chain(reason(path));
+        reasons.min().filter(|reason| *reason != Archive || !is_loaded())
     }
 
     /// Returns the kind of mark that a file is by its name alone. One of an unknown type counts as a source.

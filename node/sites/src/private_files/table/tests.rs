@@ -94,6 +94,9 @@ const LEAKS: &[(&str, &str)] = &[
     ("META-INF/context.xml WEB-INF/web.xml WEB-INF/lib/binary.jar", "META-INF/ WEB-INF/"),
     ("binary.log.xz binary.sql.zst", "="),
     ("keypair.key", "="),
+    ("backup.zip js/a.js old/binary.7z", "backup.zip old/binary.7z"),
+    ("Site.TGZ binary.rar binary.tar.gz binary.tar.zst.1 binary.war binary.zip.bak", "="),
+    ("package.json files/binary.zip", "files/ files/binary.zip package.json"),
     ("binary.conf.xz logs/binary.log.2.zst", "="),
     ("acme.json binary.accdb binary.bson binary.duckdb client_secret_1.json", "="),
     ("API/pay.js api.bak/pay.js backend2/a.js backend2/data/users.txt", "API/ api.bak/ backend2/"),
@@ -158,7 +161,7 @@ const BUILDS: &[(&str, &str)] = &[
     ),
     (
         "Sphinx",
-        "index.html searchindex.js _downloads/1/app.py _downloads/2/rows.db _sources/api/index.rst.txt _modules/server.html",
+        "index.html searchindex.js _downloads/1/app.py _downloads/2/rows.db _downloads/3/binary.zip _sources/api/index.rst.txt _modules/server.html",
     ),
     ("Docusaurus", "index.html docs/api/index.html assets/js/runtime~main.1.js"),
     ("VitePress", "index.html config.html assets/server.md.1.js assets/secrets.md.1.lean.js api/index.html"),
@@ -175,7 +178,7 @@ const BUILDS: &[(&str, &str)] = &[
     ("Storybook", "index.html project.json sb-manager/runtime.js assets/config-1.js"),
     (
         "javadoc",
-        "index.html element-list legal/LICENSE legal/ADDITIONAL_LICENSE_INFO legal/ASSEMBLY_EXCEPTION",
+        "index.html member-search-index.zip element-list legal/LICENSE legal/ADDITIONAL_LICENSE_INFO legal/ASSEMBLY_EXCEPTION",
     ),
     ("Doxygen", "index.html graph.map graph.md5 search/all_0.js"),
     ("Pagefind", "index.html pagefind/binary.pf_meta pagefind/fragment/binary.pf_fragment"),
@@ -188,9 +191,10 @@ const BUILDS: &[(&str, &str)] = &[
     ("Unity", "index.html Build/binary.data.br Build/binary.wasm.br"),
     ("Blazor", "index.html _framework/binary.dat _framework/binary.dat.gz"),
     ("disk images", "index.html binary.qcow2.xz binary.dmg.bz2 binary.raw.zst"),
-    ("releases", "latest latest-mac.yml v1/binary-1.2.gz v1/binary.img.xz v1/binary.pkg.tar.zst"),
+    ("releases", "latest latest-mac.yml v1/binary-1.2.gz v1/binary.img.xz v1/binary.whl"),
     ("HLS", "a.m3u8 a.vtt video/1.ts video/2.m4s"),
-    ("downloads", "README LICENSE-2.0 SHA256SUMS SHA256SUMS.asc binary-1.2 binary.tar.xz binary.tar.xz.sig"),
+    ("downloads", "README LICENSE-2.0 SHA256SUMS SHA256SUMS.asc binary-1.2 binary.tar.xz.sig"),
+    ("Pyodide", "index.html pyodide/pyodide.asm.wasm pyodide/python_stdlib.zip"),
     ("no extensions", "index.html CNAME about blank v1/people .well-known/acme-challenge/a index.html~"),
     ("Expo", "index.html assets/node_modules/icons/a.ttf"),
     (
@@ -226,6 +230,19 @@ fn the_output_of_a_build_needs_no_answer_also_in_a_subfolder() {
         folder.0 = folder.0.iter().map(|path| format!("1.0/{path}")).collect();
         assert_eq!(folder.stops(""), [""; 0], "{generator}");
     }
+}
+
+#[test]
+fn one_line_publishes_a_folder_of_archives() {
+    let folder = Folder::of("index.html js/a.js get/binary.tar.xz get/binary.pkg.tar.zst");
+    assert_eq!(folder.stops(""), ["get/binary.pkg.tar.zst", "get/binary.tar.xz"]);
+    assert_eq!(folder.stops("get/"), [""; 0]);
+}
+
+#[test]
+fn an_archive_that_is_named_after_a_private_file_has_its_reason() {
+    let names = ["id_rsa.zip", "dump.sql.tar.gz", "config.php.7z", "site.zip"];
+    assert_eq!(names.map(reason_of_name), [Key, Database, ServerCode, Archive].map(Some));
 }
 
 #[test]
@@ -278,7 +295,7 @@ fn a_mark_that_is_left_out_keeps_its_project_in_any_language() {
         ("shop/package.json", "", "shop/live.json"),
         ("app.lua", "settings.json\nshop", ""),
         ("scss/main.scss shop/server.js", "", ""),
-        ("notes.org TODO draft.md a.log.1 logo.psd index.html~ a.key a.db netlify.toml", "", ""),
+        ("notes.org TODO draft.md a.log.1 logo.psd index.html~ a.key a.db a.zip netlify.toml", "", ""),
         ("._app.py tools/ _downloads/1/app.py", "", ""),
     ] {
         let found = check_names(&paths, &Folder::of(left_out).0, publish);
@@ -413,10 +430,11 @@ fn the_manual_has_the_table() {
     let table = format!("| kind | where | names |\n|---|---|---|\n{}\n", String::from_iter(rows));
     let types =
         site_types::TEXT_TYPES.iter().map(|(kind, types)| format!("| {kind} | {} |\n", quoted(types)));
-    let lists: [&[&str]; 8] = [
+    let lists: [&[&str]; 9] = [
         &SCRIPTS,
         &DATA,
         &GENERATED,
+        &GENERATED_ARCHIVES,
         &project::SITE_ENTRIES,
         site_types::TEXT_NAMES,
         site_types::STRAY_NAMES,

@@ -3,6 +3,7 @@
 pub(crate) mod copies;
 pub(crate) mod first_bytes;
 pub(crate) mod git_ignored;
+pub(crate) mod jupyter_lite;
 pub(crate) mod matches;
 pub(crate) mod patterns;
 pub(crate) mod project;

@@ -22,7 +22,7 @@ pub(crate) const TEXT_TYPES: [(&str, &[&str]); 4] = [
     ]),
     ("documents", &[
         "txt", "md", "markdown", "rst", "pdf", "ps", "eps", "rtf", "tex", "bib", "ipynb", "ics", "vcf", "opml", "po", "inv", "license",
-        "devhelp2", "debian",
+        "devhelp", "devhelp2", "debian",
     ]),
     ("data", &["csv", "tsv", "jsonld", "geojson", "topojson", "gpx", "kml", "rdf", "ttl", "xsd", "dtd", "bin"]),
     ("downloads", &[

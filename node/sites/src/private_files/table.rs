@@ -9,6 +9,7 @@ use pop_web_rules::NEVER_SERVED;
 use self::Place::{Anywhere, CodeFolder, Top};
 use crate::files::file_tree::{extension, folders, is_within, split};
 use crate::private_files::copies::originals;
+use crate::private_files::jupyter_lite::JupyterLite;
 use crate::private_files::matches::Matches;
 use crate::private_files::patterns::{SCRIPTS, fits};
 use crate::private_files::project::Marks;
@@ -162,7 +163,7 @@ pub(crate) fn lasting_marks<'a, 'p>(
 
 /// Returns whether a file that is left out can mark a project, if nothing is known about the other files.
 pub(crate) fn may_be_mark(path: &str) -> bool {
-    Tops(BTreeSet::from(["", split(path).0])).mark_of_name(path).is_some()
+    Tops::with(split(path).0).mark_of_name(path).is_some()
 }
 
 /// Returns whether only its bytes can tell a file from a source.
@@ -218,7 +219,7 @@ pub(crate) fn find_all<'a>(
 
 /// Returns why the name of one file stops a deploy, if nothing is known about the other files.
 pub(crate) fn reason_of_name(path: &str) -> Option<PrivateReason> {
-    Tops(BTreeSet::from([""])).reason_of_name(path)
+    Tops::with("").reason_of_name(path)
 }
 
 /// Returns whether a folder stops a deploy whatever it contains, so that a walk can pass on its path in place of its files.
@@ -237,9 +238,17 @@ pub(crate) fn is_never_served(path: &str) -> bool {
 
 /// The folders at which a site or a project begins: the top of the deploy, each outermost one with `index.html`, and each with
 /// the mark of a project. Further down, names like `api/` are those of chapters and chunks.
-struct Tops<'a>(BTreeSet<&'a str>);
+struct Tops<'a> {
+    folders: BTreeSet<&'a str>,
+    jupyter_lite: JupyterLite<'a>,
+}
 
 impl<'a> Tops<'a> {
+    /// Returns the top of the deploy and one more.
+    fn with(folder: &'a str) -> Self {
+        Self { folders: BTreeSet::from(["", folder]), jupyter_lite: JupyterLite::default() }
+    }
+
     fn of(paths: impl Iterator<Item = &'a str> + Clone) -> Self {
         let has_index = paths.clone().any(|path| path == "index.html");
         let indexes = paths.clone().map(split).filter(|(_, name)| !has_index && *name == "index.html");
@@ -250,26 +259,22 @@ impl<'a> Tops<'a> {
                 || find_row(Anywhere, &name.to_ascii_lowercase()) == Some(Project)
         };
         let marks =
-            paths.filter(|path| !path.contains(PACKAGES)).map(split).filter(|(_, name)| is_mark(name));
-        Self(
-            sites
-                .iter()
-                .copied()
-                .filter(is_outermost)
-                .chain(marks.map(|(folder, _)| folder))
-                .chain([""])
-                .collect(),
-        )
+            paths.clone().filter(|path| !path.contains(PACKAGES)).map(split).filter(|(_, name)| is_mark(name));
+        let outermost = sites.iter().copied().filter(is_outermost);
+        Self {
+            folders: outermost.chain(marks.map(|(folder, _)| folder)).chain([""]).collect(),
+            jupyter_lite: JupyterLite::find(paths),
+        }
     }
 
     /// Returns the path of a file from each top above it.
     fn relative<'p>(&self, path: &'p str) -> impl Iterator<Item = &'p str> {
-        folders(path).filter(|folder| self.0.contains(folder)).filter_map(move |top| path.get(top.len()..))
+        folders(path).filter(|folder| self.folders.contains(folder)).filter_map(move |top| path.get(top.len()..))
     }
 
     /// Returns why the name of a file, or that of its original, stops a deploy.
     fn reason_of_name(&self, path: &str) -> Option<PrivateReason> {
-        if is_generated(path) {
+        if is_generated(path) || self.jupyter_lite.is_manifest(path) {
             return None;
         }
         let reason = |path: &str| {

@@ -6,7 +6,7 @@ use pop_api_error::Result;
 use pop_rpc::PrivateReason::{self, Archive, Database, GitIgnored, Guard, Key, Project, ServerCode, Sources};
 use pop_web_rules::NEVER_SERVED;
 
-use self::Place::{Anywhere, CodeFolder, Top};
+use self::Place::{Anywhere, Top};
 use crate::files::file_tree::{extension, folders, is_within, split};
 use crate::private_files::copies::originals;
 use crate::private_files::jupyter_lite::JupyterLite;
@@ -17,56 +17,47 @@ use crate::private_files::source::SourceFiles;
 use crate::private_files::{first_bytes, git_ignored, project, site_types};
 
 /// Where the names of a row count.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 enum Place {
-    /// In any folder.
     Anywhere,
-    /// As a path from one of the [`Tops`].
     Top,
-    /// As the path of a folder from one of the [`Tops`], if it has code without a page beside or above that.
-    CodeFolder,
 }
 
-/// A row of the table.
+/// A row of the table. Its names are patterns for [`fits`], in lower case.
 struct Row {
     reason: PrivateReason,
-    place: Place,
-    /// Patterns for [`fits`], in lower case.
-    names: &'static [&'static str],
+    /// The names that count in any folder.
+    anywhere: &'static [&'static str],
+    /// The paths from one of the [`Tops`]. A folder counts if it has code without a page beside or above that.
+    top: &'static [&'static str],
 }
 
 /// The table. The first row that matches gives the reason. A test keeps the manual equal to it.
+///
+/// A text of an unknown type stops a deploy without a name here. Keys, databases and server code have theirs all the same, because
+/// stored versions withhold files by them.
 #[rustfmt::skip]
-const TABLE: [Row; 13] = [
-    Row { reason: Key, place: Anywhere, names: &[
+const TABLE: [Row; 7] = [
+    Row { reason: Key, top: &[], anywhere: &[
         "*.env", "*.key", "*.p12", "*.pfx", "*.jks", "*.kdbx", "*.tfstate", "*.tfvars", "id_rsa", "id_ecdsa", "id_ed25519",
         "acme.json", "client_secret*.json", "sftp-config.json", "secrets.JS", "secrets.DATA", "credentials.JS", "credentials.DATA",
     ] },
-    Row { reason: Database, place: Anywhere, names: &[
+    Row { reason: Database, top: &[], anywhere: &[
         "*.db", "*.sqlite", "*.sqlite3", "*.duckdb", "*.sql", "*.dump", "*.bson", "*.mdb", "*.accdb", "*.rdb",
     ] },
-    Row { reason: Guard, place: Anywhere, names: &["_middleware.JS"] },
-    Row { reason: Guard, place: Top, names: &[
+    Row { reason: Guard, anywhere: &["_middleware.JS"], top: &[
         "middleware.JS", "src/middleware.JS", "proxy.JS", "src/proxy.JS", "_worker.JS", "_worker.bundle", "vercel.json", "now.json",
+        "_worker.js/", "netlify/edge-functions/",
     ] },
-    Row { reason: ServerCode, place: Anywhere, names: &[
+    Row { reason: ServerCode, anywhere: &[
         "*.php", "*.phtml", "*.inc", "*.py", "*.pyc", "*.rb", "*.r", "*.pl", "*.cgi", "*.go", "*.rs", "*.java", "*.jsp", "*.cs", "*.asp", "*.aspx",
         "wrangler*.DATA", "appsettings*.json", "application*.properties", "database.yml", WEB_INF,
+    ], top: &[
+        "server.JS", "server*/", "backend*/", "netlify/functions/", "netlify/functions/*.zip", "supabase/functions/", "_next/server/",
     ] },
-    Row { reason: ServerCode, place: Top, names: &["server.JS", "netlify/functions/*.zip"] },
-    Row { reason: Archive, place: Anywhere, names: &["*.zip", "*.tar", "*.tgz", "*.tbz2", "*.txz", "*.7z", "*.rar", "*.war", "*.ear"] },
-    Row { reason: Project, place: Anywhere, names: &[
-        "package.json", "package-lock.json", "deno.json", "composer.json", "pyproject.toml", "gemfile", "go.mod", "cargo.toml",
-        "pom.xml", "build.gradle", "build.gradle.kts", "build.sbt", "project.clj", "mix.exs", "package.swift", "*.csproj", "*.tf",
-        "procfile", "dockerfile", "compose.yaml", "compose.yml", "docker-compose*.DATA", "netlify.toml", META_INF,
-    ] },
-    Row { reason: Sources, place: Top, names: &["config.JS", "config.DATA", "*.ini", "*.log"] },
-    Row { reason: Guard, place: CodeFolder, names: &["_worker.js/", "netlify/edge-functions/"] },
-    Row { reason: ServerCode, place: CodeFolder, names: &[
-        "server*/", "backend*/", "netlify/functions/", "supabase/functions/", "_next/server/",
-    ] },
-    Row { reason: Sources, place: CodeFolder, names: &["api/", "functions/", "lambda/", "src/"] },
-    Row { reason: Sources, place: Top, names: &[PACKAGES] },
+    Row { reason: Archive, top: &[], anywhere: &["*.zip", "*.tar", "*.tgz", "*.tbz2", "*.txz", "*.7z", "*.rar", "*.war", "*.ear"] },
+    Row { reason: Project, top: &[], anywhere: &["package.json", "package-lock.json", "deno.json", "composer.json", "pom.xml", META_INF] },
+    Row { reason: Sources, anywhere: &[], top: &["config.JS", "config.DATA", "api/", "functions/", "lambda/", "src/", PACKAGES] },
 ];
 /// The folders in which generators name files after pages, or put what the author offers. Only a key's bytes count there.
 const GENERATED: [&str; 6] =
@@ -255,7 +246,7 @@ impl<'a> Tops<'a> {
         let sites: BTreeSet<&str> = indexes.map(|(folder, _)| folder).collect();
         let is_outermost = |site: &&str| !folders(site).any(|own| own != *site && sites.contains(own));
         let is_mark = |name: &str| {
-            matches!(name, "wrangler.toml" | "_headers" | "_redirects")
+            matches!(name, "_headers" | "_redirects")
                 || find_row(Anywhere, &name.to_ascii_lowercase()) == Some(Project)
         };
         let marks =
@@ -305,13 +296,13 @@ impl<'a> Tops<'a> {
         path.get(..path.len() - self.relative(path).find(is_packages)?.len() + PACKAGES.len())
     }
 
-    /// Returns the outermost folder above a file that has the name of a [`CodeFolder`], or of a backup of one.
+    /// Returns the outermost folder above a file that the table names at a top, also as a backup.
     fn code_folder<'p>(&self, path: &'p str) -> Option<(&'p str, PrivateReason)> {
         self.relative(path).find_map(|rest| {
             folders(rest).skip(1).take(2).find_map(|folder| {
                 let name = folder.trim_end_matches('/').to_ascii_lowercase();
                 let original = originals(&name).last().unwrap_or_else(|| name.clone());
-                let reason = find_row(CodeFolder, &format!("{original}/"))?;
+                let reason = find_row(Top, &format!("{original}/"))?;
                 Some((path.get(..path.len() - rest.len() + folder.len())?, reason))
             })
         })
@@ -320,8 +311,11 @@ impl<'a> Tops<'a> {
 
 /// Returns the reason of the first row of a place that has a name, which is in lower case.
 fn find_row(place: Place, name: &str) -> Option<PrivateReason> {
-    let mut rows = TABLE.iter().filter(|row| row.place == place);
-    rows.find(|row| row.names.iter().any(|pattern| fits(pattern, name))).map(|row| row.reason)
+    let names = |row: &Row| match place {
+        Anywhere => row.anywhere,
+        Top => row.top,
+    };
+    TABLE.iter().find(|row| names(row).iter().any(|pattern| fits(pattern, name))).map(|row| row.reason)
 }
 
 /// Returns the outermost [`WEB_INF`] or [`META_INF`] above a file.

@@ -134,6 +134,7 @@ const PROJECTS: &[(&str, &str)] = &[
     ("bin/dune bin/main.ml live.json", "bin/ live.json"),
     ("files/users.txt group_vars/all inventory site.yml", "files/ group_vars/ inventory site.yml"),
     ("app.R data/patients.csv www/logo.png", "app.R data/"),
+    ("Cargo.toml Dockerfile Gemfile go.mod live.json", "Cargo.toml Dockerfile Gemfile go.mod live.json"),
     ("notes.txt www/index.html www/page.tmpl", "notes.txt www/"),
 ];
 
@@ -423,17 +424,12 @@ fn a_walk_may_skip_the_packages_unless_a_line_publishes_some() {
 
 #[test]
 fn the_manual_has_the_table() {
-    let manual = include_str!("../../../../../docs/reference/site-rules.md");
+    let manual = include_str!("../../../../../docs/reference/deploy-rules.md");
     let quoted = |names: &[&str]| Vec::from_iter(names.iter().map(|name| format!("`{name}`"))).join(" ");
-    let rows = TABLE.iter().map(|row| {
-        let place = match row.place {
-            Anywhere => "anywhere",
-            Top => "top",
-            CodeFolder => "top, with code",
-        };
-        format!("| {} | {place} | {} |\n", row.reason.label(), quoted(row.names))
-    });
-    let table = format!("| kind | where | names |\n|---|---|---|\n{}\n", String::from_iter(rows));
+    let rows = TABLE
+        .iter()
+        .map(|row| format!("| {} | {} | {} |\n", row.reason.label(), quoted(row.anywhere), quoted(row.top)));
+    let table = format!("| kind | anywhere | at the top |\n|---|---|---|\n{}\n", String::from_iter(rows));
     let types =
         site_types::TEXT_TYPES.iter().map(|(kind, types)| format!("| {kind} | {} |\n", quoted(types)));
     let lists: [&[&str]; 9] = [
@@ -448,6 +444,6 @@ fn the_manual_has_the_table() {
         &site_types::BEGINNINGS,
     ];
     for part in [table, String::from_iter(types)].into_iter().chain(lists.map(quoted)) {
-        assert!(manual.contains(&part), "site-rules.md lacks:\n{part}");
+        assert!(manual.contains(&part), "deploy-rules.md lacks:\n{part}");
     }
 }

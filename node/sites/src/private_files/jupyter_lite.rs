@@ -28,7 +28,8 @@ impl<'a> JupyterLite<'a> {
     /// Returns whether a file is one of its own `package.json` files, which mark no project.
     pub(crate) fn is_manifest(&self, path: &str) -> bool {
         let (folder, name) = split(path);
-        let is_extension = |top: &str| path.strip_prefix(top).is_some_and(|rest| rest.starts_with("extensions/"));
+        let is_extension =
+            |top: &str| path.strip_prefix(top).is_some_and(|rest| rest.starts_with("extensions/"));
         let mut outputs = folders(path).filter(|top| self.outputs.contains(top));
         name == "package.json" && outputs.any(|top| self.applications.contains(folder) || is_extension(top))
     }

@@ -94,8 +94,9 @@ fn explain_parts(matches: &Matches, mark: Option<&str>) -> Option<String> {
     if let Some(mark) = mark {
         return Some(format!("{mark} marks a project, also when it is left out"));
     }
-    (has(PrivateReason::ServerCode) || has(PrivateReason::Sources))
-        .then(|| format!("if the code and the sources are downloads, their lines in {PUBLISH_FILE} are enough"))
+    (has(PrivateReason::ServerCode) || has(PrivateReason::Sources)).then(|| {
+        format!("if the code and the sources are downloads, their lines in {PUBLISH_FILE} are enough")
+    })
 }
 
 /// Names the first paths of each reason, and counts the others.

@@ -249,8 +249,11 @@ impl<'a> Tops<'a> {
             matches!(name, "_headers" | "_redirects")
                 || find_row(Anywhere, &name.to_ascii_lowercase()) == Some(Project)
         };
-        let marks =
-            paths.clone().filter(|path| !path.contains(PACKAGES)).map(split).filter(|(_, name)| is_mark(name));
+        let marks = paths
+            .clone()
+            .filter(|path| !path.contains(PACKAGES))
+            .map(split)
+            .filter(|(_, name)| is_mark(name));
         let outermost = sites.iter().copied().filter(is_outermost);
         Self {
             folders: outermost.chain(marks.map(|(folder, _)| folder)).chain([""]).collect(),
@@ -260,7 +263,9 @@ impl<'a> Tops<'a> {
 
     /// Returns the path of a file from each top above it.
     fn relative<'p>(&self, path: &'p str) -> impl Iterator<Item = &'p str> {
-        folders(path).filter(|folder| self.folders.contains(folder)).filter_map(move |top| path.get(top.len()..))
+        folders(path)
+            .filter(|folder| self.folders.contains(folder))
+            .filter_map(move |top| path.get(top.len()..))
     }
 
     /// Returns why the name of a file, or that of its original, stops a deploy.

@@ -11,7 +11,7 @@ const KEY: &str = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\
 struct Folder(BTreeSet<String>);
 
 /// The files that only their bytes give away, by a part of their names.
-const TEXTS: [(&str, &str); 16] = [
+const TEXTS: [(&str, &str); 17] = [
     (".gitignore", "/live.json\nuploads/\n*.csv\n!prices.csv"),
     ("plain", "document.title = 'menu'"),
     ("keyed", KEY),
@@ -24,6 +24,7 @@ const TEXTS: [(&str, &str); 16] = [
     ("wp-config", "\u{feff}\n<?php"),
     ("video", "G@\0\u{10}"),
     ("binary", "\u{1f}\u{8}"),
+    (".zip", "PK\u{3}\u{4}"),
     ("blank", " \n"),
     ("about", "\u{feff}<!doctype html>"),
     ("people", "[\n  {}\n]"),
@@ -95,11 +96,14 @@ const LEAKS: &[(&str, &str)] = &[
     ("binary.log.xz binary.sql.zst", "="),
     ("keypair.key", "="),
     ("app.js jupyter-lite.json package.json", "="),
-    ("jupyterlite.schema.v0.json jupyter-lite.json package.json files/a.db shop/package.json", "files/a.db shop/"),
+    (
+        "jupyterlite.schema.v0.json jupyter-lite.json package.json files/a.db shop/package.json",
+        "files/a.db shop/",
+    ),
     ("backup.zip js/a.js old/binary.7z", "backup.zip old/binary.7z"),
     ("Site.TGZ binary.rar binary.tar.gz binary.tar.zst.1 binary.war binary.zip.bak", "="),
     ("package.json files/binary.zip", "files/ files/binary.zip package.json"),
-    ("binary.conf.xz logs/binary.log.2.zst", "="),
+    ("binary.conf.xz logs/binary.log.2.zst", "binary.conf.xz logs/"),
     ("acme.json binary.accdb binary.bson binary.duckdb client_secret_1.json", "="),
     ("API/pay.js api.bak/pay.js backend2/a.js backend2/data/users.txt", "API/ api.bak/ backend2/"),
     ("server/app.js server/views/index.html server/app.db", "server/ server/app.db"),

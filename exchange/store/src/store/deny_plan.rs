@@ -190,6 +190,18 @@ impl StoreInner {
         })
     }
 
+    /// Fails if a new block is a node of UnixFS with a denied chunk, whatever its mode, its time and the codec of its CID.
+    pub(super) fn check_chunk_not_denied(&self, block: &Block) -> Result<(), Error> {
+        if self.denials().is_empty() || self.index.get(&block_key(block.cid())).is_some() {
+            return Ok(());
+        }
+        let node = Cid::new_v1(Codec::DagPb.code(), *block.cid().hash());
+        let Some(chunk) = chunk_of(&node, block.data()).filter(|chunk| !is_common(chunk)) else {
+            return Ok(());
+        };
+        self.check_not_denied(&block_key(Block::of(Codec::Raw, chunk).cid()))
+    }
+
     /// Returns the keys that the chunk in a stored block has in all encodings without a mode or time.
     pub(super) fn twin_keys(&self, key: &[u8]) -> Vec<BlockKey> {
         let chunk = self.read_node_chunk(key).or_else(|| self.read_chunk(&raw_cid(key).ok()?));

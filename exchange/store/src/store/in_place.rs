@@ -40,9 +40,12 @@ impl Staging {
     /// # Errors
     /// As [`Staging::put`].
     pub fn put_in_place(&self, block: &Block, place: Option<&FilePlace>) -> Result<(), Error> {
-        match place {
-            Some(place) if self.inner.put_place(&self.staged, &block_key(block.cid()), place)? => Ok(()),
-            _ => self.put(block),
+        let Some(place) = place else { return self.put(block) };
+        self.inner.check_chunk_not_denied(block)?;
+        if self.inner.put_place(&self.staged, &block_key(block.cid()), place)? {
+            Ok(())
+        } else {
+            self.put(block)
         }
     }
 }

@@ -55,6 +55,7 @@ impl Staging {
         if ByteCount::of(block.data()) > pop_dag::MAX_BLOCK {
             return Err(Error::LargeBlock { cid: *block.cid(), size: ByteCount::of(block.data()) });
         }
+        self.inner.check_chunk_not_denied(block)?;
         let key = block_key(block.cid());
         if let Some(download) = self.inner.download.get()
             && let Some(place) = download.write(block).map_err(Error::io_error("writing the download"))?

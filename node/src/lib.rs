@@ -17,6 +17,7 @@ mod current;
 pub mod daemon;
 mod daemon_error;
 mod damage;
+mod denials;
 mod detours;
 mod dns_discovery;
 mod embedded;

@@ -223,6 +223,41 @@ fn the_same_file_in_a_share_is_found_although_it_has_a_mode_and_time() {
     }
 }
 
+#[test]
+fn a_denied_file_of_one_block_is_refused_with_any_mode_and_time() {
+    let node = Node::start(&[]).unwrap();
+    let (_, files) = add_files(&node);
+    node.call(&["deny", &files[1].cid]).unwrap();
+    for flags in [&["--preserve"][..], &["--preserve", "--in-place"]] {
+        add(&node, &[flags, &["small"]].concat()).unwrap_err().assert_code(6);
+        add(&node, &[flags, &["stays"]].concat()).unwrap();
+    }
+    node.call(&["share", "small"]).unwrap_err().assert_code(6);
+}
+
+#[test]
+fn doctor_names_what_backups_lack_until_the_owner_has_replaced_it() {
+    let node = Node::start(&GATEWAY).unwrap();
+    let (root, files) = add_files(&node);
+    fs::create_dir(node.file("site")).unwrap();
+    fs::write(node.file("site/index.html"), "page").unwrap();
+    fs::write(node.file("site/small.bin"), &files[1].bytes).unwrap();
+    node.call(&["site", "deploy", "a.test", "site"]).unwrap();
+    let statuses = || {
+        let diagnosis = node.call(&["doctor"]).unwrap_or_else(|error| error.json);
+        let found = diagnosis["findings"].as_array().unwrap().iter().filter(|found| found["check"] == "deny");
+        found.map(|found| string_field(found, "status").unwrap()).collect::<Vec<_>>()
+    };
+    let warnings = node.call(&["deny", &files[1].cid]).unwrap()["warnings"].to_string();
+    assert!(warnings.contains("deploy a.test without that file") && warnings.contains(&root), "{warnings}");
+    assert_eq!(statuses(), ["error", "warning"]);
+    fs::remove_file(node.file("site/small.bin")).unwrap();
+    node.call(&["site", "deploy", "a.test", "site"]).unwrap();
+    assert_eq!(statuses(), ["warning"]);
+    node.call(&["rm", &root]).unwrap();
+    assert_eq!(statuses(), [""; 0]);
+}
+
 /// Returns whether a complete root contains a file.
 fn is_whole(node: &Node, cid: &str) -> bool {
     node.call(&["list", "--search", cid]).unwrap()["roots"][0]["complete"] == true

@@ -9,7 +9,7 @@ use pop_task::unix_seconds;
 use pop_units::{ByteCount, PricePerByte};
 
 use super::open_tx::{OpenTx, TxSelector};
-use crate::price_check::undercut_error;
+use crate::price_check::{find_undercut, undercut_error};
 use crate::private::PrivateContent;
 
 /// Options for committing content as a new root.
@@ -33,11 +33,11 @@ pub enum OtherAudience {
 impl CommitOptions {
     /// Records the price of a root before it is committed to `store`. The public store has all prices. Without a price, fails
     /// if the root would give the node's price to blocks that have their own. Blocks the thread.
-    pub(super) fn record_price(&self, store: &Store, root: &Cid) -> Result<()> {
+    pub(super) fn record_price(&self, store: &Store, staging: &Staging, root: &Cid) -> Result<()> {
         let public = if let Some(OtherAudience::Public(public)) = &self.other { public } else { store };
         if self.price.is_some() {
             public.set_price(root, self.price)?;
-        } else if let Some(sold) = store.undercut_root(root, store)? {
+        } else if let Some(sold) = find_undercut(store, store, staging, root)? {
             return Err(undercut_error(&sold).with_hint(
                 "give `--price PRICE` to add, commit or import, or `--price 0` to give the shared data away",
             ));
@@ -95,7 +95,7 @@ pub(super) fn commit_tx(
     let keys = tx.entries().map(key).collect();
     let new_ref =
         Ref { keys, complete: true, pinned: options.pin, last_used: unix_seconds(), ..Ref::new(root) };
-    options.record_price(store, &root)?;
+    options.record_price(store, &staging, &root)?;
     staging.commit_published(vec![new_ref])?;
     Ok(root)
 }

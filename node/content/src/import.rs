@@ -191,7 +191,7 @@ fn commit_archive(
     if cancel.is_cancelled() {
         return Err(SinkError::new(Cancelled).into());
     }
-    outcome.roots.iter().try_for_each(|root| options.commit.record_price(store, root))?;
+    outcome.roots.iter().try_for_each(|root| options.commit.record_price(store, staging, root))?;
     staging.clone().commit_published(refs)?;
     Ok(outcome)
 }

@@ -38,6 +38,7 @@ pub(super) async fn publish(
     };
     let label = params.key.or_else(|| site.clone()).unwrap_or_else(|| "default".to_owned());
     let ttl = params.ttl.map_or(DEFAULT_TTL, |ttl| ttl.as_duration());
+    check_keeps_price(node, &label, &value)?;
     let closed = closed_root(node, &value).await?.filter(|_| site.is_none());
     progress.report("send", 0, None);
     let published = node.name_publisher.publish(NameOwner { label, site }, value, ttl).await;
@@ -71,6 +72,19 @@ pub(super) async fn publish(
         ));
     }
     Ok(published)
+}
+
+/// Fails if the name with this label points to a root with its own price above 0, and its next `value` has no price of its own.
+fn check_keeps_price(node: &NodeState, label: &str, value: &ContentPath) -> Result<()> {
+    let names = node.names.list();
+    let name = names.iter().find(|name| name.owner.as_ref().is_some_and(|owner| owner.label == label));
+    let current = name.and_then(|name| name.record.fields().value.cid());
+    let price = current.and_then(|root| node.store.root_price(root).own).filter(|own| !own.is_free());
+    let unpriced = value.cid().filter(|root| node.store.root_price(root).own.is_none());
+    let Some((price, root)) = price.zip(unpriced) else { return Ok(()) };
+    Err(ApiError::new(ErrorCode::Refused, format!("the current version of {label} costs {price}")).with_hint(
+        format!("run `pop price set {root} \"{price}\"` first; a price of 0 gives this version away"),
+    ))
 }
 
 /// Returns the root of the value of a name, if others can read it only after it is published.

@@ -53,7 +53,7 @@ impl RootPrice {
     }
 
     /// Returns whether the owner has set a price above 0.
-    fn is_sold_by_owner(self) -> bool {
+    pub fn is_sold_by_owner(self) -> bool {
         self.own.is_some_and(|own| !own.is_free())
     }
 

@@ -162,3 +162,35 @@ fn the_price_of_an_import_survives_a_backup() {
     crate::backing_store::wait_for_uploads(&restored, 1);
     assert_eq!(statuses(&restored, &course), [402; 4]);
 }
+
+#[test]
+fn the_files_of_a_course_need_a_price_in_any_chunks() {
+    let seller = Node::start(&[]).unwrap();
+    let add = |flags: &[&str]| seller.call(&[&["add", "file", "--cache-rf", "0"], flags].concat());
+    let cases: [(&[&str], &[&str]); 3] = [
+        (&["--chunker", "size-4096"], &["--chunker", "size-1000"]),
+        (&["--chunker", "size-4096"], &["--in-place"]),
+        (&["--preserve"], &[]),
+    ];
+    for (seed, (sold, again)) in (0..).zip(cases) {
+        fs::write(seller.file("file"), random_bytes(8192, seed)).unwrap();
+        let course = string_field(&add(&[sold, &["--price", PRICE]].concat()).unwrap(), "root").unwrap();
+        assert!(add(again).unwrap_err().assert_code(6).contains(&course), "{again:?}");
+        add(&[again, &["--price", "0"]].concat()).unwrap();
+        add(&[again, &["--name", "other"]].concat()).unwrap();
+    }
+    fs::write(seller.file("file"), random_bytes(8192, 9)).unwrap();
+    add(&[]).unwrap();
+}
+
+#[test]
+fn a_name_does_not_move_from_a_course_to_a_root_without_a_price() {
+    let seller = Node::start(&[]).unwrap();
+    let course = Published::add(&seller, 1, &["--price", PRICE]);
+    let next = Published::add(&seller, 2, &[]);
+    let publish = |root: &str| seller.call(&["name", "publish", root, "--key", "course"]);
+    publish(&course.root).unwrap();
+    assert!(publish(&next.root).unwrap_err().assert_code(6).contains(PRICE));
+    seller.call(&["price", "set", &next.root, "0"]).unwrap();
+    publish(&next.root).unwrap();
+}

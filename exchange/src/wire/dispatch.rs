@@ -27,6 +27,8 @@ pub enum LeaseNotice {
     Dropped,
     /// The publisher has ended the lease.
     Cancelled,
+    /// The publisher has changed the price.
+    Repriced,
 }
 
 /// A request to store a copy of a whole DAG, or to renew its lease.
@@ -75,6 +77,8 @@ pub enum DispatchMessage {
         root: Cid,
         /// The key for the proof of possession.
         key: ProofKey,
+        /// The lowest price from now on.
+        min_price: PricePerByte,
     },
     /// A notice about a lease between the two nodes.
     Notice {
@@ -82,6 +86,9 @@ pub enum DispatchMessage {
         root: Cid,
         /// What has happened.
         notice: LeaseNotice,
+        /// With [`LeaseNotice::Repriced`], the lowest price from now on.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        min_price: Option<PricePerByte>,
     },
     /// The notice is recorded.
     Noted,

@@ -164,8 +164,12 @@ fn messages_about_copies_match_the_golden_files() {
     golden_frame("dispatch.request", &dispatch::DispatchMessage::Request(sample_request()));
     let key = ProofKey::new([5; 32]);
     let notice = dispatch::LeaseNotice::Dropped;
-    golden_frame("dispatch.prove", &dispatch::DispatchMessage::Prove { root: root(), key });
-    golden_frame("dispatch.notice", &dispatch::DispatchMessage::Notice { root: root(), notice });
+    let min_price = sample_request().terms.min_price;
+    golden_frame("dispatch.prove", &dispatch::DispatchMessage::Prove { root: root(), key, min_price });
+    golden_frame(
+        "dispatch.notice",
+        &dispatch::DispatchMessage::Notice { root: root(), notice, min_price: None },
+    );
     golden_frame("dispatch.noted", &dispatch::DispatchMessage::Noted);
     golden_frame("dispatch.busy", &dispatch::DispatchMessage::Busy { why: Reason::new("full") });
     golden_frame("dispatch.accepted", &dispatch::DispatchMessage::Accepted);

@@ -69,9 +69,9 @@ async fn with_prices<T: Send + 'static>(
 }
 
 /// Tells the followers and the other holders of a root its current price.
-async fn tell_holders(node: &NodeState, root: Cid) {
+async fn tell_holders(node: &NodeState, root: Cid) -> Result<()> {
     update_all(node).await;
-    node.trade.send_terms(root).await;
+    Ok(node.trade.send_price(root).await?)
 }
 
 /// Lists the roots whose price can differ from the node's.
@@ -89,7 +89,7 @@ pub(super) async fn show(node: &NodeState, params: RootParams) -> Result<PricedR
 pub(super) async fn set(node: &NodeState, params: PriceSetParams) -> Result<PricedRoot> {
     let root = params.root.0;
     let priced = with_prices(node, move |book| book.set(root, params.price)).await?;
-    tell_holders(node, root).await;
+    tell_holders(node, root).await?;
     Ok(priced)
 }
 
@@ -102,6 +102,6 @@ pub(super) async fn unset(node: &NodeState, params: RootParams) -> Result<Priced
         book.entry(root)
     };
     let priced = with_prices(node, unset).await?;
-    tell_holders(node, root).await;
+    tell_holders(node, root).await?;
     Ok(priced)
 }

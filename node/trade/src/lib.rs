@@ -353,9 +353,12 @@ impl Trade {
         check::check_replicas(&self.replication, root, progress).await
     }
 
-    /// Tells the holders of a root its current price. Those that cannot be reached learn it with their next proof. Cancel safe.
-    pub async fn send_terms(&self, root: Cid) {
-        check::send_terms(&self.replication, root).await;
+    /// Tells the holders of a root its current price. Those that cannot be reached learn it when they are back. Cancel safe.
+    ///
+    /// # Errors
+    /// The notices cannot be stored.
+    pub async fn send_price(&self, root: Cid) -> Result<(), replication::leases::LeaseError> {
+        replication::leases::notices::send_price(&self.replication, root).await
     }
 
     /// Returns the holders of a root with their stored addresses, those with proven copies first. Connects to none.

@@ -201,3 +201,26 @@ fn a_damaged_invitation_creates_no_node() {
     node.call(&["follow", "popfollow1aebagbafqb", "--space", "1MiB"]).unwrap_err().assert_code(2);
     assert!(!node.repo().join("keystore").exists());
 }
+
+#[test]
+fn the_price_of_an_older_version_reaches_its_follower_also_after_an_absence() {
+    let publisher = start();
+    let mut follower = start();
+    let first = publish(&publisher, "a", b"the first version", &["--invite"]);
+    let root = first["root"].as_str().unwrap();
+    follow(&follower, &first, "1MiB");
+    wait_for("the follower's copy", Duration::from_secs(60), || Ok(publisher.call(&["replicas", root]).ok()))
+        .unwrap();
+    publish(&publisher, "large", &random_bytes(2 * MIB, 1), &[]);
+    wait_for_state(&follower, "too_large", &first["root"]);
+    publisher.call(&["price", "set", root, "0.01 FIL/GiB"]).unwrap();
+    assert_eq!(follower.call(&["price", "show", root]).unwrap()["price"], "0.01 FIL/GiB");
+
+    follower.stop().unwrap();
+    publisher.call(&["price", "set", root, "0.02 FIL/GiB"]).unwrap();
+    follower.start_daemon().unwrap();
+    wait_for("the price at the follower", Duration::from_secs(60), || {
+        Ok((follower.call(&["price", "show", root])?["price"] == "0.02 FIL/GiB").then_some(()))
+    })
+    .unwrap();
+}

@@ -90,6 +90,8 @@ fn an_allowance_counts_the_blocks_of_two_versions_once() {
     publisher.call(&["add", "other", "--cache-rf", "1", "--attempts", "0"]).unwrap_err().assert_code(6);
     holder.call(&["lease", "allow", &from, "1KiB"]).unwrap();
     wait_for_value(&publisher, &["replicas"], "/2/missing", 1);
+    // No withdrawal would reach a copy without a lease.
+    assert_eq!(holder.call(&["list"]).unwrap(), serde_json::json!([]));
 }
 
 #[test]
@@ -105,4 +107,22 @@ fn a_named_node_stores_more_than_a_quarter_of_the_capacity_and_it_is_not_evicted
     let listed = holder.call(&["list"]).unwrap();
     let roots = listed.as_array().unwrap();
     assert!(roots.len() < 5 && roots.iter().any(|found| found["root"] == root.as_str()), "{listed}");
+}
+
+#[test]
+fn what_is_left_of_a_copy_with_a_denied_file_is_closed_to_named_nodes() {
+    let (mut publisher, holder) = start_pair(&[]);
+    let reader = Node::start(&[]).unwrap();
+    for (seed, name) in (1..).zip(["denied", "first", "second"]) {
+        fs::write(publisher.file(name), random_bytes(1000, seed)).unwrap();
+    }
+    let added = publisher.call(&["add", "denied", "first", "second", "--cache-rf", "1"]).unwrap();
+    let [denied, first, second] = [0, 1, 2].map(|index| added["entries"][index]["cid"].as_str().unwrap());
+    publisher.kill();
+    let address = holder.address().unwrap();
+    let get = |cid| reader.call(&["get", cid, "--keep-only", "--peer", &address, "--timeout", "2s"]);
+    get(first).unwrap();
+    holder.call(&["deny", denied]).unwrap();
+    wait_for_value(&holder, &["lease", "list"], "/publishers/0/leases/0", Value::Null);
+    get(second).unwrap_err();
 }

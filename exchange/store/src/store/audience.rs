@@ -82,6 +82,18 @@ impl Store {
         Ok(())
     }
 
+    /// Durably ends the access of named nodes to a root, until it is committed for them again.
+    ///
+    /// # Errors
+    /// An I/O error occurs.
+    pub fn close_to_named_nodes(&self, root: &Cid) -> Result<(), Error> {
+        let _rows = self.inner.rows.lock();
+        let mark = annotation_key(root, marks::name(Audience::NamedNodes));
+        self.inner.state.apply(Batch::new().delete(TABLE, mark).use_reserve())?;
+        self.inner.open_blocks.write().remove(Audience::NamedNodes, root);
+        Ok(())
+    }
+
     /// Writes the mark of published roots. Returns false if there is no such ref.
     fn mark_published(&self, root: &Cid, value: &[u8]) -> Result<bool, Error> {
         let has_ref = self.set_annotation(root, PUBLISHED, Some(value))?;

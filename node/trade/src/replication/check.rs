@@ -79,16 +79,6 @@ pub(crate) async fn check_replicas(
     checked
 }
 
-/// Sends the terms of a root to its holders, in a request for a proof whose result changes no record.
-pub(crate) async fn send_terms(state: &Arc<ReplicationState>, root: Cid) {
-    let _lock = state.repairs.lock(&root.to_string()).await;
-    let record = state.replicas.lock().root_record(&root).cloned();
-    let Some(record) = record else { return };
-    let requests: Vec<_> =
-        record.replicas.iter().map(|replica| request_proof(state, root, replica.peer)).collect();
-    join_all(requests).await;
-}
-
 /// Checks and repairs the copies of one root. Does not wait again for the peers in `unreachable`, and adds further ones. Returns
 /// `None` if the root is no longer maintained.
 async fn check_root(

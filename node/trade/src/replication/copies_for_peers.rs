@@ -18,7 +18,7 @@ use pop_exchange::wire::{ProofKey, Reason, TRANSFER};
 use pop_net::{PeerId, Stream};
 use pop_store::{Ref, Reservation, Staging, Store};
 use pop_task::{error_chain, unix_seconds};
-use pop_units::ByteCount;
+use pop_units::{ByteCount, PricePerByte};
 use tokio::time::{sleep, timeout};
 
 use super::dispatch::{COPY_BASE, copy_timeout};
@@ -98,8 +98,12 @@ pub(crate) async fn on_stream(state: Arc<ReplicationState>, peer: RemotePeer, st
             tracing::debug!(%peer, root = %request.root, accepted = reply.is_ok(), "request for a copy answered");
             reply
         }
-        Ok(DispatchMessage::Prove { root, key }) => prove_lease(&state, peer, root, key, &mut reader).await,
-        Ok(DispatchMessage::Notice { root, notice }) => Ok(on_notice(&state, peer, root, notice).await),
+        Ok(DispatchMessage::Prove { root, key, min_price }) => {
+            prove_lease(&state, peer, root, min_price, key, &mut reader).await
+        }
+        Ok(DispatchMessage::Notice { root, notice, min_price }) => {
+            Ok(on_notice(&state, peer, root, notice, min_price).await)
+        }
         Ok(_) | Err(_) => return,
     };
     let reply = reply.unwrap_or_else(|error| match error {
@@ -115,10 +119,11 @@ async fn prove_lease(
     state: &Arc<ReplicationState>,
     peer: PeerId,
     root: Cid,
+    min_price: PricePerByte,
     key: ProofKey,
     reader: &mut Reader,
 ) -> Result<DispatchMessage, NoProof> {
-    Leases::new(state).run(move |table| table.renew(&peer, &record_key(root))).await?;
+    Leases::new(state).run(move |table| table.renew(&peer, &record_key(root), min_price)).await?;
     Ok(DispatchMessage::Have { proof: make_proof(state, peer, root, key, reader).await?.0 })
 }
 
@@ -163,7 +168,7 @@ async fn handle_request(
         Err(error) => {
             if !is_leased {
                 // Without a proof, the publisher does not record the lease, and would never end it.
-                let _ = leases.run(move |table| table.end(&peer, &root, Ending::Cache)).await;
+                let _ = leases.run(move |table| table.end(&peer, &root, Ending::Delete)).await;
             }
             Err(error)
         }

@@ -19,7 +19,7 @@ use pop_exchange::wire::{DISPATCH, ProofKey, PullToken, Reason, RequestId, query
 use pop_net::{PeerId, PeerSummary};
 use pop_rpc::Reporter;
 use pop_task::NameLock;
-use pop_units::{ByteCount, ReplicationFactor};
+use pop_units::{ByteCount, PricePerByte, ReplicationFactor};
 use tokio::time::{sleep_until, timeout};
 
 use super::error::{CopyError, DispatchError};
@@ -246,12 +246,12 @@ pub(super) async fn request_copy(
         .lock()
         .replica(&replicas::record_key(root), &peer)
         .is_some_and(|copy| copy.is_follower);
+    let terms = Leases::new(state).terms_of(root).await;
+    let terms = terms.ok_or_else(|| CopyError::Local("the price of the content is unknown".to_owned()))?;
     if is_follower {
-        return request_proof_of_follower(state, peer, root, size, lock).await;
+        return request_proof_of_follower(state, peer, root, size, terms.min_price, lock).await;
     }
     check_trusted(state, peer)?;
-    let terms = Leases::new(state).run(move |table| Ok(table.terms_of(&root))).await.ok().flatten();
-    let terms = terms.ok_or_else(|| CopyError::Local("the price of the content is unknown".to_owned()))?;
     let now = Instant::now();
     let (token, key) = (PullToken::new(rand::random()), ProofKey::new(rand::random()));
     let time_limit = copy_timeout(size);
@@ -289,12 +289,13 @@ async fn request_proof_of_follower(
     peer: PeerId,
     root: Cid,
     size: ByteCount,
+    min_price: PricePerByte,
     lock: NameLock,
 ) -> Result<ProvenCopy, CopyError> {
     let stream = state.shared.net.open_stream(peer, DISPATCH).await.map_err(CopyError::Unreachable)?;
     let (mut reader, mut writer) = split_stream(stream);
     let key = ProofKey::new(rand::random());
-    writer.send(&DispatchMessage::Prove { root, key }).await?;
+    writer.send(&DispatchMessage::Prove { root, key, min_price }).await?;
     let (proof, is_new) = read_proof(&mut reader, size, || ByteCount::ZERO).await?;
     let _ = timeout(ANSWER_TIMEOUT, writer.close()).await;
     verify_proof(state, root, key, proof).await?;

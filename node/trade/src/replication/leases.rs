@@ -205,6 +205,11 @@ impl Leases {
         self.run(move |table| table.list(|peer| standing_of(&shared, peer))).await
     }
 
+    /// Returns the terms on which this node gives a copy of a root to others, or `None` if its price is unknown.
+    pub(super) async fn terms_of(&self, root: Cid) -> Option<LeaseTerms> {
+        self.run(move |table| Ok(table.terms_of(&root))).await.ok().flatten()
+    }
+
     /// Runs blocking work on the table in the thread pool.
     pub(super) async fn run<T: Send + 'static>(
         &self,

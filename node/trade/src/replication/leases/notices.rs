@@ -1,18 +1,21 @@
-//! Notices with which either side of a lease tells the other that it has begun or ended.
+//! Notices with which either side of a lease tells the other that it has begun, has ended, or has another price.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use pop_dag::Cid;
 use pop_exchange::replicate::{Lease, PendingNotice};
 use pop_exchange::wire::dispatch::{DispatchMessage, LeaseNotice};
 use pop_exchange::wire::{DISPATCH, Reason};
 use pop_net::PeerId;
+use pop_store::Batch;
 use pop_task::NameLock;
+use pop_units::PricePerByte;
 use tokio::time::timeout;
 
-use super::Leases;
 use super::table::Ending;
+use super::{LeaseError, Leases};
 use crate::replication::ReplicationState;
 use crate::replication::holder_addresses::{connect_to_peer, store_addresses};
 use crate::replication::replicas::{record_key, since_epoch, store_changes};
@@ -30,6 +33,23 @@ pub(crate) async fn lock_copy(
     limit: Duration,
 ) -> Option<NameLock> {
     timeout(limit, state.copy_locks.lock(&format!("{peer}/{}", record_key(root)))).await.ok()
+}
+
+/// Tells the holders of a root its current price, and waits for those that answer. The others get it when they are back.
+pub(crate) async fn send_price(state: &Arc<ReplicationState>, root: Cid) -> Result<(), LeaseError> {
+    let root = record_key(root);
+    let record = state.replicas.lock().root_record(&root).cloned();
+    let copies: Vec<_> =
+        record.iter().flat_map(|record| &record.replicas).map(|copy| (copy.peer, root)).collect();
+    let notice = LeaseNotice::Repriced;
+    let queued = copies.clone();
+    Leases::new(state).run(move |table| table.queue(Batch::new().use_reserve(), &queued, notice)).await?;
+    // The outbox repeats these notices, which does no harm.
+    let tell = |(peer, root)| async move {
+        send(state, &PendingNotice { peer, root, notice, since: since_epoch() }).await
+    };
+    join_all(copies.into_iter().map(tell)).await;
+    Ok(())
 }
 
 /// Sends the waiting notices to a peer. Those that it does not confirm stay in the outbox.
@@ -51,22 +71,29 @@ pub(super) async fn deliver(state: Arc<ReplicationState>, peer: PeerId) {
 /// Sends a notice unless it is obsolete. Returns whether it is settled, or `None` if the peer does not answer.
 async fn send(state: &Arc<ReplicationState>, pending: &PendingNotice) -> Option<bool> {
     let PendingNotice { peer, root, notice, .. } = *pending;
-    let lock = if notice == LeaseNotice::Cancelled {
-        lock_copy(state, peer, root, LOCK_TIMEOUT).await
-    } else {
-        None
-    };
+    let is_from_publisher = matches!(notice, LeaseNotice::Cancelled | LeaseNotice::Repriced);
+    let lock = if is_from_publisher { lock_copy(state, peer, root, LOCK_TIMEOUT).await } else { None };
+    if is_from_publisher && lock.is_none() {
+        return Some(false);
+    }
     let is_current = match notice {
         LeaseNotice::Taken => Leases::new(state).has(&peer, &root),
         LeaseNotice::Dropped => !Leases::new(state).has(&peer, &root),
-        LeaseNotice::Cancelled if lock.is_none() => return Some(false),
         LeaseNotice::Cancelled => state.replicas.lock().replica(&root, &peer).is_none(),
+        LeaseNotice::Repriced => state.replicas.lock().replica(&root, &peer).is_some(),
     };
     if !is_current {
         return Some(true);
     }
+    let mut min_price = None;
+    if notice == LeaseNotice::Repriced {
+        // The lock keeps an earlier price from arriving after a later one.
+        let Some(terms) = Leases::new(state).terms_of(root).await else { return Some(false) };
+        min_price = Some(terms.min_price);
+    }
     let stream = timeout(ANSWER_TIMEOUT, state.shared.net.open_stream(peer, DISPATCH)).await.ok()?.ok()?;
-    let answer = request(stream, &DispatchMessage::Notice { root, notice }, ANSWER_TIMEOUT).await.ok()?;
+    let answer =
+        request(stream, &DispatchMessage::Notice { root, notice, min_price }, ANSWER_TIMEOUT).await.ok()?;
     Some(matches!(answer, DispatchMessage::Noted))
 }
 
@@ -76,6 +103,7 @@ pub(crate) async fn on_notice(
     peer: PeerId,
     root: Cid,
     notice: LeaseNotice,
+    min_price: Option<PricePerByte>,
 ) -> DispatchMessage {
     let root = record_key(root);
     let done = match notice {
@@ -84,6 +112,7 @@ pub(crate) async fn on_notice(
         LeaseNotice::Cancelled => {
             Leases::new(state).run(move |table| table.end(&peer, &root, Ending::Delete)).await.ok().map(drop)
         }
+        LeaseNotice::Repriced => on_repriced(state, peer, root, min_price).await,
     };
     done.map_or_else(
         || DispatchMessage::Busy { why: Reason::new("try again later") },
@@ -99,7 +128,7 @@ async fn on_taken(state: &Arc<ReplicationState>, peer: PeerId, root: Cid) -> Opt
     }
     if state.shared.store.is_withheld(&root) {
         let cancel = move |table: &super::LeaseTable| {
-            table.queue(pop_store::Batch::new(), &[(peer, root)], LeaseNotice::Cancelled)
+            table.queue(Batch::new(), &[(peer, root)], LeaseNotice::Cancelled)
         };
         return Leases::new(state).run(cancel).await.ok();
     }
@@ -113,6 +142,20 @@ async fn on_taken(state: &Arc<ReplicationState>, peer: PeerId, root: Cid) -> Opt
         state.new_peer.notify_one();
     }
     Some(())
+}
+
+/// Gives a lease its new price. Returns `None` if that cannot be stored.
+async fn on_repriced(
+    state: &Arc<ReplicationState>,
+    peer: PeerId,
+    root: Cid,
+    min_price: Option<PricePerByte>,
+) -> Option<()> {
+    let min_price = min_price?;
+    match Leases::new(state).run(move |table| table.renew(&peer, &root, min_price)).await {
+        Ok(()) | Err(LeaseError::Incomplete | LeaseError::Cheaper(_)) => Some(()),
+        Err(LeaseError::Refused(_) | LeaseError::Store(_) | LeaseError::Stopped(_)) => None,
+    }
 }
 
 /// Removes a copy from the record, and looks for another holder.

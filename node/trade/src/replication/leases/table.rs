@@ -10,7 +10,7 @@ use pop_exchange::replicate::{Lease, LeaseBook, LeaseTerms, Outbox, PendingNotic
 use pop_exchange::wire::dispatch::LeaseNotice;
 use pop_net::PeerId;
 use pop_store::{Batch, EvictionGuard, RefMeta, Store};
-use pop_units::{AttoFil, ByteCount};
+use pop_units::{AttoFil, ByteCount, PricePerByte};
 
 use super::rows::{self, PublisherRow};
 use super::{HeldLease, LeaseError, PublisherLeases};
@@ -35,8 +35,8 @@ pub(crate) struct LeaseRequest {
 /// What becomes of a copy when its last lease ends. The owner's own content always stays.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ending {
-    /// It stays as cached content, until it is evicted.
-    Cache,
+    /// It has lost blocks. The others stay for a new lease, but only members get them, because no withdrawal would reach them.
+    Close,
     Delete,
     /// It is deleted, and not fetched again.
     Withhold,
@@ -137,8 +137,11 @@ impl LeaseTable {
 
     /// Takes or renews a lease for a complete root.
     pub(crate) fn grant(&self, request: &LeaseRequest) -> Result<()> {
+        self.grant_locked(&mut self.guards.lock(), request)
+    }
+
+    fn grant_locked(&self, guards: &mut Guards, request: &LeaseRequest) -> Result<()> {
         let LeaseRequest { publisher, standing, root, terms, replaces, .. } = *request;
-        let mut guards = self.guards.lock();
         let guard = self.store.protect(&root);
         let meta = self.store.ref_meta(&root)?.filter(|meta| meta.complete).ok_or(LeaseError::Incomplete)?;
         let old = self.book.lock().get(&publisher, &root);
@@ -169,19 +172,21 @@ impl LeaseTable {
         if request.is_followed && !old.is_some_and(|old| old.is_followed) {
             self.queue(Batch::new(), &[(publisher, root)], LeaseNotice::Taken)?;
         }
-        replaces
-            .map_or(Ok(()), |old| self.end_locked(&mut guards, &publisher, &old, Ending::Delete).map(drop))
+        replaces.map_or(Ok(()), |old| self.end_locked(guards, &publisher, &old, Ending::Delete).map(drop))
     }
 
-    /// Moves the end of a lease, because its publisher has asked for a proof.
-    pub(crate) fn renew(&self, publisher: &PeerId, root: &Cid) -> Result<()> {
-        let _guards = self.guards.lock();
-        let old = self.book.lock().get(publisher, root).ok_or(LeaseError::Incomplete)?;
-        self.store.ref_meta(root)?.filter(|meta| meta.complete).ok_or(LeaseError::Incomplete)?;
-        let lease = Lease { end: since_epoch().saturating_add(Lease::LIFETIME), ..old };
-        self.store.state().apply(rows::put_lease(Batch::new(), &lease))?;
-        self.book.lock().insert(lease, ByteCount::ZERO);
-        Ok(())
+    /// Renews a lease with the price that its publisher asks now. Ends it if this node offers the root for less.
+    pub(crate) fn renew(&self, publisher: &PeerId, root: &Cid, min_price: PricePerByte) -> Result<()> {
+        let mut guards = self.guards.lock();
+        let Lease { publisher, root, standing, terms, is_followed, .. } =
+            self.book.lock().get(publisher, root).ok_or(LeaseError::Incomplete)?;
+        let terms = LeaseTerms { min_price, ..terms };
+        let request = LeaseRequest { publisher, standing, root, terms, is_followed, replaces: None };
+        let renewed = self.grant_locked(&mut guards, &request);
+        if matches!(renewed, Err(LeaseError::Cheaper(_))) {
+            self.end_locked(&mut guards, &publisher, &root, Ending::Delete)?;
+        }
+        renewed
     }
 
     /// Ends a lease and tells its publisher. Returns false if there is none.
@@ -230,14 +235,17 @@ impl LeaseTable {
     /// Ends the leases that have expired, have lost their roots, or exceed an allowance.
     pub(crate) fn sweep(&self) -> Result<()> {
         let mut guards = self.guards.lock();
-        let mut ended = self.book.lock().expired(since_epoch());
+        let expired = self.book.lock().expired(since_epoch());
+        let mut incomplete = Vec::new();
         for root in guards.keys() {
             if !self.store.ref_meta(root)?.is_some_and(|meta| meta.complete) {
-                ended.extend(self.book.lock().leases_of(root));
+                incomplete.extend(self.book.lock().leases_of(root));
             }
         }
-        for lease in ended {
-            self.end_locked(&mut guards, &lease.publisher, &lease.root, Ending::Cache)?;
+        for (leases, ending) in [(expired, Ending::Delete), (incomplete, Ending::Close)] {
+            for lease in leases {
+                self.end_locked(&mut guards, &lease.publisher, &lease.root, ending)?;
+            }
         }
         self.end_excess(&mut guards)
     }
@@ -360,23 +368,23 @@ impl LeaseTable {
         stored.map(|()| true)
     }
 
-    /// Closes a root without leases to strangers, and deletes it if `publisher` has sent it and the owner does not use it.
+    /// Closes a root without leases to strangers, and deletes it if it has come as a copy and the owner does not use it.
     fn release_root(&self, publisher: &PeerId, root: &Cid, ending: Ending) -> Result<()> {
         let Some(meta) = self.store.ref_meta(root)? else {
             return Ok(self.provider.prices().clear_floor(root)?);
         };
         self.provider.prices().clear_floor(root)?;
-        let Some(sender) = self.store.get_annotation(root, COPY_ANNOTATION)?.filter(|_| !meta.pinned) else {
-            return Ok(());
-        };
-        self.store.end_pin_publication(root)?;
-        let is_wanted =
-            ending == Ending::Cache || (ending == Ending::Delete && sender != publisher.to_bytes());
-        if is_wanted || self.store.is_published(root) {
+        if meta.pinned || self.store.get_annotation(root, COPY_ANNOTATION)?.is_none() {
             return Ok(());
         }
-        if ending == Ending::Withhold {
-            self.store.withhold(root, &self.store)?;
+        self.store.end_pin_publication(root)?;
+        if self.store.is_published(root) {
+            return Ok(());
+        }
+        match ending {
+            Ending::Close => return Ok(self.store.close_to_named_nodes(root)?),
+            Ending::Delete => {}
+            Ending::Withhold => self.store.withhold(root, &self.store)?,
         }
         self.store.remove(root)?;
         // Peer IDs cost nothing, so strangers get no rows.
@@ -396,7 +404,7 @@ impl LeaseTable {
             self.recount()?;
             let Some(lease) = self.book.lock().excess() else { break };
             tracing::info!(publisher = %lease.publisher, root = %lease.root, "lease ended for lack of space");
-            self.end_locked(guards, &lease.publisher, &lease.root, Ending::Cache)?;
+            self.end_locked(guards, &lease.publisher, &lease.root, Ending::Delete)?;
         }
         Ok(())
     }

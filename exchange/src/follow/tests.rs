@@ -1,3 +1,5 @@
+mod search;
+
 use pop_dag::{Block, Buf, Codec};
 use pop_units::PricePerByte;
 

@@ -11,20 +11,23 @@ use crate::walk::filter::{Omission, THUMBNAILS, name_of};
 /// The memory for a path in a set, without its text.
 pub(crate) const PATH_MEMORY: usize = 64;
 /// The hidden files that are only for tools, and that nobody misses.
-const UNNAMED: [&str; 16] = [
+const UNNAMED: [&str; 19] = [
     ".DS_Store",
     ".assetsignore",
     ".buildinfo",
     ".buildinfo.bak",
+    ".cfignore",
     ".doctrees",
     ".gitattributes",
     ".gitignore",
     ".gitkeep",
     ".keep",
     ".lock",
+    ".netlifyignore",
     ".nojekyll",
     ".nowignore",
     ".popignore",
+    ".surgeignore",
     ".vercelignore",
     ".vite",
     THUMBNAILS,

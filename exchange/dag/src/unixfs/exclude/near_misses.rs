@@ -1,5 +1,5 @@
 //! Finds a line of an ignore file that matches nothing, but would match a published entry in another letter case or Unicode form,
-//! or as a list.
+//! or has its name among other text.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -85,51 +85,35 @@ fn compile(
     builder.build().map_err(|error| invalid_line_error(file, 0, convert_pattern_error("", error)))
 }
 
-/// Returns the folded forms of a pattern, with and without the marks of a list.
+/// Returns a folded pattern, and all that may be a name in it: the parts between the signs of a list or a quotation, and their words.
 fn loose_forms(pattern: &str) -> Vec<String> {
-    let mut forms = list_forms(pattern);
-    let names = without_list_marks(pattern);
-    if names != pattern && is_exclusion(names) {
-        forms.extend(list_forms(names));
-    }
-    forms
-}
-
-/// Removes a leading `- ` or `* `, and the brackets around names that are quoted or have an extension. [`add_pattern`] removes
-/// the quotes.
-fn without_list_marks(pattern: &str) -> &str {
-    let item = pattern.strip_prefix("- ").or_else(|| pattern.strip_prefix("* ")).map_or(pattern, str::trim);
-    let inside = item.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).map(str::trim);
-    // Other brackets are character classes, as in `[a,b]` and `[Mm]ain.[ch]`.
-    let is_list = |names: &str| {
-        !names.contains(['[', ']'])
-            && (names.starts_with(['"', '\'']) || names.trim_matches('.').contains('.'))
-    };
-    inside.filter(|names| is_list(names)).unwrap_or(item)
-}
-
-/// Returns a folded pattern, and its parts if it is a list: with commas or semicolons outside of brackets, or with spaces.
-fn list_forms(pattern: &str) -> Vec<String> {
     let whole = fold(pattern);
     let mut depth = 0_usize;
     let parts = whole.split(|letter: char| {
         match letter {
-            '{' | '[' => depth += 1,
-            '}' | ']' => depth = depth.saturating_sub(1),
+            '{' => depth += 1,
+            '}' => depth = depth.saturating_sub(1),
             _ => {}
         }
-        matches!(letter, ',' | ';') && depth == 0
+        depth == 0 && ",;=\"'`".contains(letter)
     });
-    let parts = parts.map(str::trim).filter(|part| *part != whole && is_exclusion(part));
-    let mut forms: Vec<String> = parts.map(str::to_owned).collect();
-    // Other words are parts of one name, as in `Temporary Items` and `* copy.txt`.
-    let is_name = |word: &str| word.contains('.') || word.ends_with('/');
-    if whole.split_whitespace().all(is_name) {
-        let words = whole.split_whitespace().filter(|word| *word != whole && is_exclusion(word));
-        forms.extend(words.map(str::to_owned));
-    }
-    forms.push(whole);
+    let parts = parts.map(|part| part.trim().trim_start_matches("- ").trim_start_matches("* "));
+    // Capitals or an escaped space show one name of several words, such as `Temporary Items`.
+    let is_name = |word: &&str| !pattern.contains("\\ ") && (word.contains(['.', '/']) || whole == pattern);
+    let names = parts.flat_map(|part| std::iter::once(part).chain(part.split_whitespace().filter(is_name)));
+    let names = names.map(without_brackets);
+    // A wildcard alone would match every entry.
+    let names = names.filter(|name| name.contains(char::is_alphanumeric) && is_exclusion(name));
+    let mut forms: Vec<String> = names.chain([whole.as_str()]).map(str::to_owned).collect();
+    forms.sort();
+    forms.dedup();
     forms
+}
+
+/// Removes the brackets of a list. Those within a name are character classes, as in `[Mm]ain.[ch]`.
+fn without_brackets(name: &str) -> &str {
+    let inner = name.trim_matches(['[', ']']);
+    if inner.contains(['[', ']']) { name } else { inner }
 }
 
 fn is_exclusion(pattern: &str) -> bool {

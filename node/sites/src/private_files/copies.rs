@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use crate::files::file_tree::{extension, split};
 use crate::private_files::source::SourceFiles;
 
-/// What editors, compressors and SQLite append to a name.
-const ENDINGS: [&str; 22] = [
+/// What editors, downloads, compressors and SQLite append to a name.
+const ENDINGS: [&str; 26] = [
     "~", "#", ".backup", ".bak", ".copy", ".old", ".orig", ".save", ".swp", ".tmp", ".7z", ".br", ".bz2",
-    ".gz", ".tar", ".xz", ".zip", ".zst", ".map", "-journal", "-shm", "-wal",
+    ".gz", ".lz", ".lz4", ".lzma", ".part", ".tar", ".xz", ".zip", ".zst", ".map", "-journal", "-shm",
+    "-wal",
 ];
 /// The extensions of the formats that compress one file.
 const COMPRESSED: [&str; 5] = ["br", "bz2", "gz", "xz", "zst"];
@@ -26,6 +27,11 @@ pub(crate) fn compressed_original(path: &str) -> Option<String> {
     let has_extension = |path: &str, known: &str| extension(path).eq_ignore_ascii_case(known);
     let is_compressed = COMPRESSED.iter().any(|known| has_extension(path, known));
     originals(path).last().filter(|_| is_compressed && !originals(path).any(|own| has_extension(&own, "tar")))
+}
+
+/// Returns a name in lower case without the extension of a format that compresses one file, if it has one.
+pub(crate) fn without_compression(name: &str) -> Option<&str> {
+    name.rsplit_once('.').filter(|(_, end)| COMPRESSED.contains(end)).map(|(stem, _)| stem)
 }
 
 /// Returns those of `paths` that are copies of a file which `source` has and `paths` lacks. Blocks the thread.

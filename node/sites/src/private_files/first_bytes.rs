@@ -11,10 +11,11 @@ use pop_rpc::PrivateReason;
 use crate::files::file_tree::extension;
 use crate::private_files::source::SourceFiles;
 
-/// The number of bytes that are read of every file.
-const FIRST_READ: u64 = 64;
-/// The number of bytes that tell text from other files, as in browsers. In 64, one encrypted file of 1,300 would look like text.
-const TEXT_READ: u64 = 512;
+/// The number of bytes that are read of every file. They tell text from other files, as in browsers, and are the header of a tar file.
+const FIRST_READ: u64 = 512;
+/// The signatures of zip, 7z, RAR and tar, each with its position.
+const ARCHIVES: [(usize, &[u8]); 4] =
+    [(0, b"PK\x03\x04"), (0, b"7z\xbc\xaf"), (0, b"Rar!\x1a"), (257, b"ustar")];
 /// The number of bytes that gzip gets for its header and its tables of codes.
 const GZIP_OVERHEAD: u64 = 4 << 10;
 /// The beginnings of databases and their dumps, and of PHP.
@@ -49,12 +50,21 @@ pub(crate) fn is_public_key(path: &str, files: &dyn SourceFiles) -> Result<bool>
         && text.matches("-----BEGIN ").count() == text.matches(PGP_PUBLIC_KEY).count())
 }
 
-/// Returns the reason if a file begins like a private key, a database or PHP. Blocks the thread.
+/// Returns the reason if a file begins like a private key, a database, PHP or an archive. Blocks the thread.
 pub(crate) fn reason(path: &str, files: &dyn SourceFiles) -> Result<Option<PrivateReason>> {
     let first = unpacked(path, FIRST_READ, files)?;
-    let read = |count| if count == FIRST_READ { Ok(first.clone()) } else { unpacked(path, count, files) };
+    let read = |count: u64| match usize::try_from(count) {
+        Ok(length) if count <= FIRST_READ => Ok(first[..length.min(first.len())].to_vec()),
+        _ => unpacked(path, count, files),
+    };
     if has_private_key(Path::new(path), read)? {
         return Ok(Some(PrivateReason::Key));
+    }
+    // A text can have the letters of a signature, but no zero byte.
+    let has =
+        |(at, signature): &(usize, &[u8])| first.get(*at..).is_some_and(|rest| rest.starts_with(signature));
+    if first.contains(&0) && ARCHIVES.iter().any(has) {
+        return Ok(Some(PrivateReason::Archive));
     }
     let start = first.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&first).trim_ascii_start();
     Ok(BEGINNINGS.iter().find(|(text, _)| start.starts_with(text.as_bytes())).map(|(_, reason)| *reason))
@@ -62,7 +72,7 @@ pub(crate) fn reason(path: &str, files: &dyn SourceFiles) -> Result<Option<Priva
 
 /// Returns the beginning of a file, unless that has a character which text lacks (WHATWG, MIME Sniffing). Blocks the thread.
 pub(crate) fn text(path: &str, files: &dyn SourceFiles) -> Result<Option<String>> {
-    let bytes = unpacked(path, TEXT_READ, files)?;
+    let bytes = unpacked(path, FIRST_READ, files)?;
     let is_binary = |byte: &u8| matches!(byte, 0..=8 | 0x0b | 0x0e..=0x1a | 0x1c..=0x1f);
     let is_text = match bytes.as_slice() {
         // In UTF-16, the other byte of each ASCII character is zero.

@@ -50,6 +50,23 @@ pub(crate) fn parts<'a>(
     parts
 }
 
+/// Returns the folders below the top that have a name like `package.json` among their `marks`, and a file without an answer. Their
+/// pages and pictures are templates and uploads.
+pub(crate) fn nested<'a>(
+    paths: impl Iterator<Item = &'a str>,
+    marks: [&Marks<'_>; 2],
+    published: &BTreeSet<String>,
+) -> Matches {
+    let named = marks.into_iter().flatten().filter(|(_, kind)| **kind == Project);
+    let projects: BTreeSet<&str> =
+        named.map(|(path, _)| split(path).0).filter(|folder| !folder.is_empty()).collect();
+    let open = paths.filter(|path| !projects.is_empty() && !is_within(path, published));
+    open.flat_map(folders)
+        .filter(|folder| projects.contains(folder))
+        .map(|folder| (folder.to_owned(), Project))
+        .collect()
+}
+
 /// Returns, for each mark, the outermost folder above it that is not among `sites`, or else its own. For server code it is the
 /// top, because a server reads the files of any folder.
 fn folders_of_projects<'a>(marks: &Marks<'a>, sites: &BTreeSet<&str>) -> Vec<&'a str> {

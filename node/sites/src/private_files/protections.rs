@@ -13,7 +13,8 @@ const APACHE_REFUSALS: [&str; 9] = ["401", "403", "404", "410", "503", "f", "for
 /// The parts of Apache's variables that tell one visitor from another.
 const APACHE_IDENTITIES: [&str; 4] = ["remote_", "cookie", "authorization", "forwarded-for"];
 /// The hidden files that name what Cloudflare and Vercel do not upload.
-const IGNORE_FILES: [&str; 3] = [".assetsignore", ".nowignore", ".vercelignore"];
+const IGNORE_FILES: [&str; 6] =
+    [".assetsignore", ".cfignore", ".netlifyignore", ".nowignore", ".surgeignore", ".vercelignore"];
 
 /// Describes the first protection of each file with rules among `paths`, and of each `.htaccess` in their folders. Blocks the
 /// thread.

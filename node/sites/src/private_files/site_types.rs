@@ -42,12 +42,12 @@ pub(crate) const TEXT_NAMES: &[&str] = &[
 #[rustfmt::skip]
 pub(crate) const STRAY_NAMES: &[&str] = &[
     "notes", "todo", "*.org", "*.adoc", "*.log", "*.doc", "*.docx", "*.xlsx", "*.pptx", "*.odt", "*.ods", "*.psd", "*.ai", "*.xcf",
-    "*.sketch", "*.mp3", "*.mp4", "*.mov", "*.wav", "*.webm",
+    "*.sketch", "*.mp3", "*.mp4", "*.mov", "*.wav", "*.webm", "*.heic", "*.tif", "*.tiff", "desktop.ini",
 ];
 /// The folders in which a protocol gives the files their names.
 pub(crate) const PROTOCOL_FOLDERS: [&str; 2] = [".well-known/", "by-hash/"];
 /// The beginnings of pages, feeds and JSON, which some sites have under names without an extension.
-pub(crate) const BEGINNINGS: [&str; 3] = ["<", "{", "[{"];
+pub(crate) const BEGINNINGS: [&str; 4] = ["<", "{\"", "{}", "[{"];
 /// The extensions, beside those of scripts and data, that show text in a compressed file which is not unpacked.
 const SETTINGS: [&str; 7] = ["cfg", "cnf", "conf", "config", "ini", "log", "properties"];
 /// The beginnings of the public keys and signatures of PGP, which downloads have under many names.

@@ -8,7 +8,7 @@ use pop_web_rules::NEVER_SERVED;
 
 use self::Place::{Anywhere, Top};
 use crate::files::file_tree::{extension, folders, is_within, split};
-use crate::private_files::copies::originals;
+use crate::private_files::copies::{originals, without_compression};
 use crate::private_files::jupyter_lite::JupyterLite;
 use crate::private_files::matches::Matches;
 use crate::private_files::patterns::{SCRIPTS, fits};
@@ -34,8 +34,7 @@ struct Row {
 
 /// The table. The first row that matches gives the reason. A test keeps the manual equal to it.
 ///
-/// A text of an unknown type stops a deploy without a name here. Keys, databases and server code have theirs all the same, because
-/// stored versions withhold files by them.
+/// A text of an unknown type stops a deploy without a name here. A name also finds a file that is empty or does not look like text.
 #[rustfmt::skip]
 const TABLE: [Row; 7] = [
     Row { reason: Key, top: &[], anywhere: &[
@@ -55,15 +54,24 @@ const TABLE: [Row; 7] = [
     ], top: &[
         "server.JS", "server*/", "backend*/", "netlify/functions/", "netlify/functions/*.zip", "supabase/functions/", "_next/server/",
     ] },
-    Row { reason: Archive, top: &[], anywhere: &["*.zip", "*.tar", "*.tgz", "*.tbz2", "*.txz", "*.7z", "*.rar", "*.war", "*.ear"] },
-    Row { reason: Project, top: &[], anywhere: &["package.json", "package-lock.json", "deno.json", "composer.json", "pom.xml", META_INF] },
-    Row { reason: Sources, anywhere: &[], top: &["config.JS", "config.DATA", "api/", "functions/", "lambda/", "src/", PACKAGES] },
+    Row { reason: Archive, top: &[], anywhere: &["*.zip", "*.tar", "*.tgz", "*.tbz", "*.tbz2", "*.txz", "*.tzst", "*.7z", "*.rar", "*.war", "*.ear"] },
+    Row { reason: Project, top: &[], anywhere: &[
+        "package.json", "package-lock.json", "deno.json", "composer.json", "pyproject.toml", "gemfile", "go.mod", "cargo.toml",
+        "pom.xml", "build.gradle", "build.gradle.kts", "build.sbt", "project.clj", "mix.exs", "package.swift", "*.csproj", "*.tf",
+        "procfile", "dockerfile", "compose.yaml", "compose.yml", "docker-compose*.DATA", "netlify.toml", META_INF,
+    ] },
+    Row { reason: Sources, anywhere: &[], top: &["config.JS", "config.DATA", "*.ini", "*.log", "api/", "functions/", "lambda/", "src/", PACKAGES] },
 ];
 /// The folders in which generators name files after pages, or put what the author offers. Only a key's bytes count there.
 const GENERATED: [&str; 6] =
     ["_downloads/", "_sources/", "_next/static/", "_next/data/", "_nuxt/", "_app/immutable/"];
-/// The archives that the pages of javadoc and Pyodide load.
-const GENERATED_ARCHIVES: [&str; 2] = ["*-search-index.zip", "python_stdlib.zip"];
+/// The archives that are meant for visitors: those that the pages of javadoc and Pyodide load, documents and packages.
+#[rustfmt::skip]
+const PUBLIC_ARCHIVES: &[&str] = &[
+    "*-search-index.zip", "python_stdlib.zip", "*.docx", "*.xlsx", "*.pptx", "*.odt", "*.ods", "*.odp", "*.odg", "*.docm", "*.xlsm", "*.ppsx", "*.3mf",
+    "*.epub", "*.kmz", "*.usdz",
+    "*.lottie", "*.npz", "*.jar", "*.aar", "*.whl", "*.gem", "*.crate", "*.nupkg", "*.apk", "*.xpi", "*.vsix",
+];
 /// The folder with installed packages. It is named once, whatever it contains.
 const PACKAGES: &str = "node_modules/";
 /// The folders that a server for Java never sends.
@@ -80,7 +88,9 @@ pub(crate) fn find<'a>(
     let mut matches = find_all(paths.clone(), published, files)?;
     let marks = marks(paths.clone(), &mut matches, published, files)?;
     let lasting = lasting_marks(paths.clone(), published, files);
-    for (path, reason) in project::parts(paths.clone(), &marks, &lasting, published) {
+    let nested = project::nested(paths.clone(), [&marks, &lasting], published);
+    for (path, reason) in nested.into_iter().chain(project::parts(paths.clone(), &marks, &lasting, published))
+    {
         matches.entry(path).or_insert(reason);
     }
     for path in git_ignored::find(paths, published, files)? {
@@ -137,12 +147,12 @@ fn marks<'a>(
 
 /// Returns the marks that are left out, because to ignore a mark does not end its project. Their names alone decide, since the
 /// dashboard does not send their bytes. Blocks the thread.
-pub(crate) fn lasting_marks<'a, 'p>(
+pub(crate) fn lasting_marks<'a, 'p: 'a>(
     paths: impl Iterator<Item = &'p str> + Clone,
     published: &BTreeSet<String>,
     files: &'a dyn SourceFiles,
 ) -> Marks<'a> {
-    let tops = Tops::of(paths);
+    let tops = Tops::of(paths, files);
     let left_out = files.left_out().into_iter().filter(|path| !is_within(path, published));
     let mut marks: Marks<'a> = left_out.filter_map(|path| Some((path, tops.mark_of_name(path)?))).collect();
     // The repository of a site has its first page at the top. That of a project in any language has none.
@@ -168,7 +178,7 @@ pub(crate) fn find_all<'a>(
     published: &BTreeSet<String>,
     files: &dyn SourceFiles,
 ) -> Result<Matches> {
-    let tops = Tops::of(paths.clone());
+    let tops = Tops::of(paths.clone(), files);
     let pages = paths.clone().filter(|path| is_page(path) && tops.code_folder(path).is_some());
     let with_pages: BTreeSet<&str> = pages.map(|path| split(path).0).collect();
     let mut matches = Matches::new();
@@ -182,6 +192,7 @@ pub(crate) fn find_all<'a>(
             matches.insert(folder.to_owned(), reason);
         }
         let by_bytes = first_bytes::reason(path, files)?.filter(|reason| !is_generated || *reason == Key);
+        let by_bytes = by_bytes.filter(|reason| !is_public_archive(path, *reason));
         let by_name = match tops.reason_of_name(path) {
             Some(Key) if first_bytes::is_public_key(path, files)? => None,
             other => other,
@@ -240,17 +251,20 @@ impl<'a> Tops<'a> {
         Self { folders: BTreeSet::from(["", folder]), jupyter_lite: JupyterLite::default() }
     }
 
-    fn of(paths: impl Iterator<Item = &'a str> + Clone) -> Self {
+    /// Finds the tops of a deploy. A mark that is left out of its `files` makes one too.
+    fn of<'p: 'a>(paths: impl Iterator<Item = &'p str> + Clone, files: &'a dyn SourceFiles) -> Self {
+        let paths = paths.map(|path| -> &'a str { path });
         let has_index = paths.clone().any(|path| path == "index.html");
         let indexes = paths.clone().map(split).filter(|(_, name)| !has_index && *name == "index.html");
         let sites: BTreeSet<&str> = indexes.map(|(folder, _)| folder).collect();
         let is_outermost = |site: &&str| !folders(site).any(|own| own != *site && sites.contains(own));
         let is_mark = |name: &str| {
-            matches!(name, "_headers" | "_redirects")
+            matches!(name, "wrangler.toml" | "_headers" | "_redirects")
                 || find_row(Anywhere, &name.to_ascii_lowercase()) == Some(Project)
         };
         let marks = paths
             .clone()
+            .chain(files.left_out())
             .filter(|path| !path.contains(PACKAGES))
             .map(split)
             .filter(|(_, name)| is_mark(name));
@@ -277,9 +291,8 @@ impl<'a> Tops<'a> {
             let at_top = self.relative(path).filter_map(|rest| find_row(Top, &rest.to_ascii_lowercase()));
             at_top.chain(find_row(Anywhere, &split(path).1.to_ascii_lowercase())).min()
         };
-        let is_loaded = || GENERATED_ARCHIVES.iter().any(|known| fits(known, split(path).1));
         let reasons = originals(path).filter_map(|original| reason(&original)).chain(reason(path));
-        reasons.min().filter(|reason| *reason != Archive || !is_loaded())
+        reasons.min().filter(|reason| !is_public_archive(path, *reason))
     }
 
     /// Returns the kind of mark that a file is by its name alone. One of an unknown type counts as a source.
@@ -329,6 +342,15 @@ fn java_folder(path: &str) -> Option<(&str, PrivateReason)> {
         let known = [WEB_INF, META_INF].into_iter().find(|known| name.eq_ignore_ascii_case(known))?;
         Some((folder, find_row(Anywhere, known)?))
     })
+}
+
+/// Returns whether a file that stops a deploy for this reason is one of the [`PUBLIC_ARCHIVES`], also if it is compressed.
+fn is_public_archive(path: &str, reason: PrivateReason) -> bool {
+    let is_known = |name: &str| PUBLIC_ARCHIVES.iter().any(|known| fits(known, name));
+    reason == Archive && {
+        let name = split(path).1.to_ascii_lowercase();
+        is_known(&name) || without_compression(&name).is_some_and(is_known)
+    }
 }
 
 fn is_generated(path: &str) -> bool {

@@ -11,7 +11,7 @@ const KEY: &str = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\
 struct Folder(BTreeSet<String>);
 
 /// The files that only their bytes give away, by a part of their names.
-const TEXTS: [(&str, &str); 17] = [
+const TEXTS: [(&str, &str); 20] = [
     (".gitignore", "/live.json\nuploads/\n*.csv\n!prices.csv"),
     ("plain", "document.title = 'menu'"),
     ("keyed", KEY),
@@ -25,6 +25,9 @@ const TEXTS: [(&str, &str); 17] = [
     ("video", "G@\0\u{10}"),
     ("binary", "\u{1f}\u{8}"),
     (".zip", "PK\u{3}\u{4}"),
+    ("zipped", "PK\u{3}\u{4}\u{14}\0"),
+    ("Caddyfile", "{\n acme_dns provider secret\n}"),
+    ("letters", "PK\u{3}\u{4} begins a zip file"),
     ("blank", " \n"),
     ("about", "\u{feff}<!doctype html>"),
     ("people", "[\n  {}\n]"),
@@ -125,6 +128,16 @@ const LEAKS: &[(&str, &str)] = &[
     ("assets/a.css assets/scss/a.scss assets/scss/b.scss js/a.js", "assets/scss/"),
     ("shop/lib/Main.hs shop/live.json shop/static/a.css js/a.js", "shop/lib/ shop/live.json"),
     ("a/index.html a/b/index.html a/b/run.lua a/b/users.csv a/feed.xml", "a/b/run.lua a/b/users.csv"),
+    ("zipped.txt zipped.bin zipped.docx zipped.whl letters.txt", "zipped.txt zipped.bin"),
+    ("binary.tar.lz4 binary.tbz binary.zip.part", "="),
+    ("binary.ini binary.log docker-compose.json", "="),
+    ("Caddyfile", "="),
+    (
+        "binary.docx.zip binary.jar.tar.gz binary.xlsx.7z python_stdlib.zip.br",
+        "binary.docx.zip binary.jar.tar.gz binary.xlsx.7z",
+    ),
+    ("blank/Gemfile blank/views/admin.html blank/uploads/id.jpg", "blank/"),
+    ("app/Dockerfile app/index.html app/middleware.js", "app/ app/middleware.js"),
     ("about.tmpl inventory license_server.erl sys.config.bak", "="),
 ];
 
@@ -303,7 +316,10 @@ fn a_mark_that_is_left_out_keeps_its_project_in_any_language() {
         ("Gemfile", "", "settings.json shop/"),
         ("Makefile notes.org", "", "settings.json shop/"),
         ("shop/lib/Main.hs", "", "shop/live.json"),
-        ("shop/package.json", "", "shop/live.json"),
+        ("shop/package.json", "", "shop/"),
+        ("shop/package.json", "shop/live.json\nshop/a.css", ""),
+        ("shop/package.json shop/server.js", "", "settings.json shop/"),
+        ("photo.heic desktop.ini", "", ""),
         ("app.lua", "settings.json\nshop", ""),
         ("scss/main.scss shop/server.js", "", ""),
         ("notes.org TODO draft.md a.log.1 logo.psd index.html~ a.key a.db a.zip netlify.toml", "", ""),
@@ -440,7 +456,7 @@ fn the_manual_has_the_table() {
         &SCRIPTS,
         &DATA,
         &GENERATED,
-        &GENERATED_ARCHIVES,
+        PUBLIC_ARCHIVES,
         &project::SITE_ENTRIES,
         site_types::TEXT_NAMES,
         site_types::STRAY_NAMES,

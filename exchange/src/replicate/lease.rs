@@ -122,18 +122,22 @@ impl LeaseBook {
         }
     }
 
-    /// Returns the allowance of a publisher: its own, or the default for its standing.
+    /// Returns the allowance of a publisher: its own, or the default for its standing. Follows add to that, except that a
+    /// followed stranger has only their space.
     pub fn allowance(&self, publisher: &PeerId, standing: Standing) -> ByteCount {
-        self.own_allowance(publisher).unwrap_or_else(|| match standing {
-            Standing::Stranger => self.stranger_allowance(),
-            Standing::Named => ByteCount::new(self.capacity.get() / 2),
+        let Allowance { set, followed } = self.allowances.get(publisher).copied().unwrap_or_default();
+        set.unwrap_or_else(|| match standing {
+            Standing::Stranger => followed.unwrap_or_else(|| self.stranger_allowance()),
+            Standing::Named => {
+                ByteCount::new(self.capacity.get() / 2).saturating_add(followed.unwrap_or_default())
+            }
             Standing::Member => self.total(),
         })
     }
 
     /// Returns whether a publisher has no allowance of its own, but shares that of strangers.
     pub fn is_shared(&self, publisher: &PeerId, standing: Standing) -> bool {
-        standing == Standing::Stranger && self.own_allowance(publisher).is_none()
+        standing == Standing::Stranger && !self.allowances.contains_key(publisher)
     }
 
     /// Returns how many more bytes a publisher may store.
@@ -279,10 +283,6 @@ impl LeaseBook {
     /// Returns the space for all leases. The rest of the capacity is for the overhead of the store and for the owner.
     const fn total(&self) -> ByteCount {
         ByteCount::new(self.capacity.get() / 8 * 7)
-    }
-
-    fn own_allowance(&self, publisher: &PeerId) -> Option<ByteCount> {
-        self.allowances.get(publisher).and_then(|own| own.set.or(own.followed))
     }
 
     /// Returns the space for all strangers while other publishers have `others` bytes.

@@ -126,3 +126,39 @@ fn what_is_left_of_a_copy_with_a_denied_file_is_closed_to_named_nodes() {
     wait_for_value(&holder, &["lease", "list"], "/publishers/0/leases/0", Value::Null);
     get(second).unwrap_err();
 }
+
+#[test]
+fn any_new_price_reaches_all_copies_and_ends_the_leases_that_it_undercuts() {
+    let (publisher, holder) = start_pair(&[]);
+    let [second, onward] =
+        [(); 2].map(|()| Node::start(&["--bootstrap", &holder.address().unwrap()]).unwrap());
+    let root = add(&publisher, 1000, 1);
+    holder.wait_for_peer(&onward).unwrap();
+    holder.call(&["dispatch", &root, "--cache-rf", "1", "--peers", &id(&onward)]).unwrap();
+    publisher.call(&["add", "file", "--price", "0.9 FIL/GiB"]).unwrap();
+    for node in [&holder, &onward] {
+        wait_for_value(node, &["price", "show", &root], "/price", "0.9 FIL/GiB");
+    }
+    fs::copy(publisher.file("file"), second.file("file")).unwrap();
+    second
+        .call(&["add", "file", "--price", "0.5 FIL/GiB", "--cache-rf", "1", "--peers", &id(&holder)])
+        .unwrap();
+    publisher.call(&["price", "unset", &root]).unwrap();
+    assert_eq!(holder.call(&["price", "show", &root]).unwrap()["price"], "0 FIL/GiB");
+    wait_for_value(&second, &["replicas", &root], "/0/missing", 1);
+}
+
+#[test]
+fn a_stranger_does_not_set_the_price_of_a_named_publisher() {
+    let (publisher, holder) = start_pair(&[]);
+    let stranger = Node::start(&["--bootstrap", &holder.address().unwrap()]).unwrap();
+    stranger.wait_for_peer(&holder).unwrap();
+    fs::write(stranger.file("file"), random_bytes(1000, 1)).unwrap();
+    stranger
+        .call(&["add", "file", "--price", "9 FIL/GiB", "--cache-rf", "1", "--peers", &id(&holder)])
+        .unwrap();
+    fs::copy(stranger.file("file"), publisher.file("file")).unwrap();
+    let added = publisher.call(&["add", "file", "--cache-rf", "1", "--peers", &id(&holder)]).unwrap();
+    let shown = holder.call(&["price", "show", added["root"].as_str().unwrap()]).unwrap();
+    assert_eq!(shown["price"], "0 FIL/GiB");
+}

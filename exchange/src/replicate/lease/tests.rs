@@ -84,6 +84,15 @@ fn a_lease_expires_unless_its_holder_follows_the_publisher() {
 }
 
 #[test]
+fn a_follow_takes_no_space_from_the_other_copies_of_its_publisher() {
+    for (standing, expected) in [(Standing::Stranger, 5), (Standing::Named, 405), (Standing::Member, 700)] {
+        let mut book = book(&[]);
+        book.set_allowance(peer(1), Allowance { set: None, followed: Some(bytes(5)) });
+        assert_eq!(book.allowance(&peer(1), standing), bytes(expected));
+    }
+}
+
+#[test]
 fn only_an_absent_copy_or_a_wrong_proof_counts_against_a_holder() {
     for (result, age, state, missing) in [
         (ProofResult::Proven, 8, Some(ReplicaState::Proven), 0),

@@ -190,6 +190,15 @@ impl StoreInner {
         })
     }
 
+    /// Returns false if a stored block only links to others, is an empty directory, or has a chunk that any file can have.
+    pub(super) fn has_data(&self, key: &[u8]) -> bool {
+        let Ok(raw) = raw_cid(key) else { return true };
+        let Ok(Some(data)) = self.read_cid(&raw, |_, _| true) else { return true };
+        let node = Cid::new_v1(Codec::DagPb.code(), *raw.hash());
+        let chunk = if pop_dag::links(&node, &data).is_ok() { chunk_of(&node, &data) } else { Some(data) };
+        chunk.is_some_and(|chunk| !is_common(&chunk))
+    }
+
     /// Fails if a new block is a node of UnixFS with a denied chunk, whatever its mode, its time and the codec of its CID.
     pub(super) fn check_chunk_not_denied(&self, block: &Block) -> Result<(), Error> {
         if self.denials().is_empty() || self.index.get(&block_key(block.cid())).is_some() {

@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use pop_dag::{Audience, Cid};
@@ -75,6 +75,8 @@ pub(crate) struct Prices {
     changed: Mutex<Option<HashSet<Cid>>>,
     /// Whether any row has an effect.
     has_effect: AtomicBool,
+    /// The number of changes of rows.
+    version: AtomicU64,
 }
 
 /// The blocks of the roots that are pinned or have a price, in about 30 bytes each.
@@ -145,6 +147,11 @@ impl Store {
         listed
     }
 
+    /// Returns a number that changes with the result of [`Self::root_prices`]. Does not block.
+    pub fn prices_version(&self) -> u64 {
+        self.inner.prices.version.load(Ordering::Acquire)
+    }
+
     /// Returns whether the price of any content can differ from the node's. Does not block.
     pub fn has_root_prices(&self) -> bool {
         self.inner.prices.has_effect.load(Ordering::Acquire)
@@ -187,17 +194,44 @@ impl Store {
         }
         let reachable = ReachableBlocks::find(&[*root], &*source.inner)?;
         let mut known = HashMap::new();
-        // An empty file gives nothing away.
-        for (key, _) in reachable.blocks.iter().filter(|(_, len)| *len > 0) {
+        for key in reachable.blocks.keys() {
             // The block is read without the lock, which every request for content needs.
             let twins = source.inner.twin_keys(key);
             let mut index = inner.prices.index.lock();
             inner.update_price_index(&mut index)?;
-            if let Some(sold) = inner.undercut_by_block(&index, key, &twins, &mut known)? {
-                return Ok(Some(sold));
+            let sold = inner.undercut_by_block(&index, key, &twins, &mut known)?;
+            drop(index);
+            if sold.is_some() && source.inner.has_data(key) {
+                return Ok(sold);
             }
         }
         Ok(None)
+    }
+
+    /// Returns the other roots of the owner that have data of `root` at a lower price, on a node whose price is `default`.
+    /// Blocks the thread only if [`Self::has_root_prices`].
+    ///
+    /// # Errors
+    /// An I/O error occurs.
+    pub fn cheaper_roots(&self, root: &Cid, default: PricePerByte) -> Result<BTreeSet<Cid>, Error> {
+        let inner = &*self.inner;
+        let mut cheaper = BTreeSet::new();
+        let Some(price) = self.root_price(root).own else { return Ok(cheaper) };
+        for key in ReachableBlocks::find(&[*root], inner)?.blocks.keys() {
+            let mut index = inner.prices.index.lock();
+            inner.update_price_index(&mut index)?;
+            let others =
+                index.roots_of(key).filter(|other| **other != to_v1(root) && !cheaper.contains(*other));
+            let others: Vec<Cid> = others.copied().collect();
+            drop(index);
+            for other in others {
+                if inner.owners_price(&other, default)?.is_some_and(|own| own < price) && inner.has_data(key)
+                {
+                    cheaper.insert(other);
+                }
+            }
+        }
+        Ok(cheaper)
     }
 
     /// Durably records that a root is a copy for somebody else, with its lowest price. Call it before the commit, also for a free
@@ -317,6 +351,7 @@ impl StoreInner {
             rows.insert(root, new);
         }
         prices.note_change(root);
+        prices.version.fetch_add(1, Ordering::Release);
         let has_effect = new.has_effect() || rows.values().any(|row| row.has_effect());
         prices.has_effect.store(has_effect, Ordering::Release);
         if !has_effect {

@@ -35,20 +35,36 @@ pub(crate) async fn lock_copy(
     timeout(limit, state.copy_locks.lock(&format!("{peer}/{}", record_key(root)))).await.ok()
 }
 
+/// Stores the notices of a new price for all holders of these roots, and returns their copies.
+pub(super) async fn queue_prices(
+    state: &Arc<ReplicationState>,
+    roots: &[Cid],
+) -> Result<Vec<(PeerId, Cid)>, LeaseError> {
+    let mut copies = Vec::new();
+    for root in roots.iter().copied().map(record_key) {
+        let monitor = state.replicas.lock();
+        copies.extend(
+            monitor
+                .root_record(&root)
+                .iter()
+                .flat_map(|record| &record.replicas)
+                .map(|copy| (copy.peer, root)),
+        );
+    }
+    let queue = move |table: &super::LeaseTable| {
+        table.queue(Batch::new().use_reserve(), &copies, LeaseNotice::Repriced).map(|()| copies)
+    };
+    Leases::new(state).run(queue).await
+}
+
 /// Tells the holders of a root its current price, and waits for those that answer. The others get it when they are back.
 pub(crate) async fn send_price(state: &Arc<ReplicationState>, root: Cid) -> Result<(), LeaseError> {
-    let root = record_key(root);
-    let record = state.replicas.lock().root_record(&root).cloned();
-    let copies: Vec<_> =
-        record.iter().flat_map(|record| &record.replicas).map(|copy| (copy.peer, root)).collect();
     let notice = LeaseNotice::Repriced;
-    let queued = copies.clone();
-    Leases::new(state).run(move |table| table.queue(Batch::new().use_reserve(), &queued, notice)).await?;
     // The outbox repeats these notices, which does no harm.
     let tell = |(peer, root)| async move {
         send(state, &PendingNotice { peer, root, notice, since: since_epoch() }).await
     };
-    join_all(copies.into_iter().map(tell)).await;
+    join_all(queue_prices(state, &[root]).await?.into_iter().map(tell)).await;
     Ok(())
 }
 

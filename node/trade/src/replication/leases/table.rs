@@ -148,7 +148,15 @@ impl LeaseTable {
         let is_followed = request.is_followed || old.is_some_and(|old| old.is_followed);
         // A follower has fetched the root for this publisher. Earlier releases have not recorded the sender of a copy.
         let sender = self.store.get_annotation(&root, COPY_ANNOTATION)?;
-        let is_unclaimed = sender.as_ref().map_or(request.is_followed && !meta.pinned, Vec::is_empty);
+        let mut others = self.book.lock().leases_of(&root);
+        others.retain(|other| other.publisher != publisher);
+        // A stranger can send any root first, and so gives way to a publisher that the owner has chosen.
+        let is_chosen = |standing, is_followed| standing != Standing::Stranger || is_followed;
+        let gives_way = |other: &Lease| {
+            sender == Some(other.publisher.to_bytes()) && !is_chosen(other.standing, other.is_followed)
+        };
+        let is_unclaimed = sender.as_ref().map_or(request.is_followed && !meta.pinned, Vec::is_empty)
+            || (is_chosen(standing, is_followed) && others.iter().any(gives_way));
         let is_sender = is_unclaimed || sender == Some(publisher.to_bytes());
         // Only the sender of a copy decides its price and audience. Otherwise, any peer could change those of the owner's content.
         if !is_sender && !is_followed {
@@ -160,8 +168,13 @@ impl LeaseTable {
         if is_unclaimed {
             self.store.set_annotation(&root, COPY_ANNOTATION, Some(&publisher.to_bytes()))?;
         }
+        let mut undercut = Vec::new();
         if is_sender || request.is_followed {
-            self.provider.prices().set_floor(&root, terms.min_price)?;
+            // The lease of a follower would only be taken again, so its price holds.
+            let followed = others.iter().filter(|other| other.is_followed);
+            let floor = followed.map(|other| other.terms.min_price).fold(terms.min_price, Ord::max);
+            undercut.extend(others.iter().filter(|other| other.terms.min_price > floor));
+            self.provider.prices().set_floor(&root, floor)?;
             self.set_audience(request, &meta)?;
         }
         let end = since_epoch().saturating_add(Lease::LIFETIME);
@@ -171,6 +184,9 @@ impl LeaseTable {
         self.book.lock().insert(lease, meta.size);
         if request.is_followed && !old.is_some_and(|old| old.is_followed) {
             self.queue(Batch::new(), &[(publisher, root)], LeaseNotice::Taken)?;
+        }
+        for Lease { publisher, .. } in undercut {
+            self.end_locked(guards, &publisher, &root, Ending::Delete)?;
         }
         replaces.map_or(Ok(()), |old| self.end_locked(guards, &publisher, &old, Ending::Delete).map(drop))
     }

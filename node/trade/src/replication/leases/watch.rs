@@ -1,19 +1,20 @@
 //! The task that ends leases whose roots or space are gone, on both sides, and that starts the delivery of notices.
 //!
-//! It looks at the store, so no way of removing a root has to know about leases.
+//! It looks at the store, so no way of removing a root or of changing its price has to know about leases.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pop_dag::Cid;
 use pop_exchange::replicate::EndedCopy;
 use pop_exchange::wire::dispatch::LeaseNotice;
-use pop_store::{Batch, Store};
+use pop_store::{Batch, RootPrice, Store};
 use pop_task::error_chain;
 use pop_units::ByteCount;
 use tokio::time::sleep;
 
-use super::notices::deliver;
+use super::notices::{deliver, queue_prices};
 use super::{LeaseError, Leases};
 use crate::replication::ReplicationState;
 use crate::replication::replicas::{list_replicas, since_epoch};
@@ -25,11 +26,36 @@ const MAX_PAUSE: Duration = Duration::from_secs(60);
 /// The pause after a sweep is at least this many times as long as the sweep, so that many leases cause little load.
 const PAUSE_FACTOR: u32 = 10;
 
+/// The prices for which the holders have notices. After a start there are none, because a crash may have lost some.
+#[derive(Default)]
+struct ToldPrices {
+    version: Option<u64>,
+    prices: BTreeMap<Cid, RootPrice>,
+}
+
+impl ToldPrices {
+    /// Queues notices for the roots whose own price or floor has changed.
+    async fn update(&mut self, state: &Arc<ReplicationState>) -> Result<(), LeaseError> {
+        let version = Some(state.shared.store.prices_version());
+        if version == self.version {
+            return Ok(());
+        }
+        let prices = BTreeMap::from_iter(state.shared.store.root_prices());
+        let new = prices.iter().filter(|(root, price)| self.prices.get(root) != Some(price));
+        let ended = self.prices.iter().filter(|(root, _)| !prices.contains_key(root));
+        let changed: Vec<Cid> = new.chain(ended).map(|(root, _)| *root).collect();
+        queue_prices(state, &changed).await?;
+        *self = Self { version, prices };
+        Ok(())
+    }
+}
+
 /// Watches the leases until the node stops.
 pub(crate) async fn run(state: Arc<ReplicationState>) {
     let mut seen = None;
     let mut last = Instant::now();
     let mut pause = Duration::ZERO;
+    let mut told = ToldPrices::default();
     loop {
         let counters = state.shared.with_store(counters).await.ok();
         if last.elapsed() >= pause && (counters != seen || last.elapsed() >= MAX_PAUSE) {
@@ -40,6 +66,7 @@ pub(crate) async fn run(state: Arc<ReplicationState>) {
             pause = begun.elapsed().saturating_mul(PAUSE_FACTOR);
         }
         log(cancel_ended(&state).await);
+        log(told.update(&state).await);
         let due = state.leases.outbox.lock().start_due(since_epoch());
         for peer in due {
             state.shared.spawn_background(deliver(Arc::clone(&state), peer));

@@ -1,4 +1,4 @@
-//! The findings of `pop doctor` about pinned roots that have lost denied content, and so cannot be backed up.
+//! The findings of `pop doctor` about pinned and private roots that have lost denied content, and so cannot be backed up.
 
 use pop_dag::Cid;
 use pop_rpc::{CheckStatus, Finding, SubjectFinding};
@@ -21,13 +21,15 @@ impl Component for DenialsComponent {
     }
 }
 
-/// Returns an error for each site whose current version is partial, and a warning for the partial pins. Blocks the thread.
+/// Returns an error for each site whose current version is partial, and a warning for the other partial roots. Blocks the thread.
 pub(crate) fn findings(node: &NodeState) -> Vec<SubjectFinding> {
     if node.store.denials().is_empty() {
         return Vec::new();
     }
     let pinned = node.store.pinned_ref_metas().unwrap_or_default().into_iter();
-    let partial = pinned.filter(|found| !found.complete && node.store.lacks_denied(&found.root));
+    let private = node.private.store().and_then(|store| store.ref_metas().ok()).unwrap_or_default();
+    let partial =
+        pinned.chain(private).filter(|found| !found.complete && node.store.lacks_denied(&found.root));
     let mut partial: Vec<Cid> = partial.map(|found| found.root).collect();
     let finding = |status, message, step: String| Finding {
         check: "deny".to_owned(),
@@ -46,7 +48,7 @@ pub(crate) fn findings(node: &NodeState) -> Vec<SubjectFinding> {
     if let Some(first) = partial.first() {
         let others =
             if partial.len() > 1 { format!(" and {} more", partial.len() - 1) } else { String::new() };
-        let message = format!("backups leave out the pinned roots that lack a denied file: {first}{others}");
+        let message = format!("backups leave out the roots that lack a denied file: {first}{others}");
         let step = "add their other files again, and remove these roots with `pop rm`".to_owned();
         findings.push(SubjectFinding::new(Vec::new(), finding(CheckStatus::Warning, message, step)));
     }

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use pop_api_error::{ApiError, Result};
 use pop_content::archive::ref_entries;
-use pop_content::price_check::check_keeps_prices;
+use pop_content::price_check::NewPublication;
+use pop_content::private::PrivateContent;
 use pop_content::site::{commit_new, may_be_bundle, publish_pin};
 use pop_dag::{Audience, Cid};
 use pop_rpc::ErrorCode;
@@ -41,6 +42,15 @@ pub(crate) async fn prepare(node: &NodeState, root: Cid) -> Result<()> {
     node.pool.run(add_ref).await?
 }
 
+/// Fails if a stored root would give priced data away, once it is pinned and published. Cancel safe.
+///
+/// The name of a site needs no such check, because every visitor gets its files for free.
+pub(crate) async fn check_prices(node: &NodeState, root: Cid) -> Result<()> {
+    let store = node.store.clone();
+    let private = node.private.clone();
+    node.pool.run(move || NewPublication::pinned(&root, &store, private.store()).check_keeps_prices()).await?
+}
+
 /// Returns whether a root is stored, but not even named nodes get it. In that case it is [prepared](prepare). Cancel safe.
 ///
 /// # Errors
@@ -73,17 +83,18 @@ pub(crate) async fn needs_publishing(node: &NodeState, root: Cid, path: &[String
 /// Publishes a root until its ref is deleted. Returns false if it has no ref. Cancel safe.
 pub(crate) async fn publish(node: &NodeState, root: Cid) -> Result<bool> {
     let store = node.store.clone();
-    node.pool.run(move || publish_stored(&store, &root)).await?
+    let private = node.private.clone();
+    node.pool.run(move || publish_stored(&store, &private, &root)).await?
 }
 
 /// Like [`publish`], but blocks the thread.
 ///
 /// # Errors
-/// The root is pinned, and would make priced blocks cheaper. A root without a pin changes no price.
-pub(crate) fn publish_stored(store: &Store, root: &Cid) -> Result<bool> {
-    if store.ref_meta(root)?.is_some_and(|found| found.pinned) {
-        check_keeps_prices(store, store, root)?;
-    }
+/// The root would give priced data away.
+pub(crate) fn publish_stored(store: &Store, private: &PrivateContent, root: &Cid) -> Result<bool> {
+    let is_pinned = store.ref_meta(root)?.is_some_and(|found| found.pinned);
+    NewPublication { is_pinned, ..NewPublication::pinned(root, store, private.store()) }
+        .check_keeps_prices()?;
     Ok(store.publish(root)?)
 }
 

@@ -7,7 +7,7 @@ use pop_units::PricePerByte;
 use crate::client::connect;
 use crate::content::resolve::resolve_root;
 use crate::context::Context;
-use crate::output::table;
+use crate::output::{print_warning, table};
 
 /// The subcommands of `pop price`.
 #[derive(Debug, Subcommand)]
@@ -56,6 +56,12 @@ pub(crate) async fn run(command: PriceCommand, context: &Context) -> Result<(), 
         }
     };
     output.show(&priced, |priced| format_prices(std::slice::from_ref(priced)));
+    for other in priced.cheaper.iter().flatten() {
+        let warning = format!(
+            "{other} has some of these files for less; give it a price too, or remove it with `pop rm`"
+        );
+        print_warning(&warning, output);
+    }
     Ok(())
 }
 

@@ -9,7 +9,7 @@ use pop_task::unix_seconds;
 use pop_units::{ByteCount, PricePerByte};
 
 use super::open_tx::{OpenTx, TxSelector};
-use crate::price_check::{find_undercut, undercut_error};
+use crate::price_check::{NewPublication, undercut_error};
 use crate::private::PrivateContent;
 
 /// Options for committing content as a new root.
@@ -35,9 +35,12 @@ impl CommitOptions {
     /// if the root would give the node's price to blocks that have their own. Blocks the thread.
     pub(super) fn record_price(&self, store: &Store, staging: &Staging, root: &Cid) -> Result<()> {
         let public = if let Some(OtherAudience::Public(public)) = &self.other { public } else { store };
+        let private =
+            if let Some(OtherAudience::Private(private)) = &self.other { private.store() } else { None };
+        let publication = NewPublication { blocks: staging, ..NewPublication::pinned(root, store, private) };
         if self.price.is_some() {
             public.set_price(root, self.price)?;
-        } else if let Some(sold) = find_undercut(store, store, staging, root)? {
+        } else if let Some(sold) = publication.find_undercut()? {
             return Err(undercut_error(&sold).with_hint(
                 "give `--price PRICE` to add, commit or import, or `--price 0` to give the shared data away",
             ));

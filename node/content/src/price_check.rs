@@ -16,13 +16,93 @@ const TRIVIAL: ByteCount = ByteCount::new(4);
 /// The files below a root, by their sizes.
 type Files = BTreeMap<ByteCount, Vec<Cid>>;
 
-/// Fails if a root in `source` would give the node's price to blocks that have their own, once it is pinned and published in
-/// `public`. Blocks the thread.
-pub fn check_keeps_prices(public: &Store, source: &Store, root: &Cid) -> Result<()> {
-    let Some(sold) = find_undercut(public, source, source, root)? else { return Ok(()) };
-    Err(undercut_error(&sold).with_hint(format!(
-        "run `pop price set {root} PRICE` first; a price of 0 gives the shared data away"
-    )))
+/// A root that is about to become public.
+#[derive(Clone, Copy)]
+pub struct NewPublication<'a> {
+    /// The root.
+    pub root: &'a Cid,
+    /// Whether it is or gets pinned. Only then does its price apply to the blocks that other roots have too.
+    pub is_pinned: bool,
+    /// The store in which it is stored or staged.
+    pub source: &'a Store,
+    /// Its blocks in that store.
+    pub blocks: &'a dyn BlockSource,
+    /// The public store, which has all prices.
+    pub public: &'a Store,
+    /// The private store, whose roots can have prices too.
+    pub private: Option<&'a Store>,
+}
+
+impl<'a> NewPublication<'a> {
+    /// Describes the pin of a root in the public store.
+    pub const fn pinned(root: &'a Cid, public: &'a Store, private: Option<&'a Store>) -> Self {
+        Self { root, is_pinned: true, source: public, blocks: public, public, private }
+    }
+
+    /// Fails if it has no price, and would give away data that another root sells at its own. Blocks the thread.
+    pub fn check_keeps_prices(&self) -> Result<()> {
+        let Some(sold) = self.find_undercut()? else { return Ok(()) };
+        Err(undercut_error(&sold).with_hint(format!(
+            "run `pop price set {} PRICE` first; a price of 0 gives the shared data away",
+            self.root
+        )))
+    }
+
+    /// Returns the root for which [`Self::check_keeps_prices`] fails.
+    pub(crate) fn find_undercut(&self) -> Result<Option<Cid>, pop_store::Error> {
+        let public = self.public;
+        let mut sold = public.root_prices();
+        sold.retain(|(_, price)| price.is_sold_by_owner());
+        if sold.is_empty() || public.root_price(self.root) != RootPrice::default() {
+            return Ok(None);
+        }
+        if self.is_pinned
+            && let Some(sold) = public.undercut_root(self.root, self.source)?
+        {
+            return Ok(Some(sold));
+        }
+        let mut files = Files::new();
+        for (size, same) in list_files(public, self.blocks, self.root)? {
+            for file in same {
+                // Other files keep their price, or are free already.
+                if !public.is_published(&file) && public.price_of_block(&file, PricePerByte::FREE)?.is_free()
+                {
+                    files.entry(size).or_default().push(file);
+                }
+            }
+        }
+        for (sold, _) in sold.into_iter().filter(|_| !files.is_empty()) {
+            if self.has_file_of(&sold, &files)? {
+                return Ok(Some(sold));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns whether a root sells the bytes of one of these `files`, in whatever chunks. Reads only files of equal sizes.
+    fn has_file_of(&self, sold: &Cid, files: &Files) -> Result<bool, pop_store::Error> {
+        let public = self.public;
+        let store = if public.has(sold)? { public } else { self.private.unwrap_or(public) };
+        for (size, own) in list_files(store, store, sold)? {
+            let Some(others) = files.get(&size) else { continue };
+            let mut digests = HashSet::new();
+            for file in own {
+                if !(public.is_published(&file)
+                    && public.price_of_block(&file, PricePerByte::FREE)?.is_free())
+                {
+                    digests.extend(digest(store, &file));
+                }
+            }
+            if others
+                .iter()
+                .filter_map(|file| digest(self.blocks, file))
+                .any(|other| digests.contains(&other))
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
 }
 
 pub(crate) fn undercut_error(sold: &Cid) -> ApiError {
@@ -32,63 +112,18 @@ pub(crate) fn undercut_error(sold: &Cid) -> ApiError {
     )
 }
 
-/// Returns a root that `public` sells at its own price, and whose data a `root` without one would give away. The `blocks` of that
-/// root are stored or staged in `source`. Blocks the thread.
-pub(crate) fn find_undercut(
-    public: &Store,
-    source: &Store,
-    blocks: &dyn BlockSource,
-    root: &Cid,
-) -> Result<Option<Cid>> {
-    if let Some(sold) = public.undercut_root(root, source)? {
-        return Ok(Some(sold));
-    }
-    let mut sold = public.root_prices();
-    sold.retain(|(_, price)| price.is_sold_by_owner());
-    if sold.is_empty() || public.root_price(root) != RootPrice::default() {
-        return Ok(None);
-    }
-    let mut files = list_files(public, blocks, root)?;
-    // A published file keeps its price, or is free already.
-    files.values_mut().for_each(|same| same.retain(|file| !public.is_published(file)));
-    files.retain(|_, same| !same.is_empty());
-    for (sold, _) in sold {
-        if has_file_of(public, &sold, blocks, &files)? {
-            return Ok(Some(sold));
-        }
-    }
-    Ok(None)
-}
-
-/// Returns whether a root sells the bytes of one of the `files` in `blocks`, in whatever chunks. Reads only files of equal sizes.
-fn has_file_of(public: &Store, sold: &Cid, blocks: &dyn BlockSource, files: &Files) -> Result<bool> {
-    for (size, own) in list_files(public, public, sold)? {
-        let Some(others) = files.get(&size) else { continue };
-        let mut digests = HashSet::new();
-        for file in own {
-            if !public.price_of_block(&file, PricePerByte::FREE)?.is_free() {
-                digests.extend(digest(public, &file));
-            }
-        }
-        if others.iter().filter_map(|file| digest(blocks, file)).any(|other| digests.contains(&other)) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
-/// Returns the files below a root, apart from trivial ones and those whose first block is missing. A raw block that `public` has
+/// Returns the files below a root, apart from trivial ones and those whose first block cannot be read. A raw block that `store` has
 /// is not read.
-fn list_files(public: &Store, blocks: &dyn BlockSource, root: &Cid) -> Result<Files> {
+fn list_files(store: &Store, blocks: &dyn BlockSource, root: &Cid) -> Result<Files, pop_store::Error> {
     let mut files = Files::new();
     let mut seen = HashSet::from([*root]);
     let mut waiting = vec![*root];
     while let Some(cid) = waiting.pop() {
-        if let Some(size) = public.size(&cid)?.filter(|_| cid.codec() == Codec::Raw.code()) {
+        if let Some(size) = store.size(&cid)?.filter(|_| cid.codec() == Codec::Raw.code()) {
             files.entry(size).or_default().push(cid);
             continue;
         }
-        let Some(data) = blocks.block(&cid).map_err(|error| ApiError::of(ErrorCode::Storage, &error))? else {
+        let Ok(Some(data)) = blocks.block(&cid) else {
             continue;
         };
         let is_unixfs = [Codec::Raw, Codec::DagPb].iter().any(|codec| codec.code() == cid.codec());

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate as content;
 use crate::deletion::delete_root;
+use crate::price_check::NewPublication;
 use crate::remove as removing;
 use crate::store_marker::StoreMarker;
 
@@ -275,7 +276,8 @@ impl PrivateContent {
     /// The root is not private or not complete, or the public store is full.
     pub fn make_public(&self, root: &Cid, public: &Store) -> Result<()> {
         let private = self.store().ok_or(pop_store::Error::NoRef { root: *root })?;
-        crate::price_check::check_keeps_prices(public, private, root)?;
+        let pinned = NewPublication::pinned(root, public, Some(private));
+        NewPublication { source: private, blocks: private, ..pinned }.check_keeps_prices()?;
         copy_root(root, private, public)?;
         public.publish(root)?;
         self.remove_root(root).map(drop)

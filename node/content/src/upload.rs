@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::tree::NameError;
 use self::tree::UploadTree;
+use crate::price_check::NewPublication;
 
 use super::private_keys::begins_with_private_key;
 use super::secrets::MAX_KEY;
@@ -265,7 +266,8 @@ impl Read for FileReader<'_> {
 
 /// Commits the upload as a pinned ref.
 fn commit_upload(store: &Store, staging: &Staging, stored: &StoredUpload) -> Result<(), UploadFailure> {
-    if store.undercut_root(&stored.root, store)?.is_some() {
+    let publication = NewPublication { blocks: staging, ..NewPublication::pinned(&stored.root, store, None) };
+    if publication.find_undercut()?.is_some() {
         return Err(UploadFailure::SharesPricedData);
     }
     let key = |named: &NamedRoot| NamedEntry::new(named.name.clone(), named.cid, named.size);

@@ -6,7 +6,6 @@ use pop_content::archive::CarVersion;
 use pop_content::commit::{CommitOptions, OtherAudience};
 use pop_content::open_tx::{self, TxSelector};
 use pop_content::output::OutputRecord;
-use pop_content::price_check::check_keeps_prices;
 use pop_content::{
     add as adding, archive, commit as committing, find as finding, import as importing, listing,
     put as putting, remove as removing, site,
@@ -160,7 +159,7 @@ pub(super) async fn set_pinned(node: &NodeState, params: RootParams, pinned: boo
     if pinned {
         run_on_store(node, move |store| Ok(store.keep_price(&root.0)?)).await?;
         publication::prepare(node, root.0).await?;
-        run_on_store(node, move |store| check_keeps_prices(store, store, &root.0)).await?;
+        publication::check_prices(node, root.0).await?;
         inner_content::make_root(node, root.0).await?;
     } else {
         Mirrors(&node.zones).check_unused(&root.0).await?;

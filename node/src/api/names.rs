@@ -40,6 +40,9 @@ pub(super) async fn publish(
     let ttl = params.ttl.map_or(DEFAULT_TTL, |ttl| ttl.as_duration());
     check_keeps_price(node, &label, &value)?;
     let closed = closed_root(node, &value).await?.filter(|_| site.is_none());
+    if let Some(root) = closed {
+        publication::check_prices(node, root).await?;
+    }
     progress.report("send", 0, None);
     let published = node.name_publisher.publish(NameOwner { label, site }, value, ttl).await;
     let (name, replies) = published.map_err(change_error)?;

@@ -11,6 +11,9 @@ use pop_units::PricePerByte;
 use crate::follow::update_all;
 use crate::node::NodeState;
 
+/// The number of cheaper roots that a result names.
+const MAX_CHEAPER: usize = 20;
+
 /// What the methods read and change. Its functions block the thread.
 struct PriceBook {
     prices: RootPrices,
@@ -28,12 +31,20 @@ impl PriceBook {
             own: text(recorded.own),
             floor: text(recorded.floor),
             stored: self.store.has(&root)? || self.private.contains(&root)?,
+            cheaper: None,
         })
+    }
+
+    /// Like [`Self::entry`], with the roots that have its data for less.
+    fn full_entry(&self, root: Cid) -> Result<PricedRoot> {
+        let cheaper = self.store.cheaper_roots(&root, self.prices.node_price())?;
+        let cheaper = Some(cheaper.into_iter().take(MAX_CHEAPER).map(Into::into).collect());
+        Ok(PricedRoot { cheaper, ..self.entry(root)? })
     }
 
     /// Returns the entry of content that is stored or has a price.
     fn known_entry(&self, root: Cid) -> Result<PricedRoot> {
-        let entry = self.entry(root)?;
+        let entry = self.full_entry(root)?;
         if entry.stored || entry.own.is_some() || entry.floor.is_some() {
             Ok(entry)
         } else {
@@ -54,7 +65,7 @@ impl PriceBook {
             );
         }
         self.prices.set(&root, Some(price))?;
-        self.entry(root)
+        self.full_entry(root)
     }
 }
 

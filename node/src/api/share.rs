@@ -50,7 +50,7 @@ pub(super) async fn share_public(node: &NodeState, params: ShareParams) -> Resul
         true => private.make_public(&root, store),
         false => {
             stored_size(store, &wanted)?;
-            publish_stored(store, &root).map(drop)
+            publish_stored(store, &private, &root).map(drop)
         }
     })
     .await?;

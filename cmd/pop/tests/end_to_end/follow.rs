@@ -123,7 +123,7 @@ fn a_site_is_followed_only_while_it_is_public() {
 #[test]
 fn a_forgotten_price_stops_a_new_version_and_a_root_with_the_same_files() {
     let publisher = start();
-    let first = publish(&publisher, "a", b"one", &["--invite", "--price", "0.01 FIL/GiB"]);
+    let first = publish(&publisher, "a", b"lesson one", &["--invite", "--price", "0.01 FIL/GiB"]);
     let message = publisher.call(&["add", "data", "--name", "other"]).unwrap_err().assert_code(6);
     assert!(message.contains("has its own price"), "{message}");
     // This version shares nothing with the first one.

@@ -82,7 +82,8 @@ impl RootPrices {
         self.node.note_priced_root(self.store.root_prices().iter().any(|(_, price)| price.is_for_sale()));
     }
 
-    fn node_price(&self) -> PricePerByte {
+    /// Returns the price of the node in FIL, or the highest possible one while its exchange rate is unknown.
+    pub fn node_price(&self) -> PricePerByte {
         self.node.in_fil(Instant::now()).unwrap_or(UNKNOWN)
     }
 }

@@ -18,5 +18,7 @@ results! {
         pub floor: Option<String>,
         /// Whether it is stored. A price outlasts an eviction.
         pub stored: bool,
+        /// Up to 20 other roots of the owner that have some of its data at a lower price. Absent in a list.
+        pub cheaper: Option<Vec<CidText>>,
     }
 }

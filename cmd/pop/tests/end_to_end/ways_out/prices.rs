@@ -194,3 +194,54 @@ fn a_name_does_not_move_from_a_course_to_a_root_without_a_price() {
     seller.call(&["price", "set", &next.root, "0"]).unwrap();
     publish(&next.root).unwrap();
 }
+
+#[test]
+fn no_way_of_publishing_gives_a_sold_file_away_in_another_encoding() {
+    const TOKEN: &str = "0123456789abcdef";
+    let seller = Node::start(&FLAGS[..2]).unwrap();
+    let other = Node::start(&[]).unwrap();
+    let bytes = random_bytes(5000, 1);
+    fs::create_dir(seller.file("site")).unwrap();
+    fs::write(seller.file("site/file.bin"), &bytes).unwrap();
+    fs::write(seller.file("site/index.html"), "page").unwrap();
+    let added = seller.call(&["add", "site/file.bin", "--preserve", "--price", PRICE]).unwrap();
+    let course = string_field(&added, "root").unwrap();
+    let fetched = other.publish_bytes("twin", &bytes).unwrap();
+    seller.call(&["get", &fetched, "--keep-only", "--peer", &other.address().unwrap()]).unwrap();
+    let site = string_field(&seller.call(&["site", "deploy", "a.test", "site"]).unwrap(), "root").unwrap();
+    let commands: [&[&str]; 4] =
+        [&["share", &fetched, "--public"], &["pin", &fetched], &["pin", &site], &["name", "publish", &site]];
+    for command in commands {
+        assert!(seller.call(command).unwrap_err().assert_code(6).contains(&course), "{command:?}");
+    }
+    assert_eq!(seller.call(&["name", "list"]).unwrap(), serde_json::json!([]));
+
+    fs::write(seller.repo().join("tokens"), TOKEN).unwrap();
+    seller.call(&["config", "set", "upload_token_file", "tokens"]).unwrap();
+    let mut curl = std::process::Command::new("curl");
+    curl.args(["-s", "-o", "/dev/null", "-w", "%{http_code}", "--noproxy", "*", "--oauth2-bearer", TOKEN]);
+    curl.arg("--data-binary").arg(format!("@{}", seller.file("site/file.bin").display()));
+    assert_eq!(curl.arg(format!("http://{}/", seller.gateway().unwrap())).output().unwrap().stdout, b"403");
+
+    seller.call(&["share", &course, "--private"]).unwrap();
+    seller.call(&["add", "site/file.bin"]).unwrap_err().assert_code(6);
+    // Every visitor of the site gets the file for free.
+    seller.call(&["community", "invite", "a.test"]).unwrap();
+}
+
+#[test]
+fn empty_folders_and_zeros_need_no_price_and_a_cheaper_root_is_named() {
+    let seller = Node::start(&[]).unwrap();
+    let add = |name: &str, seed, flags: &[&str]| {
+        fs::create_dir_all(seller.file(name).join("empty")).unwrap();
+        fs::write(seller.file(name).join("file"), [vec![0; 4096], random_bytes(100, seed)].concat()).unwrap();
+        let added = seller.call(&[&["add", name, "--chunker", "size-4096"], flags].concat());
+        string_field(&added.unwrap(), "root").unwrap()
+    };
+    let course = add("course", 1, &["--price", PRICE]);
+    let archive = add("archive", 2, &[]);
+    let next = add("next", 2, &[]);
+    let cheaper = |root: &str| seller.call(&["price", "set", root, PRICE]).unwrap()["cheaper"].clone();
+    assert_eq!(cheaper(&course), serde_json::json!([]));
+    assert_eq!(cheaper(&next), serde_json::json!([archive]));
+}

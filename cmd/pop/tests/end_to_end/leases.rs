@@ -130,9 +130,9 @@ fn what_is_left_of_a_copy_with_a_denied_file_is_closed_to_named_nodes() {
 #[test]
 fn any_new_price_reaches_all_copies_and_ends_the_leases_that_it_undercuts() {
     let (publisher, holder) = start_pair(&[]);
+    let root = add(&publisher, 1000, 1);
     let [second, onward] =
         [(); 2].map(|()| Node::start(&["--bootstrap", &holder.address().unwrap()]).unwrap());
-    let root = add(&publisher, 1000, 1);
     holder.wait_for_peer(&onward).unwrap();
     holder.call(&["dispatch", &root, "--cache-rf", "1", "--peers", &id(&onward)]).unwrap();
     publisher.call(&["add", "file", "--price", "0.9 FIL/GiB"]).unwrap();

@@ -38,9 +38,11 @@ impl CommitOptions {
         let private =
             if let Some(OtherAudience::Private(private)) = &self.other { private.store() } else { None };
         let publication = NewPublication { blocks: staging, ..NewPublication::pinned(root, store, private) };
-        if self.price.is_some() {
-            public.set_price(root, self.price)?;
-        } else if let Some(sold) = publication.find_undercut()? {
+        // Without a price, a stored copy keeps its floor, so that a mistake does not give it away.
+        if self.price.is_some() || !public.has(root)? {
+            public.set_price_without_floor(root, self.price.or(public.root_price(root).own))?;
+        }
+        if let Some(sold) = publication.find_undercut()? {
             return Err(undercut_error(&sold).with_hint(
                 "give `--price PRICE` to add, commit or import, or `--price 0` to give the shared data away",
             ));

@@ -162,3 +162,47 @@ fn a_stranger_does_not_set_the_price_of_a_named_publisher() {
     let shown = holder.call(&["price", "show", added["root"].as_str().unwrap()]).unwrap();
     assert_eq!(shown["price"], "0 FIL/GiB");
 }
+
+#[test]
+fn a_stranger_does_not_raise_the_price_of_a_file_in_another_copy() {
+    for is_stranger_first in [true, false] {
+        let (publisher, holder) = start_pair(&[]);
+        let stranger = Node::start(&["--bootstrap", &holder.address().unwrap()]).unwrap();
+        stranger.wait_for_peer(&holder).unwrap();
+        let send = |node: &Node, flags: &[&str]| {
+            fs::write(node.file("file"), random_bytes(1000, 1)).unwrap();
+            node.call(
+                &[&["add", "file", "--cache-rf", "1", "--attempts", "0", "--peers", &id(&holder)], flags]
+                    .concat(),
+            )
+        };
+        let dear = ["--name", "other", "--price", "9 FIL/GiB"];
+        if is_stranger_first {
+            send(&stranger, &dear).unwrap();
+        }
+        let root = send(&publisher, &[]).unwrap()["root"].as_str().unwrap().to_owned();
+        if !is_stranger_first {
+            drop(send(&stranger, &dear));
+        }
+        assert_eq!(holder.call(&["price", "show", &root]).unwrap()["price"], "0 FIL/GiB");
+        assert_eq!(holder.call(&["list"]).unwrap().as_array().unwrap().len(), 1);
+    }
+}
+
+#[test]
+fn the_owner_decides_the_price_of_its_own_files_although_they_have_come_as_a_copy() {
+    let (publisher, holder) = start_pair(&[]);
+    for node in [&publisher, &holder] {
+        fs::write(node.file("file"), random_bytes(1000, 1)).unwrap();
+    }
+    let added = publisher.call(&["add", "file", "--price", "9 FIL/GiB", "--cache-rf", "1"]).unwrap();
+    let root = added["root"].as_str().unwrap();
+    let price_after = |node: &Node, command: &[&str]| {
+        node.call(command).unwrap();
+        holder.call(&["price", "show", root]).unwrap()["price"].clone()
+    };
+    assert_eq!(price_after(&holder, &["add", "file", "--cache-rf", "0"]), "9 FIL/GiB");
+    assert_eq!(price_after(&holder, &["add", "file", "--cache-rf", "0", "--price", "0"]), "0 FIL/GiB");
+    assert_eq!(price_after(&publisher, &["price", "set", root, "10 FIL/GiB"]), "0 FIL/GiB");
+    wait_for_value(&publisher, &["replicas", root], "/0/missing", 1);
+}

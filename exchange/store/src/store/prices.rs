@@ -165,6 +165,14 @@ impl Store {
         self.inner.change_price(to_v1(root), |row| RootPrice { own, ..row })
     }
 
+    /// Like [`Self::set_price`], for a root that the owner adds with its bytes. It then has no floor, because it is no copy.
+    ///
+    /// # Errors
+    /// An I/O error occurs.
+    pub fn set_price_without_floor(&self, root: &Cid, own: Option<PricePerByte>) -> Result<(), Error> {
+        self.inner.change_price(to_v1(root), |_| RootPrice { own, ..RootPrice::default() })
+    }
+
     /// Durably gives a part of priced content the price that it has now. Call it before the owner pins that part, which would
     /// otherwise become a root at the node's price.
     ///

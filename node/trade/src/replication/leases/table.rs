@@ -146,29 +146,30 @@ impl LeaseTable {
         let meta = self.store.ref_meta(&root)?.filter(|meta| meta.complete).ok_or(LeaseError::Incomplete)?;
         let old = self.book.lock().get(&publisher, &root);
         let is_followed = request.is_followed || old.is_some_and(|old| old.is_followed);
-        // A follower has fetched the root for this publisher. Earlier releases have not recorded the sender of a copy.
-        let sender = self.store.get_annotation(&root, COPY_ANNOTATION)?;
+        let end = since_epoch().saturating_add(Lease::LIFETIME);
+        let lease = Lease { publisher, root, terms, end, standing, is_followed };
         let mut others = self.book.lock().leases_of(&root);
         others.retain(|other| other.publisher != publisher);
+        // A follower has fetched the root for this publisher. Earlier releases have not recorded the sender of a copy.
+        let sender = self.store.get_annotation(&root, COPY_ANNOTATION)?;
         // A stranger can send any root first, and so gives way to a publisher that the owner has chosen.
-        let is_chosen = |standing, is_followed| standing != Standing::Stranger || is_followed;
-        let gives_way = |other: &Lease| {
-            sender == Some(other.publisher.to_bytes()) && !is_chosen(other.standing, other.is_followed)
-        };
+        let gives_way = |other: &Lease| sender == Some(other.publisher.to_bytes()) && !is_chosen(other);
         let is_unclaimed = sender.as_ref().map_or(request.is_followed && !meta.pinned, Vec::is_empty)
-            || (is_chosen(standing, is_followed) && others.iter().any(gives_way));
+            || (is_chosen(&lease) && others.iter().any(gives_way));
         let is_sender = is_unclaimed || sender == Some(publisher.to_bytes());
         // Only the sender of a copy decides its price and audience. Otherwise, any peer could change those of the owner's content.
-        if !is_sender && !is_followed {
+        let is_owners = meta.pinned && self.store.root_price(&root).floor.is_none();
+        if !is_followed && (!is_sender || is_owners) {
             self.check_price(&root, terms)?;
         }
         if old.is_none() {
             self.check_room(request, meta.size)?;
         }
+        let is_new_price = old.is_none_or(|old| old.terms.min_price != terms.min_price);
+        let mut undercut = if is_new_price { self.find_dearer_strangers(&lease)? } else { Vec::new() };
         if is_unclaimed {
             self.store.set_annotation(&root, COPY_ANNOTATION, Some(&publisher.to_bytes()))?;
         }
-        let mut undercut = Vec::new();
         if is_sender || request.is_followed {
             // The lease of a follower would only be taken again, so its price holds.
             let followed = others.iter().filter(|other| other.is_followed);
@@ -177,18 +178,45 @@ impl LeaseTable {
             self.provider.prices().set_floor(&root, floor)?;
             self.set_audience(request, &meta)?;
         }
-        let end = since_epoch().saturating_add(Lease::LIFETIME);
-        let lease = Lease { publisher, root, terms, end, standing, is_followed };
         self.store.state().apply(rows::put_lease(Batch::new(), &lease))?;
         guards.entry(root).or_insert(guard);
         self.book.lock().insert(lease, meta.size);
         if request.is_followed && !old.is_some_and(|old| old.is_followed) {
             self.queue(Batch::new(), &[(publisher, root)], LeaseNotice::Taken)?;
         }
-        for Lease { publisher, .. } in undercut {
-            self.end_locked(guards, &publisher, &root, Ending::Delete)?;
+        for other in undercut {
+            self.end_locked(guards, &other.publisher, &other.root, Ending::Delete)?;
         }
         replaces.map_or(Ok(()), |old| self.end_locked(guards, &publisher, &old, Ending::Delete).map(drop))
+    }
+
+    /// Returns the leases of strangers that would raise the price of blocks of a chosen publisher's `lease`. Fails if `lease` is
+    /// such a stranger's.
+    fn find_dearer_strangers(&self, lease: &Lease) -> Result<Vec<Lease>> {
+        let price = lease.terms.min_price;
+        let shares_blocks = |root: Cid, others: &[Cid]| -> Result<bool> {
+            let apart = self.store.size_of_roots(&[root])?.saturating_add(self.store.size_of_roots(others)?);
+            Ok(self.store.size_of_roots(&[others, &[root]].concat())? < apart)
+        };
+        let is_rival = |other: &&Lease| match (is_chosen(lease), is_chosen(other)) {
+            (true, false) => other.terms.min_price > price,
+            (false, true) => other.terms.min_price < price,
+            (true, true) | (false, false) => false,
+        };
+        let mut rivals: Vec<Lease> = self.book.lock().leases().filter(is_rival).copied().collect();
+        rivals.retain(|other| other.publisher != lease.publisher);
+        let roots: Vec<Cid> = rivals.iter().map(|other| other.root).collect();
+        if rivals.is_empty() || !shares_blocks(lease.root, &roots)? {
+            return Ok(Vec::new());
+        }
+        if !is_chosen(lease) {
+            return Err(LeaseError::Cheaper(price));
+        }
+        let mut dearer = Vec::new();
+        for other in rivals {
+            dearer.extend(shares_blocks(lease.root, &[other.root])?.then_some(other));
+        }
+        Ok(dearer)
     }
 
     /// Renews a lease with the price that its publisher asks now. Ends it if this node offers the root for less.
@@ -403,6 +431,8 @@ impl LeaseTable {
             Ending::Withhold => self.store.withhold(root, &self.store)?,
         }
         self.store.remove(root)?;
+        // The floor has held while the root was stored.
+        self.provider.prices().clear_floor(root)?;
         // Peer IDs cost nothing, so strangers get no rows.
         let is_known = self.provider.shared.is_named(publisher);
         self.change_row(Some(*publisher), |row| {
@@ -460,4 +490,9 @@ impl LeaseTable {
         let is_cheaper = self.provider.prices().price_of(root).is_some_and(|price| price < terms.min_price);
         if is_cheaper { Err(LeaseError::Cheaper(terms.min_price)) } else { Ok(()) }
     }
+}
+
+/// Returns whether the owner has chosen the publisher of a lease: as a member, by its name, or by following it.
+fn is_chosen(lease: &Lease) -> bool {
+    lease.standing != Standing::Stranger || lease.is_followed
 }

@@ -38,11 +38,15 @@ pub(crate) const TEXT_NAMES: &[&str] = &[
     "release", "inrelease", "packages", "sources", "contents-*", "translation-*", "install.sh", "install.ps1", "openapi*.DATA",
     "swagger*.DATA", "index.yaml", "pkgdown.yml", "latest", "latest*.yml",
 ];
-/// The names of notes, logs and media, as patterns of the table. They stray into sites, and so mark no project.
+/// The names of notes and logs, as patterns of the table. They stray into sites, and so mark no project.
+pub(crate) const STRAY_NAMES: &[&str] = &["notes", "todo", "*.org", "*.adoc", "*.log", "*.ai", "desktop.ini"];
+/// The names of sources and settings, as patterns of the table. They decide for a file that is left out, whose bytes are unknown.
 #[rustfmt::skip]
-pub(crate) const STRAY_NAMES: &[&str] = &[
-    "notes", "todo", "*.org", "*.adoc", "*.log", "*.doc", "*.docx", "*.xlsx", "*.pptx", "*.odt", "*.ods", "*.psd", "*.ai", "*.xcf",
-    "*.sketch", "*.mp3", "*.mp4", "*.mov", "*.wav", "*.webm", "*.heic", "*.tif", "*.tiff", "desktop.ini",
+pub(crate) const SOURCE_NAMES: &[&str] = &[
+    "*.JS", "*.DATA", "*.ini", "*.cfg", "*.conf", "*.config", "*.properties", "makefile", "rakefile", "caddyfile", "*.c", "*.cc", "*.cpp",
+    "*.cfm", "*.clj", "*.cr", "*.d", "*.dart", "*.erl", "*.ex", "*.exs", "*.fs", "*.gleam", "*.groovy", "*.hs", "*.jl", "*.kt", "*.kts",
+    "*.lisp", "*.lua", "*.ml", "*.nim", "*.pas", "*.pm", "*.ps1", "*.raku", "*.rkt", "*.ru", "*.scala", "*.scm", "*.swift", "*.tcl", "*.v",
+    "*.vb", "*.wsgi", "*.zig",
 ];
 /// The folders in which a protocol gives the files their names.
 pub(crate) const PROTOCOL_FOLDERS: [&str; 2] = [".well-known/", "by-hash/"];
@@ -75,7 +79,16 @@ pub(crate) fn has_site_name(path: &str) -> bool {
 
 /// Returns whether a file, or its original, has one of [`STRAY_NAMES`].
 pub(crate) fn is_stray(path: &str) -> bool {
-    let is_known = |name: &str| STRAY_NAMES.iter().any(|known| fits(known, name));
+    has_name(STRAY_NAMES, path)
+}
+
+/// Returns whether a file, or its original, has one of [`SOURCE_NAMES`] and none of [`STRAY_NAMES`].
+pub(crate) fn has_source_name(path: &str) -> bool {
+    has_name(SOURCE_NAMES, path) && !is_stray(path)
+}
+
+fn has_name(patterns: &[&str], path: &str) -> bool {
+    let is_known = |name: &str| patterns.iter().any(|known| fits(known, name));
     let name = split(path).1.to_ascii_lowercase();
     is_known(&name) || originals(&name).any(|original| is_known(&original))
 }

@@ -295,12 +295,13 @@ impl<'a> Tops<'a> {
         reasons.min().filter(|reason| !is_public_archive(path, *reason))
     }
 
-    /// Returns the kind of mark that a file is by its name alone. One of an unknown type counts as a source.
+    /// Returns the kind of mark that a file is by its name alone. It is one only if it would be one in the deploy, so that
+    /// to ignore a file never causes a further question.
     fn mark_of_name(&self, path: &str) -> Option<PrivateReason> {
         if path.ends_with('/') || split(path).1.starts_with('.') || is_never_served(path) {
             return None;
         }
-        let is_source = || has_unknown_type(path) && !site_types::is_stray(path);
+        let is_source = || has_unknown_type(path) && site_types::has_source_name(path);
         self.reason_of_name(path)
             .filter(|reason| *reason != Sources)
             .or_else(|| is_source().then_some(Sources))

@@ -320,6 +320,8 @@ fn a_mark_that_is_left_out_keeps_its_project_in_any_language() {
         ("shop/package.json", "shop/live.json\nshop/a.css", ""),
         ("shop/package.json shop/server.js", "", "settings.json shop/"),
         ("photo.heic desktop.ini", "", ""),
+        ("deploy_key backup.bak style.scss model.blend 4913 index.html.swp", "", ""),
+        ("app.yaml.bak", "", "settings.json shop/"),
         ("app.lua", "settings.json\nshop", ""),
         ("scss/main.scss shop/server.js", "", ""),
         ("notes.org TODO draft.md a.log.1 logo.psd index.html~ a.key a.db a.zip netlify.toml", "", ""),
@@ -452,7 +454,7 @@ fn the_manual_has_the_table() {
     let table = format!("| kind | anywhere | at the top |\n|---|---|---|\n{}\n", String::from_iter(rows));
     let types =
         site_types::TEXT_TYPES.iter().map(|(kind, types)| format!("| {kind} | {} |\n", quoted(types)));
-    let lists: [&[&str]; 9] = [
+    let lists: [&[&str]; 10] = [
         &SCRIPTS,
         &DATA,
         &GENERATED,
@@ -460,6 +462,7 @@ fn the_manual_has_the_table() {
         &project::SITE_ENTRIES,
         site_types::TEXT_NAMES,
         site_types::STRAY_NAMES,
+        site_types::SOURCE_NAMES,
         &site_types::PROTOCOL_FOLDERS,
         &site_types::BEGINNINGS,
     ];

@@ -228,12 +228,14 @@ impl Future for ConnectionTask {
             ready!(pause.as_mut().poll(context));
             self.pause = None;
         }
-        let started = Instant::now();
+        // A test can pause the clock of the runtime.
+        let clock = || tokio::time::Instant::now().into_std();
+        let started = clock();
         let end = self.is_limited.then(|| started + QUANTUM);
         if STEP_END.sync_scope(end, || self.task.as_mut().poll(context)).is_ready() {
             return Poll::Ready(());
         }
-        let now = Instant::now();
+        let now = clock();
         self.used += now.saturating_duration_since(started).min(MAX_STEP);
         if self.used < QUANTUM {
             return Poll::Pending;

@@ -29,6 +29,8 @@ use crate::shared::{DealLabel, authorize};
 
 /// How long an idle substream can be used. The provider waits slightly longer for the first message.
 const STREAM_LIFETIME: Duration = Duration::from_secs(5);
+/// How long a paid deal waits for its provider to name its protocols, which takes one round trip after connecting.
+const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long two deals with a frozen provider take, with the opening of the second. With less time, the retriever does the retries.
 const TWO_SILENCES: Duration = SILENCE.saturating_mul(2).saturating_add(Duration::from_secs(10));
 
@@ -186,7 +188,11 @@ impl<'a> Buyer<'a> {
         }
         let (deal, budget) =
             (DealId::new(rand::random()), self.budget().remaining(plan.owed())?.saturating_sub(plan.owed()));
-        // This comes before money is deposited, because a payment channel to an unreachable provider would be useless.
+        // This comes before money is deposited, because a payment channel to an unreachable provider would be useless. Until a
+        // provider has named its protocols, a stream opens also for one that it lacks.
+        if !offer.price.is_free() {
+            let _ = tokio::time::timeout(IDENTIFY_TIMEOUT, state.shared.net.identity(offer.provider)).await;
+        }
         let mut stream = open_stream(context, offer.provider, size).await?;
         let _priority = state.shared.net.prioritize(offer.provider);
         let reserve = async {

@@ -1,7 +1,8 @@
 //! The sending side: which client gets which blocks next.
 //!
 //! A block can be passed on only when it is whole, so it must not share the line with many others. Offers are therefore made
-//! only while the bytes on their way would not keep the line busy until an answer arrives.
+//! only while the bytes on their way would not keep the line busy until an answer arrives. Bytes count only for as long as the line
+//! needs for them at its best speed, because a client whose own line is busy with other peers would leave this one idle.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -22,8 +23,8 @@ const MIN_WINDOW: u64 = 128 << 10;
 const LEAD_TIME: Duration = Duration::from_millis(60);
 /// The most that one round trip counts, because a client can delay its answer.
 const MAX_ROUND_TRIP: Duration = Duration::from_millis(400);
-/// How long an offer occupies the window. After that, a slow client shares the line with the next one.
-const TURN: Duration = Duration::from_millis(600);
+/// The longest time for which an offer occupies the window. After that, a slow client shares the line with the next one.
+const MAX_TURN: Duration = Duration::from_millis(600);
 /// The period over which the speed is measured.
 const PERIOD: Duration = Duration::from_millis(250);
 /// The range of the random part in the order of clients, so that several servers choose different ones.
@@ -97,6 +98,8 @@ struct Client {
     sent: u64,
     received: u64,
     last_offer: Instant,
+    /// Until when its pending bytes occupy the window.
+    turn_end: Instant,
     /// When it has last taken a block from any peer. The client that has waited longest probably has room on its line.
     last_served: Instant,
     /// Until when a publisher leaves it to other followers.
@@ -141,9 +144,9 @@ impl Speed {
         u64::try_from(bytes).unwrap_or(u64::MAX)
     }
 
-    /// Returns the time for `bytes` at half of the best speed, and at most [`MAX_WAIT`].
-    fn time_at_half(&self, bytes: u32) -> Duration {
-        let nanos = (PERIOD.as_nanos() * 2 * u128::from(bytes)).checked_div(self.best.into());
+    /// Returns the time for `bytes` at the best speed, and at most [`MAX_WAIT`].
+    fn time_at_best(&self, bytes: u64) -> Duration {
+        let nanos = (PERIOD.as_nanos() * u128::from(bytes)).checked_div(self.best.into());
         nanos.and_then(|nanos| u64::try_from(nanos).ok()).map_or(MAX_WAIT, Duration::from_nanos).min(MAX_WAIT)
     }
 }
@@ -214,6 +217,7 @@ impl Uploader {
             sent: 0,
             received: 0,
             last_offer: now,
+            turn_end: now,
             last_served: now,
             helped_until: now + FIRST_WAIT,
         };
@@ -260,7 +264,7 @@ impl Uploader {
                 for key in cids.iter().map(BlockKey::from) {
                     if client.remove_want(&key, &mut self.demand) {
                         let size = self.held.get(&key).map_or(0, |block| block.size);
-                        let until = client.helped_until.max(now) + self.speed.time_at_half(size);
+                        let until = client.helped_until.max(now) + self.speed.time_at_best(size.into()) * 2;
                         client.helped_until = until.min(now + MAX_WAIT);
                         client.last_served = now;
                     }
@@ -303,7 +307,7 @@ impl Uploader {
     pub fn schedule(&mut self, now: Instant) -> bool {
         self.speed.add(0, now);
         let window = self.speed.bytes_in(LEAD_TIME + self.round_trip * 2).max(MIN_WINDOW);
-        let in_turn = self.clients.values().filter(|client| now < client.last_offer + TURN);
+        let in_turn = self.clients.values().filter(|client| now < client.turn_end);
         let mut pending = in_turn.map(Client::pending).sum::<u64>();
         let mut has_offered = false;
         while pending < window
@@ -362,6 +366,7 @@ impl Uploader {
         let is_timed = client.pending() == 0;
         client.offer = Some(OpenOffer { blocks, size, is_sent: false, is_timed });
         client.last_offer = now;
+        client.turn_end = now + self.speed.time_at_best(client.pending()).min(MAX_TURN);
         client.last_served = now;
         size
     }

@@ -207,8 +207,8 @@ fn check(scenario: Scenario, max_upload: u64, max_time: u64) {
 
 #[test]
 fn the_publisher_sends_little_more_than_one_copy() {
-    check(FIRST_VERSION, 150, 160);
-    check(Scenario { blocks: 128, block_size: MIB / 8, ..FIRST_VERSION }, 150, 160);
+    check(FIRST_VERSION, 130, 135);
+    check(Scenario { blocks: 128, block_size: MIB / 8, ..FIRST_VERSION }, 130, 125);
 }
 
 #[test]

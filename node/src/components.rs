@@ -9,7 +9,6 @@ pub(crate) fn all() -> Vec<Box<dyn AnyComponent>> {
         Box::new(crate::hosts::HostsComponent),
         Box::new(crate::sites::SitesComponent),
         Box::new(crate::damage::DamageComponent),
-        Box::new(crate::denials::DenialsComponent),
         Box::new(crate::state_copies::StateCopiesComponent::default()),
         Box::new(crate::store_health::StoreHealthComponent),
         Box::new(crate::key_files::KeyFilesComponent),

@@ -17,7 +17,6 @@ mod current;
 pub mod daemon;
 mod daemon_error;
 mod damage;
-mod denials;
 mod detours;
 mod dns_discovery;
 mod embedded;

@@ -21,6 +21,11 @@ pub trait SizedBlocks: BlockSource + Send + Sync {
     /// # Errors
     /// The source cannot be read.
     fn size(&self, cid: &Cid) -> Result<Option<ByteCount>, SourceError>;
+
+    /// Returns whether the copy is meant to lack a block, and all below it.
+    fn is_gap(&self, _: &Cid) -> bool {
+        false
+    }
 }
 
 /// The size at which an upload ends one CAR and begins the next, which limits what an interruption costs, and the
@@ -84,6 +89,10 @@ impl CarPlanner {
         let (mut blocks, mut names) = (Vec::new(), Vec::new());
         while layout.size() < self.limits.size && blocks.len() < self.limits.blocks {
             let Some(cid) = self.walk.want().copied() else { break };
+            if self.source.is_gap(&cid) {
+                self.walk.skip_missing()?;
+                continue;
+            }
             let size = self.visit(&cid)?;
             self.index.add(&cid, layout.add(&cid, size), size);
             names.extend(cid.to_bytes());

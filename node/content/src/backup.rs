@@ -9,7 +9,9 @@ mod create;
 mod files;
 mod migrate;
 mod newer_sites;
+mod partial;
 mod restore;
+mod restore_root;
 
 use std::collections::{BTreeMap, HashSet};
 use std::io;
@@ -20,7 +22,7 @@ use pop_config::Config;
 use pop_config::repo::RepoError;
 use pop_dag::Cid;
 use pop_payments::keys::EncryptionError;
-use pop_store::{KeyValueError, KeyValueStore, Store};
+use pop_store::{KeyValueError, KeyValueStore, RefMeta, Store};
 use pop_units::{FormatVersion, NewerFormat};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -31,6 +33,7 @@ pub use self::backing_store::read_only::backing_settings;
 pub use self::content_place::{ContentChoice, ContentPlace, NO_CONTENT};
 pub use self::create::{BackupNotes, create_backup};
 use self::files::SavedSetting;
+use self::partial::{GAPS_TABLE, PartialRoot};
 pub use self::restore::Restoration;
 
 /// The format that this program writes. It reads all earlier ones.
@@ -56,7 +59,7 @@ struct BackupContent {
     tables: Tables,
     /// The pinned public roots.
     pinned: Vec<String>,
-    /// The complete private roots, and whether each is pinned.
+    /// The private roots that are complete or lack only denied content, and whether each is pinned.
     #[serde(default)]
     private: Vec<(Cid, bool)>,
     /// The number of private roots that are left out, because they lack blocks.
@@ -186,9 +189,10 @@ impl BackupContent {
         // First, so that a root that arrives in the meantime is in one of the lists.
         let mut awaited = backing_store::awaited_roots(config, store)?;
         let metas = store.pinned_ref_metas()?;
-        let partial = metas.iter().filter(|found| !found.complete);
+        let partial = PartialRoot::find_all(store, &metas);
+        let lacking = metas.iter().filter(|found| !has_copy(found, &partial));
         self.left_out.extend(
-            partial.map(|found| format!("the content of the pinned root {}, which lacks blocks", found.root)),
+            lacking.map(|found| format!("the content of the pinned root {}, which lacks blocks", found.root)),
         );
         let mut pinned: Vec<Cid> = metas.into_iter().map(|found| found.root).collect();
         for root in &pinned {
@@ -202,6 +206,7 @@ impl BackupContent {
         // The content can also be copied after this backup.
         backing_store::backup_secret(&store.state())?;
         self.tables = read_tables(&store.state())?;
+        self.tables.insert(GAPS_TABLE.to_owned(), partial.iter().map(PartialRoot::row).collect());
         if self.tables.remove(TX_TABLE).is_some() {
             self.left_out.push("the open transactions, which `pop tx list` shows".to_owned());
         }
@@ -219,14 +224,17 @@ impl BackupContent {
 
     /// Adds the private roots, and the state of their store.
     fn add_private(&mut self, store: &Store) -> Result<()> {
-        let (complete, partial): (Vec<_>, Vec<_>) =
-            store.ref_metas()?.into_iter().partition(|found| found.complete);
-        self.private = complete.into_iter().map(|found| (found.root, found.pinned)).collect();
-        self.incomplete_private = partial.len();
+        let metas = store.ref_metas()?;
+        let partial = PartialRoot::find_all(store, &metas);
+        let (saved, lacking): (Vec<_>, Vec<_>) =
+            metas.into_iter().partition(|found| has_copy(found, &partial));
+        self.private = saved.into_iter().map(|found| (found.root, found.pinned)).collect();
+        self.incomplete_private = lacking.len();
         self.left_out.extend(
-            partial.iter().map(|found| format!("the private root {}, which lacks blocks", found.root)),
+            lacking.iter().map(|found| format!("the private root {}, which lacks blocks", found.root)),
         );
         self.private_tables = read_tables(&store.state())?;
+        self.private_tables.insert(GAPS_TABLE.to_owned(), partial.iter().map(PartialRoot::row).collect());
         self.name_files_in_place(store)
     }
 
@@ -246,6 +254,11 @@ impl BackupContent {
         let version = serde_json::to_string(&FormatVersion::new(FORMAT))?;
         Ok(format!("{},{}", version.trim_end_matches('}'), encrypted.trim_start_matches('{')))
     }
+}
+
+/// Returns whether the content of a backup has a root.
+fn has_copy(found: &RefMeta, partial: &[PartialRoot]) -> bool {
+    found.complete || partial.iter().any(|other| other.root == found.root)
 }
 
 /// Returns the context of the encryption, which protects the number of the format.

@@ -24,12 +24,6 @@ pub(super) async fn deny(node: &NodeState, params: DenyParams, _: Reporter) -> R
     tracing::info!(cid = %result.cid, roots = result.partial.len() + result.removed.len(), "denied content");
     let warnings = describe_remains(node, &result);
     result.warnings.extend(warnings);
-    let owned = node.clone();
-    let findings =
-        node.pool.run(move || crate::denials::findings(&owned)).await?.into_iter().map(|found| found.finding);
-    result
-        .warnings
-        .extend(findings.map(|found| format!("{}; {}", found.message, found.next_step.unwrap_or_default())));
     Ok(result)
 }
 

@@ -26,7 +26,7 @@ fn get(node: &Node, host: &str, path: &str) -> HttpResponse {
     get_with(node, host, path, if has_cookie { "cookie: a=b\r\n" } else { "" })
 }
 
-fn get_with(node: &Node, host: &str, path: &str, headers: &str) -> HttpResponse {
+pub(crate) fn get_with(node: &Node, host: &str, path: &str, headers: &str) -> HttpResponse {
     let (mut stream, mut bytes) = (TcpStream::connect(node.gateway().unwrap()).unwrap(), Vec::new());
     write!(stream, "GET {path} HTTP/1.1\r\nhost: {host}\r\n{headers}connection: close\r\n\r\n").unwrap();
     stream.read_to_end(&mut bytes).unwrap();

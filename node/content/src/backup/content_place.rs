@@ -10,6 +10,7 @@ use pop_rpc::{BackupParams, ErrorCode};
 use serde::{Deserialize, Serialize};
 
 use crate::backup::backing_store::content_backup::BackupSource;
+use crate::backup::partial::PartialRoot;
 
 /// The word in the place of a URL that declines the content.
 pub const NO_CONTENT: &str = "none";
@@ -45,7 +46,7 @@ pub(crate) struct RestoreSource {
 }
 
 impl ContentPlace {
-    /// Checks that each complete pinned or private root has a copy that a restore finds. So must the current root of each of
+    /// Checks that each pinned or private root that is complete, or has lost denied content, has a copy that a restore finds. So must the current root of each of
     /// `sites`. `skip_damaged` excuses only what this node cannot read. Returns the place that the caller has named. Cancel safe.
     ///
     /// # Errors
@@ -59,6 +60,8 @@ impl ContentPlace {
             return Ok(Self { url: NO_CONTENT.to_owned(), is_backed: false });
         }
         let mut pinned = node.complete_pinned_roots().await?;
+        let partial = node.partial_pinned_roots().await?;
+        pinned.extend(partial.iter().map(|(partial, _)| partial.root));
         if params.skip_damaged != Some(true) {
             check_sites(node, sites, &pinned).await?;
         }
@@ -67,7 +70,8 @@ impl ContentPlace {
         let mut private = private_copies(node).await?;
         if let Some(url) = params.content.as_deref() {
             let url: BackingStoreUrl = url.parse()?;
-            let unpublished = node.unpublished_copies(pinned.iter().copied().collect()).await?;
+            let mut unpublished = node.unpublished_copies(pinned.iter().copied().collect()).await?;
+            unpublished.extend(partial.into_iter().map(|(partial, copy)| (partial.root, copy)));
             let shaper = node.shaper.clone();
             let place = node.pool.run(move || BackingStore::new(&url, &shaper)).await??;
             let checked = drop_copied(&place, &unpublished, &mut pinned, &mut private).await;
@@ -140,8 +144,7 @@ async fn check_sites(node: &BackupSource<'_>, sites: &[(String, Cid)], pinned: &
     }
     let message = format!("cannot back up sites whose current version this node lacks: {}", names.join(", "));
     Err(ApiError::new(ErrorCode::Storage, message).with_hint(
-        "keep the earlier backups; `pop doctor` says how to get them, and --skip-damaged writes a backup without them; \
-         a site that has lost a file to `pop deny` needs a new deploy",
+        "keep the earlier backups; `pop doctor` says how to get them, and --skip-damaged writes a backup without them",
     ))
 }
 
@@ -164,13 +167,15 @@ async fn may_have_pinned_roots(url: &str, sites: &[PrivateCopy]) -> bool {
     list.await.unwrap_or(true)
 }
 
-/// Returns the encrypted copies that the complete private roots need.
+/// Returns the encrypted copies that the private roots need.
 async fn private_copies(node: &BackupSource<'_>) -> Result<Vec<PrivateCopy>> {
     let private = node.private.clone();
     let list = move || {
         let Some((store, secret)) = private.backup_secret()? else { return Ok(Vec::new()) };
-        let complete = store.ref_metas()?.into_iter().filter(|found| found.complete);
-        Ok(complete.map(|found| PrivateCopy::new(found.root, &secret)).collect())
+        let metas = store.ref_metas()?;
+        let partial = PartialRoot::find_all(&store, &metas).into_iter().map(|partial| partial.copy(&secret));
+        let complete = metas.into_iter().filter(|found| found.complete);
+        Ok(complete.map(|found| PrivateCopy::new(found.root, &secret)).chain(partial).collect())
     };
     node.pool.run(list).await?
 }

@@ -6,8 +6,6 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::archive::ref_entries;
-use crate::discard_staging;
 use crate::private::PrivateContent;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -17,15 +15,17 @@ use pop_cluster::records::MEMBER_FOLDER;
 use pop_config::repo::Repo;
 use pop_config::{Config, RestoreMarker};
 use pop_dag::Cid;
-use pop_store::{Batch, KeyValueError, KeyValueStore, Options, Ref, STALE_RECORDS, Staging, Store};
+use pop_store::{Batch, KeyValueError, KeyValueStore, Options, STALE_RECORDS};
 use pop_task::limiter::Shaper;
-use pop_task::{error_chain, unix_seconds};
+use pop_task::{Pool, error_chain};
 use pop_units::ByteCount;
 use serde::Serialize;
 
 use super::backing_store::{RESTORED_ROOTS, SECRET_TABLE, is_writable, restored_roots_row};
 use super::content_place::{ContentChoice, RestoreSource, missing_error};
 use super::files::{edit_settings, set_setting};
+use super::partial::{GAPS_TABLE, GapsHash, encrypted_copy};
+use super::restore_root::RestoredRoot;
 use super::{Backup, BackupContent, RestoreError, RestoredRepo, Tables};
 
 /// The number of rows that are written at once.
@@ -158,10 +158,10 @@ impl BackupContent {
         rows.filter_map(|(key, _)| Some(str::from_utf8(key).ok()?.split_once('/')?.1.to_owned())).collect()
     }
 
-    /// Returns the copy that a pinned root has if it was not published.
+    /// Returns the copy that a pinned root has if it was not published, or was partial.
     fn encrypted_copy(&self, root: Cid) -> Option<PrivateCopy> {
         let (_, secret) = self.tables.get(SECRET_TABLE)?.first()?;
-        Some(PrivateCopy::new(root, secret[..].try_into().ok()?))
+        Some(encrypted_copy(root, gaps_of(&self.tables, &root), secret[..].try_into().ok()?))
     }
 
     /// Returns those of the `pinned` roots that have neither an intact readable copy in `source` nor an encrypted one.
@@ -294,12 +294,15 @@ impl BackupContent {
         let store = private.create_store()?;
         write_tables(&store.state(), &self.private_tables)?;
         let secret = private.backup_secret()?.map(|(_, secret)| secret);
-        for (root, pinned) in self.private.iter().copied() {
+        let pool = Pool::new();
+        for (root, is_pinned) in self.private.iter().copied() {
             let is_restored = match source.zip(secret) {
                 _ if store.ref_meta(&root)?.is_some() => true,
                 Some((source, secret)) => {
-                    let found = Ref { complete: true, pinned, last_used: unix_seconds(), ..Ref::new(root) };
-                    restore_root(source, &PrivateCopy::new(root, &secret), &store, found).await?
+                    let gaps = gaps_of(&self.private_tables, &root);
+                    let restored =
+                        RestoredRoot { copy: encrypted_copy(root, gaps, &secret), gaps, is_pinned };
+                    restored.restore(source, &store, &pool).await?
                 }
                 None => false,
             };
@@ -360,30 +363,10 @@ fn set_backing_store(repo: &Path, url: &str) -> Result<Option<String>, RestoreEr
     Ok(old.map(|old| format!("backing_store was {old}; set it again when the node has its content")))
 }
 
-/// Commits a private root from its encrypted copy. Returns false if that is missing or damaged.
-async fn restore_root(source: &BackingStore, copy: &PrivateCopy, store: &Store, found: Ref) -> Result<bool> {
-    let staging = store.stage("restore")?;
-    stage_copy(source, copy, &staging).await?;
-    match staging.clone().commit(Ref { keys: ref_entries(&found.root, &staging), ..found }) {
-        Ok(()) => Ok(true),
-        Err(pop_store::Error::Incomplete { .. }) => {
-            discard_staging(staging);
-            Ok(false)
-        }
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// Stages the blocks of an encrypted copy, up to its end or its first damaged CAR.
-async fn stage_copy(source: &BackingStore, copy: &PrivateCopy, staging: &Staging) -> Result<()> {
-    for number in 0..usize::MAX {
-        match source.read_private(copy, number).await {
-            Ok(Some(blocks)) => blocks.iter().try_for_each(|block| staging.put(block))?,
-            Ok(None) | Err(Error::Damaged { .. }) => break,
-            Err(error) => return Err(error.into()),
-        }
-    }
-    Ok(())
+/// Returns the gaps that the `tables` of a store give for a root.
+fn gaps_of(tables: &Tables, root: &Cid) -> Option<GapsHash> {
+    let key = root.to_bytes();
+    GapsHash::from_row(&tables.get(GAPS_TABLE)?.iter().find(|(own, _)| own[..] == key)?.1)
 }
 
 /// Writes the tables of a backup to a state.

@@ -236,26 +236,43 @@ fn a_denied_file_of_one_block_is_refused_with_any_mode_and_time() {
 }
 
 #[test]
-fn doctor_names_what_backups_lack_until_the_owner_has_replaced_it() {
-    let node = Node::start(&GATEWAY).unwrap();
+fn a_new_backup_has_the_other_files_of_roots_sites_and_shares() {
+    let mut node = Node::start(&GATEWAY).unwrap();
     let (root, files) = add_files(&node);
     fs::create_dir(node.file("site")).unwrap();
     fs::write(node.file("site/index.html"), "page").unwrap();
-    fs::write(node.file("site/small.bin"), &files[1].bytes).unwrap();
+    fs::write(node.file("site/a.bin"), &files[1].bytes).unwrap();
+    fs::write(node.file("site/z.bin"), &files[0].bytes).unwrap();
     node.call(&["site", "deploy", "a.test", "site"]).unwrap();
-    let statuses = || {
-        let diagnosis = node.call(&["doctor"]).unwrap_or_else(|error| error.json);
-        let found = diagnosis["findings"].as_array().unwrap().iter().filter(|found| found["check"] == "deny");
-        found.map(|found| string_field(found, "status").unwrap()).collect::<Vec<_>>()
+    let shared = string_field(&node.call(&["share", "site"]).unwrap(), "root").unwrap();
+    fs::create_dir(node.file("content")).unwrap();
+    fs::write(node.file("passphrase"), "secret").unwrap();
+    let options = ["--passphrase-file", "passphrase", "--content", "content"];
+    // The second backup must leave the copies of the first as they are.
+    for (file, backup) in [(&files[1], "first"), (&files[0], "second")] {
+        node.call(&["deny", &file.cid, "--shared", "delete"]).unwrap();
+        let written = node.call(&[&["backup", backup], &options[..]].concat()).unwrap();
+        assert_eq!((&written["content"]["roots"], &written["content"]["incomplete"]), (&2.into(), &0.into()));
+        assert_eq!(written["private"], 1);
+    }
+    node.kill();
+    fs::remove_dir_all(node.repo()).unwrap();
+    let result = node.call(&[&["restore", "first"], &options[..]].concat()).unwrap();
+    assert_eq!(
+        (&result["private"][0], &result["pinned_missing"][0]),
+        (&shared.as_str().into(), &Value::Null)
+    );
+    let restored = Node::start_in(env!("CARGO_BIN_EXE_pop").as_ref(), &node.file(""), &GATEWAY).unwrap();
+    let of_site = |path: &str| {
+        let response = crate::websites::get_with(&restored, "a.test", path, "");
+        (response.head.status == 200).then_some(response.body)
     };
-    let warnings = node.call(&["deny", &files[1].cid]).unwrap()["warnings"].to_string();
-    assert!(warnings.contains("deploy a.test without that file") && warnings.contains(&root), "{warnings}");
-    assert_eq!(statuses(), ["error", "warning"]);
-    fs::remove_file(node.file("site/small.bin")).unwrap();
-    node.call(&["site", "deploy", "a.test", "site"]).unwrap();
-    assert_eq!(statuses(), ["warning"]);
-    node.call(&["rm", &root]).unwrap();
-    assert_eq!(statuses(), [""; 0]);
+    let of_root = |file: &File| fetch(&restored, &format!("{root}/{}", file.name));
+    wait_for("the site", TIMEOUT, || Ok(of_site("/").zip(of_root(&files[2])))).unwrap();
+    assert_eq!(["/a.bin", "/z.bin"].map(of_site), [None, Some(files[0].bytes.clone())]);
+    assert_eq!(files.each_ref().map(|file| of_root(file).as_ref() == Some(&file.bytes)), [true, false, true]);
+    restored.call(&["get", &format!("{shared}/site/z.bin"), "-o", "copy"]).unwrap();
+    assert_eq!(fs::read(restored.file("copy")).unwrap(), files[0].bytes);
 }
 
 /// Returns whether a complete root contains a file.

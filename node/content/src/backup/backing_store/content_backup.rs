@@ -20,6 +20,7 @@ use pop_task::{Pool, error_chain};
 use super::sync::StoredBlocks;
 use super::sync_plan::to_v1;
 use super::{BackedContent, encrypted, records};
+use crate::backup::partial::PartialRoot;
 
 /// The number of damaged roots that an error names. The notes name all.
 const MAX_NAMED: usize = 10;
@@ -46,6 +47,16 @@ impl BackupSource<'_> {
         let store = self.store.clone();
         let pinned = self.pool.run(move || store.pinned_ref_metas()).await??;
         Ok(pinned.into_iter().filter(|found| found.complete).map(|found| found.root).collect())
+    }
+
+    /// Returns the pinned roots that have lost denied content, with their copies.
+    pub(crate) async fn partial_pinned_roots(&self) -> Result<Vec<(PartialRoot, PrivateCopy)>> {
+        let store = self.store.clone();
+        let find = move || {
+            let partial = PartialRoot::find_all(&store, &store.pinned_ref_metas()?);
+            Ok(with_copies(partial, &encrypted::backup_secret(&store.state())?))
+        };
+        self.pool.run(find).await?
     }
 
     /// Returns the encrypted copies that those of the pinned `roots` need which are not published.
@@ -123,11 +134,16 @@ async fn copy(
     let listing = backup.list().await?;
     let store = node.store.clone();
     let mut pinned: Vec<RefMeta> = node.pool.run(move || store.pinned_ref_metas()).await??;
-    if is_single_use && node.is_backed(&node.complete_pinned_roots().await?).await {
+    let mut partial = node.partial_pinned_roots().await?;
+    let mut roots = node.complete_pinned_roots().await?;
+    roots.extend(partial.iter().map(|(partial, _)| partial.root));
+    if is_single_use && node.is_backed(&roots).await {
         pinned.clear();
+        partial.clear();
     }
     let mut lost = find_lost(node, node.store, &pinned, progress).await?;
-    let (complete, incomplete): (Vec<_>, Vec<_>) = pinned.into_iter().partition(|found| found.complete);
+    let count = pinned.len();
+    let complete = Vec::from_iter(pinned.into_iter().filter(|found| found.complete));
     let number = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
     let total = complete.iter().map(|found| found.size.get()).fold(0, u64::saturating_add);
     let is_listed = |root: &Cid| listing.0.get(root).is_some_and(|listed| listed.is_complete);
@@ -162,6 +178,8 @@ async fn copy(
         }
         done = done.saturating_add(found.size.get());
     }
+    let tried = complete.len() + partial.len();
+    unreadable.extend(copy_partial(backup, partial, progress).await?);
     let unreadable_private = copy_private(node, backup, &listing, progress).await?;
     if !is_single_use && (backup.check_format().await? || !listing.0.is_empty()) {
         let (state, backup) = (node.store.state(), backup.clone());
@@ -169,12 +187,37 @@ async fn copy(
     }
     let result = ContentBackup {
         url: backup.url().to_string(),
-        roots: number(complete.len() - unreadable.len()),
-        incomplete: number(incomplete.len() + unreadable.len()),
+        roots: number(tried - unreadable.len()),
+        incomplete: number(count.saturating_sub(tried) + unreadable.len()),
     };
     unreadable.append(&mut lost);
     unreadable.extend(unreadable_private);
     Ok(Copied { result, unreadable })
+}
+
+fn with_copies(partial: Vec<PartialRoot>, secret: &[u8; 32]) -> Vec<(PartialRoot, PrivateCopy)> {
+    let copies = Vec::from_iter(partial.iter().map(|partial| partial.copy(secret)));
+    partial.into_iter().zip(copies).collect()
+}
+
+/// Writes the copies of the roots that have lost denied content. Returns those that this node cannot read.
+async fn copy_partial(
+    backup: &BackingStore,
+    partial: Vec<(PartialRoot, PrivateCopy)>,
+    progress: &Reporter,
+) -> Result<Vec<Cid>> {
+    let mut unreadable = Vec::new();
+    for (partial, copy) in partial {
+        let root = partial.root;
+        match backup.upload_private(&copy, Arc::new(partial)).await {
+            Err(error) if is_local_damage(&error) => {
+                note_unreadable(&root, &error, progress);
+                unreadable.push(root);
+            }
+            copied => _ = copied?,
+        }
+    }
+    Ok(unreadable)
 }
 
 /// Makes no encrypted copy of a root that is `readable` in the backup. An earlier backup file or another node can need that copy.
@@ -270,7 +313,7 @@ fn note_unreadable(root: &Cid, error: &UploadError, progress: &Reporter) {
     );
 }
 
-/// Writes an encrypted copy of each complete private root, and then removes the readable one of an earlier backup.
+/// Writes an encrypted copy of each private root, and then removes the readable one of an earlier backup.
 /// Returns the roots that this node cannot read.
 async fn copy_private(
     node: &BackupSource<'_>,
@@ -284,13 +327,14 @@ async fn copy_private(
     };
     let source = Arc::new(StoredBlocks(store.clone()));
     let listed = store.clone();
-    let mut roots = node.pool.run(move || listed.ref_metas()).await??;
+    let list = move || listed.ref_metas().map(|roots| (PartialRoot::find_all(&listed, &roots), roots));
+    let (partial, mut roots) = node.pool.run(list).await??;
     let mut lost = find_lost(node, &store, &roots, progress).await?;
     roots.retain(|found| found.complete);
     let total = roots.iter().map(|found| found.size.get()).fold(0, u64::saturating_add);
     let mut done = 0_u64;
     let mut copied = Vec::new();
-    let mut unreadable = Vec::new();
+    let mut unreadable = copy_partial(backup, with_copies(partial, &secret), progress).await?;
     for found in &roots {
         progress.report("upload", done, Some(total));
         match backup.upload_private(&PrivateCopy::new(found.root, &secret), source.clone()).await {

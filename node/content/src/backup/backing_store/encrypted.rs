@@ -9,6 +9,8 @@ use pop_dag::Cid;
 use pop_store::{Batch, KeyValueError, KeyValueStore, Store};
 
 use super::read_only::RESTORED_ROOTS;
+use crate::backup::partial::{GAPS_TABLE, GapsHash, encrypted_copy};
+use crate::backup::restore_root::RestoredRoot;
 
 /// The table of the secret. Its only row has an empty key.
 pub(crate) const SECRET_TABLE: &str = "backup-secret";
@@ -40,6 +42,12 @@ pub(super) fn unpublished_copies(
 pub(super) fn restored_copy(state: &KeyValueStore, root: Cid) -> Option<PrivateCopy> {
     state.get(RESTORED_ROOTS, &root.to_bytes()).ok()??;
     Some(PrivateCopy::new(root, &load_secret(state).ok()??))
+}
+
+/// Returns the copy of a pinned root that was partial in the backup from which the repo was restored. Blocks the thread.
+pub(super) fn restored_partial(state: &KeyValueStore, root: Cid) -> Option<RestoredRoot> {
+    let gaps = Some(GapsHash::from_row(&state.get(GAPS_TABLE, &root.to_bytes()).ok()??)?);
+    Some(RestoredRoot { copy: encrypted_copy(root, gaps, &load_secret(state).ok()??), gaps, is_pinned: true })
 }
 
 fn load_secret(state: &KeyValueStore) -> Result<Option<[u8; 32]>, KeyValueError> {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::private::PrivateContent;
 use crate::retrieval::undenied::restore_undenied;
-use crate::retrieval::{FetchRequest, RetrievalJob, Retriever, SourceChoice, SourceFailure};
+use crate::retrieval::{FailureKind, FetchRequest, RetrievalJob, Retriever, SourceChoice, SourceFailure};
 use futures::{FutureExt, StreamExt, stream};
 use pop_api_error::ApiError;
 use pop_backing_store::{Error, Listing, SizedBlocks, UploadError};
@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::advice::BackingFacts;
 use super::plain_copies::{FindProtected, PlainCopies};
 use super::sync_plan::{PinnedRoot, SyncInput, SyncStep, plan, to_v1};
-use super::{BackedContent, LostObjects, is_wrong_region, read_only, records};
+use super::{BackedContent, LostObjects, encrypted, is_wrong_region, read_only, records};
 
 /// How long the restore of a root goes on without a new block.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -390,7 +390,7 @@ impl BackedContent {
                 let failed = |source: SourceFailure| SyncError::Restore { root, source: Box::new(source) };
                 let lacks_denied = self.0.store.lacks_denied(&root);
                 let retrieved = if lacks_denied {
-                    restore_undenied(retriever, root, RESTORE_TIMEOUT).await
+                    self.restore_partial(root, retriever).await
                 } else {
                     retriever.retrieve(job).await.map(drop)
                 };
@@ -416,6 +416,19 @@ impl BackedContent {
             }
         }
         Ok(())
+    }
+
+    /// Restores a root that has lost denied content: from its own copy in a restored backup, or else from a complete one.
+    async fn restore_partial(&self, root: Cid, retriever: &Retriever) -> Result<(), SourceFailure> {
+        let state = self.0.store.state();
+        let partial = self.0.pool.run(move || encrypted::restored_partial(&state, root)).await?;
+        if let Some(partial) = partial.filter(|_| self.is_read_only()) {
+            let restored = partial.restore(&self.0.backing_store, &self.0.store, &self.0.pool).await;
+            if restored.map_err(|error| SourceFailure::new(FailureKind::Final, error))? {
+                return Ok(());
+            }
+        }
+        restore_undenied(retriever, root, RESTORE_TIMEOUT).await
     }
 
     /// Uploads a root, encrypted unless it [may be plain](has_plain_copy), and adds that copy to the list.

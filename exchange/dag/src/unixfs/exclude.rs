@@ -322,7 +322,28 @@ fn add_pattern(
     let origin = || Some(PathBuf::from(line.to_string()));
     let is_literal_valid = builder.add_line(origin(), literal).map(drop);
     let result = if is_different { builder.add_line(origin(), &meant).map(drop) } else { is_literal_valid };
+    // Git takes braces as parts of a name, but the author can also have meant alternatives.
+    let in_git = escape_braces(if is_different { &meant } else { literal });
+    if in_git.is_some_and(|pattern| builder.add_line(origin(), &pattern).is_ok()) {
+        return Ok(());
+    }
     result.map_err(|error| convert_pattern_error(literal, error))
+}
+
+/// Returns a pattern in which its braces stand for themselves, or `None` if they do already.
+fn escape_braces(pattern: &str) -> Option<String> {
+    let mut escaped = String::new();
+    let mut is_escaped = false;
+    let mut is_in_class = false;
+    for letter in pattern.chars() {
+        if !is_escaped {
+            is_in_class = letter == '[' || (is_in_class && letter != ']');
+            escaped.extend((!is_in_class && "{}".contains(letter)).then_some('\\'));
+        }
+        is_escaped = !is_escaped && letter == '\\';
+        escaped.push(letter);
+    }
+    (escaped != pattern).then_some(escaped)
 }
 
 /// Replaces the backslashes that separate names by slashes. They precede a character that needs no escape.

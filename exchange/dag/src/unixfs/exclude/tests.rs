@@ -242,3 +242,11 @@ fn pipes_and_sockets_are_skipped_and_reported() {
     let alone = add_path(&pipe, &ChunkingOptions::default(), &mut MemoryBlocks::new(), &mut |_| ());
     assert!(matches!(alone, Err(ImportError::Special { what: "pipe", .. })));
 }
+
+#[test]
+fn braces_match_themselves_and_alternatives() {
+    let patterns = "{3F25}.json\n{{name}}/\n*.{log,tmp}\n[{]a\n.popignore";
+    let names = ["{3F25}.json", "{{name}}/a", "a.log", "{a", "kept"].map(|name| (name, ""));
+    let dir = tree(&[&names[..], &[(IGNORE_FILE, patterns)]].concat());
+    assert_eq!(added(dir.path(), &[]).unwrap().0, ["kept"]);
+}

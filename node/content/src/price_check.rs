@@ -1,11 +1,12 @@
 //! The check that publishing a root gives away no blocks and no files that another root sells.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{DefaultHasher, Hasher};
 
 use pop_api_error::{ApiError, Result};
 use pop_dag::unixfs::{FileNode, FileReader};
-use pop_dag::{BlockSource, Cid, Codec};
+use pop_dag::{BlockSource, Buf, Cid, Codec, SourceError};
 use pop_rpc::ErrorCode;
 use pop_store::{RootPrice, Store};
 use pop_units::{ByteCount, PricePerByte};
@@ -15,6 +16,12 @@ const TRIVIAL: ByteCount = ByteCount::new(4);
 
 /// The files below a root, by their sizes.
 type Files = BTreeMap<ByteCount, Vec<Cid>>;
+
+/// A source that keeps the first error of the disk. Such an error can pass, and the block would then be sent after all.
+struct CheckedReads<'a> {
+    blocks: &'a dyn BlockSource,
+    error: RefCell<Option<pop_store::Error>>,
+}
 
 /// A root that is about to become public.
 #[derive(Clone, Copy)]
@@ -90,18 +97,42 @@ impl<'a> NewPublication<'a> {
                 if !(public.is_published(&file)
                     && public.price_of_block(&file, PricePerByte::FREE)?.is_free())
                 {
-                    digests.extend(digest(store, &file));
+                    digests.extend(CheckedReads::run(store, |blocks| digest(blocks, &file))?);
                 }
             }
-            if others
-                .iter()
-                .filter_map(|file| digest(self.blocks, file))
-                .any(|other| digests.contains(&other))
-            {
-                return Ok(true);
+            for file in others {
+                let found = CheckedReads::run(self.blocks, |blocks| digest(blocks, file))?;
+                if found.is_some_and(|other| digests.contains(&other)) {
+                    return Ok(true);
+                }
             }
         }
         Ok(false)
+    }
+}
+
+impl<'a> CheckedReads<'a> {
+    /// Runs work with `blocks`, and fails if the disk has failed meanwhile.
+    fn run<T>(
+        blocks: &'a dyn BlockSource,
+        work: impl FnOnce(&dyn BlockSource) -> T,
+    ) -> Result<T, pop_store::Error> {
+        let checked = Self { blocks, error: RefCell::default() };
+        let result = work(&checked);
+        checked.error.into_inner().map_or(Ok(result), Err)
+    }
+}
+
+impl BlockSource for CheckedReads<'_> {
+    fn block(&self, cid: &Cid) -> Result<Option<Buf>, SourceError> {
+        self.blocks.block(cid).or_else(|error| {
+            if let Ok(error) = error.0.downcast::<pop_store::Error>()
+                && matches!(*error, pop_store::Error::Io { .. })
+            {
+                self.error.borrow_mut().get_or_insert(*error);
+            }
+            Ok(None)
+        })
     }
 }
 
@@ -112,7 +143,7 @@ pub(crate) fn undercut_error(sold: &Cid) -> ApiError {
     )
 }
 
-/// Returns the files below a root, apart from trivial ones and those whose first block cannot be read. A raw block that `store` has
+/// Returns the files below a root, apart from trivial ones and those whose first block is missing. A raw block that `store` has
 /// is not read.
 fn list_files(store: &Store, blocks: &dyn BlockSource, root: &Cid) -> Result<Files, pop_store::Error> {
     let mut files = Files::new();
@@ -123,7 +154,7 @@ fn list_files(store: &Store, blocks: &dyn BlockSource, root: &Cid) -> Result<Fil
             files.entry(size).or_default().push(cid);
             continue;
         }
-        let Ok(Some(data)) = blocks.block(&cid) else {
+        let Ok(Some(data)) = CheckedReads::run(blocks, |blocks| blocks.block(&cid))? else {
             continue;
         };
         let is_unixfs = [Codec::Raw, Codec::DagPb].iter().any(|codec| codec.code() == cid.codec());
@@ -137,7 +168,7 @@ fn list_files(store: &Store, blocks: &dyn BlockSource, root: &Cid) -> Result<Fil
     Ok(files)
 }
 
-/// Returns the hash of the bytes of a file, or `None` if they cannot all be read, and so cannot be sent either.
+/// Returns the hash of the bytes of a file, or `None` if some are missing, and so cannot be sent either.
 fn digest(blocks: &dyn BlockSource, file: &Cid) -> Option<u64> {
     let mut reader = FileReader::open(file, blocks).ok()?;
     let mut hasher = DefaultHasher::new();
@@ -147,5 +178,30 @@ fn digest(blocks: &dyn BlockSource, file: &Cid) -> Option<u64> {
             return Some(hasher.finish());
         }
         hasher.write(&chunk);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pop_dag::Block;
+
+    use super::*;
+
+    struct FailingDisk;
+
+    impl BlockSource for FailingDisk {
+        fn block(&self, _: &Cid) -> Result<Option<Buf>, SourceError> {
+            Err(SourceError::new(pop_store::Error::Io {
+                doing: "reading",
+                source: std::io::Error::other("EIO"),
+            }))
+        }
+    }
+
+    #[test]
+    fn a_read_error_fails_the_check_and_a_missing_block_does_not() {
+        let file = *Block::of(Codec::Raw, Buf::from_static(b"a lesson")).cid();
+        let read = |blocks: &dyn BlockSource| CheckedReads::run(blocks, |blocks| digest(blocks, &file)).ok();
+        assert_eq!([read(&FailingDisk), read(&pop_dag::MemoryBlocks::new())], [None, Some(None)]);
     }
 }

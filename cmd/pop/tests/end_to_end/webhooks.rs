@@ -193,8 +193,11 @@ fn operators_are_told_about_new_nodes_debts_withdrawals_and_settlements() {
         node.call(&["webhook", "test", "admin"]).unwrap();
     }
     let seller_events = ["peering.requested", "account.near-limit", "settlement.received", "webhook.test"];
-    assert_eq!(receiver.events("/seller"), seller_events);
-    assert_eq!(receiver.events("/buyer"), ["withdrawal.requested", "webhook.test"]);
+    // A node that is killed before it has recorded a delivery repeats it.
+    let [mut of_seller, mut of_buyer] = ["/seller", "/buyer"].map(|path| receiver.events(path));
+    [&mut of_seller, &mut of_buyer].into_iter().for_each(Vec::dedup);
+    assert_eq!(of_seller, seller_events);
+    assert_eq!(of_buyer, ["withdrawal.requested", "webhook.test"]);
     seller.call(&["webhook", "remove", "admin"]).unwrap();
     seller.call(&["webhook", "test", "admin"]).unwrap_err().assert_code(4);
 }

@@ -94,14 +94,6 @@ fn find_target(node: &NodeState, name: &str, changes: &[HostChange]) -> Result<T
     match changes {
         [] => Err(ApiError::new(ErrorCode::Usage, "a change of a host needs a step")),
         [HostChange::Remove | HostChange::Access { edit: AccessEdit::Remove, .. }] if has_own => Ok(literal),
-        [HostChange::Access { edit: AccessEdit::Add | AccessEdit::Replace, .. }, ..]
-            if found.host.starts_with("*.preview.") && !hosts::has_routes(node, &found.host) =>
-        {
-            let message = format!("an entry of {} would protect no preview", found.host);
-            Err(ApiError::new(ErrorCode::Usage, message).with_hint(
-                "previews have the entries of their site; for one preview, name it, or deploy it with --password-file",
-            ))
-        }
         [HostChange::Remove] if is_alias => {
             let message = format!("{} is an alias of {}", literal.host, found.host);
             Err(ApiError::new(ErrorCode::Usage, message).with_hint(format!(

@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 use pop_cluster::hosts::{HostAccess, Hosts};
 use pop_cluster::records::ClusterRecords;
-use pop_config::{Mark, SettingsChange};
+use pop_config::{Config, Mark, SettingsChange};
 
 use crate::daemon_error::DaemonError;
 use crate::node::{Component, NodeState};
-use crate::protection::settings_of;
+use crate::protection::{convert, old_terms, settings_of, sites_of};
 use crate::tasks::Tasks;
 
 /// The component that applies new restrictions. It comes before the sites and zones, and [`finish_reload`] after them.
@@ -31,9 +31,11 @@ pub(crate) struct Target {
 
 impl Component for HostsComponent {
     async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError> {
+        node.hosts.set_undeployed(with_folders(node, &node.config));
         let written = copies::restore(node).await;
         tasks.spawn_endless("private hosts", copies::follow(node.clone(), written));
         tasks.spawn_endless("undone entries", repeat_undone(node.clone()));
+        tasks.spawn_endless("deployed hosts", follow_deploys(node.clone()));
         node.claims.serve(&node.roster, node.records.clone());
         model::serve(node);
         undeclared::serve(node);
@@ -42,6 +44,7 @@ impl Component for HostsComponent {
 
     async fn reload(&self, node: &NodeState, change: &SettingsChange) {
         if change.has(Mark::Host) {
+            node.hosts.set_undeployed(with_folders(node, &change.next));
             node.hosts.add_settings(settings_of(&change.next));
         }
     }
@@ -92,6 +95,60 @@ pub(crate) async fn finish_reload(node: &NodeState, change: &SettingsChange) {
         return;
     }
     node.hosts.set_settings(settings_of(&change.next));
+    declare(node).await;
+    convert_sites_with_zones(node).await;
+}
+
+/// Writes records for the passwords in encrypted versions on which zones of this node rely, so that they outlast those versions.
+async fn convert_sites_with_zones(node: &NodeState) {
+    let has_terms = |name: &&str| node.sites.is_site(name) && old_terms(&node.records, name).is_some();
+    let names: BTreeSet<_> = node
+        .settings
+        .borrow()
+        .zones
+        .iter()
+        .map(|zone| zone.name())
+        .filter(has_terms)
+        .map(str::to_owned)
+        .collect();
+    for name in names.iter().filter(|name| !node.hosts.access(name).is_converted()) {
+        if ClusterRecords(&node.records).check_rights().is_ok()
+            && let Err(error) = convert(&node.hosts, &node.records, name).await
+        {
+            tracing::warn!(host = name, %error, "cannot write the access entries of a site");
+        }
+    }
+}
+
+/// Returns the sites that have a directory in these settings, or still have the files of one.
+fn with_folders(node: &NodeState, config: &Config) -> BTreeSet<String> {
+    &sites_of(config) | &node.sites.deployed_from_folders()
+}
+
+/// Ends the entries that the settings no longer have for the sites whose directories are deployed by now. Cancel safe.
+pub(crate) async fn finish_deploys(node: &NodeState) {
+    let reloading = node.reloading.lock().await;
+    let mut undeployed = with_folders(node, &node.settings.borrow());
+    undeployed.retain(|site| !node.sites.has_deployed_folder(site));
+    let is_any_free = node.hosts.set_undeployed(undeployed);
+    drop(reloading);
+    if is_any_free {
+        declare(node).await;
+    }
+}
+
+/// Calls [`finish_deploys`] for the deploys that no reload waits for. Never returns. Cancel safe.
+async fn follow_deploys(node: NodeState) {
+    let mut changes = node.sites.subscribe_served();
+    loop {
+        finish_deploys(&node).await;
+        // The node has the sender, so the channel is not closed.
+        let _ = changes.changed().await;
+    }
+}
+
+/// Makes the entries that this node has declared follow its settings.
+async fn declare(node: &NodeState) {
     let declared = node.hosts.declare().await;
     // Otherwise the sites learn of the change from the records.
     if declared.is_err() || ClusterRecords(&node.records).check_rights().is_err() {
@@ -110,6 +167,12 @@ pub(crate) fn has_routes(node: &NodeState, name: &str) -> bool {
         || node.sites.is_declared(name)
         || node.settings.borrow().zones.iter().any(|zone| zone.name() == name)
         || !node.cluster_zones.published(Some(name)).is_empty()
+}
+
+/// Returns whether a name stands for all previews of a site.
+pub(crate) fn is_for_previews(node: &NodeState, name: &str) -> bool {
+    let site = name.strip_prefix(pop_web_rules::ALL_PREVIEWS);
+    site.is_some_and(|site| node.sites.is_site(site) || node.sites.is_declared(site))
 }
 
 /// Returns whether a name has routes, entries or users.
@@ -156,6 +219,7 @@ fn alias_target(node: &NodeState, name: &str) -> Option<String> {
 async fn repeat_undone(node: NodeState) {
     let mut changes = node.records.subscribe_lasting();
     node.records.caught_up().await;
+    convert_sites_with_zones(&node).await;
     loop {
         if let Err(error) = node.hosts.repeat_undone().await {
             tracing::warn!(%error, "cannot repeat the access entries of a removed member");

@@ -1,7 +1,8 @@
 //! The protection of hosts as the settings state it, and as the sites see it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -14,6 +15,7 @@ use pop_server::AccessGuard;
 use pop_sites::migrate::{needs_entries, stored_terms};
 use pop_sites::{Privacy, Secrecy, SiteHosts, preview_names, site_of};
 use pop_trade::record_error;
+use pop_web_rules::ALL_PREVIEWS;
 
 use crate::guards::Guards;
 
@@ -45,6 +47,16 @@ impl SiteHosts for HostsOfSites {
         }
     }
 
+    fn is_opened_since(&self, preview: &str, time: SystemTime) -> bool {
+        let Some(site) = site_of(preview) else { return true };
+        let mut names = self.hosts.former_names(preview);
+        // A rename writes the version again.
+        let since = if names.is_empty() { time } else { UNIX_EPOCH };
+        names.extend([preview.to_owned(), format!("{ALL_PREVIEWS}{site}")]);
+        names.iter().any(|name| self.hosts.access(name).last_opening() >= Some(since))
+            || is_encrypted_but_public(&self.hosts, &self.records, preview, site)
+    }
+
     fn guard(&self, name: &str) -> Option<Arc<AccessGuard>> {
         let guard = match site_of(name) {
             Some(site) => self.guards.of_preview(name, site),
@@ -71,7 +83,19 @@ pub(crate) fn settings_of(config: &Config) -> BTreeMap<String, SettingsEntries> 
     for name in published.map(|zone| zone.name()).chain(config.sites.iter().map(|site| site.name())) {
         all.entry(name.to_owned()).or_default().is_shared = true;
     }
+    for name in config.zones.iter().map(|zone| zone.name()).chain(config.sites.iter().map(|site| site.name()))
+    {
+        all.entry(name.to_owned()).or_default().has_route = true;
+    }
+    for (name, own) in &mut all {
+        own.is_shared |= name.starts_with(ALL_PREVIEWS);
+    }
     all
+}
+
+/// Returns the names of the sites that have a directory in the settings.
+pub(crate) fn sites_of(config: &Config) -> BTreeSet<String> {
+    config.sites.iter().map(|site| site.name().to_owned()).collect()
 }
 
 /// Writes records for all that protects a site and its previews. If the future is dropped, the next call continues.

@@ -5,7 +5,7 @@ mod handle;
 pub(crate) mod notes;
 pub(crate) mod readers;
 pub(crate) mod routes;
-mod stopped;
+pub(crate) mod stopped;
 mod text;
 
 use clap::{Args, Subcommand};

@@ -17,12 +17,16 @@ use parking_lot::RwLock;
 use pop_rpc::AccessEntry;
 use pop_store::KeyValueStore;
 use pop_task::Pool;
-use pop_web_rules::{Protection, Source};
+use pop_web_rules::{ALL_PREVIEWS, Protection, Source};
 use tokio::sync::{Mutex, watch};
 
 pub use self::parts::strictest;
 pub use self::renames::FormerEntries;
-pub use self::stored::{ENTRY_FOLDER, OpenedMark, access_folders, converted_key, entry_folder, opened_key};
+pub(crate) use self::stored::is_entry_part;
+pub use self::stored::{
+    ENTRY_FOLDER, OpenedMark, access_folders, converted_key, entries_by_name, entry_folder, is_shared_entry,
+    opened_key,
+};
 use self::stored::{StoredHost, StoredList, WantedHost};
 use self::view::View;
 pub use self::view::{ChangedNames, HostAccess};
@@ -80,6 +84,8 @@ pub struct SettingsEntries {
     pub entries: Vec<AccessEntry>,
     /// Whether the settings give the host a site, or a zone for the cluster.
     pub is_shared: bool,
+    /// Whether they give it a site or any zone.
+    pub has_route: bool,
 }
 
 /// A handle to the access entries of all hosts. Clones share them.
@@ -116,9 +122,10 @@ impl Hosts {
         known.unwrap_or_else(|| self.0.view.write().load(&self.0.parts, name))
     }
 
-    /// Like [`Self::access`], for a preview with the entries of its site.
+    /// Like [`Self::access`], for a preview with the entries of its site, and those of all its previews.
     pub fn preview_access(&self, preview: &str, site: &str) -> Arc<HostAccess> {
-        let sources = [self.access(site), self.access(preview)];
+        let sources =
+            [self.access(site), self.access(&format!("{ALL_PREVIEWS}{site}")), self.access(preview)];
         let known = self.0.view.read().joined(preview, &sources);
         known.unwrap_or_else(|| self.0.view.write().join(preview, sources))
     }
@@ -143,9 +150,22 @@ impl Hosts {
 
     /// Applies the settings for all hosts that they name.
     pub fn set_settings(&self, settings: BTreeMap<String, SettingsEntries>) {
-        if self.0.view.write().set_settings(settings) {
+        if self.0.view.write().set_settings(&self.0.parts, settings) {
             self.0.settings_changed.send_replace(());
         }
+    }
+
+    /// Names the sites whose directories in the settings are not deployed yet. They still serve earlier files, so
+    /// [`Self::declare`] ends none of their restrictions. Returns whether that frees a site.
+    pub fn set_undeployed(&self, sites: BTreeSet<String>) -> bool {
+        let mut view = self.0.view.write();
+        let earlier = std::mem::replace(&mut view.undeployed, sites);
+        !earlier.is_subset(&view.undeployed)
+    }
+
+    /// Returns whether a site is among those of [`Self::set_undeployed`].
+    pub fn is_undeployed(&self, site: &str) -> bool {
+        self.0.view.read().undeployed.contains(site)
     }
 
     /// Applies the restrictions of new settings beside the current ones, for the time in which the routes change.
@@ -153,6 +173,7 @@ impl Hosts {
         let current = self.0.view.read().settings();
         for (name, old) in current.iter().filter(|(_, old)| !old.entries.is_empty()) {
             let new = settings.entry(name.clone()).or_default();
+            new.has_route |= old.has_route;
             if new.entries != old.entries {
                 new.entries = strictest(&old.entries, &new.entries);
             }
@@ -168,11 +189,7 @@ impl Hosts {
     /// Applies the restrictions in earlier results of [`Self::copy`] that the records have lost. An empty or damaged copy closes
     /// its site while that has no history.
     pub fn restore(&self, copies: BTreeMap<String, Vec<u8>>) {
-        let records = &self.0.parts.records;
-        let lost_of =
-            |(name, copy): (String, Vec<u8>)| stored::lost_in(records, &name, &copy).map(|lost| (name, lost));
-        let lost = copies.into_iter().filter_map(lost_of).collect();
-        self.0.view.write().set_lost(lost);
+        self.0.view.write().restore(&self.0.parts.records, &copies);
         self.0.settings_changed.send_replace(());
     }
 
@@ -234,21 +251,25 @@ impl Hosts {
     }
 
     /// Writes the restrictions again that the removal of their writer has undone, so that the members which have missed them
-    /// apply them too. A member that only serves writes nothing.
+    /// apply them too. So it does with those of a removed host of which this node still has a route. A member that only serves writes nothing.
     ///
     /// # Errors
     /// The records cannot be written.
     pub async fn repeat_undone(&self) -> Result<(), RecordError> {
         let records = &self.0.parts.records;
         if ClusterRecords(records).check_rights().is_ok() {
-            for name in stored::undone_names(records) {
+            let outlasting = self.0.view.write().outlasting(&self.0.parts);
+            for name in stored::undone_names(records).into_iter().chain(outlasting) {
                 self.convert(&name, OpenedMark::IfEnded).await?;
+                // From now on, a route relies on the new records.
+                self.access(&name);
             }
         }
         Ok(())
     }
 
-    /// Deletes all entries of a name that are records, and its former names. Private versions that arrive later stay closed.
+    /// Deletes all entries of a name that are records, and its former names. Private versions that arrive later stay closed, and
+    /// so do the routes of members that are away or are restored.
     ///
     /// # Errors
     /// As [`Self::store`].
@@ -261,6 +282,9 @@ impl Hosts {
         };
         let records = &self.0.parts.records;
         let _writing = self.0.writing.lock().await;
+        let former = self.former_names(name);
+        let names = former.iter().map(String::as_str).chain([name]);
+        records.write_many(self.access(name).stored.removal_marks(names)).await?;
         self.write(name, edit).await?;
         records.write_many(renames::deletions(records, name)).await
     }

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 
 pub use self::alone::check_alone;
 pub use self::clients::UnservedJob;
-pub use self::files::{check_new_files, check_replaced_header_files};
+pub use self::files::{check_new_files, check_new_host_files};
 use super::{ChainChoice, Config, FetchChoice, IpfsMode, PeerAccess, SETTINGS, SwitchChoice, Toggle, Zone};
 use crate::repo::SystemGroup;
 use crate::zone_policy::access;

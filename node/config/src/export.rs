@@ -96,6 +96,12 @@ fn add_host(config: &mut Config, listed: &ListedHost, left_out: &mut Vec<String>
     left_out.extend(closed.iter().map(|path| {
         format!("the public path {path} of {host}, which would lift more entries in one list: add it if that is meant")
     }));
+    for preview in listed.previews.iter().filter(|preview| !preview.access.is_empty()) {
+        // The list has the entries of this node too, but without their secrets.
+        if config.host_access.0.get(&preview.host).is_none_or(|own| own.len() != preview.access.len()) {
+            config.host_access.0.insert(preview.host.clone(), preview.access.clone());
+        }
+    }
     if listed.routes.iter().any(|route| route.kind == "site") {
         let zones = config.zones.iter().filter(|zone| zone.name() == host);
         let of_zones: Vec<&str> = zones.flat_map(|zone| config.zone_policy.hosts(zone)).collect();

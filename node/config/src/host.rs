@@ -13,6 +13,7 @@ mod notes;
 mod origins;
 mod previews;
 mod rename;
+mod short_forms;
 #[cfg(test)]
 mod tests;
 mod zones;
@@ -20,12 +21,13 @@ mod zones;
 use std::collections::BTreeMap;
 
 use pop_rpc::{AccessEdit, AccessEntry, Error, ErrorCode, HostChange};
-use pop_web_rules::{Protection, Source};
+use pop_web_rules::{ALL_PREVIEWS, Protection, Source};
 
 pub use self::error::{HostError, HostErrorKind};
 pub use self::neighbours::write;
 pub use self::notes::notes;
 pub use self::previews::apply_to_preview;
+pub use self::short_forms::check_short_forms;
 use crate::zone::{is_host_pattern, normalize_label};
 use crate::{Config, MirrorKind, SiteFolder, Zone, ZonePolicy};
 
@@ -46,6 +48,8 @@ pub struct Host {
     pub site_aliases: Vec<String>,
     /// The previews of its site by their host names, each with its own entries.
     pub previews: BTreeMap<String, Vec<AccessEntry>>,
+    /// The entries that all its previews have.
+    pub all_previews: Vec<AccessEntry>,
     /// Its entries.
     pub protection: Protection,
     /// The members that have declared entries, by their peer IDs.
@@ -111,6 +115,11 @@ impl Host {
     /// Returns whether a site or a zone answers its requests.
     pub const fn has_routes(&self) -> bool {
         self.has_site || !self.zones.is_empty() || !self.member_zones.is_empty()
+    }
+
+    /// Returns whether its name stands for all previews of a site.
+    fn is_for_previews(&self) -> bool {
+        self.name.starts_with(ALL_PREVIEWS)
     }
 
     /// Returns the further names of its site and of this node's zones, in alphabetical order.

@@ -268,11 +268,11 @@ impl Config {
         let of_zones = self
             .zones
             .iter()
+            .filter(|zone| zone.path() == "/")
             .flat_map(|zone| self.zone_policy.hosts(zone).map(move |name| (name, zone.name())));
         let mut owners: BTreeMap<&str, &str> =
             of_zones.chain(self.names_in_order().map(|name| (name, name))).collect();
         for DeclaredAlias { alias, site } in &self.site_aliases {
-            // A zone for a path of the site can have the same alias.
             match owners.insert(alias.as_str(), site.as_str()).filter(|owner| *owner != site.as_str()) {
                 Some(owner) if owner == alias.as_str() => {
                     return Err(format!(

@@ -57,7 +57,7 @@ use pop_upstream::BaseUrl;
 
 pub use acme_directory::check_new_acme_directory;
 pub use alert_url::{AlertUrl, ParseAlertUrlError};
-pub use check::{ConfigCheckError, UnservedJob, check_alone, check_new_files, check_replaced_header_files};
+pub use check::{ConfigCheckError, UnservedJob, check_alone, check_new_files, check_new_host_files};
 pub use entry_points::PUBLIC_INDEX;
 pub use error::ConfigError;
 pub use export::{ExportedSetup, may_have_records};

@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 use self::gzip::GzipMembers;
 use crate::files::file_tree::{folders, split};
 use crate::files::listing::{Listing, check_path, check_size};
+use crate::private_files::source::is_read_when_left_out;
 use crate::walk::archive::{ArchiveExtras, SPARSE_FOLDER};
 use crate::walk::left_out::PATH_MEMORY;
 
@@ -158,9 +159,11 @@ impl Unpacked {
                     _ = self.listing.links.insert(path, pop_units::name::to_text(&target).into_owned())
                 }
                 kind => {
-                    // A hard link does not bring back a hidden file.
-                    let target =
-                        Some(clean_path(&target)?).filter(|target| !format!("/{target}").contains("/."));
+                    // A hard link does not bring back a hidden file, unless its own rules count.
+                    let is_allowed = |target: &String| {
+                        !format!("/{target}").contains("/.") || is_read_when_left_out(&path)
+                    };
+                    let target = Some(clean_path(&target)?).filter(is_allowed);
                     match target
                         .and_then(|target| self.listing.files.get(&target).cloned())
                         .filter(|_| kind.is_hard_link())

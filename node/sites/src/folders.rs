@@ -6,15 +6,17 @@
 
 pub(crate) mod late_folders;
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use futures::future::BoxFuture;
 use pop_api_error::{ApiError, Result, file_error};
 use pop_content::delete_root;
 use pop_dag::Cid;
-use pop_rpc::{CheckStatus, Finding, Reporter, SiteChange};
+use pop_rpc::{CheckStatus, ErrorCode, Finding, Reporter, SiteChange};
 use pop_store::{Batch, Store};
 use pop_task::{Cancel, check_answers};
 use serde::{Deserialize, Serialize};
@@ -69,7 +71,7 @@ pub fn folder_finding(site: &str, error: &ApiError) -> Finding {
 /// Returns the warning for a watched site that leaves out the new files among those for which another deploy would fail with `refusal`.
 fn partial_warning(site: &str, refusal: &ApiError) -> String {
     format!(
-        "{site} gets no new files at these paths, but still serves those that it had: {}",
+        "{site} is served without these paths, apart from the parts of a project that it had: {}",
         refusal.0.message
     )
 }
@@ -86,12 +88,19 @@ impl Sites {
             let site = source.site.clone();
             let source = Arc::new(source);
             let state = match earlier.remove(&site) {
-                Some(known) => Folder { source, ..known },
+                Some(mut known) => {
+                    if known.source.directory != source.directory {
+                        std::mem::take(&mut known.superseded).cancel();
+                        known.is_moved = true;
+                    }
+                    Folder { source, is_deployed: false, ..known }
+                }
                 None => Folder::new(source),
             };
             folders.declared.insert(site, state);
         }
         drop(folders);
+        earlier.values().for_each(|removed| removed.superseded.cancel());
         self.0.served_changed.send_replace(());
     }
 
@@ -121,6 +130,16 @@ impl Sites {
     pub fn is_deploying_at_start(&self) -> bool {
         let folders = self.0.folders.read();
         !folders.has_started && !folders.declared.is_empty()
+    }
+
+    /// Returns whether a declared site has got all files of its directory since [`Self::declare_folders`]. Does not block.
+    pub fn has_deployed_folder(&self, site: &str) -> bool {
+        self.0.folders.read().declared.get(site).is_some_and(|state| state.is_deployed)
+    }
+
+    /// Returns the sites whose versions are from a directory of the settings, also of earlier ones. Does not block.
+    pub fn deployed_from_folders(&self) -> BTreeSet<String> {
+        self.0.folders.read().deployed.clone()
     }
 
     /// Returns each declared site whose last deploy has failed, with its finding. Does not block.
@@ -201,9 +220,9 @@ impl Sites {
         let mut last = lock.lock_owned().await;
         let is_checked = last.begun.is_some_and(|begun| begun > asked);
         let is_due = |state: &&Folder| is_reload || (state.delays_requests() && !is_checked);
-        let source =
-            self.0.folders.read().declared.get(site).filter(is_due).map(|state| Arc::clone(&state.source));
-        let Some(source) = source else { return false };
+        let current = |state: &Folder| (Arc::clone(&state.source), state.superseded.clone());
+        let due = self.0.folders.read().declared.get(site).filter(is_due).map(current);
+        let Some((source, superseded)) = due else { return false };
         if is_reload {
             last.failed = None;
         }
@@ -213,22 +232,28 @@ impl Sites {
             if let Some(state) = sites.0.folders.write().declared.get_mut(&source.site) {
                 state.checking_since = last.begun;
             }
-            let outcome = sites.check_and_deploy(&source, &mut last).await;
-            sites.record_outcome(&source.site, outcome.clone().err());
+            let deploy = superseded.run_until_cancelled(sites.check_and_deploy(&source, &mut last));
+            let Some(outcome) = deploy.await else { return false };
+            sites.record_outcome(&source, outcome.clone().err());
             outcome.unwrap_or(false)
         })
         .await
     }
 
     /// Ends the wait for the first check of a site, and keeps and logs a failure.
-    fn record_outcome(&self, site: &str, failure: Option<ApiError>) {
+    fn record_outcome(&self, source: &Arc<FolderSource>, failure: Option<ApiError>) {
+        let site = source.site.as_str();
         let mut folders = self.0.folders.write();
         let Some(state) = folders.declared.get_mut(site) else { return };
         state.checking_since = None;
         let was_pending = std::mem::take(&mut state.is_pending);
         let earlier = std::mem::replace(&mut state.failure, failure.clone());
+        let is_current = failure.is_none() && Arc::ptr_eq(source, &state.source);
+        state.is_moved &= !is_current;
+        let is_first_success = is_current && !state.is_deployed && state.unanswered.is_none();
+        state.is_deployed |= is_first_success;
         drop(folders);
-        if was_pending || earlier != failure {
+        if was_pending || is_first_success || earlier != failure {
             self.0.served_changed.send_replace(());
         }
         if let Some(error) = failure.filter(|error| earlier.as_ref() != Some(error)) {
@@ -281,7 +306,7 @@ impl Sites {
             return Err(error.clone());
         }
         tokio::time::sleep(found.unsettled).await;
-        let outcome = self.deploy_folder(source, &target, found.fingerprint, deployed, last).await;
+        let outcome = self.deploy_folder(source, &target, &found, deployed, last).await;
         last.failed = outcome.clone().err().map(|error| (found.fingerprint, error));
         outcome
     }
@@ -299,22 +324,44 @@ impl Sites {
         self.0.parts.pool.run(scan).await?
     }
 
-    /// Deploys `target`, which had the fingerprint `metadata`. If a watched directory fails, it is tried again without the files that
+    /// Returns a check that fails if the files with rules differ from those with the fingerprint `rules`. An editor that saves one
+    /// can remove it for a moment, and the deploy would then leave nothing out.
+    fn check_rules(
+        &self,
+        source: &FolderSource,
+        target: &Path,
+        rules: u64,
+    ) -> BoxFuture<'static, Result<()>> {
+        let pool = self.0.parts.pool.clone();
+        let target = target.to_owned();
+        let secrets = source.secrets.clone();
+        Box::pin(async move {
+            let now = pool.run(move || Scan::of(&target, &secrets, &Cancel::default())).await??;
+            let changed =
+                || ApiError::new(ErrorCode::BadInput, "a file with rules has changed during the deploy");
+            (now.rules == rules).then_some(()).ok_or_else(changed)
+        })
+    }
+
+    /// Deploys `target`, which was as `found`. If a watched directory fails, it is tried again without the files that
     /// are the cause, so that one of them does not take all pages down. Also returns the refusal that has left files out.
     async fn deploy_attempts(
         &self,
         source: &FolderSource,
         target: &Path,
-        metadata: u64,
+        found: &Scan,
         was_deployed: bool,
     ) -> Result<(SiteChange, Option<ApiError>)> {
         let begun = SystemTime::now();
         let mut watched = source.is_watched.then(Watched::default);
         let mut unanswered = None;
+        let mut rules = found.rules;
         loop {
             let files = DeploySource::Directory(target.to_owned(), source.secrets.clone());
             // A watched site shows its directory as it is, also without a script that was just deleted.
-            let options = DeployOptions { no_fallback: source.is_watched, ..DeployOptions::default() };
+            let before_switch = source.is_watched.then(|| self.check_rules(source, target, rules));
+            let options =
+                DeployOptions { no_fallback: source.is_watched, before_switch, ..DeployOptions::default() };
             let deploy = Box::pin(self.deploy_files(&source.site, files, options, watched, Reporter::mute()));
             let error = match deploy.await {
                 Ok(change) => return Ok((change, unanswered)),
@@ -326,8 +373,11 @@ impl Sites {
                 unanswered = Some(error);
             } else if error.0.undecided.is_none()
                 && next.changed_since.is_none()
-                && self.scan(source, target).await?.fingerprint != metadata
+                && let now = self.scan(source, target).await?
+                && now.fingerprint != found.fingerprint
             {
+                rules = now.rules;
+                tokio::time::sleep(now.unsettled).await;
                 // The next check finds another fingerprint, and tries a growing file again.
                 next.changed_since = Some(begun.checked_sub(TICK).unwrap_or(begun));
             } else {
@@ -336,16 +386,17 @@ impl Sites {
         }
     }
 
-    /// Deploys `target`, the resolved directory with the fingerprint `metadata`, and writes its row.
+    /// Deploys `target`, the resolved directory that was as `found`, and writes its row.
     async fn deploy_folder(
         &self,
         source: &FolderSource,
         target: &Path,
-        metadata: u64,
+        found: &Scan,
         deployed: Option<Deployed>,
         last: &mut LastCheck,
     ) -> Result<bool> {
         let site = source.site.as_str();
+        let metadata = found.fingerprint;
         self.0.parts.records.caught_up().await;
         let before = self.load(site).current_or_last();
         // A fingerprint of zero stands for a version that the store has lost.
@@ -353,8 +404,9 @@ impl Sites {
             self.check_not_removed(site)?;
         }
         let is_watched = source.is_watched;
-        let was_deployed = deployed.is_some() && self.served(site).is_some();
-        let (mut change, unanswered) = self.deploy_attempts(source, target, metadata, was_deployed).await?;
+        let is_moved = self.0.folders.read().declared.get(site).is_some_and(|state| state.is_moved);
+        let was_deployed = !is_moved && deployed.is_some() && self.served(site).is_some();
+        let (mut change, unanswered) = self.deploy_attempts(source, target, found, was_deployed).await?;
         change.warnings.extend(unanswered.as_ref().map(|error| partial_warning(site, error)));
         let is_partial = unanswered.is_some();
         if let Some(state) = self.0.folders.write().declared.get_mut(site) {

@@ -3,6 +3,7 @@
 mod secrecy;
 
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use futures::future::BoxFuture;
 use pop_api_error::Result;
@@ -15,6 +16,11 @@ pub use self::secrecy::Secrecy;
 pub trait SiteHosts: Send + Sync {
     /// Returns whether strangers can read a name.
     fn privacy(&self, name: &str) -> Privacy;
+
+    /// Returns whether the owner has ended or lifted an entry of a preview, or of all previews of its site, since a time.
+    fn is_opened_since(&self, _preview: &str, _time: SystemTime) -> bool {
+        true
+    }
 
     /// Returns the access entries of a name.
     fn guard(&self, name: &str) -> Option<Arc<AccessGuard>>;

@@ -81,7 +81,7 @@ fn declared_route(sites: &Sites, host: &str, protect: impl FnOnce(ServedSite) ->
         .folders
         .read()
         .served(host)
-        .map(|folder| (folder.delays_requests(), folder.source.is_watched, folder.is_broken()))?;
+        .map(|folder| (folder.delays_requests(), folder.source.is_watched, folder.failure.is_some()))?;
     let current = sites.current_under(host);
     let needs_search = current.as_ref().is_some_and(|current| !current.unsearched.is_empty());
     let route = match current {

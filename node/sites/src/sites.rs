@@ -338,7 +338,14 @@ impl Sites {
     }
 
     pub(crate) fn privacy(&self, name: &str) -> Privacy {
-        self.0.parts.hosts.privacy(name)
+        let hosts = &self.0.parts.hosts;
+        let privacy = hosts.privacy(name);
+        // A member has ended a protection of the site without knowing of this preview.
+        let is_exposed = privacy.is_decided()
+            && crate::site_of(name).is_some()
+            && (self.load(name).exposed_preview(&privacy.secrecy().into_recorded()))
+                .is_some_and(|stamp| !hosts.is_opened_since(name, stamp.time()));
+        if is_exposed { Privacy::Lost } else { privacy }
     }
 
     /// Returns the stamp of the last record of each site.

@@ -124,7 +124,27 @@ impl AccessFindings {
     fn check_sources(&mut self, node: &NodeState, host: &CheckedHost<'_>) {
         let name = host.name;
         let left_over = host.access.distinct.of(&Source::Member(node.roster.own_id().to_string()));
-        if !left_over.is_empty() {
+        if host.access.outlasts_removal() {
+            let message = format!(
+                "{name} was removed, but this node still has a route for it, and so keeps its restrictions"
+            );
+            self.add(
+                CheckStatus::Warning,
+                name,
+                message,
+                "remove that zone or folder here; `pop host` shows it",
+            );
+        }
+        if !left_over.is_empty() && node.hosts.is_undeployed(name) {
+            let message =
+                format!("{name} keeps its earlier access entries, because it still has its earlier files");
+            self.add(
+                CheckStatus::Warning,
+                name,
+                message,
+                "they end when its directory is deployed, or with `pop site rm`",
+            );
+        } else if !left_over.is_empty() {
             let entries: Vec<_> = left_over.iter().map(|entry| format!("{} {entry}", entry.path)).collect();
             let message = format!(
                 "the settings of this node have lost access entries of {name}, and all members still apply these: {}",
@@ -142,7 +162,12 @@ impl AccessFindings {
     /// Finds the entries in the settings whose host has no route. A misspelt name protects nothing.
     fn check_route(&mut self, node: &NodeState, name: &str) {
         let is_in_settings = !node.hosts.access(name).distinct.of(&Source::Settings).is_empty();
-        if is_in_settings && !hosts::has_routes(node, name) {
+        let is_preview = pop_sites::site_of(name).is_some_and(|site| hosts::has_routes(node, site));
+        if is_in_settings
+            && !hosts::has_routes(node, name)
+            && !is_preview
+            && !hosts::is_for_previews(node, name)
+        {
             let message =
                 format!("the settings have access entries for {name}, which has no site and no zone");
             let next_step = format!("correct the name, or remove them with `pop host rm {name}`");

@@ -125,7 +125,9 @@ pub(super) async fn join(
     let addresses = ticket.addresses().filter_map(|address| address.to_vec().try_into().ok()).collect();
     publish(node).await?;
     progress.note("connect", "asking the member that has made the ticket");
-    let name = node.roster.join(Invitation { peer, addresses, secret: ticket.secret }, params.name).await?;
+    let zones = node.settings.borrow().zones.iter().map(|zone| zone.name().to_owned()).collect();
+    let invitation = Invitation { peer, addresses, secret: ticket.secret };
+    let name = node.roster.join(invitation, params.name, &zones).await?;
     node.cluster_zones.follow();
     let mut holders = node.records.replicated().await;
     // The connections to the other members are only beginning.

@@ -140,6 +140,15 @@ impl NodeState {
             return Err(error.with_hint(format!("remove it first: `pop zone rm {}`", zone.name())));
         }
         drop(config);
+        if let Some(zone) =
+            self.cluster_zones.published_aliases().remove(&site).filter(|zone| !zone.contains('/'))
+            && !self.sites.is_site(&site)
+        {
+            let error = ApiError::new(ErrorCode::Usage, format!("{site} is an alias of the zone {zone}"));
+            return Err(
+                error.with_hint(format!("remove it first on its holder; `pop host {zone}` names that"))
+            );
+        }
         let mut held = self.cluster_zones.published(Some(&site));
         held.retain(|found| found.zone.path() == "/" && !found.policy.is_registry());
         if !held.is_empty() {

@@ -151,7 +151,7 @@ impl<'a> StartAttempt<'a> {
         snapshot.check_file_kept(self.repo)?;
         let config = Config::load(self.repo, self.flags)?;
         snapshot.check_variables(&config)?;
-        snapshot.check_secrets_of_zones(self.repo, &config)?;
+        snapshot.check_files_of_hosts(self.repo, &config)?;
         Ok(config)
     }
 

@@ -6,7 +6,7 @@
 use std::io::ErrorKind;
 
 use pop_config::{Config, ConfigCheckError, ConfigError, Mark, Origin, SETTINGS, SettingsChange};
-use pop_config::{check_replaced_header_files, config_file_name, has_mark, keys_with, line_of_key};
+use pop_config::{check_new_host_files, config_file_name, has_mark, keys_with, line_of_key};
 use pop_content::retrieval::Retriever;
 use pop_content::retrieval::upstream::UpstreamClient;
 use pop_rpc::{Error, ErrorCode, ReloadResult};
@@ -57,6 +57,7 @@ pub(crate) async fn reload(node: &NodeState) -> Result<ReloadResult, Error> {
         if crate::sites::deploy_declared(&node).await && !applied.contains(&"sites") {
             applied.push("sites");
         }
+        crate::hosts::finish_deploys(&node).await;
         result.applied.extend(applied.into_iter().map(str::to_owned));
         recorded.map(|()| result)
     });
@@ -102,7 +103,7 @@ fn check(node: &NodeState, running: &Config, change: &SettingsChange) -> Result<
     if change.changed.is_empty() {
         Ok(())
     } else if change.changed.iter().all(|key| has_mark(key, Mark::Host)) {
-        check_replaced_header_files(running, next).map_err(|error| unreadable(node, &error))?;
+        check_new_host_files(running, next).map_err(|error| unreadable(node, &error))?;
         next.check_hosts().map_err(|error| refusal(&error.into()))?;
         crate::sites::SitesComponent.check_settings(next, &node.repo).map_err(|error| refusal(&error))
     } else {

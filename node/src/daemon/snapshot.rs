@@ -19,6 +19,7 @@ use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 
 use super::start_files::{read, write};
+use super::useless_files::find_useless_file;
 use crate::node::NodeState;
 
 /// The file with the [`Snapshot`].
@@ -138,10 +139,14 @@ impl Snapshot {
         unit.map_or(Ok(()), |unit| check_no_variable_lost(config, &unit.overrides))
     }
 
-    /// Checks that no zone has lost its file with secrets by a typing mistake. Blocks the thread.
-    pub(super) fn check_secrets_of_zones(&self, repo: &Path, config: &Config) -> Result<(), ConfigError> {
-        load_values(repo, &self.file, &[])
-            .map_or(Ok(()), |ran| pop_config::check_replaced_header_files(&ran, config))
+    /// Checks that no zone has lost its file with secrets, no site its directory, and the gateway no file that it needs, by a typing mistake. Blocks the thread.
+    pub(super) fn check_files_of_hosts(&self, repo: &Path, config: &Config) -> Result<(), ConfigError> {
+        let Ok(ran) = load_values(repo, &self.file, &[]) else { return Ok(()) };
+        let is_new = |key: &str| config.origin(key) == Origin::File && !ran.has_same_value(config, key);
+        if let Some((key, why)) = find_useless_file(config).filter(|(key, _)| is_new(key)) {
+            return Err(ConfigError::BadValue { key, origin: Origin::File, why });
+        }
+        pop_config::check_new_host_files(&ran, config)
     }
 
     /// Replaces the snapshot of the repo durably. Blocks the thread.

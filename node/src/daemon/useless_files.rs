@@ -10,9 +10,11 @@ pub(super) fn check_useful_files(config: &Config) -> Result<(), ConfigCheckError
 /// Returns the setting of such a file, and its fault. Blocks the thread.
 pub(super) fn find_useless_file(config: &Config) -> Option<(&'static str, String)> {
     if let Some(path) = &config.geo_file
-        && let Err(error) = pop_os::text::metadata(path)
+        && let Err(why) = pop_os::text::metadata(path)
+            .map_err(|error| format!("{}: {error}", path.display()))
+            .and_then(|_| pop_web_rules::geo::check_geo_file(path))
     {
-        return Some(("geo_file", format!("{}: {error}", path.display())));
+        return Some(("geo_file", why));
     }
     let path =
         config.upload_token_file.as_deref().filter(|path| pop_gateway::has_only_invalid_tokens(path))?;

@@ -161,9 +161,18 @@ fn check_names(node: &NodeState, before: &Host, new: &HostZone, is_exclusive: bo
         );
     }
     let name = new.zone.name();
-    if is_exclusive && old.is_none_or(|old| !old.policy.cluster) {
-        let holder =
-            before.member_zones.iter().find(|other| other.path == "/").map(|other| other.holder.clone());
+    let of_members =
+        if new.policy.cluster { node.cluster_zones.published_aliases() } else { Default::default() };
+    let owner = |alias: &&str| {
+        of_members.get(*alias).filter(|zone| *alias != name && *zone != name && !zone.contains('/'))
+    };
+    if let Some((alias, zone)) = names.iter().find_map(|alias| Some((alias, owner(alias)?))) {
+        let error = ApiError::new(ErrorCode::Refused, format!("{alias} is an alias of the zone {zone}"));
+        return Err(error.with_hint(format!("remove it first on its holder; `pop host {zone}` names that")));
+    }
+    if (is_exclusive || new.policy.cluster) && old.is_none_or(|old| !old.policy.cluster) {
+        let holder = before.member_zones.iter().find(|other| is_exclusive && other.path == "/");
+        let holder = holder.map(|other| other.holder.clone());
         let zone =
             || node.cluster_zones.published_aliases().remove(name).filter(|label| !label.contains('/'));
         if let Some(place) = holder.or_else(|| Some(format!("the zone {} of another member", zone()?))) {

@@ -7,7 +7,7 @@ use pop_cluster::hosts::OpenedMark;
 use pop_config::host::Host;
 use pop_rpc::{ErrorCode, HostChange};
 use pop_trade::record_error;
-use pop_web_rules::{AccessRules, Protection, Source, without_auth_url};
+use pop_web_rules::{ALL_PREVIEWS, AccessRules, Protection, Source, without_auth_url};
 
 use super::order::SaveError;
 use super::{Plan, former_names};
@@ -23,6 +23,7 @@ pub(super) async fn rename(
     let old = &plan.before.name;
     let new = &plan.after.name;
     check_free(node, &plan.before, new)?;
+    check_no_preview_table(node, old, new)?;
     // The host would get the restrictions on which that zone relies.
     if node.hosts.is_former_name(new) && !node.hosts.former_names(old).contains(new) {
         check_no_zone_holder(node, new).await?;
@@ -195,6 +196,18 @@ async fn check_nothing_stays(node: &NodeState, name: &str) -> Result<()> {
         .with_hint("check the members with `pop cluster`, and repeat the command"))
 }
 
+/// Fails if the settings have entries for previews of a host, and lack them for the new name. They would not move.
+fn check_no_preview_table(node: &NodeState, old: &str, new: &str) -> Result<()> {
+    let in_settings = |name: &str| node.hosts.access(name).distinct.of(&Source::Settings);
+    let stays = |name: &String| {
+        name != old && !in_settings(name).is_empty() && in_settings(&with_name(name, old, new)).is_empty()
+    };
+    let Some(name) = own_names(node, old).into_iter().find(stays) else { return Ok(()) };
+    let error = ApiError::new(ErrorCode::Refused, format!("the settings have entries for {name}"));
+    Err(error
+        .with_hint(format!("first copy its table to {}, and run `pop reload`", with_name(&name, old, new))))
+}
+
 /// Fails if the records have a route or users under the new name of a host.
 fn check_free(node: &NodeState, host: &Host, new: &str) -> Result<()> {
     let owner = Target::find(node, new);
@@ -215,7 +228,8 @@ fn check_free(node: &NodeState, host: &Host, new: &str) -> Result<()> {
 /// Returns the names of the previews of a host that have records, also of those that have ended, and then its own.
 fn own_names(node: &NodeState, host: &str) -> Vec<String> {
     let mut names = node.hosts.protected_names();
-    names.retain(|name| pop_sites::site_of(name) == Some(host) && !hosts::has_routes(node, name));
+    let is_own = |name: &str| pop_sites::site_of(name).or(name.strip_prefix(ALL_PREVIEWS)) == Some(host);
+    names.retain(|name| is_own(name) && !hosts::has_routes(node, name));
     names.extend(node.sites.previews_of(host));
     names.into_iter().chain([host.to_owned()]).collect()
 }

@@ -258,7 +258,10 @@ impl Replica {
     fn set_file(&mut self, file: SettingsFile) {
         let is_named = file.has_table || !file.zones.is_empty() || !file.entries.is_empty();
         let is_shared = file.zones.iter().any(|own| own.policy.cluster);
-        let settings = (self.host.clone(), SettingsEntries { entries: file.entries.clone(), is_shared });
+        let settings = (
+            self.host.clone(),
+            SettingsEntries { entries: file.entries.clone(), is_shared, has_route: !file.zones.is_empty() },
+        );
         self.hosts.set_settings(is_named.then_some(settings).into_iter().collect());
         self.file = file;
     }

@@ -8,7 +8,7 @@ use pop_rpc::{
     AccessEntry, CidText, ErrorCode, HIDDEN_PASSWORD, HostListParams, ListedHost, ListedHostEntry,
     ListedPreview, ListedRoute, OwnZone, SiteAccess,
 };
-use pop_web_rules::{AccessRules, Protection, Source, SourcedEntry};
+use pop_web_rules::{ALL_PREVIEWS, AccessRules, Protection, Source, SourcedEntry};
 use pop_zones::PublishedZone;
 
 use super::Target;
@@ -55,7 +55,8 @@ fn find(node: &NodeState, name: Option<String>) -> Vec<ListedHost> {
     if let Some(name) = name {
         let host = Target::find(node, &name).host;
         let previews = node.sites.previews_of(&host);
-        return Vec::from_iter(super::exists(node, &host).then(|| describe_one(node, &host, previews)));
+        let is_known = super::exists(node, &host) || super::is_for_previews(node, &host);
+        return Vec::from_iter(is_known.then(|| describe_one(node, &host, previews)));
     }
     let mut all = zones_by_host(node, None);
     let mut names = node.sites.served_names();
@@ -218,9 +219,15 @@ fn describe(node: &NodeState, host: String, routes: HostRoutes, members: &Member
     };
     let is_closed =
         |name: &str| node.hosts.access(name).distinct.is_unreadable || node.sites.has_lost_protection(name);
+    let of_all =
+        if previews.is_empty() { Vec::new() } else { shown_entries(node, &format!("{ALL_PREVIEWS}{host}")) };
     let with_entries = |host: String| ListedPreview {
         closed: is_closed(&host),
-        access: shown_entries(node, &host).iter().map(|known| known.entry.with_hidden_password()).collect(),
+        access: of_all
+            .iter()
+            .chain(&shown_entries(node, &host))
+            .map(|known| known.entry.with_hidden_password())
+            .collect(),
         host,
     };
     ListedHost {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use pop_cluster::records::ClusterRecords;
 use pop_config::host::{Declarer, Host, MemberZone};
 use pop_trade::record_error;
-use pop_web_rules::Source;
+use pop_web_rules::{ALL_PREVIEWS, Source};
 
 use super::Target;
 use crate::node::NodeState;
@@ -64,6 +64,7 @@ pub(crate) fn complete(
         let entries = node.hosts.access(&preview).distinct.of(&Source::Shared);
         host.previews.insert(preview, entries);
     }
+    host.all_previews.extend(node.hosts.access(&format!("{ALL_PREVIEWS}{name}")).distinct.all().cloned());
     let access = node.hosts.access(&name);
     host.protection.is_unreadable = access.protection.is_unreadable || node.sites.has_lost_protection(&name);
     for known in access.distinct.entries.iter().filter(|known| known.source != Source::Settings) {

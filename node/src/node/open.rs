@@ -7,7 +7,7 @@ use pop_sites::Sites;
 
 use super::NodeParts;
 use crate::guards::Guards;
-use crate::protection::{HostsOfSites, old_terms, settings_of};
+use crate::protection::{HostsOfSites, old_terms, settings_of, sites_of};
 
 /// Returns the entries of all hosts, with the settings of the start.
 pub(super) fn hosts(node: &NodeParts) -> Hosts {
@@ -22,6 +22,7 @@ pub(super) fn hosts(node: &NodeParts) -> Hosts {
             old_zones: pop_zones::migrate::old_entries,
         },
     });
+    hosts.set_undeployed(sites_of(&node.config));
     hosts.set_settings(settings_of(&node.config));
     hosts
 }

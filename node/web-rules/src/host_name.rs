@@ -1,5 +1,8 @@
 //! The form of the host names that a zone can have.
 
+/// What comes before the name of a site in the name whose access entries all its previews have.
+pub const ALL_PREVIEWS: &str = "*.preview.";
+
 /// The length of the longest DNS name, in bytes.
 const MAX_NAME: usize = 253;
 

@@ -27,7 +27,7 @@ pub use crate::body_key::BodyKey;
 pub use crate::cid::{MAX_LABEL, is_ipns_label, is_ipns_name, parse_any_base};
 pub use crate::derived_files::{derived_from, with_derived};
 pub use crate::header_fields::{RequestCookie, coding_weight, cookies, if_range_holds, remove_cookie};
-pub use crate::host_name::is_host_name;
+pub use crate::host_name::{ALL_PREVIEWS, is_host_name};
 pub use crate::lists::{ContentLists, Denied, DenyList, ListError};
 pub use crate::password_hash::{KnownPassword, PasswordHash};
 pub use crate::path_pattern::{PathPattern, Placeholders, RulePath};

@@ -24,7 +24,8 @@ const LASTING: [&str; 10] = ["cjs", "js", "mjs", "wasm", "css", "eot", "otf", "t
 
 /// Returns whether a site serves a file for a while after a deploy has deleted it, because open pages break without it.
 pub fn outlasts_deploy(path: &str) -> bool {
-    path.rsplit_once('.').is_some_and(|(_, extension)| LASTING.contains(&extension))
+    let is_lasting = |extension: &str| LASTING.iter().any(|known| extension.eq_ignore_ascii_case(known));
+    path.rsplit_once('.').is_some_and(|(_, extension)| is_lasting(extension))
 }
 
 /// What the owner should know about a line of a file with rules.

@@ -6,12 +6,14 @@ use crate::updater::{ReleaseKey, ReleaseServer};
 use pop_config::{FileSnapshot, Mark, RETIRED_KEYS, check_retired, has_mark, load_values};
 use pop_node::config::{AlertUrl, Config, LockedConfigFile, Origin, SettingInfo, WriteError};
 use pop_node::{check_new_value, check_paths_answer, check_site_folders, restart_first};
-use pop_rpc::{Client, Error, ErrorCode, NoParams, ReloadResult};
+use pop_rpc::{AccessEntry, Client, Error, ErrorCode, ListedRoute, NoParams, ReloadResult};
 use serde_json::json;
 
 use super::load_as_node;
 use crate::context::Context;
 use crate::errors::{config_error, daemon_error, write_error};
+use crate::host::Hosts;
+use crate::host::stopped::may_be_shared;
 use crate::output::print_warning;
 use crate::reload;
 
@@ -130,7 +132,38 @@ impl<'a> Draft<'a> {
         {
             return draft.undo().and(Err(error));
         }
+        if let Err(error) = draft.check_opens_nothing(context).await {
+            return draft.undo().and(Err(error));
+        }
         Ok(draft)
+    }
+
+    /// Fails if the change of a setting for hosts lets a visitor read more.
+    async fn check_opens_nothing(&self, context: &Context) -> Result<(), Error> {
+        let both = self.earlier.as_ref().zip(self.next.as_ref());
+        let Some((earlier, next)) = both.filter(|_| has_mark(self.key, Mark::Host)) else { return Ok(()) };
+        let hosts = Hosts::open(context).await?;
+        let listed = if hosts.client().is_some() { hosts.list().await? } else { Vec::new() };
+        let is_unknown = hosts.client().is_none() && pop_config::may_have_records(&context.repo);
+        let recorded = |name: &str| {
+            // Only the running node knows its records, so they count as strict as they can be.
+            let before = is_unknown.then(|| pop_config::host::Host::from_config(earlier, name));
+            if let Some(before) = before.filter(may_be_shared) {
+                let is_same = earlier.host_settings(name) == next.host_settings(name);
+                let has_site =
+                    before.folder.is_none() && !before.zones.iter().any(|own| own.zone.path() == "/");
+                let login = (is_same && !before.zones.is_empty()).then(|| AccessEntry::login_below("/"));
+                return (Vec::from_iter(login), has_site);
+            }
+            let Some(host) = listed.iter().find(|host| host.host == name) else { return (Vec::new(), false) };
+            let shared = host.access.iter().filter(|found| found.settings_of.is_none());
+            let is_recorded = |route: &ListedRoute| {
+                !route.holders.is_empty()
+                    || (route.kind == "site" && earlier.host_settings(name).site.is_none())
+            };
+            (shared.map(|found| found.entry.clone()).collect(), host.routes.iter().any(is_recorded))
+        };
+        Ok(pop_config::host::check_short_forms(earlier, next, recorded)?)
     }
 
     fn undo(&self) -> Result<(), Error> {

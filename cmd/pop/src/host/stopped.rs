@@ -71,7 +71,7 @@ pub(super) fn change(
 }
 
 /// Returns whether the records can have entries for a host. One without a zone for its whole name can have a deployed site.
-fn may_be_shared(host: &Host) -> bool {
+pub(crate) fn may_be_shared(host: &Host) -> bool {
     host.is_shared() || host.zones.iter().all(|own| own.zone.host().is_some() && own.zone.path() != "/")
 }
 

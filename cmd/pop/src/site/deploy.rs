@@ -57,10 +57,10 @@ pub(crate) struct DeployArgs {
     /// Admit only the users from `pop access user add`, also after later deploys
     #[arg(long, conflicts_with = "preview")]
     login: bool,
-    /// Stop asking for the password of /*; this ends signed URLs too, and previews keep both
+    /// Stop asking for the password of /*; previews keep it
     #[arg(long, conflicts_with = "signed")]
     no_password: bool,
-    /// Stop requiring signed URLs for /*; this ends a password too, and previews keep both
+    /// Stop requiring signed URLs for /*; previews keep them
     #[arg(long, conflicts_with = "signed")]
     no_signed: bool,
     /// Whether the caller is `serve`, which follows the certificate itself.
@@ -108,14 +108,11 @@ impl DeployArgs {
         if let Some(shared_dir) = &shared_dir {
             path = shared_dir.copy_in(vec![path]).await?.remove(0);
         }
-        let unnamed = if no_signed != no_password && options.preview.is_none() {
-            unnamed_ending(&Hosts::of(client, context), &site, no_signed).await?
-        } else {
-            None
-        };
+        if no_signed != no_password {
+            check_named(&Hosts::of(client, context), &site, options.preview.as_deref(), no_signed).await?;
+        }
         let running = client.site_deploy(SiteDeployParams { site, path, no_fallback, options }).await?;
-        let mut change = finish(running, context.output).await?;
-        change.warnings.extend(unnamed);
+        let change = finish(running, context.output).await?;
         if let Some(fingerprint) = fingerprint {
             // This fails for a name that `serve` has not published.
             let _ = fingerprint.add(&context.repo, &change.current.site);
@@ -131,17 +128,29 @@ impl DeployArgs {
     }
 }
 
-/// Returns a warning if `--no-signed` is about to end the password of a site, or else `--no-password` its signed URLs.
-async fn unnamed_ending(hosts: &Hosts<'_>, site: &str, is_no_signed: bool) -> Result<Option<String>, Error> {
+/// Fails if `--no-signed` would end the password of a site or a preview, or else `--no-password` its signed URLs.
+async fn check_named(
+    hosts: &Hosts<'_>,
+    site: &str,
+    preview: Option<&str>,
+    is_no_signed: bool,
+) -> Result<(), Error> {
     let host = hosts.find(site).await?.filter(|host| !host.closed).unwrap_or_default();
-    let mut entries = host.access.iter().map(|listed| &listed.entry).filter(|entry| entry.path == "/*");
-    Ok(if is_no_signed {
-        entries
-            .any(|entry| entry.password.is_some())
-            .then(|| format!("--no-signed has ended the password of {site}"))
-    } else {
-        entries
-            .any(|entry| entry.signed)
-            .then(|| format!("--no-password has ended the signed URLs of {site}"))
-    })
+    let (site, entries) = match preview {
+        Some(preview) => {
+            let name = pop_node::preview_host(site, preview)?;
+            let own = host.previews.into_iter().find(|listed| listed.host == name && !listed.closed);
+            (name, own.map(|listed| listed.access).unwrap_or_default())
+        }
+        None => (site.to_owned(), host.access.into_iter().map(|listed| listed.entry).collect()),
+    };
+    let mut entries = entries.iter().filter(|entry| entry.path == "/*");
+    if !entries.any(|entry| if is_no_signed { entry.password.is_some() } else { entry.signed }) {
+        return Ok(());
+    }
+    let (what, flag) =
+        if is_no_signed { ("password", "--no-password") } else { ("signed URLs", "--no-signed") };
+    let message = format!("{site} would lose its {what}, which the command does not name");
+    Err(Error::new(pop_rpc::ErrorCode::Refused, message)
+        .with_hint(format!("if that is intended, add {flag}")))
 }

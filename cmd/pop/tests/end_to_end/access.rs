@@ -4,6 +4,7 @@ mod changes;
 mod members;
 mod moves;
 mod sites;
+mod unseen;
 mod zones;
 
 use std::io::{Read, Write};

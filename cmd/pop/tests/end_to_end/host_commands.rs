@@ -98,12 +98,12 @@ fn a_command_names_what_it_has_left_or_has_ended_beside_its_request() {
     fs::write(node.file("password"), "correct horse battery").unwrap();
     pop(&node, "access add a.example /* --password-file password");
     pop(&node, "config set default_host a.example");
+    node.call(&["site", "deploy", "a.example", "site", "--no-signed"]).unwrap_err().assert_code(6);
     for (line, expected) in [
         (
             "zone add a.example --path /api/ --origin http://127.0.0.1:1 --public",
             "--public ends no protection",
         ),
-        ("site deploy a.example site --no-signed", "--no-signed has ended the password"),
         ("host rename a.example b.example", "config set default_host b.example"),
         ("site rm a.example", "a zone of b.example still has the alias a.example"),
     ] {
@@ -118,7 +118,7 @@ fn a_command_warns_only_of_its_own_host() {
     pop(&node, &format!("zone add closed.example --origin {} --login", origins[0].url()));
     pop(&node, &format!("zone add open.example --origin {} --public", origins[0].url()));
     deploy(&node, "hidden.example", "page");
-    pop(&node, &format!("config add zones hidden.example={}/a", origins[0].url()));
+    pop(&node, "config add zones hidden.example=http://127.0.0.1:1/a");
     for line in [
         format!("zone add a.localhost --origin {}", origins[1].url()),
         format!("serve a.localhost {}", origins[1].url()),

@@ -15,7 +15,7 @@ pub(crate) const GATEWAY: [&str; 2] = ["--gateway-listen", "127.0.0.1:0"];
 pub(crate) const BEHIND_PROXY: [&str; 4] =
     ["--gateway-listen", "127.0.0.1:0", "--gateway-proxies", "127.0.0.1"];
 
-fn invite(member: &Node) -> String {
+pub(crate) fn invite(member: &Node) -> String {
     member.call(&["cluster", "invite"]).unwrap()["ticket"].as_str().unwrap().to_owned()
 }
 

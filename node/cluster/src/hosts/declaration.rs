@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 
 use pop_rpc::AccessEntry;
 use pop_store::{Batch, KeyValueError};
-use pop_web_rules::{Condition, Protection, Source};
+use pop_web_rules::{ALL_PREVIEWS, Condition, Protection, Source};
 
-use super::parts::{declare, join, split};
+use super::parts::{declare, join, split, strictest};
 use super::stored::{StoredHost, StoredList, WantedHost, declared_folder, key_of};
 use super::{Hosts, SettingsEntries};
 use crate::records::{ClusterRecords, RecordError};
@@ -101,6 +101,7 @@ impl Hosts {
             .extend(settings.iter().filter(|(_, own)| !own.entries.is_empty()).map(|(name, _)| name.clone()));
         let mut declaration = Declaration::default();
         let empty = StoredList::default();
+        let undeployed = self.0.view.read().undeployed.clone();
         for name in names {
             let access = self.access(&name);
             let list = access.stored.declared.get(&parts.own).unwrap_or(&empty);
@@ -113,7 +114,12 @@ impl Hosts {
                     .any(|kind| parts.records.last(&format!("{kind}/{name}/")).is_some());
             if is_shared {
                 let folder = declared_folder(&name, &parts.own);
-                let next = next_parts(list, own, &folder, known, &mut declaration.keys);
+                let waiting = own.filter(|_| undeployed.contains(&name)).map(|own| {
+                    let mut declared = list.parts.clone();
+                    declared.retain(|part| known.contains(&key_of(&folder, part)));
+                    SettingsEntries { entries: strictest(&declared, &own.entries), ..own.clone() }
+                });
+                let next = next_parts(list, waiting.as_ref().or(own), &folder, known, &mut declaration.keys);
                 if list.has_old || next != list.parts {
                     declaration.changed.push((name, next));
                 }
@@ -134,6 +140,8 @@ impl Hosts {
         let current = access.stored.declared.get(&parts.own).map_or(&[][..], |list| list.parts.as_slice());
         before.add(Source::Settings, join(current.to_vec()));
         after.add(Source::Settings, join(next.to_vec()));
+        let of_all = Vec::from_iter(self.access(&format!("{ALL_PREVIEWS}{name}")).distinct.all().cloned());
+        let [before, after] = [before, after].map(|site| site.for_preview(&of_all));
         for preview in (parts.readers.previews)(&parts.records, name) {
             let edit = |stored: &StoredHost| {
                 let known = join(stored.shared.parts.clone());

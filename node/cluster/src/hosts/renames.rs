@@ -3,7 +3,7 @@
 
 use pop_web_rules::Protection;
 
-use super::stored::{LinkedFolders, StoredHost, access_folders, entry_folder};
+use super::stored::{LinkedFolders, Remembered, StoredHost, access_folders, entry_folder};
 use super::{Hosts, OpenedMark};
 use crate::records::{ClusterRecords, RecordError, Records};
 
@@ -82,8 +82,14 @@ impl Hosts {
         self.convert(former, OpenedMark::IfEnded).await?;
         if kept == FormerEntries::OfHost {
             let _writing = self.0.writing.lock().await;
-            let stored =
-                StoredHost::read(records, former, None, &[], None, &LinkedFolders::of(records, former, true));
+            let stored = StoredHost::read(
+                records,
+                former,
+                None,
+                &[],
+                Remembered::default(),
+                &LinkedFolders::of(records, former, true),
+            );
             records.write_many(stored.changes(former, &stored.converted(OpenedMark::IfEnded))).await?;
         }
         let ended = hosts.iter().flat_map(|host| keys(former, host)).map(|key| (key, None)).collect();

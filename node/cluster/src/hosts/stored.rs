@@ -25,6 +25,8 @@ const OPENED: &str = "opened";
 /// The record which says that its folder has all entries, so that older records of sites and zones add none. For shared
 /// entries, its value is the last [`OldTerms::version`] that they include.
 const CONVERTED: &str = "converted";
+/// The record which says that the host was removed. Its value is the time in the stamp of the newest restriction that has ended.
+const REMOVED: &str = "removed";
 /// The end of the key of a public part. In a record without it, `public` lifts only a login and forward auth.
 const PUBLIC_ENDING: &str = "-public";
 
@@ -52,6 +54,14 @@ pub(super) enum LostRecords {
     Unknown,
 }
 
+/// What this node knows of the restrictions of a name beside its records.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Remembered<'a> {
+    pub(super) lost: Option<&'a LostRecords>,
+    /// The restrictions behind which a route in the settings of this node has run.
+    pub(super) relied_on: &'a [Arc<Record>],
+}
+
 /// The entries of a name that are not in this node's settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct StoredHost {
@@ -62,6 +72,8 @@ pub(super) struct StoredHost {
     /// The terms that count as shared entries.
     terms: Option<OldTerms>,
     is_lost: bool,
+    /// Whether restrictions apply only because a route of this node has outlasted the removal of its host.
+    pub(super) outlasts_removal: bool,
     /// The records from which all this was read.
     records: Vec<Arc<Record>>,
 }
@@ -142,6 +154,45 @@ pub fn converted_key(name: &str) -> String {
     format!("{}{CONVERTED}", entry_folder(name))
 }
 
+/// Returns whether a record is a shared entry, or tells how to read those. The other records in their folder open a name.
+pub fn is_shared_entry(record: &Record) -> bool {
+    record.key.starts_with(ENTRY_FOLDER)
+        && !record.is_deleted
+        && ![OPENED, REMOVED].contains(&last_name(record))
+}
+
+/// Returns whether a record in the [`access_folders`] of a name keeps visitors out.
+fn is_restriction(record: &Record) -> bool {
+    !record.is_deleted
+        && ![OPENED, CONVERTED, REMOVED].contains(&last_name(record))
+        && !record.key.ends_with(PUBLIC_ENDING)
+}
+
+/// Returns a hash of the shared entries of each name that has any. Members with the same entries have the same hash.
+pub fn entries_by_name(records: &Records) -> BTreeMap<String, String> {
+    let mut hashes = BTreeMap::<String, Sha256>::new();
+    for record in records.list(ENTRY_FOLDER).iter().filter(|record| is_entry_part(record)) {
+        hashes.entry(name_in(&record.key).unwrap_or_default().to_owned()).or_default().update(&record.key);
+    }
+    hashes.into_iter().map(|(name, hash)| (name, hex::encode(&hash.finalize()[..8]))).collect()
+}
+
+/// Returns whether a record is a part of a shared entry.
+pub(crate) fn is_entry_part(record: &Record) -> bool {
+    is_shared_entry(record) && last_name(record) != CONVERTED
+}
+
+fn last_name(record: &Record) -> &str {
+    record.key.rsplit('/').next().unwrap_or_default()
+}
+
+/// Returns the restrictions in a result of [`StoredHost::to_copy`].
+pub(super) fn restrictions_in(copy: &[u8]) -> Vec<Arc<Record>> {
+    let mut saved: Vec<Arc<Record>> = serde_ipld_dagcbor::from_slice(copy).unwrap_or_default();
+    saved.retain(|record| is_restriction(record));
+    saved
+}
+
 /// Returns the folder with the entries that a member has declared for a name.
 pub(super) fn declared_folder(name: &str, peer: &str) -> String {
     format!("{DECLARED_FOLDER}{name}/{peer}/")
@@ -191,10 +242,11 @@ impl StoredHost {
         name: &str,
         terms: Option<OldTerms>,
         zones: &[OldZoneEntries],
-        lost: Option<&LostRecords>,
+        Remembered { lost, relied_on }: Remembered<'_>,
         linked: &LinkedFolders,
     ) -> Self {
         let mut snapshot = Snapshot::take(records, name, lost);
+        let outlasts_removal = snapshot.add_removed(name, relied_on);
         snapshot.add_linked(records, linked);
         let mut shared = snapshot.list(&entry_folder(name));
         let terms = terms
@@ -222,6 +274,7 @@ impl StoredHost {
             is_lost: lost == Some(&LostRecords::Unknown)
                 && shared.converted.is_none()
                 && !has_history(records, name),
+            outlasts_removal,
             shared,
             declared,
             terms,
@@ -232,6 +285,30 @@ impl StoredHost {
     /// Returns whether an entry is lost or cannot be read.
     pub(super) fn is_unreadable(&self) -> bool {
         self.is_lost || self.lists().any(|list| list.is_unreadable)
+    }
+
+    /// Returns when an entry was last ended or lifted.
+    pub(super) fn last_opening(&self) -> Option<SystemTime> {
+        let opens = |record: &&Arc<Record>| {
+            let is_lifting = last_name(record) == OPENED || record.key.ends_with(PUBLIC_ENDING);
+            is_lifting != record.is_deleted
+        };
+        self.records.iter().filter(opens).map(|record| record.stamp.time()).max()
+    }
+
+    /// Returns the records that keep visitors out.
+    pub(super) fn restrictions(&self) -> Vec<Arc<Record>> {
+        self.records.iter().filter(|record| is_restriction(record)).cloned().collect()
+    }
+
+    /// Returns the writes which tell the members that the removal of the host ends its restrictions under these `names`, if it has any.
+    pub(super) fn removal_marks<'a>(&self, names: impl Iterator<Item = &'a str>) -> Changes {
+        let Some(newest) = self.restrictions().iter().map(|record| record.stamp.time).max() else {
+            return Changes::new();
+        };
+        names
+            .map(|name| (format!("{}{REMOVED}", entry_folder(name)), Some(newest.to_be_bytes().to_vec())))
+            .collect()
     }
 
     /// Returns the change that gives each entry which applies a record under this name.
@@ -404,6 +481,23 @@ impl Snapshot {
         snapshot
     }
 
+    /// Adds the restrictions that a route has `relied_on`, and that the removal of its host has ended. That removal was to end the
+    /// route too, and not to open it. Returns whether there are any.
+    fn add_removed(&mut self, name: &str, relied_on: &[Arc<Record>]) -> bool {
+        let mark = self.values.get(&format!("{}{REMOVED}", entry_folder(name)));
+        let newest = mark.and_then(|mark| mark.record.value[..].try_into().ok()).map(u64::from_be_bytes);
+        let mut has_added = false;
+        for record in relied_on.iter().filter(|record| Some(record.stamp.time) <= newest) {
+            if !self.values.contains_key(&record.key) {
+                let value = Value { record: Arc::clone(record), time: record.stamp.time(), is_extra: true };
+                self.values.insert(record.key.clone(), value);
+                self.all.push(Arc::clone(record));
+                has_added = true;
+            }
+        }
+        has_added
+    }
+
     /// Adds the records of other names, which can only close.
     fn add_linked(&mut self, records: &Records, linked: &LinkedFolders) {
         for (folders, can_end) in [(&linked.former, true), (&linked.renamed, false)] {
@@ -434,7 +528,7 @@ impl Snapshot {
             let Some(name) = key.strip_prefix(folder).filter(|name| !name.contains('/')) else { continue };
             if name == CONVERTED {
                 list.converted = (!value.is_extra).then(|| value.record.value.clone());
-            } else if name != OPENED {
+            } else if name != OPENED && name != REMOVED {
                 let Some(mut part) = self.read_part(folder, value) else {
                     list.unreadable.insert(key.clone());
                     continue;

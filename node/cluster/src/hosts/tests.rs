@@ -43,7 +43,8 @@ impl Member {
 
     /// Applies and declares settings that name the host, or none.
     async fn configure(&self, list: Option<serde_json::Value>) {
-        let own = list.map(|list| SettingsEntries { entries: entries(list), is_shared: true });
+        let own =
+            list.map(|list| SettingsEntries { entries: entries(list), is_shared: true, has_route: true });
         self.hosts.set_settings(own.map(|own| (HOST.to_owned(), own)).into_iter().collect());
         self.hosts.declare().await.unwrap();
     }
@@ -202,7 +203,7 @@ async fn members_learn_of_forward_auth_without_its_url_and_of_no_local_host() {
     let [holder, other] = ["holder", "other"].map(Member::new);
     let list = entries(json!([{"path": "/*", "forward_auth": "http://127.0.0.1:9091/"}]));
     for is_shared in [false, true] {
-        let own = SettingsEntries { entries: list.clone(), is_shared };
+        let own = SettingsEntries { entries: list.clone(), is_shared, has_route: true };
         holder.hosts.set_settings([(HOST.to_owned(), own)].into());
         assert_eq!(holder.hosts.declare().await.unwrap(), is_shared);
     }
@@ -345,4 +346,37 @@ fn the_time_between_two_lists_opens_nothing_that_either_closes() {
     let after = json!([{"path": "/*", "password": "-b"}, {"path": "/new", "public": true}, {"path": "/x", "login": true}]);
     let between = Protection::new(Source::Shared, strictest(&before, &entries(after)));
     assert_eq!(show(&between), "/* password-b; /x login");
+}
+
+#[tokio::test]
+async fn a_route_that_outlasts_the_removal_of_its_host_keeps_the_restrictions() {
+    for has_route in [false, true] {
+        let [one, two] = ["one", "two"].map(Member::new);
+        one.share(json!([{"path": "/*", "login": true}, {"path": "/a", "public": true}])).await;
+        two.receive(&one).await;
+        two.configure(has_route.then(|| json!([]))).await;
+        one.hosts.remove(HOST).await.unwrap();
+        one.share(json!([{"path": "/admin*", "signed": true}])).await;
+        two.receive(&one).await;
+        let expected = if has_route { "/* login; /admin* signed" } else { "/admin* signed" };
+        assert_eq!(two.shown(), expected);
+        two.hosts.repeat_undone().await.unwrap();
+        one.receive(&two).await;
+        assert_eq!(one.shown(), expected);
+        one.share(json!([])).await;
+        two.receive(&one).await;
+        assert_eq!(two.shown(), "");
+    }
+}
+
+#[tokio::test]
+async fn the_settings_open_a_site_only_when_its_directory_is_deployed() {
+    let member = Member::new("one");
+    member.configure(Some(json!([{"path": "/*", "login": true}]))).await;
+    member.hosts.set_undeployed([HOST.to_owned()].into());
+    member.configure(Some(json!([{"path": "/b", "signed": true}]))).await;
+    assert_eq!(member.shown(), "/* login; /b signed");
+    assert!(member.hosts.set_undeployed(BTreeSet::new()));
+    member.hosts.declare().await.unwrap();
+    assert_eq!(member.shown(), "/b signed");
 }

@@ -2,15 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use pop_rpc::AccessEntry;
 use pop_web_rules::{Protection, Source};
 
 use super::parts::{declare, join};
 use super::renames::linked_names;
-use super::stored::{LinkedFolders, LostRecords, StoredHost, name_in};
+use super::stored::{LinkedFolders, LostRecords, Remembered, StoredHost, lost_in, name_in, restrictions_in};
 use super::{HostParts, OldZoneEntries, SettingsEntries};
-use crate::records::{MEMBER_FOLDER, Records};
+use crate::records::{MEMBER_FOLDER, Record, Records};
 
 /// The number of names in memory at which all are read again. Previews come and go without end.
 const MAX_NAMES: usize = 200_000;
@@ -46,6 +47,12 @@ pub(super) struct View {
     settings: Arc<BTreeMap<String, SettingsEntries>>,
     old_zones: BTreeMap<String, Vec<OldZoneEntries>>,
     lost: BTreeMap<String, LostRecords>,
+    /// The restrictions that were last read for each name to which the settings give a route.
+    relied_on: BTreeMap<String, Vec<Arc<Record>>>,
+    /// The names among these that have [outlasted their removal](StoredHost::outlasts_removal).
+    outlasting: BTreeSet<String>,
+    /// The sites whose declared restrictions cannot end yet.
+    pub(super) undeployed: BTreeSet<String>,
 }
 
 struct KnownHost {
@@ -54,8 +61,8 @@ struct KnownHost {
 }
 
 struct JoinedPreview {
-    /// The entries of its site, and its own.
-    sources: [Arc<HostAccess>; 2],
+    /// The entries of its site, those of all previews of that site, and its own.
+    sources: [Arc<HostAccess>; 3],
     access: Arc<HostAccess>,
 }
 
@@ -96,6 +103,16 @@ impl HostAccess {
     /// Returns whether the shared entries were ever changed as those of a host, and not only as those of its site.
     pub const fn is_converted(&self) -> bool {
         self.stored.shared.converted.is_some()
+    }
+
+    /// Returns whether restrictions apply only on this node, because it still has a route of a host that was removed.
+    pub const fn outlasts_removal(&self) -> bool {
+        self.stored.outlasts_removal
+    }
+
+    /// Returns when an entry was last ended or lifted.
+    pub fn last_opening(&self) -> Option<SystemTime> {
+        self.stored.last_opening()
     }
 
     /// Returns the entries of all sources.
@@ -143,7 +160,17 @@ impl View {
         let terms = (parts.readers.old_terms)(&parts.records, name);
         let zones = self.old_zones.get(name).map_or(&[][..], Vec::as_slice);
         let linked = LinkedFolders::of(&parts.records, name, self.settings.contains_key(name));
-        let stored = StoredHost::read(&parts.records, name, terms, zones, self.lost.get(name), &linked);
+        let relied_on = self.relied_on.get(name).map_or(&[][..], Vec::as_slice);
+        let remembered = Remembered { lost: self.lost.get(name), relied_on };
+        let stored = StoredHost::read(&parts.records, name, terms, zones, remembered, &linked);
+        if let Some(relied_on) = self.relied_on.get_mut(name) {
+            *relied_on = stored.restrictions();
+        }
+        if stored.outlasts_removal {
+            self.outlasting.insert(name.to_owned());
+        } else {
+            self.outlasting.remove(name);
+        }
         let settings = self.settings.get(name).map_or(&[][..], |settings| settings.entries.as_slice());
         let new = HostAccess::new(stored, settings, &parts.own);
         let known = self.hosts.remove(name).map(|known| known.access).filter(|known| **known == new);
@@ -157,21 +184,23 @@ impl View {
     }
 
     /// Returns the result of [`Self::join`], if it was made from these sources.
-    pub(super) fn joined(&self, preview: &str, sources: &[Arc<HostAccess>; 2]) -> Option<Arc<HostAccess>> {
+    pub(super) fn joined(&self, preview: &str, sources: &[Arc<HostAccess>; 3]) -> Option<Arc<HostAccess>> {
         let known = self.previews.get(preview)?;
         let is_current = known.sources.iter().zip(sources).all(|(old, new)| Arc::ptr_eq(old, new));
         is_current.then(|| Arc::clone(&known.access))
     }
 
-    /// Returns the entries of a preview from those of its site and its own.
-    pub(super) fn join(&mut self, preview: &str, sources: [Arc<HostAccess>; 2]) -> Arc<HostAccess> {
-        let [site, own] = &sources;
-        let entries: Vec<_> = own.distinct.all().cloned().collect();
+    /// Returns the entries of a preview from those of its site, those of all its previews, and its own.
+    pub(super) fn join(&mut self, preview: &str, sources: [Arc<HostAccess>; 3]) -> Arc<HostAccess> {
+        let [site, all, own] = &sources;
+        let [of_all, entries] = [all, own].map(|access| Vec::from_iter(access.distinct.all().cloned()));
         let [protection, distinct] = [&site.protection, &site.distinct].map(|of_site| Protection {
-            is_unreadable: of_site.is_unreadable || own.protection.is_unreadable,
-            ..of_site.for_preview(&entries)
+            is_unreadable: sources.iter().any(|source| source.protection.is_unreadable),
+            ..of_site.for_preview(&of_all).for_preview(&entries)
         });
-        let access = Arc::new(HostAccess { protection, distinct, stored: own.stored.clone() });
+        let mut stored = own.stored.clone();
+        stored.is_opened |= all.stored.is_opened;
+        let access = Arc::new(HostAccess { protection, distinct, stored });
         self.previews.insert(preview.to_owned(), JoinedPreview { sources, access: Arc::clone(&access) });
         access
     }
@@ -181,7 +210,11 @@ impl View {
     }
 
     /// Replaces the settings, and returns whether their hosts or the entries of any differ.
-    pub(super) fn set_settings(&mut self, settings: BTreeMap<String, SettingsEntries>) -> bool {
+    pub(super) fn set_settings(
+        &mut self,
+        parts: &HostParts,
+        settings: BTreeMap<String, SettingsEntries>,
+    ) -> bool {
         let old = std::mem::replace(&mut self.settings, Arc::new(settings));
         let new = self.settings();
         let mut has_changed = false;
@@ -192,11 +225,39 @@ impl View {
                 self.outdate(name);
             }
         }
+        let has_route = |name: &String| new.get(name).is_some_and(|own| own.has_route);
+        for (name, _) in Vec::from_iter(self.relied_on.extract_if(.., |name, _| !has_route(name))) {
+            has_changed |= self.outlasting.remove(&name);
+            self.outdate(&name);
+        }
+        for (name, _) in new.iter().filter(|(_, own)| own.has_route) {
+            if !self.relied_on.contains_key(name) {
+                // The next records can be those of a removal.
+                self.relied_on.insert(name.clone(), Vec::new());
+                self.outdate(name);
+                self.load(parts, name);
+            }
+        }
         has_changed
     }
 
-    pub(super) fn set_lost(&mut self, lost: BTreeMap<String, LostRecords>) {
-        self.lost = lost;
+    /// Returns the names whose restrictions apply only because a route has outlasted the removal of its host.
+    pub(super) fn outlasting(&mut self, parts: &HostParts) -> BTreeSet<String> {
+        self.follow(parts);
+        let is_outdated = |name: &&String| self.hosts.get(*name).is_none_or(|known| known.is_outdated);
+        for name in Vec::from_iter(self.relied_on.keys().filter(is_outdated).cloned()) {
+            self.load(parts, &name);
+        }
+        self.outlasting.clone()
+    }
+
+    /// Takes what the `copies` have beside the records.
+    pub(super) fn restore(&mut self, records: &Records, copies: &BTreeMap<String, Vec<u8>>) {
+        let lost_of = |(name, copy): (&String, &Vec<u8>)| Some((name.clone(), lost_in(records, name, copy)?));
+        self.lost = copies.iter().filter_map(lost_of).collect();
+        for (name, relied_on) in &mut self.relied_on {
+            relied_on.extend(copies.get(name).into_iter().flat_map(|copy| restrictions_in(copy)));
+        }
         self.hosts.values_mut().for_each(|known| known.is_outdated = true);
     }
 

@@ -186,7 +186,7 @@ impl Replica {
 
     /// Takes the founders and decisions of the cluster that this node joins.
     pub(crate) fn join(&mut self, records: Vec<Record>, context: &mut ChangeContext<'_>) {
-        self.renew_users(&records, context);
+        self.renew_access(&records, context);
         let own = self.identity.as_ref().map(|identity| format!("{MEMBER_FOLDER}{}", identity.id));
         self.discard(&own.unwrap_or_default(), context.rows);
         self.membership.resign_as_founder();

@@ -51,8 +51,8 @@ impl Config {
 /// # Errors
 /// A setting that differs from `running` names such a thing, other than `/dev/null`.
 pub fn check_new_files(running: &Config, next: &Config) -> Result<(), ConfigCheckError> {
-    check_replaced_header_files(running, next).map_err(|error| ConfigCheckError::Wrong {
-        key: "zone_policy",
+    check_new_host_files(running, next).map_err(|error| ConfigCheckError::Wrong {
+        key: if running.sites == next.sites { "zone_policy" } else { "sites" },
         why: pop_os::text::error_chain(&error).to_string(),
     })?;
     for (key, path) in next.input_files() {
@@ -69,11 +69,26 @@ pub fn check_new_files(running: &Config, next: &Config) -> Result<(), ConfigChec
     Ok(())
 }
 
-/// Checks that no zone gets a missing file with secrets in place of one that exists. It would stop asking its origin.
+/// Checks that no zone gets a missing file with secrets in place of one that exists. It would stop asking its origin. Also checks
+/// that the file gives no site a new directory without files. A directory that has run can come back, as with its disk.
 ///
 /// # Errors
-/// The new file cannot be found.
-pub fn check_replaced_header_files(running: &Config, next: &Config) -> Result<(), ConfigError> {
+/// The new file cannot be found, or the new directory is missing or empty.
+pub fn check_new_host_files(running: &Config, next: &Config) -> Result<(), ConfigError> {
+    let is_content = |entry: &std::io::Result<std::fs::DirEntry>| {
+        let name = entry.as_ref().map(|entry| entry.file_name().to_string_lossy().into_owned());
+        !name.is_ok_and(|name| name == "lost+found" || (name.starts_with('.') && name != ".well-known"))
+    };
+    let known: std::collections::BTreeSet<_> =
+        running.sites.iter().map(crate::SiteFolder::directory).collect();
+    for path in next.sites.iter().map(crate::SiteFolder::directory).filter(|path| !known.contains(path)) {
+        let first = || metadata(path).and_then(|_| path.read_dir()?.find(is_content).transpose());
+        if next.origin("sites") == crate::Origin::File {
+            let found = first()
+                .and_then(|entry| entry.ok_or_else(|| std::io::Error::other("the directory is empty")));
+            found.map_err(|source| ConfigError::Unreadable { path: path.to_owned(), source })?;
+        }
+    }
     for (zone, policy) in next.zone_policy.iter() {
         let earlier = running.zone_policy.get(zone).and_then(|policy| policy.secret_file());
         if let Some(path) = policy.secret_file().filter(|new| {

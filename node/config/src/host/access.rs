@@ -49,8 +49,9 @@ pub(super) fn change(
             !entry.public && condition.is_in(entry)
         }
     };
+    let [old, new] = [&before, &host.protection].map(|site| site.for_preview(&host.all_previews));
     for own in host.previews.values_mut() {
-        before.keep_for_preview(&host.protection, own, goes_on);
+        old.keep_for_preview(&new, own, goes_on);
     }
     Ok(())
 }

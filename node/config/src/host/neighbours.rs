@@ -35,15 +35,7 @@ pub fn write(
     changes: &[HostChange],
     protection_of: impl Fn(&str) -> Option<Protection>,
 ) -> Result<(), HostError> {
-    let rules = AccessRules::of(&after.protection);
-    let neighbours = Neighbours {
-        config,
-        protection_of: &protection_of,
-        before,
-        after,
-        rules,
-        in_settings: OnceCell::new(),
-    };
+    let neighbours = Neighbours::new(config, before, after, &protection_of);
     let is_renamed = after.name != before.name;
     if is_renamed {
         neighbours.check_new_name()?;
@@ -72,7 +64,29 @@ pub fn write(
     Ok(())
 }
 
-impl Neighbours<'_> {
+/// Fails if a new route of a host leads around the protection of another one. The arguments are those of [`write`].
+pub(super) fn check_routes(
+    config: &Config,
+    before: &Host,
+    after: &Host,
+    protection_of: &dyn Fn(&str) -> Option<Protection>,
+) -> Result<(), HostError> {
+    let neighbours = Neighbours::new(config, before, after, protection_of);
+    neighbours.check_origins(&[])?;
+    neighbours.check_aliases(&[])
+}
+
+impl<'a> Neighbours<'a> {
+    fn new(
+        config: &'a Config,
+        before: &'a Host,
+        after: &'a Host,
+        protection_of: &'a dyn Fn(&str) -> Option<Protection>,
+    ) -> Self {
+        let rules = AccessRules::of(&after.protection);
+        Self { config, protection_of, before, after, rules, in_settings: OnceCell::new() }
+    }
+
     fn protection(&self, name: &str) -> Protection {
         (self.protection_of)(name).unwrap_or_else(|| {
             let all = self.in_settings.get_or_init(|| self.config.host_entries());
@@ -98,7 +112,8 @@ impl Neighbours<'_> {
 
     /// Fails if a name without a route gets an entry while a wildcard answers it, with the entries of its own host.
     fn check_not_answered(&self, changes: &[HostChange]) -> Result<(), HostError> {
-        if self.after.has_routes() || added_entries(changes).next().is_none() {
+        if self.after.has_routes() || self.after.is_for_previews() || added_entries(changes).next().is_none()
+        {
             return Ok(());
         }
         let Some(wildcard) = self.wildcards().next() else { return Ok(()) };

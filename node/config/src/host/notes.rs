@@ -13,13 +13,14 @@ const MAX_PREVIEWS: usize = 3;
 pub fn notes(before: &Host, after: &Host, changes: &[HostChange]) -> Vec<String> {
     let name = &after.name;
     let mut notes = Vec::new();
-    if !after.has_routes() && !after.protection.is_empty() {
+    if !after.has_routes() && !after.is_for_previews() && !after.protection.is_empty() {
         let removal = format!("`pop host rm {}`", quoted(name));
         notes.push(format!(
             "{name} has no route; its entries and users apply to the next one, until {removal}"
         ));
     }
     let is_for_preview = before.protection == after.protection && before.previews != after.previews;
+    notes.extend(zone_without_own_secret(before, after).filter(|_| is_for_preview));
     if is_for_preview || before.name != after.name {
         return notes;
     }
@@ -82,6 +83,20 @@ fn kept_by_previews(before: &Host, after: &Host) -> Option<String> {
         before.previews.get(preview).is_none_or(|old| shown(old) != shown(own))
     };
     about_previews(after, "the previews keep this protection as their own", has_grown)
+}
+
+/// Returns a note if a preview gets a password of its own, and a zone of its site still needs that of the site.
+fn zone_without_own_secret(before: &Host, after: &Host) -> Option<String> {
+    let has_password = |entries: &[AccessEntry]| entries.iter().any(|entry| entry.password.is_some());
+    let is_new = |name: &String| before.previews.get(name).is_none_or(|own| !has_password(own));
+    let (preview, _) = after.previews.iter().find(|(name, own)| has_password(own) && is_new(name))?;
+    let rules = AccessRules::of(&after.protection);
+    let needs_site =
+        |path: &&str| rules.covering(&format!("{path}*")).iter().any(|rule| rule.entry.password.is_some());
+    let path = after.zone_paths().map(|(path, _)| path).find(needs_site)?;
+    Some(format!(
+        "{preview}{path} needs the password of the site; `pop access add {preview} '{path}*' --public --password-file FILE` lets that of the preview open it"
+    ))
 }
 
 /// Returns a note on the previews that a new password or signature does not reach, because they have their own.

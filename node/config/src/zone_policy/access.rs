@@ -216,7 +216,8 @@ pub(crate) fn check_zones(
         }
         for alias in policy.aliases.iter().filter(|alias| alias.as_str() != host) {
             let has_zones = by_host.contains_key(alias.as_str());
-            if !has_zones && entries.contains_key(alias) {
+            // Beside a zone for a part of its paths, the name can have a site that a command has deployed.
+            if !has_zones && zone.path() == "/" && entries.contains_key(alias) {
                 return Err(format!("{alias} is an alias of {host}: move its access entries to {host}"));
             }
             if has_zones && has_conditions(alias) != has_conditions(host) {

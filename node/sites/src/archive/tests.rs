@@ -72,7 +72,7 @@ fn site() -> Vec<u8> {
 fn linked_patterns_and_sparse_files_are_refused() {
     for (path, kind, expected) in [
         (".popignore", EntryType::Symlink, "is a link"),
-        ("a/.popignore", EntryType::Link, "is a link"),
+        ("a/.popignore", EntryType::Fifo, "is a link"),
         ("./GNUSparseFile.0/a.bin", EntryType::Regular, "sparse"),
     ] {
         let archive = tar(&[(".gitignore", EntryType::Regular, "a"), (path, kind, ".gitignore")]);

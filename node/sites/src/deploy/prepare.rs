@@ -7,6 +7,7 @@ use pop_dag::BlockSink;
 use pop_dag::unixfs::{self, ResolveError};
 use pop_rpc::{ErrorCode, PrivateReason, SiteDeployOptions};
 use pop_store::Store;
+use pop_web_rules::{RedirectRule, SiteHeaders};
 
 use crate::deploy::removed_files::RemovedFiles;
 use crate::deploy::zone_paths::ZonePath;
@@ -105,7 +106,15 @@ impl Preparation {
         warnings: &mut Vec<String>,
         sink: &mut dyn BlockSink,
     ) -> Result<()> {
+        let is_guard = |path: &&String| {
+            crate::private_files::source::may_protect(path)
+                || table::reason_of_name(path) == Some(PrivateReason::Guard)
+        };
+        let guards = Vec::from_iter(tree.listing.links.keys().filter(is_guard).cloned());
         let links = symlinks::follow(&mut tree.listing)?;
+        if let Some(lost) = guards.iter().find(|path| !tree.has(path)) {
+            return Err(symlinks::lost_rules(lost));
+        }
         warnings.extend(first_warnings(links.warnings.into_iter(), "symlinks"));
         let files = ImportedSource { tree: &*tree, source };
         let published = publish_list::of_source(&files)?;
@@ -169,10 +178,20 @@ impl Preparation {
             let matched: BTreeSet<_> = matches.into_keys().collect();
             let is_new = |path: &&str| is_within(path, &matched) && !current.may_have(path);
             new = deployed.clone().filter(is_new).map(str::to_owned).collect();
-            matches = table::find(deployed.filter(|path| !new.contains(*path)), published, files)?;
+            // A file that the site has had can need an answer now, as after a line in `.gitignore`.
+            let mut old =
+                table::find(deployed.clone().filter(|path| !new.contains(*path)), published, files)?;
+            old.retain(|_, reason| *reason != PrivateReason::Project);
+            let matched: BTreeSet<_> = old.into_keys().collect();
+            new.extend(deployed.clone().filter(|path| is_within(path, &matched)).map(str::to_owned));
+            let is_copy = |path: &&str| copies::originals(path).any(|original| new.contains(&original));
+            new.extend(Vec::from_iter(deployed.filter(is_copy).map(str::to_owned)));
+            // No visitor gets these files, and their rules can hide pages.
+            new.retain(|path| ![SiteHeaders::FILE_NAME, RedirectRule::FILE_NAME].contains(&path.as_str()));
+            matches = Matches::new();
         }
         let mark = table::lasting_marks(paths.clone(), published, files).into_keys().next();
-        let protections = protections::find(paths.filter(|path| !new.contains(*path)), files)?;
+        let protections = protections::find(paths, files)?;
         refusal::check(&matches, mark, &protections, |path| files.has(path))?;
         Ok(Omitted { copies, new })
     }
@@ -181,7 +200,7 @@ impl Preparation {
     fn read_netlify_rules(&self, tree: &FileTree<'_>, warnings: &mut Vec<String>) -> Result<NetlifyRules> {
         let given = self.options.netlify_toml.as_ref();
         let text = given.cloned().map_or_else(|| tree.typed_text(netlify::FILE_NAME), Ok)?;
-        tree.listing.reserve(text.len().saturating_mul(netlify::MEMORY_PER_BYTE))?;
+        tree.listing.reserve(netlify::memory_to_parse(&text))?;
         let rules = NetlifyRules::parse(&text);
         let describe = |line| format!("line {line} of {} has a password or a role", netlify::FILE_NAME);
         let protections: Vec<_> = rules.protections.iter().map(describe).collect();

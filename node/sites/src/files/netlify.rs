@@ -6,8 +6,16 @@ use toml_edit::{Document, Item, TableLike, Value};
 
 /// The name of the file.
 pub(crate) const FILE_NAME: &str = "netlify.toml";
-/// The bytes of memory that the parser takes for each byte of the file.
-pub(crate) const MEMORY_PER_BYTE: usize = 25;
+
+/// Returns the bytes of memory that the parser takes at most for a text. A dot or a brace can begin a table, and the other signs a value.
+pub(crate) fn memory_to_parse(text: &str) -> usize {
+    let of_byte = |byte: u8| match byte {
+        b'.' | b'{' => 1200,
+        b',' | b'=' | b'[' => 450,
+        _ => 25,
+    };
+    text.bytes().map(of_byte).sum()
+}
 
 /// A line of a file with rules, and the number of the line that it comes from.
 pub(crate) type RuleLine = (usize, String);

@@ -91,7 +91,7 @@ pub(crate) fn follow(listing: &mut Listing) -> Result<FollowedLinks> {
 }
 
 /// Returns the path without links that a path leads to; `None` if it leaves the site or does not end.
-fn resolve(links: &BTreeMap<String, String>, path: &str) -> Option<String> {
+pub(crate) fn resolve(links: &BTreeMap<String, String>, path: &str) -> Option<String> {
     let (mut real, mut left) = (String::new(), path.rsplit('/').collect::<Vec<_>>());
     let mut count = 0;
     let mut length = 0;
@@ -115,6 +115,15 @@ fn resolve(links: &BTreeMap<String, String>, path: &str) -> Option<String> {
         }
     }
     Some(real)
+}
+
+/// Returns the error for a link whose target is not there, in place of a file that can keep visitors out.
+pub(crate) fn lost_rules(link: &str) -> ApiError {
+    ApiError::new(
+        ErrorCode::BadInput,
+        format!("{link} is a link to a file that the site lacks, so its rules would not apply"),
+    )
+    .with_hint("replace it by a copy of its target, or remove it")
 }
 
 fn too_many(link: &str, limit: usize) -> ApiError {

@@ -3,21 +3,26 @@
 use std::collections::BTreeSet;
 
 use pop_api_error::Result;
+use pop_rpc::PrivateReason;
 
 use crate::files::file_tree::{extension, folders, split};
 use crate::private_files::copies::originals;
-use crate::private_files::source::SourceFiles;
+use crate::private_files::source::{SourceFiles, may_protect};
+use crate::private_files::table;
 
 /// The statuses and flags with which Apache keeps a visitor from a file.
 const APACHE_REFUSALS: [&str; 9] = ["401", "403", "404", "410", "503", "f", "forbidden", "g", "gone"];
 /// The parts of Apache's variables that tell one visitor from another.
 const APACHE_IDENTITIES: [&str; 4] = ["remote_", "cookie", "authorization", "forwarded-for"];
+/// The paths with rules that can hide a page, and the folders with the guards of the table.
+const TOP_GUARDS: [&str; 5] =
+    ["_redirects", "netlify.toml", "netlify/", "netlify/edge-functions/", "_worker.js/"];
 /// The hidden files that name what Cloudflare and Vercel do not upload.
 const IGNORE_FILES: [&str; 6] =
     [".assetsignore", ".cfignore", ".netlifyignore", ".nowignore", ".surgeignore", ".vercelignore"];
 
-/// Describes the first protection of each file with rules among `paths`, and of each `.htaccess` in their folders. Blocks the
-/// thread.
+/// Describes the first protection of each file with rules among `paths` or left out, and of each `.htaccess` in their folders.
+/// Blocks the thread.
 pub(crate) fn find<'a>(
     paths: impl Iterator<Item = &'a str> + Clone,
     files: &dyn SourceFiles,
@@ -31,6 +36,19 @@ pub(crate) fn find<'a>(
     let answered: BTreeSet<_> = pop_os::text::lines(&ignored)
         .filter_map(|line| pop_os::text::trim(line.text()).strip_prefix('/'))
         .collect();
+    // A line with its name is an answer, but a mode or a pattern like `_*` is none.
+    let lines = pop_os::text::lines(&ignored).map(|line| pop_os::text::trim(line.content()));
+    let names = BTreeSet::from_iter(lines.map(|line| line.trim_start_matches("./").trim_matches('/')));
+    let is_named = |path: &str| names.contains(path) || names.contains(split(path).1);
+    for path in files.left_out().into_iter().filter(|path| !is_named(path.trim_end_matches('/'))) {
+        let protection = if is_guard(path) {
+            Some(format!("{path} can keep visitors out, but a pattern or its mode leaves it out"))
+        } else {
+            find_in_file(path, files)?
+        };
+        let step = format!("if the pages may be public, write /{path} into .popignore");
+        found.extend(protection.map(|protection| format!("{protection} ({step})")));
+    }
     for path in each_folder(paths).map(|folder| format!("{folder}.htaccess")) {
         if !answered.contains(path.as_str())
             && let Some(number) = apache_restriction(&lower_text(&path, files)?)
@@ -41,6 +59,16 @@ pub(crate) fn find<'a>(
         }
     }
     Ok(found)
+}
+
+/// Returns whether a deploy must know of a file or a folder although it is left out.
+pub(crate) fn counts_when_left_out(path: &str) -> bool {
+    table::may_be_mark(path) || may_protect(path) || is_guard(path)
+}
+
+/// Returns whether a path has code or rules that run before pages are sent, whatever they say.
+fn is_guard(path: &str) -> bool {
+    TOP_GUARDS.contains(&path) || table::reason_of_name(path) == Some(PrivateReason::Guard)
 }
 
 /// Describes each ignore file of another host in the folders of `paths` that has no `.popignore` beside it. Blocks the thread.

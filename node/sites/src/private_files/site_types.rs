@@ -46,7 +46,7 @@ pub(crate) const SOURCE_NAMES: &[&str] = &[
     "*.JS", "*.DATA", "*.ini", "*.cfg", "*.conf", "*.config", "*.properties", "makefile", "rakefile", "caddyfile", "*.c", "*.cc", "*.cpp",
     "*.cfm", "*.clj", "*.cr", "*.d", "*.dart", "*.erl", "*.ex", "*.exs", "*.fs", "*.gleam", "*.groovy", "*.hs", "*.jl", "*.kt", "*.kts",
     "*.lisp", "*.lua", "*.ml", "*.nim", "*.pas", "*.pm", "*.ps1", "*.raku", "*.rkt", "*.ru", "*.scala", "*.scm", "*.swift", "*.tcl", "*.v",
-    "*.vb", "*.wsgi", "*.zig",
+    "*.vb", "*.wsgi", "*.zig", "*.ashx", "*.coffee", "*.cshtml", "*.fcgi", "*.php5", "*.psgi",
 ];
 /// The folders in which a protocol gives the files their names.
 pub(crate) const PROTOCOL_FOLDERS: [&str; 2] = [".well-known/", "by-hash/"];

@@ -10,6 +10,9 @@ use crate::files::file_tree::{FileTree, MAX_READ, check_whole, is_directory, spl
 
 /// The files whose rules count although they are not deployed.
 const READ_WHEN_LEFT_OUT: [&str; 4] = [".gitignore", ".htaccess", ".popignore", "_publish"];
+/// The files with protections that are not hidden.
+const RULE_FILES: [&str; 5] =
+    ["_headers", "_redirects", "netlify.toml", "staticwebapp.config.json", "web.config"];
 
 /// The files of a directory or an archive, including the hidden and ignored ones. All methods block the thread.
 pub(crate) trait SourceFiles {
@@ -19,7 +22,7 @@ pub(crate) trait SourceFiles {
     /// Returns a number of the first bytes of a file, or nothing if there is no such file.
     fn first_bytes(&self, path: &str, count: u64) -> Result<Vec<u8>>;
 
-    /// Returns paths that are left out, at least those of the marks of projects in the folders that a walk enters.
+    /// Returns paths that are left out, at least those of the marks of projects and of the files with protections in the folders that a walk enters.
     fn left_out(&self) -> Vec<&str> {
         Vec::new()
     }
@@ -32,7 +35,12 @@ pub(crate) trait SourceFiles {
 
 /// Returns whether a deploy reads a file even if it is left out.
 pub(crate) fn is_read_when_left_out(path: &str) -> bool {
-    READ_WHEN_LEFT_OUT.contains(&split(path).1)
+    READ_WHEN_LEFT_OUT.contains(&split(path).1) || may_protect(path)
+}
+
+/// Returns whether another host reads the protections in a file with this name.
+pub(crate) fn may_protect(path: &str) -> bool {
+    RULE_FILES.iter().any(|name| split(path).1.eq_ignore_ascii_case(name))
 }
 
 impl SourceFiles for PathBuf {

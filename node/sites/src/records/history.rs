@@ -200,6 +200,13 @@ impl History {
         self.is_held || (was_private && !privacy.is_decided())
     }
 
+    /// Returns the stamp of the current version if it is a preview that was deployed behind more than `now` closes.
+    pub(crate) fn exposed_preview(&self, now: &Secrecy) -> Option<Stamp> {
+        let current = self.current().filter(|current| current.is_private && current.expires.is_some());
+        let record = self.records.iter().find(|record| Some(record.version) == current);
+        self.stamp.filter(|_| record.is_some_and(|record| !record.secrecy.is_kept_by(now)))
+    }
+
     /// Returns the secrecies under which a root was served. The current one has that of `now`.
     pub(crate) fn showings(&self, root: CidText, now: &Secrecy) -> Vec<Secrecy> {
         let is_current = self.current().is_some_and(|current| current.bundle.root == root);

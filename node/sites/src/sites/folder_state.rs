@@ -9,6 +9,7 @@ use pop_api_error::ApiError;
 use pop_content::secrets::SecretPaths;
 use pop_store::Store;
 use tokio::sync::Mutex;
+use tokio_util::sync::CancellationToken;
 
 /// The table with a row for each site that the setting has deployed.
 pub(crate) const DEPLOYED: &str = "sites/folders";
@@ -44,6 +45,10 @@ pub(crate) struct Folder {
     pub(crate) source: Arc<FolderSource>,
     /// Whether no check of the directory has ended yet.
     pub(crate) is_pending: bool,
+    /// Whether the site has got the files of its directory since the settings were last applied.
+    pub(crate) is_deployed: bool,
+    /// Whether its version is from another directory, whose paths say nothing about those of this one.
+    pub(crate) is_moved: bool,
     pub(crate) declared_at: Instant,
     /// The beginning of the running check.
     pub(crate) checking_since: Option<Instant>,
@@ -51,6 +56,8 @@ pub(crate) struct Folder {
     pub(crate) failure: Option<ApiError>,
     /// The refusal that the last deploy of a watched directory has avoided by leaving files out.
     pub(crate) unanswered: Option<ApiError>,
+    /// Cancelled when the settings no longer name this directory.
+    pub(crate) superseded: CancellationToken,
     /// Locked during a check and its deploy.
     pub(crate) last_check: Arc<Mutex<LastCheck>>,
 }
@@ -93,10 +100,13 @@ impl Folder {
         Self {
             source,
             is_pending: true,
+            is_deployed: false,
+            is_moved: false,
             declared_at: Instant::now(),
             checking_since: None,
             failure: None,
             unanswered: None,
+            superseded: CancellationToken::new(),
             last_check: Arc::default(),
         }
     }
@@ -104,11 +114,6 @@ impl Folder {
     /// Returns the time from which requests get the current version, although the first check has not ended.
     pub(crate) fn end_of_wait(&self) -> Option<Instant> {
         (!self.source.is_watched).then(|| self.declared_at + FIRST_CHECK_WAIT)
-    }
-
-    /// Returns whether the last deploy has failed for another reason than files that need an answer.
-    pub(crate) fn is_broken(&self) -> bool {
-        self.failure.as_ref().is_some_and(|error| error.0.undecided.is_none())
     }
 
     /// Returns whether a request waits for a check of the directory.

@@ -9,9 +9,10 @@ use pop_rpc::ErrorCode;
 
 use crate::files::file_tree::{FileTree, folders, is_directory, is_within, split};
 use crate::files::listing::{Listing, check_size};
+use crate::files::symlinks;
+use crate::private_files::protections::counts_when_left_out;
 use crate::private_files::publish_list;
 use crate::private_files::source::{SourceFiles, is_read_when_left_out};
-use crate::private_files::table::may_be_mark;
 use crate::walk::filter::{Filter, Omission};
 use crate::walk::left_out::LeftOut;
 
@@ -44,6 +45,8 @@ pub(crate) struct ArchiveRest<'a> {
     marks: Vec<String>,
     /// The files among them that a deploy reads.
     readable: FileTree<'a>,
+    /// Those of them that are links to something that the archive lacks.
+    unreadable: BTreeSet<String>,
 }
 
 impl SourceFiles for ArchiveRest<'_> {
@@ -56,6 +59,9 @@ impl SourceFiles for ArchiveRest<'_> {
     }
 
     fn first_bytes(&self, path: &str, count: u64) -> Result<Vec<u8>> {
+        if self.unreadable.contains(path) {
+            return Err(symlinks::lost_rules(path));
+        }
         self.readable.first_bytes(path, count)
     }
 }
@@ -71,11 +77,17 @@ pub(crate) fn filter<'a>(
     let mut left_out = LeftOut::default();
     let mut readable = Listing::default();
     let mut marks = Vec::new();
+    let mut unreadable = BTreeSet::new();
     for (path, omission) in &found {
-        marks.extend((omission.keeps_mark() && may_be_mark(path)).then(|| path.clone()));
+        marks.extend((omission.keeps_mark() && counts_when_left_out(path)).then(|| path.clone()));
         left_out.add(path, *omission);
-        let file = tree.listing.files.get(path).filter(|_| is_read_when_left_out(path));
-        readable.files.extend(file.map(|file| (path.clone(), file.clone())));
+        if is_read_when_left_out(path) && !is_directory(path) {
+            let real = symlinks::resolve(&tree.listing.links, path);
+            match real.and_then(|real| tree.listing.files.get(&real)) {
+                Some(file) => drop(readable.files.insert(path.clone(), file.clone())),
+                None => drop(unreadable.insert(path.clone())),
+            }
+        }
     }
     let paths: BTreeSet<_> = found.into_keys().collect();
     tree.retain(|path| !is_within(path, &paths));
@@ -84,7 +96,7 @@ pub(crate) fn filter<'a>(
         check_not_sparse(path)?;
         check_size(path, file.size)?;
     }
-    let rest = ArchiveRest { paths, marks, readable: FileTree::new(blocks, readable) };
+    let rest = ArchiveRest { paths, marks, unreadable, readable: FileTree::new(blocks, readable) };
     Ok(FilteredArchive { tree, rest, warnings: left_out.into_warnings() })
 }
 

@@ -13,7 +13,7 @@ use pop_content::secrets::SecretPaths;
 use pop_rpc::ErrorCode;
 use pop_task::Cancel;
 
-use crate::private_files::source::is_read_when_left_out;
+use crate::private_files::source::{is_read_when_left_out, may_protect};
 use crate::walk::directory::{Found, SiteDirectory, change_time};
 use crate::walk::filter::{Omission, may_have_rules};
 
@@ -22,11 +22,16 @@ pub(crate) const TICK: Duration = Duration::from_millis(20);
 /// The same on a file system that stores whole seconds.
 const COARSE_TICK: Duration = Duration::from_secs(2);
 
+/// How long an editor can take from emptying a file to writing it.
+const SAVE_TIME: Duration = Duration::from_millis(300);
+
 /// The sizes and times of the files of a site at one moment.
 #[derive(Default)]
 pub(crate) struct Scan {
     /// The sum of a hash for each entry, which does not depend on their order.
     pub(crate) fingerprint: u64,
+    /// The same sum for the files with rules, such as `.popignore` and `_redirects`.
+    pub(crate) rules: u64,
     /// How long a further write could still leave the fingerprint the same. A deploy reads the files only after that.
     pub(crate) unsettled: Duration,
 }
@@ -40,9 +45,10 @@ impl Scan {
         site.walk(cancel, &mut |path, on_disk, found| {
             let below = || on_disk.strip_prefix(&site.top).ok();
             match found {
+                Found::Entry(metadata) if may_protect(path) => scan.add_rules(below(), Some(metadata)),
                 Found::Entry(metadata) => scan.add(below(), Some(metadata)),
                 Found::LeftOut(_) if is_read_when_left_out(path) || may_have_rules(path) => {
-                    scan.add(below(), on_disk.metadata().ok().as_ref());
+                    scan.add_rules(below(), on_disk.metadata().ok().as_ref());
                 }
                 // These can fail a deploy.
                 Found::Undecided | Found::LeftOut(Omission::Unreadable) => scan.add(below(), None),
@@ -51,6 +57,19 @@ impl Scan {
             Ok(())
         })?;
         Ok(scan)
+    }
+
+    /// Adds a file with rules. One that has just become empty may be in the middle of being saved.
+    fn add_rules(&mut self, path: Option<&Path>, found: Option<&Metadata>) {
+        let before = self.fingerprint;
+        self.add(path, found);
+        match found.filter(|found| found.len() == 0) {
+            Some(empty) => {
+                let age = change_time(empty).elapsed().unwrap_or_default();
+                self.unsettled = self.unsettled.max(SAVE_TIME.saturating_sub(age));
+            }
+            None => self.rules = self.rules.wrapping_add(self.fingerprint.wrapping_sub(before)),
+        }
     }
 
     /// Adds an entry. The times of a folder do not count, because entries that are left out change them too.

@@ -16,7 +16,7 @@ use pop_web_rules::outlasts_deploy;
 use crate::deploy_memory::DeployMemory;
 use crate::files::file_tree::is_directory;
 use crate::files::listing::{Listing, check_size};
-use crate::private_files::table::may_be_mark;
+use crate::private_files::protections::counts_when_left_out;
 use crate::walk::directory::{Found, SiteDirectory};
 use crate::walk::filter::{Omission, may_have_rules};
 use crate::walk::left_out::{FirstPaths, LeftOut, PATH_MEMORY};
@@ -132,7 +132,7 @@ impl LocalSite {
             self.listing.reserve(PATH_MEMORY + path.len())?;
             self.withheld.insert(path.to_owned());
         }
-        if omission.keeps_mark() && may_be_mark(path) {
+        if omission.keeps_mark() && counts_when_left_out(path) {
             self.listing.reserve(PATH_MEMORY + path.len())?;
             self.left_out_marks.insert(path.to_owned());
         }

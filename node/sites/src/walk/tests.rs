@@ -316,6 +316,6 @@ async fn a_watched_folder_leaves_a_new_match_out_and_reports_it_until_it_is_answ
             warnings.iter().zip(reported).all(|(found, path)| found.message.contains(path)),
             "{warnings:?}"
         );
-        assert!(warnings.iter().all(|found| found.message.contains("still serves those that it had")));
+        assert!(warnings.iter().all(|found| found.message.contains("parts of a project that it had")));
     }
 }

@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use pop_cluster::hosts::Hosts;
 use pop_config::matches_wildcard;
 use pop_server::{AccessGuard, Claim, ClaimSource, HostTable, LOGIN_PATH, Owner, Route, Target};
-use pop_web_rules::SpelledPath;
+use pop_web_rules::{Source, SpelledPath};
 use tokio::sync::watch;
 
 use super::claim::{HostClaim, Reach, SiteName, ZoneName};
@@ -130,8 +130,10 @@ impl Table {
             return None;
         }
         let guards = self.guards_of(site);
-        let needs_site =
-            guards.iter().any(|guard| guard.realm.host == *site && has_replaced_secret(guard, preview, path));
+        let needs_site = !has_secret_for_zone(preview, zone.claim.path(), path)
+            && guards
+                .iter()
+                .any(|guard| guard.realm.host == *site && has_replaced_secret(guard, preview, path));
         Some(zone.claim.route_behind(&guards, (!needs_site).then_some(preview)))
     }
 
@@ -199,4 +201,11 @@ fn has_replaced_secret(site: &AccessGuard, preview: &AccessGuard, path: &str) ->
     let path = SpelledPath::new(path);
     let mut secrets = site.rules.in_force(&path, |entry| entry.password.is_some() || entry.signed);
     secrets.any(|(_, rule)| preview.entries().all(|entry| *entry != rule.entry))
+}
+
+/// Returns whether a preview has a secret for a path in an entry that names the zone with this `prefix`, and so gives it that zone.
+fn has_secret_for_zone(preview: &AccessGuard, prefix: &str, path: &str) -> bool {
+    let path = SpelledPath::new(path);
+    let mut secrets = preview.rules.in_force(&path, |entry| entry.password.is_some() || entry.signed);
+    secrets.any(|(_, rule)| rule.source == Source::Preview && rule.entry.path.starts_with(prefix))
 }

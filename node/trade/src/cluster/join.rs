@@ -4,12 +4,13 @@
 
 mod rejoin;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use pop_api_error::{ApiError, Result};
+use pop_cluster::hosts::{ENTRY_FOLDER, entries_by_name, is_shared_entry};
 use pop_cluster::records::{MEMBER_FOLDER, MemberRole, Record, Records};
 use pop_dag::hash::sha256;
 use pop_exchange::wire::JOIN;
@@ -38,6 +39,8 @@ pub(super) const MAX_MESSAGE: usize = 1 << 20;
 pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 /// The start of the folders whose records belong to the name that follows.
 const SITE_FOLDERS: &str = "site";
+/// The folder of the files that were removed from sites.
+const REMOVED_FILES: &str = "site-removed/";
 
 /// The permission for one node to join a cluster.
 #[derive(Clone)]
@@ -50,14 +53,25 @@ pub struct Invitation {
     pub secret: [u8; 32],
 }
 
+/// What a node brings into a cluster.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct JoiningHosts {
+    /// See [`site_names`].
+    sites: BTreeMap<String, bool>,
+    /// See [`entries_by_name`].
+    entries: BTreeMap<String, String>,
+    /// The name of one of its zones for the cluster.
+    cluster_zone: Option<String>,
+}
+
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum JoinRequest {
     Join {
         secret: [u8; 32],
         profile: Box<MemberProfile>,
-        /// See [`site_names`].
-        sites: BTreeMap<String, bool>,
+        #[serde(flatten)]
+        hosts: JoiningHosts,
         /// Whether the invitation has only private addresses.
         is_private: bool,
         /// Whether the sender has a cluster, to which the receiver belongs even if it has lost its records.
@@ -149,11 +163,16 @@ impl Roster {
     }
 
     /// Joins the cluster of an invitation, and waits until both sides have the records of the other. `name` replaces the one
-    /// that this node has published. Returns the name that it has got. If the future is dropped, the call can be repeated.
+    /// that this node has published. `zones` are the names of its zones. Returns the name that it has got. If the future is dropped, the call can be repeated.
     ///
     /// # Errors
     /// The member cannot be reached, has another version or refuses, this node belongs to another cluster, or the store fails.
-    pub async fn join(&self, invitation: Invitation, name: Option<String>) -> Result<String> {
+    pub async fn join(
+        &self,
+        invitation: Invitation,
+        name: Option<String>,
+        zones: &BTreeSet<String>,
+    ) -> Result<String> {
         let (_changing, peer) = (self.0.changing.lock().await, invitation.peer);
         if self.cluster().is_removed(&self.own_id().to_string()) {
             return Err(removed_error());
@@ -173,7 +192,7 @@ impl Roster {
         self.reach(&invitation).await?;
         let name = match self.rejoin(&invitation).await? {
             Some(name) => name,
-            None => self.join_as_new(&invitation, name).await?,
+            None => self.join_as_new(&invitation, name, zones).await?,
         };
         self.apply_records();
         let holder = self.links().link(&peer).map(|link| link.name.clone()).unwrap_or_default();
@@ -192,19 +211,35 @@ impl Roster {
     }
 
     /// Has this node admitted to a cluster that need not know it, and returns its name there.
-    async fn join_as_new(&self, invitation: &Invitation, name: Option<String>) -> Result<String> {
+    async fn join_as_new(
+        &self,
+        invitation: &Invitation,
+        name: Option<String>,
+        zones: &BTreeSet<String>,
+    ) -> Result<String> {
         // The removal of a site here must not remove the site of the cluster with the same name.
-        let sites = site_names(self.records());
-        let keys = self.records().lasting().records.into_iter().map(|record| record.key.clone());
-        let removed = keys.filter(|key| site_of(key).is_some_and(|name| sites.get(name) == Some(&false)));
-        self.records().discard(removed.collect()).await;
+        let is_of_site = |record: &Record| {
+            site_of(record).is_some_and(|name| !(zones.contains(name) && is_shared_entry(record)))
+        };
+        let sites = site_names(self.records(), is_of_site);
+        let all = self.records().lasting().records;
+        let entries = entries_by_name(self.records());
+        let is_removed = |record: &Record| {
+            let is_kept = |name: &str| entries.contains_key(name) && is_shared_entry(record);
+            is_of_site(record)
+                && site_of(record).is_some_and(|name| sites.get(name) == Some(&false) && !is_kept(name))
+        };
+        let removed = all.iter().filter(|record| is_removed(record));
+        self.records().discard(removed.map(|record| record.key.clone()).collect()).await;
         let (own, is_private) = (self.own_profile(), invitation.is_private());
         let profile =
             Box::new(MemberProfile { name: name.unwrap_or(own.name), addresses: Vec::new(), ..own });
+        let cluster_zone =
+            zones.iter().find(|name| !self.records().list(&format!("zone/{name}/")).is_empty()).cloned();
         let request = JoinRequest::Join {
             secret: invitation.secret,
             profile,
-            sites: site_names(self.records()),
+            hosts: JoiningHosts { sites: site_names(self.records(), is_of_site), entries, cluster_zone },
             is_private,
             has_members: self.links().has_members(),
         };
@@ -272,9 +307,9 @@ impl Roster {
             return;
         }
         let response = match serde_json::from_slice(&request) {
-            Ok(JoinRequest::Join { secret, profile, sites, is_private, has_members }) => {
+            Ok(JoinRequest::Join { secret, profile, hosts, is_private, has_members }) => {
                 let admitted =
-                    self.admit(peer.id, sha256(&secret), *profile, &sites, is_private, has_members).await;
+                    self.admit(peer.id, sha256(&secret), *profile, &hosts, is_private, has_members).await;
                 serde_json::to_vec(&self.to_response(admitted)).unwrap_or_default()
             }
             Ok(JoinRequest::Rejoin { secret, profile, is_private }) => {
@@ -316,7 +351,7 @@ impl Roster {
         peer: PeerId,
         hash: [u8; 32],
         mut profile: MemberProfile,
-        sites: &BTreeMap<String, bool>,
+        hosts: &JoiningHosts,
         is_private: bool,
         has_members: bool,
     ) -> Result<String> {
@@ -351,7 +386,11 @@ impl Roster {
                 "get a ticket from a member with all rights",
             )
         })?;
-        check_sites(sites, &site_names(self.records()), role)
+        // Entries of the cluster conflict only with other entries.
+        let own_sites = site_names(self.records(), |record| !record.key.starts_with(ENTRY_FOLDER));
+        check_sites(&hosts.sites, &own_sites, role)
+            .and_then(|()| check_zone(hosts.cluster_zone.as_deref(), role))
+            .and_then(|()| check_entries(&hosts.entries, &entries_by_name(self.records())))
             .map_err(|error| if has_members { lost_cluster_error() } else { error })?;
         if role == MemberRole::Serve && profile.has_seed {
             return Err(seed_limit_error());
@@ -416,20 +455,23 @@ fn is_open(row: &[u8]) -> bool {
 }
 
 /// Returns the names of the sites and aliases that have records, and whether they still exist.
-fn site_names(records: &Records) -> BTreeMap<String, bool> {
+fn site_names(records: &Records, counts: impl Fn(&Record) -> bool) -> BTreeMap<String, bool> {
     let mut names = BTreeMap::<String, bool>::new();
-    for key in records.lasting().records.iter().map(|record| &record.key) {
+    for record in &records.lasting().records {
+        let key = &record.key;
         let is_name = ["site/", "site-alias/"].iter().any(|folder| key.starts_with(folder));
         let exists = is_name && !key.ends_with('/') && records.get(key).is_some();
-        if let Some(name) = site_of(key) {
+        if let Some(name) = site_of(record).filter(|_| counts(record)) {
             *names.entry(name.to_owned()).or_default() |= exists;
         }
     }
     names
 }
 
-fn site_of(key: &str) -> Option<&str> {
-    key.strip_prefix(SITE_FOLDERS)?.split('/').nth(1)
+/// Returns the name of the site to which a record belongs. The files that must not be served again outlast their site.
+fn site_of(record: &Record) -> Option<&str> {
+    let is_removed_file = record.key.starts_with(REMOVED_FILES) && !record.key.ends_with('/');
+    record.key.strip_prefix(SITE_FOLDERS)?.split('/').nth(1).filter(|_| !is_removed_file)
 }
 
 /// Returns the refusal for a member whose sites conflict. If it removed them, all members would lose them.
@@ -438,6 +480,28 @@ fn lost_cluster_error() -> ApiError {
         "the member that has made the ticket has lost its cluster",
         "run `pop cluster invite` on this node, and join there; that keeps all sites",
     )
+}
+
+/// Fails if a node with a zone for the cluster would only serve. No member would get that zone, nor its entries.
+fn check_zone(zone: Option<&str>, role: MemberRole) -> Result<()> {
+    let Some(name) = zone.filter(|_| role == MemberRole::Serve) else { return Ok(()) };
+    Err(refusal(
+        format!(
+            "the ticket is for a member that only serves, but this node has the zone {name} for the cluster"
+        ),
+        format!("get a ticket with all rights, or first run `pop zone add {name} --unset cluster`"),
+    ))
+}
+
+/// Fails if both sides have entries for a host, and not the same. In one list, a public path or a password of one side would open
+/// what the other protects.
+fn check_entries(entries: &BTreeMap<String, String>, own: &BTreeMap<String, String>) -> Result<()> {
+    let differs = |(name, hash): &(&String, &String)| own.get(*name).is_some_and(|own| own != *hash);
+    let Some((name, _)) = entries.iter().find(differs) else { return Ok(()) };
+    Err(refusal(
+        format!("this node and the cluster have different access entries for {name}"),
+        format!("run `pop host rm {name}` on this node, join with the same ticket, and add its zones again"),
+    ))
 }
 
 /// Checks that the sites of a node that joins can be merged with those of the cluster.
@@ -450,8 +514,10 @@ fn check_sites(
     let is_conflict =
         |(name, exists): &(&String, &bool)| own_sites.get(*name).is_some_and(|own| *own || **exists);
     if let Some((name, exists)) = sites.iter().find(is_conflict) {
-        let remembered = "its backing store remembers the removal; join without it, or with a new repo";
-        let hint = if *exists { hint(name) } else { remembered.to_owned() };
+        let remembered = format!(
+            "run `pop host rm {name}` on this node; if its backing store remembers the removal, join without it, or with a new repo"
+        );
+        let hint = if *exists { hint(name) } else { remembered };
         return Err(refusal(format!("both this node and the cluster have or had a site {name}"), hint));
     }
     match sites.iter().find(|(_, exists)| **exists && role == MemberRole::Serve) {

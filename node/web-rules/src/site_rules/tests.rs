@@ -284,3 +284,8 @@ fn thousands_of_headers_are_checked_with_all_files_or_the_check_says_so() {
         assert_eq!(Vec::from_iter(remarks.iter().map(|one| (one.line, one.kind))), [expected], "{form}");
     }
 }
+
+#[test]
+fn scripts_styles_and_fonts_outlast_a_deploy_in_any_letter_case() {
+    assert_eq!(["a.js", "ARIAL.TTF", "Style.CSS", "a.HTML"].map(outlasts_deploy), [true, true, true, false]);
+}

@@ -51,7 +51,6 @@ fn a_launch_publishes_no_preview() {
         assert!(warnings.contains(&name), "{warnings}");
         assert_eq!([status(&node, "a.example/", &[]), status(&node, &format!("{name}/"), &[])], [200, 401]);
     }
-    node.call(&["access", "add", "*.preview.a.example", "/*", "--login"]).unwrap_err();
     pop(&node, "access rm q.preview.a.example /*");
     assert_eq!(visit(&node, "q.preview.a.example/", &[]).text(), "page");
 }

@@ -96,3 +96,29 @@ fn the_hidden_files_of_generators_cause_no_warning() {
     assert_eq!(node.call(&["site", "deploy", SITE, "dist"]).unwrap()["warnings"].to_string(), "[]");
     assert_eq!(get(&node, "/.buildinfo").head.status, 404);
 }
+
+#[test]
+fn a_protection_counts_also_behind_a_link_a_wildcard_or_a_mode() {
+    let node = pop_testkit::Node::start(&super::GATEWAY).unwrap();
+    let apache = "Require valid-user";
+    let netlify = "/*\n  Basic-Auth: a:b";
+    let iis = "<deny users='?'/>";
+    for (files, command) in [
+        (&[(".staff", apache)][..], "ln -s .staff .htaccess"),
+        (&[("a/.htaccess", apache), (".popignore", "/a/")], "ln a/.htaccess js/.htaccess"),
+        (&[("../_headers", netlify)], "ln -s ../_headers _headers"),
+        (&[("../guard.js", "")], "ln -s ../guard.js middleware.js"),
+        (&[("_headers", netlify), (".popignore", "_*")], "true"),
+        (&[("middleware.ts", ""), (".popignore", "middle*")], "true"),
+        (&[("_redirects", "/a / 404!"), (".popignore", "_*")], "true"),
+        (&[("js/Web.config", iis)], "chmod 600 js/Web.config"),
+    ] {
+        build(&node, 1, files);
+        let script = format!("{command} && tar --sort=name -cf ../dist.tar .");
+        let mut shell = Command::new("sh");
+        assert!(shell.args(["-c", &script]).current_dir(node.file("dist")).status().unwrap().success());
+        for source in ["dist", "dist.tar"] {
+            node.call(&["site", "deploy", "a.example", source]).expect_err(command).assert_code(7);
+        }
+    }
+}

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::{ChangeContext, Replica};
+use crate::hosts::{ENTRY_FOLDER, is_entry_part};
 use crate::records::decision::Decision;
 use crate::records::record::Record;
 use crate::records::storage::UnsavedRows;
@@ -14,17 +15,17 @@ use crate::records::table::Provenance;
 const USER_FOLDER: &str = "user/";
 
 impl Replica {
-    /// Gives the users of a node without members the stamp of its admission in a roster. Whatever the clocks say, that stamp is after
+    /// Gives the users and the entries of a node without members the stamp of its admission in a roster. Whatever the clocks say, that stamp is after
     /// the deletions that the inviter had, and repeating the join undoes no later one.
-    pub(super) fn renew_users(&mut self, roster: &[Record], context: &mut ChangeContext<'_>) {
+    pub(super) fn renew_access(&mut self, roster: &[Record], context: &mut ChangeContext<'_>) {
         let Some(own) = self.identity.as_ref().filter(|_| !self.has_members()) else { return };
         let decisions = roster.iter().filter_map(Decision::parse).filter(|one| one.member() == Some(&own.id));
         let is_invited = decisions.clone().any(|one| matches!(one.as_grant(), Some((_, 0))));
         let Some(stamp) = decisions.map(|one| one.stamp).min().filter(|_| is_invited) else { return };
-        let users =
-            self.view.list(USER_FOLDER).filter(|user| !user.is_deleted && self.has_written(&user.key));
-        let older = users.filter(|user| user.stamp < stamp);
-        let renewed = older.map(|user| self.signed(Record { stamp, ..Record::clone(user) })).collect();
+        let users = self.view.list(USER_FOLDER).filter(|user| !user.is_deleted);
+        let all = users.chain(self.view.list(ENTRY_FOLDER).filter(|record| is_entry_part(record)));
+        let older = all.filter(|record| record.stamp < stamp && self.has_written(&record.key));
+        let renewed = older.map(|record| self.signed(Record { stamp, ..Record::clone(record) })).collect();
         self.add(renewed, Provenance::Write, context);
     }
 

@@ -2,7 +2,6 @@
 //!
 //! It introduces a member that has joined while this node was away, or renews an invitation that a removal has undone.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pop_api_error::{ApiError, Result};
@@ -10,7 +9,7 @@ use pop_cluster::records::{MEMBER_FOLDER, Record};
 use pop_net::PeerId;
 use pop_store::Batch;
 
-use super::{INVITATIONS, Invitation, JoinRequest, JoinResponse};
+use super::{INVITATIONS, Invitation, JoinRequest, JoinResponse, JoiningHosts};
 use crate::cluster::profile::MemberProfile;
 use crate::cluster::rights::{record_error, refusal};
 use crate::cluster::roster::Roster;
@@ -54,7 +53,7 @@ impl Roster {
         }
         let admission = async {
             // Its sites are those of this cluster, so they cannot conflict.
-            let name = self.admit(peer, hash, profile, &BTreeMap::new(), is_private, true).await?;
+            let name = self.admit(peer, hash, profile, &JoiningHosts::default(), is_private, true).await?;
             self.on_state(move |state| state.apply(Batch::new().delete(INVITATIONS, hash)).map(drop)).await?;
             Ok(name)
         };

@@ -127,7 +127,7 @@ async fn a_ticket_of_another_version_is_refused_with_the_cause_and_stays_valid()
         let addresses = vec![inviter.node.address().await];
         inviter.roster.publish(MemberProfile { addresses, ..MemberProfile::default() }).await.unwrap();
         let invitation = inviter.roster.invite(MemberRole::All).await.unwrap();
-        let error = within(joiner.roster.join(invitation, None)).await.unwrap_err().0;
+        let error = within(joiner.roster.join(invitation, None, &[].into())).await.unwrap_err().0;
         assert!(error.message.contains("runs another version"), "{}", error.message);
         assert_eq!(error.hint, Some(format!("upgrade {step}, and join again")));
         assert_eq!(inviter.roster.open_invitations().await.unwrap(), 1);

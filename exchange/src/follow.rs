@@ -36,6 +36,9 @@ pub struct Feed {
     /// The roots for which the follower has a lease, oldest first.
     pub held: Vec<Cid>,
     latest: Option<SignedAnnouncement>,
+    /// The root that this node has announced last. A restored publisher learns of newer announcements from its followers.
+    #[serde(default)]
+    announced: Option<Cid>,
 }
 
 /// What a follower does next.
@@ -58,7 +61,7 @@ pub enum FollowStep {
 impl Feed {
     /// Creates a feed without an announcement, as the publisher has it. A follower also sets `space`.
     pub const fn new(label: String, name: PeerId, publisher: PeerId, secret: AccessKey) -> Self {
-        Self { label, name, publisher, secret, space: None, held: Vec::new(), latest: None }
+        Self { label, name, publisher, secret, space: None, held: Vec::new(), latest: None, announced: None }
     }
 
     /// Returns the newest announcement.
@@ -87,8 +90,10 @@ impl Feed {
         is_accepted
     }
 
-    /// Signs a new announcement at the publisher, unless the newest one says the same. Its number is at least the time, so
-    /// that it also grows after a restore from an old backup.
+    /// Signs a new announcement at the publisher, unless the newest one says the same.
+    ///
+    /// The number for another root is at least the time, so that it also grows after a restore from an old backup. The same root
+    /// only gets the next number, and none if [`Self::newer_version`] is known. So a restore alone replaces no version.
     ///
     /// # Errors
     /// The key is not the publisher's, or the record is too long.
@@ -98,14 +103,24 @@ impl Feed {
         unix_millis: u64,
         key: &Keypair,
     ) -> Result<(), SignatureError> {
-        if self.latest.is_some() && self.version() == version.as_ref() {
+        let root = version.as_ref().map(|version| version.root);
+        let is_changed = self.latest.is_none() || root != self.announced;
+        let is_behind = self.version().map(|latest| latest.root) != self.announced;
+        if !is_changed && (is_behind || self.version() == version.as_ref()) {
             return Ok(());
         }
-        let sequence = self.sequence().map_or(0, |last| last.saturating_add(1)).max(unix_millis);
+        let next = self.sequence().map_or(0, |last| last.saturating_add(1));
+        let sequence = if is_changed { next.max(unix_millis) } else { next };
         let signed = SignedAnnouncement::sign(Announcement { name: self.name, sequence, version }, key)?;
         signed.verify(self.publisher)?;
         self.latest = Some(signed);
+        self.announced = root;
         Ok(())
+    }
+
+    /// Returns the version that a restored publisher has announced after its backup, if its followers have told of one.
+    pub fn newer_version(&self) -> Option<&Version> {
+        self.version().filter(|latest| self.space.is_none() && Some(latest.root) != self.announced)
     }
 
     /// Returns the next step of a follower. An old version is released only when the latest one is held, or the name has ended.

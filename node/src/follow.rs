@@ -41,7 +41,22 @@ impl Component for FollowComponent {
     async fn diagnose(&self, node: &NodeState, diagnosis: &mut DoctorReport) {
         let names = node.trade.follows().list();
         diagnosis.findings.extend(names.iter().filter_map(|(status, fetch)| check(&status.feed, fetch)));
+        diagnosis.findings.extend(names.iter().filter_map(|(status, _)| check_own(&status.feed)));
     }
+}
+
+/// Returns a warning if the followers of an own name keep a version that is newer than this node's.
+fn check_own(feed: &Feed) -> Option<Finding> {
+    let root = feed.newer_version()?.root;
+    let label = &feed.label;
+    Some(Finding {
+        check: "follow".to_owned(),
+        status: CheckStatus::Warning,
+        message: format!("the followers of {label} keep {root}, which is newer than this node's backup"),
+        next_step: Some(format!(
+            "get it with `pop get {root} -o DIR` and publish it again; any new version of {label} replaces it"
+        )),
+    })
 }
 
 /// Returns a warning if this node follows a name, and cannot get its latest version.
@@ -67,12 +82,29 @@ fn check(feed: &Feed, fetch: &FetchStatus) -> Option<Finding> {
 /// Announces each own name with an invitation that has changed, and keeps the IPNS records of the followed names.
 pub(crate) async fn update_all(node: &NodeState) {
     let _update = UPDATE.lock().await;
+    follow_renamed_sites(node).await;
     for (status, _) in node.trade.follows().list() {
         let feed = status.feed;
         if feed.space.is_some() {
             keep_record(node, &feed).await;
         } else if let Err(error) = announce(node, &feed).await {
             tracing::warn!(name = feed.label, %error, "cannot announce a name to its followers");
+        }
+    }
+}
+
+/// Lets each name of a site that has become an alias follow the site that it leads to.
+async fn follow_renamed_sites(node: &NodeState) {
+    for name in node.names.list() {
+        let Some(mut owner) = name.owner else { continue };
+        let former = owner.site.take().filter(|site| !node.sites.roots().borrow().contains_key(site));
+        owner.site = former.and_then(|site| node.sites.alias_target(&site));
+        let root = owner.site.as_ref().and_then(|site| node.sites.roots().borrow().get(site).copied());
+        if let Some(root) = root
+            && let Err(error) =
+                node.name_publisher.publish(owner, root.into(), name.record.fields().ttl).await
+        {
+            tracing::warn!(%error, "cannot move a name to its renamed site");
         }
     }
 }

@@ -194,7 +194,7 @@ async fn follow_sites(node: &NodeState) {
     let mut is_changed = true;
     loop {
         if is_changed || has_failed || node.names.list().into_iter().any(follows_site) {
-            let pinned = update_name_pins(node).await;
+            let pinned = update_name_pins(node, |_| true).await;
             if let Some(error) = pinned.as_ref().err().filter(|_| !has_failed) {
                 tracing::warn!(%error, "cannot publish the files of a site that a name follows; trying again");
             }

@@ -125,8 +125,11 @@ pub(crate) async fn on_owner_pin(node: &NodeState, root: Cid, is_pinned: bool) -
 /// Pins the current root of each public site that a name follows, and takes that back for all other roots.
 ///
 /// # Errors
-/// A root cannot be published, or the store fails. The other roots are still changed.
-pub(crate) async fn update_name_pins(node: &NodeState) -> Result<()> {
+/// A root that `concerns` the caller cannot be published, or the store fails. The other roots are still changed.
+pub(crate) async fn update_name_pins(
+    node: &NodeState,
+    concerns: impl Fn(&Cid) -> bool + Send + 'static,
+) -> Result<()> {
     let _change = NAME_PIN_CHANGE.lock().await;
     let current = node.sites.roots().borrow().clone();
     let sites = node.names.list().into_iter().filter_map(|name| name.owner?.site);
@@ -136,7 +139,9 @@ pub(crate) async fn update_name_pins(node: &NodeState) -> Result<()> {
     for root in followed {
         let prepared = prepare(node, root).await;
         wanted.extend(prepared.is_ok().then_some(root));
-        outcome = outcome.and(prepared);
+        if concerns(&root) {
+            outcome = outcome.and(prepared);
+        }
     }
     let store = node.store.clone();
     let update = move || -> Result<()> {
@@ -145,7 +150,8 @@ pub(crate) async fn update_name_pins(node: &NodeState) -> Result<()> {
                 release_name_pin(&store, &root, value == OWNER_TOO)?;
             }
         }
-        wanted.iter().map(|root| pin_for_name(&store, root)).reduce(Result::and).unwrap_or(Ok(()))
+        let pin = |root| Some(pin_for_name(&store, root)).filter(|_| concerns(root));
+        wanted.iter().filter_map(pin).reduce(Result::and).unwrap_or(Ok(()))
     };
     node.pool.run(update).await?.and(outcome)
 }

@@ -66,8 +66,8 @@ pub(crate) async fn run(args: DenyArgs, context: &Context) -> Result<(), Error> 
             result.warnings.iter().for_each(|warning| print_warning(warning, output));
             if !result.partial.is_empty() {
                 output.note(
-                    "partial roots keep their other files, but get no copies and no new backups; add your own \
-                     files again without the denied one",
+                    "partial roots keep their other files, but get no copies; add your own files again without the \
+                     denied one",
                 );
             }
         }

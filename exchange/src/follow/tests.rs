@@ -70,6 +70,25 @@ fn an_unchanged_version_is_not_announced_again() {
 }
 
 #[test]
+fn a_restored_publisher_replaces_the_newer_version_only_with_another_root() {
+    let (key, mut own, mut follower) = feeds();
+    let [old, new, next] = [b"old", b"new", b"nxt"].map(|name| version(name, 1));
+    own.announce(Some(old.clone()), 1000, &key).unwrap();
+    let mut restored = Feed::from_bytes(&own.to_bytes()).unwrap();
+    own.announce(Some(new.clone()), 2000, &key).unwrap();
+    assert!(follower.on_announcement(own.latest().unwrap()));
+    for record in 0..2 {
+        restored.announce(Some(Version { record: vec![record; 9], ..old.clone() }), 3000, &key).unwrap();
+        assert!(!follower.on_announcement(restored.latest().unwrap()));
+        restored.on_announcement(follower.latest().unwrap());
+        assert_eq!(restored.newer_version(), Some(&new));
+    }
+    restored.announce(Some(next.clone()), 4000, &key).unwrap();
+    assert!(follower.on_announcement(restored.latest().unwrap()));
+    assert_eq!((follower.version(), restored.newer_version()), (Some(&next), None));
+}
+
+#[test]
 fn a_proof_needs_the_secret_and_is_valid_for_one_direction() {
     let (_, own, follower) = feeds();
     let [a, b] = [PeerId::random(), PeerId::random()];

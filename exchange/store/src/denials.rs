@@ -18,7 +18,7 @@ use crate::withheld::{Fingerprint, fingerprint};
 const DENIALS: &str = "withheld-denials";
 /// The table with the fingerprints of the denied blocks.
 const BLOCKS: &str = "withheld-denied-blocks";
-/// The table with the fingerprints of the roots that have lost blocks.
+/// The table with the fingerprints of the roots that have lost blocks. Its rows outlast their denial, as the gaps do.
 const ROOTS: &str = "withheld-denied-in";
 
 /// An entry of the deny list.
@@ -82,12 +82,20 @@ impl Denials {
             return None;
         }
         let entries = self.entries.read();
-        Some(entries.denials.get(&entries.blocks.denial_of(fingerprint(key))?)?.cid)
+        Some(entries.denials.get(&entries.blocks.denials_of(fingerprint(key)).next()?)?.cid)
     }
 
-    /// Returns whether a root has lost blocks to a denial.
+    /// Returns whether a root has lost blocks to a denial that is on the list.
     pub(crate) fn affects(&self, root: &Cid) -> bool {
-        !self.is_empty() && self.entries.read().roots.denial_of(id_of(root)).is_some()
+        !self.is_empty() && {
+            let entries = self.entries.read();
+            entries.roots.denials_of(id_of(root)).any(|id| entries.denials.contains_key(&id))
+        }
+    }
+
+    /// Returns whether a root has lost blocks to any denial, also to one that has ended.
+    pub(crate) fn has_affected(&self, root: &Cid) -> bool {
+        self.entries.read().roots.denials_of(id_of(root)).next().is_some()
     }
 
     /// Returns all denials, the oldest first.
@@ -129,7 +137,7 @@ impl Denials {
         let _changes = self.changes.lock();
         let id = id_of(cid);
         let mut batch = Batch::new();
-        for table in [DENIALS, BLOCKS, ROOTS] {
+        for table in [DENIALS, BLOCKS] {
             state.scan(table, &id)?.iter().for_each(|(key, _)| batch.delete_row(table, key));
         }
         if batch.is_empty() {
@@ -138,7 +146,6 @@ impl Denials {
         state.apply(batch)?;
         let mut entries = self.entries.write();
         entries.blocks.pairs.retain(|(_, denial)| *denial != id);
-        entries.roots.pairs.retain(|(_, denial)| *denial != id);
         let removed = entries.denials.remove(&id);
         self.has_entries.store(!entries.denials.is_empty(), Ordering::Release);
         Ok(removed)
@@ -157,8 +164,8 @@ impl Members {
         Ok(Self { table, pairs })
     }
 
-    fn denial_of(&self, member: Fingerprint) -> Option<Fingerprint> {
-        self.pairs.range((member, [0; 8])..=(member, [u8::MAX; 8])).next().map(|(_, denial)| *denial)
+    fn denials_of(&self, member: Fingerprint) -> impl Iterator<Item = Fingerprint> {
+        self.pairs.range((member, [0; 8])..=(member, [u8::MAX; 8])).map(|(_, denial)| *denial)
     }
 
     /// Adds rows for the members that a denial does not have yet. The key of a row ends with its first member.

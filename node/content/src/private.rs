@@ -337,10 +337,10 @@ fn load_access(store: &Store, root: &Cid) -> Result<RootAccess, KeyValueError> {
     row.map_or(Ok(RootAccess::default()), parse)
 }
 
-/// Copies a complete root with its names from one store to another.
+/// Copies a root with its names from one store to another. It must be complete, except for what a denial has deleted.
 fn copy_root(root: &Cid, from: &Store, to: &Store) -> Result<()> {
     let mut found = from.get_ref(root)?.ok_or(pop_store::Error::NoRef { root: *root })?;
-    found.complete = true;
+    found.complete |= !from.has_lost_denied(root);
     // Protects the blocks from eviction while they are read.
     let _guard = from.protect(root);
     let staging = to.stage(&format!("move:{root}"))?;
@@ -354,12 +354,17 @@ fn copy_root(root: &Cid, from: &Store, to: &Store) -> Result<()> {
     copied
 }
 
-/// Copies all blocks below a root to a staging area of another store.
+/// Copies the blocks below a root to a staging area of another store.
 fn copy_blocks(root: &Cid, from: &Store, to: &Staging) -> Result<()> {
-    walk::walk_local(*root, &Scope::all(), from, &mut |cid: &Cid, data: &Buf| {
+    let mut copy = |cid: &Cid, data: &Buf| {
         let block = Block::verify(*cid, data.clone()).map_err(SinkError::new)?;
         to.put_in_place(&block, from.in_place().find(cid).as_ref()).map_err(SinkError::new)
-    })?;
+    };
+    if from.has_lost_denied(root) {
+        walk::walk_partial(*root, &Scope::all(), from, &mut copy, &mut |_| ())?;
+    } else {
+        walk::walk_local(*root, &Scope::all(), from, &mut copy)?;
+    }
     Ok(())
 }
 

@@ -158,7 +158,9 @@ async fn open(node: &NodeState, name: KeptName) -> Result<FeedStatus> {
     update_all(node).await;
     let status = follows.list().into_iter().map(|(status, _)| status).find(|status| status.feed.name == key);
     status
-        .filter(|status| status.feed.version().is_some_and(|latest| latest.root == root))
+        .filter(|FeedStatus { feed, .. }| {
+            feed.newer_version().is_some() || feed.version().is_some_and(|latest| latest.root == root)
+        })
         .ok_or_else(refusal)
 }
 

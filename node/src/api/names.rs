@@ -43,6 +43,7 @@ pub(super) async fn publish(
     if let Some(root) = closed {
         publication::check_prices(node, root).await?;
     }
+    let own_root = value.cid().copied();
     progress.report("send", 0, None);
     let published = node.name_publisher.publish(NameOwner { label, site }, value, ttl).await;
     let (name, replies) = published.map_err(change_error)?;
@@ -55,7 +56,7 @@ pub(super) async fn publish(
         };
         progress.note("send", note);
     }
-    publication::update_name_pins(node).await?;
+    publication::update_name_pins(node, move |root| Some(*root) == own_root).await?;
     crate::follow::update_all(node).await;
     let mut published = PublishedName { entry: to_entry(node, name).await, ..PublishedName::default() };
     for RouterReply { router, result } in replies {
@@ -142,7 +143,7 @@ pub(super) async fn remove(node: &NodeState, text: &str) -> Result<NameEntry> {
     let key = key.ok_or_else(|| change_error(ChangeError::NotKept(format!("{text:?}"))))?;
     let removed = node.names.remove(key).await.map_err(change_error)?;
     crate::follow::update_all(node).await;
-    publication::update_name_pins(node).await?;
+    publication::update_name_pins(node, |_| false).await?;
     Ok(to_entry(node, removed).await)
 }
 

@@ -139,11 +139,17 @@ pub(super) async fn watch(node: &NodeState, params: ShareWatchParams, progress: 
     crate::shares::watch(node, store, params, &progress).await
 }
 
-/// Returns the size of content. Fails if it is not stored locally, or not completely.
+/// Returns the size of content. Fails if it is not stored locally, or lacks more than a denial has deleted.
 fn stored_size(store: &Store, target: &CidPath) -> Result<ByteCount> {
     if getting::is_complete(store, target)? {
         let scope = Scope::new(target.path.clone(), DagScope::All);
         return getting::target_and_size(store, &target.cid, &scope).map(|(_, size)| size);
+    }
+    if let Some(found) = store.ref_meta(&target.cid)?
+        && store.has_lost_denied(&target.cid)
+        && check_only_content(store, target).is_ok()
+    {
+        return Ok(found.size);
     }
     let error = ApiError::new(ErrorCode::NotFound, format!("{target} is not stored here, or not completely"));
     Err(error.with_hint("fetch it first with `pop get CID --keep-only`"))

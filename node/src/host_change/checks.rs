@@ -133,7 +133,7 @@ pub(super) async fn published_warning(node: &NodeState, site: &str) -> Option<St
     }
     // A name that follows the site has pinned its root. If that pin stays, the warning names it.
     node.sites.on_privacy_change();
-    let _ = crate::publication::update_name_pins(node).await;
+    let _ = crate::publication::update_name_pins(node, |_| false).await;
     let roots: Vec<_> = published_roots(node, site).await.iter().map(ToString::to_string).collect();
     (!roots.is_empty()).then(|| {
         format!(

@@ -180,7 +180,7 @@ impl Follows {
             let terms = shared.with_store(move |store| {
                 let view = store.view(Audience::Everyone, root);
                 let size = known.or_else(|| offers::complete_size(&view, &root, &Scope::all()))?;
-                Some((size, prices.price_of(&root)?))
+                Some((size, prices.price_for_copies(&root)?))
             });
             let Some((size, price)) = terms.await? else { return Ok(false) };
             version = Some(Version { root, size, price, record });

@@ -361,7 +361,7 @@ fn copies_need_connect_on_both_sides_until_disconnect() {
 
 #[test]
 fn a_node_with_a_price_sends_copies_only_if_their_number_is_given() {
-    let cache = start(&["--peer-access", "all"]);
+    let cache = start(&["--peer-access", "all", "--price", "0.01 FIL/GiB"]);
     let seller = start_beside(&cache, &["--price", "0.01 FIL/GiB"]);
     let (added, notes) = add(&seller, b"for sale", &[]);
     assert_eq!((&added["requested"], count(&cache, "list")), (&0.into(), 0));

@@ -224,3 +224,62 @@ fn the_price_of_an_older_version_reaches_its_follower_also_after_an_absence() {
     })
     .unwrap();
 }
+
+/// Deploys a page and a further file as a site.
+fn deploy(publisher: &Node, site: &str, text: &str) {
+    fs::create_dir_all(publisher.file("site")).unwrap();
+    fs::write(publisher.file("site/index.html"), text).unwrap();
+    fs::write(publisher.file("site/other.bin"), random_bytes(1000, 7)).unwrap();
+    publisher.call(&["site", "deploy", site, "site"]).unwrap();
+}
+
+#[test]
+fn the_followers_of_a_site_stay_through_a_rename_and_its_denied_file_stops_no_other_name() {
+    let [publisher, follower] = [start(), start()];
+    deploy(&publisher, "old.example.org", "one");
+    follow(&follower, &publisher.call(&["community", "invite", "old.example.org"]).unwrap(), "1MiB");
+    publisher.call(&["host", "rename", "old.example.org", "new.example.org"]).unwrap();
+    deploy(&publisher, "new.example.org", "two");
+    let own = publisher.call(&["community", "list"]).unwrap()[0].clone();
+    assert_eq!(own["site"], "new.example.org");
+    wait_for_state(&follower, "complete", &own["root"]);
+
+    publisher.call(&["deny", &format!("{}/other.bin", own["root"].as_str().unwrap())]).unwrap();
+    assert!(publish(&publisher, "a", b"one", &["--invite"])["invitation"].is_string());
+    publisher.call(&["name", "remove", "data"]).unwrap();
+}
+
+#[test]
+fn a_copy_keeps_its_floor_after_it_was_passed_on_or_private() {
+    let [publisher, middle, last] = [start(), start(), start()];
+    let priced = ["--price", "5 FIL/GiB", "--invite"];
+    let first = publish(&publisher, "a", &random_bytes(1000, 1), &priced);
+    let root = first["root"].as_str().unwrap();
+    follow(&middle, &first, "1MiB");
+    middle.call(&["name", "publish", root, "--key", "mine"]).unwrap();
+    follow(&last, &middle.call(&["community", "invite", "mine"]).unwrap(), "1MiB");
+    let second = publish(&publisher, "a", &random_bytes(1000, 2), &priced);
+    wait_for_state(&middle, "complete", &second["root"]);
+    follow(&last, &middle.call(&["community", "invite", "data"]).unwrap(), "1MiB");
+    let price = || last.call(&["price", "show", root]).unwrap()["price"].clone();
+    middle.call(&["community", "list"]).unwrap();
+    assert_eq!(price(), "5 FIL/GiB");
+    last.call(&["share", root, "--private"]).unwrap();
+    last.call(&["follow", "rm", "mine"]).unwrap();
+    last.call(&["share", root, "--public"]).unwrap();
+    assert_eq!(price(), "5 FIL/GiB");
+}
+
+#[test]
+fn a_root_that_has_lost_a_denied_file_can_become_private() {
+    let node = start();
+    publish(&node, "good", &random_bytes(1000, 1), &[]);
+    let added = publish(&node, "bad", &random_bytes(1000, 2), &[]);
+    let root = added["root"].as_str().unwrap();
+    node.call(&["deny", &format!("{root}/data/bad")]).unwrap();
+    node.call(&["share", root, "--private"]).unwrap();
+    let listed = node.call(&["list"]).unwrap();
+    assert!(listed.as_array().unwrap().iter().any(|row| row["root"] == root && row["private"] == true));
+    node.call(&["get", &format!("{root}/data/good"), "-o", "out"]).unwrap();
+    assert_eq!(fs::read(node.file("out")).unwrap(), random_bytes(1000, 1));
+}

@@ -134,6 +134,7 @@ fn any_new_price_reaches_all_copies_and_ends_the_leases_that_it_undercuts() {
     let [second, onward] =
         [(); 2].map(|()| Node::start(&["--bootstrap", &holder.address().unwrap()]).unwrap());
     holder.wait_for_peer(&onward).unwrap();
+    holder.call(&["connect", &second.address().unwrap()]).unwrap();
     holder.call(&["dispatch", &root, "--cache-rf", "1", "--peers", &id(&onward)]).unwrap();
     publisher.call(&["add", "file", "--price", "0.9 FIL/GiB"]).unwrap();
     for node in [&holder, &onward] {
@@ -149,44 +150,22 @@ fn any_new_price_reaches_all_copies_and_ends_the_leases_that_it_undercuts() {
 }
 
 #[test]
-fn a_stranger_does_not_set_the_price_of_a_named_publisher() {
-    let (publisher, holder) = start_pair(&[]);
+fn a_stranger_gets_a_lease_only_up_to_the_price_of_the_holder() {
+    let holder = Node::start(&["--price", "1 FIL/GiB"]).unwrap();
     let stranger = Node::start(&["--bootstrap", &holder.address().unwrap()]).unwrap();
     stranger.wait_for_peer(&holder).unwrap();
     fs::write(stranger.file("file"), random_bytes(1000, 1)).unwrap();
-    stranger
-        .call(&["add", "file", "--price", "9 FIL/GiB", "--cache-rf", "1", "--peers", &id(&holder)])
-        .unwrap();
-    fs::copy(stranger.file("file"), publisher.file("file")).unwrap();
-    let added = publisher.call(&["add", "file", "--cache-rf", "1", "--peers", &id(&holder)]).unwrap();
-    let shown = holder.call(&["price", "show", added["root"].as_str().unwrap()]).unwrap();
-    assert_eq!(shown["price"], "0 FIL/GiB");
-}
-
-#[test]
-fn a_stranger_does_not_raise_the_price_of_a_file_in_another_copy() {
-    for is_stranger_first in [true, false] {
-        let (publisher, holder) = start_pair(&[]);
-        let stranger = Node::start(&["--bootstrap", &holder.address().unwrap()]).unwrap();
-        stranger.wait_for_peer(&holder).unwrap();
-        let send = |node: &Node, flags: &[&str]| {
-            fs::write(node.file("file"), random_bytes(1000, 1)).unwrap();
-            node.call(
-                &[&["add", "file", "--cache-rf", "1", "--attempts", "0", "--peers", &id(&holder)], flags]
-                    .concat(),
-            )
-        };
-        let dear = ["--name", "other", "--price", "9 FIL/GiB"];
-        if is_stranger_first {
-            send(&stranger, &dear).unwrap();
-        }
-        let root = send(&publisher, &[]).unwrap()["root"].as_str().unwrap().to_owned();
-        if !is_stranger_first {
-            drop(send(&stranger, &dear));
-        }
-        assert_eq!(holder.call(&["price", "show", &root]).unwrap()["price"], "0 FIL/GiB");
-        assert_eq!(holder.call(&["list"]).unwrap().as_array().unwrap().len(), 1);
-    }
+    let send = |price| {
+        let to = ["--cache-rf", "1", "--attempts", "0", "--peers", &id(&holder)];
+        stranger.call(&[&["add", "file", "--price", price][..], &to].concat())
+    };
+    let count = || holder.call(&["list"]).unwrap().as_array().unwrap().len();
+    drop(send("9 FIL/GiB"));
+    assert_eq!(count(), 0);
+    let root = send("1 FIL/GiB").unwrap()["root"].as_str().unwrap().to_owned();
+    assert_eq!(count(), 1);
+    stranger.call(&["price", "set", &root, "9 FIL/GiB"]).unwrap();
+    wait_for_value(&holder, &["list"], "/0", Value::Null);
 }
 
 #[test]

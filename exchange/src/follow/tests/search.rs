@@ -43,7 +43,7 @@ struct World<'a> {
     now: u64,
     publisher: Feed,
     is_online: bool,
-    backup: Feed,
+    backup: (Feed, Option<Version>),
     /// What the owner wants the followers to keep.
     wanted: Option<Version>,
     /// All that the publisher has signed.
@@ -105,7 +105,7 @@ impl<'a> World<'a> {
             numbers,
             now: 0,
             followers: (0..FOLLOWERS).map(follower).collect(),
-            backup: publisher.clone(),
+            backup: (publisher.clone(), None),
             publisher,
             is_online: true,
             wanted: None,
@@ -122,6 +122,10 @@ impl<'a> World<'a> {
     fn announce(&mut self, version: Option<Version>) {
         self.publisher.announce(version.clone(), self.now, &self.keys[0]).unwrap();
         self.signed.extend(self.publisher.latest().cloned());
+        let root = |version: Option<&Version>| version.map(|version| version.root);
+        if root(version.as_ref()) != root(self.wanted.as_ref()) {
+            assert_eq!(self.publisher.version(), version.as_ref(), "seed {}: a change is lost", self.seed);
+        }
         self.wanted = version;
     }
 
@@ -131,10 +135,9 @@ impl<'a> World<'a> {
         let version = self.random_version();
         match self.rng.random_range(0..16) {
             0 => self.is_online = !self.is_online,
-            1 => self.backup = self.publisher.clone(),
+            1 => self.backup = (self.publisher.clone(), self.wanted.clone()),
             2 => {
-                self.publisher = self.backup.clone();
-                self.wanted = self.publisher.version().cloned();
+                (self.publisher, self.wanted) = self.backup.clone();
                 self.exchange_with_publisher(at);
             }
             3 => self.announce(None),
@@ -246,7 +249,8 @@ impl<'a> World<'a> {
         for follower in &self.followers {
             let leases: Vec<_> =
                 follower.book.leases().map(|lease| (lease.root, lease.terms.min_price)).collect();
-            match &self.wanted {
+            // A restored publisher leaves a newer announcement in place.
+            match self.publisher.version() {
                 None => assert_eq!(leases, [], "seed {}: a withdrawn name is kept", self.seed),
                 Some(version) if follower.wants(version, self.numbers[&version.root]) => {
                     assert_eq!(leases, [(version.root, version.price)], "seed {}", self.seed);

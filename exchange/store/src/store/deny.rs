@@ -143,6 +143,11 @@ impl Store {
     pub fn lacks_denied(&self, root: &Cid) -> bool {
         self.inner.denials().affects(root)
     }
+
+    /// Like [`Self::lacks_denied`], but also after the denial has ended. The root may be complete again.
+    pub fn has_lost_denied(&self, root: &Cid) -> bool {
+        self.inner.denials().has_affected(root)
+    }
 }
 
 impl StoreInner {

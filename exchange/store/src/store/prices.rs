@@ -22,7 +22,7 @@ use super::{Store, StoreInner};
 use crate::error::{Error, KeyValueError};
 use crate::reachable::{BlockKey, ReachableBlocks, block_key};
 use crate::refs::marks::{self, Extent};
-use crate::refs::{self, RefMeta};
+use crate::refs::{self, RefMeta, annotations};
 use crate::state::{Batch, KeyValueStore};
 
 /// The table of [`RootPrice`]s. Its keys are binary CIDs of version 1.
@@ -255,7 +255,7 @@ impl Store {
         self.inner.change_price(root, |row| RootPrice { floor: Some(floor), is_floor_ended: false, ..row })
     }
 
-    /// Ends the floor of a root. It holds for as long as the root stays stored, and a later call deletes it.
+    /// Ends the floor of a root. It holds for as long as the root stays stored or can come back, and a later call deletes it.
     ///
     /// # Errors
     /// An I/O error occurs.
@@ -271,7 +271,11 @@ impl Store {
             .map(|(root, _)| *root)
             .collect();
         for root in ended {
-            if !self.has(&root)? {
+            // A restored backup has the annotations of its pinned roots before their blocks are back.
+            let is_awaited = || inner.state.scan_first(annotations::TABLE, &refs::ref_id(&root), 1);
+            // A root that was made private is withheld, and can come back without a lease.
+            let may_return = self.root_price(&root).is_for_sale() && self.is_withheld(&root);
+            if !self.has(&root)? && !may_return && is_awaited()?.is_empty() {
                 let without_floor = |row: RootPrice| RootPrice { own: row.own, ..RootPrice::default() };
                 inner.change_price(root, |row| if row.is_floor_ended { without_floor(row) } else { row })?;
             }

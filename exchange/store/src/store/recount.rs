@@ -14,7 +14,7 @@ use crate::block_set::BlockSet;
 use crate::error::Error;
 use crate::index::Doubts;
 use crate::reachable::{BlockKey, BlockLookup, ReachableBlocks};
-use crate::refs::damaged::note_damaged_ref;
+use crate::refs::damaged::{DAMAGED_REFS, note_damaged_ref};
 use crate::refs::{self, RefMeta, names, unlisted};
 use crate::state::Batch;
 
@@ -136,6 +136,9 @@ impl StoreInner {
             }
             if is_damaged && old.complete && !complete {
                 note_damaged_ref(batch, &new);
+            } else if old.complete {
+                // The row of a repaired root stays until it is read.
+                batch.delete_row(DAMAGED_REFS, &id);
             }
             refs::put_meta(batch, &new)?;
             recount.changes.push((old.clone(), new));

@@ -55,6 +55,7 @@ fn a_denied_file_leaves_its_roots_and_the_disk_and_stays_refused() {
     let store = open(repo.path());
     check(&store);
     assert_eq!(store.end_denial(file.cid()).unwrap().unwrap().cid, *file.cid());
+    assert!(store.has_lost_denied(root.cid()) && !store.lacks_denied(root.cid()));
     commit(&store, &[&root, &file, &part]);
     assert!(contains_all(&store, &[&root, &file, &part, &other]) && store.denials().is_empty());
 }

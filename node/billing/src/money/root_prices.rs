@@ -30,6 +30,15 @@ impl RootPrices {
         self.store.price_of(root, self.node_price()).ok().filter(|price| *price != UNKNOWN)
     }
 
+    /// Like [`Self::price_of`], for the floor of copies at other nodes. Nothing is known of a root that is gone with its row.
+    pub fn price_for_copies(&self, root: &Cid) -> Option<PricePerByte> {
+        let is_known = self.store.root_price(root).is_for_sale()
+            || self.store.root_price(root).own.is_some()
+            || self.store.ref_meta(root).ok()?.is_some()
+            || self.store.has(root).ok()?;
+        self.price_of(root).filter(|_| is_known)
+    }
+
     /// Returns whether everyone who may read a root or block gets it without paying. Blocks the thread.
     pub fn is_free(&self, root: &Cid) -> bool {
         self.price_of(root).is_some_and(PricePerByte::is_free)

@@ -47,7 +47,7 @@ impl PartialRoot {
     /// Returns those of the `refs` of a store that have lost denied content. One whose blocks cannot be read is left out, and so
     /// counts as incomplete. Blocks the thread.
     pub(crate) fn find_all(store: &Store, refs: &[RefMeta]) -> Vec<Self> {
-        let roots = refs.iter().filter(|found| !found.complete && store.lacks_denied(&found.root));
+        let roots = refs.iter().filter(|found| !found.complete && store.has_lost_denied(&found.root));
         let open = |root: Cid| Some(Self { root, gaps: find_gaps(root, store)?, store: store.clone() });
         roots.filter_map(|found| open(found.root)).collect()
     }

@@ -185,7 +185,7 @@ impl Sites {
             // No source can complete a bundle from which the owner has deleted a denied file.
             let stored = store.ref_meta(&bundle)?;
             let stored =
-                stored.filter(|found| found.complete || (found.pinned && store.lacks_denied(&bundle)));
+                stored.filter(|found| found.complete || (found.pinned && store.has_lost_denied(&bundle)));
             // A bundle stays given up until it is back, so that a failed rollback starts no retries.
             if state.get(PINS, key.as_bytes())?.is_none_or(|value| value == GIVEN_UP && stored.is_some()) {
                 state.apply(Batch::new().put(PINS, key, []).use_reserve())?;

@@ -77,9 +77,10 @@ impl From<LeaseError> for NoProof {
             LeaseError::Refused(LeaseRefusal::NoRoom { .. }) => {
                 Self::Refused(format!("{error}; the owner of that node can raise it with `pop lease allow`"))
             }
-            LeaseError::Refused(LeaseRefusal::TooMany) | LeaseError::Incomplete | LeaseError::Cheaper(_) => {
-                Self::refused(error)
-            }
+            LeaseError::Refused(LeaseRefusal::TooMany)
+            | LeaseError::Incomplete
+            | LeaseError::Cheaper(_)
+            | LeaseError::StrangerPrice(_) => Self::refused(error),
             LeaseError::Store(_) | LeaseError::Stopped(_) => Self::busy(error),
         }
     }
@@ -144,6 +145,9 @@ async fn handle_request(
     let standing = standing_of(&state.shared, &peer);
     let terms = request.terms;
     let lease = LeaseRequest { publisher: peer, standing, root, terms, is_followed: false, replaces: None };
+    if !is_leased {
+        leases.run(move |table| table.check_stranger_price(&lease)).await?;
+    }
     let is_new = !is_stored(state, request.root).await?;
     let granted = async {
         // The reservations protect the copy and its room until it has a lease.

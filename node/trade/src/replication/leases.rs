@@ -33,6 +33,11 @@ pub enum LeaseError {
     /// The node has the root from elsewhere, and sells it for less than the terms allow.
     #[error("the holder already offers this content for less than {0}")]
     Cheaper(PricePerByte),
+    /// A stranger asks for more than the node's price.
+    #[error(
+        "the price of the holder is below {0}; its owner can name this node, or raise the setting `price`"
+    )]
+    StrangerPrice(PricePerByte),
     /// The store fails.
     #[error("the store failed")]
     Store(#[from] pop_store::Error),
@@ -54,7 +59,9 @@ impl From<LeaseError> for ApiError {
             LeaseError::Stopped(_) => Self::of(ErrorCode::Interrupted, &error),
             LeaseError::Refused(_) => Self::of(ErrorCode::Refused, &error)
                 .with_hint("`pop lease list` shows the allowances, and `pop lease allow` changes one"),
-            LeaseError::Incomplete | LeaseError::Cheaper(_) => Self::of(ErrorCode::Refused, &error),
+            LeaseError::Incomplete | LeaseError::Cheaper(_) | LeaseError::StrangerPrice(_) => {
+                Self::of(ErrorCode::Refused, &error)
+            }
         }
     }
 }

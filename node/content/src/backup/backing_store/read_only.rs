@@ -120,7 +120,7 @@ pub fn backing_settings(repo: &Path, config: &Config, store: &Store) -> Config {
 /// Returns whether a root of the backup file is still to come back, or is pinned without all its blocks.
 fn lacks_content(config: &Config, store: &Store) -> Result<bool, pop_store::Error> {
     let restored = load_restored(&store.state())?;
-    let can_grow = |root: &Cid| restored.contains(root) && !store.lacks_denied(root);
+    let can_grow = |root: &Cid| restored.contains(root) && !store.has_lost_denied(root);
     let has_incomplete =
         store.pinned_ref_metas()?.iter().any(|found| !found.complete && can_grow(&found.root));
     Ok(has_incomplete || !awaited_roots(config, store)?.is_empty())

@@ -255,7 +255,7 @@ impl BackedContent {
             removable_before: unix_seconds().saturating_sub(GRACE.as_secs()),
         });
         let is_as_whole_as_allowed = |root: &Cid| {
-            self.0.store.lacks_denied(root)
+            (self.0.store.lacks_denied(root) || (self.is_read_only() && self.0.store.has_lost_denied(root)))
                 && local.pinned.contains_key(root)
                 && local.recorded.contains(root)
         };
@@ -388,7 +388,7 @@ impl BackedContent {
                     SourceChoice::BackingStore,
                 );
                 let failed = |source: SourceFailure| SyncError::Restore { root, source: Box::new(source) };
-                let lacks_denied = self.0.store.lacks_denied(&root);
+                let lacks_denied = self.0.store.has_lost_denied(&root);
                 let retrieved = if lacks_denied {
                     self.restore_partial(root, retriever).await
                 } else {

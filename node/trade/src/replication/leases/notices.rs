@@ -169,7 +169,9 @@ async fn on_repriced(
 ) -> Option<()> {
     let min_price = min_price?;
     match Leases::new(state).run(move |table| table.renew(&peer, &root, min_price)).await {
-        Ok(()) | Err(LeaseError::Incomplete | LeaseError::Cheaper(_)) => Some(()),
+        Ok(()) | Err(LeaseError::Incomplete | LeaseError::Cheaper(_) | LeaseError::StrangerPrice(_)) => {
+            Some(())
+        }
         Err(LeaseError::Refused(_) | LeaseError::Store(_) | LeaseError::Stopped(_)) => None,
     }
 }

@@ -87,7 +87,7 @@ impl LeaseTable {
     /// Returns the terms on which this node gives a copy of a root to others, or `None` if its price is unknown.
     pub(crate) fn terms_of(&self, root: &Cid) -> Option<LeaseTerms> {
         Some(LeaseTerms {
-            min_price: self.provider.prices().price_of(root)?,
+            min_price: self.provider.prices().price_for_copies(root)?,
             is_public: self.store.is_published(root),
         })
     }
@@ -148,6 +148,7 @@ impl LeaseTable {
         let is_followed = request.is_followed || old.is_some_and(|old| old.is_followed);
         let end = since_epoch().saturating_add(Lease::LIFETIME);
         let lease = Lease { publisher, root, terms, end, standing, is_followed };
+        self.check_stranger_price(&LeaseRequest { is_followed, ..*request })?;
         let mut others = self.book.lock().leases_of(&root);
         others.retain(|other| other.publisher != publisher);
         // A follower has fetched the root for this publisher. Earlier releases have not recorded the sender of a copy.
@@ -165,8 +166,7 @@ impl LeaseTable {
         if old.is_none() {
             self.check_room(request, meta.size)?;
         }
-        let is_new_price = old.is_none_or(|old| old.terms.min_price != terms.min_price);
-        let mut undercut = if is_new_price { self.find_dearer_strangers(&lease)? } else { Vec::new() };
+        let mut undercut = Vec::<Lease>::new();
         if is_unclaimed {
             self.store.set_annotation(&root, COPY_ANNOTATION, Some(&publisher.to_bytes()))?;
         }
@@ -190,33 +190,12 @@ impl LeaseTable {
         replaces.map_or(Ok(()), |old| self.end_locked(guards, &publisher, &old, Ending::Delete).map(drop))
     }
 
-    /// Returns the leases of strangers that would raise the price of blocks of a chosen publisher's `lease`. Fails if `lease` is
-    /// such a stranger's.
-    fn find_dearer_strangers(&self, lease: &Lease) -> Result<Vec<Lease>> {
-        let price = lease.terms.min_price;
-        let shares_blocks = |root: Cid, others: &[Cid]| -> Result<bool> {
-            let apart = self.store.size_of_roots(&[root])?.saturating_add(self.store.size_of_roots(others)?);
-            Ok(self.store.size_of_roots(&[others, &[root]].concat())? < apart)
-        };
-        let is_rival = |other: &&Lease| match (is_chosen(lease), is_chosen(other)) {
-            (true, false) => other.terms.min_price > price,
-            (false, true) => other.terms.min_price < price,
-            (true, true) | (false, false) => false,
-        };
-        let mut rivals: Vec<Lease> = self.book.lock().leases().filter(is_rival).copied().collect();
-        rivals.retain(|other| other.publisher != lease.publisher);
-        let roots: Vec<Cid> = rivals.iter().map(|other| other.root).collect();
-        if rivals.is_empty() || !shares_blocks(lease.root, &roots)? {
-            return Ok(Vec::new());
-        }
-        if !is_chosen(lease) {
-            return Err(LeaseError::Cheaper(price));
-        }
-        let mut dearer = Vec::new();
-        for other in rivals {
-            dearer.extend(shares_blocks(lease.root, &[other.root])?.then_some(other));
-        }
-        Ok(dearer)
+    /// Fails if a stranger asks for more than this node's price. Its floor would raise the price of all content with the same blocks.
+    pub(crate) fn check_stranger_price(&self, request: &LeaseRequest) -> Result<()> {
+        let price = request.terms.min_price;
+        let is_stranger = request.standing == Standing::Stranger && !request.is_followed;
+        let is_too_high = is_stranger && price > self.provider.prices().node_price();
+        if is_too_high { Err(LeaseError::StrangerPrice(price)) } else { Ok(()) }
     }
 
     /// Renews a lease with the price that its publisher asks now. Ends it if this node offers the root for less.
@@ -227,7 +206,7 @@ impl LeaseTable {
         let terms = LeaseTerms { min_price, ..terms };
         let request = LeaseRequest { publisher, standing, root, terms, is_followed, replaces: None };
         let renewed = self.grant_locked(&mut guards, &request);
-        if matches!(renewed, Err(LeaseError::Cheaper(_))) {
+        if matches!(renewed, Err(LeaseError::Cheaper(_) | LeaseError::StrangerPrice(_))) {
             self.end_locked(&mut guards, &publisher, &root, Ending::Delete)?;
         }
         renewed

@@ -78,6 +78,7 @@ impl Api for NodeState {
         community_list() -> Vec<pop_rpc::CommunityEntry> = follow::list_own;
         community_invite(pop_rpc::CommunityInviteParams) -> pop_rpc::CommunityInvitation = follow::invite;
         follow(pop_rpc::FollowParams, Reporter) -> pop_rpc::FollowEntry = follow::follow;
+        follow_list() -> pop_rpc::FollowList = follow::list;
         follow_rm(pop_rpc::FollowRmParams) -> pop_rpc::FollowEntry = follow::remove;
         cluster_invite() -> pop_rpc::ClusterInvitation = cluster::invite;
         cluster_invite_as(pop_rpc::ClusterInviteParams) -> pop_rpc::ClusterInvitation = cluster::invite_as;
@@ -239,11 +240,6 @@ impl Api for NodeState {
     /// Sends a test request to the bucket of a zone.
     async fn zone_test_bucket(&self, params: pop_rpc::BucketTestParams) -> Result<pop_rpc::BucketTest> {
         Ok(pop_rpc::BucketTest { problem: self.zones.test_bucket(&params.zone).await? })
-    }
-
-    /// Lists the followed names.
-    async fn follow_list(&self, _: NoParams) -> Result<pop_rpc::FollowList> {
-        Ok(follow::list(self))
     }
 
     /// Publishes an IPNS name.

@@ -24,6 +24,7 @@ pub(crate) fn all() -> Vec<Box<dyn AnyComponent>> {
         Box::new(crate::named_peers::NamedPeersComponent),
         Box::new(crate::names::NamesComponent),
         Box::new(crate::follow::FollowComponent),
+        Box::new(crate::volunteers::VolunteersComponent),
         Box::new(crate::ipfs::IpfsComponent::default()),
     ]
 }

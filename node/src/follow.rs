@@ -87,6 +87,9 @@ pub(crate) async fn update_all(node: &NodeState) {
         let feed = status.feed;
         if feed.space.is_some() {
             keep_record(node, &feed).await;
+            // The name of a site is called by its host.
+            let gateway = feed.label.contains('.').then(|| crate::volunteers::own_gateway(node, &feed.label));
+            node.trade.follows().offer_gateway(&feed.name, gateway.flatten());
         } else if let Err(error) = announce(node, &feed).await {
             tracing::warn!(name = feed.label, %error, "cannot announce a name to its followers");
         }

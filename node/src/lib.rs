@@ -69,6 +69,7 @@ mod ticket_reach;
 mod traffic;
 mod users;
 mod vitals;
+mod volunteers;
 mod watchdog;
 mod web;
 mod websites;
@@ -76,6 +77,7 @@ mod zones;
 
 pub use pop_billing::interledger::{InvalidAccount, check_account};
 pub use pop_config::{identity_seed, repo};
+pub use pop_gateway::MIN_VOLUNTEER_FILE;
 pub use pop_rpc::{Error, ErrorCode};
 
 pub use self::alerts::send_test_alert;

@@ -57,6 +57,7 @@ pub(crate) struct NodeState {
     pub(crate) store_faults: StoreFaults,
     pub(crate) memory: crate::memory::NodeMemory,
     pub(crate) vitals: Vitals,
+    pub(crate) volunteers: crate::volunteers::Volunteers,
     pub(crate) users: Arc<crate::users::Users>,
     pub(crate) geo: Arc<pop_web_rules::geo::GeoSource>,
 }
@@ -75,6 +76,7 @@ pop_os::thread_safe!(NodeState {
     store_faults,
     memory,
     vitals,
+    volunteers,
     users,
     geo,
 });
@@ -236,6 +238,7 @@ impl NodeState {
             seen_members: Arc::default(),
             store_faults: StoreFaults::default(),
             vitals: Vitals::default(),
+            volunteers: Default::default(),
             name_publisher: NamePublisher::new(names.clone()),
             names,
         }

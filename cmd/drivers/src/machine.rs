@@ -18,6 +18,8 @@ use crate::program::{self, TerminateOnDrop};
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(180);
 /// The delay between a machine and the middle of the internet. A round trip between two machines takes 100 ms.
 const DELAY: Duration = Duration::from_millis(25);
+/// The queue of a limited line, in each direction.
+const LINE: &str = "tbf rate 20mbit burst 32k latency 50ms";
 
 /// The emulated internet, with the folders of all its machines.
 pub(crate) struct MachineLab {
@@ -125,6 +127,19 @@ impl Machine {
             }
         }
         Ok(())
+    }
+
+    /// Limits its line to 20 Mbit/s in both directions. What arrives passes a device of its own, which can have a queue.
+    pub(crate) fn limit_line(&self) -> Result<()> {
+        let router = self.router();
+        router.run(&format!("tc qdisc replace dev wan root {LINE}"))?;
+        router.run("ip link add name inbound type ifb")?;
+        router.run("ip link set dev inbound up txqueuelen 20000")?;
+        router.run(&format!("tc qdisc replace dev inbound root {LINE}"))?;
+        router.run("tc qdisc add dev wan ingress")?;
+        router
+            .run("tc filter add dev wan ingress u32 match u32 0 0 action mirred egress redirect dev inbound")
+            .map(drop)
     }
 
     /// Sets the resolver of all programs that start later. The lab removes the file.

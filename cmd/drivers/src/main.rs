@@ -48,6 +48,7 @@ mod serve;
 mod soak;
 mod store_contents;
 mod table;
+mod volunteers;
 mod websites;
 
 use std::process::ExitCode;
@@ -182,6 +183,10 @@ usage: cargo drivers COMMAND
                     turn; --memory-limit puts each node into a cgroup of its own, which usually needs root
       [--minutes 30] [--kill-seconds 60] [--pace 1] [--warm-up-seconds 180] [--no-restarts] [--memory-limit SIZE]
       [--cgroup-parent DIR] [--seed 1] [--pop PATH] [--dir DIR] [--json]
+  volunteers        download and play a site's files from its followers: with seeded faults in each browser, and on lines of
+                    20 Mbit/s beside Caddy; needs Node.js 26, root for speed, and `apt-get install caddy chromium dnsmasq-base
+                    ffmpeg firefox-esr iproute2 libnss3-tools nftables pebble`
+      [--only chromium,firefox,speed] [--seed 0] [--seeds 30] [--repeat 3] [--pop PATH] [--dir DIR] [--json]
   websites          use WordPress, Django, a chat and a bucket through zones, in Chromium with HTTPS; needs SeaweedFS,
                     Node.js 26 and `apt-get install chromium wordpress wordpress-theme-twentytwentythree php-cli
                     mariadb-server python3-django python3-boto3`
@@ -218,6 +223,7 @@ fn main() -> ExitCode {
         ["proxy-search", flags @ ..] => go_search::run("proxy_search", flags),
         ["serve", flags @ ..] => serve::run(flags),
         ["soak", flags @ ..] => soak::run(flags),
+        ["volunteers", flags @ ..] => volunteers::run(flags),
         ["websites", flags @ ..] => websites::run(flags),
         _ => {
             eprintln!("{USAGE}");

@@ -2,7 +2,7 @@
 //!
 //! Each scenario builds its own network of namespaces, which has no way out.
 
-mod network;
+pub(crate) mod network;
 mod scenarios;
 mod speed;
 

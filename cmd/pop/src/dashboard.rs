@@ -45,6 +45,15 @@ pub(crate) async fn run(args: &DashboardArgs, context: &Context) -> Result<(), E
 
 /// Starts the browser of the desktop with a login link, unless the output is for a program. Returns whether it has started.
 pub(crate) fn open_browser(url: &str, output: Output) -> bool {
+    let has_started = start_browser(url, output);
+    if has_started {
+        output.note("opening this link in your browser; it works once, and expires after a minute");
+    }
+    has_started
+}
+
+/// Like [`open_browser`], for a link that is no login.
+pub(crate) fn start_browser(url: &str, output: Output) -> bool {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
     let desktop = if cfg!(target_os = "macos") {
         variable("SSH_CONNECTION").is_none().then_some("open")
@@ -58,9 +67,5 @@ pub(crate) fn open_browser(url: &str, output: Output) -> bool {
         // Ctrl-C in the terminal must not close the browser.
         std::os::unix::process::CommandExt::process_group(&mut command, 0).spawn().is_ok()
     };
-    let has_started = !output.json && programs.any(start);
-    if has_started {
-        output.note("opening this link in your browser; it works once, and expires after a minute");
-    }
-    has_started
+    !output.json && programs.any(start)
 }

@@ -8,6 +8,7 @@ mod nodes;
 mod steps;
 mod trading;
 mod visitors;
+mod volunteers;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -42,6 +43,9 @@ pub(crate) struct DemoArgs {
     /// Open the dashboard, and generate trades and traffic for a site and a zone until Ctrl-C
     #[arg(long)]
     dashboard: bool,
+    /// Instead, open a site whose file the browser fetches from three volunteers, and serve it until Ctrl-C
+    #[arg(long, conflicts_with_all = ["path", "price", "dashboard"])]
+    volunteers: bool,
 }
 
 /// The result of the demo.
@@ -98,8 +102,17 @@ pub(crate) async fn run(args: DemoArgs, context: &Context) -> Result<(), Error> 
     let dir = TempDir::new()?;
     let printer = StepPrinter { output: context.output };
     let mut processes = NodeProcesses::new(dir.path());
-    let (repo, mut is_trading) = (processes.repo("a"), false);
+    let (repo, mut is_serving) = (processes.repo("a"), false);
     let work = async {
+        if args.volunteers {
+            let site = volunteers::start(args.size, dir.path(), &mut processes, printer).await?;
+            context.output.show(&site, |site| site.url.clone());
+            is_serving = true;
+            crate::dashboard::start_browser(&site.url, context.output);
+            let note = "the nodes serve the site until Ctrl-C; `pop community list` shows its volunteers";
+            context.output.note(&errors::commands_with_repo(note, &site.repo));
+            return std::future::pending().await;
+        }
         let (nodes, mut result) = run_steps(&args, source, dir.path(), &mut processes, printer).await?;
         let mut websites = None;
         if args.dashboard {
@@ -112,7 +125,7 @@ pub(crate) async fn run(args: DemoArgs, context: &Context) -> Result<(), Error> 
             return Err(Error::new(ErrorCode::BadInput, message));
         }
         let Some((url, websites)) = result.dashboard.as_ref().zip(websites) else { return Ok(()) };
-        is_trading = true;
+        is_serving = true;
         crate::dashboard::open_browser(url, context.output);
         let note = "the nodes keep trading until Ctrl-C; `pop dashboard` creates another link";
         context.output.note(&errors::commands_with_repo(note, &repo));
@@ -123,7 +136,7 @@ pub(crate) async fn run(args: DemoArgs, context: &Context) -> Result<(), Error> 
         }
     };
     let result = match until_interrupted(work).await {
-        Err(error) if is_trading && error.code == ErrorCode::Interrupted => Ok(()),
+        Err(error) if is_serving && error.code == ErrorCode::Interrupted => Ok(()),
         result => result,
     };
     if let Err(error) = &result

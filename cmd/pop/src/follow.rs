@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use pop_rpc::{
     Client, CommunityInvitation, CommunityInviteParams, Error, ErrorCode, FollowEntry, FollowParams,
-    FollowRmParams, FollowState, FollowTicket, NoParams, Target,
+    FollowRmParams, FollowState, FollowTicket, NoParams, Target, VolunteerEntry,
 };
 use pop_units::ByteCount;
 
@@ -49,7 +49,7 @@ pub(crate) enum CommunityCommand {
         #[arg(value_name = "NAME|SITE")]
         name: String,
     },
-    /// List the names of this node that have an invitation
+    /// List the names of this node that have an invitation, and the volunteers of its sites
     List,
 }
 
@@ -69,12 +69,18 @@ pub(crate) async fn run(args: FollowArgs, context: &Context) -> Result<(), Error
             output.show(&followed, |entry| {
                 format!("following {} of {}: {}, complete", entry.name, entry.publisher, entry.size)
             });
+            if let Some(url) = &followed.gateway {
+                output.note(&format!("visitors of {} can fetch its large files from {url}", followed.name));
+            }
         }
         (Some(FollowCommand::List) | None, _) => {
             let list = connect(&context.repo).await?.follow_list(NoParams {}).await?;
             output.show(&list, |list| match list.follows.as_slice() {
                 [] => "this node follows nothing; `pop follow INVITATION --space SIZE` begins".to_owned(),
-                follows => table(&["name", "publisher", "size", "space", "state"], follows.iter().map(row)),
+                follows => table(
+                    &["name", "publisher", "size", "space", "delivered", "state"],
+                    follows.iter().map(row),
+                ),
             });
         }
         (Some(FollowCommand::Rm { name }), _) => {
@@ -100,7 +106,17 @@ pub(crate) async fn run_community(command: CommunityCommand, context: &Context) 
                 let root = own.root.map_or_else(|| "(withdrawn)".to_owned(), |root| root.to_string());
                 vec![own.name.clone(), root, own.followers.len().to_string()]
             });
-            table(&["name", "root", "followers"], rows)
+            let names_table = table(&["name", "root", "followers"], rows);
+            let volunteers = names
+                .iter()
+                .flat_map(|own| own.volunteers.iter().map(|one| volunteer_row(own.site.as_deref(), one)));
+            match volunteers.collect::<Vec<_>>() {
+                rows if rows.is_empty() => names_table,
+                rows => format!(
+                    "{names_table}\n\n{}",
+                    table(&["site", "volunteer", "delivered", "check"], rows.into_iter())
+                ),
+            }
         }),
     }
     Ok(())
@@ -129,6 +145,21 @@ async fn make_room(space: ByteCount, context: &Context) -> Result<(), Error> {
     Ok(())
 }
 
+/// Returns the cells of a volunteer in the list.
+fn volunteer_row(site: Option<&str>, volunteer: &VolunteerEntry) -> Vec<String> {
+    let check = match &volunteer.problem {
+        Some(problem) => format!("failed: {}", printable(problem)),
+        None if volunteer.passed => "passed".to_owned(),
+        None => "running".to_owned(),
+    };
+    vec![
+        site.unwrap_or_default().to_owned(),
+        volunteer.url.clone(),
+        format!("about {}", volunteer.delivered),
+        check,
+    ]
+}
+
 /// Returns the cells of a followed name in the list.
 fn row(entry: &FollowEntry) -> Vec<String> {
     let state = match (entry.state, &entry.problem) {
@@ -142,5 +173,12 @@ fn row(entry: &FollowEntry) -> Vec<String> {
         (FollowState::TooLarge, None) => "too large".to_owned(),
         (FollowState::Ended, None) => "withdrawn by the publisher".to_owned(),
     };
-    vec![entry.name.clone(), entry.publisher.clone(), entry.size.to_string(), entry.space.to_string(), state]
+    vec![
+        entry.name.clone(),
+        entry.publisher.clone(),
+        entry.size.to_string(),
+        entry.space.to_string(),
+        entry.delivered.to_string(),
+        state,
+    ]
 }

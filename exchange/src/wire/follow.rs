@@ -17,6 +17,8 @@ const DOMAIN: &[u8] = b"/pop/follow/1.0.0 signature\n";
 const MAX_RECORD: usize = 1500;
 /// The maximum size of an address in bytes. With it, the contacts of a message fit into a control frame.
 const MAX_ADDRESS: usize = 200;
+/// The maximum length of the URL of a gateway.
+const MAX_URL: usize = 270;
 /// The maximum number of contacts in a message.
 pub const MAX_CONTACTS: usize = 24;
 
@@ -127,4 +129,24 @@ pub struct FollowMessage {
     pub addresses: Vec<Multiaddr>,
     /// Other nodes with the invitation.
     pub contacts: Vec<Contact>,
+    /// The gateway of a follower. Only the publisher gets it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gateway: Option<GatewayOffer>,
+}
+
+/// A follower's offer to deliver the blocks of a site to browsers. Nothing in it is checked.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct GatewayOffer {
+    /// The origin of its gateway.
+    pub url: String,
+    /// The bytes that its copies for the publisher have delivered.
+    pub delivered: ByteCount,
+}
+
+impl GatewayOffer {
+    /// Returns whether the URL is short, and has only visible ASCII characters.
+    pub fn is_plain(&self) -> bool {
+        self.url.len() <= MAX_URL && self.url.bytes().all(|byte| byte.is_ascii_graphic())
+    }
 }

@@ -261,6 +261,10 @@ fn messages_for_followers_match_the_golden_file() {
         latest: Some(follow::SignedAnnouncement { announcement, signature: vec![4] }),
         addresses: addresses.clone(),
         contacts: vec![follow::Contact::new(name, addresses)],
+        gateway: Some(follow::GatewayOffer {
+            url: "https://a.example".to_owned(),
+            delivered: ByteCount::MIB,
+        }),
     };
     golden_frame("follow.message", &message);
 }

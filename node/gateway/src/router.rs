@@ -2,10 +2,15 @@
 
 use std::sync::Arc;
 
+use pop_dag::Cid;
 use pop_server::{AccessSources, GatewayMemory, Route, VariantSearch};
+use pop_units::ByteCount;
 use tokio::sync::watch;
 
 use crate::content::RepeatPolicy;
+
+/// The size of the smallest file that browsers fetch from volunteers.
+pub const MIN_VOLUNTEER_FILE: ByteCount = ByteCount::new(4 << 20);
 
 /// The node's table of routes.
 pub trait Router: Send + Sync + 'static {
@@ -46,6 +51,12 @@ pub trait Router: Send + Sync + 'static {
     /// Returns the users and the countries for access entries.
     fn access_sources(&self) -> AccessSources {
         AccessSources::default()
+    }
+
+    /// Returns the URLs of some volunteers that have a version of a site, or `None` unless the site is public and has an invitation.
+    /// Must not wait for I/O.
+    fn volunteers(&self, _host: &str, _root: &Cid) -> Option<Vec<String>> {
+        None
     }
 
     /// Returns a search that one gateway runs after each check of its deny list, if the node has sites.

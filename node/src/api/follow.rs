@@ -1,5 +1,7 @@
 //! API methods for inviting followers, and for following a name.
 
+use std::collections::BTreeMap;
+
 use pop_api_error::{ApiError, Result};
 use pop_config::PeerAccess;
 use pop_exchange::follow::{Feed, FollowStep};
@@ -12,6 +14,7 @@ use pop_rpc::{
     FollowParams, FollowRmParams, FollowState, FollowTicket, NamePublishParams, Reporter,
 };
 use pop_trade::{FeedStatus, FetchStatus};
+use pop_units::ByteCount;
 
 use crate::follow::{followable_root, unfollow, update_all};
 use crate::node::NodeState;
@@ -57,11 +60,13 @@ pub(super) async fn invite(node: &NodeState, params: CommunityInviteParams) -> R
 /// Returns the own names that have an invitation and have not ended.
 pub(super) async fn list_own(node: &NodeState) -> Result<Vec<CommunityEntry>> {
     update_all(node).await;
+    crate::volunteers::update(node);
     let names = node.names.list();
     let to_entry = |(FeedStatus { feed, contacts, .. }, _): (FeedStatus, FetchStatus)| {
         let owner = names.iter().find(|name| name.record.key() == feed.name)?.owner.clone()?;
         Some(CommunityEntry {
             name: owner.label,
+            volunteers: owner.site.as_ref().map(|site| node.volunteers.list(site)).unwrap_or_default(),
             site: owner.site,
             root: feed.version().map(|version| version.root.into()),
             followers: contacts.list().iter().map(|known| known.peer.to_string()).collect(),
@@ -84,7 +89,7 @@ pub(super) async fn follow(
     follows.catch_up(&name, &progress).await;
     update_all(node).await;
     let (status, fetch) = find_followed(node, &IpnsName::Key(name).to_string())?;
-    let entry = to_entry(&status.feed, &fetch);
+    let entry = to_entry(&status, &fetch, &follows.delivered().await);
     let FollowEntry { name, size, space, .. } = &entry;
     let (code, message, hint) = match (entry.state, fetch.problem) {
         (FollowState::Complete, _) => return Ok(entry),
@@ -112,17 +117,19 @@ pub(super) async fn follow(
 }
 
 /// Returns the followed names.
-pub(super) fn list(node: &NodeState) -> FollowList {
-    let mut follows: Vec<_> = followed(node).map(|(status, fetch)| to_entry(&status.feed, &fetch)).collect();
+pub(super) async fn list(node: &NodeState) -> Result<FollowList> {
+    let delivered = node.trade.follows().delivered().await;
+    let mut follows: Vec<_> =
+        followed(node).map(|(status, fetch)| to_entry(&status, &fetch, &delivered)).collect();
     follows.sort_by(|a, b| a.name.cmp(&b.name));
-    FollowList { follows }
+    Ok(FollowList { follows })
 }
 
 /// Stops following a name, and ends its leases.
 pub(super) async fn remove(node: &NodeState, params: FollowRmParams) -> Result<FollowEntry> {
     let (status, fetch) = find_followed(node, &params.name)?;
     unfollow(node, status.feed.name).await?;
-    Ok(to_entry(&status.feed, &fetch))
+    Ok(to_entry(&status, &fetch, &node.trade.follows().delivered().await))
 }
 
 /// Returns the own name with this label, or that of this site.
@@ -202,7 +209,12 @@ fn find_followed(node: &NodeState, text: &str) -> Result<(FeedStatus, FetchStatu
     }
 }
 
-fn to_entry(feed: &Feed, fetch: &FetchStatus) -> FollowEntry {
+fn to_entry(
+    status: &FeedStatus,
+    fetch: &FetchStatus,
+    delivered: &BTreeMap<PeerId, ByteCount>,
+) -> FollowEntry {
+    let feed = &status.feed;
     let latest = feed.version();
     let state = match feed.next_step() {
         FollowStep::Wait => FollowState::Waiting,
@@ -223,5 +235,7 @@ fn to_entry(feed: &Feed, fetch: &FetchStatus) -> FollowEntry {
         size: latest.map(|version| version.size).unwrap_or_default(),
         received: fetch.received,
         problem: fetch.problem.as_ref().map(|(_, message)| message.clone()),
+        gateway: status.gateway.clone(),
+        delivered: delivered.get(&feed.publisher).copied().unwrap_or_default(),
     }
 }

@@ -9,6 +9,7 @@ use arc_swap::ArcSwap;
 use futures::FutureExt;
 use http::StatusCode;
 use pop_config::Config;
+use pop_dag::Cid;
 use pop_gateway::{RepeatPolicy, Router};
 use pop_server::{
     AccessSources, GatewayMemory, LINK_PATH, LOGIN_PATH, Owner, Route, VariantSearch, is_local_host,
@@ -171,6 +172,11 @@ impl Router for Routes {
 
     fn variant_search(&self) -> Option<VariantSearch> {
         Some(self.node.sites.variant_search())
+    }
+
+    fn volunteers(&self, host: &str, root: &Cid) -> Option<Vec<String>> {
+        let is_public = self.node.sites.roots().borrow().contains_key(host);
+        self.node.volunteers.choose(host, root).filter(|_| is_public)
     }
 
     fn route(&self, host: &str, path: &str) -> Option<Arc<Route>> {

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use pop_api_error::{ApiError, Result};
 use pop_dag::{Audience, Cid, Scope};
 use pop_exchange::follow::{Contacts, Feed, FollowStep};
-use pop_exchange::wire::follow::{Contact, Version};
+use pop_exchange::wire::follow::{Contact, GatewayOffer, Version};
 use pop_exchange::wire::{AccessKey, FOLLOW};
 use pop_net::PeerId;
 use pop_rpc::{ErrorCode, Reporter};
@@ -73,8 +73,12 @@ pub struct FeedStatus {
     pub feed: Feed,
     /// The other nodes with the invitation.
     pub contacts: Contacts,
-    /// The number of new followers since the start. Only the publisher counts them.
-    joins: u64,
+    /// At the publisher, the gateways that its contacts have offered since the start.
+    pub offers: BTreeMap<PeerId, GatewayOffer>,
+    /// At a follower, the URL of the gateway that it offers.
+    pub gateway: Option<String>,
+    /// The number of changes that contacts learn at once: new followers at the publisher, and new URLs at a follower.
+    changes: u64,
 }
 
 /// The state of the running or last attempt to get the latest version.
@@ -91,7 +95,13 @@ pub struct FetchStatus {
 impl LiveFeed {
     fn new(feed: Feed, contacts: Contacts, saved: Rows) -> Arc<Self> {
         Arc::new(Self {
-            status: watch::Sender::new(FeedStatus { feed, contacts, joins: 0 }),
+            status: watch::Sender::new(FeedStatus {
+                feed,
+                contacts,
+                offers: BTreeMap::new(),
+                gateway: None,
+                changes: 0,
+            }),
             fetch: watch::Sender::default(),
             saved: Arc::new(tokio::sync::Mutex::new(saved)),
             leasing: tokio::sync::Mutex::default(),
@@ -194,6 +204,22 @@ impl Follows {
         });
         signed.map_err(|error| ApiError::of(ErrorCode::Internal, &error))?;
         table::save(shared, &live).await.map(|()| true)
+    }
+
+    /// Sets the URL of the gateway that this node offers to the publisher of a followed name.
+    pub fn offer_gateway(&self, name: &PeerId, url: Option<String>) {
+        let Some(live) = self.get(name) else { return };
+        live.status.send_if_modified(|status| {
+            let is_changed = std::mem::replace(&mut status.gateway, url) != status.gateway;
+            status.changes = status.changes.wrapping_add(u64::from(is_changed));
+            is_changed
+        });
+    }
+
+    /// Returns the bytes that the copies for each publisher have delivered, or nothing if the store fails.
+    pub async fn delivered(&self) -> BTreeMap<PeerId, ByteCount> {
+        let publishers = self.0.leases.try_list().await.unwrap_or_default();
+        publishers.into_iter().map(|listed| (listed.publisher, listed.delivered)).collect()
     }
 
     /// Durably follows a name, or changes its space. `contacts` are the nodes in the invitation.

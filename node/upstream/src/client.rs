@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout};
 use crate::base_url::{is_loopback, is_private};
 use crate::body::{BodySender, Encoding, StallTimeout};
 use crate::resolvers::{LocalResolver, PublicResolver};
-use crate::{BaseUrl, GatewayError};
+use crate::{BaseUrl, BlockSample, GatewayError};
 
 /// Maximum number of concurrent requests of all fetches. Further requests wait.
 const MAX_REQUESTS: usize = 64;
@@ -186,6 +186,36 @@ impl HttpClient {
         let encoding = answer.encoding;
         let data = answer.read_body(MAX_BLOCK.as_usize()).await?.ok_or(GatewayError::WrongBlock { cid })?;
         Ok((data, encoding))
+    }
+
+    /// Requests a part of a block as a script of another origin would, and compares it. The caller limits the time.
+    pub(crate) async fn check_sample(
+        &self,
+        gateway: &BaseUrl,
+        sample: &BlockSample,
+    ) -> Result<(), GatewayError> {
+        let BlockSample { cid, start, bytes } = sample;
+        let url = gateway.block_url(cid);
+        let range = format!("bytes={start}-{}", (start + bytes.len()).saturating_sub(1));
+        let mut response =
+            self.get(url.clone()).header("range", range).send().await.map_err(request_error)?;
+        if *response.url() != url {
+            return Err(GatewayError::Redirect("browsers follow no redirect of a volunteer".into()));
+        }
+        match response.status().as_u16() {
+            206 => {}
+            status @ (404 | 410) => return Err(GatewayError::NotFound { status }),
+            status => return Err(GatewayError::Status { status }),
+        }
+        if response.headers().get("access-control-allow-origin").is_none_or(|origin| origin != "*") {
+            return Err(GatewayError::Rejected("it does not allow other origins".to_owned()));
+        }
+        let mut rest = &bytes[..];
+        let interrupted = |error: reqwest::Error| GatewayError::Interrupted(error.without_url().into());
+        while let Some(piece) = response.chunk().await.map_err(interrupted)? {
+            rest = rest.strip_prefix(&piece[..]).ok_or(GatewayError::WrongBlock { cid: *cid })?;
+        }
+        if rest.is_empty() { Ok(()) } else { Err(GatewayError::WrongBlock { cid: *cid }) }
     }
 
     /// Sends a GET request to an index. If the response is NDJSON, passes its lines to `on_lines` as they arrive, and

@@ -59,7 +59,7 @@ pub struct FetchResult {
 /// A client for trustless gateways. Clones share its connections and limits.
 #[derive(Clone, Debug)]
 pub struct Upstreams {
-    client: HttpClient,
+    pub(crate) client: HttpClient,
     threads: TaskTracker,
 }
 

@@ -58,6 +58,7 @@ mod fetch;
 mod receive;
 mod resolvers;
 mod routing;
+mod sample;
 #[cfg(test)]
 mod testing;
 mod traversal;
@@ -70,5 +71,6 @@ pub use self::routing::http_address::parse_gateway_address;
 pub use self::routing::{
     Announcement, AnnouncementError, HTTP_GATEWAY, POP_TRANSFER, Providers, SignedAnnouncement,
 };
+pub use self::sample::BlockSample;
 pub use self::traversal::{DagStore, OnProgress, Traversal};
 pub use self::visitor::{Visit, Visitor};

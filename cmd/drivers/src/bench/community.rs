@@ -21,8 +21,6 @@ use crate::{binary, files, program};
 
 /// The delay between a machine and the middle of the internet. A round trip takes 40 ms.
 const DELAY: Duration = Duration::from_millis(10);
-/// The queue of each line, in each direction.
-const LINE: &str = "tbf rate 20mbit burst 32k latency 50ms";
 /// The NATs of the followers.
 const FOLLOWERS: [Nat; 7] = [Nat::None, Nat::None, Nat::Cone, Nat::None, Nat::None, Nat::Cone, Nat::None];
 /// The published file, in the folder of the lab.
@@ -111,7 +109,7 @@ impl Community {
         let mut lab = MachineLab::new(folder, folder)?;
         let mut add = |name: &str, nat: Nat| {
             let machine = lab.add_with_delay(name, nat, DELAY)?;
-            limit_line(&machine.router()).map(|()| machine)
+            machine.limit_line().map(|()| machine)
         };
         let server = add("server", Nat::None)?;
         let publisher = add("publisher", Nat::None)?;
@@ -195,18 +193,6 @@ impl Community {
         }
         Ok(())
     }
-}
-
-/// Limits the line of a machine or router in both directions. What arrives passes a device of its own, which can have a queue.
-fn limit_line(router: &Machine) -> Result<()> {
-    router.run(&format!("tc qdisc replace dev wan root {LINE}"))?;
-    router.run("ip link add name inbound type ifb")?;
-    router.run("ip link set dev inbound up txqueuelen 20000")?;
-    router.run(&format!("tc qdisc replace dev inbound root {LINE}"))?;
-    router.run("tc qdisc add dev wan ingress")?;
-    router
-        .run("tc filter add dev wan ingress u32 match u32 0 0 action mirred egress redirect dev inbound")?;
-    Ok(())
 }
 
 /// Returns the seconds from the command that drops a follower's copy until the publisher no longer lists it.

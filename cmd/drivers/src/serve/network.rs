@@ -16,17 +16,17 @@ pub(super) const PAGE: &str = "the first page";
 pub(super) const APPLICATION_PORT: u16 = 3000;
 
 /// The machines, which are 100 ms from each other.
-pub(super) struct ServeNetwork {
+pub(crate) struct ServeNetwork {
     pub(super) server: Machine,
-    pub(super) authority: Machine,
+    pub(crate) authority: Machine,
     _services: [TerminateOnDrop; 2],
     /// The last field, so that the programs end before their namespaces.
-    pub(super) lab: MachineLab,
+    pub(crate) lab: MachineLab,
 }
 
 impl ServeNetwork {
     /// Builds the network. No name has a record, and no node runs.
-    pub(super) fn start(pop: &Path, folder: &Path, logs: &Path) -> Result<Self> {
+    pub(crate) fn start(pop: &Path, folder: &Path, logs: &Path) -> Result<Self> {
         let mut lab = MachineLab::new(folder, logs)?;
         let authority = lab.add("authority", Nat::None)?;
         let server = lab.add("server", Nat::None)?;
@@ -54,7 +54,7 @@ impl ServeNetwork {
     }
 
     /// Creates the DNS record of a name, and waits until it resolves.
-    pub(super) fn add_record(&self, name: &str, machine: &Machine) -> Result<()> {
+    pub(crate) fn add_record(&self, name: &str, machine: &Machine) -> Result<()> {
         fs::write(self.lab.folder.join("records").join(name), format!("{} {name}\n", machine.address()))?;
         wait_for("DNS record", TIMEOUT, || {
             Ok(self.authority.run(&format!("getent hosts {name}")).ok().map(drop))
@@ -67,7 +67,7 @@ impl ServeNetwork {
     }
 
     /// Returns the line for a command of a user with the folder `home`, whose system trusts the authority.
-    pub(super) fn pop_line(&self, home: &str, args: &str) -> String {
+    pub(crate) fn pop_line(&self, home: &str, args: &str) -> String {
         let folder = self.lab.folder.display();
         let directory = self.directory();
         format!(
@@ -76,7 +76,7 @@ impl ServeNetwork {
     }
 
     /// Runs a command of `pop`, and returns its output.
-    pub(super) fn pop(&self, machine: &Machine, args: &str) -> Result<String> {
+    pub(crate) fn pop(&self, machine: &Machine, args: &str) -> Result<String> {
         machine.run(&self.pop_line(&machine.name, args))
     }
 

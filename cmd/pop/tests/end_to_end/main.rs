@@ -76,6 +76,7 @@ mod ticket_holders;
 mod transfers;
 mod updates;
 mod upstream;
+mod volunteers;
 mod wallet;
 mod ways_out;
 mod webhooks;

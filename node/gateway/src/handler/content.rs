@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use axum::body::Body;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
-use pop_dag::Audience;
+use pop_dag::{Audience, Cid};
 use pop_server::{CacheStatus, ErrorCaching, HttpError, ServedRoot, headers};
 use pop_web_rules::RetrievalRequest;
 
@@ -97,6 +97,11 @@ async fn respond_in_format(
         Err(error) if only_cached && is_not_available(&error) => return Ok(not_cached_response()),
         Err(error) => return Err(error),
     };
+    // The client could raise the statistics of such a root by reading it, too.
+    let is_open = |root: &Cid| state.content.known_audience(root, false) == Some(Audience::Members);
+    if let Some(root) = request.query.root.filter(|root| response.status().is_success() && is_open(root)) {
+        response.extensions_mut().insert(ServedRoot(root));
+    }
     add_content_headers(&mut response, request, &resolved, choice);
     let resolve_time = resolved_at.saturating_duration_since(started).as_secs_f64() * 1e3;
     insert_header(response.headers_mut(), "server-timing", &format!("resolve;dur={resolve_time:.1}"));

@@ -6,6 +6,7 @@ mod decrypt;
 mod encoding;
 mod files;
 mod select;
+mod volunteers;
 
 use std::sync::Arc;
 
@@ -65,8 +66,14 @@ pub(super) async fn respond(
     state: &Arc<GatewayState>,
     site: &ServedSite,
     visitor: &Visitor,
-    head: Parts,
+    mut head: Parts,
 ) -> Response<Body> {
+    let is_alias = site.terms.alias_of.is_some();
+    if let Some(response) = volunteers::script_response(&head).filter(|_| !is_alias) {
+        return if head.method == Method::HEAD { super::remove_body(response) } else { response };
+    }
+    let listed = volunteers::listed_url(&head).filter(|_| !is_alias);
+    let is_list = listed.map(|url| head.uri = url).is_some();
     let host = RequestHost {
         is_https: visitor.is_https(),
         name: visitor.host_name().to_owned(),
@@ -94,7 +101,7 @@ pub(super) async fn respond(
         Err(error) => return error_response(error, &request),
     };
     let url = rule_request(visitor, &head.uri, &request.headers);
-    let outcome = rules.redirects.find(&url, site.terms.alias_of.is_some());
+    let outcome = rules.redirects.find(&url, is_alias);
     let mut changes = rules.headers.changes(&host.name, &encoded_path);
     let mut variation = Variation::default();
     let answer = if let Some(name) = &site.terms.alias_of {
@@ -102,6 +109,10 @@ pub(super) async fn respond(
         Err(redirect_from_alias(&outcome, &request, &RequestHost { name: name.clone(), ..host }, &head.uri))
     } else {
         let access = FileAccess { state, site, visitor, uri: &head.uri };
+        if is_list {
+            let list = volunteers::respond_with_list(&files, &access, &mut request, &outcome, &changes);
+            return Box::pin(list).await.unwrap_or_else(|error| error_response(error, &request));
+        }
         respond_to_method(&files, &access, &mut request, &outcome, &mut changes, &mut variation).await
     };
     let mut response = answer.unwrap_or_else(|error| {

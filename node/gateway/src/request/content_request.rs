@@ -103,6 +103,8 @@ pub(crate) struct QueryParameters {
     pub(crate) car_dups: Option<String>,
     pub(crate) uri: Option<String>,
     pub(crate) go_get: bool,
+    /// The root for which the sent bytes count.
+    pub(crate) root: Option<Cid>,
 }
 
 /// A response format, such as HTML, CAR or tar.

@@ -20,7 +20,7 @@ pub(crate) fn parse_query(raw: Option<&str>) -> QueryParameters {
 }
 
 /// The names of the known parameters.
-const NAMES: [&str; 11] = [
+const NAMES: [&str; 12] = [
     "format",
     "filename",
     "download",
@@ -32,6 +32,7 @@ const NAMES: [&str; 11] = [
     "car-dups",
     "uri",
     "go-get",
+    "root",
 ];
 
 /// Sets a query parameter. Unknown names are ignored.
@@ -49,6 +50,7 @@ fn set_parameter(query: &mut QueryParameters, name: &str, value: &str) {
         "car-dups" => query.car_dups = Some(value.to_owned()),
         "uri" => query.uri = text(),
         "go-get" => query.go_get = value == "1",
+        "root" => query.root = value.parse().ok(),
         _ => {}
     }
 }

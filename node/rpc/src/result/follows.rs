@@ -41,6 +41,25 @@ results! {
         pub root: Option<CidText>,
         /// The peer IDs of the nodes that have used the invitation.
         pub followers: Vec<String>,
+        /// The followers of a public site that offer a gateway to its visitors.
+        pub volunteers: Vec<VolunteerEntry>,
+    }
+
+    /// A follower that offers to deliver the large files of a site to browsers.
+    pub struct VolunteerEntry {
+        /// Its peer ID.
+        pub peer_id: String,
+        /// The URL of its gateway, as it has sent it.
+        pub url: String,
+        /// Whether it has passed its last check for the current version, so that browsers use it.
+        pub passed: bool,
+        /// The time of that check, in seconds since 1970.
+        pub checked_s: Option<u64>,
+        /// Why it has failed.
+        pub problem: Option<String>,
+        /// Its own estimate of what it has delivered of all content of this node.
+        #[schemars(with = "u64")]
+        pub delivered: ByteCount,
     }
 
     /// A name that this node follows.
@@ -68,6 +87,11 @@ results! {
         pub received: ByteCount,
         /// Why the last attempt has failed. The node tries again.
         pub problem: Option<String>,
+        /// The URL at which this node offers the blocks of a site to its visitors.
+        pub gateway: Option<String>,
+        /// An estimate of what all copies for the publisher have delivered.
+        #[schemars(with = "u64")]
+        pub delivered: ByteCount,
     }
 
     /// The names that this node follows.

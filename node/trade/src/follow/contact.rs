@@ -7,7 +7,7 @@ use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use pop_exchange::follow::Schedule;
 use pop_exchange::wire::FOLLOW;
-use pop_exchange::wire::follow::{Contact, FollowMessage, MAX_CONTACTS};
+use pop_exchange::wire::follow::{Contact, FollowMessage, GatewayOffer, MAX_CONTACTS};
 use pop_net::{PeerId, Stream, dialable_addresses};
 use tokio::time::{sleep_until, timeout};
 
@@ -23,7 +23,7 @@ pub(super) async fn on_stream(follows: Follows, peer: RemotePeer, stream: Stream
     let Ok(message) = reader.read_message::<FollowMessage>(ANSWER_TIMEOUT).await else { return };
     let Some(live) = follows.get(&message.name) else { return };
     if on_message(&follows, &live, peer.id, message) {
-        let reply = to_message(&follows.0.shared, &live, peer.id).await;
+        let reply = to_message(&follows, &live, peer.id).await;
         send_last(reader, writer, &reply).await;
     }
 }
@@ -36,7 +36,7 @@ pub(super) async fn keep_in_touch(follows: &Follows, live: &LiveFeed) {
     loop {
         let news = {
             let status = status.borrow_and_update();
-            (status.feed.sequence(), status.joins)
+            (status.feed.sequence(), status.changes)
         };
         let peers = candidates(&follows.0.shared, live).await;
         for peer in schedule.start_due(&peers, news, Instant::now()) {
@@ -88,7 +88,7 @@ async fn exchange(follows: &Follows, live: &LiveFeed, peer: PeerId) -> bool {
         let is_contact = addresses.is_some();
         shared.net.connect(peer, addresses.unwrap_or_default()).await.ok()?;
         let stream = shared.net.open_stream(peer, FOLLOW).await.ok()?;
-        let mut message = to_message(shared, live, peer).await;
+        let mut message = to_message(follows, live, peer).await;
         if !is_contact {
             message.contacts.clear();
         }
@@ -99,10 +99,17 @@ async fn exchange(follows: &Follows, live: &LiveFeed, peer: PeerId) -> bool {
 }
 
 /// Returns what this node tells a peer about a name.
-async fn to_message(shared: &Shared, live: &LiveFeed, peer: PeerId) -> FollowMessage {
+async fn to_message(follows: &Follows, live: &LiveFeed, peer: PeerId) -> FollowMessage {
+    let shared = &follows.0.shared;
     let listening = shared.net.listeners().await.unwrap_or_default();
     let own = Contact::new(shared.net.local_peer_id(), dialable_addresses(&[], &listening));
-    let FeedStatus { feed, contacts, .. } = live.status.borrow().clone();
+    let FeedStatus { feed, contacts, gateway, .. } = live.status.borrow().clone();
+    let gateway = match gateway.filter(|_| peer == feed.publisher) {
+        Some(url) => {
+            Some(GatewayOffer { url, delivered: follows.delivered().await.remove(&peer).unwrap_or_default() })
+        }
+        None => None,
+    };
     let others = contacts.list().iter().filter(|known| known.peer != peer);
     FollowMessage {
         name: feed.name,
@@ -110,6 +117,7 @@ async fn to_message(shared: &Shared, live: &LiveFeed, peer: PeerId) -> FollowMes
         latest: feed.latest().cloned(),
         addresses: own.addresses,
         contacts: others.take(MAX_CONTACTS).cloned().collect(),
+        gateway,
     }
 }
 
@@ -136,7 +144,10 @@ fn on_message(follows: &Follows, live: &LiveFeed, peer: PeerId, message: FollowM
         }
         status.contacts.on_heard(Contact::new(peer, addresses), &feed.publisher);
         if local == feed.publisher {
-            status.joins = status.joins.wrapping_add(u64::from(is_new));
+            status.changes = status.changes.wrapping_add(u64::from(is_new));
+            let FeedStatus { offers, contacts, .. } = status;
+            offers.retain(|other, _| *other != peer && contacts.get(other).is_some());
+            offers.extend(message.gateway.filter(GatewayOffer::is_plain).map(|offer| (peer, offer)));
             note_followers(shared, status);
         } else {
             let others = message.contacts.into_iter().take(MAX_CONTACTS).filter(|other| other.peer != local);

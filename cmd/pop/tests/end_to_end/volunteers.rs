@@ -1,0 +1,102 @@
+//! Volunteers: the checks of a site's followers, and the lists that its visitors get.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use pop_testkit::http::{self, HttpResponse};
+use pop_testkit::{Node, random_bytes, wait_for};
+use serde_json::{Value, json};
+
+use crate::MIB;
+use crate::daemon::TIMEOUT;
+
+const SITE: &str = "films.localhost";
+const GATEWAY: [&str; 2] = ["--gateway-listen", "127.0.0.1:0"];
+
+fn deploy(owner: &Node, seed: u64) {
+    let large = random_bytes(4 * MIB + 5, seed);
+    let rules = ("_redirects", &b"/moved.bin /small.bin 302!\n/latest /film.bin 200\n"[..]);
+    let headers = ("_headers", &b"/named.bin\n  Content-Disposition: attachment; filename=x\n"[..]);
+    fs::create_dir_all(owner.file("site")).unwrap();
+    let files = [("index.html", &b"page"[..]), ("small.bin", &large[..2 * MIB]), rules, headers];
+    for (name, bytes) in
+        files.into_iter().chain(["film.bin", "moved.bin", "named.bin"].map(|name| (name, &large[..])))
+    {
+        fs::write(owner.file("site").join(name), bytes).unwrap();
+    }
+    owner.call(&["site", "deploy", SITE, "site"]).unwrap();
+}
+
+/// Asks for the list of a path. Each of the `headers` ends with a line break.
+fn list(owner: &Node, path: &str, headers: &str) -> HttpResponse {
+    let mut stream = TcpStream::connect(owner.gateway().unwrap()).unwrap();
+    write!(stream, "GET /.pop/blocks/{path} HTTP/1.1\r\nHost: {SITE}\r\nConnection: close\r\n{headers}\r\n")
+        .unwrap();
+    let mut bytes = Vec::new();
+    stream.read_to_end(&mut bytes).unwrap();
+    HttpResponse::parse(&bytes, false).unwrap()
+}
+
+/// Returns the file that the first volunteer sends for the blocks of a list, and the list.
+fn fetch_from_volunteer(owner: &Node) -> (Vec<u8>, Value) {
+    let has_blocks =
+        || Ok(Some(list(owner, "film.bin", "").json()?).filter(|list| list["blocks"].is_array()));
+    let list = wait_for("a volunteer", TIMEOUT, has_blocks).unwrap();
+    let address = list["volunteers"][0].as_str().unwrap().strip_prefix("http://").unwrap();
+    let fetch = |block: &Value| {
+        let [hash, root] = [&block[0], &list["root"]].map(|text| text.as_str().unwrap());
+        http::get(address, &format!("/ipfs/f01551220{hash}?format=raw&root={root}")).unwrap().expect_ok()
+    };
+    (list["blocks"].as_array().unwrap().iter().flat_map(fetch).collect(), list)
+}
+
+/// Starts an owner with a site, and a follower with these flags.
+fn start_pair(flags: &[&str]) -> [Node; 2] {
+    let [owner, follower] = [&[][..], flags].map(|flags| {
+        let mut node = Node::new(&[&GATEWAY[..], flags].concat()).unwrap().closed();
+        node.start_daemon().unwrap();
+        node
+    });
+    deploy(&owner, 1);
+    assert_eq!(list(&owner, "film.bin", "").head.status, 404);
+    let invited = owner.call(&["community", "invite", SITE]).unwrap();
+    follower.call(&["follow", invited["invitation"].as_str().unwrap(), "--space", "20MiB"]).unwrap();
+    [owner, follower]
+}
+
+#[test]
+fn a_follower_delivers_the_large_files_of_each_version_until_the_site_is_protected() {
+    let [owner, follower] = start_pair(&[]);
+    let (bytes, whole) = fetch_from_volunteer(&owner);
+    assert!(bytes == random_bytes(4 * MIB + 5, 1));
+    let has_counted = || {
+        let delivered = follower.call(&["follow", "list"])?["follows"][0]["delivered"].as_u64();
+        Ok((delivered > Some(4 << 20)).then_some(()))
+    };
+    wait_for("the delivered bytes", TIMEOUT, has_counted).unwrap();
+    let rest = list(&owner, "latest", "Pop-Offset: 3200000\r\n").json().unwrap();
+    assert_eq!(
+        (&rest["start"], &rest["blocks"]),
+        (&json!(3 * MIB), &json!(whole["blocks"].as_array().unwrap()[3..]))
+    );
+    let plain = ["small.bin", "moved.bin", "named.bin", "missing.bin", "_headers", ""].map(|path| (path, ""));
+    for (path, headers) in plain.into_iter().chain([("film.bin", "Sec-GPC: 1\r\n")]) {
+        assert_eq!(list(&owner, path, headers).json().unwrap(), json!({ "volunteers": [] }), "{path}");
+    }
+
+    deploy(&owner, 2);
+    assert!(fetch_from_volunteer(&owner).0 == random_bytes(4 * MIB + 5, 2));
+    owner.call(&["access", "add", SITE, "/other/*", "--allow", "192.0.2.1"]).unwrap();
+    assert_eq!(list(&owner, "film.bin", "").head.status, 404);
+    assert_eq!(owner.call(&["community", "list"]).unwrap()[0]["volunteers"], json!([]));
+}
+
+#[test]
+fn a_follower_that_fails_its_check_is_not_named() {
+    let [owner, _follower] = start_pair(&["--price", "1 FIL/GiB"]);
+    let find =
+        || Ok(owner.call(&["community", "list"])?[0]["volunteers"][0]["problem"].as_str().map(str::to_owned));
+    assert_eq!(wait_for("a check", TIMEOUT, find).unwrap(), "its gateway answers with status 402");
+    assert_eq!(list(&owner, "film.bin", "").json().unwrap(), json!({ "volunteers": [] }));
+}

@@ -1,0 +1,171 @@
+//! What a browser needs to fetch a site's large files from volunteers: the script, and the list of a file's blocks.
+
+use std::io::Read as _;
+use std::sync::LazyLock;
+
+use axum::body::Body;
+use flate2::Compression;
+use flate2::read::GzEncoder;
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri, header};
+use pop_dag::unixfs::{RawLeaf, raw_leaves};
+use pop_server::{HttpError, Target, headers};
+use pop_web_rules::{HeaderChanges, RuleOutcome};
+use serde_json::{Value, json};
+
+use super::files::SiteFiles;
+use super::select::{self, Selection, Variation};
+use super::{FileAccess, respond_with_file, rule_request};
+use crate::content::resolved_path::ContentKind;
+use crate::request::content_request::ContentRequest;
+use crate::response::{body, redirects};
+use crate::router::MIN_VOLUNTEER_FILE;
+
+/// The path of the script, which is also the service worker.
+const SCRIPT_PATH: &str = "/.pop/volunteers.js";
+/// What comes before the path of a file in the path of its list.
+const LIST_PREFIX: &str = "/.pop/blocks";
+/// The request header with the offset of the first byte that a list covers.
+const OFFSET: &str = "pop-offset";
+/// The maximum number of blocks in one list.
+const MAX_BLOCKS: usize = 1024;
+/// The smallest block for which a request of its own pays. The last block of a file can be smaller.
+const MIN_BLOCK: u64 = 256 << 10;
+
+/// The parts share one block, so they add no name to a page.
+const SCRIPT: &str = concat!(
+    "\"use strict\";\n{\n",
+    include_str!("volunteers/blocks.js"),
+    include_str!("volunteers/page.js"),
+    include_str!("volunteers/worker.js"),
+    "}\n",
+);
+
+static GZIP_SCRIPT: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let mut packed = Vec::new();
+    let mut encoder = GzEncoder::new(SCRIPT.as_bytes(), Compression::best());
+    encoder.read_to_end(&mut packed).expect("memory is always read");
+    packed
+});
+
+/// Responds with the script, if the request is for it.
+pub(super) fn script_response(head: &Parts) -> Option<Response<Body>> {
+    if head.uri.path() != SCRIPT_PATH || !matches!(head.method, Method::GET | Method::HEAD) {
+        return None;
+    }
+    let is_gzip = headers::has_directive(&head.headers, &header::ACCEPT_ENCODING, "gzip");
+    let mut response = Response::new(Body::from(if is_gzip { &GZIP_SCRIPT[..] } else { SCRIPT.as_bytes() }));
+    let fields = [
+        ("content-type", "text/javascript; charset=utf-8"),
+        ("cache-control", "max-age=3600"),
+        ("service-worker-allowed", "/"),
+        ("vary", "Accept-Encoding"),
+    ];
+    for (name, value) in fields.into_iter().chain(is_gzip.then_some(("content-encoding", "gzip"))) {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    Some(response)
+}
+
+/// Returns the URL of the file whose list a request asks for, if it does.
+pub(super) fn listed_url(head: &Parts) -> Option<Uri> {
+    let rest = head.uri.path_and_query()?.as_str().strip_prefix(LIST_PREFIX)?;
+    (rest.starts_with('/') && head.method == Method::GET).then(|| rest.parse().ok())?
+}
+
+/// Responds with the list for the URL of `request`. It is empty if the browser should ask for that URL itself.
+///
+/// # Errors
+/// The site has no invitation or is not public (404), or a block cannot be read.
+pub(super) async fn respond_with_list(
+    files: &SiteFiles<'_>,
+    access: &FileAccess<'_>,
+    request: &mut ContentRequest,
+    rules: &RuleOutcome,
+    changes: &HeaderChanges,
+) -> Result<Response<Body>, HttpError> {
+    let router = &access.state.router;
+    let host = access.visitor.host_name();
+    let Some(volunteers) = router.volunteers(host, &files.version.root) else {
+        return Ok(json_response(StatusCode::NOT_FOUND, &json!({ "volunteers": [] })));
+    };
+    // A zone can have a path of the site's host.
+    let is_own =
+        router.route(host, access.uri.path()).is_some_and(|route| matches!(route.target, Target::Site(_)));
+    let has_objected = request.headers.get("sec-gpc").is_some_and(|value| value == "1");
+    let list = if is_own && !has_objected && !volunteers.is_empty() {
+        list_blocks(files, access, request, rules, changes, volunteers).await?
+    } else {
+        None
+    };
+    Ok(json_response(StatusCode::OK, &list.unwrap_or_else(|| json!({ "volunteers": [] }))))
+}
+
+/// Returns the list, if the URL leads to a large file of the current version that is sent as it is stored.
+async fn list_blocks(
+    files: &SiteFiles<'_>,
+    access: &FileAccess<'_>,
+    request: &mut ContentRequest,
+    rules: &RuleOutcome,
+    changes: &HeaderChanges,
+    volunteers: Vec<String>,
+) -> Result<Option<Value>, HttpError> {
+    let offset = text(&request.headers, OFFSET).and_then(|offset| offset.parse().ok()).unwrap_or(0);
+    let url = rule_request(access.visitor, access.uri, &request.headers);
+    let selected = select::select(files, request, &url, rules, false, &mut Variation::default()).await;
+    let Ok(Selection { file, status: StatusCode::OK, is_substitute: false }) = selected else {
+        return Ok(None);
+    };
+    let ContentKind::File(size) = file.resolved.kind else { return Ok(None) };
+    let is_plain = file.root == files.version.root && file.key.is_none();
+    if size < MIN_VOLUNTEER_FILE || !is_plain || access.check(&file, &request.headers).await.is_err() {
+        return Ok(None);
+    }
+    let cid = file.resolved.cid;
+    let leaves = file
+        .reader
+        .read(move |blocks| raw_leaves(&cid, offset, MAX_BLOCKS, blocks).map_err(body::read_error));
+    let is_large = |leaf: &RawLeaf| leaf.size >= MIN_BLOCK || leaf.start + leaf.size == size.get();
+    let Some(leaves) = leaves.await?.filter(|leaves| leaves.iter().all(is_large)) else { return Ok(None) };
+    request.method = Method::HEAD;
+    for name in redirects::PRECONDITION_HEADERS.into_iter().chain([header::ACCEPT_ENCODING]) {
+        request.headers.remove(name);
+    }
+    let sent = respond_with_file(files, request, file, changes).await?.into_parts().0.headers;
+    let is_renamed = text(&sent, "content-disposition").is_some_and(|value| value.contains('='));
+    let Some(first) = leaves.first().filter(|_| !is_renamed && !sent.contains_key(header::CONTENT_ENCODING))
+    else {
+        return Ok(None);
+    };
+    let to_pair = |leaf: &RawLeaf| (hex::encode(leaf.cid.hash().digest()), leaf.size);
+    Ok(Some(json!({
+        "volunteers": volunteers,
+        "root": files.version.root.to_string(),
+        "cid": cid.to_string(),
+        "size": size.get(),
+        "type": text(&sent, "content-type"),
+        "etag": text(&sent, "etag"),
+        "start": first.start,
+        "blocks": leaves.iter().map(to_pair).collect::<Vec<_>>(),
+    })))
+}
+
+fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    str::from_utf8(headers.get(name)?.as_bytes()).ok()
+}
+
+fn json_response(status: StatusCode, list: &Value) -> Response<Body> {
+    let mut response = Response::new(Body::from(list.to_string()));
+    *response.status_mut() = status;
+    let fields = [(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")];
+    response.headers_mut().extend(fields.map(|(name, value)| (name, HeaderValue::from_static(value))));
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_script_has_at_most_8_kb_with_gzip() {
+        assert!(super::GZIP_SCRIPT.len() <= 8000, "{}", super::GZIP_SCRIPT.len());
+    }
+}

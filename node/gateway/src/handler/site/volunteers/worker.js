@@ -1,0 +1,90 @@
+// As a service worker: answers the requests of video and audio elements, a few blocks at a time, and no others.
+
+/** The bytes that the owner streams at the start and after a jump, and the number of blocks in one answer. */
+const HEAD = 2 << 20;
+const ANSWER_BLOCKS = 4;
+
+/** @type {Map<string, { list: BlockList | null | undefined, until: number, next: number }>} */
+const streams = new Map();
+
+/**
+ * Answers a request for the bytes from `first` to `last` with their beginning. The player then asks for the rest.
+ * @param {ServiceWorkerGlobalScope} worker
+ * @param {FetchEvent} event
+ * @param {number} first
+ * @param {number} last
+ */
+async function answer(worker, event, first, last) {
+  const { url } = event.request;
+  const stop = new AbortController();
+  const known = streams.get(url) ?? { list: null, until: 0, next: -1 };
+  const isJump = known.next !== first;
+  const range = `bytes=${first}-${Math.min(last, first + HEAD - 1)}`;
+  const options = { headers: { range }, signal: stop.signal };
+  const asked = isJump ? fetch(url, { ...options, cache: "no-store" }).catch(() => null) : null;
+  const covers = (/** @type {number} */ offset) => known.list?.blocks.some((block) => block.start <= offset && offset < block.start + block.size);
+  if (known.until < Date.now() || !covers(first) || !covers(Math.min(first + 2 * HEAD, (known.list?.size ?? 0) - 1))) {
+    Object.assign(known, { list: await fetchList(url, first).catch(() => null), until: Date.now() + 60000 });
+    if (known.list === undefined) await worker.registration.unregister();
+  }
+  if (streams.size > 20) streams.clear();
+  streams.set(url, known);
+  const { list } = known;
+  const head = list && (await asked);
+  if (!list || (isJump && (head?.status !== 206 || head.headers.get("etag") !== list.etag))) {
+    stop.abort();
+    return fetch(event.request);
+  }
+  let sent = isJump ? Math.min(last + 1, first + HEAD, list.size) : first;
+  const rest = sent > last ? [] : list.blocks.filter((block) => block.start + block.size > sent && block.start <= last);
+  const blocks = rest.slice(0, isJump ? ANSWER_BLOCKS / 2 : ANSWER_BLOCKS);
+  const end = Math.min(last + 1, Math.max(sent, ...blocks.map((block) => block.start + block.size)));
+  known.next = end;
+  const arrivals = blocks.map(() => /** @type {PromiseWithResolvers<Uint8Array>} */ (Promise.withResolvers()));
+  const fetched = fetchBlocks(list, blocks, (block, bytes) => arrivals[blocks.indexOf(block)].resolve(bytes), stop.signal, true);
+  const failed = fetched.then(() => /** @type {Promise<never>} */ (new Promise(() => {})));
+  failed.catch(() => {});
+  /** @param {ReadableStreamDefaultController} output */
+  const send = async (output) => {
+    const reader = head?.body?.getReader();
+    for (let piece = await reader?.read(); piece && !piece.done; piece = await reader?.read()) output.enqueue(piece.value);
+    for (const [index, block] of blocks.entries()) {
+      const bytes = await Promise.race([arrivals[index].promise, failed]);
+      output.enqueue(bytes.slice(sent - block.start, end - block.start));
+      sent = block.start + block.size;
+    }
+    output.close();
+  };
+  const body = new ReadableStream({
+    start(output) {
+      const fail = (/** @type {unknown} */ error) => {
+        known.next = -1;
+        stop.abort();
+        output.error(error);
+      };
+      event.waitUntil(send(output).catch(fail));
+    },
+    cancel: () => stop.abort(),
+  });
+  const headers = {
+    "accept-ranges": "bytes",
+    "content-length": `${end - first}`,
+    "content-range": `bytes ${first}-${end - 1}/${list.size}`,
+    "content-type": list.type,
+    etag: list.etag,
+  };
+  return new Response(body, { status: 206, headers });
+}
+
+if ("ServiceWorkerGlobalScope" in self) {
+  const worker = /** @type {ServiceWorkerGlobalScope} */ (/** @type {unknown} */ (self));
+  worker.addEventListener("install", () => worker.skipWaiting());
+  worker.addEventListener("activate", (event) => event.waitUntil(worker.clients.claim()));
+  worker.addEventListener("fetch", (event) => {
+    const { destination, headers, url } = event.request;
+    const range = /^bytes=(\d+)-(\d*)$/.exec(headers.get("range") ?? "");
+    if (range && (destination === "video" || destination === "audio") && url.startsWith(`${location.origin}/`)) {
+      event.respondWith(answer(worker, event, Number(range[1]), range[2] ? Number(range[2]) : Infinity));
+    }
+  });
+}

@@ -125,7 +125,7 @@ impl Lab {
         };
         let invitation = string_field(&call(&owner, &format!("community invite {SITE}"))?, "invitation")?;
         for volunteer in &volunteers {
-            let start = format!("start --domains {}.org", volunteer.name);
+            let start = format!("start --gateway-listen 0.0.0.0:80 --domains {}.org", volunteer.name);
             programs.push(volunteer.serve(&network.pop_line(&volunteer.name, &start), 443)?);
             call(volunteer, &format!("follow {invitation} --space 1GiB"))?;
         }

@@ -121,6 +121,11 @@ export async function visit(browser, url) {
     downloads,
     run,
     reload: () => run("location.reload(), new Promise(() => {})"),
+    /** Plays the video until the worker is ready for the next page. */
+    async registerWorker() {
+      await run(play("film.webm?first"));
+      await run("navigator.serviceWorker.ready.then(() => 0)");
+    },
     /** Clicks a new link to a file, which is saved under a name. */
     click: (/** @type {string} */ href, /** @type {string} */ download) =>
       run(`document.body.appendChild(Object.assign(document.createElement("a"), ${JSON.stringify({ href, download })})).click()`),

@@ -21,6 +21,7 @@ const EVENTS = ["nothing", "deploy", "reload", "reload", "full disk", "video"];
 const [browser, firstSeed, count, ownerPort, followerPort, pop, ...repo] = process.argv.slice(2);
 let seed = 0;
 let faultRate = 0;
+let isWatching = false;
 let fromVolunteers = 0;
 /** The hashes of all versions of `data.bin`. */
 const versions = new Set();
@@ -68,7 +69,8 @@ const port = await listen(async (request, response) => {
   const answer = await ask(ownerPort, request.url, { ...request.headers, host: SITE });
   if (request.url?.startsWith("/.pop/blocks/")) {
     const list = JSON.parse(`${await buffer(answer)}`);
-    if (list.volunteers.length) list.volunteers = ports.map((own) => `http://127.0.0.1:${own}`);
+    const isGone = isWatching && random(`gone ${request.headers["pop-offset"]}`) < 0.3;
+    if (list.volunteers.length) list.volunteers = isGone ? [] : ports.map((own) => `http://127.0.0.1:${own}`);
     response.writeHead(answer.statusCode ?? 500).end(JSON.stringify(list));
     return;
   }
@@ -95,10 +97,13 @@ async function deploy() {
 await deploy();
 const visitor = await visit(browser, `http://${SITE}:${port}/`);
 
-/** Plays the end of the video after a jump, while the worker stops. */
+/** Plays the end of the video after a jump, while the worker stops and volunteers come and go. */
 async function watch() {
+  await visitor.registerWorker();
+  await visitor.run(jump(110));
+  await visitor.reload();
+  isWatching = true;
   await visitor.run(play(`film.webm?${seed}`));
-  await waitFor("worker", async () => Boolean(await visitor.run("!!navigator.serviceWorker.controller")));
   await visitor.run(jump(80 + 20 * random("jump")));
   await visitor.run("video.playbackRate = 8");
   await sleep(2000 * random("stop"));
@@ -120,7 +125,8 @@ async function download(/** @type {string} */ event) {
 }
 
 for (seed = Number(firstSeed); seed < Number(firstSeed) + Number(count); seed++) {
-  const event = choose("event", EVENTS);
+  const event = EVENTS[seed % EVENTS.length];
+  isWatching = false;
   faultRate = choose("rate", [0, 0.1, 0.3, 1]);
   console.error(`${browser}, seed ${seed}: ${event}, faults ${faultRate}`);
   await waitFor("volunteer", async () => `${await buffer(await ask(ownerPort, "/.pop/blocks/data.bin", { host: SITE }))}`.includes("blocks"));

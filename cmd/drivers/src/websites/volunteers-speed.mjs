@@ -1,5 +1,5 @@
 // One measurement of `cargo drivers volunteers` in a new browser. Prints seconds as JSON.
-// Arguments: the browser and the URL of a site, then a file of the folder `site`, and for a video nothing else.
+// Arguments: the browser, the URL of a site, and a file of the folder `site`.
 
 import assert from "node:assert";
 import { once } from "node:events";
@@ -24,16 +24,14 @@ await once(liar.listen(LIAR_PORT), "listening");
 const visitor = await visit(browser, url);
 
 if (file.endsWith(".webm")) {
-  // The first video of a visit registers the worker.
-  const first = await visitor.run(play(`${file}?first`));
-  if (!url.includes(":8443")) await waitFor("worker", async () => Boolean(await visitor.run("!!navigator.serviceWorker.controller")));
-  await visitor.run(jump(50));
+  await (url.includes(":8443") ? visitor.run(play(`${file}?first`)) : visitor.registerWorker());
+  await visitor.reload();
   const start = await visitor.run(play(file));
   await waitFor("three seconds of the video", async () => (await visitor.run("video.currentTime")) > 3);
   const jumped = await visitor.run(jump(100));
   await visitor.run("video.playbackRate = 2");
   await waitFor("end of the video", async () => Boolean(await visitor.run("if (video.error) throw video.error.message; video.ended")));
-  console.log(JSON.stringify({ first, start, jump: jumped }));
+  console.log(JSON.stringify({ start, jump: jumped }));
 } else {
   const begun = performance.now();
   await visitor.click(file, file);

@@ -1,4 +1,6 @@
 // As a service worker: answers the requests of video and audio elements, a few blocks at a time, and no others.
+// Chromium stops a video whose responses come both from the network and from a script. So the worker claims no open page, and
+// copies each response.
 
 /** The bytes that the owner streams at the start and after a jump, and the number of blocks in one answer. */
 const HEAD = 2 << 20;
@@ -33,7 +35,8 @@ async function answer(worker, event, first, last) {
   const head = list && (await asked);
   if (!list || (isJump && (head?.status !== 206 || head.headers.get("etag") !== list.etag))) {
     stop.abort();
-    return fetch(event.request);
+    const plain = await fetch(event.request);
+    return plain.type === "basic" ? new Response(plain.body, plain) : plain;
   }
   let sent = isJump ? Math.min(last + 1, first + HEAD, list.size) : first;
   const rest = sent > last ? [] : list.blocks.filter((block) => block.start + block.size > sent && block.start <= last);
@@ -79,7 +82,6 @@ async function answer(worker, event, first, last) {
 if ("ServiceWorkerGlobalScope" in self) {
   const worker = /** @type {ServiceWorkerGlobalScope} */ (/** @type {unknown} */ (self));
   worker.addEventListener("install", () => worker.skipWaiting());
-  worker.addEventListener("activate", (event) => event.waitUntil(worker.clients.claim()));
   worker.addEventListener("fetch", (event) => {
     const { destination, headers, url } = event.request;
     const range = /^bytes=(\d+)-(\d*)$/.exec(headers.get("range") ?? "");

@@ -33,13 +33,19 @@ const MAX_BLOCKS: usize = 1024;
 const MIN_BLOCK: u64 = 256 << 10;
 
 /// The parts share one block, so they add no name to a page.
-const SCRIPT: &str = concat!(
+const SOURCE: &str = concat!(
     "\"use strict\";\n{\n",
     include_str!("volunteers/blocks.js"),
     include_str!("volunteers/page.js"),
     include_str!("volunteers/worker.js"),
     "}\n",
 );
+
+/// The script without its lines of comments.
+static SCRIPT: LazyLock<String> = LazyLock::new(|| {
+    let is_code = |line: &&str| !["//", "/**", "*"].iter().any(|start| line.trim_start().starts_with(start));
+    SOURCE.split_inclusive('\n').filter(is_code).collect()
+});
 
 static GZIP_SCRIPT: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let mut packed = Vec::new();

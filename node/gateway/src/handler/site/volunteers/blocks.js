@@ -11,6 +11,8 @@ const MEASURED = 800;
 const SILENCE = 30000;
 /** How much faster than the owner the volunteers must be together to work alone. */
 const LEAD = 1.5;
+/** The next request begins when only these bytes of a block are missing, so that the line never idles. */
+const TAIL = 200000;
 
 /** No source can be reached. */
 class Interrupted extends Error {}
@@ -50,12 +52,15 @@ async function hasHash(block, bytes) {
   return Array.from(digest, (byte) => byte.toString(16).padStart(2, "0")).join("") === block.hash;
 }
 
+const isEnding = (/** @type {Transfer} */ { block, received }) => received > 0 && block.size - received < TAIL;
+
 /**
  * Returns the checked bytes of a block, of which it reads at most the stated size.
  * @param {BlockList} list
  * @param {Transfer} transfer
+ * @param {() => void} onTail
  */
-async function readBlock(list, transfer) {
+async function readBlock(list, transfer, onTail) {
   const { source, block, stop } = transfer;
   const url = source.origin ? `${source.origin}/ipfs/f01551220${block.hash}?format=raw&root=${list.root}` : list.url;
   /** @type {RequestInit} */
@@ -70,9 +75,11 @@ async function readBlock(list, transfer) {
   for (let piece = await reader.read(); !piece.done; piece = await reader.read()) {
     // Throws a RangeError beyond the size.
     bytes.set(piece.value, transfer.received);
+    const wasEnding = isEnding(transfer);
     transfer.received += piece.value.length;
     transfer.heard = performance.now();
     source.bytes += piece.value.length;
+    if (isEnding(transfer) !== wasEnding) onTail();
   }
   if (!(await hasHash(block, bytes))) throw new RangeError();
   return bytes;
@@ -107,7 +114,10 @@ async function fetchBlocks(list, blocks, use, signal, isStream) {
   let ticked = performance.now();
 
   const speed = (/** @type {Source} */ source) => source.bytes / source.time;
-  const load = (/** @type {Source} */ source) => [...running].filter((other) => other.source === source).length;
+  const load = (/** @type {Source} */ source) => {
+    const own = [...running].filter((other) => other.source === source);
+    return Math.max(own.length - 4, own.filter((other) => !isEnding(other)).length);
+  };
   const twins = (/** @type {Transfer} */ own) => [...running].filter((other) => other !== own && other.block === own.block);
 
   /** Returns a block that a source would deliver clearly sooner than its only volunteer. */
@@ -115,7 +125,7 @@ async function fetchBlocks(list, blocks, use, signal, isStream) {
     [...running].find((transfer) => {
       const { source, block, received, heard } = transfer;
       if (source === owner || source === helper || source.busy < MEASURED || !missing.has(block)) return false;
-      const remaining = performance.now() - heard > 1500 ? 1e9 : ((block.size - received) * load(source)) / speed(source);
+      const remaining = received < block.size && performance.now() - heard > 1500 ? 1e9 : ((block.size - received) * load(source)) / speed(source);
       const needed = (block.size * (load(helper) + 1)) / speed(helper) + (isStream ? 1500 : 700);
       return remaining > needed && !twins(transfer).some((twin) => twin.source === helper || twin.source === owner);
     })?.block;
@@ -124,7 +134,7 @@ async function fetchBlocks(list, blocks, use, signal, isStream) {
   const start = async (source, block) => {
     const transfer = { source, block, received: 0, heard: performance.now(), stop: new AbortController() };
     running.add(transfer);
-    const bytes = await readBlock(list, transfer).catch((error) => {
+    const bytes = await readBlock(list, transfer, schedule).catch((error) => {
       if (source === owner && error instanceof RangeError) throw error;
       source.isDropped ||= !isOver && (source !== owner || missing.has(block));
       if (missing.has(block) && !twins(transfer).length) waiting.unshift(block);
@@ -159,7 +169,8 @@ async function fetchBlocks(list, blocks, use, signal, isStream) {
 
   const timer = setInterval(() => {
     const now = performance.now();
-    for (const source of new Set([...running].map((transfer) => transfer.source))) {
+    const arriving = [...running].filter(({ block, received }) => received < block.size);
+    for (const source of new Set(arriving.map((transfer) => transfer.source))) {
       source.bytes *= 0.9;
       source.time = (source.time + now - ticked) * 0.9;
       source.busy += Math.min(now - ticked, TICK);

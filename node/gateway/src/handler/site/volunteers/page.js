@@ -7,10 +7,10 @@ const NAME = "pop-volunteers";
 /** The endings of files that browsers save without the attribute `download`. */
 const SAVED = /\.(7z|apk|appimage|bz2|deb|dmg|exe|gz|img|iso|msi|pkg|rar|rpm|tar|tgz|xz|zip|zst)$/i;
 
-/** @type {Map<string, Link>} */
-const unfinished = new Map();
-/** @type {Set<string>} */
-const downloading = new Set();
+/** @type {Map<string, { link: Link, stop: AbortController, begun: number }>} */
+const downloads = new Map();
+let isFollowing = false;
+let leavingUntil = 0;
 
 const openFolder = async () => (await navigator.storage.getDirectory()).getDirectoryHandle(NAME, { create: true });
 
@@ -37,7 +37,10 @@ async function sweep() {
 
 /** @param {Link} link */
 function follow({ url, download }) {
-  Object.assign(document.createElement("a"), { href: url }, download === null ? {} : { download }).click();
+  isFollowing = true;
+  const anchor = Object.assign(document.createElement("a"), { href: url, target: "_self" }, download === null ? {} : { download });
+  anchor.click();
+  isFollowing = false;
 }
 
 /**
@@ -49,7 +52,7 @@ function showPanel(name, cancel) {
   const panel = Object.assign(document.createElement("div"), { className: NAME, role: "status" });
   const bar = Object.assign(document.createElement("progress"), { ariaLabel: name });
   const button = Object.assign(document.createElement("button"), { textContent: "Cancel", onclick: cancel });
-  panel.style.cssText = `position:fixed;z-index:2147483647;right:1em;bottom:${3.5 * downloading.size - 2.5}em;
+  panel.style.cssText = `position:fixed;z-index:2147483647;right:1em;bottom:${3.5 * downloads.size - 2.5}em;
     padding:.6em;font:14px sans-serif;color:CanvasText;background:Canvas;border:1px solid;border-radius:6px`;
   panel.append(name, " ", bar, " ", button);
   document.body.append(panel);
@@ -113,6 +116,7 @@ async function save(link, stop) {
     list.blocks.push(...page.blocks);
   }
   if (!list) throw new RangeError();
+  stop.signal.throwIfAborted();
   const name = link.download || decodeURIComponent(new URL(link.url).pathname.split("/").pop() ?? "");
   const bar = showPanel(name, () => stop.abort());
   const work = async () => {
@@ -135,26 +139,49 @@ async function save(link, stop) {
   await navigator.locks.request(`${NAME}/${list.cid}`, { signal: stop.signal }, work).finally(() => bar.parentElement?.remove());
 }
 
+const remember = () => sessionStorage.setItem(NAME, JSON.stringify([...downloads.values()].map(({ link }) => link)));
+const warn = (/** @type {Event} */ event) => downloads.size && event.preventDefault();
+
 /** @param {Link} link */
 async function download(link) {
-  if (downloading.has(link.url)) return;
+  const key = JSON.stringify(link);
   const stop = new AbortController();
-  const remember = () => sessionStorage.setItem(NAME, JSON.stringify([...unfinished.values()]));
-  const warn = (/** @type {Event} */ event) => event.preventDefault();
-  downloading.add(link.url);
-  unfinished.set(link.url, link);
+  if (downloads.has(key)) return;
+  downloads.set(key, { link, stop, begun: Date.now() });
   addEventListener("beforeunload", warn);
-  let isSaved = false;
-  try {
-    remember();
-    await save(link, stop);
-    isSaved = true;
-  } catch {}
-  removeEventListener("beforeunload", warn);
-  downloading.delete(link.url);
-  unfinished.delete(link.url);
-  if (!isSaved && !stop.signal.aborted) follow(link);
+  const hasFailed = await Promise.try(remember).then(() => save(link, stop)).then(() => false, () => !stop.signal.aborted);
+  if (downloads.get(key)?.stop === stop) downloads.delete(key);
+  if (hasFailed) follow(link);
+  if (!downloads.size) removeEventListener("beforeunload", warn);
   remember();
+}
+
+/**
+ * Takes over the download of a link. This event comes after all listeners of the click, and only for the page's own frame.
+ * @param {NavigateEvent} event
+ */
+function onNavigate(event) {
+  const { destination, downloadRequest, navigationType, sourceElement } = event;
+  const { origin, pathname, href } = new URL(destination.url);
+  const isNew = (navigationType === "push" || navigationType === "replace") && !event.formData;
+  if (isFollowing || !isNew || event.defaultPrevented || (destination.sameDocument && downloadRequest === null)) return;
+  if (downloadRequest !== null || SAVED.test(pathname)) {
+    if (!(sourceElement instanceof HTMLAnchorElement) || origin !== location.origin || !href.startsWith("http") || Date.now() < leavingUntil) return;
+    event.preventDefault();
+    download({ url: href, download: downloadRequest });
+    return;
+  }
+  leavingUntil = Date.now() + 2000;
+  // A script that leaves the page just after a click expects that the browser has the download.
+  const recent = [...downloads].filter(([, { begun }]) => !event.userInitiated && Date.now() - begun < 15000);
+  if (!recent.length) return;
+  event.preventDefault();
+  for (const [key, { stop }] of recent) downloads.delete(key) && stop.abort();
+  remember();
+  setTimeout(() => {
+    for (const [, { link }] of recent) follow({ url: link.url, download: link.download ?? "" });
+    location[navigationType === "push" ? "assign" : "replace"](href);
+  });
 }
 
 /**
@@ -170,15 +197,7 @@ async function register(element) {
 
 if (typeof document !== "undefined" && navigator.storage && navigator.locks) {
   const ignore = () => {};
-  addEventListener("click", (event) => {
-    const anchor = event.composedPath().find((element) => element instanceof HTMLAnchorElement);
-    const isModified = event.button || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey;
-    if (!anchor || event.defaultPrevented || isModified || !anchor.href.startsWith(`${location.origin}/`)) return;
-    const link = { url: anchor.href, download: anchor.getAttribute("download") };
-    if (link.download === null && !SAVED.test(anchor.pathname)) return;
-    event.preventDefault();
-    download(link);
-  });
+  self.navigation?.addEventListener("navigate", onNavigate);
   addEventListener("loadstart", (event) => register(event.target).catch(ignore), true);
   const begin = async () => {
     for (const element of document.querySelectorAll("video, audio")) register(element).catch(ignore);

@@ -6,7 +6,7 @@
 const HEAD = 2 << 20;
 const ANSWER_BLOCKS = 4;
 
-/** @type {Map<string, { list: BlockList | null | undefined, until: number, next: number }>} */
+/** @type {Map<string, { list: BlockList | null | undefined, until: number, next: number, etag?: string | null }>} */
 const streams = new Map();
 
 /**
@@ -19,7 +19,8 @@ const streams = new Map();
 async function answer(worker, event, first, last) {
   const { url } = event.request;
   const stop = new AbortController();
-  const known = streams.get(url) ?? { list: null, until: 0, next: -1 };
+  const key = `${event.clientId} ${url}`;
+  const known = streams.get(key) ?? { list: null, until: 0, next: -1 };
   const isJump = known.next !== first;
   const range = `bytes=${first}-${Math.min(last, first + HEAD - 1)}`;
   const options = { headers: { range }, signal: stop.signal };
@@ -29,15 +30,22 @@ async function answer(worker, event, first, last) {
     Object.assign(known, { list: await fetchList(url, first).catch(() => null), until: Date.now() + 60000 });
     if (known.list === undefined) await worker.registration.unregister();
   }
-  if (streams.size > 20) streams.clear();
-  streams.set(url, known);
+  for (const old of [...streams.keys()].slice(0, -100)) streams.delete(old);
+  streams.set(key, known);
   const { list } = known;
   const head = list && (await asked);
+  /** A player must not get parts of two versions. */
+  const isSameFile = (/** @type {string | null} */ etag) => {
+    if (first === 0 || !known.etag) known.etag = etag;
+    return !etag || etag === known.etag;
+  };
   if (!list || (isJump && (head?.status !== 206 || head.headers.get("etag") !== list.etag))) {
     stop.abort();
     const plain = await fetch(event.request);
+    if (plain.ok && !isSameFile(plain.headers.get("etag"))) return Response.error();
     return plain.type === "basic" ? new Response(plain.body, plain) : plain;
   }
+  if (!isSameFile(list.etag)) return Response.error();
   let sent = isJump ? Math.min(last + 1, first + HEAD, list.size) : first;
   const rest = sent > last ? [] : list.blocks.filter((block) => block.start + block.size > sent && block.start <= last);
   const blocks = rest.slice(0, isJump ? ANSWER_BLOCKS / 2 : ANSWER_BLOCKS);

@@ -6,7 +6,7 @@ mod tests;
 
 use libp2p_identity::{Keypair, PeerId};
 use pop_dag::Cid;
-use pop_units::ByteCount;
+use pop_units::{ByteCount, PricePerByte};
 use serde::{Deserialize, Serialize};
 
 pub use self::schedule::{News, Schedule};
@@ -36,9 +36,9 @@ pub struct Feed {
     /// The roots for which the follower has a lease, oldest first.
     pub held: Vec<Cid>,
     latest: Option<SignedAnnouncement>,
-    /// The root that this node has announced last. A restored publisher learns of newer announcements from its followers.
+    /// The root and the price that this node has announced last. A restored publisher learns newer ones from its followers.
     #[serde(default)]
-    announced: Option<Cid>,
+    announced: Option<(Cid, PricePerByte)>,
 }
 
 /// What a follower does next.
@@ -104,8 +104,10 @@ impl Feed {
         key: &Keypair,
     ) -> Result<(), SignatureError> {
         let root = version.as_ref().map(|version| version.root);
-        let is_changed = self.latest.is_none() || root != self.announced;
-        let is_behind = self.version().map(|latest| latest.root) != self.announced;
+        let terms = version.as_ref().map(|version| (version.root, version.price));
+        let own_root = self.announced.map(|(root, _)| root);
+        let is_changed = self.latest.is_none() || root != own_root;
+        let is_behind = self.version().map(|latest| latest.root) != own_root;
         if !is_changed && (is_behind || self.version() == version.as_ref()) {
             return Ok(());
         }
@@ -114,13 +116,28 @@ impl Feed {
         let signed = SignedAnnouncement::sign(Announcement { name: self.name, sequence, version }, key)?;
         signed.verify(self.publisher)?;
         self.latest = Some(signed);
-        self.announced = root;
+        self.announced = terms;
         Ok(())
     }
 
     /// Returns the version that a restored publisher has announced after its backup, if its followers have told of one.
     pub fn newer_version(&self) -> Option<&Version> {
-        self.version().filter(|latest| self.space.is_none() && Some(latest.root) != self.announced)
+        self.version().filter(|latest| {
+            self.space.is_none() && Some(latest.root) != self.announced.map(|(root, _)| root)
+        })
+    }
+
+    /// Returns the price that a restored publisher has given to its own version after its backup, if its followers have told of one.
+    pub fn newer_price(&self) -> Option<(Cid, PricePerByte)> {
+        let (root, price) = self.announced?;
+        self.version()
+            .filter(|latest| latest.root == root && latest.price != price)
+            .map(|latest| (root, latest.price))
+    }
+
+    /// Takes the newest announcement as this publisher's own, so that the next one replaces it.
+    pub fn catch_up(&mut self) {
+        self.announced = self.version().map(|latest| (latest.root, latest.price));
     }
 
     /// Returns the next step of a follower. An old version is released only when the latest one is held, or the name has ended.

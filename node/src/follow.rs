@@ -54,7 +54,7 @@ fn check_own(feed: &Feed) -> Option<Finding> {
         status: CheckStatus::Warning,
         message: format!("the followers of {label} keep {root}, which is newer than this node's backup"),
         next_step: Some(format!(
-            "get it with `pop get {root} -o DIR` and publish it again; any new version of {label} replaces it"
+            "follow {label} from another repo, get {root} there, and publish it here; any new version replaces it"
         )),
     })
 }
@@ -131,10 +131,16 @@ pub(crate) async fn followable_root(node: &NodeState, name: &KeptName) -> Option
 }
 
 async fn announce(node: &NodeState, feed: &Feed) -> Result<bool> {
-    let value = match find(node, feed.name) {
-        Some(name) => followable_root(node, &name).await.map(|root| (root, name.record.as_bytes().to_vec())),
+    let name = find(node, feed.name);
+    let value = match &name {
+        Some(name) => followable_root(node, name).await.map(|root| (root, name.record.as_bytes().to_vec())),
         None => None,
     };
+    // The removal of a restored root says nothing about the newer one that the followers keep.
+    let is_of_root = name.and_then(|name| name.owner).is_some_and(|owner| owner.site.is_none());
+    if value.is_none() && is_of_root && feed.newer_version().is_some() {
+        return Ok(false);
+    }
     node.trade.follows().announce(&feed.name, value).await
 }
 

@@ -135,8 +135,12 @@ pub(super) async fn remove(node: &NodeState, params: FollowRmParams) -> Result<F
 /// Returns the own name with this label, or that of this site.
 async fn own_name(node: &NodeState, text: &str) -> Result<Option<KeptName>> {
     let site = pop_sites::parse_name(text).ok();
+    let is_site = site.as_ref().is_some_and(|site| node.sites.is_site(site));
     let is_match = |name: &KeptName| {
-        name.owner.as_ref().is_some_and(|owner| owner.label == text || (site.is_some() && owner.site == site))
+        // A renamed site keeps its former host as the label.
+        name.owner.as_ref().is_some_and(|owner| {
+            if is_site && owner.site.is_some() { owner.site == site } else { owner.label == text }
+        })
     };
     let find = || node.names.list().into_iter().find(is_match);
     if find().is_none() && site.as_ref().is_some_and(|site| node.sites.roots().borrow().contains_key(site)) {
@@ -162,6 +166,9 @@ async fn open(node: &NodeState, name: KeptName) -> Result<FeedStatus> {
     };
     let root = followable_root(node, &name).await.ok_or_else(refusal)?;
     follows.invite(label.clone(), key).await?;
+    if follows.list().iter().any(|(status, _)| status.feed.name == key && status.feed.version().is_none()) {
+        follows.accept_latest(&key);
+    }
     update_all(node).await;
     let status = follows.list().into_iter().map(|(status, _)| status).find(|status| status.feed.name == key);
     status

@@ -36,7 +36,8 @@ pub(super) async fn publish(
         }
         _ => return Err(ApiError::new(ErrorCode::Usage, "a name needs either a value or a site")),
     };
-    let label = params.key.or_else(|| site.clone()).unwrap_or_else(|| "default".to_owned());
+    let label =
+        params.key.or_else(|| label_for(node, site.as_ref()?)).unwrap_or_else(|| "default".to_owned());
     let ttl = params.ttl.map_or(DEFAULT_TTL, |ttl| ttl.as_duration());
     check_keeps_price(node, &label, &value)?;
     let closed = closed_root(node, &value).await?.filter(|_| site.is_none());
@@ -56,6 +57,7 @@ pub(super) async fn publish(
         };
         progress.note("send", note);
     }
+    node.trade.follows().accept_latest(&name.record.key());
     publication::update_name_pins(node, move |root| Some(*root) == own_root).await?;
     crate::follow::update_all(node).await;
     let mut published = PublishedName { entry: to_entry(node, name).await, ..PublishedName::default() };
@@ -233,4 +235,15 @@ fn change_error(error: ChangeError) -> ApiError {
         E::Stopped(_) => (ErrorCode::Interrupted, "start the node again"),
     };
     ApiError::of(code, &error).with_hint(hint)
+}
+
+/// Returns the label of the key for a site: its host, with a number if a renamed site has kept that key.
+fn label_for(node: &NodeState, site: &String) -> Option<String> {
+    let owners: Vec<_> = node.names.list().into_iter().filter_map(|name| name.owner).collect();
+    let is_free = |label: &String| {
+        !owners
+            .iter()
+            .any(|owner| owner.label == *label && owner.site.as_ref().is_some_and(|other| other != site))
+    };
+    std::iter::once(site.clone()).chain((2..=u32::MAX).map(|number| format!("{number}-{site}"))).find(is_free)
 }

@@ -39,6 +39,7 @@ pub(super) async fn connect(node: &NodeState, target: &str) -> Result<Pong> {
 pub(super) async fn disconnect(node: &NodeState, target: &str) -> Result<String> {
     let peer = parse_peer(target.rsplit_once("/p2p/").map_or(target, |(_, id)| id))?;
     named_peers::remove(node, peer).await?;
+    node.trade.leases().on_unnamed(peer).await?;
     Ok(peer.to_string())
 }
 

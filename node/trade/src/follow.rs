@@ -79,6 +79,8 @@ pub struct FeedStatus {
     pub gateway: Option<String>,
     /// The number of changes that contacts learn at once: new followers at the publisher, and new URLs at a follower.
     changes: u64,
+    /// Whether a contact has answered since the start.
+    has_heard: bool,
 }
 
 /// The state of the running or last attempt to get the latest version.
@@ -101,6 +103,7 @@ impl LiveFeed {
                 offers: BTreeMap::new(),
                 gateway: None,
                 changes: 0,
+                has_heard: false,
             }),
             fetch: watch::Sender::default(),
             saved: Arc::new(tokio::sync::Mutex::new(saved)),
@@ -183,6 +186,11 @@ impl Follows {
     pub async fn announce(&self, name: &PeerId, value: Option<(Cid, Vec<u8>)>) -> Result<bool> {
         let Some(live) = self.get(name) else { return Ok(false) };
         let shared = &self.0.shared;
+        if let Some((root, price)) = live.feed().newer_price() {
+            let prices = self.0.provider.prices();
+            shared.pool.run(move || prices.set(&root, Some(price))).await??;
+            self.accept_latest(name);
+        }
         let mut version = None;
         if let Some((root, record)) = value {
             let known = live.feed().version().filter(|known| known.root == root).map(|known| known.size);
@@ -197,13 +205,29 @@ impl Follows {
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let mut signed = Ok(());
+        let root = version.as_ref().map(|version| version.root);
+        let is_same_root = |feed: &Feed| feed.version().map(|latest| latest.root) == root;
         live.status.send_if_modified(|status| {
             let before = status.feed.sequence();
+            // After a restore, a renewed record must not replace a price that only the followers know.
+            let terms = |version: &Version| (version.root, version.price);
+            let is_renewal =
+                version.is_some() && version.as_ref().map(terms) == status.feed.version().map(terms);
+            if (is_renewal && !status.has_heard)
+                || status.feed.newer_price().is_some() && is_same_root(&status.feed)
+            {
+                return false;
+            }
             signed = status.feed.announce(version, now.as_millis().try_into().unwrap_or(0), &shared.key);
             status.feed.sequence() != before
         });
         signed.map_err(|error| ApiError::of(ErrorCode::Internal, &error))?;
         table::save(shared, &live).await.map(|()| true)
+    }
+
+    /// Lets the next announcement of an own name replace one that only the followers had, because the owner has decided so.
+    pub fn accept_latest(&self, name: &PeerId) {
+        self.get(name).inspect(|live| live.status.send_modify(|status| status.feed.catch_up()));
     }
 
     /// Sets the URL of the gateway that this node offers to the publisher of a followed name.

@@ -271,7 +271,7 @@ fn a_copy_keeps_its_floor_after_it_was_passed_on_or_private() {
 }
 
 #[test]
-fn a_root_that_has_lost_a_denied_file_can_become_private() {
+fn a_root_that_has_lost_a_denied_file_can_change_its_audience_and_be_restored() {
     let node = start();
     publish(&node, "good", &random_bytes(1000, 1), &[]);
     let added = publish(&node, "bad", &random_bytes(1000, 2), &[]);
@@ -280,6 +280,52 @@ fn a_root_that_has_lost_a_denied_file_can_become_private() {
     node.call(&["share", root, "--private"]).unwrap();
     let listed = node.call(&["list"]).unwrap();
     assert!(listed.as_array().unwrap().iter().any(|row| row["root"] == root && row["private"] == true));
-    node.call(&["get", &format!("{root}/data/good"), "-o", "out"]).unwrap();
-    assert_eq!(fs::read(node.file("out")).unwrap(), random_bytes(1000, 1));
+    node.call(&["share", root, "--public"]).unwrap();
+    let restored = restore(&node);
+    let get = || Ok(restored.call(&["get", &format!("{root}/data/good"), "-o", "out"]).ok());
+    wait_for("the restored file", Duration::from_secs(60), get).unwrap();
+    assert_eq!(fs::read(restored.file("out")).unwrap(), random_bytes(1000, 1));
+}
+
+/// Writes a backup of a node, and starts a new node from it.
+fn restore(node: &Node) -> Node {
+    let mut restored = back_up(node);
+    restored.start_daemon().unwrap();
+    restored
+}
+
+/// Returns a node that is restored from a backup, and does not run yet.
+fn back_up(node: &Node) -> Node {
+    fs::write(node.file("passphrase"), "a long passphrase").unwrap();
+    let [backup, passphrase] = ["backup", "passphrase"].map(|name| node.file(name).display().to_string());
+    node.call(&["backup", &backup, "--passphrase-file", &passphrase]).unwrap();
+    let restored = Node::new(&[]).unwrap().with_repo("restored").closed();
+    restored.call(&["restore", &backup, "--passphrase-file", &passphrase]).unwrap();
+    restored
+}
+
+#[test]
+fn a_restored_publisher_leaves_the_newer_version_until_its_owner_publishes() {
+    let [mut publisher, follower] = [start(), start()];
+    let first = publish(&publisher, "a", b"one", &["--invite"]);
+    follow(&follower, &first, "1MiB");
+    publisher.call(&["community", "list"]).unwrap();
+    let mut restored = back_up(&publisher);
+    let second = publish(&publisher, "a", b"two", &[]);
+    wait_for_state(&follower, "complete", &second["root"]);
+    publisher.stop().unwrap();
+    restored.start_daemon().unwrap();
+    restored.call(&["connect", &follower.address().unwrap()]).unwrap();
+    let has_learned =
+        || Ok((restored.call(&["community", "list"])?[0]["root"] == second["root"]).then_some(()));
+    wait_for("the newer version", Duration::from_secs(60), has_learned).unwrap();
+    let old = first["root"].as_str().unwrap();
+    let publish_old = || {
+        Ok(restored
+            .call(&["get", old, "--keep-only"])
+            .and_then(|_| restored.call(&["name", "publish", old, "--key", "data"]))
+            .ok())
+    };
+    wait_for("the restored root", Duration::from_secs(60), publish_old).unwrap();
+    wait_for_state(&follower, "complete", &first["root"]);
 }

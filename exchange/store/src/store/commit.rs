@@ -92,7 +92,8 @@ impl StoreInner {
         outcome?;
         for found in &pending {
             self.note_for_audiences(&found.meta.root, &found.reached);
-            if found.meta.complete && (!is_retrieval || self.is_permitted(&found.meta.root)) {
+            let is_whole = found.meta.complete || self.denials().has_affected(&found.meta.root);
+            if is_whole && (!is_retrieval || self.is_permitted(&found.meta.root)) {
                 self.forget_withheld(found.reached.blocks.keys());
             }
         }

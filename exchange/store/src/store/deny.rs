@@ -144,9 +144,10 @@ impl Store {
         self.inner.denials().affects(root)
     }
 
-    /// Like [`Self::lacks_denied`], but also after the denial has ended. The root may be complete again.
+    /// Like [`Self::lacks_denied`], but also after the denial has ended, unless the root was complete again and is damaged now.
     pub fn has_lost_denied(&self, root: &Cid) -> bool {
-        self.inner.denials().has_affected(root)
+        let is_damaged = || refs::damaged::is_noted_as_damaged(&self.inner.state, root).unwrap_or(true);
+        self.lacks_denied(root) || (self.inner.denials().has_affected(root) && !is_damaged())
     }
 }
 

@@ -133,6 +133,7 @@ fn on_message(follows: &Follows, live: &LiveFeed, peer: PeerId, message: FollowM
         if message.latest.is_some_and(|latest| status.feed.on_announcement(&latest)) {
             follows.0.announced.notify_one();
         }
+        status.has_heard = true;
         let known = status.contacts.get(&peer).map(|known| known.addresses.clone());
         let is_new = known.is_none();
         let mut addresses = message.addresses;

@@ -145,6 +145,17 @@ impl Leases {
         self.run(move |table| table.remove(&publisher, root.map(record_key))).await
     }
 
+    /// Ends the leases of a publisher that ask for more than this node's price, if it has become a stranger.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub async fn on_unnamed(&self, publisher: PeerId) -> Result<(), LeaseError> {
+        if standing_of(&self.0.shared, &publisher) != Standing::Stranger {
+            return Ok(());
+        }
+        self.run(move |table| table.end_above_own_price(&publisher)).await
+    }
+
     /// Returns whether this node keeps a root for a publisher.
     pub fn has(&self, publisher: &PeerId, root: &Cid) -> bool {
         self.0.leases.book.lock().get(publisher, &record_key(*root)).is_some()

@@ -194,8 +194,30 @@ impl LeaseTable {
     pub(crate) fn check_stranger_price(&self, request: &LeaseRequest) -> Result<()> {
         let price = request.terms.min_price;
         let is_stranger = request.standing == Standing::Stranger && !request.is_followed;
-        let is_too_high = is_stranger && price > self.provider.prices().node_price();
+        let is_too_high = is_stranger && price > self.node_price();
         if is_too_high { Err(LeaseError::StrangerPrice(price)) } else { Ok(()) }
+    }
+
+    /// Returns the price of this node. Does not block.
+    pub(super) fn node_price(&self) -> PricePerByte {
+        self.provider.prices().node_price()
+    }
+
+    /// Returns those of some leases that ask for more than this node's price.
+    fn find_above_own_price(&self, is_wanted: impl Fn(&Lease) -> bool) -> Vec<Lease> {
+        let price = self.node_price();
+        self.book
+            .lock()
+            .leases()
+            .filter(|lease| is_wanted(lease) && lease.terms.min_price > price)
+            .copied()
+            .collect()
+    }
+
+    /// Ends the leases of a publisher that a stranger would not get because of their price.
+    pub(super) fn end_above_own_price(&self, publisher: &PeerId) -> Result<()> {
+        let dearer = self.find_above_own_price(|lease| lease.publisher == *publisher && !lease.is_followed);
+        dearer.iter().try_for_each(|lease| self.end(publisher, &lease.root, Ending::Delete).map(drop))
     }
 
     /// Renews a lease with the price that its publisher asks now. Ends it if this node offers the root for less.
@@ -258,7 +280,8 @@ impl LeaseTable {
     /// Ends the leases that have expired, have lost their roots, or exceed an allowance.
     pub(crate) fn sweep(&self) -> Result<()> {
         let mut guards = self.guards.lock();
-        let expired = self.book.lock().expired(since_epoch());
+        let mut expired = self.book.lock().expired(since_epoch());
+        expired.extend(self.find_above_own_price(|lease| !is_chosen(lease)));
         let mut incomplete = Vec::new();
         for root in guards.keys() {
             if !self.store.ref_meta(root)?.is_some_and(|meta| meta.complete) {

@@ -57,7 +57,8 @@ pub(crate) async fn run(state: Arc<ReplicationState>) {
     let mut pause = Duration::ZERO;
     let mut told = ToldPrices::default();
     loop {
-        let counters = state.shared.with_store(counters).await.ok();
+        let counters =
+            state.shared.with_store(counters).await.ok().map(|own| (own, state.leases.node_price()));
         if last.elapsed() >= pause && (counters != seen || last.elapsed() >= MAX_PAUSE) {
             let begun = Instant::now();
             sweep(&state).await;

@@ -150,8 +150,10 @@ pub(crate) async fn update_name_pins(
                 release_name_pin(&store, &root, value == OWNER_TOO)?;
             }
         }
-        let pin = |root| Some(pin_for_name(&store, root)).filter(|_| concerns(root));
-        wanted.iter().filter_map(pin).reduce(Result::and).unwrap_or(Ok(()))
+        let pin = |root| {
+            pin_for_name(&store, root).or_else(|error| if concerns(root) { Err(error) } else { Ok(()) })
+        };
+        wanted.iter().map(pin).reduce(Result::and).unwrap_or(Ok(()))
     };
     node.pool.run(update).await?.and(outcome)
 }

@@ -170,17 +170,7 @@ fn zones_by_host(node: &NodeState, name: Option<&str>) -> BTreeMap<String, HostR
 
 fn describe(node: &NodeState, host: String, routes: HostRoutes, members: &MemberNames) -> ListedHost {
     let HostRoutes { zones, published, site_aliases: mut aliases, mut previews } = routes;
-    let mut listed = Vec::new();
-    if node.sites.is_site(&host) || node.sites.is_declared(&host) {
-        listed.push(ListedRoute {
-            path: "/".to_owned(),
-            kind: "site".to_owned(),
-            options: if node.sites.is_stopped(&host) { "not served here" } else { "" }.to_owned(),
-            target: node.sites.current_number(&host).map(|number| number.to_string()).unwrap_or_default(),
-            cluster: true,
-            ..ListedRoute::default()
-        });
-    }
+    let mut listed = Vec::from_iter(site_route(node, &host));
     for (zone, policy) in &zones {
         let own =
             OwnZone { setting: zone.to_string(), policy: serde_json::to_value(policy).unwrap_or_default() };
@@ -240,6 +230,17 @@ fn describe(node: &NodeState, host: String, routes: HostRoutes, members: &Member
         published: Vec::new(),
         host,
     }
+}
+
+fn site_route(node: &NodeState, host: &str) -> Option<ListedRoute> {
+    (node.sites.is_site(host) || node.sites.is_declared(host)).then(|| ListedRoute {
+        path: "/".to_owned(),
+        kind: "site".to_owned(),
+        options: if node.sites.is_stopped(host) { "not served here" } else { "" }.to_owned(),
+        target: node.sites.current_number(host).map(|number| number.to_string()).unwrap_or_default(),
+        cluster: true,
+        ..ListedRoute::default()
+    })
 }
 
 fn to_route(zone: &Zone, policy: &ZonePolicy) -> ListedRoute {

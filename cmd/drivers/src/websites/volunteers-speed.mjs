@@ -33,6 +33,9 @@ if (file.endsWith(".webm")) {
   await waitFor("end of the video", async () => Boolean(await visitor.run("if (video.error) throw video.error.message; video.ended")));
   console.log(JSON.stringify({ start, jump: jumped }));
 } else {
+  // The first download of a Chromium takes seconds to finish, which only a plain link hides in its transfer.
+  await visitor.click("data:application/octet-stream,first", "first.bin");
+  await waitFor("first download", () => visitor.saved("first.bin"));
   const begun = performance.now();
   await visitor.click(file, file);
   const saved = await waitFor(file, () => visitor.saved(file));

@@ -87,6 +87,8 @@ fn a_follower_delivers_the_large_files_of_each_version_until_the_site_is_protect
 
     deploy(&owner, 2);
     assert!(fetch_from_volunteer(&owner).0 == random_bytes(4 * MIB + 5, 2));
+    owner.call(&["access", "add", SITE, "/film.bin", "--rate", "3/min"]).unwrap();
+    assert_eq!(list(&owner, "film.bin", "").json().unwrap(), json!({ "volunteers": [] }));
     owner.call(&["access", "add", SITE, "/other/*", "--allow", "192.0.2.1"]).unwrap();
     assert_eq!(list(&owner, "film.bin", "").head.status, 404);
     assert_eq!(owner.call(&["community", "list"]).unwrap()[0]["volunteers"], json!([]));

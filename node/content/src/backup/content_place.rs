@@ -64,6 +64,10 @@ impl ContentPlace {
         pinned.extend(partial.iter().map(|(partial, _)| partial.root));
         if params.skip_damaged != Some(true) {
             check_sites(node, sites, &pinned).await?;
+            if params.content.is_none() && node.backed.is_none() {
+                let store = node.store.clone();
+                pinned.extend(node.pool.run(move || store.damaged_roots()).await??);
+            }
         }
         let is_backed = pinned.is_empty() || node.is_backed(&pinned).await;
         pinned.retain(|_| !is_backed);

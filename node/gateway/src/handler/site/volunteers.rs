@@ -13,7 +13,7 @@ use pop_server::{HttpError, Target, headers};
 use pop_web_rules::{HeaderChanges, RuleOutcome};
 use serde_json::{Value, json};
 
-use super::files::SiteFiles;
+use super::files::{SiteFile, SiteFiles};
 use super::select::{self, Selection, Variation};
 use super::{FileAccess, respond_with_file, rule_request};
 use crate::content::resolved_path::ContentKind;
@@ -76,7 +76,7 @@ pub(super) fn script_response(head: &Parts) -> Option<Response<Body>> {
 /// Returns the URL of the file whose list a request asks for, if it does.
 pub(super) fn listed_url(head: &Parts) -> Option<Uri> {
     let rest = head.uri.path_and_query()?.as_str().strip_prefix(LIST_PREFIX)?;
-    (rest.starts_with('/') && head.method == Method::GET).then(|| rest.parse().ok())?
+    (rest.starts_with('/') && matches!(head.method, Method::GET | Method::POST)).then(|| rest.parse().ok())?
 }
 
 /// Responds with the list for the URL of `request`. It is empty if the browser should ask for that URL itself.
@@ -124,7 +124,11 @@ async fn list_blocks(
     };
     let ContentKind::File(size) = file.resolved.kind else { return Ok(None) };
     let is_plain = file.root == files.version.root && file.key.is_none();
-    if size < MIN_VOLUNTEER_FILE || !is_plain || access.check(&file, &request.headers).await.is_err() {
+    if size < MIN_VOLUNTEER_FILE
+        || !is_plain
+        || has_rate(access, &file)
+        || access.check(&file, &request.headers).await.is_err()
+    {
         return Ok(None);
     }
     let cid = file.resolved.cid;
@@ -154,6 +158,14 @@ async fn list_blocks(
         "start": first.start,
         "blocks": leaves.iter().map(to_pair).collect::<Vec<_>>(),
     })))
+}
+
+/// Returns whether a rate counts the requests for a file, of which the script would make many.
+fn has_rate(access: &FileAccess<'_>, file: &SiteFile) -> bool {
+    let Some(guard) = &access.site.terms.access else { return false };
+    let paths = [file.path.join("/"), access.uri.path().trim_start_matches('/').to_owned()];
+    let mut rates = guard.rules.all().iter().enumerate().filter(|(_, rule)| rule.rate.is_some());
+    rates.any(|(index, _)| paths.iter().any(|path| guard.covers_file(index, path)))
 }
 
 fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {

@@ -409,9 +409,26 @@ impl LeaseTable {
         let is_last = self.book.lock().leases_of(root).is_empty();
         if is_last {
             let _guard = guards.remove(root);
+            if !is_chosen(&lease) {
+                self.drop_strangers_floor(&lease)?;
+            }
             self.release_root(publisher, root, ending)?;
         }
         stored.map(|()| true)
+    }
+
+    /// Gives a pinned root the node's price, if its floor is that of a stranger's lease.
+    fn drop_strangers_floor(&self, lease: &Lease) -> Result<()> {
+        let price = self.store.root_price(&lease.root);
+        let is_sender =
+            self.store.get_annotation(&lease.root, COPY_ANNOTATION)? == Some(lease.publisher.to_bytes());
+        if is_sender
+            && price.is_for_sale()
+            && self.store.ref_meta(&lease.root)?.is_some_and(|meta| meta.pinned)
+        {
+            self.store.set_price_without_floor(&lease.root, price.own)?;
+        }
+        Ok(())
     }
 
     /// Closes a root without leases to strangers, and deletes it if it has come as a copy and the owner does not use it.

@@ -29,7 +29,8 @@ const knownSources = new Map();
 // biome-ignore lint/correctness/noUnusedVariables: the other parts use it
 async function fetchList(url, offset) {
   const { origin, pathname, search } = new URL(url);
-  const options = { headers: { "pop-offset": `${offset}` }, signal: AbortSignal.timeout(5000) };
+  // No cache stores the response to a POST, also not that of a site's own worker.
+  const options = { method: "POST", headers: { "pop-offset": `${offset}` }, signal: AbortSignal.timeout(5000) };
   const response = await fetch(`${origin}/.pop/blocks${pathname}${search}`, options);
   if (!response.ok) return undefined;
   /** @type {Omit<BlockList, "blocks"> & { start: number, blocks: [string, number][] }} */
@@ -68,7 +69,7 @@ async function readBlock(list, transfer, onTail) {
     ? { credentials: "omit", referrerPolicy: "no-referrer", redirect: "error" }
     : { headers: { range: `bytes=${block.start}-${block.start + block.size - 1}` } };
   const response = await fetch(url, { ...options, cache: "no-store", signal: stop.signal });
-  if (response.status >= 500) throw new Interrupted();
+  if (response.status >= 500 || response.status === 429) throw new Interrupted();
   if (!response.ok || !response.body) throw new RangeError();
   const bytes = new Uint8Array(block.size);
   const reader = response.body.getReader();
@@ -154,15 +155,15 @@ async function fetchBlocks(list, blocks, use, signal, isStream) {
     if (!running.size && !missing.size) return resolve();
     if (!running.size && !live.length && owner.isDropped) return reject(new Interrupted());
     const isMeasured = live.every((source) => source.busy >= MEASURED);
-    const isSlow = isMeasured && live.reduce((sum, source) => sum + speed(source), 0) < LEAD * speed(owner);
-    const needsOwner = !live.length || (isSlow && !isStream);
+    const lead = live.reduce((sum, source) => sum + speed(source), 0) / speed(owner);
+    const ownerSlots = !live.length ? 4 : isStream || !isMeasured || lead >= LEAD ? 0 : lead > 0.25 ? 1 : 4;
     for (let slot = 1; slot <= 4; slot++) {
       for (const source of slot <= 2 ? live : []) {
         const block = load(source) < slot && (waiting.shift() ?? findLate(source));
         if (block) start(source, block).catch(reject);
       }
       if (owner.isDropped || load(owner) >= slot) continue;
-      const block = (needsOwner && waiting.shift()) || ((isStream || !waiting.length) && findLate(owner));
+      const block = (slot <= ownerSlots && waiting.shift()) || ((isStream || !waiting.length) && findLate(owner));
       if (block) start(owner, block).catch(reject);
     }
   };

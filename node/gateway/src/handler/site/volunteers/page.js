@@ -139,7 +139,8 @@ async function save(link, stop) {
   await navigator.locks.request(`${NAME}/${list.cid}`, { signal: stop.signal }, work).finally(() => bar.parentElement?.remove());
 }
 
-const remember = () => sessionStorage.setItem(NAME, JSON.stringify([...downloads.values()].map(({ link }) => link)));
+/** Runs only when the page is left, because a new tab gets a copy of the storage. */
+const remember = () => downloads.size && sessionStorage.setItem(NAME, JSON.stringify([...downloads.values()].map(({ link }) => link)));
 const warn = (/** @type {Event} */ event) => downloads.size && event.preventDefault();
 
 /** @param {Link} link */
@@ -149,11 +150,10 @@ async function download(link) {
   if (downloads.has(key)) return;
   downloads.set(key, { link, stop, begun: Date.now() });
   addEventListener("beforeunload", warn);
-  const hasFailed = await Promise.try(remember).then(() => save(link, stop)).then(() => false, () => !stop.signal.aborted);
+  const hasFailed = await save(link, stop).then(() => false, () => !stop.signal.aborted);
   if (downloads.get(key)?.stop === stop) downloads.delete(key);
   if (hasFailed) follow(link);
   if (!downloads.size) removeEventListener("beforeunload", warn);
-  remember();
 }
 
 /**
@@ -177,7 +177,6 @@ function onNavigate(event) {
   if (!recent.length) return;
   event.preventDefault();
   for (const [key, { stop }] of recent) downloads.delete(key) && stop.abort();
-  remember();
   setTimeout(() => {
     for (const [, { link }] of recent) follow({ url: link.url, download: link.download ?? "" });
     location[navigationType === "push" ? "assign" : "replace"](href);
@@ -197,11 +196,15 @@ async function register(element) {
 
 if (typeof document !== "undefined" && navigator.storage && navigator.locks) {
   const ignore = () => {};
-  self.navigation?.addEventListener("navigate", onNavigate);
+  // In a frame, the policy of the parent can refuse to save the file, without an error.
+  if (self === top) self.navigation?.addEventListener("navigate", onNavigate);
+  addEventListener("pagehide", remember);
   addEventListener("loadstart", (event) => register(event.target).catch(ignore), true);
   const begin = async () => {
     for (const element of document.querySelectorAll("video, audio")) register(element).catch(ignore);
+    if (self !== top) return;
     for (const link of JSON.parse(sessionStorage.getItem(NAME) ?? "[]")) download(link);
+    sessionStorage.removeItem(NAME);
     await sweep();
   };
   if (document.body) begin().catch(ignore);

@@ -124,10 +124,14 @@ pub(crate) async fn unfollow(node: &NodeState, name: PeerId) -> Result<()> {
 pub(crate) async fn followable_root(node: &NodeState, name: &KeptName) -> Option<Cid> {
     let owner = name.owner.as_ref()?;
     let value = &name.record.fields().value;
-    let is_public = owner.site.as_ref().is_none_or(|site| node.sites.roots().borrow().contains_key(site));
-    let root = *value.cid().filter(|_| is_public && value.segments.is_empty())?;
-    // The name of a site is about to move on from a version that was removed.
-    (owner.site.is_some() || !node.names.is_withheld(value).await).then_some(root)
+    let root = *value.cid().filter(|_| value.segments.is_empty())?;
+    let Some(site) = &owner.site else { return (!node.names.is_withheld(value).await).then_some(root) };
+    // The name may be about to move on to this version.
+    let current = *node.sites.roots().borrow().get(site)?;
+    let checked = node.sites.check_publishable(current).await;
+    let has_removed_file =
+        checked.is_err_and(|error| pop_rpc::Error::from(error).code == pop_rpc::ErrorCode::Refused);
+    (!has_removed_file).then_some(root)
 }
 
 async fn announce(node: &NodeState, feed: &Feed) -> Result<bool> {

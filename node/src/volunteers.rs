@@ -95,7 +95,10 @@ pub(crate) fn update(node: &NodeState) {
     for name in names {
         let Some(site) = name.owner.and_then(|owner| owner.site) else { continue };
         let Some(root) = node.sites.roots().borrow().get(&site).copied() else { continue };
-        if let Some((status, _)) = feeds.iter().find(|(status, _)| status.feed.name == name.record.key()) {
+        if let Some((status, _)) = feeds
+            .iter()
+            .find(|(status, _)| status.feed.name == name.record.key() && status.feed.version().is_some())
+        {
             offers.entry(site).or_insert((root, BTreeMap::new())).1.extend(status.offers.clone());
         }
     }

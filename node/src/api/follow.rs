@@ -161,7 +161,7 @@ async fn open(node: &NodeState, name: KeptName) -> Result<FeedStatus> {
             format!("{label} is not a public root that this node has completely"),
         )
         .with_hint(
-            "point the name to a root of `pop add`, without a path; a protected site cannot be followed",
+            "point the name to a root of `pop add`, without a path; a site must be public, and deployed again after `site rm --file`",
         )
     };
     let root = followable_root(node, &name).await.ok_or_else(refusal)?;

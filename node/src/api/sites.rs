@@ -225,7 +225,12 @@ pub(super) async fn remove_file(
     params: SiteFileParams,
     progress: Reporter,
 ) -> Result<SiteFileRemoval> {
-    node.sites.remove_file(&params.site, &params.file, progress).await
+    let unpublish = async {
+        // If the pin of a name stays, a warning of the removal names the file.
+        let _ = crate::publication::update_name_pins(node, |_| false).await;
+        crate::follow::update_all(node).await;
+    };
+    node.sites.remove_file(&params.site, &params.file, progress, Box::pin(unpublish)).await
 }
 
 /// Lists the sites with their current versions and certificates.

@@ -102,3 +102,14 @@ fn a_follower_that_fails_its_check_is_not_named() {
     assert_eq!(wait_for("a check", TIMEOUT, find).unwrap(), "its gateway answers with status 402");
     assert_eq!(list(&owner, "film.bin", "").json().unwrap(), json!({ "volunteers": [] }));
 }
+
+#[test]
+fn a_removed_file_leaves_the_volunteers_until_the_next_deploy() {
+    let [owner, follower] = start_pair(&[]);
+    fetch_from_volunteer(&owner);
+    owner.call(&["site", "rm", SITE, "--file", "index.html"]).unwrap();
+    let is_empty = || Ok((follower.call(&["list"])? == json!([])).then_some(()));
+    wait_for("the end of the copy", TIMEOUT, is_empty).unwrap();
+    deploy(&owner, 2);
+    assert!(fetch_from_volunteer(&owner).0 == random_bytes(4 * MIB + 5, 2));
+}

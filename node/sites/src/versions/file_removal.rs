@@ -88,11 +88,17 @@ impl FileSearch {
 
 impl Sites {
     /// Removes a file from all versions and previews of a site, on all members; or a directory, if the path ends with a slash. If
-    /// the future is dropped, it may still be removed.
+    /// the future is dropped, it may still be removed. `unpublish` runs after the removal, and before the search for public copies.
     ///
     /// # Errors
     /// The site does not exist, this node has no version of it with the file, or the record cannot be stored.
-    pub async fn remove_file(&self, site: &str, file: &str, progress: Reporter) -> Result<SiteFileRemoval> {
+    pub async fn remove_file(
+        &self,
+        site: &str,
+        file: &str,
+        progress: Reporter,
+        unpublish: impl Future<Output = ()>,
+    ) -> Result<SiteFileRemoval> {
         let site = parse_name(site)?;
         let mut path = join("", file);
         if is_directory(file) && !path.is_empty() {
@@ -116,6 +122,7 @@ impl Sites {
             records.apply_all(changes).await.map_err(record_error)?;
         }
         let Confirmations { confirmed, missing } = records.replicated().await;
+        unpublish.await;
         progress.note("check", "looking for other copies of the removed bytes");
         let mut warnings = self.describe_remaining(&site, &path, search.cids.clone()).await;
         warnings.extend(self.preview_details(&site).map(|(site, _)| {

@@ -65,7 +65,7 @@ impl Fixture {
     }
 
     async fn remove_file(&self, host: &str, path: &str) -> Result<usize, ErrorCode> {
-        let outcome = self.sites.remove_file(host, path, Reporter::mute()).await;
+        let outcome = self.sites.remove_file(host, path, Reporter::mute(), async {}).await;
         outcome.map(|removal| removal.rewritten.len()).map_err(|error| error.0.code)
     }
 
@@ -144,7 +144,7 @@ async fn a_root_with_a_removed_file_is_withheld_and_cannot_be_published() {
     let node = Fixture::new();
     let clean = node.deploy(SITE, "1", &[]).await.current.root.0;
     let leaked = node.deploy(SITE, "2", &[("a.txt", "leak"), ("copy.txt", "leak")]).await.current.root.0;
-    let removal = node.sites.remove_file(SITE, "a.txt", Reporter::mute()).await.unwrap();
+    let removal = node.sites.remove_file(SITE, "a.txt", Reporter::mute(), async {}).await.unwrap();
     assert_eq!(removal.warnings, ["version 2 of www.example has the same bytes as copy.txt"]);
     node.sites.check_publishable(clean).await.unwrap();
     assert_eq!(node.sites.check_publishable(leaked).await.unwrap_err().0.code, ErrorCode::Refused);

@@ -69,6 +69,7 @@ mod ticket_reach;
 mod traffic;
 mod users;
 mod vitals;
+mod volunteer_table;
 mod volunteers;
 mod watchdog;
 mod web;

@@ -57,7 +57,7 @@ pub(crate) struct NodeState {
     pub(crate) store_faults: StoreFaults,
     pub(crate) memory: crate::memory::NodeMemory,
     pub(crate) vitals: Vitals,
-    pub(crate) volunteers: crate::volunteers::Volunteers,
+    pub(crate) volunteers: crate::volunteer_table::Volunteers,
     pub(crate) users: Arc<crate::users::Users>,
     pub(crate) geo: Arc<pop_web_rules::geo::GeoSource>,
 }

@@ -54,6 +54,7 @@ mod repo_owner;
 mod restart;
 mod serve;
 mod service;
+mod settings_file;
 mod shared_dir;
 mod signing_key;
 mod sim;

@@ -22,14 +22,13 @@ use tokio::sync::{Mutex, watch};
 
 pub use self::parts::strictest;
 pub use self::renames::FormerEntries;
-pub(crate) use self::stored::is_entry_part;
 pub use self::stored::{
-    ENTRY_FOLDER, OpenedMark, access_folders, converted_key, entries_by_name, entry_folder, is_shared_entry,
-    opened_key,
+    OpenedMark, access_folders, converted_key, entries_by_name, entry_folder, opened_key,
 };
 use self::stored::{StoredHost, StoredList, WantedHost};
 use self::view::View;
 pub use self::view::{ChangedNames, HostAccess};
+pub use crate::records::entry_keys::{ENTRY_FOLDER, is_shared_entry};
 use crate::records::{ClusterRecords, Record, RecordError, Records};
 
 /// What [`Hosts`] needs of a node.

@@ -26,6 +26,7 @@
 
 mod cluster_records;
 mod decision;
+pub(crate) mod entry_keys;
 mod feed;
 mod long_value;
 mod members;

@@ -39,7 +39,7 @@ pub(crate) fn own_gateway(node: &NodeState, site: &str) -> Option<String> {
 }
 
 /// Returns the origin of a URL, as a browser writes it.
-pub(super) fn origin(url: &str) -> Option<String> {
+fn origin(url: &str) -> Option<String> {
     Some(Url::parse(url).ok()?.origin().ascii_serialization())
 }
 

@@ -59,7 +59,7 @@ pub struct FetchResult {
 /// A client for trustless gateways. Clones share its connections and limits.
 #[derive(Clone, Debug)]
 pub struct Upstreams {
-    pub(crate) client: HttpClient,
+    client: HttpClient,
     threads: TaskTracker,
 }
 
@@ -157,6 +157,20 @@ impl Upstreams {
                 }
             }
         }
+    }
+
+    /// Asks a gateway for a part of a block, and compares it. Cancel safe.
+    ///
+    /// # Errors
+    /// The gateway does not send these bytes within `limit`, redirects, or does not allow other origins.
+    pub async fn check_sample(
+        &self,
+        gateway: &BaseUrl,
+        sample: &crate::BlockSample,
+        limit: Duration,
+    ) -> Result<(), GatewayError> {
+        let check = self.client.check_sample(gateway, sample);
+        tokio::time::timeout(limit, check).await.map_err(|_| GatewayError::Stalled(limit))?
     }
 
     /// Queries an HTTP index for the providers of `root`.

@@ -159,7 +159,8 @@ impl Lab {
     /// Returns the seconds beyond Caddy's: for the start of a video, for a jump, and for each of the faults.
     fn measure_delays(&self) -> Result<Vec<f64>> {
         let [caddy, ours] = [":8443", ""].map(|port| self.visit("chromium", port, "film.webm"));
-        let (caddy, ours) = (caddy?.0, ours?.0);
+        let caddy = caddy?.0;
+        let ours = ours?.0;
         let difference = |name| anyhow::Ok(seconds(&ours, name)? - seconds(&caddy, name)?);
         let mut delays = vec![difference("start")?, difference("jump")?];
         let caddy = seconds(&self.visit("chromium", ":8443", "small.bin")?.0, "seconds")?;

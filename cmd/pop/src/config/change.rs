@@ -54,7 +54,7 @@ impl Change<'_> {
 pub(super) async fn run(given_key: &str, change: Change<'_>, context: &Context) -> Result<(), Error> {
     let key = &given_key.replace('-', "_");
     crate::client::check_version(&context.repo).await?;
-    let path = super::config_path(context)?;
+    let path = crate::settings_file::config_path(context)?;
     if let Change::Set(value) | Change::Add(value) = change {
         check_retired(key, value, Origin::File).transpose().map_err(|error| config_error(&error))?;
         if let Some(setting) = pop_config::find_row(key) {
@@ -128,7 +128,7 @@ impl<'a> Draft<'a> {
             Self { file, key, change, before, earlier, next: load_as_node(context).await.ok(), value };
         if let (Some(earlier), Some(next)) = (&draft.earlier, &draft.next)
             && !has_mark(key, Mark::Clients)
-            && let Err(error) = super::check_new_jobs_have_clients(earlier, next)
+            && let Err(error) = crate::settings_file::check_new_jobs_have_clients(earlier, next)
         {
             return draft.undo().and(Err(error));
         }

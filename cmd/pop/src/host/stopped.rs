@@ -9,7 +9,7 @@ use pop_web_rules::{PasswordHash, Protection};
 
 use crate::context::Context;
 use crate::errors::{file_error, write_error};
-use crate::{config, repo_owner, signing_key};
+use crate::{repo_owner, settings_file, signing_key};
 
 pub(super) fn list(context: &Context) -> Result<Vec<ListedHost>, Error> {
     let config = context.load_config()?;
@@ -32,7 +32,8 @@ pub(super) fn change(
     mut changes: Vec<HostChange>,
     context: &Context,
 ) -> Result<ChangedHost, Error> {
-    let file = LockedConfigFile::lock(&config::config_path(context)?).map_err(|error| write_error(&error))?;
+    let file =
+        LockedConfigFile::lock(&settings_file::config_path(context)?).map_err(|error| write_error(&error))?;
     let saved = context.load_config()?;
     if let Some(source) = saved.hosts_overridden_by() {
         let error = Error::new(ErrorCode::Refused, format!("{source} overrides the zones of config.toml"));
@@ -59,7 +60,7 @@ pub(super) fn change(
         // A removal is not checked, so that removals can repair a file step by step.
         record_removal(name, context)?;
     } else {
-        config::check_new_jobs_have_clients(&saved, &next)?;
+        settings_file::check_new_jobs_have_clients(&saved, &next)?;
         // The other settings may be consistent only with the flags of the daemon.
         next.check_hosts().map_err(|error| Error::of(ErrorCode::Usage, &error))?;
     }

@@ -58,7 +58,7 @@ pub(super) fn check_changeable(current: &EffectiveConfig, context: &Context) -> 
                 .with_hint("change the zones where the node is started; with Helm, in the value `zones`"));
         }
     }
-    LockedConfigFile::lock(&crate::config::config_path(context)?)
+    LockedConfigFile::lock(&crate::settings_file::config_path(context)?)
         .map(drop)
         .map_err(|error| write_error(&error))
 }

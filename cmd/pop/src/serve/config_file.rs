@@ -49,7 +49,7 @@ pub(super) fn complete_https(named: &Named, context: &Context) -> Result<(), Err
     let needed = settings::missing_for(named, &saved.show(), &hosts)?;
     let config = Config::load(&context.repo, &needed).map_err(|error| config_error(&error))?;
     check_first_start(&context.repo, &config).map_err(|error| start_error(&error, named))?;
-    let path = crate::config::config_path(context)?;
+    let path = crate::settings_file::config_path(context)?;
     let file = LockedConfigFile::lock(&path).map_err(|error| write_error(&error))?;
     for (key, value) in &needed {
         file.set(key, value).map_err(|error| write_error(&error))?;
@@ -111,7 +111,7 @@ pub(super) async fn apply(client: &Client, missing: &Settings, context: &Context
     if missing.is_empty() {
         return Ok(());
     }
-    let path = crate::config::config_path(context)?;
+    let path = crate::settings_file::config_path(context)?;
     // The lock stays, so that restoring the file undoes no change of another command.
     let file = LockedConfigFile::lock(&path).map_err(|error| write_error(&error))?;
     let before = std::fs::read(&path).map_err(|error| file_error(&path, &error))?;

@@ -14,19 +14,11 @@ use sha2::{Digest, Sha256};
 
 use super::parts::{join, split};
 use super::{OldTerms, OldZoneEntries};
+use crate::records::entry_keys::{CONVERTED, ENTRY_FOLDER, OPENED, REMOVED, is_entry_part, last_name};
 use crate::records::{ClusterRecords, MAX_VALUE, MissedChange, Record, Records, Stamp};
 
-/// The folder of the entries that members share. A key goes on with `NAME/HASH`, and a value is a part in JSON.
-pub const ENTRY_FOLDER: &str = "site-access/";
 /// The folder of the entries that members have in their settings. A key goes on with `NAME/PEER/HASH`.
 const DECLARED_FOLDER: &str = "host-access/";
-/// The record which says that the owner has ended the last private entry. Without it, that entry may only be lost.
-const OPENED: &str = "opened";
-/// The record which says that its folder has all entries, so that older records of sites and zones add none. For shared
-/// entries, its value is the last [`OldTerms::version`] that they include.
-const CONVERTED: &str = "converted";
-/// The record which says that the host was removed. Its value is the time in the stamp of the newest restriction that has ended.
-const REMOVED: &str = "removed";
 /// The end of the key of a public part. In a record without it, `public` lifts only a login and forward auth.
 const PUBLIC_ENDING: &str = "-public";
 
@@ -154,13 +146,6 @@ pub fn converted_key(name: &str) -> String {
     format!("{}{CONVERTED}", entry_folder(name))
 }
 
-/// Returns whether a record is a shared entry, or tells how to read those. The other records in their folder open a name.
-pub fn is_shared_entry(record: &Record) -> bool {
-    record.key.starts_with(ENTRY_FOLDER)
-        && !record.is_deleted
-        && ![OPENED, REMOVED].contains(&last_name(record))
-}
-
 /// Returns whether a record in the [`access_folders`] of a name keeps visitors out.
 fn is_restriction(record: &Record) -> bool {
     !record.is_deleted
@@ -175,15 +160,6 @@ pub fn entries_by_name(records: &Records) -> BTreeMap<String, String> {
         hashes.entry(name_in(&record.key).unwrap_or_default().to_owned()).or_default().update(&record.key);
     }
     hashes.into_iter().map(|(name, hash)| (name, hex::encode(&hash.finalize()[..8]))).collect()
-}
-
-/// Returns whether a record is a part of a shared entry.
-pub(crate) fn is_entry_part(record: &Record) -> bool {
-    is_shared_entry(record) && last_name(record) != CONVERTED
-}
-
-fn last_name(record: &Record) -> &str {
-    record.key.rsplit('/').next().unwrap_or_default()
 }
 
 /// Returns the restrictions in a result of [`StoredHost::to_copy`].

@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 
 use super::{ChangeContext, Replica};
-use crate::hosts::{ENTRY_FOLDER, is_entry_part};
 use crate::records::decision::Decision;
+use crate::records::entry_keys::{ENTRY_FOLDER, is_entry_part};
 use crate::records::record::Record;
 use crate::records::storage::UnsavedRows;
 use crate::records::table::Provenance;

@@ -1,6 +1,6 @@
 // In a page: collects a download in the origin's private file system, and saves it when it is whole.
 
-/** @typedef {{ url: string, download: string | null }} Link */
+/** @typedef {{ url: string, download: string | null, rel: string }} Link */
 
 /** The name of the folder, of the locks, and of the unfinished downloads of this tab. */
 const NAME = "pop-volunteers";
@@ -9,7 +9,9 @@ const SAVED = /\.(7z|apk|appimage|bz2|deb|dmg|exe|gz|img|iso|msi|pkg|rar|rpm|tar
 
 /** @type {Map<string, { link: Link, stop: AbortController, begun: number }>} */
 const downloads = new Map();
-let isFollowing = false;
+/** @type {WeakSet<Element>} */
+const ownAnchors = new WeakSet();
+let lastDownload = "";
 let leavingUntil = 0;
 
 const openFolder = async () => (await navigator.storage.getDirectory()).getDirectoryHandle(NAME, { create: true });
@@ -36,11 +38,10 @@ async function sweep() {
 }
 
 /** @param {Link} link */
-function follow({ url, download }) {
-  isFollowing = true;
-  const anchor = Object.assign(document.createElement("a"), { href: url, target: "_self" }, download === null ? {} : { download });
+function follow({ url, download, rel }) {
+  const anchor = Object.assign(document.createElement("a"), { href: url, rel, target: "_self" }, download === null ? {} : { download });
+  ownAnchors.add(anchor);
   anchor.click();
-  isFollowing = false;
 }
 
 /**
@@ -129,7 +130,7 @@ async function save(link, stop) {
       const kept = 3e5 + list.size / 1e4;
       await writeFile(folder, "expires", `${Date.now() + kept}`);
       stop.signal.throwIfAborted();
-      follow({ url: URL.createObjectURL(file), download: name });
+      follow({ url: URL.createObjectURL(file), download: name, rel: "" });
       setTimeout(sweep, kept + 1000);
     } catch (error) {
       if (!(error instanceof Interrupted)) await parent.removeEntry(list.cid, { recursive: true });
@@ -163,23 +164,31 @@ async function download(link) {
 function onNavigate(event) {
   const { destination, downloadRequest, navigationType, sourceElement } = event;
   const { origin, pathname, href } = new URL(destination.url);
-  const isNew = (navigationType === "push" || navigationType === "replace") && !event.formData;
-  if (isFollowing || !isNew || event.defaultPrevented || (destination.sameDocument && downloadRequest === null)) return;
-  if (downloadRequest !== null || SAVED.test(pathname)) {
+  const isNew = navigationType === "push" || navigationType === "replace";
+  // Firefox reports a download a second time, as an ordinary navigation.
+  const isRepeated = downloadRequest === null && href === lastDownload;
+  lastDownload = downloadRequest === null ? "" : href;
+  if (isRepeated || (sourceElement && ownAnchors.has(sourceElement))) return;
+  if (!isNew || event.defaultPrevented || (destination.sameDocument && downloadRequest === null)) return;
+  if (downloadRequest !== null || (SAVED.test(pathname) && !event.formData)) {
     if (!(sourceElement instanceof HTMLAnchorElement) || origin !== location.origin || !href.startsWith("http") || Date.now() < leavingUntil) return;
     event.preventDefault();
-    download({ url: href, download: downloadRequest });
+    download({ url: href, download: downloadRequest, rel: sourceElement.rel });
     return;
   }
   leavingUntil = Date.now() + 2000;
   // A script that leaves the page just after a click expects that the browser has the download.
   const recent = [...downloads].filter(([, { begun }]) => !event.userInitiated && Date.now() - begun < 15000);
-  if (!recent.length) return;
+  // Only a router passes values to a navigation, and it stays on the page.
+  if (!recent.length || destination.getState() !== undefined || event.info !== undefined) return;
   event.preventDefault();
   for (const [key, { stop }] of recent) downloads.delete(key) && stop.abort();
   setTimeout(() => {
-    for (const [, { link }] of recent) follow({ url: link.url, download: link.download ?? "" });
-    location[navigationType === "push" ? "assign" : "replace"](href);
+    for (const [, { link }] of recent) follow({ ...link, download: link.download ?? "" });
+    const button = sourceElement instanceof HTMLButtonElement || sourceElement instanceof HTMLInputElement ? sourceElement : null;
+    if (event.formData && sourceElement instanceof HTMLFormElement) HTMLFormElement.prototype.submit.call(sourceElement);
+    else if (event.formData) button?.form?.requestSubmit(button);
+    else location[navigationType === "push" ? "assign" : "replace"](href);
   });
 }
 

@@ -6,8 +6,26 @@
 const HEAD = 2 << 20;
 const ANSWER_BLOCKS = 4;
 
-/** @type {Map<string, { list: BlockList | null | undefined, until: number, next: number, etag?: string | null }>} */
+/** @type {Map<string, { list: BlockList | null | undefined, until: number, next: number }>} */
 const streams = new Map();
+
+/**
+ * Returns whether a player gets the version with which it has begun. The tag is stored, because the worker stops during a pause.
+ * @param {FetchEvent} event
+ * @param {number} first
+ * @param {string | null} etag
+ */
+async function isSameFile(event, first, etag) {
+  const key = `/.pop/players/${event.clientId}?${encodeURIComponent(event.request.url)}`;
+  const store = async () => {
+    const tags = await caches.open("pop-volunteers");
+    await tags.put(key, new Response(etag));
+    for (const old of (await tags.keys()).slice(0, -200)) await tags.delete(old);
+  };
+  const known = first > 0 && (await caches.match(key, { cacheName: "pop-volunteers" }).catch(() => undefined));
+  if (etag && !known) event.waitUntil(store());
+  return !etag || !known || etag === (await known.text());
+}
 
 /**
  * Answers a request for the bytes from `first` to `last` with their beginning. The player then asks for the rest.
@@ -34,18 +52,13 @@ async function answer(worker, event, first, last) {
   streams.set(key, known);
   const { list } = known;
   const head = list && (await asked);
-  /** A player must not get parts of two versions. */
-  const isSameFile = (/** @type {string | null} */ etag) => {
-    if (first === 0 || !known.etag) known.etag = etag;
-    return !etag || etag === known.etag;
-  };
   if (!list || (isJump && (head?.status !== 206 || head.headers.get("etag") !== list.etag))) {
     stop.abort();
     const plain = await fetch(event.request);
-    if (plain.ok && !isSameFile(plain.headers.get("etag"))) return Response.error();
+    if (plain.ok && !(await isSameFile(event, first, plain.headers.get("etag")))) return Response.error();
     return plain.type === "basic" ? new Response(plain.body, plain) : plain;
   }
-  if (!isSameFile(list.etag)) return Response.error();
+  if (!(await isSameFile(event, first, list.etag))) return Response.error();
   let sent = isJump ? Math.min(last + 1, first + HEAD, list.size) : first;
   const rest = sent > last ? [] : list.blocks.filter((block) => block.start + block.size > sent && block.start <= last);
   const blocks = rest.slice(0, isJump ? ANSWER_BLOCKS / 2 : ANSWER_BLOCKS);

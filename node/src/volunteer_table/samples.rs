@@ -15,7 +15,7 @@ const MAX_FILES: usize = 1024;
 
 /// The reason why a site has no sample.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum SampleError {
+pub(crate) enum SampleError {
     #[error("the site has no file of at least {MIN_VOLUNTEER_FILE} in the default format")]
     NoLargeFile,
     #[error("this node cannot read the site")]
@@ -23,19 +23,19 @@ pub(super) enum SampleError {
 }
 
 /// The large files of a version with their sizes, which are found at the first check.
-pub(super) struct LargeFiles {
-    pub(super) root: Cid,
+pub(crate) struct LargeFiles {
+    pub(crate) root: Cid,
     found: OnceLock<Vec<(Cid, u64)>>,
 }
 
 impl LargeFiles {
-    pub(super) const fn new(root: Cid) -> Self {
+    pub(crate) const fn new(root: Cid) -> Self {
         Self { root, found: OnceLock::new() }
     }
 
     /// Returns a part of the root, which a follower serves only with the whole version, and a random part of a large file. Blocks
     /// the thread.
-    pub(super) fn choose_samples(&self, source: &dyn BlockSource) -> Result<[BlockSample; 2], SampleError> {
+    pub(crate) fn choose_samples(&self, source: &dyn BlockSource) -> Result<[BlockSample; 2], SampleError> {
         let files = match self.found.get() {
             Some(files) => files,
             None => find(self.root, source).map(|files| self.found.get_or_init(|| files))?,

@@ -97,9 +97,12 @@ fn a_follower_delivers_the_large_files_of_each_version_until_the_site_is_protect
 #[test]
 fn a_follower_that_fails_its_check_is_not_named() {
     let [owner, _follower] = start_pair(&["--price", "1 FIL/GiB"]);
-    let find =
-        || Ok(owner.call(&["community", "list"])?[0]["volunteers"][0]["problem"].as_str().map(str::to_owned));
-    assert_eq!(wait_for("a check", TIMEOUT, find).unwrap(), "its gateway answers with status 402");
+    // A check before the copy is complete has another result.
+    let is_refused = || {
+        let problem = owner.call(&["community", "list"])?[0]["volunteers"][0]["problem"].clone();
+        Ok((problem == "its gateway answers with status 402").then_some(()))
+    };
+    wait_for("a check with status 402", TIMEOUT, is_refused).unwrap();
     assert_eq!(list(&owner, "film.bin", "").json().unwrap(), json!({ "volunteers": [] }));
 }
 

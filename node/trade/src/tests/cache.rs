@@ -158,7 +158,12 @@ async fn content_is_not_evicted_during_a_deal() {
 async fn content_larger_than_the_store_is_rejected_before_the_transfer() {
     let bank = Arc::<Bank>::default();
     let seller = Node::start(Setup { price: price(), bank: Arc::clone(&bank), ..Setup::default() });
-    let cache = Node::start(Setup { bank: Arc::clone(&bank), quota: ByteCount::GIB, ..small_store() });
+    let cache = Node::start(Setup {
+        price: price(),
+        bank: Arc::clone(&bank),
+        quota: ByteCount::GIB,
+        ..small_store()
+    });
     cache.join(&seller).await;
     let (kept, _) = seller.add_file(MIB, 1);
     let content = seller.add_file(2 * CAPACITY, 3);

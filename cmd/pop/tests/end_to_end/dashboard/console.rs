@@ -111,9 +111,12 @@ fn a_member_that_does_not_report_a_zone_is_named_and_has_no_row() {
 #[test]
 #[ignore = "needs Chromium, Node.js, curl, and playwright-core and axe-core in POP_BROWSER_MODULES"]
 fn an_admin_does_each_job_in_a_browser() {
-    let [node, second] = [(); 2].map(|()| Node::start(&[]).unwrap());
+    // The page warns if the capacity exceeds the free disk.
+    let [node, second] = [(); 2].map(|()| Node::start(&["--capacity", "256MiB"]).unwrap());
     let mut script = Command::new("node");
     script.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/end_to_end/dashboard/console.mjs"));
     script.arg(env!("CARGO_BIN_EXE_pop")).args([node.repo(), second.repo()]).current_dir(node.file(""));
-    assert!(script.status().unwrap().success(), "{}", node.log_tail());
+    let output = script.output().unwrap();
+    let [steps, error] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    assert!(output.status.success(), "{steps}{error}{}", node.log_tail());
 }

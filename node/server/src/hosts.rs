@@ -40,6 +40,17 @@ pub struct SiteVersion {
     pub variants: Option<Cid>,
     /// Other deploys, usually earlier ones, in the order in which they are tried.
     pub fallbacks: Vec<FallbackRoot>,
+    /// The earlier deploys that are stored and not withdrawn, the newest first. Only a visitor that names the hash of one of
+    /// their files gets anything of it.
+    pub earlier: Vec<FallbackRoot>,
+}
+
+impl SiteVersion {
+    /// Returns a version that has only its files.
+    #[must_use]
+    pub const fn new(root: Cid) -> Self {
+        Self { root, variants: None, fallbacks: Vec::new(), earlier: Vec::new() }
+    }
 }
 
 /// Another deploy, in which scripts, styles and fonts are looked up that the current one lacks.

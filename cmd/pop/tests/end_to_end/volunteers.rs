@@ -30,9 +30,12 @@ fn deploy(owner: &Node, seed: u64) {
 
 /// Asks for the list of a path. Each of the `headers` ends with a line break.
 fn list(owner: &Node, path: &str, headers: &str) -> HttpResponse {
+    get(owner, &format!("/.pop/blocks/{path}"), headers)
+}
+
+fn get(owner: &Node, path: &str, headers: &str) -> HttpResponse {
     let mut stream = TcpStream::connect(owner.gateway().unwrap()).unwrap();
-    write!(stream, "GET /.pop/blocks/{path} HTTP/1.1\r\nHost: {SITE}\r\nConnection: close\r\n{headers}\r\n")
-        .unwrap();
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: {SITE}\r\nConnection: close\r\n{headers}\r\n").unwrap();
     let mut bytes = Vec::new();
     stream.read_to_end(&mut bytes).unwrap();
     HttpResponse::parse(&bytes, false).unwrap()
@@ -92,6 +95,34 @@ fn a_follower_delivers_the_large_files_of_each_version_until_the_site_is_protect
     owner.call(&["access", "add", SITE, "/other/*", "--allow", "192.0.2.1"]).unwrap();
     assert_eq!(list(&owner, "film.bin", "").head.status, 404);
     assert_eq!(owner.call(&["community", "list"]).unwrap()[0]["volunteers"], json!([]));
+}
+
+#[test]
+fn a_begun_file_outlasts_deploys_until_its_owner_withdraws_it() {
+    let withdrawals: [&[&str]; 4] = [
+        &["site", "rm", SITE, "--file", "film.bin"],
+        &["site", "deploy", SITE, "site", "--no-fallback"],
+        &["access", "add", SITE, "/other/*", "--allow", "192.0.2.1"],
+        &["name", "remove", SITE],
+    ];
+    for withdrawal in withdrawals {
+        let [owner, _follower] = start_pair(&[]);
+        let (bytes, begun) = fetch_from_volunteer(&owner);
+        let url = begun["file"].as_str().unwrap();
+        deploy(&owner, 2);
+        fs::remove_file(owner.file("site/film.bin")).unwrap();
+        owner.call(&["site", "deploy", SITE, "site"]).unwrap();
+        let rest = get(&owner, url, "Range: bytes=3000000-\r\n");
+        assert!(rest.head.status == 206 && rest.body == bytes[3_000_000..]);
+        assert_eq!(rest.head.header("cache-control"), Some("no-store"));
+        let guessed = format!("/.pop/files/{}/film.bin", begun["root"].as_str().unwrap());
+        for path in ["/film.bin", &guessed, &url.replace("film.bin", "small.bin")] {
+            assert_eq!(get(&owner, path, "").head.status, 404, "{path}");
+        }
+        owner.call(withdrawal).unwrap();
+        let is_gone = || Ok((get(&owner, url, "Range: bytes=0-0\r\n").head.status == 404).then_some(()));
+        wait_for(&format!("404 after {withdrawal:?}"), TIMEOUT, is_gone).unwrap();
+    }
 }
 
 #[test]

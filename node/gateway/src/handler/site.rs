@@ -72,8 +72,7 @@ pub(super) async fn respond(
     if let Some(response) = volunteers::script_response(&head).filter(|_| !is_alias) {
         return if head.method == Method::HEAD { super::remove_body(response) } else { response };
     }
-    let listed = volunteers::listed_url(&head).filter(|_| !is_alias);
-    let is_list = listed.map(|url| head.uri = url).is_some();
+    let asked = if is_alias { None } else { volunteers::take_prefix(&mut head) };
     let host = RequestHost {
         is_https: visitor.is_https(),
         name: visitor.host_name().to_owned(),
@@ -109,9 +108,9 @@ pub(super) async fn respond(
         Err(redirect_from_alias(&outcome, &request, &RequestHost { name: name.clone(), ..host }, &head.uri))
     } else {
         let access = FileAccess { state, site, visitor, uri: &head.uri };
-        if is_list {
-            let list = volunteers::respond_with_list(&files, &access, &mut request, &outcome, &changes);
-            return Box::pin(list).await.unwrap_or_else(|error| error_response(error, &request));
+        if let Some(asked) = asked {
+            let own = volunteers::respond(asked, &files, &access, &mut request, &outcome, &changes);
+            return Box::pin(own).await.unwrap_or_else(|error| error_response(error, &request));
         }
         respond_to_method(&files, &access, &mut request, &outcome, &mut changes, &mut variation).await
     };

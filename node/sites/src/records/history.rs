@@ -255,6 +255,32 @@ impl History {
             .collect()
     }
 
+    /// Returns the pinned versions before `served` of which nothing is withdrawn, the newest first. Each ends a day after the
+    /// next one has begun.
+    pub(crate) fn earlier(&self, served: &Version, privacy: &Privacy) -> Vec<Fallback> {
+        let kept = self.kept();
+        let mut found: Vec<Fallback> = Vec::new();
+        let mut newer = served;
+        for older in self.versions().rev().skip_while(|version| version.number >= served.number) {
+            if served.bundle.key.is_some() || !(newer.keeps_fallbacks || newer.rollback_to.is_some()) {
+                break;
+            }
+            let root = older.bundle.root;
+            let is_new =
+                root != served.bundle.root && found.iter().all(|one| one.version.bundle.root != root);
+            if is_new
+                && kept.contains(&older.bundle)
+                && self.can_be_fallback(older)
+                && self.is_filtered(root)
+                && self.may_show(root, privacy)
+            {
+                found.push(Fallback::new(*older, newer.time));
+            }
+            newer = older;
+        }
+        found
+    }
+
     /// Returns the current version for a command that builds on it.
     pub(crate) fn require_current(&self, site: &str) -> Result<Version> {
         self.current().ok_or_else(|| {

@@ -79,7 +79,10 @@ impl SiteState {
         let Bundle { cid, root, variants, key, .. } = current.bundle;
         let mut unsearched = Vec::new();
         let unfiltered = self.hidden_files(&history, root, key.is_some(), &mut unsearched);
-        let mut version = SiteVersion { root: root.0, variants: Some(variants.0), fallbacks: Vec::new() };
+        let mut version = SiteVersion { variants: Some(variants.0), ..SiteVersion::new(root.0) };
+        let earlier = history.earlier(&current, &privacy).into_iter();
+        let stored = earlier.filter(|one| !self.evicted.contains(&one.version.bundle.cid.0));
+        version.earlier.extend(stored.filter_map(|one| one.to_served()));
         for fallback in history.fallbacks_to_serve(&current, &privacy, unix_seconds()) {
             let bundle = fallback.version.bundle;
             // The lookup in an evicted version waits for other sources, so a request makes at most one.

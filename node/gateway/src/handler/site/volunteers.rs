@@ -1,16 +1,19 @@
-//! What a browser needs to fetch a site's large files from volunteers: the script, and the list of a file's blocks.
+//! What a browser needs to fetch a site's large files from volunteers: the script, the list of a file's blocks, and the
+//! file that a player has begun.
 
 use std::io::Read as _;
 use std::sync::LazyLock;
+use std::time::SystemTime;
 
 use axum::body::Body;
 use flate2::Compression;
 use flate2::read::GzEncoder;
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri, header};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
+use pop_dag::Cid;
 use pop_dag::unixfs::{RawLeaf, raw_leaves};
-use pop_server::{HttpError, Target, headers};
-use pop_web_rules::{HeaderChanges, RuleOutcome};
+use pop_server::{CDN_CACHE_HEADERS, HttpError, Target, headers};
+use pop_web_rules::{HeaderChanges, RuleOutcome, encode_path};
 use serde_json::{Value, json};
 
 use super::files::{SiteFile, SiteFiles};
@@ -20,11 +23,14 @@ use crate::content::resolved_path::ContentKind;
 use crate::request::content_request::ContentRequest;
 use crate::response::{body, redirects};
 use crate::router::MIN_VOLUNTEER_FILE;
+use crate::sent_file::SentFile;
 
 /// The path of the script, which is also the service worker.
 const SCRIPT_PATH: &str = "/.pop/volunteers.js";
 /// What comes before the path of a file in the path of its list.
 const LIST_PREFIX: &str = "/.pop/blocks";
+/// What comes before the CID and the path of a file in the URL that outlasts a deploy.
+const FILE_PREFIX: &str = "/.pop/files/";
 /// The request header with the offset of the first byte that a list covers.
 const OFFSET: &str = "pop-offset";
 /// The maximum number of blocks in one list.
@@ -73,17 +79,36 @@ pub(super) fn script_response(head: &Parts) -> Option<Response<Body>> {
     Some(response)
 }
 
-/// Returns the URL of the file whose list a request asks for, if it does.
-pub(super) fn listed_url(head: &Parts) -> Option<Uri> {
-    let rest = head.uri.path_and_query()?.as_str().strip_prefix(LIST_PREFIX)?;
-    (rest.starts_with('/') && matches!(head.method, Method::GET | Method::POST)).then(|| rest.parse().ok())?
+/// What the script asks about a URL of the site.
+pub(super) enum Asked {
+    /// The list of its blocks.
+    List,
+    /// The file with this CID, also if a deploy has replaced or deleted it.
+    File(Cid),
 }
 
-/// Responds with the list for the URL of `request`. It is empty if the browser should ask for that URL itself.
+/// Returns what a request of the script asks for, and leaves only the URL of the site in `head`.
+pub(super) fn take_prefix(head: &mut Parts) -> Option<Asked> {
+    let target = head.uri.path_and_query()?.as_str();
+    let (asked, url) = match (target.strip_prefix(LIST_PREFIX), &head.method) {
+        (Some(url), &Method::GET | &Method::POST) if url.starts_with('/') => (Asked::List, url),
+        (None, &Method::GET) => {
+            let rest = target.strip_prefix(FILE_PREFIX)?;
+            let (cid, url) = rest.split_at(rest.find('/')?);
+            (Asked::File(cid.parse().ok()?), url)
+        }
+        _ => return None,
+    };
+    head.uri = url.parse().ok()?;
+    Some(asked)
+}
+
+/// Responds to a request of the script. A list is empty if the browser should ask for the URL itself.
 ///
 /// # Errors
 /// The site has no invitation or is not public (404), or a block cannot be read.
-pub(super) async fn respond_with_list(
+pub(super) async fn respond(
+    asked: Asked,
     files: &SiteFiles<'_>,
     access: &FileAccess<'_>,
     request: &mut ContentRequest,
@@ -98,6 +123,11 @@ pub(super) async fn respond_with_list(
     // A zone can have a path of the site's host.
     let is_own =
         router.route(host, access.uri.path()).is_some_and(|route| matches!(route.target, Target::Site(_)));
+    if let Asked::File(cid) = asked {
+        let file = if is_own { find_begun_file(cid, files, request).await } else { None };
+        let Some(file) = file else { return Ok(json_response(StatusCode::NOT_FOUND, &json!({}))) };
+        return respond_with_begun_file(files, access, request, file, changes).await;
+    }
     let has_objected = request.headers.get("sec-gpc").is_some_and(|value| value == "1");
     let list = if is_own && !has_objected && !volunteers.is_empty() {
         list_blocks(files, access, request, rules, changes, volunteers).await?
@@ -105,6 +135,41 @@ pub(super) async fn respond_with_list(
         None
     };
     Ok(json_response(StatusCode::OK, &list.unwrap_or_else(|| json!({ "volunteers": [] }))))
+}
+
+/// Finds a large file in the current version or in an earlier one.
+///
+/// The worker cuts one response into many, and a deploy ends no running response. Only those who could read the file have its CID.
+async fn find_begun_file(cid: Cid, files: &SiteFiles<'_>, request: &ContentRequest) -> Option<SiteFile> {
+    let earlier = files.version.earlier.iter().filter(|one| SystemTime::now() < one.until);
+    let roots: Vec<_> = [files.version.root].into_iter().chain(earlier.map(|one| one.root)).collect();
+    for root in roots {
+        if let Ok(Some(file)) = files.find(root, request.target.segments.clone()).await
+            && file.resolved.cid == cid
+            && matches!(file.resolved.kind, ContentKind::File(size) if size >= MIN_VOLUNTEER_FILE)
+        {
+            return Some(file);
+        }
+    }
+    None
+}
+
+/// Responds with such a file. No cache may store it, because its owner can withdraw it.
+async fn respond_with_begun_file(
+    files: &SiteFiles<'_>,
+    access: &FileAccess<'_>,
+    request: &mut ContentRequest,
+    file: SiteFile,
+    changes: &HeaderChanges,
+) -> Result<Response<Body>, HttpError> {
+    access.check(&file, &request.headers).await?;
+    let mut response = respond_with_file(files, request, file, changes).await?;
+    response.extensions_mut().remove::<SentFile>();
+    for name in CDN_CACHE_HEADERS {
+        response.headers_mut().remove(name);
+    }
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    Ok(response)
 }
 
 /// Returns the list, if the URL leads to a large file of the current version that is sent as it is stored.
@@ -137,6 +202,7 @@ async fn list_blocks(
         .read(move |blocks| raw_leaves(&cid, offset, MAX_BLOCKS, blocks).map_err(body::read_error));
     let is_large = |leaf: &RawLeaf| leaf.size >= MIN_BLOCK || leaf.start + leaf.size == size.get();
     let Some(leaves) = leaves.await?.filter(|leaves| leaves.iter().all(is_large)) else { return Ok(None) };
+    let lasting = format!("{FILE_PREFIX}{cid}{}", encode_path(file.path.iter().map(String::as_str), false));
     request.method = Method::HEAD;
     for name in redirects::PRECONDITION_HEADERS.into_iter().chain([header::ACCEPT_ENCODING]) {
         request.headers.remove(name);
@@ -152,6 +218,7 @@ async fn list_blocks(
         "volunteers": volunteers,
         "root": files.version.root.to_string(),
         "cid": cid.to_string(),
+        "file": lasting,
         "size": size.get(),
         "type": text(&sent, "content-type"),
         "etag": text(&sent, "etag"),

@@ -107,7 +107,7 @@ impl Fixture {
                     .with_filters(filters),
             )
         });
-        let version = Arc::new(SiteVersion { root, variants: None, fallbacks: Vec::new() });
+        let version = Arc::new(SiteVersion::new(root));
         let target = match kind {
             Kind::Site => Target::Site(ServedSite::new(version, SiteTerms::default())),
             Kind::Zone => Target::Handler(zone.clone()),

@@ -69,7 +69,7 @@ impl Router for MemoryHosts {
 
 fn start(settings: GatewaySettings) -> (Arc<GatewayState>, Arc<MemoryHosts>) {
     let SampleContent { blocks, root, .. } = sample_content();
-    let version = SiteVersion { root: root.parse().unwrap(), variants: None, fallbacks: Vec::new() };
+    let version = SiteVersion::new(root.parse().unwrap());
     let hosts = Arc::new(MemoryHosts {
         blocks: Arc::new(blocks),
         version: Arc::new(version),
@@ -111,7 +111,7 @@ async fn a_new_entry_for_a_file_guards_its_prepared_response_under_another_url()
     let root = dag::dir(&[("team.html", page)], &mut blocks);
     let hosts = Arc::new(MemoryHosts {
         blocks: Arc::new(blocks),
-        version: Arc::new(SiteVersion { root, variants: None, fallbacks: Vec::new() }),
+        version: Arc::new(SiteVersion::new(root)),
         terms: Mutex::default(),
         commands: Mutex::default(),
     });

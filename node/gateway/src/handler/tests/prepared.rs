@@ -75,7 +75,7 @@ fn serve(settings: GatewaySettings, all: MemoryBlocks) -> (Arc<GatewayState>, Ar
 }
 
 fn deploy(content: &ChangingContent, root: Cid, fallbacks: Vec<FallbackRoot>) {
-    let version = SiteVersion { root, variants: None, fallbacks };
+    let version = SiteVersion { fallbacks, ..SiteVersion::new(root) };
     *content.hosted.lock().unwrap() = Some(hosting::site(version));
 }
 

@@ -28,7 +28,7 @@ fn tree(files: &[&str], blocks: &mut MemoryBlocks) -> Cid {
 }
 
 fn version(root: Cid) -> SiteVersion {
-    SiteVersion { root, variants: None, fallbacks: Vec::new() }
+    SiteVersion::new(root)
 }
 
 /// Returns a public gateway, which serves only verifiable formats by CID and retrieves for no client.

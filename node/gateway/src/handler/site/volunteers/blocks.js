@@ -1,7 +1,7 @@
 // Fetches the blocks of a file from volunteers and from the site's owner, and checks each against its hash.
 
 /** @typedef {{ hash: string, start: number, size: number }} Block */
-/** @typedef {{ url: string, volunteers: string[], root: string, cid: string, size: number, type: string, etag: string, blocks: Block[] }} BlockList */
+/** @typedef {{ url: string, volunteers: string[], root: string, cid: string, file: string, size: number, type: string, etag: string, blocks: Block[] }} BlockList */
 /** @typedef {{ origin: string, bytes: number, time: number, busy: number, isDropped: boolean }} Source */
 /** @typedef {{ source: Source, block: Block, received: number, heard: number, stop: AbortController }} Transfer */
 

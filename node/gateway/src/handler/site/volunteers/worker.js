@@ -9,22 +9,45 @@ const ANSWER_BLOCKS = 4;
 /** @type {Map<string, { list: BlockList | null | undefined, until: number, next: number }>} */
 const streams = new Map();
 
+/** @typedef {{ etag: string | null, file?: string }} Begun The version of a file that a player has begun, and its lasting URL. */
+
 /**
- * Returns whether a player gets the version with which it has begun. The tag is stored, because the worker stops during a pause.
+ * Returns the version with which a player has begun, or takes `current` for it. It is stored, because the worker stops during a pause.
  * @param {FetchEvent} event
  * @param {number} first
- * @param {string | null} etag
+ * @param {Begun} current
+ * @returns {Promise<Begun>}
  */
-async function isSameFile(event, first, etag) {
+async function findBegun(event, first, current) {
   const key = `/.pop/players/${event.clientId}?${encodeURIComponent(event.request.url)}`;
   const store = async () => {
-    const tags = await caches.open("pop-volunteers");
-    await tags.put(key, new Response(etag));
-    for (const old of (await tags.keys()).slice(0, -200)) await tags.delete(old);
+    const players = await caches.open("pop-volunteers");
+    await players.put(key, Response.json(current));
+    for (const old of (await players.keys()).slice(0, -200)) await players.delete(old);
   };
-  const known = first > 0 && (await caches.match(key, { cacheName: "pop-volunteers" }).catch(() => undefined));
-  if (etag && !known) event.waitUntil(store());
-  return !etag || !known || etag === (await known.text());
+  const stored = first > 0 && (await caches.match(key, { cacheName: "pop-volunteers" }).catch(() => undefined));
+  /** @type {Begun} */
+  const begun = stored ? await stored.json() : current;
+  // A player can begin before a volunteer has the file.
+  if (current.etag && (!stored || (begun.etag === current.etag && current.file && !begun.file))) event.waitUntil(store());
+  return begun;
+}
+
+/**
+ * Answers from the owner alone, with the version that the player has begun.
+ * @param {FetchEvent} event
+ * @param {number} first
+ */
+async function answerFromOwner(event, first) {
+  const copy = (/** @type {Response} */ response) => (response.type === "basic" ? new Response(response.body, response) : response);
+  const plain = await fetch(event.request);
+  const etag = plain.ok ? plain.headers.get("etag") : null;
+  const begun = await findBegun(event, first, { etag });
+  if (begun.etag === etag) return copy(plain);
+  if (!begun.file) return etag ? Response.error() : copy(plain);
+  void plain.body?.cancel();
+  const earlier = await fetch(begun.file, { headers: { range: event.request.headers.get("range") ?? "" } });
+  return earlier.ok ? copy(earlier) : Response.error();
 }
 
 /**
@@ -52,20 +75,18 @@ async function answer(worker, event, first, last) {
   streams.set(key, known);
   const { list } = known;
   const head = list && (await asked);
-  if (!list || (isJump && (head?.status !== 206 || head.headers.get("etag") !== list.etag))) {
+  const isListed = list && (!isJump || (head?.status === 206 && head.headers.get("etag") === list.etag));
+  if (!isListed || (await findBegun(event, first, { etag: list.etag, file: list.file })).etag !== list.etag) {
     stop.abort();
-    const plain = await fetch(event.request);
-    if (plain.ok && !(await isSameFile(event, first, plain.headers.get("etag")))) return Response.error();
-    return plain.type === "basic" ? new Response(plain.body, plain) : plain;
+    return answerFromOwner(event, first);
   }
-  if (!(await isSameFile(event, first, list.etag))) return Response.error();
   let sent = isJump ? Math.min(last + 1, first + HEAD, list.size) : first;
   const rest = sent > last ? [] : list.blocks.filter((block) => block.start + block.size > sent && block.start <= last);
   const blocks = rest.slice(0, isJump ? ANSWER_BLOCKS / 2 : ANSWER_BLOCKS);
   const end = Math.min(last + 1, Math.max(sent, ...blocks.map((block) => block.start + block.size)));
   known.next = end;
   const arrivals = blocks.map(() => /** @type {PromiseWithResolvers<Uint8Array>} */ (Promise.withResolvers()));
-  const fetched = fetchBlocks(list, blocks, (block, bytes) => arrivals[blocks.indexOf(block)].resolve(bytes), stop.signal, true);
+  const fetched = fetchBlocks({ ...list, url: list.file }, blocks, (block, bytes) => arrivals[blocks.indexOf(block)].resolve(bytes), stop.signal, true);
   const failed = fetched.then(() => /** @type {Promise<never>} */ (new Promise(() => {})));
   failed.catch(() => {});
   /** @param {ReadableStreamDefaultController} output */

@@ -81,7 +81,8 @@ impl<'a> HitRequest<'a> {
         }
         let decrypt = |start, data: Buf| key.map(|key| key.apply(start, &data)).unwrap_or(data);
         if !is_leaf(&cid) {
-            return body::read_short_range(state, &cid, range.clone()).map(|data| decrypt(range.start, data));
+            return body::read_short_range(&reader(), &cid, range.clone())
+                .map(|data| decrypt(range.start, data));
         }
         let file = SentFile { cid, size, key, path: Vec::new(), retrieval: None };
         let load = async || {

@@ -76,27 +76,22 @@ impl<'a> PlainRequest<'a> {
         }
         let audience = self.audience(&prepared, head)?;
         let range = prepared.select_range(&head.headers)?;
-        let span = self
-            .peer
-            .spans
-            .as_ref()
-            .filter(|_| prepared.file.size.get() >= MIN_SPAN && prepared.file.key.is_none())
-            .and_then(|spans| {
-                let cid = prepared.file.cid;
-                body::span_of_leaf(
-                    &ContentReader::for_stored(Arc::clone(self.state), cid),
-                    &cid,
-                    range.clone(),
-                    spans,
-                )
-            });
+        let SentFile { cid, size, key, .. } = &prepared.file;
+        let reader = || {
+            if audience.is_members() || is_leaf(cid) {
+                ContentReader::for_stored(Arc::clone(self.state), *cid)
+            } else {
+                // The blocks below the file need a check.
+                self.reader(&prepared, head, audience)
+            }
+        };
+        let spans = self.peer.spans.as_ref().filter(|_| size.get() >= MIN_SPAN && key.is_none());
+        let span = spans.and_then(|spans| body::span_of_leaf(&reader(), cid, range.clone(), spans));
         let data = match prepared.data.get() {
             _ if span.is_some() => span,
             Some(data) => Some(slice(data, &range)),
             None if prepared.fits_in_memory() => None,
-            // The blocks below the file need a check.
-            None if !audience.is_members() && !is_leaf(&prepared.file.cid) => None,
-            None => body::read_short_range(self.state, &prepared.file.cid, range.clone()),
+            None => body::read_short_range(&reader(), cid, range.clone()),
         };
         let body = match data {
             Some(data) => Body::from(data),

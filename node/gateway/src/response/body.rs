@@ -28,7 +28,6 @@ pub(crate) use self::file::read_file;
 use self::file::{FileSource, locate_span};
 use crate::reader::request_blocks::RequestBlocks;
 use crate::reader::{ContentReader, ReadError};
-use crate::state::GatewayState;
 use pop_server::{FIRST_BATCH, FileSpans, HttpError, SLOW, SendBuffer};
 
 /// The maximum size of a batch in bytes.
@@ -391,19 +390,16 @@ fn repeated_job_error() -> HttpError {
 }
 
 /// Returns a range of a stored file if it is short and in the page cache, and memory is free for it. Does not block.
-pub(crate) fn read_short_range(state: &Arc<GatewayState>, cid: &Cid, range: Range<u64>) -> Option<Buf> {
+pub(crate) fn read_short_range(reader: &ContentReader, cid: &Cid, range: Range<u64>) -> Option<Buf> {
     let len = range.end.checked_sub(range.start).filter(|len| (1..=FIRST_BATCH).contains(len))?;
-    let memory = state.budget.reserve(len, true).0?;
-    let (reader, mut batch) =
-        (ContentReader::for_stored(Arc::clone(state), *cid), BodyBatch::new(range.start, len, true));
-    read_file(&RequestBlocks::from_cache(&reader), cid, range, &mut batch)
-        .ok()
-        .filter(|read| *read == len)?;
+    let memory = reader.state().budget.reserve(len, true).0?;
+    let mut batch = BodyBatch::new(range.start, len, true);
+    read_file(&RequestBlocks::from_cache(reader), cid, range, &mut batch).ok().filter(|read| *read == len)?;
     let mut pieces = batch.into_pieces(None);
     Some(memory.attach(if pieces.len() == 1 { pieces.pop()? } else { pieces.concat().into() }))
 }
 
-/// Returns a placeholder for a range of a file that is one large leaf, if the connection can send it from the store. The open
+/// Returns a placeholder for a range that lies in one large leaf of a file, if the connection can send it from the store. The open
 /// file outlasts an eviction. Does not block.
 pub(crate) fn span_of_leaf(
     reader: &ContentReader,
@@ -411,8 +407,8 @@ pub(crate) fn span_of_leaf(
     range: Range<u64>,
     spans: &Arc<FileSpans>,
 ) -> Option<Buf> {
-    let (file, range) = pop_dag::is_leaf(cid).then(|| locate_span(reader, cid, range)).flatten()?;
-    spans.add(file, range)
+    let (file, place) = locate_span(reader, cid, range.clone())?;
+    (place.end - place.start == range.end - range.start).then(|| spans.add(file, place))?
 }
 
 /// Reads a range of a file and returns one piece for each block.

@@ -23,6 +23,8 @@ const LARGE_PART: u64 = 256 << 10;
 /// The maximum number of bytes that are read at once if less than [`LARGE_PART`] is needed. Only two sizes are used,
 /// because the allocator retains memory for each size and thread.
 const SMALL_PART: u64 = 64 << 10;
+/// Like [`MIN_SPAN`], for a file of several leaves. It is not kept in memory, so a copy would be read from the store first.
+const MIN_PART_SPAN: u64 = 32 << 10;
 /// The maximum number of leaves that are read for one batch, because each small leaf needs a separate read.
 pub(super) const MAX_LEAVES: usize = 1024;
 
@@ -71,8 +73,8 @@ pub(crate) fn read_file(
     Ok(position.saturating_sub(range.start))
 }
 
-/// Returns the place in the store of the first bytes of a range of a file, up to the end of their leaf; `None` unless the leaf is
-/// large, verified and in the page cache. Does not block.
+/// Returns the place in the store of the first bytes of a range of a file, up to the end of their leaf; `None` unless the range and the leaf are
+/// large, and that is verified and in the page cache. Does not block.
 pub(crate) fn locate_span(
     reader: &ContentReader,
     cid: &Cid,
@@ -86,7 +88,8 @@ pub(crate) fn locate_span(
         unreserved_lock: None,
         nodes: Vec::new(),
     };
-    let length = range.end.checked_sub(range.start).filter(|length| *length >= MIN_SPAN)?;
+    let least = if is_leaf(cid) { MIN_SPAN } else { MIN_PART_SPAN };
+    let length = range.end.checked_sub(range.start).filter(|length| *length >= least)?;
     let FilePart::Leaf(leaf) = cursor.find(cid, range.start, length).ok()? else { return None };
     if !reader.may_use_cached(&leaf.cid) {
         return None;

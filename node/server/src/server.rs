@@ -1,6 +1,6 @@
 //! The HTTP server: listeners, connections and their limits.
 //!
-//! A connection passes through `accept` (connection limits), [`metered_stream`] (byte counters and closing of the
+//! A connection passes through `accept` (connection limits), `cores` (its thread), [`metered_stream`] (byte counters and closing of the
 //! socket), TLS if it is used, and [`connection`] (HTTP, request limits). Each request is passed to a
 //! [`RequestHandler`]; [`response_body`] counts the bytes that are sent, and `request_record` reports the request to
 //! the access log and the metrics. No request waits for the log.
@@ -9,6 +9,7 @@ mod accept;
 mod access_log;
 mod client_limits;
 mod connection;
+mod cores;
 mod generation;
 mod handover;
 mod http2_streams;
@@ -56,6 +57,7 @@ use crate::metrics::GatewayMetrics;
 use crate::peer::Peer;
 use crate::server::access_log::AccessLogger;
 use crate::server::client_limits::ClientLimits;
+use crate::server::cores::Cores;
 use crate::server::generation::{HTTP, HTTPS, Newest, REGISTRIES, Signals, TlsSetup};
 use crate::server::metered_stream::request_record::RequestLog;
 use crate::server::request_id::RequestIds;
@@ -91,6 +93,9 @@ pub enum ServeError {
     /// The access log cannot be opened.
     #[error("cannot open the access log")]
     Log(#[source] std::io::Error),
+    /// The threads for visitors cannot be started.
+    #[error("cannot start the threads of the gateway")]
+    Threads(#[source] std::io::Error),
     /// TLS cannot be set up.
     #[error(transparent)]
     Tls(#[from] TlsError),
@@ -101,6 +106,7 @@ pub struct Server {
     handler: Arc<dyn RequestHandler>,
     settings: ServerSettings,
     metrics: GatewayMetrics,
+    cores: Arc<Cores>,
     http: TcpListener,
     registries: Option<TcpListener>,
     https: Option<TlsListener>,
@@ -162,6 +168,7 @@ impl Generations {
             handler: create_handler(redirect),
             settings,
             metrics,
+            cores: self.cores().map_err(ServeError::Threads)?,
             http,
             registries,
             https,
@@ -234,7 +241,8 @@ impl Server {
         let reporter = RequestLog { metrics: self.metrics.clone(), log, on_served: self.handler.on_served() };
         let challenges = self.https.as_ref().and_then(|https| https.setup.acceptor.challenges());
         let limits = self.settings.limits.clone();
-        (ServerState::new(Arc::clone(&self.handler), challenges, limits, reporter), log_writer)
+        let cores = Arc::clone(&self.cores);
+        (ServerState::new(Arc::clone(&self.handler), challenges, limits, reporter, cores), log_writer)
     }
 
     async fn serve(
@@ -343,6 +351,7 @@ struct ServerState {
     request_ids: RequestIds,
     reporter: Arc<RequestLog>,
     connections: TaskTracker,
+    cores: Arc<Cores>,
     /// Cancelled when the server no longer accepts connections. Open connections close after the responses in progress.
     stop: CancellationToken,
     /// Cancelled when the remaining connections are reset.
@@ -365,6 +374,7 @@ impl ServerState {
         challenges: Option<Arc<Challenges>>,
         limits: Limits,
         reporter: RequestLog,
+        cores: Arc<Cores>,
     ) -> Arc<Self> {
         let client_limits = Arc::new(ClientLimits::new(&limits, reporter.metrics.clone()));
         Arc::new(Self {
@@ -375,6 +385,7 @@ impl ServerState {
             request_ids: RequestIds::new(),
             reporter: Arc::new(reporter),
             connections: TaskTracker::new(),
+            cores,
             stop: CancellationToken::new(),
             abort: CancellationToken::new(),
             phase: AtomicU8::new(PHASE_SERVING),

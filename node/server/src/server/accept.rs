@@ -12,6 +12,7 @@ use pop_task::limiter::client_network;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -191,6 +192,11 @@ fn spawn_connection(
     if let Some(tls) = &tls {
         tls.closed_port.on_connection(info.peer.ip(), || Some(stream.local_addr().ok()?.ip()));
     }
+    let (core, place) = state.cores.choose().unzip();
+    let _entered = core.map(Handle::enter);
+    // The socket must wake the thread of its task.
+    let moved = if core.is_some() { stream.into_std().and_then(TcpStream::from_std) } else { Ok(stream) };
+    let Ok(stream) = moved else { return };
     let stats = Arc::<ConnectionStats>::default();
     let stream = MeteredStream::new(stream, Arc::clone(&stats));
     let watched = WatchedConnection { stats: Arc::clone(&stats), limits: stream_limits(state, &stats, info) };
@@ -207,7 +213,7 @@ fn spawn_connection(
             if let Ok(Ok(Some(stream))) = ready {
                 serve_connection(task_state, stream, stats, info).await;
             }
-            drop((permit, registration));
+            drop((permit, registration, place));
         };
         state.connections.spawn(task.boxed())
     });

@@ -6,7 +6,7 @@
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -16,6 +16,7 @@ use pop_os::KeptSockets;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
+use super::cores::Cores;
 use super::{PHASE_DRAINING, ServeError, Server, ServerState, accept};
 use crate::metrics::GatewayMetrics;
 use crate::settings::{AcmeOptions, CertificateSource, Limits};
@@ -63,13 +64,15 @@ pub struct Generations {
     sockets: KeptSockets,
     newest: Newest,
     active: Option<Active>,
+    /// Started with the first generation. The tasks that a request has started can outlast its generation.
+    cores: OnceLock<Arc<Cores>>,
 }
 
 impl Generations {
     /// Creates a gateway that is off.
     pub fn new(sockets: KeptSockets) -> Self {
         let newest = Arc::new(ArcSwap::from_pointee(Weak::new()));
-        Self { metrics: GatewayMetrics::new(), sockets, newest, active: None }
+        Self { metrics: GatewayMetrics::new(), sockets, newest, active: None, cores: OnceLock::new() }
     }
 
     /// Makes new connections from other machines use BBR, where the system allows it.
@@ -150,6 +153,15 @@ impl Generations {
         if let Some(tls) = previous.tls.filter(|tls| self.find_tls(&tls.source, &tls.acme).is_none()) {
             tls.certificates.retire();
         }
+    }
+
+    /// Returns the threads for visitors. Needs a runtime.
+    pub(super) fn cores(&self) -> std::io::Result<Arc<Cores>> {
+        if let Some(cores) = self.cores.get() {
+            return Ok(Arc::clone(cores));
+        }
+        let started = Arc::new(Cores::start()?);
+        Ok(Arc::clone(self.cores.get_or_init(|| started)))
     }
 
     /// Returns the certificates of the active generation, if they follow these settings.

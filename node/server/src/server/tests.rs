@@ -87,7 +87,7 @@ fn start_with_handler(limits: Limits, format: LogLineFormat, handler: Arc<dyn Re
         log: Some(log),
         on_served: Box::new(move |root, size, _| seen.lock().unwrap().push((*root, size.get()))),
     };
-    let state = ServerState::new(handler, None, limits, reporter);
+    let state = ServerState::new(handler, None, limits, reporter, Arc::default());
     let listener = listen("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = listener.local_addr().unwrap();
     let accept_task = tokio::spawn(accept::serve(Arc::clone(&state), listener, None));

@@ -17,6 +17,7 @@ use hyper_rustls::MaybeHttpsStream;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use pop_server::hosts::Body;
+use tokio::runtime::{self, Handle};
 use tokio::time::{Instant, sleep};
 use tower::BoxError;
 
@@ -48,6 +49,8 @@ pub(super) type SendResult = Result<Response<Incoming>, TrySendError<Request<Bod
 /// An open connection. Dropping it closes the connection after its response.
 pub(super) struct Http1Connection {
     pub(super) sender: SendRequest<Body>,
+    /// The runtime of its task. A request on another one wakes a further thread, each way.
+    home: runtime::Id,
     reach: Reach,
     has_tls: bool,
     expectation: HeadExpectation,
@@ -118,8 +121,17 @@ impl Http1Connection {
             }
         };
         let answered = Instant::now();
-        let connection =
-            Self { sender, reach, has_tls, expectation, answered, announced: None, is_persistent: false };
+        let home = Handle::current().id();
+        let connection = Self {
+            sender,
+            home,
+            reach,
+            has_tls,
+            expectation,
+            answered,
+            announced: None,
+            is_persistent: false,
+        };
         Ok((connection, result))
     }
 
@@ -170,16 +182,18 @@ impl IdleConnections {
         Self { limit, state: Mutex::default() }
     }
 
-    /// Returns the newest connection to a server that is fit for a request. A request that cannot be repeated gets only
+    /// Returns the newest connection to a server that is fit for a request, if possible one of this thread. A request that cannot be repeated gets only
     /// one that the origin is not about to close.
     pub(super) fn take(&self, server: &OriginServer, may_repeat: bool) -> Option<Http1Connection> {
-        let now = Instant::now();
+        let (now, home) = (Instant::now(), Handle::current().id());
         let mut state = self.state.lock();
         let idle = state.by_server.get_mut(server)?;
-        let index = idle.iter().rposition(|(connection, since)| {
+        let is_fit = |(connection, since): &(Http1Connection, Instant)| {
             !connection.has_expired(*since, now)
                 && (may_repeat || now < connection.answered + usable_time(connection.announced, false))
-        })?;
+        };
+        let own = idle.iter().rposition(|one| one.0.home == home && is_fit(one));
+        let index = own.or_else(|| idle.iter().rposition(is_fit))?;
         if may_repeat || idle.iter().any(|(connection, since)| connection.shows_persistence(*since, now)) {
             return idle.remove(index).map(|(connection, _)| connection);
         }

@@ -120,22 +120,23 @@ async fn follow_host_names(node: NodeState) {
 
 /// Removes responses of a zone for a call of the control API.
 pub(crate) async fn purge(node: &NodeState, params: ZonePurgeParams) -> Result<ZonePurge, ApiError> {
-    let scope = match params.what {
-        PurgeTarget::Path(path) => PurgeScope::Path(path),
-        PurgeTarget::Prefix(prefix) => PurgeScope::Prefix(prefix),
-        PurgeTarget::Group(group) => PurgeScope::Group(group),
-        PurgeTarget::All => PurgeScope::All,
+    let scopes = match params.what {
+        PurgeTarget::Path(path) => vec![PurgeScope::Path(path)],
+        PurgeTarget::Paths(paths) => paths.into_iter().map(PurgeScope::Path).collect(),
+        PurgeTarget::Prefix(prefix) => vec![PurgeScope::Prefix(prefix)],
+        PurgeTarget::Group(group) => vec![PurgeScope::Group(group)],
+        PurgeTarget::All => vec![PurgeScope::All],
     };
-    node.zones.purge(&params.zone, &scope).await
+    node.zones.purge(&params.zone, &scopes).await
 }
 
 /// Removes responses of a zone for an HTTP client, and returns the JSON of `pop zone purge`.
 pub(crate) async fn purge_for_client(
     node: &NodeState,
     zone: &str,
-    scope: &PurgeScope,
+    scopes: &[PurgeScope],
 ) -> Result<serde_json::Value, HostError> {
-    match node.zones.purge(zone, scope).await {
+    match node.zones.purge(zone, scopes).await {
         Ok(purged) => {
             serde_json::to_value(purged).map_err(|error| HostError::Failed { why: error.to_string() })
         }

@@ -44,7 +44,7 @@ pub(crate) enum ZoneCommand {
     List,
     /// Remove cached responses, on all members of the cluster
     #[command(
-        override_usage = "pop zone purge [OPTIONS] <ZONE> <PATH|--prefix <PREFIX>|--group <NAME>|--all>"
+        override_usage = "pop zone purge [OPTIONS] <ZONE> <PATH...|--prefix <PREFIX>|--group <NAME>|--all>"
     )]
     Purge {
         /// Name of the zone
@@ -76,8 +76,8 @@ pub(crate) enum ZoneCommand {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct PurgeArgs {
-    /// Path to purge, like /app.js, with any query string; a trailing * matches a prefix
-    path: Option<String>,
+    /// Paths to purge, like /app.js, with any query string; a trailing * matches a prefix
+    path: Vec<String>,
     /// Remove all responses whose paths begin with this text
     #[arg(long)]
     prefix: Option<String>,
@@ -105,7 +105,8 @@ pub(crate) async fn run(command: ZoneCommand, context: &Context) -> Result<(), E
             if let Some(warning) = path.iter().chain(&prefix).find_map(|text| wildcard_warning(text)) {
                 print_warning(warning, output);
             }
-            let what = path.map(PurgeTarget::Path).or(prefix.map(PurgeTarget::Prefix));
+            let what =
+                (!path.is_empty()).then_some(PurgeTarget::Paths(path)).or(prefix.map(PurgeTarget::Prefix));
             let what = what.or(group.map(PurgeTarget::Group)).unwrap_or(PurgeTarget::All);
             let purged = connect(&context.repo).await?.zone_purge(ZonePurgeParams { zone, what }).await?;
             output.show(&purged, |purged| {

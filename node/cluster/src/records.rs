@@ -13,7 +13,7 @@
 //! - In a cluster with tickets, a record has the signature of its writer, and counts only while that member may write it.
 //!
 //! For a history, [`Records::append`] gives each write a key of its own, so that simultaneous ones are all kept, and
-//! [`Records::trim`] bounds it. For frequent writes, hash their subjects into a fixed number of keys.
+//! [`Records::trim`] bounds it.
 //!
 //! ```no_run
 //! # async fn deploy(records: pop_cluster::records::Records) -> Result<(), pop_cluster::records::RecordError> {

@@ -179,7 +179,7 @@ pub trait Content: Send + Sync + 'static {
     ///
     /// # Errors
     /// The zone does not exist, or the purge could not be recorded.
-    async fn purge(&self, zone: &str, _scope: PurgeScope) -> Result<serde_json::Value, HostError> {
+    async fn purge(&self, zone: &str, _scopes: &[PurgeScope]) -> Result<serde_json::Value, HostError> {
         Err(HostError::NotFound { name: zone.to_owned() })
     }
 }

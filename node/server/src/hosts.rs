@@ -123,6 +123,11 @@ pub enum PurgeScope {
     All,
 }
 
+impl PurgeScope {
+    /// The number of scopes that one command or request can name.
+    pub const MAX_AT_ONCE: usize = 10_000;
+}
+
 /// The error for a text that is no host name. The message says how to write it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]

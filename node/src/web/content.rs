@@ -316,8 +316,8 @@ impl Content for NodeContent {
     }
 
     /// Removes responses of a zone.
-    async fn purge(&self, zone: &str, scope: PurgeScope) -> Result<serde_json::Value, HostError> {
-        crate::zones::purge_for_client(&self.node, zone, &scope).await
+    async fn purge(&self, zone: &str, scopes: &[PurgeScope]) -> Result<serde_json::Value, HostError> {
+        crate::zones::purge_for_client(&self.node, zone, scopes).await
     }
 
     /// Retrieves missing blocks of a site.

@@ -32,6 +32,8 @@ pub(crate) struct Limits {
     pub(crate) live: Duration,
     /// How long a member may take to show that it is alive, or to confirm an invalidation.
     pub(crate) member: Duration,
+    /// The number of purges above which a node without members applies them to all entries, and forgets the older half.
+    pub(crate) purges: usize,
 }
 
 impl Default for Limits {
@@ -47,6 +49,7 @@ impl Default for Limits {
             hang: Duration::from_secs(1),
             live: Duration::from_secs(15),
             member: Duration::from_secs(3),
+            purges: 50_000,
         }
     }
 }

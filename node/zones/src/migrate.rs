@@ -6,6 +6,7 @@
 pub(crate) mod entries;
 pub(crate) mod keys;
 pub(crate) mod publication;
+pub(crate) mod purge_slots;
 pub(crate) mod records;
 
 pub use self::entries::convert_entries;

@@ -81,6 +81,7 @@ fn limits() -> Limits {
         stall: DEADLINE,
         member: DEADLINE,
         hang: DEADLINE,
+        purges: 5000,
         ..Limits::default()
     }
 }
@@ -341,7 +342,7 @@ impl Node {
     }
 
     async fn purge(&self, scope: PurgeScope) {
-        self.zones.purge("a.example", &scope).await.unwrap();
+        self.zones.purge("a.example", &[scope]).await.unwrap();
     }
 
     async fn count_stored(&self, target: &str) -> usize {

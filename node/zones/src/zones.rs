@@ -217,43 +217,58 @@ impl Zones {
     /// they serve again. If the future is dropped, the purge may still happen.
     ///
     /// # Errors
-    /// There is no such zone, the scope is outside of it, or the purge cannot be stored.
-    pub async fn purge(&self, name: &str, scope: &PurgeScope) -> Result<ZonePurge, ApiError> {
+    /// There is no such zone, a scope is outside of it, or the purges cannot be stored. Nothing is purged then.
+    pub async fn purge(&self, name: &str, scopes: &[PurgeScope]) -> Result<ZonePurge, ApiError> {
+        if !(1..=PurgeScope::MAX_AT_ONCE).contains(&scopes.len()) {
+            let message =
+                format!("a purge names 1 to {} paths, not {}", PurgeScope::MAX_AT_ONCE, scopes.len());
+            return Err(ApiError::new(ErrorCode::Usage, message));
+        }
         let by_alias =
             self.find(|zone| zone.policy.aliases.iter().any(|alias| alias.eq_ignore_ascii_case(name)));
         let by_alias =
             by_alias.filter(|_| self.find(|zone| zone.config.name().eq_ignore_ascii_case(name)).is_none());
         let name = by_alias.as_ref().map_or(name, |handler| handler.zone.config.name());
-        let zones: Vec<_> =
-            self.table.read().handlers.iter().map(|handler| handler.zone.config.clone()).collect();
+        let handlers = self.table.read().handlers.clone();
+        let zones: Vec<_> = handlers.iter().map(|handler| handler.zone.config.clone()).collect();
+        let with_config = |config: &Zone| handlers.iter().find(|handler| handler.zone.config == *config);
         // A name stands for all zones of its host, which share their purges.
-        let named: Vec<_> = zones
-            .iter()
-            .filter(|zone| zone.name().eq_ignore_ascii_case(name.trim_end_matches('.')))
-            .collect();
-        let zone = match scope {
-            PurgeScope::Path(text) | PurgeScope::Prefix(text) => named.iter().find(|zone| {
-                text.starts_with(zone.path()) || zone.path().starts_with(text.trim_end_matches('*'))
-            }),
-            PurgeScope::Group(_) | PurgeScope::All => None,
-        };
-        let zone = zone.or(named.last()).copied().or_else(|| find_zone(&zones, name).ok());
-        let zone = zone.ok_or_else(|| no_zone(format!("this node has no zone {name:?}")))?;
-        let own_paths = PurgeScope::Prefix(zone.path().to_owned());
-        let scope = if named.is_empty() && *scope == PurgeScope::All { &own_paths } else { scope };
-        let is_registry = self.find(|active| active.config == *zone && active.policy.is_registry()).is_some();
-        let scope = if is_registry { &registries::without_name(scope, zone.name()) } else { scope };
-        purge::record(&self.cache.records, zone, scope).await?;
-        if let PurgeScope::Path(path) = scope
-            && let Some(handler) = self.find(|active| active.config == *zone)
-            && let Some(metadata) =
-                handler.zone.source.as_mirror().and_then(|mirror| mirror.metadata_of(path))
-        {
-            purge::record(&self.cache.records, zone, &PurgeScope::Path(metadata)).await?;
+        let is_named =
+            |zone: &&Arc<Handler>| zone.zone.config.name().eq_ignore_ascii_case(name.trim_end_matches('.'));
+        let named: Vec<_> = handlers.iter().filter(is_named).collect();
+        let usual = named.last().copied().or_else(|| with_config(find_zone(&zones, name).ok()?));
+        let usual = usual.ok_or_else(|| no_zone(format!("this node has no zone {name:?}")))?;
+        let own_paths = PurgeScope::Prefix(usual.zone.config.path().to_owned());
+        let mut purges = Vec::new();
+        for scope in scopes {
+            let has_path = |handler: &&&Arc<Handler>| match (scope, handler.zone.config.path()) {
+                (PurgeScope::Path(text) | PurgeScope::Prefix(text), base) => {
+                    text.starts_with(base) || base.starts_with(text.trim_end_matches('*'))
+                }
+                (PurgeScope::Group(_) | PurgeScope::All, _) => false,
+            };
+            let zone = &named.iter().find(has_path).unwrap_or(&usual).zone;
+            let scope = if named.is_empty() && *scope == PurgeScope::All { &own_paths } else { scope };
+            for scope in self.with_related(zone, scope) {
+                purges.push(purge::to_record(&zone.config, &scope)?);
+            }
         }
-        crate::mirror::refused_repositories::purge_former_names(&self.cache, zone, scope).await?;
+        purge::record_many(&self.cache.records, purges).await?;
         let Confirmations { confirmed, missing } = self.cache.records.replicated().await;
-        Ok(ZonePurge { zone: zone.name().to_owned(), confirmed, missing })
+        Ok(ZonePurge { zone: usual.zone.config.name().to_owned(), confirmed, missing })
+    }
+
+    /// Returns a scope, and those under which a mirror has the same content.
+    fn with_related(&self, zone: &ActiveZone, scope: &PurgeScope) -> Vec<PurgeScope> {
+        let is_registry = zone.policy.is_registry();
+        let scope =
+            if is_registry { registries::without_name(scope, zone.config.name()) } else { scope.clone() };
+        let mut scopes = crate::mirror::refused_repositories::former_names(&self.cache, &zone.config, &scope);
+        if let (PurgeScope::Path(path), Some(mirror)) = (&scope, zone.source.as_mirror()) {
+            scopes.extend(mirror.metadata_of(path).map(PurgeScope::Path));
+        }
+        scopes.push(scope);
+        scopes
     }
 
     /// Returns what the cache has for a URL. For a zone of every host, the path is enough. Cancel safe.

@@ -12,14 +12,14 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::records::members::{BACKING_STORE, Confirmations, Holders};
-use crate::records::record::{FOLD, Record, RecordError, Update, from_micros, to_micros};
+use crate::records::record::{CACHE_FOLDER, FOLD, Record, RecordError, Update, from_micros, to_micros};
 use crate::records::replica::{ChangeContext, Replica};
 use crate::records::signature::MemberIdentity;
 use crate::records::storage::{UnsavedRows, read_rows};
 use crate::records::table::Provenance;
 use crate::records::view_marks::ViewMarks;
 
-/// The number of records outside of [`CACHE_FOLDER`](crate::records::CACHE_FOLDER), including deletions, at which writes to new
+/// The number of records outside of [`CACHE_FOLDER`], including deletions, at which writes to new
 /// keys fail. Members may send twice as many, because several can fill the last places at once.
 pub const MAX_RECORDS: usize = 250_000;
 /// The table with one row, which exists once the node has read the records of another holder.
@@ -140,7 +140,39 @@ impl Records {
         table.get_all(key).filter(|record| !record.is_deleted).map(|record| record.received).max()
     }
 
-    /// Returns when the last record in [`CACHE_FOLDER`](crate::records::CACHE_FOLDER) has arrived on this node.
+    /// Like [`Self::last_arrival`], for all keys that are `folder` and a beginning of `name`.
+    pub fn last_arrival_of_prefix(&self, folder: &str, name: &str) -> Option<SystemTime> {
+        let table = &self.0.replica.read().view;
+        let found = table.prefixes_of(folder, name).into_iter();
+        found.filter(|record| !record.is_deleted).map(|record| record.received).max()
+    }
+
+    /// Returns the number of purges, or `None` if a member or a backing store may need them.
+    pub fn count_unshared_purges(&self) -> Option<usize> {
+        let is_alone = self.0.holders.borrow().is_empty();
+        is_alone.then(|| self.0.replica.read().view.count(true))
+    }
+
+    /// Drops the purges up to an arrival without a trace, unless they are shared. If the future is dropped, that may still happen.
+    pub async fn discard_purges(&self, until: SystemTime) {
+        let shared = Arc::clone(&self.0);
+        let discard = move || {
+            let is_alone = shared.holders.borrow().is_empty();
+            let mut unsaved = shared.unsaved.lock();
+            let is_old =
+                |key: &String| shared.replica.read().view.get_all(key).all(|one| one.received <= until);
+            let keys =
+                Vec::from_iter(shared.replica.read().view.list(CACHE_FOLDER).map(|one| one.key.clone()));
+            // Readers wait only for one key.
+            for key in keys.into_iter().filter(|key| is_alone && is_old(key)) {
+                shared.replica.write().discard(&key, &mut unsaved);
+            }
+        };
+        // Fails only if the node is stopping.
+        let _ = self.0.pool.run(discard).await;
+    }
+
+    /// Returns when the last record in [`CACHE_FOLDER`] has arrived on this node.
     pub fn last_purge(&self) -> Option<SystemTime> {
         self.0.marks.last_purge()
     }
@@ -180,7 +212,7 @@ impl Records {
         changes.map(|(_, record)| record).filter(|record| !record.is_deleted).cloned().collect()
     }
 
-    /// Returns the records and deletions outside of [`CACHE_FOLDER`](crate::records::CACHE_FOLDER), in the order of their keys.
+    /// Returns the records and deletions outside of [`CACHE_FOLDER`], in the order of their keys.
     pub fn lasting(&self) -> Update {
         let replica = self.0.replica.read();
         let visible = replica.view.list("").filter(|record| !record.is_purge() && !record.defines_members());

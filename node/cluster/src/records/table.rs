@@ -97,6 +97,23 @@ impl Table {
         self.range(prefix, end_of(prefix).as_deref()).filter_map(|slots| Some(&slots.last()?.record))
     }
 
+    /// Returns the records whose keys are `folder` and a beginning of `name`. Each step skips all keys that cannot be one.
+    pub(crate) fn prefixes_of(&self, folder: &str, name: &str) -> Vec<&Arc<Record>> {
+        let (whole, mut found) = (format!("{folder}{name}"), Vec::new());
+        let mut rest = whole.as_str();
+        while rest.len() > folder.len() {
+            let bounds = (Bound::Excluded(folder), Bound::Included(rest));
+            let Some((key, slots)) = self.by_key.range::<str, _>(bounds).next_back() else { break };
+            let mut common = key.bytes().zip(rest.bytes()).take_while(|(one, other)| one == other).count();
+            if common == key.len() {
+                found.extend(slots.iter().map(|slot| &slot.record));
+                common -= 1;
+            }
+            rest = rest.split_at(rest.floor_char_boundary(common)).0;
+        }
+        found
+    }
+
     /// Returns the last record that is not a deletion of each folder directly below `folder`, the last folder first.
     pub(crate) fn last_of_each(&self, folder: &str) -> Vec<Arc<Record>> {
         let (mut found, mut end) = (Vec::new(), end_of(folder));

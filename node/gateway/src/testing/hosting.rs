@@ -67,8 +67,8 @@ impl Content for HostingContent {
         self.blocks.retrieve(request).await
     }
 
-    async fn purge(&self, zone: &str, scope: PurgeScope) -> Result<Value, HostError> {
-        Ok(self.record(format!("{zone} {scope:?}")))
+    async fn purge(&self, zone: &str, scopes: &[PurgeScope]) -> Result<Value, HostError> {
+        Ok(self.record(format!("{zone} {scopes:?}")))
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use axum::body::Body;
 use bytes::Bytes as Buf;
 use http::{HeaderValue, StatusCode, header};
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, LengthLimitError, Limited};
 use pop_server::HttpError;
 use pop_units::ByteCount;
 use tokio::time::{sleep, timeout};
@@ -18,6 +18,9 @@ use crate::admission::{UploadLimiter, UploadPermit};
 const MAX_DISCARDED: ByteCount = ByteCount::new(64 << 20);
 /// The time limit for reading a rejected body.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The size of the largest form.
+const MAX_FORM: ByteCount = ByteCount::new(2 << 20);
 
 /// The limits on the size and the duration of an upload's body.
 #[derive(Clone, Copy, Debug)]
@@ -68,6 +71,22 @@ impl UploadBody {
             }
             permit.add_received(ByteCount::of(&data), Instant::now())?;
             return Ok(Some(data));
+        }
+    }
+
+    /// Returns the whole body of a form, which is no upload and counts toward no quota.
+    ///
+    /// # Errors
+    /// It is too large or too slow, or the connection is lost.
+    pub(crate) async fn read_form(&mut self) -> Result<Vec<u8>, HttpError> {
+        self.awaits_continue = false;
+        let whole = Limited::new(&mut self.body, MAX_FORM.as_usize()).collect();
+        match timeout(self.limits.stall_timeout, whole).await.map_err(|_| body_timeout_error())? {
+            Ok(whole) => Ok(whole.to_bytes().into()),
+            Err(error) if error.is::<LengthLimitError>() => {
+                Err(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, format!("a form has at most {MAX_FORM}")))
+            }
+            Err(error) => Err(HttpError::bad_request(format!("the body is incomplete: {error}"))),
         }
     }
 

@@ -2,6 +2,7 @@
 //!
 //! Each needs a token that was granted for this name, also on loopback. A deploy has the limits of an upload.
 
+use std::borrow::Cow;
 use std::io;
 use std::sync::Arc;
 
@@ -62,7 +63,8 @@ async fn run(
         HostCommand::Purge(name) => {
             let zone = hosts::parse_zone_name(name).map_err(HostError::from)?;
             let client = access::authorize(tokens, head, &Grant::Purge(zone.clone())).await?;
-            let result = state.content.purge(&zone, parse_purge_scope(query)?).await?;
+            let form = if query.is_empty() { body.read_form().await? } else { query.into() };
+            let result = state.content.purge(&zone, &parse_purge_scopes(&form)?).await?;
             tracing::info!(client = client.name(), zone, "zone purged over HTTP");
             return Ok(result);
         }
@@ -209,21 +211,26 @@ fn parse_site_command(action: SiteAction, site: &str, query: &str) -> Result<Sit
     Ok(command)
 }
 
-/// Parses the query of a purge. There is no default, so that a mistake does not empty the cache.
-fn parse_purge_scope(query: &str) -> Result<PurgeScope, HttpError> {
-    let mut pairs = form_urlencoded::parse(query.as_bytes());
-    let (name, value) = pairs.next().filter(|_| pairs.next().is_none()).unwrap_or_default();
-    // Other text is in no URL, so its purge would succeed without an effect.
-    let is_path = value.starts_with('/') && value.bytes().all(|byte| byte.is_ascii_graphic());
-    match (name.as_ref(), value.as_ref()) {
-        ("path", path) if is_path => Ok(PurgeScope::Path(path.to_owned())),
-        ("prefix", prefix) if is_path => Ok(PurgeScope::Prefix(prefix.to_owned())),
-        ("group", group) if !group.is_empty() => Ok(PurgeScope::Group(group.to_owned())),
-        ("all", "" | "true") => Ok(PurgeScope::All),
-        _ => Err(HttpError::bad_header(format!("invalid query {query:?}")).with_hint(
-            "send one of ?path=/PATH, ?prefix=/PATH, ?group=NAME and ?all. In a path, write % as %25, & as %26 and + as %2B",
-        )),
-    }
+/// Parses the query or the form of a purge. There is no default, so that a mistake does not empty the cache.
+fn parse_purge_scopes(form: &[u8]) -> Result<Vec<PurgeScope>, HttpError> {
+    let invalid = |text: &str| {
+        HttpError::bad_header(format!("invalid query {:?}", text.split_at(text.floor_char_boundary(200)).0)).with_hint(
+            "send ?all, or any of ?path=/PATH, ?prefix=/PATH and ?group=NAME. In a path, write % as %25, & as %26 and + as %2B",
+        )
+    };
+    let pairs: Vec<_> = form_urlencoded::parse(form.trim_ascii()).collect();
+    let parse = |(name, value): &(Cow<'_, str>, Cow<'_, str>)| {
+        // Other text is in no URL, so its purge would succeed without an effect.
+        let is_path = value.starts_with('/') && value.bytes().all(|byte| byte.is_ascii_graphic());
+        match (name.as_ref(), value.as_ref()) {
+            ("path", path) if is_path => Ok(PurgeScope::Path(path.to_owned())),
+            ("prefix", prefix) if is_path => Ok(PurgeScope::Prefix(prefix.to_owned())),
+            ("group", group) if !group.is_empty() => Ok(PurgeScope::Group(group.to_owned())),
+            ("all", "" | "true") if pairs.len() == 1 => Ok(PurgeScope::All),
+            _ => Err(invalid(&format!("{name}={value}"))),
+        }
+    };
+    if pairs.is_empty() { Err(invalid("")) } else { pairs.iter().map(parse).collect() }
 }
 
 impl From<HostError> for HttpError {

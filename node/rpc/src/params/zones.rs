@@ -17,6 +17,8 @@ params! {
     pub enum PurgeTarget {
         /// Those for a path with its query, as clients send it.
         Path(String),
+        /// Those for any of up to 10,000 paths.
+        Paths(Vec<String>),
         /// Those whose path begins with this text.
         Prefix(String),
         /// Those with this name in `Cache-Groups`.

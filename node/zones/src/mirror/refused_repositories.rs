@@ -160,20 +160,11 @@ impl<'a> RepositoryName<'a> {
     }
 }
 
-/// Repeats the purge of a prefix for the other names of its repository.
-pub(crate) async fn purge_former_names(
-    cache: &Cache,
-    zone: &Zone,
-    scope: &PurgeScope,
-) -> Result<(), ApiError> {
-    let PurgeScope::Prefix(prefix) = purge::with_wildcard(scope) else { return Ok(()) };
-    for prefix in former_prefixes(cache, zone.name(), &prefix)
-        .into_iter()
-        .filter(|prefix| prefix.starts_with(zone.path()))
-    {
-        purge::record(&cache.records, zone, &PurgeScope::Prefix(prefix)).await?;
-    }
-    Ok(())
+/// Returns the purge of a prefix for the other names of its repository.
+pub(crate) fn former_names(cache: &Cache, zone: &Zone, scope: &PurgeScope) -> Vec<PurgeScope> {
+    let PurgeScope::Prefix(prefix) = purge::with_wildcard(scope) else { return Vec::new() };
+    let prefixes = former_prefixes(cache, zone.name(), &prefix).into_iter();
+    prefixes.filter(|prefix| prefix.starts_with(zone.path())).map(PurgeScope::Prefix).collect()
 }
 
 /// Returns a prefix with each former name and other spelling of its repository.

@@ -200,6 +200,11 @@ impl Entries {
         is_known
     }
 
+    /// Refuses all further entries that were requested up to a time.
+    pub(crate) fn refuse_until(&self, time: SystemTime) {
+        self.table.lock().invalidated.iter_mut().for_each(|until| *until = time.max(*until));
+    }
+
     /// Notes that the parts of an entry have changed.
     pub(crate) fn mark_changed(&self, key: &Key) {
         self.change(&mut self.table.lock(), key, |_| {});

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use percent_encoding::percent_decode_str;
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use pop_api_error::ApiError;
 use pop_cluster::records::{CACHE_FOLDER, MAX_VALUE, RecordError, Records};
 use pop_config::Zone;
@@ -19,64 +19,73 @@ use pop_rpc::ErrorCode;
 use pop_server::hosts::PurgeScope;
 
 use crate::key::{short_hash, without_query};
+use crate::migrate::purge_slots as slots;
 use crate::rules::fields;
 use crate::storage::entry::{Entry, parse_head};
 
-/// The number of records for the paths of a zone, for its URLs, and for its groups. Those with the same hash are purged together.
-const SLOTS: u64 = 16_384;
-/// The number of different prefixes. A further one purges the whole zone, which deletes all its records.
-const MAX_PREFIXES: usize = 1000;
-/// The size of the hashes by which the record for a path names its purged paths. After a fifth path, it is empty and names all.
-const MAX_HASHES: usize = 4 * size_of::<u64>();
+/// The folders of a zone for each kind of purge.
+pub(crate) const PATHS: &str = "path/";
+const URLS: &str = "url/";
+const GROUPS: &str = "group/";
+const PREFIXES: &str = "start/";
+const LONG_PREFIXES: &str = "prefix/";
+/// The length of the escaped prefix up to which it is a part of its key. A longer one is the value of a key with its hash.
+const MAX_PREFIX_IN_KEY: usize = 600;
+
+/// The key and the value of a record.
+pub(crate) type PurgeRecord = (String, Option<Vec<u8>>);
 
 /// Durably records a purge on this node.
 pub(crate) async fn record(records: &Records, zone: &Zone, scope: &PurgeScope) -> Result<(), ApiError> {
+    record_many(records, vec![to_record(zone, scope)?]).await
+}
+
+/// Durably records several purges, all or none.
+pub(crate) async fn record_many(records: &Records, purges: Vec<PurgeRecord>) -> Result<(), ApiError> {
+    records.write_many(purges).await.map_err(storage_error)
+}
+
+/// Returns the record for a purge.
+///
+/// # Errors
+/// The purge names nothing that the zone can have.
+pub(crate) fn to_record(zone: &Zone, scope: &PurgeScope) -> Result<PurgeRecord, ApiError> {
     let (folder, base) = (folder(zone.name()), zone.path());
-    let outside = |text: &str| {
-        ApiError::new(
-            ErrorCode::Usage,
-            format!("{text:?} is not a path in the zone {}: it must begin with {base}", zone.name()),
-        )
-    };
-    let scope = &with_wildcard(&without_fragment(scope));
-    let (key, value) = match scope {
-        PurgeScope::Path(path) if path.starts_with(base) => {
-            let key = path_key(&folder, path);
-            let hashes = add_hash(records.get(&key).as_ref().map(|record| &record.value[..]), path);
-            (key, hashes)
-        }
+    let usage = |message: String| Err(ApiError::new(ErrorCode::Usage, message));
+    let key = match &with_wildcard(&without_fragment(scope)) {
+        PurgeScope::Path(path) if path.starts_with(base) => hashed_key(&folder, PATHS, path_hash(path)),
         PurgeScope::Prefix(prefix)
             if prefix.starts_with(base) || (!prefix.is_empty() && base.starts_with(prefix.as_str())) =>
         {
-            let prefix: Vec<u8> = percent_decode_str(prefix).take(MAX_VALUE).collect();
-            let key = format!("{folder}prefix/{:x}", short_hash(&prefix));
-            let is_full = records.get(&key).is_none()
-                && records.list(&format!("{folder}prefix/")).len() >= MAX_PREFIXES;
-            if is_full {
-                return records.fold(&folder).await.map_err(storage_error);
+            let prefix: Vec<u8> = percent_decode_str(prefix).collect();
+            let escaped = escape(&prefix);
+            if prefix.len() > MAX_VALUE {
+                return usage(format!("a prefix has at most {MAX_VALUE} bytes"));
+            } else if escaped.len() > MAX_PREFIX_IN_KEY {
+                return Ok((format!("{folder}{LONG_PREFIXES}{:x}", short_hash(&prefix)), Some(prefix)));
             }
-            (key, prefix)
+            format!("{folder}{PREFIXES}{escaped}")
         }
-        PurgeScope::Path(text) | PurgeScope::Prefix(text) => return Err(outside(text)),
+        PurgeScope::Path(text) | PurgeScope::Prefix(text) => {
+            let name = zone.name();
+            return usage(format!("{text:?} is not a path in the zone {name}: it must begin with {base}"));
+        }
         PurgeScope::Group(group)
             if group.is_empty() || !group.bytes().all(|byte| matches!(byte, b' '..=b'~')) =>
         {
-            return Err(ApiError::new(
-                ErrorCode::Usage,
-                format!(
-                    "invalid group {group:?}: write a name from Cache-Groups, Surrogate-Key or Cache-Tag, in ASCII"
-                ),
+            return usage(format!(
+                "invalid group {group:?}: write a name from Cache-Groups, Surrogate-Key or Cache-Tag, in ASCII"
             ));
         }
-        PurgeScope::Group(group) => (group_key(&folder, group), Vec::new()),
-        PurgeScope::All => return record_all(records, zone.name()).await,
+        PurgeScope::Group(group) => hashed_key(&folder, GROUPS, short_hash(group.as_bytes())),
+        PurgeScope::All => folder,
     };
-    records.put(&key, value).await.map(drop).map_err(storage_error)
+    Ok((key, Some(Vec::new())))
 }
 
 /// Durably records the purge of one path with exactly its query.
 pub(crate) async fn record_url(records: &Records, zone: &Zone, target: &str) -> Result<(), RecordError> {
-    records.put(&url_key(&folder(zone.name()), target), Vec::new()).await.map(drop)
+    records.put(&hashed_key(&folder(zone.name()), URLS, url_hash(target)), Vec::new()).await.map(drop)
 }
 
 /// Durably records the purge of a whole zone, which need not exist.
@@ -89,16 +98,13 @@ pub(crate) fn is_purged(records: &Records, zone: &Zone, entry: &Entry) -> bool {
     is_purged_by(records, entry, |requested| has_record(records, zone, &entry.target, requested, &entry.head))
 }
 
-/// The same for an entry of a pin. It may be the only copy, so it outlasts the purge of another path with the same record.
+/// The same for an entry of a pin. It may be the only copy, so only the purge of its path, a prefix or its zone removes it.
 pub(crate) fn is_purged_from_pin(records: &Records, zone: &Zone, entry: &Entry) -> bool {
     is_purged_by(records, entry, |requested| {
-        let key = path_key(&folder(zone.name()), &entry.target);
-        let arrival = records.last_arrival(&key);
-        let is_for_others = records.get(&key).is_some_and(|record| {
-            Some(record.received) == arrival && !names_path(&record.value, &entry.target)
-        });
-        (arrival >= Some(requested) && !is_for_others)
-            || has_wide_record(records, zone, &entry.target, requested)
+        let (folder, hash) = (folder(zone.name()), path_hash(&entry.target));
+        records.last_arrival(&hashed_key(&folder, PATHS, hash)) >= Some(requested)
+            || slots::last_arrival_for_pin(records, &folder, hash) >= Some(requested)
+            || has_wide_record(records, &folder, &entry.target, requested)
     })
 }
 
@@ -129,25 +135,30 @@ pub(crate) fn has_record(
         return false;
     }
     let folder = folder(zone.name());
-    let applies = |key: &str| records.last_arrival(key) >= Some(requested);
+    let applies = |kind: &str, hash: u64| {
+        [hash, slots::of(hash)]
+            .into_iter()
+            .any(|number| records.last_arrival(&hashed_key(&folder, kind, number)) >= Some(requested))
+    };
     let has_groups = head
         .split(|byte| *byte == b'\n')
         .any(|line| fields::GROUP_FIELDS.iter().any(|name| line.starts_with(name.as_bytes())));
-    has_wide_record(records, zone, target, requested)
-        || applies(&path_key(&folder, target))
-        || applies(&url_key(&folder, target))
-        || (has_groups
-            && fields::groups(&parse_head(head)).iter().any(|group| applies(&group_key(&folder, group))))
+    let is_named = |group: &String| applies(GROUPS, short_hash(group.as_bytes()));
+    has_wide_record(records, &folder, target, requested)
+        || applies(PATHS, path_hash(target))
+        || applies(URLS, url_hash(target))
+        || (has_groups && fields::groups(&parse_head(head)).iter().any(is_named))
 }
 
 /// Like [`has_record`], but only for the purges of the zone and of prefixes.
-fn has_wide_record(records: &Records, zone: &Zone, target: &str, requested: SystemTime) -> bool {
-    let folder = folder(zone.name());
+fn has_wide_record(records: &Records, folder: &str, target: &str, requested: SystemTime) -> bool {
     let applies = |key: &str| records.last_arrival(key) >= Some(requested);
     let decoded = Cow::from(percent_decode_str(target));
-    applies(&folder)
+    applies(folder)
+        || records.last_arrival_of_prefix(&format!("{folder}{PREFIXES}"), &escape(&decoded))
+            >= Some(requested)
         || records
-            .list(&format!("{folder}prefix/"))
+            .list(&format!("{folder}{LONG_PREFIXES}"))
             .iter()
             .any(|record| decoded.starts_with(&record.value) && applies(&record.key))
 }
@@ -184,41 +195,20 @@ pub(crate) fn folder(name: &str) -> String {
     format!("{CACHE_FOLDER}{name}/")
 }
 
-fn url_key(folder: &str, target: &str) -> String {
-    format!("{folder}url/{}", url_slot(target))
+pub(crate) fn hashed_key(folder: &str, kind: &str, hash: u64) -> String {
+    format!("{folder}{kind}{hash}")
 }
 
-fn url_slot(target: &str) -> u64 {
-    short_hash(target.as_bytes()) % SLOTS
+fn url_hash(target: &str) -> u64 {
+    short_hash(target.as_bytes())
 }
 
-/// Returns the key for a path with any query, however it is escaped.
-fn path_key(folder: &str, target: &str) -> String {
-    format!("{folder}path/{}", path_slot(target))
-}
-
-pub(crate) fn path_slot(target: &str) -> u64 {
-    path_hash(target) % SLOTS
-}
-
-fn path_hash(target: &str) -> u64 {
+/// Returns the hash of a path with any query, however it is escaped.
+pub(crate) fn path_hash(target: &str) -> u64 {
     short_hash(&Cow::from(percent_decode_str(without_query(target))))
 }
 
-/// Returns whether the value of the record for a path includes that path.
-fn names_path(hashes: &[u8], target: &str) -> bool {
-    hashes.is_empty() || hashes.chunks(size_of::<u64>()).any(|hash| hash == path_hash(target).to_be_bytes())
-}
-
-/// Returns that value after a purge. It keeps the earlier paths, because an absent member gets only the last value.
-fn add_hash(known: Option<&[u8]>, path: &str) -> Vec<u8> {
-    match known {
-        Some(hashes) if names_path(hashes, path) => hashes.to_vec(),
-        Some(hashes) if hashes.len() >= MAX_HASHES => Vec::new(),
-        _ => [known.unwrap_or_default(), &path_hash(path).to_be_bytes()].concat(),
-    }
-}
-
-fn group_key(folder: &str, group: &str) -> String {
-    format!("{folder}group/{}", short_hash(group.as_bytes()) % SLOTS)
+/// Returns bytes as a part of a key. The result for a prefix of them is a prefix of it.
+fn escape(bytes: &[u8]) -> String {
+    percent_encode(bytes, NON_ALPHANUMERIC).to_string()
 }

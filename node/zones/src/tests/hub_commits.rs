@@ -7,6 +7,8 @@ use super::mirror_origins::Scripted;
 use super::mirrors::{COMMIT, OURS, age};
 use super::*;
 use crate::Mirrors;
+use crate::migrate::purge_slots;
+use crate::storage::purge;
 
 const GATED: &str = "x-error-code: GatedRepo";
 
@@ -102,7 +104,7 @@ async fn a_purge_includes_the_former_names_and_spellings_of_a_model() {
     for (name, _) in names {
         assert_eq!(get(name).await, 200);
     }
-    hub.node.zones.purge("a.example", &PurgeScope::Prefix("/o/N/".into())).await.unwrap();
+    hub.node.zones.purge("a.example", &[PurgeScope::Prefix("/o/N/".into())]).await.unwrap();
     hub.on("/", 503, "", "");
     for (name, expected) in names {
         assert_eq!(get(name).await, expected, "{name}");
@@ -193,11 +195,12 @@ async fn a_pin_loses_a_file_only_by_the_purge_of_its_own_path() {
     warm(&hub, true).await;
     hub.on("/", 503, "", "");
     let own = format!("/o/n/resolve/{COMMIT}/w");
-    let slot = crate::storage::purge::path_slot(&own);
-    let other = (0..u32::MAX)
-        .map(|number| format!("/{number}"))
-        .find(|path| crate::storage::purge::path_slot(path) == slot)
-        .unwrap();
+    let slot_of = |path: &str| purge_slots::of(purge::path_hash(path));
+    let slot = slot_of(&own);
+    let other = (0..u32::MAX).map(|number| format!("/{number}")).find(|path| slot_of(path) == slot).unwrap();
+    let old_key = purge::hashed_key(&purge::folder("a.example"), purge::PATHS, slot);
+    let old_value = purge::path_hash(&other).to_be_bytes().to_vec();
+    hub.node.zones.cache.records.put(&old_key, old_value).await.unwrap();
     for (path, is_kept) in [(&other, true), (&own, false)] {
         for path in [path, &other] {
             hub.node.purge(PurgeScope::Path(path.clone())).await;

@@ -72,7 +72,7 @@ async fn a_name_has_its_own_responses_only_if_the_origin_learns_it() {
     assert!(origin.answer(200, FRESH, "one").await.contains("x-forwarded-host: a.example\r"));
     finish(request).await;
     assert_eq!(node.get("/x", "").await.text(), "one");
-    node.zones.purge("b.example", &PurgeScope::All).await.unwrap();
+    node.zones.purge("b.example", &[PurgeScope::All]).await.unwrap();
     assert_eq!(node.count_stored("/x").await, 0);
 
     let (nodes, _) = cluster(&origin, limits());
@@ -135,7 +135,7 @@ async fn the_zones_of_one_host_are_purged_and_removed_apart() {
         [("a.example/api", PurgeScope::All), ("a.example", PurgeScope::Path("/api/x".into()))]
     {
         node.fill(&origin, "/api/x", FRESH, "").await;
-        node.zones.purge(name, &scope).await.unwrap();
+        node.zones.purge(name, &[scope]).await.unwrap();
         assert_eq!([node.count_stored("/x").await, node.count_stored("/api/x").await], [1, 0]);
     }
     let labels: Vec<_> = node.zones.stats().into_iter().map(|zone| zone.label).collect();

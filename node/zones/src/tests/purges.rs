@@ -92,3 +92,62 @@ async fn a_zone_that_is_removed_and_added_again_is_empty() {
     finish(request).await;
     assert_eq!([node.count_stored("/stored").await, node.count_stored("/arriving").await], [0, 0]);
 }
+
+#[tokio::test]
+async fn any_number_of_purges_removes_exactly_what_they_name() {
+    let origin = Origin::new().await;
+    let node = Node::new(&origin);
+    let _file = origin.serve(&Bytes::new(), &format!("{FRESH} | surrogate-key: page"));
+    let long = format!("/{}", "ü%2F".repeat(100)).replace('ü', "%C3%BC");
+    let kept = (0..100).map(|number| format!("/page/{number}")).chain([format!("{long}a")]);
+    let purged =
+        ["/path/0", "/prefix/1/a", "/prefix/15/", "/page/%35/", &format!("{long}b/")].map(str::to_owned);
+    let targets = Vec::from_iter(kept.chain(purged));
+    for target in &targets {
+        node.get(target, "").await;
+    }
+    let named = [PurgeScope::Prefix("/page/5/".into()), PurgeScope::Prefix(format!("{long}b"))];
+    node.zones.purge("a.example", &named).await.unwrap();
+    let kinds: [fn(u32) -> PurgeScope; 3] = [
+        |number| PurgeScope::Path(format!("/path/{number}")),
+        |number| PurgeScope::Prefix(format!("/prefix/{number}/")),
+        |number| PurgeScope::Group(format!("group {number}")),
+    ];
+    for kind in kinds {
+        node.zones.purge("a.example", &Vec::from_iter((0..3000).map(kind))).await.unwrap();
+    }
+    while node.zones.cache.records.count_unshared_purges() > Some(limits().purges) {
+        assert!(node.zones.forget_purges().await);
+    }
+    let node = node.restart(&origin).await;
+    for (index, target) in targets.iter().enumerate() {
+        assert_eq!(node.count_stored(target).await, usize::from(index <= 100), "{target}");
+    }
+}
+
+#[tokio::test]
+async fn a_fetch_from_before_a_forgotten_purge_is_not_stored() {
+    let origin = Origin::new().await;
+    let node = Node::new(&origin);
+    let (request, exchange) = (node.begin("/0", ""), origin.next().await);
+    let paths = Vec::from_iter((0..6000).map(|number| PurgeScope::Path(format!("/{number}"))));
+    node.zones.purge("a.example", &paths).await.unwrap();
+    assert!(node.zones.forget_purges().await);
+    assert!(node.zones.cache.records.count_unshared_purges() < Some(3000));
+    exchange.answer(200, FRESH, "old").await;
+    finish(request).await;
+    assert_eq!(node.count_stored("/0").await, 0);
+}
+
+#[tokio::test]
+async fn the_purge_of_an_earlier_release_and_no_refused_one_applies() {
+    let origin = Origin::new().await;
+    let node = Node::new(&origin);
+    node.fill(&origin, "/a", FRESH, "old").await;
+    let with_mistake = [PurgeScope::Path("/a".into()), PurgeScope::Path("b".into())];
+    assert!(node.zones.purge("a.example", &with_mistake).await.is_err());
+    assert_eq!(node.count_stored("/a").await, 1);
+    let slot = crate::key::short_hash(b"/a") % 16_384;
+    node.zones.cache.records.put(&format!("cache/a.example/path/{slot}"), Vec::new()).await.unwrap();
+    assert_eq!(node.count_stored("/a").await, 0);
+}

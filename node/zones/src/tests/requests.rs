@@ -189,8 +189,8 @@ async fn purges_select_paths_prefixes_groups_or_all() {
     }
     node.fill(&origin, "/other", FRESH, "").await;
     assert_eq!(node.count_stored("/other").await, 1);
-    assert!(node.zones.purge("a.example", &PurgeScope::Path("other".into())).await.is_err());
-    assert!(node.zones.purge("b.example", &PurgeScope::All).await.is_err());
+    assert!(node.zones.purge("a.example", &[PurgeScope::Path("other".into())]).await.is_err());
+    assert!(node.zones.purge("b.example", &[PurgeScope::All]).await.is_err());
 }
 
 #[tokio::test]

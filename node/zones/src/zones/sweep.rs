@@ -1,12 +1,14 @@
 //! Sweeps, which free the responses that no request can use: those that were purged or removed, or whose zones have changed.
 //!
-//! Each request checks the same, so a sweep is only for the space, and for the bodies that a zone has published.
-//! It reads the whole cache, except after purges of URLs and paths.
+//! Each request checks the same, so a sweep is for the space, for the bodies that a zone has published, and so that old purges can be
+//! forgotten. It reads the whole cache, except after purges of URLs and paths.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
 
+use pop_cluster::records::CACHE_FOLDER;
 use pop_store::{Batch, StoredObject};
 use pop_task::error_chain;
 use tokio::time::{Instant, sleep};
@@ -38,9 +40,14 @@ impl Zones {
         // The first sweep is for the purges that the last run has left.
         let swept_earlier = UNIX_EPOCH + Duration::from_micros(state_row(cache, SWEPT).await.unwrap_or(0));
         let mut has_failed = false;
-        let (mut version, mut not_before) = (0, Instant::now());
+        let (mut version, mut not_before, mut forget_from) = (0, Instant::now(), Instant::now());
         loop {
             sleep(CHECK_INTERVAL).await;
+            if Instant::now() >= forget_from {
+                let started = Instant::now();
+                let pause = if self.forget_purges().await { 0 } else { PAUSE_FACTOR };
+                forget_from = Instant::now() + started.elapsed() * pause;
+            }
             let new_settings = cache.settings.load(Ordering::Relaxed);
             // A restart forgets purges that are only in memory.
             let may_purge = Instant::now() >= not_before || cache.records.storage_failure().is_some();
@@ -73,6 +80,31 @@ impl Zones {
         }
     }
 
+    /// Durably applies all purges if there are many, and forgets the older half. Returns whether few are left. Cancel safe.
+    pub(crate) async fn forget_purges(&self) -> bool {
+        let cache = &self.cache;
+        if cache.records.count_unshared_purges().is_none_or(|count| count <= cache.limits.purges) {
+            return true;
+        }
+        let zones = self.clone();
+        let apply = move || {
+            let cache = &zones.cache;
+            let mut times = Vec::from_iter(cache.records.list(CACHE_FOLDER).iter().map(|one| one.received));
+            times.sort_unstable();
+            let until = *times.get(times.len() / 2)?;
+            // A fetch from before one of these purges can still be running.
+            cache.entries.refuse_until(until);
+            let is_applied = zones.sweep_pins()
+                && zones.sweep_until(|| cache.stop.is_cancelled())
+                && !cache.is_full()
+                && cache.entries.objects.sync().is_ok();
+            is_applied.then_some(until)
+        };
+        let Ok(Some(until)) = cache.pool.run(apply).await else { return false };
+        cache.records.discard_purges(until).await;
+        true
+    }
+
     /// Removes the entries that no request can use, until `is_cancelled`. Returns whether it has seen all. Blocks the thread.
     pub fn sweep_until(&self, is_cancelled: impl Fn() -> bool) -> bool {
         self.sweep(None, &is_cancelled)
@@ -102,15 +134,20 @@ impl Zones {
             .unwrap_or(false)
     }
 
-    /// A pin outlasts a zone that is missing or has other terms, because that can be a mistake in the settings.
-    fn sweep_pins(&self) {
+    /// A pin outlasts a zone that is missing or has other terms, because that can be a mistake in the settings. Returns whether
+    /// the purges were applied to all pins.
+    fn sweep_pins(&self) -> bool {
+        let has_all_zones = Cell::new(true);
         let is_dropped = |entry: &Entry| {
-            let Some(handler) = self.table.read().find_id(entry.zone).cloned() else { return false };
-            purge::is_purged_from_pin(&self.cache.records, &handler.zone.config, entry)
+            let handler = self.table.read().find_id(entry.zone).cloned();
+            has_all_zones.update(|has_all| has_all && handler.is_some());
+            handler.is_some_and(|found| {
+                purge::is_purged_from_pin(&self.cache.records, &found.zone.config, entry)
+            })
         };
-        if let Err(error) = self.cache.pins.drop_entries(is_dropped) {
-            tracing::warn!(%error, "cannot remove files of a pin");
-        }
+        let dropped = self.cache.pins.drop_entries(is_dropped);
+        dropped.inspect_err(|error| tracing::warn!(%error, "cannot remove files of a pin")).is_ok()
+            && has_all_zones.get()
     }
 
     fn sweep_object(&self, found: &StoredObject) {

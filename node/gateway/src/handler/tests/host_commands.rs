@@ -97,7 +97,7 @@ async fn a_deploy_has_the_limits_of_an_upload() {
 }
 
 #[tokio::test]
-async fn a_purge_names_exactly_one_scope() {
+async fn a_purge_names_its_scopes_in_the_query_or_in_a_form() {
     let setup = Setup::new();
     let purge =
         async |query: &str| setup.post(&format!("/.pop/purge/www.example?{query}"), "purge", "").await;
@@ -105,9 +105,12 @@ async fn a_purge_names_exactly_one_scope() {
     {
         assert_eq!(purge(query).await, 400, "{query}");
     }
-    for query in ["path=/a%2520b?v=1", "prefix=/img/", "group=a+b"] {
+    for query in ["path=/a%2520b?v=1", "prefix=/img/&group=a+b"] {
         assert_eq!(purge(query).await, 200, "{query}");
     }
-    let expected = [r#"Path("/a%20b?v=1")"#, r#"Prefix("/img/")"#, r#"Group("a b")"#];
-    assert_eq!(setup.commands(), expected.map(|scope| format!("www.example {scope}")));
+    for (form, status) in [("path=/a&path=/b\n", 200), ("path=/a&path=b", 400), ("/a\n/b", 400)] {
+        assert_eq!(setup.post("/.pop/purge/www.example", "purge", form).await, status, "{form}");
+    }
+    let expected = [r#"Path("/a%20b?v=1")"#, r#"Prefix("/img/"), Group("a b")"#, r#"Path("/a"), Path("/b")"#];
+    assert_eq!(setup.commands(), expected.map(|scopes| format!("www.example [{scopes}]")));
 }

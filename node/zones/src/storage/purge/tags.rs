@@ -1,6 +1,6 @@
 //! The tags of objects, by which the sweep after the purge of a URL or a path reads only one in 256 of them.
 //!
-//! A tag has a byte of the slot of its path, and one of that of its URL.
+//! A tag has a byte of the hash of its path, and one of that of its URL.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use pop_cluster::records::{CACHE_FOLDER, Records};
 use pop_store::ObjectTag;
 
-use super::{path_slot, url_slot};
+use super::{path_hash, url_hash};
 use crate::storage::entry::Entry;
 
 /// The tags that some purges can apply to.
@@ -22,7 +22,7 @@ pub(crate) struct PurgedTags {
 /// Returns the tag for the entries of a key, if they have one target.
 pub(crate) fn of(entries: &[Arc<Entry>]) -> Option<ObjectTag> {
     let target = &entries.first()?.target;
-    let tag = u16::from_be_bytes([path_slot(target), url_slot(target)].map(low_byte));
+    let tag = u16::from_be_bytes([path_hash(target), url_hash(target)].map(low_byte));
     ObjectTag::new(tag).filter(|_| entries.iter().all(|entry| entry.target == *target))
 }
 
@@ -33,8 +33,8 @@ impl PurgedTags {
         for record in records.changes(version).iter().filter(|record| record.received > time) {
             let Some(key) = record.key.strip_prefix(CACHE_FOLDER) else { continue };
             match Vec::from_iter(key.split('/'))[..] {
-                [_, "path", slot] => tags.paths.insert(low_byte(slot.parse().ok()?)),
-                [_, "url", slot] => tags.urls.insert(low_byte(slot.parse().ok()?)),
+                [_, "path", hash] => tags.paths.insert(low_byte(hash.parse().ok()?)),
+                [_, "url", hash] => tags.urls.insert(low_byte(hash.parse().ok()?)),
                 _ => return None,
             };
         }
@@ -51,6 +51,6 @@ impl PurgedTags {
     }
 }
 
-const fn low_byte(slot: u64) -> u8 {
-    slot.to_le_bytes()[0]
+const fn low_byte(hash: u64) -> u8 {
+    hash.to_le_bytes()[0]
 }

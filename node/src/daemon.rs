@@ -397,6 +397,7 @@ async fn build_node(
         dns: DnsState::default(),
         status: std::sync::OnceLock::new(),
         retriever,
+        differences: pop_server::dictionary::Differences::new(zones.compression_memory()),
         zones,
         host_names: watch::Sender::default(),
         downloads,

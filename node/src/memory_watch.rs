@@ -107,7 +107,7 @@ async fn watch_memory(node: NodeState) {
             node.sites.set_deploy_memory(shares.deploys);
             node.zones.set_entry_memory(shares.entries.as_usize());
             node.zones.set_fill_memory(shares.fills.as_usize());
-            node.zones.set_compression_memory(shares.compression.as_usize());
+            node.zones.compression_memory().set_size(shares.compression.as_usize());
             node.zones.set_relay_buffer(shares.relay_buffer.as_usize());
             node.zones.set_burst(shares.burst);
             node.zones.set_fitting_requests(shares.requests);

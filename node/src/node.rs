@@ -126,6 +126,8 @@ pub(crate) struct NodeParts {
     /// The versions of sites and the purges of zones.
     pub(crate) records: Records,
     pub(crate) zones: pop_zones::Zones,
+    /// The differences between the scripts of sites and zones.
+    pub(crate) differences: Arc<pop_server::dictionary::Differences>,
     /// The host names of all sites and zones.
     pub(crate) host_names: watch::Sender<std::collections::BTreeSet<String>>,
     /// The members of its cluster, of which there may be none.

@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use pop_dag::Cid;
+use pop_dag::hash::Digest;
 use pop_exchange::wire::follow::GatewayOffer;
+use pop_gateway::SiteVolunteers;
 use pop_net::PeerId;
 use pop_rpc::VolunteerEntry;
 use pop_task::unix_seconds;
@@ -23,10 +25,11 @@ const MAX_NAMED: usize = 4;
 
 /// The volunteers of each public site that has an invitation. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct Volunteers(Arc<Mutex<BTreeMap<String, SiteVolunteers>>>);
+pub(crate) struct Volunteers(Arc<Mutex<BTreeMap<String, KnownVolunteers>>>);
 
 /// The volunteers for one version of a site.
-struct SiteVolunteers {
+struct KnownVolunteers {
+    key: Digest,
     files: Arc<LargeFiles>,
     by_peer: BTreeMap<PeerId, Volunteer>,
 }
@@ -40,6 +43,14 @@ struct Volunteer {
     pause: Duration,
 }
 
+/// The offers of the followers of a site.
+pub(crate) struct SiteOffers {
+    pub(crate) root: Cid,
+    /// See [`SiteVolunteers::key`].
+    pub(crate) key: Digest,
+    pub(crate) offers: BTreeMap<PeerId, GatewayOffer>,
+}
+
 /// A check of one volunteer for one version.
 pub(crate) struct Check {
     pub(crate) site: String,
@@ -50,7 +61,7 @@ pub(crate) struct Check {
 
 impl Volunteers {
     /// Returns some of the volunteers that have passed for this version, or `None` if the site has no invitation.
-    pub(crate) fn choose(&self, site: &str, root: &Cid) -> Option<Vec<String>> {
+    pub(crate) fn choose(&self, site: &str, root: &Cid) -> Option<SiteVolunteers> {
         let sites = self.0.lock();
         let known = sites.get(site)?;
         let passed =
@@ -60,7 +71,7 @@ impl Volunteers {
         urls.dedup();
         urls.shuffle(&mut rand::rng());
         urls.truncate(MAX_NAMED);
-        Some(urls)
+        Some(SiteVolunteers { urls, key: known.key })
     }
 
     /// Returns the followers of a site that offer a gateway.
@@ -77,14 +88,10 @@ impl Volunteers {
     }
 
     /// Replaces all offers. A result stays while the version and the URL do.
-    pub(crate) fn replace(
-        &self,
-        offers: BTreeMap<String, (Cid, BTreeMap<PeerId, GatewayOffer>)>,
-        now: Instant,
-    ) {
+    pub(crate) fn replace(&self, offers: BTreeMap<String, SiteOffers>, now: Instant) {
         let mut sites = self.0.lock();
         let mut earlier = std::mem::take(&mut *sites);
-        for (site, (root, offers)) in offers {
+        for (site, SiteOffers { root, key, offers }) in offers {
             let same = earlier.remove(&site).filter(|known| known.files.root == root);
             let (files, mut known) = same.map_or_else(
                 || (Arc::new(LargeFiles::new(root)), BTreeMap::new()),
@@ -98,7 +105,10 @@ impl Volunteers {
                     (peer, Volunteer { offer, checked: None, due: Some(now), pause: PAUSES[0] })
                 }
             };
-            sites.insert(site, SiteVolunteers { files, by_peer: offers.into_iter().map(renew).collect() });
+            sites.insert(
+                site,
+                KnownVolunteers { key, files, by_peer: offers.into_iter().map(renew).collect() },
+            );
         }
     }
 
@@ -106,7 +116,7 @@ impl Volunteers {
     pub(crate) fn start_due(&self, count: usize, now: Instant) -> Vec<Check> {
         let mut sites = self.0.lock();
         let mut due = Vec::new();
-        for (site, SiteVolunteers { files, by_peer }) in sites.iter_mut() {
+        for (site, KnownVolunteers { files, by_peer, .. }) in sites.iter_mut() {
             let own = by_peer.iter_mut().filter(|(_, volunteer)| volunteer.due.is_some_and(|due| due <= now));
             due.extend(own.map(|(peer, volunteer)| (site, Arc::clone(files), *peer, volunteer)));
         }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use pop_dag::Cid;
+use pop_dag::hash::sha256;
 use pop_task::error_chain;
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -19,7 +19,7 @@ pub(crate) use self::address::own_gateway;
 use crate::daemon_error::DaemonError;
 use crate::node::{Component, NodeState};
 use crate::tasks::Tasks;
-use crate::volunteer_table::Check;
+use crate::volunteer_table::{Check, SiteOffers};
 
 /// The time for one sample.
 const SAMPLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -54,7 +54,7 @@ impl Component for VolunteersComponent {
 pub(crate) fn update(node: &NodeState) {
     let feeds = node.trade.follows().list();
     let names = if feeds.is_empty() { Vec::new() } else { node.names.list() };
-    let mut offers = BTreeMap::<String, (Cid, BTreeMap<_, _>)>::new();
+    let mut offers = BTreeMap::new();
     for name in names {
         let Some(site) = name.owner.and_then(|owner| owner.site) else { continue };
         let Some(root) = node.sites.roots().borrow().get(&site).copied() else { continue };
@@ -62,7 +62,9 @@ pub(crate) fn update(node: &NodeState) {
             .iter()
             .find(|(status, _)| status.feed.name == name.record.key() && status.feed.version().is_some())
         {
-            offers.entry(site).or_insert((root, BTreeMap::new())).1.extend(status.offers.clone());
+            let key = sha256(&[&b"begun files"[..], status.feed.secret.as_bytes()].concat());
+            let own = offers.entry(site).or_insert(SiteOffers { root, key, offers: BTreeMap::new() });
+            own.offers.extend(status.offers.clone());
         }
     }
     node.volunteers.replace(offers, Instant::now());

@@ -7,6 +7,7 @@ mod cache;
 mod cluster;
 mod community;
 mod deploy;
+mod differences;
 mod evict;
 mod gateway;
 mod hash;
@@ -54,6 +55,7 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
         ["community", flags @ ..] => community::run(flags),
         ["community-tracker"] => community::run_tracker(),
         ["deploy", flags @ ..] => deploy::run(flags),
+        ["differences", flags @ ..] => differences::run(flags),
         ["evict", flags @ ..] => evict::run(flags),
         ["gateway", flags @ ..] => gateway::run(flags),
         ["hash", flags @ ..] => hash::run(flags),
@@ -79,7 +81,7 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
         ["zone-origin"] => zone::run_origin(),
         _ => {
             bail!(
-                "bench needs one of: cache, cluster, community, deploy, evict, gateway, hash, hosts, ilp, import, ipfs, \
+                "bench needs one of: cache, cluster, community, deploy, differences, evict, gateway, hash, hosts, ilp, import, ipfs, \
                  ledger, money, network, proxy, roots, routes, routing, share, store, transfer, uptime, zone"
             )
         }

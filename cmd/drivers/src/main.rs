@@ -77,6 +77,8 @@ usage: cargo drivers COMMAND
       [--size 32MiB] [--gap 0] [--repeat 3] [--pop PATH] [--dir DIR] [--json]
   bench deploy      measure the memory and the time of a deploy, for sites of several shapes at two sizes
       [--only pages,archive,compressed,deep,symlinks,redirects,headers,netlify] [--pop PATH] [--dir DIR] [--json]
+  bench differences count the bytes that returning visitors load after real updates of applications; needs npm
+      [--no-control] [--pop PATH] [--dir DIR] [--json]
   bench evict       compare eviction policies with recorded requests
       [--salt 0] [--json]
   bench gateway     compare the gateway with nginx; needs `apt-get install nginx-light wrk`

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use pop_rpc::{
     Client, Error, ErrorCode, ListedSite, NO_GATEWAY, NoParams, SiteAccess, SiteAdoptParams, SiteAliasParams,
     SiteChange, SiteEntry, SiteFileParams, SiteFileRemoval, SiteParams, SitePromoteParams,
-    SiteRollbackParams, SiteVersionName, SiteVersionParams, unconfirmed_warning,
+    SiteRollbackParams, SiteUpdate, SiteVersionName, SiteVersionParams, unconfirmed_warning,
 };
 
 use self::deploy::DeployArgs;
@@ -31,7 +31,7 @@ pub(crate) enum SiteCommand {
         site: String,
         /// Name of the preview
         preview: String,
-        /// Stop serving the scripts, styles and fonts of earlier versions at once, not after a day
+        /// Stop serving anything of earlier versions at once; otherwise their scripts, styles and fonts stay for a day
         #[arg(long)]
         no_fallback: bool,
     },
@@ -284,6 +284,9 @@ async fn show_change(client: &Client, change: &SiteChange, output: Output) {
             ("root", current.root.to_string()),
             ("size", current.size.to_string()),
         ];
+        rows.extend(change.update.as_ref().map(|SiteUpdate { size, whole_size }| {
+            ("update", format!("returning visitors with Chrome or Edge load {size} instead of {whole_size}"))
+        }));
         rows.extend(access.map(|access| ("access", access)));
         rows.extend((!change.confirmed.is_empty()).then(|| ("also on", change.confirmed.join(", "))));
         fields(&rows)

@@ -115,6 +115,10 @@ fn details(total: &RequestCounts, top: &TopPaths) -> Vec<String> {
         ("2xx, 3xx", format!("{status_2xx}, {status_3xx}")),
     ];
     rows.extend((total.saved_pulls > 0).then(|| ("saved pulls", total.saved_pulls.to_string())));
+    let RequestCounts { difference_saved, dictionaries_missed, .. } = *total;
+    rows.extend((!difference_saved.is_zero() || dictionaries_missed > 0).then(|| {
+        ("differences", format!("{difference_saved} saved, {dictionaries_missed} old files not stored"))
+    }));
     let RequestCounts { access_refused, budget_refused, challenges_solved, .. } = *total;
     rows.extend(
         (access_refused > 0).then(|| {

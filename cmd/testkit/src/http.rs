@@ -126,9 +126,22 @@ pub struct PendingResponse(TcpStream);
 /// # Errors
 /// Fails if the connection fails.
 pub fn send(address: impl ToSocketAddrs + Display, target: &str, headers: &str) -> Result<PendingResponse> {
+    send_to_host(&address, &address.to_string(), target, headers)
+}
+
+/// Like [`send`], with another `Host`.
+///
+/// # Errors
+/// Fails if the connection fails.
+pub fn send_to_host(
+    address: impl ToSocketAddrs + Display,
+    host: &str,
+    target: &str,
+    headers: &str,
+) -> Result<PendingResponse> {
     let mut stream = TcpStream::connect(&address).with_context(|| address.to_string())?;
     stream.set_read_timeout(Some(READ_TIMEOUT))?;
-    let request = format!("GET {target} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n{headers}\r\n");
+    let request = format!("GET {target} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n{headers}\r\n");
     stream.write_all(request.as_bytes())?;
     Ok(PendingResponse(stream))
 }

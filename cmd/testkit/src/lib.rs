@@ -16,6 +16,7 @@ mod netlab;
 mod node;
 mod postgres;
 pub mod release;
+mod returning_visitor;
 pub mod vectors;
 
 use std::os::unix::fs::FileExt;
@@ -30,6 +31,7 @@ pub use http_server::{HttpServer, Reply, Request};
 pub use netlab::{Host, Nat, NetLab};
 pub use node::Node;
 pub use postgres::PostgresServer;
+pub use returning_visitor::{Dictionary, Loaded, ReturningVisitor};
 
 /// The interval at which processes and files are polled: short, so that it does not distort time measurements.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);

@@ -444,6 +444,8 @@ settings! {
     /// Whether zones obey stale-while-revalidate and stale-if-error in responses with s-maxage, although RFC 9111 forbids
     /// serving such responses stale.
     stale_with_s_maxage: Toggle = "off" => [Live];
+    /// Whether sites, and zones with --compress, send returning browsers only the differences of their scripts and styles.
+    differences: Toggle = "on" => [Live, Gateway];
     /// Maximum number of concurrent connections to the gateway.
     gateway_connections: NonZeroUsize = "4096" => [Live, Gateway, For(Http)];
     /// Maximum number of concurrent requests to the gateway.

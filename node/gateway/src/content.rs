@@ -6,6 +6,7 @@ pub(crate) mod read_pool;
 pub(crate) mod resolved_path;
 pub(crate) mod site_cache;
 pub(crate) mod traversal;
+pub(crate) mod zone_offers;
 
 use std::net::{IpAddr, SocketAddr};
 

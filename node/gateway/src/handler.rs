@@ -4,6 +4,7 @@
 //! crate and cannot be reached through the gateway.
 
 mod content;
+mod differences;
 mod hit;
 mod names;
 mod own_paths;
@@ -23,9 +24,10 @@ use http_body_util::BodyExt;
 use pop_server::request::host;
 use pop_server::{
     AdmittedRequest, ClientConnection, Declined, HandlerContext, HealthCheck, HostCommand, HostCounters,
-    Peer, Route, Target, Visitor, Wait, forward, until_revoked, watch_head,
+    HttpError, Peer, Route, Target, Visitor, Wait, dictionary, forward, until_revoked, watch_head,
 };
 
+use self::differences::DifferenceRequest;
 use self::hit::HitRequest;
 use self::prepared::PlainRequest;
 use crate::request::is_web_socket;
@@ -46,7 +48,7 @@ const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) fn handle(
     state: Arc<GatewayState>,
     request: Request<Body>,
-    peer: Peer,
+    mut peer: Peer,
 ) -> impl Future<Output = Response<Body>> {
     let (mut head, body) = request.into_parts();
     async move {
@@ -65,12 +67,13 @@ pub(crate) fn handle(
         let mut response = if let Err(error) =
             route.filters.on_request(&state.filters, &visitor, &mut head).await
         {
-            if head.version == Version::HTTP_2 && !head.headers.contains_key(header::EXPECT) {
-                Box::pin(discard(body)).await;
-            }
-            let refusal = route.refusal(error, &visitor, &head);
-            if route.is_gateway() { own_paths::finish(&state, &head, refusal) } else { refusal }
+            Box::pin(refuse(&state, route, &visitor, &head, body, error)).await
         } else {
+            let difference = DifferenceRequest::new(&state, route, &visitor, &head);
+            // A difference is made from the bytes of the ordinary body.
+            peer.spans.take_if(|_| difference.is_some());
+            let offered = (route.offers_dictionaries() && dictionary::has_ending(head.uri.path()))
+                .then(|| head.uri.clone());
             let is_plain =
                 body.is_end_stream() && !peer.logins.as_ref().is_some_and(ClientConnection::has_logins);
             let plain = if is_plain && !matches!(route.target, Target::Handler(_)) {
@@ -78,7 +81,7 @@ pub(crate) fn handle(
             } else {
                 None
             };
-            if let Some(hits) = route.hits().filter(|_| is_plain)
+            let mut response = if let Some(hits) = route.hits().filter(|_| is_plain)
                 && let Some(response) = (HitRequest { state: &state, route, visitor: &visitor, peer: &peer })
                     .respond(hits, &head)
                     .await
@@ -93,6 +96,13 @@ pub(crate) fn handle(
                 let admitted = AdmittedRequest::new(&head, &visitor, &state.filters.access);
                 let response = Box::pin(call_target(&state, route, &visitor, plain, head, body));
                 until_revoked(response, admitted, route.guard(), &route.settings.further_access).await
+            };
+            if let Some(url) = offered.filter(|_| state.differences.is_some()) {
+                state.zone_offers.offer(visitor.host_name(), &url, &mut response);
+            }
+            match difference {
+                Some(request) => Box::pin(request.respond(&state, route, &visitor, response)).await,
+                None => response,
             }
         };
         route.filters.on_response(&mut response);
@@ -200,10 +210,22 @@ async fn call_target(
     response
 }
 
-/// Reads the body of a refused request. An unread one resets its HTTP/2 stream, and curl 7.88 then loses the status.
-async fn discard(mut body: Body) {
-    let _ =
-        tokio::time::timeout(DISCARD_TIMEOUT, async { while let Some(Ok(_)) = body.frame().await {} }).await;
+/// Answers a request that a filter has refused.
+async fn refuse(
+    state: &Arc<GatewayState>,
+    route: &Route,
+    visitor: &Visitor,
+    head: &Parts,
+    mut body: Body,
+    error: HttpError,
+) -> Response<Body> {
+    // An unread body resets its HTTP/2 stream, and curl 7.88 then loses the status.
+    if head.version == Version::HTTP_2 && !head.headers.contains_key(header::EXPECT) {
+        let discard = async { while let Some(Ok(_)) = body.frame().await {} };
+        let _ = tokio::time::timeout(DISCARD_TIMEOUT, discard).await;
+    }
+    let refusal = route.refusal(error, visitor, head);
+    if route.is_gateway() { own_paths::finish(state, head, refusal) } else { refusal }
 }
 
 /// Returns the response to a health check. Only the admin listener tells the reasons.

@@ -122,7 +122,7 @@ pub use crate::content::{Content, PriceUnknown, RepeatPolicy};
 pub use crate::host_service::{HostError, HostService, SiteCommand};
 pub use crate::link::forward::{ForwardedLink, ForwardedLinks, relay_link};
 pub use crate::link::{Link, LinkEvent};
-pub use crate::router::{MIN_VOLUNTEER_FILE, Router};
+pub use crate::router::{MIN_VOLUNTEER_FILE, Router, SiteVolunteers};
 pub use crate::settings::GatewaySettings;
 pub use crate::upload_sink::{
     CompletedUpload, DirectoryCodec, Upload, UploadError, UploadOptions, UploadedEntry,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use pop_dag::Cid;
+use pop_server::dictionary::Differences;
 use pop_server::{AccessSources, GatewayMemory, Route, VariantSearch};
 use pop_units::ByteCount;
 use tokio::sync::watch;
@@ -11,6 +12,14 @@ use crate::content::RepeatPolicy;
 
 /// The size of the smallest file that browsers fetch from volunteers.
 pub const MIN_VOLUNTEER_FILE: ByteCount = ByteCount::new(4 << 20);
+
+/// The invitation of a public site.
+pub struct SiteVolunteers {
+    /// The URLs of some volunteers that have its version.
+    pub urls: Vec<String>,
+    /// A secret that ends with the invitation.
+    pub key: [u8; 32],
+}
 
 /// The node's table of routes.
 pub trait Router: Send + Sync + 'static {
@@ -53,9 +62,14 @@ pub trait Router: Send + Sync + 'static {
         AccessSources::default()
     }
 
-    /// Returns the URLs of some volunteers that have a version of a site, or `None` unless the site is public and has an invitation.
+    /// Returns the volunteers for a version of a site, or `None` unless the site is public and has an invitation.
     /// Must not wait for I/O.
-    fn volunteers(&self, _host: &str, _root: &Cid) -> Option<Vec<String>> {
+    fn volunteers(&self, _host: &str, _root: &Cid) -> Option<SiteVolunteers> {
+        None
+    }
+
+    /// Returns the differences for returning visitors, unless they are off.
+    fn differences(&self) -> Option<Arc<Differences>> {
         None
     }
 

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
+use pop_server::dictionary::Differences;
 use pop_server::{
     FilterState, GatewayMetrics, OpenConnections, Route, SendBudget, SharedLimit, SigningKeySource,
 };
@@ -14,6 +15,7 @@ use crate::content::cache::ContentCache;
 use crate::content::read_pool::ReadPool;
 use crate::content::site_cache::SiteCache;
 use crate::content::traversal::TraversalLimits;
+use crate::content::zone_offers::ZoneOffers;
 use crate::prepared::PreparedResponses;
 use crate::router::Router;
 use crate::settings::GatewaySettings;
@@ -41,6 +43,9 @@ pub(crate) struct GatewayState {
     /// Caches for blocks, paths, file nodes and media types.
     pub(crate) cache: ContentCache,
     pub(crate) sites: SiteCache,
+    /// `None` if returning visitors get whole files.
+    pub(crate) differences: Option<Arc<Differences>>,
+    pub(crate) zone_offers: ZoneOffers,
     pub(crate) prepared: PreparedResponses,
     pub(crate) metrics: GatewayMetrics,
     /// The memory limit for data that is waiting to be sent.
@@ -69,6 +74,8 @@ impl GatewayState {
             lists: ContentLists::new(settings.lists.deny.clone(), settings.lists.allow.clone()),
             cache: ContentCache::new(),
             sites: SiteCache::new(),
+            differences: router.differences(),
+            zone_offers: ZoneOffers::new(),
             prepared: PreparedResponses::new(),
             budget: SendBudget::new(settings.limits.send_memory),
             router,

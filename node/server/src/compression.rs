@@ -2,6 +2,7 @@
 
 use std::io::Read;
 
+use http::{HeaderMap, header};
 use pop_units::ByteCount;
 
 /// The content coding of a response.
@@ -16,6 +17,14 @@ pub enum Encoding {
 }
 
 impl Encoding {
+    /// Returns the coding of a response, unless it has another one or several.
+    pub fn of(response: &HeaderMap) -> Option<Self> {
+        let lines = response.get_all(header::CONTENT_ENCODING);
+        [Self::Identity, Self::Brotli, Self::Gzip]
+            .into_iter()
+            .find(|known| lines.iter().eq(known.name().iter()))
+    }
+
     /// Returns the value of `Content-Encoding`.
     pub const fn name(self) -> Option<&'static str> {
         match self {

@@ -252,6 +252,14 @@ impl HostCounters {
         });
     }
 
+    /// Counts requests whose dictionary was not stored, and the bytes that differences have saved.
+    pub fn count_difference(&self, missed: u64, saved: ByteCount) {
+        self.in_batch(|CountBatch { counts, .. }| {
+            counts.dictionaries_missed += missed;
+            counts.difference_saved = counts.difference_saved.saturating_add(saved);
+        });
+    }
+
     /// Counts the cause of a miss, and the path of a rule for it.
     pub fn count_cause(&self, cause: MissCause, path: &str) {
         let rule = [cause.name(), " ", path].concat();

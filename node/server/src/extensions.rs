@@ -48,6 +48,10 @@ pub struct UpgradeOffer(pub HeaderValue);
 #[derive(Clone, Copy, Debug)]
 pub struct Relayed;
 
+/// An extension of a zone's response that needed the origin, and is stored for other clients too.
+#[derive(Clone, Copy, Debug)]
+pub struct Stored;
+
 /// A request extension with the logins that the client's connection has begun at the origins of zones. Clones share them.
 ///
 /// NTLM and Negotiate log in a connection, so its later requests are personal although they have no credential.

@@ -104,6 +104,11 @@ pub fn has_directive(headers: &HeaderMap, name: &HeaderName, directive: &str) ->
     members.any(|member| member.split('=').next().unwrap_or_default().trim().eq_ignore_ascii_case(directive))
 }
 
+/// Returns the declared size of a body.
+pub fn content_length(headers: &HeaderMap) -> Option<pop_units::ByteCount> {
+    headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok().map(pop_units::ByteCount::new)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

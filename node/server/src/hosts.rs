@@ -51,6 +51,11 @@ impl SiteVersion {
     pub const fn new(root: Cid) -> Self {
         Self { root, variants: None, fallbacks: Vec::new(), earlier: Vec::new() }
     }
+
+    /// Returns its root, and then those of the earlier deploys.
+    pub fn with_earlier(&self) -> Vec<Cid> {
+        [self.root].into_iter().chain(self.earlier.iter().map(|earlier| earlier.root)).collect()
+    }
 }
 
 /// Another deploy, in which scripts, styles and fonts are looked up that the current one lacks.

@@ -22,7 +22,9 @@ mod access;
 pub mod admin;
 mod cache_status;
 mod compression;
+mod compression_memory;
 mod counters;
+pub mod dictionary;
 mod error;
 mod eviction;
 mod extensions;
@@ -56,6 +58,7 @@ pub use crate::access::users::{
 };
 pub use crate::cache_status::{CacheStatus, Forward, ForwardReason, Sender};
 pub use crate::compression::Encoding;
+pub use crate::compression_memory::{COMPRESSION_MIB, CompressionMemory, CompressionPermit};
 pub use crate::counters::{
     CacheResult, Comparison, Declined, FailedResponse, FailureKind, Frequent, FrequentText, HostCounters,
     MissCause, Outcomes, RefusedAtLimit, TopLists, Visit, Wait, watch_head,
@@ -65,12 +68,12 @@ pub use crate::error::{ErrorCaching, ErrorDetails, HttpError, RETRY_SOON};
 pub use crate::eviction::{OpenConnections, SharedLimit};
 pub use crate::extensions::{
     Archive, ClientConnection, HealthCheck, LINK_PATH, LoginChallenge, NoTimeLimit, OriginSocket, Relayed,
-    RequestTransport, ServedRoot, Upgrade, UpgradeOffer, UpgradedStream, WebSocketRequest,
+    RequestTransport, ServedRoot, Stored, Upgrade, UpgradeOffer, UpgradedStream, WebSocketRequest,
 };
 pub use crate::file_spans::{FileSpans, MIN_SPAN};
 pub use crate::filters::access::signature::SigningKeySource;
 pub use crate::filters::https::HttpsRedirect;
-pub use crate::filters::private_caching::CDN_CACHE_HEADERS;
+pub use crate::filters::private_caching::{CDN_CACHE_HEADERS, make_private};
 pub use crate::filters::private_name::PrivateName;
 pub use crate::filters::{FilterSettings, FilterState, Filters};
 pub use crate::headers::{is_endless, is_event_stream};

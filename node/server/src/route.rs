@@ -144,6 +144,11 @@ impl Route {
         handler.hits()
     }
 
+    /// Returns whether the stored scripts and styles of its handler are offered as dictionaries.
+    pub fn offers_dictionaries(&self) -> bool {
+        matches!(&self.target, Target::Handler(handler) if handler.offers_dictionaries())
+    }
+
     /// Returns the route with other filters, if its handler selects them for a request.
     pub fn narrowed(&self, visitor: &Visitor, head: &mut Parts) -> Option<Arc<Self>> {
         let Target::Handler(handler) = &self.target else { return None };

@@ -8,12 +8,16 @@ pub(crate) mod prepare;
 pub(crate) mod previews;
 pub(crate) mod removed_files;
 pub(crate) mod switch;
+mod updates;
 pub(crate) mod zone_paths;
+
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use pop_api_error::{ApiError, Result};
 use pop_dag::unixfs::ImportedRoot;
 use pop_rpc::{ErrorCode, Reporter, SiteChange, SiteDeployOptions};
+use pop_server::dictionary::Differences;
 use pop_store::{EvictionGuard, RetrievalPermit, Store};
 use pop_task::{Cancel, NameLock};
 
@@ -40,6 +44,8 @@ pub struct DeployOptions {
     pub zones: Vec<ZonePath>,
     /// What protects the host. It runs once the files are checked and stored, before any member or visitor gets them.
     pub before_switch: Option<BoxFuture<'static, Result<()>>>,
+    /// The cache that gets the differences from the previous version.
+    pub differences: Option<Arc<Differences>>,
 }
 
 /// A bundle that is committed and protected, but not pinned yet.
@@ -77,7 +83,7 @@ impl Sites {
         progress: Reporter,
     ) -> Result<SiteChange> {
         let site = parse_name(site)?;
-        let DeployOptions { requested: options, no_fallback, zones, before_switch } = options;
+        let DeployOptions { requested: options, no_fallback, zones, before_switch, differences } = options;
         let (host, expires) = Self::deploy_target(&site, &options)?;
         self.prepare_change(&site).await?;
         self.check_deploy(&host, expires)?;
@@ -110,6 +116,8 @@ impl Sites {
         let no_fallback = no_fallback || expires.is_some();
         let hidden = if no_fallback { None } else { self.find_hidden_script(&host, left_out).await? };
         let earlier = [self.load(&host).kept(), self.load(&site).kept()].concat();
+        let differences = differences.filter(|_| !no_fallback && hidden.is_none());
+        let update = differences.and_then(|cache| self.begin_update(cache, &host, files.root.cid));
         let packed = self.pack(lock, files.root, earlier, cancel, &progress).await?;
         self.pin(&host, packed.bundle).await?;
         if let Some(protect) = before_switch {
@@ -126,7 +134,8 @@ impl Sites {
             expires,
             warnings: [files.warnings, packed.evicted, Vec::from_iter(hidden)].concat(),
         };
-        self.switch(packed.lock, switch, &progress).await
+        let change = self.switch(packed.lock, switch, &progress).await?;
+        Ok(SiteChange { update: self.finish_update(update, packed.bundle).await, ..change })
     }
 
     /// Waits for the records, checks the rights of this node, and makes the protection of a site independent of its versions. If

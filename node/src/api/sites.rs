@@ -55,6 +55,8 @@ impl NodeState {
             no_fallback,
             zones,
             before_switch: flags.before_switch.take(),
+            differences: (self.settings.borrow().differences == pop_config::Toggle::On)
+                .then(|| self.differences.clone()),
         };
         let mut change = self.sites.deploy(&site, source, options, progress).await?;
         drop(claim);

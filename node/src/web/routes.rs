@@ -8,9 +8,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use arc_swap::ArcSwap;
 use futures::FutureExt;
 use http::StatusCode;
-use pop_config::Config;
+use pop_config::{Config, Toggle};
 use pop_dag::Cid;
-use pop_gateway::{RepeatPolicy, Router};
+use pop_gateway::{RepeatPolicy, Router, SiteVolunteers};
+use pop_server::dictionary::Differences;
 use pop_server::{
     AccessSources, GatewayMemory, LINK_PATH, LOGIN_PATH, Owner, Route, VariantSearch, is_local_host,
 };
@@ -29,6 +30,7 @@ pub(super) struct Routes {
     /// The name that stands for the local hosts without a route of their own, in lower case.
     default_host: Option<String>,
     serves_only_hosts: bool,
+    has_differences: bool,
     table: ArcSwap<Table>,
     /// Locked while a new table is read.
     updating: Mutex<()>,
@@ -53,6 +55,7 @@ impl Routes {
             https_only: config.https_only.clone(),
             default_host: config.default_host.as_deref().map(str::to_ascii_lowercase),
             serves_only_hosts: config.serves_only_hosts(),
+            has_differences: config.differences == Toggle::On,
             link: Arc::new(crate::shares::links::route(node)),
             loading: refusal(StatusCode::SERVICE_UNAVAILABLE, "this server has not loaded its sites yet"),
             missing_preview: refusal(StatusCode::NOT_FOUND, "this preview does not exist, or has expired"),
@@ -170,11 +173,15 @@ impl Router for Routes {
         AccessSources { users: Some(self.node.users.clone()), geo: Some(Arc::clone(&self.node.geo)) }
     }
 
+    fn differences(&self) -> Option<Arc<Differences>> {
+        self.has_differences.then(|| Arc::clone(&self.node.differences))
+    }
+
     fn variant_search(&self) -> Option<VariantSearch> {
         Some(self.node.sites.variant_search())
     }
 
-    fn volunteers(&self, host: &str, root: &Cid) -> Option<Vec<String>> {
+    fn volunteers(&self, host: &str, root: &Cid) -> Option<SiteVolunteers> {
         let is_public = self.node.sites.roots().borrow().contains_key(host);
         self.node.volunteers.choose(host, root).filter(|_| is_public)
     }

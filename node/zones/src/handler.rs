@@ -2,6 +2,7 @@
 
 mod admission;
 mod comparison;
+mod dictionary;
 mod hit;
 mod purge_request;
 mod relay;
@@ -13,11 +14,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::future::{BoxFuture, OptionFuture};
+use http::request::Parts;
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::Body as _;
 use pop_api_error::ApiError;
+use pop_server::dictionary::StoredDictionary;
 use pop_server::hosts::{Body, PurgeScope};
-use pop_server::{ForwardReason, HandlerContext, HitSource, HostHandler, LoginChallenge, MissCause};
+use pop_server::{ForwardReason, HandlerContext, HitSource, HostHandler, LoginChallenge, MissCause, Stored};
 
 use self::comparison::ComparedRequest;
 use self::relay::ClientEncoding;
@@ -205,6 +208,9 @@ impl Handler {
             }
         };
         trace.cache_status().apply(&mut response);
+        if trace.is_stored() && self.offers_dictionaries() {
+            response.extensions_mut().insert(Stored);
+        }
         if !trace.has_spared_origin() {
             let cause = cause(&trace, response.status());
             self.zone.counters.count_cause(cause, &rule_path(self.zone.config.path(), path));
@@ -325,6 +331,18 @@ impl HostHandler for Handler {
         self.zone.source.as_mirror().is_none().then_some(self)
     }
 
+    fn offers_dictionaries(&self) -> bool {
+        self.zone.behaviour.compresses && self.zone.source.as_mirror().is_none()
+    }
+
+    fn stored_dictionary(
+        &self,
+        head: Parts,
+        context: HandlerContext,
+    ) -> BoxFuture<'_, Option<StoredDictionary>> {
+        Box::pin(dictionary::find(self, head, context))
+    }
+
     fn forwards_web_sockets(&self) -> bool {
         self.zone.source.as_mirror().is_none()
     }
@@ -333,13 +351,7 @@ impl HostHandler for Handler {
         self.zone.rules.find(path).change_headers(headers);
     }
 
-    fn refusal(
-        &self,
-        _: &str,
-        _: &http::request::Parts,
-        status: StatusCode,
-        message: &str,
-    ) -> Option<Response<Body>> {
+    fn refusal(&self, _: &str, _: &Parts, status: StatusCode, message: &str) -> Option<Response<Body>> {
         self.zone.source.as_mirror().map(|_| mirror::refusal(status, message))
     }
 

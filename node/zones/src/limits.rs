@@ -2,7 +2,6 @@
 
 pub(crate) mod burst_queue;
 pub(crate) mod commit_backlog;
-pub(crate) mod compression_memory;
 pub(crate) mod entry_memory;
 pub(crate) mod fair_limiter;
 pub(crate) mod waiting_misses;

@@ -45,7 +45,7 @@ pub(crate) struct DeployArgs {
     /// Has no effect: every deploy stops for private keys and the parts of a server
     #[arg(long, hide = true)]
     skip_private_files: bool,
-    /// Stop serving the scripts, styles and fonts of earlier versions at once, not after a day
+    /// Stop serving anything of earlier versions at once; otherwise their scripts, styles and fonts stay for a day
     #[arg(long)]
     no_fallback: bool,
     /// Ask all visitors of the host or the preview for the password in this file, also after later deploys

@@ -18,6 +18,7 @@ mod daemon;
 mod damage;
 mod dashboard;
 mod descriptors;
+mod differences;
 mod doctor;
 mod earnings;
 mod entrances;

@@ -1,8 +1,6 @@
 //! Volunteers: the checks of a site's followers, and the lists that its visitors get.
 
 use std::fs;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 
 use pop_testkit::http::{self, HttpResponse};
 use pop_testkit::{Node, random_bytes, wait_for};
@@ -34,11 +32,7 @@ fn list(owner: &Node, path: &str, headers: &str) -> HttpResponse {
 }
 
 fn get(owner: &Node, path: &str, headers: &str) -> HttpResponse {
-    let mut stream = TcpStream::connect(owner.gateway().unwrap()).unwrap();
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: {SITE}\r\nConnection: close\r\n{headers}\r\n").unwrap();
-    let mut bytes = Vec::new();
-    stream.read_to_end(&mut bytes).unwrap();
-    HttpResponse::parse(&bytes, false).unwrap()
+    http::send_to_host(owner.gateway().unwrap(), SITE, path, headers).unwrap().read_response().unwrap()
 }
 
 /// Returns the file that the first volunteer sends for the blocks of a list, and the list.
@@ -115,13 +109,43 @@ fn a_begun_file_outlasts_deploys_until_its_owner_withdraws_it() {
         let rest = get(&owner, url, "Range: bytes=3000000-\r\n");
         assert!(rest.head.status == 206 && rest.body == bytes[3_000_000..]);
         assert_eq!(rest.head.header("cache-control"), Some("no-store"));
-        let guessed = format!("/.pop/files/{}/film.bin", begun["root"].as_str().unwrap());
+        let guessed = format!("/.pop/files/{}/film.bin", begun["cid"].as_str().unwrap());
         for path in ["/film.bin", &guessed, &url.replace("film.bin", "small.bin")] {
             assert_eq!(get(&owner, path, "").head.status, 404, "{path}");
         }
         owner.call(withdrawal).unwrap();
         let is_gone = || Ok((get(&owner, url, "Range: bytes=0-0\r\n").head.status == 404).then_some(()));
         wait_for(&format!("404 after {withdrawal:?}"), TIMEOUT, is_gone).unwrap();
+    }
+}
+
+#[test]
+fn a_withdrawn_file_does_not_return() {
+    let rule = ["site", "deploy", SITE, "site"];
+    let steps: [&[&[&str]]; 3] = [
+        &[&["site", "rollback", SITE, "1"], &["site", "deploy", SITE, "site", "--no-fallback"]],
+        &[&rule],
+        &[
+            &["name", "remove", SITE],
+            &["name", "publish", "--site", SITE, "--key", "new"],
+            &["community", "invite", "new"],
+        ],
+    ];
+    for commands in steps {
+        let [owner, _follower] = start_pair(&[]);
+        deploy(&owner, 2);
+        let begun = fetch_from_volunteer(&owner).1;
+        deploy(&owner, 1);
+        if commands == [rule] {
+            fs::write(owner.file("site/_redirects"), "/film.bin /index.html 410!\n").unwrap();
+        }
+        commands.iter().for_each(|command| _ = owner.call(command).unwrap());
+        let is_gone = || {
+            let has_invitation = list(&owner, "small.bin", "").head.status == 200;
+            let status = get(&owner, begun["file"].as_str().unwrap(), "Range: bytes=0-0\r\n").head.status;
+            Ok((has_invitation && status == 404).then_some(()))
+        };
+        wait_for(&format!("404 after {commands:?}"), TIMEOUT, is_gone).unwrap();
     }
 }
 

@@ -30,7 +30,7 @@ const COUNTS: [Retention; 3] = [
 /// The number of files for the paths of a day. A save or a report has only one of them in memory.
 const PATH_SHARDS: u64 = 16;
 const PATHS: Retention = Retention { name: "paths", step_s: DAY, rows: 31, bytes: 10 * MIB / PATH_SHARDS };
-const NUMBERS: usize = 20;
+const NUMBERS: usize = 22;
 
 /// The fields of [`RequestCounts`], in the order in which they are stored.
 type Numbers = [u64; NUMBERS];

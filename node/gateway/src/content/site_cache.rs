@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use pop_dag::Cid;
+use pop_server::dictionary::DirectoryOffers;
 use pop_web_rules::{SiteHeaders, SiteRedirects};
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
@@ -12,6 +13,8 @@ use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
 const MAX_MISSING: usize = 1 << 15;
 /// The maximum number of pages whose encodings are remembered, at about 150 bytes each.
 const MAX_PAGES: usize = 1 << 13;
+/// The maximum number of directories whose dictionaries are remembered.
+const MAX_DIRECTORIES: usize = 512;
 /// The maximum size of the files whose rules are kept, in bytes. Parsed rules take about eight times as much.
 const MAX_RULE_BYTES: u64 = 16 << 20;
 
@@ -20,6 +23,8 @@ pub(crate) struct SiteCache {
     /// The hashes of paths without a file. Many requests try such paths: for a clean URL, or for a compressed copy.
     pub(crate) missing: Cache<[u8; 32], ()>,
     pub(crate) page_types: Cache<Cid, Cow<'static, str>>,
+    /// The dictionaries of directories, by the hash of their paths and of the roots of their versions.
+    pub(crate) offers: Cache<[u8; 32], Arc<DirectoryOffers>>,
     pub(crate) rules: Cache<Cid, Arc<SiteRules>, RulesWeight>,
 }
 
@@ -45,6 +50,7 @@ impl SiteCache {
         Self {
             missing: Cache::new(MAX_MISSING),
             page_types: Cache::new(MAX_PAGES),
+            offers: Cache::new(MAX_DIRECTORIES),
             rules: Cache::with_options(
                 options.expect("both capacities are set"),
                 RulesWeight,

@@ -3,6 +3,7 @@
 //! A deploy changes what a URL means, so caches must revalidate every response unless `_headers` says otherwise.
 
 mod decrypt;
+mod dictionaries;
 mod encoding;
 mod files;
 mod select;
@@ -22,6 +23,8 @@ use pop_server::{
 };
 use pop_web_rules::{HeaderChanges, RuleOutcome, RulePath, RuleRequest, decode_path, encode_path};
 
+use self::dictionaries::Offer;
+pub(super) use self::dictionaries::stored_dictionaries;
 use self::files::{SiteFile, SiteFiles};
 use self::select::{Selection, Variation};
 use crate::content::media_type::{self, Charset};
@@ -209,7 +212,12 @@ async fn respond_to_method(
         changes.retain(applies_to_substitute);
     }
     if status == StatusCode::OK {
-        return respond_with_file(files, request, file, changes).await;
+        let offer = Offer::find(access.state, files, &file, access.uri).await.filter(|_| !is_substitute);
+        let mut response = respond_with_file(files, request, file, changes).await?;
+        if let Some(offer) = offer {
+            offer.apply(access.uri, changes, response.headers_mut());
+        }
+        return Ok(response);
     }
     for name in redirects::PRECONDITION_HEADERS {
         request.headers.remove(name);

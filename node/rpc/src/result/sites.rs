@@ -69,6 +69,19 @@ results! {
         pub missing: Vec<String>,
         /// What the owner should know about the files and the members.
         pub warnings: Vec<String>,
+        /// What returning visitors load after a deploy, if they get differences.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub update: Option<SiteUpdate>,
+    }
+
+    /// The changed scripts, styles and WebAssembly of a deploy.
+    pub struct SiteUpdate {
+        /// Their size for a browser that has the previous version, and gets differences.
+        #[schemars(with = "u64")]
+        pub size: ByteCount,
+        /// Their size with brotli, for other browsers.
+        #[schemars(with = "u64")]
+        pub whole_size: ByteCount,
     }
 
     /// The result of the removal of a site.

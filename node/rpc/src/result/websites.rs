@@ -123,6 +123,13 @@ results! {
         /// The number of new cookies of solved challenges.
         #[serde(default)]
         pub challenges_solved: u64,
+        /// The bytes that differences have saved returning visitors.
+        #[serde(default)]
+        #[schemars(with = "u64")]
+        pub difference_saved: ByteCount,
+        /// The number of requests that got a whole script, because the one in the browser was not stored.
+        #[serde(default)]
+        pub dictionaries_missed: u64,
     }
 
     /// The most frequent paths of a site or a zone, without their queries. Among many rare paths, counts can be too low.
@@ -231,12 +238,12 @@ macro_rules! counts {
     ($($field:ident $(. $get:ident $new:path)?),*) => {
         impl RequestCounts {
             /// Returns the counts as numbers, in the order in which they are stored.
-            pub const fn to_numbers(&self) -> [u64; 20] {
+            pub const fn to_numbers(&self) -> [u64; 22] {
                 [$(self.$field$(.$get())?),*]
             }
 
             /// The reverse of [`Self::to_numbers`].
-            pub const fn from_numbers([$($field),*]: [u64; 20]) -> Self {
+            pub const fn from_numbers([$($field),*]: [u64; 22]) -> Self {
                 Self { $($field: $($new)?($field)),* }
             }
 
@@ -257,7 +264,7 @@ macro_rules! counts {
 counts!(
     requests, hits, misses, served.get ByteCount::new, saved.get ByteCount::new, status_2xx, status_3xx, status_4xx, status_5xx,
     from_members, member_hits, member_saved.get ByteCount::new, origin_requests, origin_errors, origin_time_us, fetched.get ByteCount::new,
-    saved_pulls, access_refused, budget_refused, challenges_solved
+    saved_pulls, access_refused, budget_refused, challenges_solved, difference_saved.get ByteCount::new, dictionaries_missed
 );
 
 impl RequestCounts {

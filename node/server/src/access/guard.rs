@@ -196,6 +196,15 @@ impl AccessGuard {
             && !names.iter().any(|name| self.rules.is_lifted(index, name))
     }
 
+    /// Returns whether everyone who may read one of two paths may read the other.
+    pub fn treats_alike(&self, one: &str, other: &str) -> bool {
+        let [first, second] = [one, other].map(SpelledPath::new);
+        // A signature and the answer of an auth server hold for one URL.
+        !self.needs_signature(one)
+            && self.rules.auth_servers(one).is_empty()
+            && self.rules.all().iter().all(|rule| rule.matches(&first) == rule.matches(&second))
+    }
+
     /// Notes the address of a request for which that matters.
     pub fn note_address(&self, address: IpAddr) {
         let mut run = self.host.addresses.lock().unwrap_or_else(PoisonError::into_inner);

@@ -53,7 +53,7 @@ pub struct AccessSources {
 
 impl AccessSources {
     /// Keeps a user's token from an origin, also on a route without a login. Any other token can be for a node behind this one.
-    pub(crate) fn hide_tokens(&self, headers: &mut HeaderMap) {
+    pub fn hide_tokens(&self, headers: &mut HeaderMap) {
         if self
             .users
             .as_ref()

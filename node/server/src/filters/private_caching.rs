@@ -1,7 +1,7 @@
 //! The filter that keeps a protected response out of shared caches, which would check no access entry.
 
 use axum::body::Body;
-use http::{HeaderValue, Response, header};
+use http::{HeaderMap, HeaderValue, Response, header};
 
 use super::Filter;
 use crate::headers::REVALIDATE;
@@ -23,15 +23,18 @@ pub(super) struct PrivateCaching;
 
 impl Filter for PrivateCaching {
     fn on_response(&self, response: &mut Response<Body>) {
-        let headers = response.headers_mut();
-        let lines = headers.get_all(header::CACHE_CONTROL);
-        let private =
-            if lines.iter().eq([&REVALIDATE]) { PRIVATE_REVALIDATE } else { to_private(lines.iter()) };
-        headers.insert(header::CACHE_CONTROL, private);
-        // Each hit passes here, and few responses have any of them.
-        if headers.keys().any(|name| CDN_CACHE_HEADERS.contains(&name.as_str())) {
-            CDN_CACHE_HEADERS.into_iter().for_each(|name| _ = headers.remove(name));
-        }
+        make_private(response.headers_mut());
+    }
+}
+
+/// Keeps a response out of shared caches.
+pub fn make_private(headers: &mut HeaderMap) {
+    let lines = headers.get_all(header::CACHE_CONTROL);
+    let private = if lines.iter().eq([&REVALIDATE]) { PRIVATE_REVALIDATE } else { to_private(lines.iter()) };
+    headers.insert(header::CACHE_CONTROL, private);
+    // Each hit passes here, and few responses have any of them.
+    if headers.keys().any(|name| CDN_CACHE_HEADERS.contains(&name.as_str())) {
+        CDN_CACHE_HEADERS.into_iter().for_each(|name| _ = headers.remove(name));
     }
 }
 

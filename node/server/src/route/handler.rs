@@ -8,6 +8,7 @@ use http::request::Parts;
 use http::{HeaderMap, Request, Response, StatusCode};
 use pop_dag::{Buf, Cid};
 
+use crate::dictionary::StoredDictionary;
 use crate::hosts::{StoredFileError, StoredRange};
 use crate::request::visitor::Visitor;
 
@@ -26,6 +27,20 @@ pub trait HostHandler: Send + Sync + 'static {
     /// Returns the handler's cache, which is asked first.
     fn hits(&self) -> Option<&dyn HitSource> {
         None
+    }
+
+    /// Returns whether its stored scripts and styles are offered as dictionaries.
+    fn offers_dictionaries(&self) -> bool {
+        false
+    }
+
+    /// Returns the stored response for a `GET`, if it is for this client. Nothing is fetched.
+    fn stored_dictionary(
+        &self,
+        _head: Parts,
+        _context: HandlerContext,
+    ) -> BoxFuture<'_, Option<StoredDictionary>> {
+        Box::pin(std::future::ready(None))
     }
 
     /// Returns the filters that replace those of the route, if the handler stands for several zones. It may change the head.

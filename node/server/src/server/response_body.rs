@@ -16,7 +16,7 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use crate::eviction::CountedRequest;
 use crate::extensions::Archive;
-use crate::headers::is_endless;
+use crate::headers::{content_length, is_endless};
 use crate::metrics::AbortReason;
 use crate::server::http2_streams::StreamStats;
 use crate::server::metered_stream::ConnectionStats;
@@ -102,8 +102,7 @@ impl ResponseBody {
         let has_no_body = delivery.method == Method::HEAD
             || status.is_informational()
             || matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
-        let length = response.headers().get(header::CONTENT_LENGTH);
-        let length: Option<u64> = length.and_then(|length| length.to_str().ok()?.parse().ok());
+        let length = content_length(response.headers()).map(pop_units::ByteCount::get);
         let (mut head, body) = response.into_parts();
         // The version of an origin is not that of this hop. hyper lowers it for a client that needs that.
         head.version = Version::HTTP_11;

@@ -132,6 +132,6 @@ impl Sites {
         let Confirmations { confirmed, missing } = parts.records.replicated().await;
         let current = self.load(&site).current().ok_or_else(unreadable)?;
         let current = self.describe(vec![(current, site.clone())]).await?.remove(0);
-        Ok(SiteChange { current, changed: true, confirmed, missing, warnings })
+        Ok(SiteChange { current, changed: true, confirmed, missing, warnings, update: None })
     }
 }

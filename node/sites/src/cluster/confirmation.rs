@@ -90,6 +90,6 @@ impl Sites {
             |(member, outcome): (String, Result<(), String>)| Some(format!("{member}: {}", outcome.err()?));
         warnings.extend(fetched.into_iter().filter_map(failure));
         let current = self.describe(vec![(version, site)]).await?.remove(0);
-        Ok(SiteChange { current, changed: is_new, confirmed, missing, warnings })
+        Ok(SiteChange { current, changed: is_new, confirmed, missing, warnings, update: None })
     }
 }

@@ -67,7 +67,10 @@ impl Sites {
             keeps_fallbacks: !no_fallback,
             ..current
         });
-        let mut next = history.next(bundle, no_fallback, unix_seconds()).or(renewed);
+        let is_repeated =
+            |current: Version| current.bundle == bundle && current.rollback_to.and(rollback_to).is_some();
+        let next = history.next(bundle, no_fallback, unix_seconds());
+        let mut next = next.filter(|_| !history.current().is_some_and(is_repeated)).or(renewed);
         if let (Some(next), Some(served)) = (&mut next, served) {
             self.continue_from(served, next).await?;
         }

@@ -317,8 +317,10 @@ impl History {
     /// Returns the version that makes `bundle` current, or `None` if it would change nothing.
     pub(crate) fn next(&self, bundle: Bundle, no_fallback: bool, now: u64) -> Option<Version> {
         let current = self.current();
-        let ends_fallbacks =
-            |current: Version| no_fallback && (current.fallback.is_some() || current.keeps_fallbacks);
+        let ends_fallbacks = |current: Version| {
+            no_fallback
+                && (current.fallback.is_some() || current.keeps_fallbacks || current.rollback_to.is_some())
+        };
         if current.is_some_and(|current| current.bundle == bundle && !ends_fallbacks(current)) {
             return None;
         }

@@ -60,7 +60,7 @@ impl Sites {
         let warnings = self.with_store(describe).await?;
         let Confirmations { confirmed, missing } = self.0.parts.records.replicated().await;
         let current = self.describe(vec![(current, site)]).await?.remove(0);
-        Ok(SiteChange { current, changed: false, confirmed, missing, warnings })
+        Ok(SiteChange { current, changed: false, confirmed, missing, warnings, update: None })
     }
 
     /// Deletes the files of a removed version as `pop rm` does, so that no request fetches them again. Blocks the thread.

@@ -13,12 +13,11 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use http::{HeaderMap, Response, StatusCode, header};
 use hyper::body::{Body as HttpBody, Frame};
-use pop_server::Encoding;
 use pop_server::hosts::Body;
+use pop_server::{CompressionPermit, Encoding};
 use pop_web_rules::coding_weight;
 
 use crate::cache::Cache;
-use crate::limits::compression_memory::CompressionPermit;
 use crate::rules::compression::SIZES;
 use crate::rules::{compression, entity_tags, fields};
 
@@ -78,7 +77,7 @@ pub(crate) fn compress_unstored(
     if accepted != Some(Encoding::Gzip) {
         return response;
     }
-    let Some(permit) = cache.compression.try_reserve_stream() else { return response };
+    let Some(permit) = cache.compression.try_reserve(1) else { return response };
     compression::mark_encoded(response.headers_mut(), Encoding::Gzip);
     entity_tags::mark_streamed(response.headers_mut());
     response.map(|plain| {

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use http::StatusCode;
-use pop_api_error::ApiError;
 use pop_config::{MirrorKind, Zone};
 use pop_server::hosts::PurgeScope;
 

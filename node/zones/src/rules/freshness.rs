@@ -176,6 +176,13 @@ impl Freshness {
         let targeted = Directives::parse_targeted(headers);
         let directives = targeted.unwrap_or_else(|| Directives::parse(headers));
         let directives = directives.with_restrictions(headers, header::CDN_CACHE_CONTROL);
+        let terms = Terms::of(headers).for_response(status, headers);
+        // Nearly every call of an application ends here.
+        if directives.no_store && !directives.must_understand && !terms.shares_private {
+            return Err(Refusal::NoStore);
+        } else if directives.private && !terms.shares_private {
+            return Err(Refusal::Private);
+        }
         let date = fields::date(headers, header::DATE).unwrap_or(times.received);
         let has_expires = targeted.is_none() && headers.contains_key(header::EXPIRES);
         let expires =
@@ -187,7 +194,6 @@ impl Freshness {
             !(directives.must_revalidate || directives.no_cache || directives.proxy_revalidate);
         let window = |window: Option<Duration>| window.filter(|_| may_be_stale).unwrap_or_default();
         let stated = if directives.no_cache { Some(Duration::ZERO) } else { explicit };
-        let terms = Terms::of(headers).for_response(status, headers);
         let given = terms.force_ttl.or(stated).or(terms.ttl);
         let lifetime = given.unwrap_or_else(|| heuristic_lifetime(headers, modified, date));
         let stale_if_error =
@@ -195,7 +201,6 @@ impl Freshness {
         // Without a lifetime, only a validation shows that a response is meant for the next client too.
         let unasked = (!lifetime.is_zero() && !is_strict).then_some(Duration::MAX);
         let initial_age = initial_age(headers, date, times);
-        let no_store = directives.no_store && !directives.must_understand;
         let is_marked = directives.public || targeted.is_some() || directives.s_maxage.is_some();
         let is_meant_for_all = is_marked || terms.ttl.or(terms.force_ttl).is_some();
         let freshness = Self {
@@ -225,8 +230,6 @@ impl Freshness {
             && freshness.is_always_validated(request)
             && freshness.window(freshness.if_error, request).is_zero();
         let refusals = [
-            (no_store && !terms.shares_private, Refusal::NoStore),
-            (directives.private && !terms.shares_private, Refusal::Private),
             (headers.contains_key(header::SET_COOKIE), Refusal::SetCookie),
             (vary::names(headers).any(|name| name == "*"), Refusal::VaryStar),
             (is_unknown || !has_lifetime || REQUEST_STATUSES.contains(&code), Refusal::Status(code)),

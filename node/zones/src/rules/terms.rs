@@ -80,7 +80,8 @@ impl Terms {
 
     /// Returns the terms without the lifetimes, unless a response can get them.
     pub(crate) fn for_response(self, status: StatusCode, headers: &HeaderMap) -> Self {
-        if RULED_STATUSES.contains(&status.as_u16()) && !is_live(headers) {
+        let has_rule = self.ttl.is_some() || self.force_ttl.is_some() || self.shares_private;
+        if has_rule && RULED_STATUSES.contains(&status.as_u16()) && !is_live(headers) {
             self
         } else {
             Self { ttl: None, force_ttl: None, shares_private: false, ..self }

@@ -36,6 +36,8 @@ pub(crate) struct PathRule {
     /// The same with the marks that only the keys of this node have.
     pub(crate) key_fingerprint: u64,
     terms: Terms,
+    /// The header with these terms.
+    terms_value: Option<HeaderValue>,
     /// The changes of `Vary`, which apply before a response is stored.
     vary: Vec<HeaderChange>,
     /// The changes of other headers, which apply when it is sent: first those of the zone, then those of the rule.
@@ -138,7 +140,16 @@ impl PathRule {
         };
         let fingerprint = hash_with(&[]);
         let key_fingerprint = hash_with(key_marks);
-        Self { config, fingerprint, key_fingerprint, terms, vary, headers, later_bypasses: Vec::new() }
+        Self {
+            config,
+            fingerprint,
+            key_fingerprint,
+            terms,
+            terms_value: value,
+            vary,
+            headers,
+            later_bypasses: Vec::new(),
+        }
     }
 
     /// Returns whether a request for a path of this rule goes past the cache, by any rule that matches the path.
@@ -172,7 +183,7 @@ impl PathRule {
             headers.remove(header::SET_COOKIE);
         }
         change(headers, &self.vary);
-        headers.extend(self.terms.to_value().map(|terms| (TERMS_HEADER, terms)));
+        headers.extend(self.terms_value.clone().map(|terms| (TERMS_HEADER, terms)));
     }
 
     /// Prepares the headers of a response for a client.

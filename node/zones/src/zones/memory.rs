@@ -1,5 +1,9 @@
 //! The shares of the node's memory that the zones get.
 
+use std::sync::Arc;
+
+use pop_server::CompressionMemory;
+
 use super::Zones;
 
 impl Zones {
@@ -13,9 +17,9 @@ impl Zones {
         self.cache.set_fill_memory(size);
     }
 
-    /// Sets the memory for compression, in bytes. Without any left, a response that is stored waits, and others stay plain.
-    pub fn set_compression_memory(&self, size: usize) {
-        self.cache.compression.set_size(size);
+    /// Returns the memory for compression. Without any left, a response that is stored waits, and others stay plain.
+    pub fn compression_memory(&self) -> Arc<CompressionMemory> {
+        Arc::clone(&self.cache.compression)
     }
 
     /// Sets the number of requests to origins and members that fit into memory.

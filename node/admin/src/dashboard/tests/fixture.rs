@@ -88,7 +88,7 @@ pub(super) fn history(step: HistoryStep, count: u64, is_recorded: impl Fn(u64) -
 /// Returns the statistics of one site or zone, in two places.
 pub(super) fn websites(name: &str, kind: &str) -> Value {
     let counts = RequestCounts::from_numbers([
-        100, 60, 40, 9000, 6000, 90, 1, 7, 2, 0, 0, 0, 40, 2, 800_000, 3000, 5, 0, 0, 0,
+        100, 60, 40, 9000, 6000, 90, 1, 7, 2, 0, 0, 0, 40, 2, 800_000, 3000, 5, 0, 0, 0, 0, 0,
     ]);
     let (paths, place) = ([PathCount::new(name.to_owned(), 3)], PlaceCounts::new(name.to_owned(), counts));
     json!({ "from_s": NOW - 3600, "to_s": NOW, "step_s": 60, "rows": [WebsiteRow::new(NOW - 60, counts)], "total": counts,

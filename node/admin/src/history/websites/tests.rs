@@ -103,6 +103,7 @@ fn a_thousand_busy_hosts_keep_two_years_in_64_mib() {
         let (step_s, mut row) = (files.retention.step_s, Vec::new());
         let each = [
             100, 90, 10, 2_000_000, 1_800_000, 90, 5, 4, 1, 5, 4, 80_000, 6, 1, 300_000, 120_000, 0, 0, 0, 0,
+            0, 0,
         ];
         let counts = RequestCounts::from_numbers(each.map(|number| number * (step_s / 60)));
         websites.iter().for_each(|website| put_counts(&mut row, website.key(), &counts));

@@ -10,7 +10,10 @@ use pop_dag::{Buf, Cid, DagScope};
 use pop_server::hosts::{ServedSite, SiteVersion};
 use pop_server::{HiddenPaths, HttpError, headers};
 use pop_units::ByteCount;
-use pop_web_rules::{BodyKey, NEVER_SERVED, RedirectRule, RetrievalRequest, SiteHeaders, SiteRedirects};
+use pop_web_rules::{
+    BodyKey, NEVER_SERVED, RedirectRule, RetrievalRequest, RuleAction, RuleRequest, SiteHeaders,
+    SiteRedirects,
+};
 use sha2::{Digest, Sha256};
 
 use crate::content::media_type;
@@ -32,7 +35,8 @@ pub(super) struct SiteFiles<'a> {
     key: Option<BodyKey>,
     hidden: Option<&'a dyn HiddenPaths>,
     skips_rules: bool,
-    cdn_loop: String,
+    /// `None` if nothing is retrieved.
+    cdn_loop: Option<String>,
     bytes: Option<ByteRange>,
     has_failed: AtomicBool,
 }
@@ -63,14 +67,20 @@ impl SiteFile {
 
 impl<'a> SiteFiles<'a> {
     pub(super) fn new(state: &'a Arc<GatewayState>, site: &'a ServedSite, request: &ContentRequest) -> Self {
+        let cdn_loop = Some(headers::joined(&request.headers, "cdn-loop"));
+        Self { cdn_loop, bytes: request.needed_bytes(), ..Self::stored(state, site) }
+    }
+
+    /// Returns the files of which only the stored blocks are read.
+    pub(super) fn stored(state: &'a Arc<GatewayState>, site: &'a ServedSite) -> Self {
         Self {
             state,
             version: &site.version,
             key: site.terms.key,
             hidden: site.terms.hidden.as_deref(),
             skips_rules: site.terms.skips_rules,
-            cdn_loop: headers::joined(&request.headers, "cdn-loop"),
-            bytes: request.needed_bytes(),
+            cdn_loop: None,
+            bytes: None,
             has_failed: AtomicBool::new(false),
         }
     }
@@ -82,7 +92,7 @@ impl<'a> SiteFiles<'a> {
 
     /// Returns a reader for a path, which retrieves missing blocks for every client.
     fn reader(&self, root: Cid, path: Vec<String>) -> ContentReader {
-        let (bytes, cdn_loop) = (self.bytes, self.cdn_loop.clone());
+        let (bytes, cdn_loop) = (self.bytes, self.cdn_loop.clone().unwrap_or_default());
         let request = RetrievalRequest {
             root,
             path,
@@ -91,7 +101,8 @@ impl<'a> SiteFiles<'a> {
             cdn_loop,
             only_backing_store: false,
         };
-        ContentReader::for_site(Arc::clone(self.state), request)
+        let reader = ContentReader::for_site(Arc::clone(self.state), request);
+        if self.cdn_loop.is_some() { reader } else { reader.stored_only() }
     }
 
     /// Finds a file that may be served; `None` if the path has none.
@@ -155,6 +166,18 @@ impl<'a> SiteFiles<'a> {
         let rules = cache.get_or_insert_async(&root, parsed).await;
         rules
             .map_err(|_| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "cannot read the rules of the site"))
+    }
+
+    /// Returns whether the rules of a deploy have kept its file at a URL from visitors, or the current ones say that it is gone.
+    pub(super) async fn is_withheld(&self, root: Cid, url: &RuleRequest<'_>) -> bool {
+        let (Ok(own), Ok(current)) = (self.rules_of(root).await, self.rules().await) else { return true };
+        let [own, current] = [own, current].map(|rules| rules.redirects.find(url, false));
+        let says_gone = |action: RuleAction| {
+            matches!(action.status.as_u16(), 410 | 451) && (action.is_forced || root != self.version.root)
+        };
+        own.may_force
+            || own.action.is_some_and(|action| action.is_forced)
+            || current.action.is_some_and(says_gone)
     }
 
     /// Returns the `Content-Type` of an HTML file.

@@ -129,10 +129,7 @@ async fn find_previous(
     }
     for fallback in files.version.fallbacks.iter().filter(|fallback| SystemTime::now() < fallback.until) {
         if let Ok(Some(file)) = files.find(fallback.root, path.to_vec()).await {
-            // A forced rule of that deploy may have kept the file from visitors.
-            let own = files.rules_of(fallback.root).await.ok()?.redirects.find(url, false);
-            let was_replaced = own.may_force || own.action.is_some_and(|action| action.is_forced);
-            return (!was_replaced).then_some(file);
+            return (!files.is_withheld(fallback.root, url).await).then_some(file);
         }
     }
     None

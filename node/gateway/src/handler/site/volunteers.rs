@@ -10,10 +10,10 @@ use flate2::Compression;
 use flate2::read::GzEncoder;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
-use pop_dag::Cid;
+use pop_dag::hash::sha256;
 use pop_dag::unixfs::{RawLeaf, raw_leaves};
 use pop_server::{CDN_CACHE_HEADERS, HttpError, Target, headers};
-use pop_web_rules::{HeaderChanges, RuleOutcome, encode_path};
+use pop_web_rules::{HeaderChanges, RuleOutcome, RulePath, RuleRequest, encode_path};
 use serde_json::{Value, json};
 
 use super::files::{SiteFile, SiteFiles};
@@ -22,14 +22,14 @@ use super::{FileAccess, respond_with_file, rule_request};
 use crate::content::resolved_path::ContentKind;
 use crate::request::content_request::ContentRequest;
 use crate::response::{body, redirects};
-use crate::router::MIN_VOLUNTEER_FILE;
+use crate::router::{MIN_VOLUNTEER_FILE, SiteVolunteers};
 use crate::sent_file::SentFile;
 
 /// The path of the script, which is also the service worker.
 const SCRIPT_PATH: &str = "/.pop/volunteers.js";
 /// What comes before the path of a file in the path of its list.
 const LIST_PREFIX: &str = "/.pop/blocks";
-/// What comes before the CID and the path of a file in the URL that outlasts a deploy.
+/// What comes before the token and the path of a file in the URL that outlasts a deploy.
 const FILE_PREFIX: &str = "/.pop/files/";
 /// The request header with the offset of the first byte that a list covers.
 const OFFSET: &str = "pop-offset";
@@ -83,8 +83,8 @@ pub(super) fn script_response(head: &Parts) -> Option<Response<Body>> {
 pub(super) enum Asked {
     /// The list of its blocks.
     List,
-    /// The file with this CID, also if a deploy has replaced or deleted it.
-    File(Cid),
+    /// The file with this token, also if a deploy has replaced or deleted it.
+    File(String),
 }
 
 /// Returns what a request of the script asks for, and leaves only the URL of the site in `head`.
@@ -94,8 +94,8 @@ pub(super) fn take_prefix(head: &mut Parts) -> Option<Asked> {
         (Some(url), &Method::GET | &Method::POST) if url.starts_with('/') => (Asked::List, url),
         (None, &Method::GET) => {
             let rest = target.strip_prefix(FILE_PREFIX)?;
-            let (cid, url) = rest.split_at(rest.find('/')?);
-            (Asked::File(cid.parse().ok()?), url)
+            let (token, url) = rest.split_at(rest.find('/')?);
+            (Asked::File(token.to_owned()), url)
         }
         _ => return None,
     };
@@ -123,13 +123,14 @@ pub(super) async fn respond(
     // A zone can have a path of the site's host.
     let is_own =
         router.route(host, access.uri.path()).is_some_and(|route| matches!(route.target, Target::Site(_)));
-    if let Asked::File(cid) = asked {
-        let file = if is_own { find_begun_file(cid, files, request).await } else { None };
+    if let Asked::File(token) = asked {
+        let file =
+            if is_own { find_begun_file(&token, &volunteers, files, access, request).await } else { None };
         let Some(file) = file else { return Ok(json_response(StatusCode::NOT_FOUND, &json!({}))) };
         return respond_with_begun_file(files, access, request, file, changes).await;
     }
     let has_objected = request.headers.get("sec-gpc").is_some_and(|value| value == "1");
-    let list = if is_own && !has_objected && !volunteers.is_empty() {
+    let list = if is_own && !has_objected && !volunteers.urls.is_empty() {
         list_blocks(files, access, request, rules, changes, volunteers).await?
     } else {
         None
@@ -137,18 +138,29 @@ pub(super) async fn respond(
     Ok(json_response(StatusCode::OK, &list.unwrap_or_else(|| json!({ "volunteers": [] }))))
 }
 
-/// Finds a large file in the current version or in an earlier one.
-///
-/// The worker cuts one response into many, and a deploy ends no running response. Only those who could read the file have its CID.
-async fn find_begun_file(cid: Cid, files: &SiteFiles<'_>, request: &ContentRequest) -> Option<SiteFile> {
+/// Returns what only those have who got the list of a file during this invitation.
+fn token_of(volunteers: &SiteVolunteers, file: &SiteFile) -> String {
+    let named = sha256(&[&file.resolved.cid.to_bytes(), file.path.join("/").as_bytes()].concat());
+    hex::encode(sha256(&[volunteers.key, named].concat()))
+}
+
+/// Finds the file with a token in the current version or in an earlier one. The worker cuts one response into many, and a deploy
+/// ends no running response.
+async fn find_begun_file(
+    token: &str,
+    volunteers: &SiteVolunteers,
+    files: &SiteFiles<'_>,
+    access: &FileAccess<'_>,
+    request: &ContentRequest,
+) -> Option<SiteFile> {
+    let url = RuleRequest { query: "", ..rule_request(access.visitor, access.uri, &request.headers) };
     let earlier = files.version.earlier.iter().filter(|one| SystemTime::now() < one.until);
     let roots: Vec<_> = [files.version.root].into_iter().chain(earlier.map(|one| one.root)).collect();
     for root in roots {
         if let Ok(Some(file)) = files.find(root, request.target.segments.clone()).await
-            && file.resolved.cid == cid
-            && matches!(file.resolved.kind, ContentKind::File(size) if size >= MIN_VOLUNTEER_FILE)
+            && sha256(token_of(volunteers, &file).as_bytes()) == sha256(token.as_bytes())
         {
-            return Some(file);
+            return (!files.is_withheld(root, &url).await).then_some(file);
         }
     }
     None
@@ -179,7 +191,7 @@ async fn list_blocks(
     request: &mut ContentRequest,
     rules: &RuleOutcome,
     changes: &HeaderChanges,
-    volunteers: Vec<String>,
+    volunteers: SiteVolunteers,
 ) -> Result<Option<Value>, HttpError> {
     let offset = text(&request.headers, OFFSET).and_then(|offset| offset.parse().ok()).unwrap_or(0);
     let url = rule_request(access.visitor, access.uri, &request.headers);
@@ -202,7 +214,11 @@ async fn list_blocks(
         .read(move |blocks| raw_leaves(&cid, offset, MAX_BLOCKS, blocks).map_err(body::read_error));
     let is_large = |leaf: &RawLeaf| leaf.size >= MIN_BLOCK || leaf.start + leaf.size == size.get();
     let Some(leaves) = leaves.await?.filter(|leaves| leaves.iter().all(is_large)) else { return Ok(None) };
-    let lasting = format!("{FILE_PREFIX}{cid}{}", encode_path(file.path.iter().map(String::as_str), false));
+    let path = encode_path(file.path.iter().map(String::as_str), false);
+    if files.is_withheld(file.root, &RuleRequest { path: RulePath::new(&path), query: "", ..url }).await {
+        return Ok(None);
+    }
+    let lasting = format!("{FILE_PREFIX}{}{path}", token_of(&volunteers, &file));
     request.method = Method::HEAD;
     for name in redirects::PRECONDITION_HEADERS.into_iter().chain([header::ACCEPT_ENCODING]) {
         request.headers.remove(name);
@@ -215,7 +231,7 @@ async fn list_blocks(
     };
     let to_pair = |leaf: &RawLeaf| (hex::encode(leaf.cid.hash().digest()), leaf.size);
     Ok(Some(json!({
-        "volunteers": volunteers,
+        "volunteers": volunteers.urls,
         "root": files.version.root.to_string(),
         "cid": cid.to_string(),
         "file": lasting,

@@ -15,7 +15,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::Zones;
-use crate::limits::compression_memory::COMPRESSION_MIB;
+use pop_server::COMPRESSION_MIB;
 
 const TEXT: &str = "content-type: text/html";
 

@@ -39,7 +39,8 @@ async function findBegun(event, first, current) {
  * @param {number} first
  */
 async function answerFromOwner(event, first) {
-  const copy = (/** @type {Response} */ response) => (response.type === "basic" ? new Response(response.body, response) : response);
+  // Only Chromium has this property. Firefox would end a copy when it stops the idle worker.
+  const copy = (/** @type {Response} */ response) => ("userAgentData" in navigator && response.type === "basic" ? new Response(response.body, response) : response);
   const plain = await fetch(event.request);
   const etag = plain.ok ? plain.headers.get("etag") : null;
   const begun = await findBegun(event, first, { etag });

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The size in MiB on a machine with enough memory.
-pub(crate) const COMPRESSION_MIB: usize = 128;
+pub const COMPRESSION_MIB: usize = 128;
 /// The least size in MiB, of which a stream and a stored response each get one.
 const MIN_MIB: usize = 2;
 /// The number of responses that may wait, for each MiB of the size. Each of them holds buffers and a request of its zone's share.
@@ -14,7 +14,7 @@ const WAITERS_PER_MIB: usize = 4;
 const MAX_WAITERS: usize = COMPRESSION_MIB * WAITERS_PER_MIB;
 
 /// A limit on the memory for compression, with one permit for each MiB.
-pub(crate) struct CompressionMemory {
+pub struct CompressionMemory {
     free: Semaphore,
     /// One permit for each response that may wait at the full size.
     places: Semaphore,
@@ -28,13 +28,14 @@ struct Sizes {
 }
 
 /// A reservation of memory for compression. Dropping it releases it.
-pub(crate) struct CompressionPermit {
+pub struct CompressionPermit {
     memory: Arc<CompressionMemory>,
     mib: usize,
 }
 
 impl CompressionMemory {
-    pub(crate) fn new() -> Arc<Self> {
+    /// Creates a limit of the full size.
+    pub fn new() -> Arc<Self> {
         let sizes = Sizes { limit: COMPRESSION_MIB, issued: COMPRESSION_MIB };
         Arc::new(Self {
             free: Semaphore::new(COMPRESSION_MIB),
@@ -44,13 +45,13 @@ impl CompressionMemory {
     }
 
     /// Sets the size in bytes. Reservations that exist stay valid.
-    pub(crate) fn set_size(&self, size: usize) {
+    pub fn set_size(&self, size: usize) {
         self.sizes.lock().limit = (size >> 20).clamp(MIN_MIB, COMPRESSION_MIB);
         self.settle(0);
     }
 
     /// Waits for memory for a stored response, unless too many wait. It takes at most the half that streams leave. Cancel safe.
-    pub(crate) async fn reserve(self: &Arc<Self>, mib: u64) -> Option<CompressionPermit> {
+    pub async fn reserve(self: &Arc<Self>, mib: u64) -> Option<CompressionPermit> {
         let _place = self.places.try_acquire().ok()?;
         let waiters = MAX_WAITERS - self.places.available_permits();
         if waiters > self.sizes.lock().limit * WAITERS_PER_MIB {
@@ -61,11 +62,16 @@ impl CompressionMemory {
         self.free.acquire_many(count).await.ok().map(|permit| self.keep(permit))
     }
 
-    /// Returns one MiB for a stream if half of the memory stays free, so that slow clients cannot keep it from stored
+    /// Returns memory that a client may hold if half of all stays free, so that slow clients cannot keep it from stored
     /// responses.
-    pub(crate) fn try_reserve_stream(self: &Arc<Self>) -> Option<CompressionPermit> {
-        let permit = self.keep(self.free.try_acquire().ok()?);
+    pub fn try_reserve(self: &Arc<Self>, mib: u32) -> Option<CompressionPermit> {
+        let permit = self.keep(self.free.try_acquire_many(mib).ok()?);
         (self.free.available_permits() >= self.half()).then_some(permit)
+    }
+
+    /// Returns the size in bytes.
+    pub(crate) fn size(&self) -> usize {
+        self.sizes.lock().limit << 20
     }
 
     fn half(&self) -> usize {
@@ -135,7 +141,7 @@ mod tests {
     fn the_largest_body_finds_memory_beside_all_streams() {
         let memory = CompressionMemory::new();
         memory.set_size(8 << 20);
-        let streams = Vec::from_iter(std::iter::from_fn(|| memory.try_reserve_stream()));
+        let streams = Vec::from_iter(std::iter::from_fn(|| memory.try_reserve(1)));
         assert_eq!(streams.len(), 4);
         let stored = memory.reserve(12).now_or_never().flatten();
         assert!(stored.is_some());

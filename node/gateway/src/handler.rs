@@ -97,11 +97,12 @@ pub(crate) fn handle(
                 let response = Box::pin(call_target(&state, route, &visitor, plain, head, body));
                 until_revoked(response, admitted, route.guard(), &route.settings.further_access).await
             };
-            if let Some(url) = offered.filter(|_| state.differences.is_some()) {
-                state.zone_offers.offer(visitor.host_name(), &url, &mut response);
-            }
+            let candidate =
+                offered.and_then(|url| differences::consider(&state, route, &visitor, &url, &mut response));
             match difference {
-                Some(request) => Box::pin(request.respond(&state, route, &visitor, response)).await,
+                Some(request) => {
+                    Box::pin(request.respond(&state, route, &visitor, candidate, response)).await
+                }
                 None => response,
             }
         };

@@ -17,7 +17,7 @@ use pop_units::ByteCount;
 use pop_web_rules::coding_weight;
 
 pub use self::differences::{Differences, Effort, EncodedFile, StoredDictionary};
-pub use self::site_offers::{DirectoryOffers, LASTING, OfferedFile, is_kept_by_browsers, list_directory};
+pub use self::site_offers::{DirectoryOffers, is_from_chromium_page, list_directory, offer_of_site};
 
 /// The header with which a response is offered.
 pub const USE_AS_DICTIONARY: HeaderName = HeaderName::from_static("use-as-dictionary");

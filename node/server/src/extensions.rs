@@ -48,9 +48,14 @@ pub struct UpgradeOffer(pub HeaderValue);
 #[derive(Clone, Copy, Debug)]
 pub struct Relayed;
 
-/// An extension of a zone's response that needed the origin, and is stored for other clients too.
-#[derive(Clone, Copy, Debug)]
-pub struct Stored;
+/// An extension of a zone's response that needed the origin, and is meant for other clients too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Storable {
+    /// It is stored.
+    Stored,
+    /// It is the answer to a credential. The zone now asks for it without one.
+    Unconfirmed,
+}
 
 /// A request extension with the logins that the client's connection has begun at the origins of zones. Clones share them.
 ///

@@ -82,7 +82,7 @@ pub fn is_endless(headers: &HeaderMap, body: &impl http_body::Body) -> bool {
 /// Adds a header name to `Vary` unless it is already listed.
 pub fn add_vary(headers: &mut HeaderMap, name: &str) {
     let value = headers.get(header::VARY).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    if value.split(',').any(|other| other.trim().eq_ignore_ascii_case(name)) {
+    if value == "*" || value.split(',').any(|other| other.trim().eq_ignore_ascii_case(name)) {
         return;
     }
     let all = if value.is_empty() { name.to_owned() } else { format!("{value}, {name}") };

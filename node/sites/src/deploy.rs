@@ -8,22 +8,20 @@ pub(crate) mod prepare;
 pub(crate) mod previews;
 pub(crate) mod removed_files;
 pub(crate) mod switch;
-mod updates;
+pub(crate) mod updates;
 pub(crate) mod zone_paths;
-
-use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use pop_api_error::{ApiError, Result};
 use pop_dag::unixfs::ImportedRoot;
 use pop_rpc::{ErrorCode, Reporter, SiteChange, SiteDeployOptions};
-use pop_server::dictionary::Differences;
 use pop_store::{EvictionGuard, RetrievalPermit, Store};
 use pop_task::{Cancel, NameLock};
 
 use self::import::{DeploySource, Import, ImportedFiles, Watched};
 use self::prepare::Preparation;
 use self::switch::Switch;
+use self::updates::UpdateOptions;
 use self::zone_paths::ZonePath;
 use crate::bundle;
 use crate::hosts::Privacy;
@@ -44,8 +42,8 @@ pub struct DeployOptions {
     pub zones: Vec<ZonePath>,
     /// What protects the host. It runs once the files are checked and stored, before any member or visitor gets them.
     pub before_switch: Option<BoxFuture<'static, Result<()>>>,
-    /// The cache that gets the differences from the previous version.
-    pub differences: Option<Arc<Differences>>,
+    /// `None` if no differences from the previous version are made.
+    pub differences: Option<UpdateOptions>,
 }
 
 /// A bundle that is committed and protected, but not pinned yet.
@@ -117,7 +115,7 @@ impl Sites {
         let hidden = if no_fallback { None } else { self.find_hidden_script(&host, left_out).await? };
         let earlier = [self.load(&host).kept(), self.load(&site).kept()].concat();
         let differences = differences.filter(|_| !no_fallback && hidden.is_none());
-        let update = differences.and_then(|cache| self.begin_update(cache, &host, files.root.cid));
+        let update = differences.and_then(|options| self.begin_update(options, &host, files.root.cid));
         let packed = self.pack(lock, files.root, earlier, cancel, &progress).await?;
         self.pin(&host, packed.bundle).await?;
         if let Some(protect) = before_switch {

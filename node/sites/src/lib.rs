@@ -39,6 +39,7 @@ pub use self::deploy::DeployOptions;
 pub use self::deploy::import::DeploySource;
 pub use self::deploy::names::{NameReview, review_names};
 pub use self::deploy::previews::preview_host;
+pub use self::deploy::updates::UpdateOptions;
 pub use self::deploy::zone_paths::ZonePath;
 pub use self::folders::{DEPLOY_CHECK, folder_finding};
 pub use self::hosts::{Privacy, Secrecy, SiteHosts};

@@ -55,8 +55,7 @@ impl NodeState {
             no_fallback,
             zones,
             before_switch: flags.before_switch.take(),
-            differences: (self.settings.borrow().differences == pop_config::Toggle::On)
-                .then(|| self.differences.clone()),
+            differences: self.update_options(&site),
         };
         let mut change = self.sites.deploy(&site, source, options, progress).await?;
         drop(claim);
@@ -65,6 +64,15 @@ impl NodeState {
             return Ok(self.with_site_url(change));
         }
         Ok(self.after_deploy(change, is_local).await)
+    }
+
+    /// Returns what a deploy needs for differences, unless they are off.
+    fn update_options(&self, site: &str) -> Option<pop_sites::UpdateOptions> {
+        let (node, site) = (self.clone(), site.to_owned());
+        let has_same_readers =
+            Box::new(move |old: &str, new: &str| node.guards.of_host(&site).treats_alike(old, new));
+        let is_on = self.settings.borrow().differences == pop_config::Toggle::On;
+        is_on.then(|| pop_sites::UpdateOptions { cache: self.differences.clone(), has_same_readers })
     }
 
     /// Makes an earlier version of a site the current one, for the control API and for the gateway.

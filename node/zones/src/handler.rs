@@ -20,7 +20,7 @@ use hyper::body::Body as _;
 use pop_api_error::ApiError;
 use pop_server::dictionary::StoredDictionary;
 use pop_server::hosts::{Body, PurgeScope};
-use pop_server::{ForwardReason, HandlerContext, HitSource, HostHandler, LoginChallenge, MissCause, Stored};
+use pop_server::{ForwardReason, HandlerContext, HitSource, HostHandler, LoginChallenge, MissCause};
 
 use self::comparison::ComparedRequest;
 use self::relay::ClientEncoding;
@@ -208,8 +208,8 @@ impl Handler {
             }
         };
         trace.cache_status().apply(&mut response);
-        if trace.is_stored() && self.offers_dictionaries() {
-            response.extensions_mut().insert(Stored);
+        if let Some(storable) = trace.storable().filter(|_| self.offers_dictionaries()) {
+            response.extensions_mut().insert(storable);
         }
         if !trace.has_spared_origin() {
             let cause = cause(&trace, response.status());

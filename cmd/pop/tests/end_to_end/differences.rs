@@ -39,13 +39,9 @@ fn deploy(node: &Node, version: u8, flags: &[&str]) -> serde_json::Value {
 fn start_site() -> (Node, ReturningVisitor) {
     let node = Node::start(&GATEWAY).unwrap();
     let mut visitor = ReturningVisitor::new(&node.gateway().unwrap(), HOST);
-    for (version, caching) in
-        [(1, "public, max-age=0, must-revalidate"), (2, "max-age=0, stale-while-revalidate=2592000")]
-    {
-        assert!(deploy(&node, version, &[])["update"].is_null());
-        assert_eq!(visitor.load(&url(version)).unwrap().head.header("cache-control"), Some(caching));
-        assert_eq!(visitor.dictionaries.len(), usize::from(version) - 1);
-    }
+    deploy(&node, 1, &[]);
+    deploy(&node, 2, &[]);
+    assert_eq!(visitor.load(&url(2)).unwrap().head.header("vary"), Some("*"));
     (node, visitor)
 }
 
@@ -85,7 +81,7 @@ fn wait_for_difference(visitor: &ReturningVisitor, version: u8) {
 }
 
 #[test]
-fn a_site_sends_differences_from_its_third_deploy_on() {
+fn a_site_sends_differences_without_a_setting() {
     let (node, mut visitor) = start_site();
     let update = deploy(&node, 3, &[])["update"].clone();
     wait_for_difference(&visitor, 3);
@@ -101,7 +97,7 @@ fn a_site_sends_differences_from_its_third_deploy_on() {
         difference.head.header("cache-control"),
         Some("private, max-age=0, stale-while-revalidate=2592000")
     );
-    assert!(difference.head.text.contains("Available-Dictionary"));
+    assert_eq!(difference.head.header("vary"), Some("*"));
     let tag = difference.head.header("etag").unwrap();
     assert_eq!(tag.strip_prefix("W/"), whole.head.header("etag"));
     for (header, status) in [
@@ -153,13 +149,28 @@ fn a_site_uses_no_file_that_is_withdrawn_or_has_other_readers() {
 }
 
 #[test]
-fn a_name_that_was_changed_in_place_gets_no_longer_lifetime() {
-    let (node, mut visitor) = start_site();
-    fs::write(node.file(&format!("site{}", url(2))), script(3)).unwrap();
-    node.call(&["site", "deploy", HOST, "site"]).unwrap();
-    let loaded = visitor.load(&url(2)).unwrap();
-    assert_eq!(loaded.head.header("cache-control"), Some("public, max-age=0, must-revalidate"));
-    assert!(loaded.data == script(3) && loaded.head.header("use-as-dictionary").is_none());
+fn other_clients_of_a_site_get_no_lifetime() {
+    let (node, _) = start_site();
+    for headers in ["", "Sec-Fetch-Dest: script\r\n", "Sec-CH-UA: \"Chromium\"\r\nSec-Fetch-Dest: empty\r\n"]
+    {
+        let sent = pop_testkit::http::send_to_host(node.gateway().unwrap(), HOST, &url(2), headers).unwrap();
+        let head = sent.read_response().unwrap().head;
+        let expected = [Some("public, max-age=0, must-revalidate"), Some("Accept-Encoding"), None];
+        assert_eq!(["cache-control", "vary", "use-as-dictionary"].map(|name| head.header(name)), expected);
+    }
+}
+
+#[test]
+fn the_only_user_of_an_application_gets_differences_of_confirmed_files() {
+    let (_node, _origin, _, mut visitor) = start_zone(&["--compress", "--app"], "public, max-age=3600");
+    visitor.headers = "Cookie: session=1\r\n".to_owned();
+    // Each version is new to the zone. On a busy machine, a request does not wait long enough.
+    let differences = (3..9).filter(|version| {
+        let loaded = visitor.load(&url(*version)).unwrap();
+        assert!(loaded.data == script(*version), "{}", loaded.head.text);
+        loaded.is_difference()
+    });
+    assert!(differences.count() > 0);
 }
 
 #[test]

@@ -23,7 +23,7 @@ pub(crate) struct SiteCache {
     /// The hashes of paths without a file. Many requests try such paths: for a clean URL, or for a compressed copy.
     pub(crate) missing: Cache<[u8; 32], ()>,
     pub(crate) page_types: Cache<Cid, Cow<'static, str>>,
-    /// The dictionaries of directories, by the hash of their paths and of the roots of their versions.
+    /// The dictionaries of directories, by the hash of their roots and paths.
     pub(crate) offers: Cache<[u8; 32], Arc<DirectoryOffers>>,
     pub(crate) rules: Cache<Cid, Arc<SiteRules>, RulesWeight>,
 }

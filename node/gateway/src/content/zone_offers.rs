@@ -4,9 +4,9 @@ use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
 use axum::body::Body;
-use http::{Response, StatusCode, Uri, header};
+use http::{HeaderMap, HeaderValue, Response, StatusCode, Uri, header};
 use pop_server::dictionary::{self, SIZES, USE_AS_DICTIONARY};
-use pop_server::{CacheResult, Encoding, Stored, headers};
+use pop_server::{CacheResult, Encoding, Storable, headers};
 use quick_cache::sync::Cache;
 
 /// The number of patterns whose largest file is remembered.
@@ -22,33 +22,48 @@ pub(crate) struct ZoneOffers {
     hasher: RandomState,
 }
 
+/// A response that can be a dictionary or a difference.
+pub(crate) struct Candidate {
+    key: u64,
+    size: u64,
+    offer: HeaderValue,
+}
+
 impl ZoneOffers {
     pub(crate) fn new() -> Self {
         Self { largest: Cache::new(MAX_PATTERNS), hasher: RandomState::new() }
     }
 
-    /// Offers a stored script, style or WebAssembly, unless its origin has an offer of its own. Its lifetime stays.
-    pub(crate) fn offer(&self, host: &str, url: &Uri, response: &mut Response<Body>) -> Option<()> {
+    /// Finds out whether a response is a script, a style or WebAssembly for all clients, and offers it if it is the largest.
+    pub(crate) fn consider(&self, host: &str, url: &Uri, response: &mut Response<Body>) -> Option<Candidate> {
         let (fields, extensions) = (response.headers(), response.extensions());
-        let is_stored = extensions.get() == Some(&CacheResult::Hit) || extensions.get::<Stored>().is_some();
+        let is_storable =
+            extensions.get() == Some(&CacheResult::Hit) || extensions.get::<Storable>().is_some();
         let kind = fields.get(header::CONTENT_TYPE)?.to_str().ok()?.split(';').next()?.trim();
         let encoding = Encoding::of(fields)?;
         let size = headers::content_length(fields)?.get();
         let least = SIZES.start() / if encoding == Encoding::Identity { 1 } else { USUAL_RATIO };
-        let is_fit = is_stored
+        let is_fit = is_storable
             && response.status() == StatusCode::OK
             && ["javascript", "/css", "/wasm"].iter().any(|ending| kind.ends_with(ending))
             && (least..=*SIZES.end()).contains(&size)
             && !fields.contains_key(USE_AS_DICTIONARY)
             && !headers::has_directive(fields, &header::CACHE_CONTROL, "no-transform");
         let key = self.hasher.hash_one((host, dictionary::pattern(url).filter(|_| is_fit)?, encoding.name()));
+        let candidate = Candidate { key, size, offer: dictionary::offer(url)? };
         match self.largest.get(&key).filter(|(_, since)| since.elapsed() < MEMORY) {
-            // The next version of the largest file can be a little smaller.
-            Some((largest, _)) if size < largest - largest / 4 => return None,
-            Some((largest, _)) if size <= largest => {}
-            Some(_) | None => self.largest.insert(key, (size, Instant::now())),
+            Some((largest, _)) if size < largest => {}
+            Some((largest, _)) if size == largest => {
+                _ = response.headers_mut().insert(USE_AS_DICTIONARY, candidate.offer.clone())
+            }
+            Some(_) | None => self.offer(&candidate, response.headers_mut()),
         }
-        response.headers_mut().insert(USE_AS_DICTIONARY, dictionary::offer(url)?);
-        Some(())
+        Some(candidate)
+    }
+
+    /// Offers a response, and makes it the one for its pattern. The next version of the largest file can be smaller.
+    pub(crate) fn offer(&self, candidate: &Candidate, response: &mut HeaderMap) {
+        self.largest.insert(candidate.key, (candidate.size, Instant::now()));
+        response.insert(USE_AS_DICTIONARY, candidate.offer.clone());
     }
 }

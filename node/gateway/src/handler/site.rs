@@ -23,7 +23,6 @@ use pop_server::{
 };
 use pop_web_rules::{HeaderChanges, RuleOutcome, RulePath, RuleRequest, decode_path, encode_path};
 
-use self::dictionaries::Offer;
 pub(super) use self::dictionaries::stored_dictionaries;
 use self::files::{SiteFile, SiteFiles};
 use self::select::{Selection, Variation};
@@ -212,11 +211,9 @@ async fn respond_to_method(
         changes.retain(applies_to_substitute);
     }
     if status == StatusCode::OK {
-        let offer = Offer::find(access.state, files, &file, access.uri).await.filter(|_| !is_substitute);
+        let offer = dictionaries::find_offer(files, access, &file, &request.headers, changes).await;
         let mut response = respond_with_file(files, request, file, changes).await?;
-        if let Some(offer) = offer {
-            offer.apply(access.uri, changes, response.headers_mut());
-        }
+        response.headers_mut().extend(offer.filter(|_| !is_substitute).unwrap_or_default());
         return Ok(response);
     }
     for name in redirects::PRECONDITION_HEADERS {

@@ -54,7 +54,7 @@ pub struct StoredDictionary {
     pub body: Body,
 }
 
-/// How much time a job takes. Below these qualities, brotli finds few matches in a large dictionary.
+/// How much time a job takes. Below quality 7, brotli finds few matches in a large dictionary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effort {
     /// A request waits for it.
@@ -165,8 +165,9 @@ impl Differences {
         drop(decoding);
         // The encoder has both files twice, and a table whose size follows from the quality.
         let needed = |table_mib: usize| 3 * (old.len() + new.len()) + (table_mib << 20);
-        let choices =
-            [(9, needed(32)), (7, needed(8))].into_iter().skip(usize::from(effort == Effort::Quick));
+        let choices = [(9, needed(32)), (7, needed(8)), (5, needed(1))]
+            .into_iter()
+            .skip(usize::from(effort == Effort::Quick));
         let Some((quality, size)) = { choices }.find(|(_, size)| *size <= self.memory.size() / 2) else {
             return Ok(None);
         };

@@ -58,34 +58,40 @@ fn only_a_plain_request_of_the_same_origin_and_pattern_names_a_dictionary() {
 }
 
 #[test]
-fn a_name_follows_the_content_only_by_its_folder_or_its_history() {
-    // Each file is the last letter of its hash, and its content. The first one of a version is its largest.
-    for (folder, history, expected) in [
-        ("assets", "a1", false),
-        ("assets", "b2 a1", true),
-        ("assets", "b2 b2 a1", true),
-        ("assets", "b1 a1", false),
-        ("assets", "b3 b2 a1", false),
-        ("assets", "c3,x9 b2,x8", false),
-        ("docs/_astro", "a1", true),
-        ("_next/static/chunks", "a2 a1", false),
-        ("_next", "a1", false),
+fn a_site_offers_the_largest_file_of_a_pattern() {
+    let files = [
+        ("a-Bx3a9_k1.js", 20_000),
+        ("a-Bx3a9_k2.js", 30_000),
+        ("a-Bx3a9_k3.js", 9 << 20),
+        ("b-Bx3a9_k1.js", 900),
+    ];
+    let cid = *Block::of(Codec::Raw, bytes::Bytes::new()).cid();
+    let entries = files.map(|(name, size)| Entry { name: name.to_owned(), cid, tsize: ByteCount::new(size) });
+    let offers = DirectoryOffers::new(&entries);
+    assert_eq!(
+        ["a-00000000.js", "b-00000000.js"].map(|name| offers.for_pattern_of(name)),
+        [Some(&entries[1]), None]
+    );
+}
+
+#[test]
+fn a_site_gives_a_lifetime_only_with_vary_star() {
+    for (rule, may_vary, expected) in [
+        ("X-Other: 1", true, "cache-control use-as-dictionary vary"),
+        ("X-Other: 1", false, ""),
+        ("Cache-Control: max-age=60", false, "use-as-dictionary"),
+        ("Cache-Control: max-age=0, must-revalidate", true, ""),
+        ("Cache-Control: stale-while-revalidate=60, must-revalidate", true, ""),
+        ("Cache-Control: max-age=60, no-transform", true, ""),
+        ("Use-As-Dictionary: match=\"/*\"", true, ""),
+        ("! Use-As-Dictionary", true, ""),
     ] {
-        let entry = |(index, file): (usize, &str)| Entry {
-            name: format!("app-Bx3a9_k{}.js", &file[..1]),
-            cid: *Block::of(Codec::Raw, bytes::Bytes::from(file[1..].to_owned())).cid(),
-            tsize: ByteCount::new(if index == 0 { 90_000 } else { 80_000 }),
-        };
-        let versions = Vec::from_iter(
-            history.split(' ').map(|files| files.split(',').enumerate().map(entry).collect::<Vec<_>>()),
-        );
-        let offers = DirectoryOffers::new(&Vec::from_iter(folder.split('/').map(str::to_owned)), &versions);
-        let offered = offers.for_pattern_of("app-00000000.js").unwrap();
-        assert_eq!(
-            (&offered.entry, offered.is_named_by_content),
-            (&versions[0][0], expected),
-            "{folder} {history}"
-        );
+        let changes =
+            pop_web_rules::SiteHeaders::parse(&format!("/*\n  {rule}\n")).0.changes("a.example", "/a.js");
+        let added = offer_of_site(&"/a.js?v=1".parse().unwrap(), &changes, may_vary).unwrap_or_default();
+        let mut names = Vec::from_iter(added.keys().map(HeaderName::as_str));
+        names.sort_unstable();
+        assert_eq!(names.join(" "), expected, "{rule}");
     }
 }
 
@@ -95,7 +101,7 @@ async fn a_difference_is_made_once_and_only_if_it_fits_into_memory() {
     let new = [&old[..5000], b"changed", &old[5000..]].concat();
     let files = [(Encoding::Gzip, &old), (Encoding::Brotli, &new)]
         .map(|(encoding, plain)| EncodedFile { encoding, data: encoding.compress(plain, false).into() });
-    for (size, is_made) in [(128 << 20, true), (16 << 20, false)] {
+    for (size, is_made) in [(128 << 20, true), (8 << 20, false)] {
         let memory = CompressionMemory::new();
         memory.set_size(size);
         let differences = Differences::new(memory);

@@ -69,6 +69,17 @@ impl SiteRedirects {
         (all, remarks)
     }
 
+    /// Returns whether a rule can keep the file at the path of a request from visitors.
+    pub fn hides(&self, request: &RuleRequest<'_>) -> bool {
+        let outcome = self.find(request, false);
+        outcome.may_force || outcome.action.is_some_and(|action| action.is_forced)
+    }
+
+    /// Returns whether the rule for a request says that its file is gone.
+    pub fn says_gone(&self, request: &RuleRequest<'_>) -> bool {
+        self.find(request, false).action.is_some_and(|action| matches!(action.status.as_u16(), 410 | 451))
+    }
+
     /// Finds the first rule for a request. With `needs_host`, only the redirects that name a host count.
     pub fn find(&self, request: &RuleRequest<'_>, needs_host: bool) -> RuleOutcome {
         self.find_among(self.index.candidates(&request.path), request, needs_host)

@@ -27,7 +27,9 @@ const ENCODER_MIB: u64 = 4;
 
 /// Replaces the body of a reply that will be stored, if that is text and the client accepts a compression.
 pub(crate) async fn compress(cache: &Cache, request: &ZoneRequest, reply: &mut Reply) -> Result<(), Failure> {
-    let size = ContentRange::parse(&reply.headers).map(|part| part.size).or(reply.body.expected);
+    // A comparison with the response to a user has read a small body already.
+    let rest = reply.body.expected.map(|expected| expected + reply.body.unread_size());
+    let size = ContentRange::parse(&reply.headers).map(|part| part.size).or(rest);
     if !reply.status.is_success() || !compression::is_compressible(&reply.headers, size) {
         return Ok(());
     }

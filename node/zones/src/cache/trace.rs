@@ -62,6 +62,15 @@ impl Trace {
         matches!(self.storage, Storage::Stored)
     }
 
+    /// Returns whether the response is stored, or will be if a request without credentials confirms it.
+    pub(crate) const fn storable(&self) -> Option<pop_server::Storable> {
+        match self.storage {
+            Storage::Stored => Some(pop_server::Storable::Stored),
+            Storage::Refused(Refusal::Unconfirmed) => Some(pop_server::Storable::Unconfirmed),
+            _ => None,
+        }
+    }
+
     /// Returns what clients and the figures learn of it.
     pub(crate) fn cache_status(&self) -> CacheStatus {
         let Some(reason) = self.forward else {

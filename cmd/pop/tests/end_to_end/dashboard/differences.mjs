@@ -55,18 +55,31 @@ async function open(page) {
   await page.goto((await pop("ping")).gateway.replace("localhost", "127.0.0.1"));
 }
 
+/** Opens a page that runs a script, and returns whether that came as a difference. Its `integrity` checks the hash. */
+async function run(page, path, bytes) {
+  await page.goto(new URL(`/?${Math.random()}`, page.url()).href);
+  const integrity = `sha256-${createHash("sha256").update(bytes).digest("base64")}`;
+  const response = page.waitForResponse((sent) => sent.url().endsWith(path));
+  const add = ([src, integrity]) => new Promise((onload, onerror) => document.head.append(Object.assign(document.createElement("script"), { src, integrity, onload, onerror })));
+  await page.evaluate(add, [path, integrity]);
+  return (await (await response).headerValue("content-encoding")) === "dcb";
+}
+
 async function deployAndRollBack(page) {
-  const versions = [text(0, 300000)];
+  const script = (version) => Buffer.from(`/* ${edit(text(0, 300000), version)} */`);
   const path = (version) => `/(a)/index-Bx3a9_k${version}.js`;
-  for (let version = 0; version < 4; version++) {
-    await deploy({ [path(version)]: versions[version] });
-    if (version < 2) assert(!(await load(page, path(version), versions[version])));
-    else await loadDifference(page, path(version), versions[version]);
-    versions.push(edit(versions[version], version));
+  const differences = [];
+  for (const version of [0, 1, 2]) {
+    await deploy({ [path(version)]: script(version) });
+    differences.push(await run(page, path(version), script(version)));
   }
+  assert(!differences[0] && differences.includes(true), `${differences}`);
   await pop("site", "rollback", "app.localhost");
-  await load(page, path(2), versions[2]);
-  await loadDifference(page, path(2), versions[2]);
+  await run(page, path(1), script(1));
+  for (const version of [3, 4]) {
+    await deploy({ [path(1)]: script(version) });
+    await run(page, path(1), script(version));
+  }
 }
 
 async function decodePairs(page) {
@@ -86,8 +99,8 @@ async function decodePairs(page) {
     }),
   ];
   for (const side of [0, 1]) {
-    const files = Object.fromEntries(pairs.map((pair, at) => [`/_astro/pair${at}.Bx3a9_k${side}.js`, pair[side]]));
-    await deploy(files);
+    const files = Object.fromEntries(pairs.map((pair, at) => [`/pairs/pair${at}.Bx3a9_k${side}.js`, pair[side]]));
+    await deploy({ ...files, "/_headers": "/pairs/*\n  Cache-Control: max-age=3600\n" });
     for (const [path, bytes] of Object.entries(files)) await (side ? loadDifference : load)(page, path, bytes);
   }
 }

@@ -11,8 +11,7 @@ use pop_server::hosts::{ServedSite, SiteVersion};
 use pop_server::{HiddenPaths, HttpError, headers};
 use pop_units::ByteCount;
 use pop_web_rules::{
-    BodyKey, NEVER_SERVED, RedirectRule, RetrievalRequest, RuleAction, RuleRequest, SiteHeaders,
-    SiteRedirects,
+    BodyKey, NEVER_SERVED, RedirectRule, RetrievalRequest, RuleRequest, SiteHeaders, SiteRedirects,
 };
 use sha2::{Digest, Sha256};
 
@@ -171,13 +170,7 @@ impl<'a> SiteFiles<'a> {
     /// Returns whether the rules of a deploy have kept its file at a URL from visitors, or the current ones say that it is gone.
     pub(super) async fn is_withheld(&self, root: Cid, url: &RuleRequest<'_>) -> bool {
         let (Ok(own), Ok(current)) = (self.rules_of(root).await, self.rules().await) else { return true };
-        let [own, current] = [own, current].map(|rules| rules.redirects.find(url, false));
-        let says_gone = |action: RuleAction| {
-            matches!(action.status.as_u16(), 410 | 451) && (action.is_forced || root != self.version.root)
-        };
-        own.may_force
-            || own.action.is_some_and(|action| action.is_forced)
-            || current.action.is_some_and(says_gone)
+        own.redirects.hides(url) || (root != self.version.root && current.redirects.says_gone(url))
     }
 
     /// Returns the `Content-Type` of an HTML file.

@@ -209,6 +209,11 @@ if (typeof document !== "undefined" && navigator.storage && navigator.locks) {
   if (self === top) self.navigation?.addEventListener("navigate", onNavigate);
   addEventListener("pagehide", remember);
   addEventListener("loadstart", (event) => register(event.target).catch(ignore), true);
+  // Firefox stops a worker after 30 seconds without an event, and with it the responses that are still arriving.
+  setInterval(() => {
+    const worker = navigator.serviceWorker?.controller;
+    if (worker?.scriptURL.endsWith("/.pop/volunteers.js")) worker.postMessage("");
+  }, 10000);
   const begin = async () => {
     for (const element of document.querySelectorAll("video, audio")) register(element).catch(ignore);
     if (self !== top) return;

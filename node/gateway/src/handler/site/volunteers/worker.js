@@ -39,8 +39,7 @@ async function findBegun(event, first, current) {
  * @param {number} first
  */
 async function answerFromOwner(event, first) {
-  // Only Chromium has this property. Firefox would end a copy when it stops the idle worker.
-  const copy = (/** @type {Response} */ response) => ("userAgentData" in navigator && response.type === "basic" ? new Response(response.body, response) : response);
+  const copy = (/** @type {Response} */ response) => (response.type === "basic" ? new Response(response.body, response) : response);
   const plain = await fetch(event.request);
   const etag = plain.ok ? plain.headers.get("etag") : null;
   const begun = await findBegun(event, first, { etag });
@@ -125,6 +124,7 @@ async function answer(worker, event, first, last) {
 if ("ServiceWorkerGlobalScope" in self) {
   const worker = /** @type {ServiceWorkerGlobalScope} */ (/** @type {unknown} */ (self));
   worker.addEventListener("install", () => worker.skipWaiting());
+  worker.addEventListener("message", () => {});
   worker.addEventListener("fetch", (event) => {
     const { destination, headers, url } = event.request;
     const range = /^bytes=(\d+)-(\d*)$/.exec(headers.get("range") ?? "");

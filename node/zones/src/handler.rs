@@ -335,6 +335,10 @@ impl HostHandler for Handler {
         self.zone.behaviour.compresses && self.zone.source.as_mirror().is_none()
     }
 
+    fn withholds(&self, block: &pop_dag::Cid) -> bool {
+        self.cache.store.is_withheld(block)
+    }
+
     fn stored_dictionary(
         &self,
         head: Parts,

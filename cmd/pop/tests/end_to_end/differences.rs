@@ -192,6 +192,15 @@ fn a_zone_sends_differences_until_the_old_file_is_purged() {
 }
 
 #[test]
+fn a_zone_uses_no_compressed_copy_of_a_denied_file() {
+    let (node, _origin, _, visitor) = start_zone(&["--compress"], "max-age=3600");
+    wait_for_difference(&visitor, 3);
+    node.call(&["deny", &pop_dag::Block::of(pop_dag::Codec::Raw, script(2).into()).cid().to_string()])
+        .unwrap();
+    assert!(!gets_difference(&visitor, 3));
+}
+
+#[test]
 fn a_zone_offers_only_what_it_compresses_and_stores() {
     for (flags, caching, count) in [
         (&["--compress"][..], "max-age=60", 1),

@@ -11,7 +11,8 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode, Uri, header};
 use pop_dag::Buf;
 use pop_dag::hash::Digest;
 use pop_server::dictionary::{
-    self, AvailableDictionary, Differences, Effort, EncodedFile, StoredDictionary, USE_AS_DICTIONARY,
+    self, AvailableDictionary, Differences, Effort, EncodedFile, PlainHashes, StoredDictionary,
+    USE_AS_DICTIONARY,
 };
 use pop_server::{Encoding, HandlerContext, HttpError, Route, Storable, Target, Visitor, headers};
 use pop_units::ByteCount;
@@ -140,7 +141,7 @@ impl DifferenceRequest {
     }
 
     async fn difference(&self, old: FoundFile, new: &EncodedFile) -> Option<Buf> {
-        let hashes = (self.available.hash, self.differences.hash(new, None).await?);
+        let hashes = (self.available.hash, self.differences.hash(new, None).await?.whole);
         if let Some(made) = self.differences.find(hashes) {
             return made;
         }
@@ -168,14 +169,19 @@ impl Search<'_> {
             }
             Target::Refusal(_) | Target::Gateway => Vec::new(),
         };
+        let is_wanted = |PlainHashes { whole, first_leaf }| {
+            let is_withheld =
+                matches!(&route.target, Target::Handler(handler) if handler.withholds(&first_leaf));
+            whole == hash && !is_withheld && state.lists.check_block(&first_leaf, &[]).is_ok()
+        };
         for stored in candidates {
             let id = stored.id;
             match request.differences.known_hash(&id) {
-                Some(known) if known == Some(hash) => return Some(FoundFile::Unread(stored)),
+                Some(known) if known.is_some_and(is_wanted) => return Some(FoundFile::Unread(stored)),
                 Some(_) => {}
                 None => {
                     let Some(file) = request.read(stored).await else { continue };
-                    if request.differences.hash(&file, Some(id)).await == Some(hash) {
+                    if request.differences.hash(&file, Some(id)).await.is_some_and(is_wanted) {
                         return Some(FoundFile::Read(file));
                     }
                 }
@@ -186,7 +192,7 @@ impl Search<'_> {
 
     /// Waits until the zone has stored the same bytes for all clients.
     async fn wait_until_stored(&self, file: &EncodedFile) -> Option<()> {
-        let hash = self.request.differences.hash(file, None).await?;
+        let hash = self.request.differences.hash(file, None).await?.whole;
         while self.find(&self.request.head.uri, hash).await.is_none() {
             sleep(STORE_CHECK).await;
         }

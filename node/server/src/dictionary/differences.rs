@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use bytes::Bytes;
 use pop_dag::hash::{Digest, sha256};
+use pop_dag::{Block, Cid, Codec};
 use pop_units::ByteCount;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
@@ -16,7 +17,7 @@ use super::{SIZES, coding};
 use crate::compression::Encoding;
 use crate::compression_memory::{CompressionMemory, CompressionPermit};
 
-/// The number of files whose hashes are remembered, at about 100 bytes each.
+/// The number of files whose hashes are remembered, at about 200 bytes each.
 const MAX_HASHES: usize = 4096;
 /// What a difference takes besides its body, in bytes.
 const ENTRY_MEMORY: u64 = 256;
@@ -28,7 +29,7 @@ pub struct Differences {
     /// `None` if two files have no difference that decodes, or that fits into memory.
     made: Cache<(Digest, Digest), Option<Bytes>, BodyWeight>,
     /// The hashes of plain files, by any hash that names their stored form. `None` for one that is invalid or too large.
-    hashes: Cache<Digest, Option<Digest>>,
+    hashes: Cache<Digest, Option<PlainHashes>>,
     turn: Arc<Semaphore>,
     memory: Arc<CompressionMemory>,
 }
@@ -40,6 +41,23 @@ pub struct EncodedFile {
     pub encoding: Encoding,
     /// The bytes.
     pub data: Bytes,
+}
+
+/// What names the plain form of a file.
+#[derive(Clone, Copy, Debug)]
+pub struct PlainHashes {
+    /// The SHA-256 hash of all bytes.
+    pub whole: Digest,
+    /// The first block with the default chunking. A denial of the file names it, and not a compressed copy.
+    pub first_leaf: Cid,
+}
+
+impl PlainHashes {
+    fn of(plain: Vec<u8>) -> Self {
+        let plain = Bytes::from(plain);
+        let first = Block::of(Codec::Raw, plain.slice(..plain.len().min(ByteCount::MIB.as_usize())));
+        Self { whole: sha256(&plain), first_leaf: *first.cid() }
+    }
 }
 
 /// A stored file that a browser may have as its dictionary.
@@ -109,12 +127,12 @@ impl Differences {
     }
 
     /// Returns the hash of the plain form of the file with an ID, if that is known. It is `None` for a file that is of no use.
-    pub fn known_hash(&self, id: &Digest) -> Option<Option<Digest>> {
+    pub fn known_hash(&self, id: &Digest) -> Option<Option<PlainHashes>> {
         self.hashes.get(id)
     }
 
     /// Returns the hash of the plain form of a file, and remembers it by `id`, or else by its bytes. Cancel safe.
-    pub async fn hash(&self, file: &EncodedFile, id: Option<Digest>) -> Option<Digest> {
+    pub async fn hash(&self, file: &EncodedFile, id: Option<Digest>) -> Option<PlainHashes> {
         let data = file.data.clone();
         let id = match id {
             Some(id) => id,
@@ -122,8 +140,7 @@ impl Differences {
         };
         let decode = async {
             let (file, permit) = (file.clone(), self.memory.reserve(SIZES.end() >> 20).await.ok_or(())?);
-            let hash =
-                move || (coding::decode(file.encoding, &file.data).map(|plain| sha256(&plain)), permit).0;
+            let hash = move || (coding::decode(file.encoding, &file.data).map(PlainHashes::of), permit).0;
             spawn_blocking(hash).await.map_err(drop)
         };
         self.hashes.get_or_insert_async(&id, decode).await.ok()?

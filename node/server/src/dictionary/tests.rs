@@ -106,8 +106,8 @@ async fn a_difference_is_made_once_and_only_if_it_fits_into_memory() {
         memory.set_size(size);
         let differences = Differences::new(memory);
         let hashes = (
-            differences.hash(&files[0], None).await.unwrap(),
-            differences.hash(&files[1], None).await.unwrap(),
+            differences.hash(&files[0], None).await.unwrap().whole,
+            differences.hash(&files[1], None).await.unwrap().whole,
         );
         assert_eq!(hashes, (pop_dag::hash::sha256(&old), pop_dag::hash::sha256(&new)));
         let make = || differences.make(hashes, files.clone(), Effort::Thorough);

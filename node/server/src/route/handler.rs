@@ -34,6 +34,11 @@ pub trait HostHandler: Send + Sync + 'static {
         false
     }
 
+    /// Returns whether the owner has removed or denied a block.
+    fn withholds(&self, _block: &Cid) -> bool {
+        false
+    }
+
     /// Returns the stored response for a `GET`, if it is for this client. Nothing is fetched.
     fn stored_dictionary(
         &self,

@@ -76,7 +76,7 @@ impl ReturningVisitor {
                 old.id
             )
         });
-        let headers = format!("Sec-CH-UA: \"Chromium\"\r\nSec-Fetch-Dest: script\r\n{names}{}", self.headers);
+        let headers = format!("{names}{}", self.headers);
         let response = http::send_to_host(&self.gateway, &self.host, target, &headers)?.read_response()?;
         ensure!(response.is_complete, "{target} is incomplete");
         let data = decode(response.head.header("content-encoding"), &response.body, old)?;

@@ -31,6 +31,7 @@ fn deploy(node: &Node, version: u8, flags: &[&str]) -> serde_json::Value {
     let _ = fs::remove_dir_all(node.file("site/assets"));
     fs::create_dir_all(node.file("site/assets")).unwrap();
     fs::write(node.file("site/index.html"), "page").unwrap();
+    fs::write(node.file("site/_headers"), "/assets/*\n  Cache-Control: public, max-age=3600\n").unwrap();
     fs::write(node.file(&format!("site{}", url(version))), script(version)).unwrap();
     node.call(&[&["site", "deploy", HOST, "site"], flags].concat()).unwrap()
 }
@@ -41,7 +42,8 @@ fn start_site() -> (Node, ReturningVisitor) {
     let mut visitor = ReturningVisitor::new(&node.gateway().unwrap(), HOST);
     deploy(&node, 1, &[]);
     deploy(&node, 2, &[]);
-    assert_eq!(visitor.load(&url(2)).unwrap().head.header("vary"), Some("*"));
+    visitor.load(&url(2)).unwrap();
+    assert_eq!(visitor.dictionaries.len(), 1);
     (node, visitor)
 }
 
@@ -81,7 +83,7 @@ fn wait_for_difference(visitor: &ReturningVisitor, version: u8) {
 }
 
 #[test]
-fn a_site_sends_differences_without_a_setting() {
+fn a_site_sends_differences_of_files_with_a_lifetime() {
     let (node, mut visitor) = start_site();
     let update = deploy(&node, 3, &[])["update"].clone();
     wait_for_difference(&visitor, 3);
@@ -93,11 +95,8 @@ fn a_site_sends_differences_without_a_setting() {
         update.is_null() || (update["size"] == difference.sent && update["whole_size"] == whole.sent),
         "{update}"
     );
-    assert_eq!(
-        difference.head.header("cache-control"),
-        Some("private, max-age=0, stale-while-revalidate=2592000")
-    );
-    assert_eq!(difference.head.header("vary"), Some("*"));
+    assert_eq!(difference.head.header("cache-control"), Some("private, max-age=3600"));
+    assert_eq!(difference.head.header("vary"), Some("Accept-Encoding, Available-Dictionary"));
     let tag = difference.head.header("etag").unwrap();
     assert_eq!(tag.strip_prefix("W/"), whole.head.header("etag"));
     for (header, status) in [
@@ -149,15 +148,13 @@ fn a_site_uses_no_file_that_is_withdrawn_or_has_other_readers() {
 }
 
 #[test]
-fn other_clients_of_a_site_get_no_lifetime() {
-    let (node, _) = start_site();
-    for headers in ["", "Sec-Fetch-Dest: script\r\n", "Sec-CH-UA: \"Chromium\"\r\nSec-Fetch-Dest: empty\r\n"]
-    {
-        let sent = pop_testkit::http::send_to_host(node.gateway().unwrap(), HOST, &url(2), headers).unwrap();
-        let head = sent.read_response().unwrap().head;
-        let expected = [Some("public, max-age=0, must-revalidate"), Some("Accept-Encoding"), None];
-        assert_eq!(["cache-control", "vary", "use-as-dictionary"].map(|name| head.header(name)), expected);
-    }
+fn a_site_gives_no_file_a_lifetime_by_itself() {
+    let (node, mut visitor) = start_site();
+    fs::remove_file(node.file("site/_headers")).unwrap();
+    node.call(&["site", "deploy", HOST, "site"]).unwrap();
+    let head = visitor.load(&url(2)).unwrap().head;
+    let expected = [Some("public, max-age=0, must-revalidate"), Some("Accept-Encoding"), None];
+    assert_eq!(["cache-control", "vary", "use-as-dictionary"].map(|name| head.header(name)), expected);
 }
 
 #[test]
@@ -207,6 +204,9 @@ fn a_zone_offers_only_what_it_compresses_and_stores() {
         (&[], "max-age=60", 0),
         (&["--compress"], "private, max-age=60", 0),
         (&["--compress"], "max-age=60, no-transform", 0),
+        (&["--compress"], "public, max-age=60\r\nVary: Origin", 1),
+        (&["--compress"], "public, max-age=60\r\nVary: Cookie", 0),
+        (&["--compress"], "public, max-age=60\r\nVary: Origin\r\nVary: X-User", 0),
     ] {
         assert_eq!(start_zone(flags, caching).3.dictionaries.len(), count, "{flags:?} {caching}");
     }

@@ -48,6 +48,7 @@ impl ZoneOffers {
             && ["javascript", "/css", "/wasm"].iter().any(|ending| kind.ends_with(ending))
             && (least..=*SIZES.end()).contains(&size)
             && !fields.contains_key(USE_AS_DICTIONARY)
+            && is_same_for_all_users(fields)
             && !headers::has_directive(fields, &header::CACHE_CONTROL, "no-transform");
         let key = self.hasher.hash_one((host, dictionary::pattern(url).filter(|_| is_fit)?, encoding.name()));
         let candidate = Candidate { key, size, offer: dictionary::offer(url)? };
@@ -66,4 +67,11 @@ impl ZoneOffers {
         self.largest.insert(candidate.key, (candidate.size, Instant::now()));
         response.insert(USE_AS_DICTIONARY, candidate.offer.clone());
     }
+}
+
+/// A response that varies by a cookie or by any other header of a user can hold a secret, which the size of a difference would reveal.
+fn is_same_for_all_users(response: &HeaderMap) -> bool {
+    headers::joined(response, "vary").split(',').map(str::trim).all(|name| {
+        ["", "accept-encoding", "origin"].iter().any(|harmless| name.eq_ignore_ascii_case(harmless))
+    })
 }

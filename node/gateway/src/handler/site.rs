@@ -14,6 +14,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode, Uri, header};
+use pop_server::dictionary::USE_AS_DICTIONARY;
 use pop_server::headers::REVALIDATE;
 use pop_server::hosts::ServedSite;
 use pop_server::request::host::RequestHost;
@@ -211,9 +212,11 @@ async fn respond_to_method(
         changes.retain(applies_to_substitute);
     }
     if status == StatusCode::OK {
-        let offer = dictionaries::find_offer(files, access, &file, &request.headers, changes).await;
+        let offer = dictionaries::find_offer(files, access, &file, changes).await;
         let mut response = respond_with_file(files, request, file, changes).await?;
-        response.headers_mut().extend(offer.filter(|_| !is_substitute).unwrap_or_default());
+        response
+            .headers_mut()
+            .extend(offer.filter(|_| !is_substitute).map(|offer| (USE_AS_DICTIONARY, offer)));
         return Ok(response);
     }
     for name in redirects::PRECONDITION_HEADERS {

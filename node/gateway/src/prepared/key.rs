@@ -48,9 +48,6 @@ impl RequestKey {
                 "host" | "x-forwarded-host" | "x-forwarded-proto" | "cdn-loop" => add(name, value),
                 // A range of a site's file is never compressed.
                 "range" => add(name, b""),
-                // These decide how a script is offered as a dictionary.
-                "sec-ch-ua" => add(name, b""),
-                "sec-fetch-dest" if value == b"script" || value == b"style" => add(name, b""),
                 "authorization"
                 | "cache-control"
                 | "pragma"

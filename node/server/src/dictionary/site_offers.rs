@@ -1,4 +1,4 @@
-//! The files of a site that are offered, and the headers with which a browser keeps them.
+//! The files of a site that are offered.
 
 use std::collections::HashMap;
 
@@ -10,9 +10,6 @@ use pop_web_rules::HeaderChanges;
 use super::{SIZES, USE_AS_DICTIONARY, find_hash, has_ending, offer};
 use crate::headers::has_directive;
 
-/// Chromium keeps no dictionary that must be revalidated. With this lifetime it does, and `Vary: *` makes it ask again before each
-/// use all the same. If a proxy drops that header, a changed file costs one stale load.
-const KEPT: HeaderValue = HeaderValue::from_static("private, max-age=0, stale-while-revalidate=2592000");
 /// The number of entries above which a directory offers nothing.
 const MAX_ENTRIES: usize = 20_000;
 
@@ -50,27 +47,14 @@ impl DirectoryOffers {
     }
 }
 
-/// Returns whether a request is Chromium's own for a script or a style. A service worker could not store a response with `Vary: *`.
-pub fn is_from_chromium_page(request: &HeaderMap) -> bool {
-    request.contains_key("sec-ch-ua")
-        && request.get("sec-fetch-dest").is_some_and(|kind| kind == "script" || kind == "style")
-}
-
-/// Returns the headers that offer a file of a site, or `None` if no browser would keep it, or `_headers` decides otherwise.
-/// `may_vary` is [`is_from_chromium_page`].
-pub fn offer_of_site(url: &Uri, changes: &HeaderChanges, may_vary: bool) -> Option<HeaderMap> {
+/// Returns the value of [`USE_AS_DICTIONARY`] for a file of a site, if `_headers` gives it a lifetime and leaves that header alone.
+///
+/// A browser keeps no dictionary without a lifetime. Only the owner knows that a name changes with its content, so pop adds none.
+pub fn offer_of_site(url: &Uri, changes: &HeaderChanges) -> Option<HeaderValue> {
     let offer = offer(url)?;
-    let mut changed =
-        HeaderMap::from_iter([(header::CACHE_CONTROL, KEPT), (USE_AS_DICTIONARY, offer.clone())]);
+    let mut changed = HeaderMap::from_iter([(USE_AS_DICTIONARY, offer.clone())]);
     changes.apply(&mut changed);
-    let mut added = HeaderMap::from_iter([(USE_AS_DICTIONARY, offer)]);
-    let is_kept = if changed.get(header::CACHE_CONTROL) == Some(&KEPT) {
-        added.extend([(header::CACHE_CONTROL, KEPT), (header::VARY, HeaderValue::from_static("*"))]);
-        may_vary
-    } else {
-        has_lifetime(&changed)
-    };
-    (is_kept && changed.get(USE_AS_DICTIONARY) == added.get(USE_AS_DICTIONARY)).then_some(added)
+    (has_lifetime(&changed) && changed.get(USE_AS_DICTIONARY) == Some(&offer)).then_some(offer)
 }
 
 /// Returns whether the `Cache-Control` of a response lets a browser keep it as a dictionary.

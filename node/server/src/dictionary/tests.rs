@@ -75,23 +75,20 @@ fn a_site_offers_the_largest_file_of_a_pattern() {
 }
 
 #[test]
-fn a_site_gives_a_lifetime_only_with_vary_star() {
-    for (rule, may_vary, expected) in [
-        ("X-Other: 1", true, "cache-control use-as-dictionary vary"),
-        ("X-Other: 1", false, ""),
-        ("Cache-Control: max-age=60", false, "use-as-dictionary"),
-        ("Cache-Control: max-age=0, must-revalidate", true, ""),
-        ("Cache-Control: stale-while-revalidate=60, must-revalidate", true, ""),
-        ("Cache-Control: max-age=60, no-transform", true, ""),
-        ("Use-As-Dictionary: match=\"/*\"", true, ""),
-        ("! Use-As-Dictionary", true, ""),
+fn a_site_offers_only_files_to_which_its_owner_gives_a_lifetime() {
+    for (rule, is_offered) in [
+        ("X-Other: 1", false),
+        ("Cache-Control: max-age=60", true),
+        ("Cache-Control: max-age=0, stale-while-revalidate=60", true),
+        ("Cache-Control: max-age=0, must-revalidate", false),
+        ("Cache-Control: stale-while-revalidate=60, must-revalidate", false),
+        ("Cache-Control: max-age=60, no-transform", false),
+        ("Cache-Control: max-age=60\n  Use-As-Dictionary: match=\"/*\"", false),
+        ("Cache-Control: max-age=60\n  ! Use-As-Dictionary", false),
     ] {
         let changes =
             pop_web_rules::SiteHeaders::parse(&format!("/*\n  {rule}\n")).0.changes("a.example", "/a.js");
-        let added = offer_of_site(&"/a.js?v=1".parse().unwrap(), &changes, may_vary).unwrap_or_default();
-        let mut names = Vec::from_iter(added.keys().map(HeaderName::as_str));
-        names.sort_unstable();
-        assert_eq!(names.join(" "), expected, "{rule}");
+        assert_eq!(offer_of_site(&"/a.js?v=1".parse().unwrap(), &changes).is_some(), is_offered, "{rule}");
     }
 }
 

@@ -193,9 +193,8 @@ impl Comparison<'_> {
         });
         let [(before, _), (now, _)] = &self.rules;
         let is_offered = |(url, (_, rules)): (&String, &(SiteRedirects, SiteHeaders))| {
-            url.parse().is_ok_and(|parsed| {
-                dictionary::offer_of_site(&parsed, &rules.changes(host, url), true).is_some()
-            })
+            url.parse()
+                .is_ok_and(|parsed| dictionary::offer_of_site(&parsed, &rules.changes(host, url)).is_some())
         };
         !(before.hides(&old) || now.hides(&old) || now.says_gone(&old) || now.hides(&new))
             && urls.iter().zip(&self.rules).all(is_offered)

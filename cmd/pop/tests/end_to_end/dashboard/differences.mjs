@@ -20,7 +20,7 @@ function edit(old, seed) {
 
 async function deploy(files) {
   rmSync("site", { recursive: true, force: true });
-  for (const [path, bytes] of Object.entries({ "/index.html": "page", ...files })) {
+  for (const [path, bytes] of Object.entries({ "/index.html": "page", "/_headers": "/*.js\n  Cache-Control: max-age=3600\n", ...files })) {
     mkdirSync(`site${path.slice(0, path.lastIndexOf("/"))}`, { recursive: true });
     writeFileSync(`site${path}`, bytes);
   }
@@ -75,11 +75,7 @@ async function deployAndRollBack(page) {
   }
   assert(!differences[0] && differences.includes(true), `${differences}`);
   await pop("site", "rollback", "app.localhost");
-  await run(page, path(1), script(1));
-  for (const version of [3, 4]) {
-    await deploy({ [path(1)]: script(version) });
-    await run(page, path(1), script(version));
-  }
+  await loadDifference(page, path(1), script(1));
 }
 
 async function decodePairs(page) {
@@ -100,7 +96,7 @@ async function decodePairs(page) {
   ];
   for (const side of [0, 1]) {
     const files = Object.fromEntries(pairs.map((pair, at) => [`/pairs/pair${at}.Bx3a9_k${side}.js`, pair[side]]));
-    await deploy({ ...files, "/_headers": "/pairs/*\n  Cache-Control: max-age=3600\n" });
+    await deploy(files);
     for (const [path, bytes] of Object.entries(files)) await (side ? loadDifference : load)(page, path, bytes);
   }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use http::HeaderMap;
+use http::HeaderValue;
 use http::request::Parts;
 use pop_dag::hash::sha256;
 use pop_dag::unixfs;
@@ -18,14 +18,13 @@ use crate::reader::ReadError;
 use crate::response::{body, file};
 use crate::state::GatewayState;
 
-/// Returns the headers that offer a file, if the current version has it at the requested path.
+/// Returns the value that offers a file, if the current version has it at the requested path.
 pub(super) async fn find_offer(
     files: &SiteFiles<'_>,
     access: &FileAccess<'_>,
     file: &SiteFile,
-    request: &HeaderMap,
     changes: &HeaderChanges,
-) -> Option<HeaderMap> {
+) -> Option<HeaderValue> {
     let (name, _) = file.path.split_last().filter(|(name, _)| dictionary::has_ending(name))?;
     let ContentKind::File(size) = file.resolved.kind else { return None };
     let is_fit = access.state.differences.is_some()
@@ -36,7 +35,7 @@ pub(super) async fn find_offer(
         && decode_path(access.uri.path()).is_ok_and(|path| path.segments == file.path);
     // A name without a hash can have a version in its query.
     let has_hash = dictionary::pattern(access.uri).filter(|_| is_fit)?.contains('*');
-    let offer = dictionary::offer_of_site(access.uri, changes, dictionary::is_from_chromium_page(request))?;
+    let offer = dictionary::offer_of_site(access.uri, changes)?;
     if has_hash {
         let offers = directory_offers(access.state, file).await?;
         offers.for_pattern_of(name).filter(|offered| offered.name == *name)?;

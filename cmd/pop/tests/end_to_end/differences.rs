@@ -56,7 +56,7 @@ fn start_zone(
     let counted = Arc::clone(&count);
     let origin = HttpServer::start(move |request| {
         counted.fetch_add(1, Ordering::Relaxed);
-        let Some(version) = (1..9).find(|version| request.path() == url(*version)) else {
+        let Some(version) = (1..9).find(|version| request.path().starts_with(&url(*version))) else {
             return Reply::status(404);
         };
         let headers =
@@ -161,13 +161,15 @@ fn a_site_gives_no_file_a_lifetime_by_itself() {
 fn the_only_user_of_an_application_gets_differences_of_confirmed_files() {
     let (_node, _origin, _, mut visitor) = start_zone(&["--compress", "--app"], "public, max-age=3600");
     visitor.headers = "Cookie: session=1\r\n".to_owned();
-    // Each version is new to the zone. On a busy machine, a request does not wait long enough.
-    let differences = (3..9).filter(|version| {
-        let loaded = visitor.load(&url(*version)).unwrap();
-        assert!(loaded.data == script(*version), "{}", loaded.head.text);
-        loaded.is_difference()
-    });
-    assert!(differences.count() > 0);
+    // Each URL is new to the zone. On a busy machine, a request does not wait long enough.
+    let mut number = 0;
+    let load = || {
+        number += 1;
+        let loaded = visitor.clone().load(&format!("{}?{number}", url(3)))?;
+        assert!(loaded.data == script(3), "{}", loaded.head.text);
+        Ok(loaded.is_difference().then_some(()))
+    };
+    wait_for("a difference", TIMEOUT, load).unwrap();
 }
 
 #[test]

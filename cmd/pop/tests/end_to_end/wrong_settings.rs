@@ -27,7 +27,7 @@ const REFUSE_ANY_TEXT: &str = "listen announce bootstrap allow_peer block_peer i
     access_log_hosts domains acme_roots_file acme_eab_id acme_eab_key_file https_redirect tls_cert_file
     tls_key_file dashboard_hosts drain shutdown_delay rpc_group rpc_origins update_url log_level log_format
     default_host https_only peer_access alert_url sites acme acme_directory origin_proxy tcp_congestion
-    site_aliases host_access";
+    site_aliases host_access differences";
 /// The settings that get the address of another program.
 const LISTENERS: &str =
     "dns_listen chain_listen interledger_listen settlement_listen gateway_listen tls_listen

@@ -68,7 +68,7 @@ async fn a_token_allows_only_what_it_was_granted() {
     }
     assert_eq!(
         setup.commands(),
-        ["www.example false tar", "b.example true tar", "www.example All", "*.b.example All"]
+        ["www.example false tar", "b.example true tar", "www.example [All]", "*.b.example [All]"]
     );
     std::fs::write(setup.folder.path().join("tokens"), "").unwrap();
     assert_eq!(setup.post("/.pop/deploy/www.example", "deploy", "tar").await, 401);

@@ -47,7 +47,7 @@ pub fn start(config: &Config) {
     let colour = io::stderr().is_terminal();
     let queue = QUEUE.get_or_init(|| LogQueue::start(io::stderr())).clone();
     let lines = tracing_subscriber::fmt()
-        .with_max_level(LevelFilter::TRACE)
+        .with_max_level(LevelFilter::DEBUG)
         .with_ansi(colour)
         // The subscriber would print internal errors to stderr, and a failed print panics.
         .log_internal_errors(false);
@@ -72,7 +72,7 @@ pub fn start(config: &Config) {
             .try_init(),
     };
     if let Err(error) = started {
-        tracing::trace!(%error, "logging was already started");
+        tracing::debug!(%error, "logging was already started");
     }
 }
 

@@ -38,7 +38,7 @@ pub(crate) struct Cli {
     /// Suppress progress and notes
     #[arg(long, short, global = true, help_heading = GLOBAL)]
     quiet: bool,
-    /// Log debug messages; -vv also logs every block
+    /// Log debug messages; -vv adds those of libraries
     #[arg(long, short, global = true, help_heading = GLOBAL, action = ArgAction::Count)]
     verbose: u8,
     #[command(subcommand)]

@@ -190,7 +190,7 @@ impl Driver {
         let addresses = self.known_addresses(peer);
         let options = if self.needs_listen_port(&addresses) { options } else { options.allocate_new_port() };
         if let Err(error) = self.swarm.dial(options.build()) {
-            tracing::trace!(%peer, %error, "cannot dial a discovered peer");
+            tracing::debug!(%peer, %error, "cannot dial a discovered peer");
         }
     }
 

@@ -14,7 +14,6 @@ use std::sync::Arc;
 use axum::body::Body;
 use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode, Uri, header};
-use pop_server::dictionary::USE_AS_DICTIONARY;
 use pop_server::headers::REVALIDATE;
 use pop_server::hosts::ServedSite;
 use pop_server::request::host::RequestHost;
@@ -214,9 +213,7 @@ async fn respond_to_method(
     if status == StatusCode::OK {
         let offer = dictionaries::find_offer(files, access, &file, changes).await;
         let mut response = respond_with_file(files, request, file, changes).await?;
-        response
-            .headers_mut()
-            .extend(offer.filter(|_| !is_substitute).map(|offer| (USE_AS_DICTIONARY, offer)));
+        response.headers_mut().extend(offer.filter(|_| !is_substitute).unwrap_or_default());
         return Ok(response);
     }
     for name in redirects::PRECONDITION_HEADERS {

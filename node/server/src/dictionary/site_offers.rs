@@ -10,6 +10,10 @@ use pop_web_rules::HeaderChanges;
 use super::{SIZES, USE_AS_DICTIONARY, find_hash, has_ending, offer};
 use crate::headers::has_directive;
 
+/// The folders whose files Next.js, Nuxt, Astro and SvelteKit name by their content. Their own servers send them as `immutable`.
+const FRAMEWORK_FOLDERS: [&str; 4] = ["/_next/static/", "/_nuxt/", "/_astro/", "/_app/immutable/"];
+/// The shortest lifetime with which Chromium keeps a dictionary until the next deploy.
+const KEPT: HeaderValue = HeaderValue::from_static("public, max-age=0, stale-while-revalidate=2592000");
 /// The number of entries above which a directory offers nothing.
 const MAX_ENTRIES: usize = 20_000;
 
@@ -47,14 +51,21 @@ impl DirectoryOffers {
     }
 }
 
-/// Returns the value of [`USE_AS_DICTIONARY`] for a file of a site, if `_headers` gives it a lifetime and leaves that header alone.
+/// Returns the headers that offer a file of a site, unless it has no lifetime or `_headers` decides otherwise.
 ///
-/// A browser keeps no dictionary without a lifetime. Only the owner knows that a name changes with its content, so pop adds none.
-pub fn offer_of_site(url: &Uri, changes: &HeaderChanges) -> Option<HeaderValue> {
+/// A browser keeps no dictionary without a lifetime. A name that only looks like a hash can get other content, so pop adds one
+/// only in the folders of frameworks.
+pub fn offer_of_site(url: &Uri, changes: &HeaderChanges) -> Option<HeaderMap> {
     let offer = offer(url)?;
-    let mut changed = HeaderMap::from_iter([(USE_AS_DICTIONARY, offer.clone())]);
+    let mut added = HeaderMap::from_iter([(USE_AS_DICTIONARY, offer.clone())]);
+    if FRAMEWORK_FOLDERS.iter().any(|folder| url.path().contains(folder))
+        && url.path().rsplit('/').next().and_then(split_at_hash).is_some()
+    {
+        added.insert(header::CACHE_CONTROL, KEPT);
+    }
+    let mut changed = added.clone();
     changes.apply(&mut changed);
-    (has_lifetime(&changed) && changed.get(USE_AS_DICTIONARY) == Some(&offer)).then_some(offer)
+    (has_lifetime(&changed) && changed.get(USE_AS_DICTIONARY) == Some(&offer)).then_some(added)
 }
 
 /// Returns whether the `Cache-Control` of a response lets a browser keep it as a dictionary.

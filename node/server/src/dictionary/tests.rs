@@ -75,7 +75,7 @@ fn a_site_offers_the_largest_file_of_a_pattern() {
 }
 
 #[test]
-fn a_site_offers_only_files_to_which_its_owner_gives_a_lifetime() {
+fn a_site_offers_the_files_to_which_its_owner_gives_a_lifetime() {
     for (rule, is_offered) in [
         ("X-Other: 1", false),
         ("Cache-Control: max-age=60", true),
@@ -89,6 +89,25 @@ fn a_site_offers_only_files_to_which_its_owner_gives_a_lifetime() {
         let changes =
             pop_web_rules::SiteHeaders::parse(&format!("/*\n  {rule}\n")).0.changes("a.example", "/a.js");
         assert_eq!(offer_of_site(&"/a.js?v=1".parse().unwrap(), &changes).is_some(), is_offered, "{rule}");
+    }
+}
+
+#[test]
+fn only_a_hashed_name_in_the_folder_of_a_framework_gets_a_lifetime() {
+    for (url, has_lifetime) in [
+        ("/_astro/page.Bx3a9_kQ.js", true),
+        ("/shop/_next/static/chunks/main-3f2a9c1b7d3f2a9c.js", true),
+        ("/_next/static/chunks/main.js?v=1", false),
+        ("/_astro/*/page.js?v=1", false),
+        ("/assets/index-Bx3a9_kQ.js", false),
+        ("/my_astro/page.Bx3a9_kQ.js", false),
+    ] {
+        let added = offer_of_site(&url.parse().unwrap(), &pop_web_rules::HeaderChanges::default());
+        assert_eq!(
+            added.map(|added| added.contains_key("cache-control")),
+            has_lifetime.then_some(true),
+            "{url}"
+        );
     }
 }
 

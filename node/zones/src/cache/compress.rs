@@ -1,9 +1,10 @@
-//! Compresses a response of the origin before it is stored.
+//! The bodies that are read whole before a client gets them: for their compression, or for their difference.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::StatusCode;
+use http::{StatusCode, header};
+use pop_server::dictionary;
 use pop_units::ByteCount;
 use tokio::time::{Instant, timeout_at};
 
@@ -13,7 +14,7 @@ use crate::request::ZoneRequest;
 use crate::rules::compression;
 use crate::rules::compression::SIZES;
 use crate::rules::range::ContentRange;
-use crate::upstream::download::Download;
+use crate::upstream::download::{BodyEnd, Download};
 use crate::upstream::reply::Reply;
 
 /// How long a client waits for the end of a body that is to be compressed. After that, it gets the plain one.
@@ -49,6 +50,31 @@ pub(crate) async fn compress(cache: &Cache, request: &ZoneRequest, reply: &mut R
         Some(plain) => reply.body.unread(plain),
         None if reply.body.unread_size() <= *SIZES.end() => compression::mark_postponed(&mut reply.headers),
         None => {}
+    }
+    Ok(())
+}
+
+/// States the length of a script that is passed to a user, if it arrives in time. Only then can it be a dictionary or a difference.
+pub(crate) async fn measure_script(
+    cache: &Cache,
+    request: &ZoneRequest,
+    reply: &mut Reply,
+) -> Result<(), Failure> {
+    let is_wanted = request.zone.behaviour.compresses
+        && reply.status == StatusCode::OK
+        && reply.body.expected.is_none()
+        && reply.body.end == BodyEnd::Strict
+        && dictionary::pattern(&request.target.clone().into()).is_some();
+    if !is_wanted {
+        return Ok(());
+    }
+    let deadline = Instant::now() + MAX_WAIT;
+    let permit = timeout_at(Instant::now() + STREAM_WAIT, cache.compression.reserve(SIZES.end() >> 20)).await;
+    if let Ok(Some(_permit)) = permit
+        && let Some(whole) = read_in_time(&mut reply.body, deadline).await?
+    {
+        reply.headers.insert(header::CONTENT_LENGTH, whole.len().into());
+        reply.body.replace(whole);
     }
     Ok(())
 }

@@ -8,6 +8,7 @@ use std::time::{Instant, SystemTime};
 use http::{HeaderMap, StatusCode};
 
 use super::{Fetch, FetchOutcome, FetchPurpose, Fetched};
+use crate::cache::compress::measure_script;
 use crate::cache::flights::{Flight, RefusalScope};
 use crate::cache::private_urls::{UrlKeys, Verdict};
 use crate::cache::trace::rule_path;
@@ -49,7 +50,11 @@ impl Fetch {
             return Ok(None);
         }
         let expected = match reply {
-            Some(reply) => self.describe(reply).await?,
+            Some(reply) => {
+                let likeness = self.describe(reply).await?;
+                Box::pin(measure_script(&self.cache, &self.request, reply)).await?;
+                likeness
+            }
             None => Likeness::of(&headers, None),
         };
         let request = Arc::new(self.request.anonymous(&Vec::from_iter(vary::names(&headers))));

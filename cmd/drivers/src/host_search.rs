@@ -53,6 +53,7 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
         }
     }
     println!("{search} in {seeds} seeds, which took {:.0} s", started.elapsed().as_secs_f64());
+    println!("returning visitors got {} differences", cluster.differences);
     if !failures.is_empty() {
         println!("a member has failed in the seeds {failures:?}");
     }

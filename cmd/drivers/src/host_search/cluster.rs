@@ -45,6 +45,8 @@ pub(super) struct Cluster {
     host: SearchedHost,
     hosts: u64,
     requests: u16,
+    /// The number of responses that were differences.
+    pub(super) differences: u64,
     /// Whether the last step may not have reached all running members.
     is_unsettled: bool,
     /// What the outsider has got from which member in its last attempt.
@@ -88,6 +90,7 @@ impl Cluster {
             host: SearchedHost::new(0),
             hosts: 0,
             requests: 0,
+            differences: 0,
             is_unsettled: true,
             fetched: Vec::new(),
             folder,
@@ -334,7 +337,16 @@ impl Members for Cluster {
         let head = visits::head_of(&self.host, &name, &path, question.visitor, self.requests);
         let response = visits::send(*gateway, &head, &[]).with_context(|| node.log_tail())?;
         ensure!(response.is_complete, "the response to {head} is incomplete");
-        Ok(self.host.content_of(&response.body))
+        let content = self.host.content_of(&response.body);
+        let mut earlier = self.host.roots.keys().rev().copied();
+        let shown = if let Some(Content::Deploy(id)) = content { Some(id) } else { earlier.next() };
+        if let Some((new, old)) = shown.zip(earlier.find(|id| Some(*id) != shown)).filter(|_| path == "/") {
+            let head_for =
+                |path: &str| visits::head_of(&self.host, &name, path, question.visitor, self.requests);
+            let scripts = [old, new].map(|id| self.host.script(id));
+            self.differences += u64::from(visits::asks_for_difference(*gateway, head_for, &scripts)?);
+        }
+        Ok(content)
     }
 }
 
@@ -344,7 +356,7 @@ fn write_secret(path: &Path, text: &str) -> Result<()> {
 }
 
 /// Makes these files the only ones in the member's folder for deploys.
-fn write_files(node: &Node, files: &[(&str, String)]) -> Result<()> {
+fn write_files(node: &Node, files: &[(String, String)]) -> Result<()> {
     let folder = node.file(FOLDER);
     let _ = fs::remove_dir_all(&folder);
     for (name, text) in files {
@@ -355,7 +367,7 @@ fn write_files(node: &Node, files: &[(&str, String)]) -> Result<()> {
     Ok(())
 }
 
-fn archive(files: &[(&str, String)]) -> Result<Vec<u8>> {
+fn archive(files: &[(String, String)]) -> Result<Vec<u8>> {
     let mut archive = tar::Builder::new(Vec::new());
     for (name, text) in files {
         let mut header = tar::Header::new_gnu();

@@ -42,11 +42,18 @@ impl SearchedHost {
     }
 
     /// Returns the names and the texts of the files of a deploy.
-    pub(super) fn files(&self, id: usize, has_extra: bool) -> Vec<(&'static str, String)> {
+    pub(super) fn files(&self, id: usize, has_extra: bool) -> Vec<(String, String)> {
         let name_of =
             |path: &'static str| if path == "/" { "index.html" } else { path.trim_start_matches('/') };
         let paths = FILES.into_iter().chain(has_extra.then_some(EXTRA));
-        paths.map(|path| (name_of(path), format!("{} deploy {id} {path}", self.mark))).collect()
+        let pages = paths.map(|path| (name_of(path).to_owned(), format!("{} deploy {id} {path}", self.mark)));
+        pages.chain([self.script(id)]).collect()
+    }
+
+    /// Returns the name and the text of the script of a deploy, which returning visitors get as a difference.
+    pub(super) fn script(&self, id: usize) -> (String, String) {
+        let shared = hex::encode(pop_testkit::random_bytes(9000, 1));
+        (format!("_astro/page.Deploy{id:03}.js"), format!("{} deploy {id} {shared}", self.mark))
     }
 
     /// Returns the CID of the first page of a deploy, or of the bodies from the origin.

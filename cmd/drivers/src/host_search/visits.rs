@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use pop_dag::hash::sha256;
 use pop_testkit::host_search::{Network, Visitor};
@@ -47,6 +47,31 @@ pub(super) fn head_of(host: &SearchedHost, name: &str, path: &str, visitor: Visi
         head.push_str(&format!("Authorization: Basic {login}\r\n"));
     }
     head
+}
+
+/// Asks for a new script as a browser that has an old one, and returns whether the answer is a difference.
+///
+/// # Errors
+/// It is one although the visitor may not read one of the two, neither before that nor after it.
+pub(super) fn asks_for_difference(
+    gateway: SocketAddr,
+    head_for: impl Fn(&str) -> String,
+    [(old, text), (new, _)]: &[(String, String); 2],
+) -> Result<bool> {
+    let heads = [old, new].map(|name| head_for(&format!("/{name}")));
+    let is_refused = || -> Result<bool> {
+        let statuses = [send(gateway, &heads[0], &[])?, send(gateway, &heads[1], &[])?];
+        Ok(statuses.iter().any(|response| matches!(response.head.status, 401 | 403)))
+    };
+    let was_refused = is_refused()?;
+    let hash = base64::prelude::BASE64_STANDARD.encode(sha256(text.as_bytes()));
+    let head = format!(
+        "{}Accept-Encoding: dcb\r\nAvailable-Dictionary: :{hash}:\r\nDictionary-ID: \"/{old}\"\r\n",
+        heads[1]
+    );
+    let is_difference = send(gateway, &head, &[])?.head.header("content-encoding") == Some("dcb");
+    ensure!(!(is_difference && was_refused && is_refused()?), "a refused visitor got a difference: {head}");
+    Ok(is_difference)
 }
 
 /// Returns a path with the query that signs it: an HMAC-SHA256, as the reference describes it.

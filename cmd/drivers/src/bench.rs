@@ -27,6 +27,7 @@ mod store;
 mod trace;
 mod transfer;
 mod uptime;
+mod width;
 mod zone;
 
 use std::fs::File;
@@ -77,12 +78,13 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
         ["store-process", args @ ..] => store::run_process(args),
         ["transfer", flags @ ..] => transfer::run(flags),
         ["uptime", flags @ ..] => uptime::run(flags),
+        ["width", flags @ ..] => width::run(flags),
         ["zone", flags @ ..] => zone::run(flags),
         ["zone-origin"] => zone::run_origin(),
         _ => {
             bail!(
                 "bench needs one of: cache, cluster, community, deploy, differences, evict, gateway, hash, hosts, ilp, import, ipfs, \
-                 ledger, money, network, proxy, roots, routes, routing, share, store, transfer, uptime, zone"
+                 ledger, money, network, proxy, roots, routes, routing, share, store, transfer, uptime, width, zone"
             )
         }
     }

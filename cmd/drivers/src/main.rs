@@ -127,6 +127,8 @@ usage: cargo drivers COMMAND
                     slow clients; measure the time until an outage is reported; needs `ulimit -n 20000`
       [--only restarts,memory,idle-clients,alerts] [--restarts 20] [--stored 100000] [--streams 100] [--urls 1000000]
       [--clients 10000] [--rounds 5] [--healthy-seconds 30] [--outage-seconds 90] [--pop PATH] [--dir DIR] [--json]
+  bench width       time commands and requests with a usual number of hosts, files, rules and so on, and with ten times that
+      [--repeat 3] [--only hosts,versions,...] [--pop PATH] [--dir DIR] [--json]
   bench zone        compare a zone with nginx and Varnish, and measure a site; needs
                     `apt-get install nginx-light varnish hitch wrk nghttp2-client caddy valgrind curl iproute2
                     nftables`, and root for lossy-link

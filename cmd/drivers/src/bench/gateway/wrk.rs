@@ -13,8 +13,6 @@ use crate::table::{MeasurementRow, RowLimit, to_f64};
 
 /// Number of persistent connections.
 const CONNECTIONS: u32 = 64;
-/// Size of a range in bytes.
-const RANGE: u64 = 64 << 10;
 /// Upper bound for the size of a response head in bytes.
 const MAX_HEAD: u64 = 2048;
 
@@ -80,16 +78,16 @@ impl WrkLoad {
         Self::new(script, setup, format!("return all[math.random(0, {count} - 1)]"), size)
     }
 
-    /// Returns requests for random ranges of 64 KiB of the large file.
-    pub(crate) fn of_ranges(content: &BenchContent) -> Self {
+    /// Returns requests for random ranges of `range` bytes of the large file.
+    pub(crate) fn of_ranges(content: &BenchContent, range: u64) -> Self {
         let (path, size) = (&content.large_path, content.size);
         let request = format!(
-            "local start = math.random(0, {} - {RANGE})
-            local range = 'bytes=' .. start .. '-' .. (start + {RANGE} - 1)
+            "local start = math.random(0, {} - {range})
+            local range = 'bytes=' .. start .. '-' .. (start + {range} - 1)
             return wrk.format('GET', '{path}', {{ ['Range'] = range }})",
             size.get()
         );
-        let load = Self::new(&content.path("wrk"), String::new(), request, ByteCount::new(RANGE));
+        let load = Self::new(&content.path("wrk"), String::new(), request, ByteCount::new(range));
         Self { status: 206, ..load }
     }
 
@@ -158,7 +156,11 @@ pub(super) fn measure_small_files(bench: &mut GatewayBench) -> Result<Vec<Measur
 /// Compares the request rate for random ranges of the large file with that of nginx.
 pub(super) fn measure_ranges(bench: &mut GatewayBench) -> Result<Vec<MeasurementRow>> {
     let size = bench.content.size;
-    measure(bench, &format!("random 64 KiB ranges of a file of {size}"), &WrkLoad::of_ranges(&bench.content))
+    measure(
+        bench,
+        &format!("random 64 KiB ranges of a file of {size}"),
+        &WrkLoad::of_ranges(&bench.content, 64 << 10),
+    )
 }
 
 /// Sends the same load to this node and to nginx.

@@ -100,7 +100,7 @@ pub(super) fn measure(bench: &ZoneBench, kind: MixKind) -> Result<Vec<Measuremen
     })?;
     ensure!(bench.origin.sent() == before, "some requests were not hits");
     let name = kind.name();
-    let limit = RowLimit::AtLeast(if is_compressed { 2.0 } else { 1.0 });
+    let limit = RowLimit::AtLeast(if is_compressed { 2.0 } else { 1.6 });
     Ok(vec![
         compare(format!("{name} ÷ nginx"), RowLimit::None, Counted::Requests, &ours, &baseline),
         compare_cpu(format!("{name}: CPU time of nginx ÷ pop"), limit, &ours, &baseline)

@@ -89,7 +89,7 @@ pub(super) fn measure_zone(
     let (tls, other) = if uses_tls { (", TLS 1.3", "Varnish behind hitch") } else { ("", "Varnish") };
     let (name, limit) = (format!("hits of {size}{tls}"), RowLimit::AtLeast);
     let [least_cpu, least] = match (size == SMALL_SIZE, uses_tls) {
-        (true, false) => [1.0, 0.95],
+        (true, false) => [1.4, 0.95],
         (false, false) => [0.9, 0.9],
         (_, true) => [1.1, 0.95],
     };
@@ -152,7 +152,7 @@ pub(super) fn measure_http2(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
         objects.prepare(|_, path| bench.origin.body(path, SMALL_SIZE.get()))?;
         run(&server)?;
     }
-    compare_hits(bench, "hits of 4 KiB over HTTP/2", [1.1, 1.1], servers, run)
+    compare_hits(bench, "hits of 4 KiB over HTTP/2", [2.0, 1.1], servers, run)
 }
 
 /// Compares hits of URLs that are each requested less than once a second.
@@ -296,19 +296,24 @@ pub(super) fn measure_cid(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
     check_content(&pop.address, &content).context("pop")?;
     check_content(&nginx.address, &content).context("nginx")?;
     crate::bench::flush_disks();
-    let measure = |name: &str, load: &WrkLoad| -> Result<MeasurementRow> {
+    let measure = |name: &str, load: &WrkLoad| -> Result<[MeasurementRow; 2]> {
         let targets = [&pop.address, &nginx.address].map(|server| WrkTarget::new(server, false));
         targets.iter().try_for_each(|target| load.warm_up(target))?;
         let [ours, baseline] =
             measure_in_turn(bench.rounds, targets, |target| load.run(target, bench.seconds))?;
-        Ok(compare(name, RowLimit::AtLeast(0.9), Counted::Requests, &ours, &baseline))
+        let limit = RowLimit::AtLeast(0.9);
+        Ok([
+            compare(format!("{name} by CID ÷ nginx"), limit, Counted::Requests, &ours, &baseline),
+            compare_cpu(format!("{name} by CID: CPU time of nginx ÷ pop"), limit, &ours, &baseline),
+        ])
     };
     let script = content.path("wrk");
     let small = WrkLoad::of_files(&script, servers::HOST, &content.small_folder_path, OBJECTS, SMALL_SIZE);
-    Ok(vec![
-        measure("files of 4 KiB by CID ÷ nginx", &small)?,
-        measure("ranges of 64 KiB by CID ÷ nginx", &WrkLoad::of_ranges(&content))?,
-    ])
+    let mut rows = Vec::from(measure("files of 4 KiB", &small)?);
+    for size in [64, 128] {
+        rows.extend(measure(&format!("ranges of {size} KiB"), &WrkLoad::of_ranges(&content, size << 10))?);
+    }
+    Ok(rows)
 }
 
 /// Compares a site with 2,000 forced redirects and one without rules: for hits, and for requests that no prepared response answers.

@@ -18,8 +18,8 @@ use crate::bench::gateway::servers::{Nginx, PopServer, ServerAddress};
 use crate::bench::proxy::add_zone;
 use crate::table::{MeasurementRow, RowLimit, to_mib};
 
-/// The number of connections for each of GET and POST.
-const CONNECTIONS: u32 = 2;
+/// The number of connections.
+const CONNECTIONS: u32 = 4;
 /// The number of requests on each connection that takes about a second on two cores.
 const REQUESTS_PER_SECOND: u64 = 3000;
 /// The number of URLs of the application.
@@ -78,10 +78,11 @@ impl JsonOrigin {
         Ok(count.with_context(|| format!("invalid status page {page:?}"))?.parse()?)
     }
 
-    /// Sends equal numbers of GET and POST requests through each server, and checks that they reach this origin.
+    /// Sends requests with a method through each server, and checks that they reach this origin.
     fn measure<const N: usize>(
         &self,
         bench: &ZoneBench,
+        method: &str,
         servers: [&ServerAddress; N],
     ) -> Result<[Vec<Sample>; N]> {
         let file = bench.content.path("request.json");
@@ -91,9 +92,10 @@ impl JsonOrigin {
         let count = bench.seconds.max(1) * REQUESTS_PER_SECOND;
         let bytes = count * u64::try_from(self.body.len())?;
         let path = |_| format!("/api/items/{}", rand::random_range(0..URLS));
-        let get = || H2Load::new((0..count).map(path).collect(), bytes);
-        let loads: Vec<H2Load> =
-            (0..CONNECTIONS).flat_map(|_| [get(), H2Load { arguments: post.clone(), ..get() }]).collect();
+        let arguments = if method == "POST" { post } else { Vec::new() };
+        let load =
+            |_| H2Load { arguments: arguments.clone(), ..H2Load::new((0..count).map(path).collect(), bytes) };
+        let loads: Vec<H2Load> = (0..CONNECTIONS).map(load).collect();
         let total = count * u64::try_from(loads.len())?;
         for server in servers {
             h2load::run(server, &loads)?;
@@ -143,21 +145,28 @@ pub(super) fn measure_json(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
     let nginx = proxies::start_nginx_proxy(bench, "http", origin.address(), NGINX_APP)?;
     let caddy = proxies::start_caddy(bench, origin.address())?;
     let servers = [&pop.server.address, &nginx.server.address, &caddy.server.address];
-    let [pop, nginx, caddy] = origin.measure(bench, servers)?;
-    let name = "--app, GET and POST of JSON";
-    Ok(vec![
-        compare_cpu(format!("{name}: CPU time of nginx ÷ pop"), RowLimit::AtLeast(0.5), &pop, &nginx),
-        compare(format!("{name} ÷ Caddy"), RowLimit::AtLeast(1.5), Counted::Requests, &pop, &caddy),
-    ])
+    let mut rows = Vec::new();
+    for (method, least) in [("GET", 1.0), ("POST", 1.1)] {
+        let [pop, nginx, caddy] = origin.measure(bench, method, servers)?;
+        let name = format!("--app, {method} of JSON");
+        rows.extend([
+            compare_cpu(format!("{name}: CPU time of nginx ÷ pop"), RowLimit::AtLeast(least), &pop, &nginx),
+            compare(format!("{name} ÷ Caddy"), RowLimit::AtLeast(1.5), Counted::Requests, &pop, &caddy),
+        ]);
+    }
+    Ok(rows)
 }
 
 /// Compares calls of an API through a holder with two hops of nginx.
 pub(super) fn measure_json_through_holder(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
     let origin = JsonOrigin::start(bench)?;
     let hops = TwoHops::start(bench, origin.address(), NGINX_APP)?;
-    let [pop, nginx] = origin.measure(bench, hops.addresses.each_ref())?;
-    let name = "--app, JSON through a holder: CPU time of two hops of nginx ÷ pop".to_owned();
-    Ok(vec![compare_cpu(name, RowLimit::AtLeast(0.6), &pop, &nginx)])
+    let measure = |method: &str| {
+        let [pop, nginx] = origin.measure(bench, method, hops.addresses.each_ref())?;
+        let name = format!("--app, {method} through a holder: CPU time of two hops of nginx ÷ pop");
+        Ok(compare_cpu(name, RowLimit::AtLeast(0.8), &pop, &nginx))
+    };
+    ["GET", "POST"].into_iter().map(measure).collect()
 }
 
 /// Compares a large download and a large upload through a holder with two hops of nginx.
@@ -184,5 +193,5 @@ pub(super) fn measure_large_through_holder(bench: &ZoneBench) -> Result<Vec<Meas
     let download = H2Load::new(vec![format!("/private/{LARGE_SIZE}/download")], LARGE_SIZE);
     let mut upload = H2Load::new(vec!["/private/1/upload".to_owned()], 1);
     upload.arguments.push(format!("--data={}", path_to_str(&file)?));
-    Ok(vec![measure("down", 0.75, download)?, measure("up", 0.7, upload)?])
+    Ok(vec![measure("down", 0.75, download)?, measure("up", 0.8, upload)?])
 }

@@ -32,7 +32,7 @@ use super::link::{
 };
 use super::liveness::Liveness;
 use super::message::{MemberBody, seal_request, unseal_response};
-use super::pieces::in_pieces;
+use super::pieces::{in_pieces, joined};
 use super::record_sync::{RecordLink, receive_records};
 use super::source::EveryMember;
 use super::upload::{cancel_unless_complete, cancellable_body};
@@ -207,7 +207,7 @@ impl MemberLinks {
         let mut request = seal_request(request);
         if !request.body().is_end_stream() {
             request = request.map(|body| {
-                let body = cancellable_body(self.suit_line(member, body), abandoned);
+                let body = cancellable_body(self.suit_line(member, joined(body)), abandoned);
                 GuardedBody::new(body, Arc::clone(&permits)).boxed_unsync()
             });
         }

@@ -1,11 +1,11 @@
-//! Cuts the bodies for a member into small pieces while its line is slow.
+//! The pieces of a body for a member: small ones while its line is slow, and large ones while it is fast.
 //!
 //! The messages on a connection of HTTP/2 take turns frame by frame. A small page has three frames, and at 1 Mbit/s, each would wait
 //! for half a second behind a full frame of each download.
 
 use bytes::Bytes;
-use futures::stream;
-use http_body_util::{BodyExt, StreamBody};
+use futures::{StreamExt, stream};
+use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::body::Frame;
 
 use super::message::MemberBody;
@@ -14,6 +14,22 @@ use super::message::MemberBody;
 const PIECES_ON_LINE: usize = 8;
 /// The size of a piece in bytes on a line that is not measured, as with QUIC: the default frame of HTTP/2.
 const DEFAULT_PIECE: usize = 16 << 10;
+/// The number of frames of an upload that are joined.
+const JOINED_FRAMES: usize = 4;
+
+/// Returns an upload whose small frames are joined if they have arrived together. Each would cost both members a system call.
+pub(super) fn joined(body: MemberBody) -> MemberBody {
+    let join = |mut frames: Vec<std::io::Result<Frame<Bytes>>>| {
+        let data = frames.iter().map_while(|frame| frame.as_ref().ok()?.data_ref().map(|data| &data[..]));
+        let small = Vec::from_iter(data.take_while(|data| data.len() <= DEFAULT_PIECE));
+        if small.len() > 1 {
+            let (count, data) = (small.len(), small.concat());
+            frames.splice(..count, [Ok(Frame::data(data.into()))]);
+        }
+        stream::iter(frames)
+    };
+    StreamBody::new(BodyStream::new(body).ready_chunks(JOINED_FRAMES).flat_map(join)).boxed_unsync()
+}
 
 /// Returns a body whose pieces suit the bytes that may be on their way, which `capacity` returns.
 pub(super) fn in_pieces(body: MemberBody, capacity: impl Fn() -> usize + Send + 'static) -> MemberBody {
@@ -45,7 +61,6 @@ fn piece_size(capacity: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use futures::TryStreamExt;
-    use http_body_util::BodyStream;
 
     use super::*;
 
@@ -59,6 +74,19 @@ mod tests {
             assert!(frames.pop().unwrap().is_trailers());
             assert_eq!(Vec::from_iter(frames.iter().map(|frame| frame.data_ref().unwrap().len())), expected);
         }
+    }
+
+    #[tokio::test]
+    async fn small_frames_are_joined_in_their_order_and_an_error_follows_them() {
+        let sizes = [3, 4, 20_000, 5, 6, 7];
+        let data = sizes.iter().zip(0..).map(|(size, byte)| Bytes::from(vec![byte; *size]));
+        let frames = data.clone().map(Frame::data).map(Ok).chain([Err(std::io::Error::other("reset"))]);
+        let body = joined(StreamBody::new(stream::iter(Vec::from_iter(frames))).boxed_unsync());
+        let mut frames: Vec<_> = StreamExt::collect(BodyStream::new(body)).await;
+        assert!(frames.pop().unwrap().is_err());
+        let pieces = Vec::from_iter(frames.into_iter().map(|frame| frame.unwrap().into_data().unwrap()));
+        assert_eq!(Vec::from_iter(pieces.iter().map(Bytes::len)), [7, 20_000, 5, 13]);
+        assert_eq!(pieces.concat(), Vec::from_iter(data).concat());
     }
 
     #[test]

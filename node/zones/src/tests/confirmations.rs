@@ -192,3 +192,22 @@ async fn the_missing_parts_of_a_public_file_are_requested_without_credentials() 
         assert!(finish(request).await.is(206, &data[start..start + 8]));
     }
 }
+
+#[tokio::test]
+async fn a_script_of_a_user_gets_its_length_if_the_zone_sends_differences() {
+    for (policy, target, length) in [
+        ("{'app': true, 'compress': true}", "/app-Bx3a9_kQ.js", Some("70000")),
+        ("{'app': true, 'compress': true}", "/app.js", None),
+        (APP, "/app-Bx3a9_kQ.js", None),
+    ] {
+        let (origin, node) = start(policy).await;
+        let user = node.begin(target, ANNA);
+        let mut exchange = origin.next().await;
+        exchange.send_head(200, &format!("{PUBLIC} | transfer-encoding: chunked")).await;
+        let body = "x".repeat(70_000);
+        exchange.send(format!("11170\r\n{body}\r\n0\r\n\r\n").as_bytes()).await;
+        let answer = finish(user).await;
+        assert!(answer.is(200, body.as_bytes()), "{target}");
+        assert_eq!(answer.headers.get("content-length").map(|value| value.to_str().unwrap()), length);
+    }
+}

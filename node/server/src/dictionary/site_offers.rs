@@ -2,18 +2,16 @@
 
 use std::collections::HashMap;
 
-use http::{HeaderMap, HeaderValue, Uri, header};
+use http::{HeaderMap, Uri, header};
 use pop_dag::unixfs::{Entry, ExportError, ListingCursor};
 use pop_dag::{BlockSource, Cid};
 use pop_web_rules::HeaderChanges;
 
 use super::{SIZES, USE_AS_DICTIONARY, find_hash, has_ending, offer};
-use crate::headers::has_directive;
+use crate::headers::{KEPT_AS_DICTIONARY, has_directive};
 
 /// The folders whose files Next.js, Nuxt, Astro and SvelteKit name by their content. Their own servers send them as `immutable`.
 const FRAMEWORK_FOLDERS: [&str; 4] = ["/_next/static/", "/_nuxt/", "/_astro/", "/_app/immutable/"];
-/// The shortest lifetime with which Chromium keeps a dictionary until the next deploy.
-const KEPT: HeaderValue = HeaderValue::from_static("public, max-age=0, stale-while-revalidate=2592000");
 /// The number of entries above which a directory offers nothing.
 const MAX_ENTRIES: usize = 20_000;
 
@@ -61,7 +59,7 @@ pub fn offer_of_site(url: &Uri, changes: &HeaderChanges) -> Option<HeaderMap> {
     if FRAMEWORK_FOLDERS.iter().any(|folder| url.path().contains(folder))
         && url.path().rsplit('/').next().and_then(split_at_hash).is_some()
     {
-        added.insert(header::CACHE_CONTROL, KEPT);
+        added.insert(header::CACHE_CONTROL, KEPT_AS_DICTIONARY);
     }
     let mut changed = added.clone();
     changes.apply(&mut changed);

@@ -4,14 +4,18 @@ use axum::body::Body;
 use http::{HeaderValue, Response, header};
 
 use super::Filter;
-use crate::headers::REVALIDATE;
+use crate::headers::{KEPT_AS_DICTIONARY, REVALIDATE};
 
-/// A filter that replaces the default `Cache-Control` of a site. A value from `_headers` stays.
+/// A filter that replaces the default values of `Cache-Control` of a site. A value from `_headers` stays.
 pub(super) struct NoCache;
 
 impl Filter for NoCache {
     fn on_response(&self, response: &mut Response<Body>) {
-        if response.headers().get(header::CACHE_CONTROL).is_some_and(|value| *value == REVALIDATE) {
+        if response
+            .headers()
+            .get(header::CACHE_CONTROL)
+            .is_some_and(|value| [REVALIDATE, KEPT_AS_DICTIONARY].contains(value))
+        {
             response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
         }
     }

@@ -22,7 +22,6 @@ use pop_server::dictionary::StoredDictionary;
 use pop_server::hosts::{Body, PurgeScope};
 use pop_server::{ForwardReason, HandlerContext, HitSource, HostHandler, LoginChallenge, MissCause};
 
-use self::comparison::ComparedRequest;
 use self::relay::ClientEncoding;
 use crate::access::login;
 use crate::cache::Cache;
@@ -119,36 +118,36 @@ impl Handler {
     /// Answers a client, from the cache or past it.
     async fn respond_to_client(
         self: &Arc<Self>,
-        request: ZoneRequest,
+        mut request: ZoneRequest,
         body: Body,
         encoding: ClientEncoding,
     ) -> Response<Body> {
-        let (rule, target) = (Arc::clone(&request.rule), request.target.clone());
-        let has_cookie = request.headers.contains_key(header::COOKIE);
-        let compared = ComparedRequest::new(&request);
-        let has_login = request.login.is_some();
-        let mut cookies = Vec::new();
-        let (mut result, trace) = if request.uses_cache() {
-            self.read(request).await
+        let passed = if request.uses_cache() {
+            self.prepare_read(&mut request).await
         } else {
-            let mut request = request;
-            let (result, trace) = self.send_past_cache(&mut request, body).await;
-            cookies = request.auth_cookies.take().filter(|_| result.is_err()).unwrap_or_default();
-            (result, trace)
+            Some(self.send_past_cache(&mut request, body).await)
         };
+        let has_failed = passed.as_ref().is_some_and(|(result, _)| result.is_err());
+        let cookies = request.auth_cookies.take().filter(|_| has_failed).unwrap_or_default();
+        let request = Arc::new(request);
+        let (mut result, trace) = match passed {
+            Some(passed) => passed,
+            None => self.look_up(&request).await,
+        };
+        let (target, has_cookie) = (&request.target, request.traits.has_cookie);
         if let Ok(response) = &mut result
-            && has_login
+            && request.login.is_some()
             && login::is_challenge(response)
         {
             response.extensions_mut().insert(LoginChallenge);
         }
         let result = result.map(|response| {
             let response = relay::buffer_download(&self.cache, &self.zone, response);
-            let response = compared.observe(&self.zone, &trace, response);
+            let response = comparison::observe(&request, &trace, response);
             encoding.on_response(&self.cache, response)
         });
         let cause = |trace: &Trace, status| trace.cause(status, target.query().is_some(), has_cookie);
-        admission::with_cookies(self.report(result, trace, &rule, target.path(), cause), cookies)
+        admission::with_cookies(self.report(result, trace, &request.rule, target.path(), cause), cookies)
     }
 
     pub(crate) async fn send(
@@ -219,16 +218,30 @@ impl Handler {
     }
 
     async fn read(&self, mut request: ZoneRequest) -> (Result<Response<Body>, Failure>, Trace) {
+        match self.prepare_read(&mut request).await {
+            Some(passed) => passed,
+            None => self.look_up(&Arc::new(request)).await,
+        }
+    }
+
+    /// Makes a read ready for its lookup, unless it is answered without the cache.
+    async fn prepare_read(
+        &self,
+        request: &mut ZoneRequest,
+    ) -> Option<(Result<Response<Body>, Failure>, Trace)> {
         if !self.cache.records.is_caught_up() {
-            if let Some(response) = Box::pin(self.read_while_catching_up(&request)).await {
-                return (Ok(response), Trace::forwarded(ForwardReason::Request));
+            if let Some(response) = Box::pin(self.read_while_catching_up(request)).await {
+                return Some((Ok(response), Trace::forwarded(ForwardReason::Request)));
             }
             self.cache.records.caught_up().await;
         }
-        relay::restore_stored_tag(&self.cache, &mut request).await;
+        relay::restore_stored_tag(&self.cache, request).await;
         request.traits.is_stale_with_s_maxage = self.cache.is_stale_with_s_maxage.load(Ordering::Relaxed);
-        let request = Arc::new(request);
-        let mut lookup = Lookup::new(&self.cache, &request);
+        None
+    }
+
+    async fn look_up(&self, request: &Arc<ZoneRequest>) -> (Result<Response<Body>, Failure>, Trace) {
+        let mut lookup = Lookup::new(&self.cache, request);
         (lookup.respond().await, lookup.trace)
     }
 
@@ -254,7 +267,7 @@ impl Handler {
         relay::restore_stored_tag(&self.cache, request).await;
         let body = relay::buffer_upload(&self.cache, request, body).await?;
         let reply = if request.headers.contains_key(header::UPGRADE) {
-            match upgrade::open(&self.cache, request, body).await? {
+            match Box::pin(upgrade::open(&self.cache, request, body)).await? {
                 Upgraded::Yes(response) => return Ok(response),
                 Upgraded::No(reply) => *reply,
             }
@@ -276,7 +289,9 @@ impl Handler {
             targets.dedup();
             let (alias, now) = (request.alias.clone(), self.cache.records.now());
             let drop_here = |target: String| {
-                (self.cache.entries.invalidate(&self.zone.key(&alias, &target), now), target)
+                let key =
+                    if request.target == *target { request.key } else { self.zone.key(&alias, &target) };
+                (self.cache.entries.invalidate(&key, now), target)
             };
             let targets: Vec<_> = targets.into_iter().map(drop_here).collect();
             let purged = s3_scope(request);

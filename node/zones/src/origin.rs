@@ -18,7 +18,6 @@ mod short_reads;
 mod tls;
 mod turns;
 
-use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
@@ -52,8 +51,8 @@ use crate::failure::Failure;
 use crate::key::{FastMap, short_hash};
 use crate::limits::fair_limiter::FairLimiter;
 use crate::mirror::origin::{self as mirror, body_hasher, follow, refusal, verify};
-use crate::request::{MEMBER_HEADER, ZoneRequest};
-use crate::rules::compression::COMPRESSED_HEADER;
+use crate::request::{MEMBER_HEADER, MakeHead, ZoneRequest};
+use crate::rules::compression::{COMPRESSED_HEADER, PLAIN_HEADER};
 use crate::rules::fields::{self, FORWARDED_HOST};
 use crate::rules::location::{self, Visit};
 use crate::rules::terms::TERMS_HEADER;
@@ -119,7 +118,7 @@ impl OriginClient {
     pub(crate) async fn send(
         self: &Arc<Self>,
         request: &ZoneRequest,
-        head: &Request<()>,
+        head: MakeHead<'_>,
         body: Option<Body>,
         silence: Duration,
     ) -> Result<Response<Body>, Failure> {
@@ -135,10 +134,13 @@ impl OriginClient {
             report(zone, OriginCause::SecretFile, error);
             Failure::Unreachable
         })?;
-        let mut head = Cow::Borrowed(head);
-        if !own_headers.is_empty() {
-            head.to_mut().headers_mut().extend(own_headers);
-        }
+        let head = || {
+            let mut head = head();
+            if !own_headers.is_empty() {
+                head.headers_mut().extend(own_headers.clone());
+            }
+            head
+        };
         let (started, is_read) = (Instant::now().into_std(), body.is_none());
         if !zone.state.health.lock().admit(started) && !request.is_personal() {
             return Err(Failure::Silent);
@@ -227,7 +229,7 @@ async fn try_origins(
     client: &ConnectionPool,
     origins: &Arc<OriginClient>,
     request: &ZoneRequest,
-    head: &Request<()>,
+    head: MakeHead<'_>,
     body: Option<Body>,
     silence: Duration,
 ) -> Result<Response<Body>, Failure> {
@@ -242,7 +244,7 @@ async fn try_origins(
     while let Some(turn) = turns.take() {
         let Some(origin) = zone.origins.get(turn.index) else { break };
         let url = zone.url_at(origin, request.target.as_str())?;
-        let head = || for_origin(zone, head, origin, url.clone());
+        let head = || for_origin(zone, head(), origin, url.clone());
         let result = match &zone.source {
             Source::Http => exchange(client, head, &body, is_read, silence).await,
             Source::Bucket => {
@@ -308,9 +310,8 @@ fn state_if_holder(zone: &ActiveZone) -> Option<Arc<ZoneState>> {
     (zone.role == Role::Holder).then(|| Arc::clone(&zone.state))
 }
 
-/// Returns a copy of a request for a URL at an origin, with the `Host` that the zone chooses.
-fn for_origin(zone: &ActiveZone, head: &Request<()>, origin: &str, url: Uri) -> Request<()> {
-    let mut head = head.clone();
+/// Addresses a request to a URL at an origin, with the `Host` that the zone chooses.
+fn for_origin(zone: &ActiveZone, mut head: Request<()>, origin: &str, url: Uri) -> Request<()> {
     if let Some(path) = socket_path(origin) {
         head.extensions_mut().insert(UnixSocket(path.into()));
     }
@@ -329,7 +330,9 @@ fn for_origin(zone: &ActiveZone, head: &Request<()>, origin: &str, url: Uri) -> 
         OriginHost::Visitor => head.headers().get(FORWARDED_HOST).cloned(),
         OriginHost::Fixed(name) => name.parse().ok(),
     };
-    head.headers_mut().extend(host.map(|host| (header::HOST, host)));
+    if let Some(host) = host {
+        head.headers_mut().insert(header::HOST, host);
+    }
     *head.uri_mut() = url;
     head
 }
@@ -386,6 +389,7 @@ fn clean(status: StatusCode, mut headers: HeaderMap) -> HeaderMap {
             || name == "pop-pass"
             || name == TERMS_HEADER
             || name == COMPRESSED_HEADER
+            || name == PLAIN_HEADER
             || (is_chunked && name == "content-length")
     });
     headers.entry(header::DATE).or_insert_with(|| fields::value(httpdate::fmt_http_date(SystemTime::now())));

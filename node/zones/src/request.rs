@@ -16,7 +16,7 @@ use pop_server::{
 
 use self::as_sent::AsSent;
 pub(crate) use self::forwarded::{ForwardedHost, is_replaced, reduced_encodings};
-use self::forwarded::{describe_visitor, reduce_encodings};
+use self::forwarded::{describe_visitor, is_replaced_in_any_spelling, reduce_encodings};
 use crate::access::challenge::CHALLENGE_COOKIE;
 use crate::access::login::Login;
 use crate::access::{REMOTE_USER, identify_client, login};
@@ -49,6 +49,9 @@ pub(crate) const CONDITIONS: [HeaderName; 4] =
     [header::RANGE, header::IF_RANGE, header::IF_NONE_MATCH, header::IF_MODIFIED_SINCE];
 /// The number of caches that a request may have passed.
 const MAX_HOPS: usize = 16;
+
+/// Makes the head for an origin or a member. Each attempt gets its own, which is the only copy of the headers.
+pub(crate) type MakeHead<'a> = &'a (dyn Fn() -> Request<()> + Sync);
 
 /// A request of a client or a member.
 pub(crate) struct ZoneRequest {
@@ -120,10 +123,7 @@ impl ZoneRequest {
             _ if zone.source.drops_header(name) => true,
             "content-length" => is_read && !is_read_with_body,
             "cache-control" | "pragma" => is_read && !visitor.is_trusted,
-            _ if !is_read && name.contains("-method") => false,
-            // Many servers read an underscore as a hyphen.
-            _ if name.contains('_') => is_replaced(&name.replace('_', "-")),
-            _ => is_replaced(name),
+            _ => is_replaced_in_any_spelling(name) && (is_read || !name.contains("-method")),
         });
         if is_read {
             reduce_encodings(&zone, headers, head.uri.query());
@@ -349,12 +349,14 @@ impl ZoneRequest {
     }
 
     /// Returns a request for the origin or a member with further headers.
-    pub(crate) fn head(&self, method: Method, extra: HeaderMap) -> Request<()> {
+    pub(crate) fn head(&self, method: Method, extra: &HeaderMap) -> Request<()> {
         let mut head = Request::new(());
         *head.method_mut() = method;
         *head.uri_mut() = self.target.clone().into();
         *head.headers_mut() = self.headers.clone();
-        head.headers_mut().extend(extra);
+        if !extra.is_empty() {
+            head.headers_mut().extend(extra.clone());
+        }
         if let Some(login) = &self.login {
             head.extensions_mut().insert(login.clone());
         }
@@ -366,7 +368,7 @@ impl ZoneRequest {
 
     /// Returns the request as the client has sent it.
     pub(crate) fn own_head(&self) -> Request<()> {
-        let mut head = self.head(self.method.clone(), self.conditions.clone());
+        let mut head = self.head(self.method.clone(), &self.conditions);
         let headers = head.headers_mut();
         self.as_sent.restore(headers);
         // Otherwise, hyper takes a read for one without a body.

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use parking_lot::RwLock;
 use pop_server::hosts::Body;
 use pop_server::{OriginSocket, Sender};
@@ -32,7 +32,7 @@ use crate::limits::fair_limiter::{FairLimiter, PermitGuard};
 use crate::limits::waiting_misses::WaitingMisses;
 use crate::migrate::entries::GracePeriod;
 use crate::origin::{OriginClient, RequestBody};
-use crate::request::{MEMBER_HEADER, ZoneRequest};
+use crate::request::{MEMBER_HEADER, MakeHead, ZoneRequest};
 use crate::rules::range::content_length;
 use crate::rules::terms::is_open_stream;
 use crate::zone::{ActiveZone, Role};
@@ -82,14 +82,19 @@ pub(crate) enum Upgraded {
 /// A read on its way from one source to the next.
 struct Attempt<'a> {
     request: &'a ZoneRequest,
-    head: Request<()>,
+    method: Method,
+    head: MakeHead<'a>,
     /// The members that got no response from the origin.
     failed: Vec<u32>,
     /// The time for each further source, once the origin was silent for one.
     shorter: Option<Duration>,
 }
 
-impl Attempt<'_> {
+impl<'a> Attempt<'a> {
+    fn new(request: &'a ZoneRequest, method: Method, head: MakeHead<'a>) -> Self {
+        Self { request, method, head, failed: Vec::new(), shorter: None }
+    }
+
     /// Returns the reply. If it shows that the origin works, the members that have failed are avoided.
     fn finish(self, reply: Reply, is_verbatim: bool) -> Reply {
         if !reply.status.is_server_error() && reply.stale_from.is_none() {
@@ -180,8 +185,9 @@ impl Upstream {
         extra: HeaderMap,
     ) -> Result<Reply, Failure> {
         let is_verbatim = extra == request.conditions;
-        let head = request.head(method, extra);
-        self.read_in_order(request, head, self.route_of(request), is_verbatim).await
+        let head = || request.head(method.clone(), &extra);
+        self.read_in_order(Attempt::new(request, method.clone(), &head), self.route_of(request), is_verbatim)
+            .await
     }
 
     /// Sends a client's own `GET` or `HEAD` as it is. Other members only stand in if this node does not reach the origin: a
@@ -190,7 +196,8 @@ impl Upstream {
         let MemberOrder { before, after } =
             if request.zone.is_remote() { MemberOrder::default() } else { self.route_of(request) };
         let order = MemberOrder { before: Vec::new(), after: [before, after].concat() };
-        self.read_in_order(request, request.own_head(), order, true).await
+        self.read_in_order(Attempt::new(request, request.method.clone(), &|| request.own_head()), order, true)
+            .await
     }
 
     fn route_of(&self, request: &ZoneRequest) -> MemberOrder {
@@ -203,28 +210,29 @@ impl Upstream {
 
     async fn read_in_order(
         &self,
-        request: &ZoneRequest,
-        head: Request<()>,
+        mut attempt: Attempt<'_>,
         MemberOrder { before, after }: MemberOrder,
         is_verbatim: bool,
     ) -> Result<Reply, Failure> {
+        let request = attempt.request;
         let _permit = self.admit(request)?;
         let zone = &request.zone;
         let usable =
             |members: Vec<u32>| members.into_iter().filter(|member| !zone.state.is_member_paused(*member));
-        let mut attempt = Attempt { request, head, failed: Vec::new(), shorter: None };
         let mut tried = 0;
         for member in usable(before).take(MAX_TRIED) {
             tried += 1;
-            if let Some(reply) = self.read_from_member(&mut attempt, member).await {
+            if let Some(reply) = Box::pin(self.read_from_member(&mut attempt, member)).await {
                 return Ok(attempt.finish(reply, is_verbatim));
             }
         }
         let silence = attempt.shorter.unwrap_or(self.silence(zone));
         if zone.is_remote() {
-            match self.ask_holders(request, &attempt.head, &RequestBody::new(Body::empty()), silence).await {
+            match Box::pin(self.ask_holders(request, attempt.head, &RequestBody::new(Body::empty()), silence))
+                .await
+            {
                 Ok((holder, response)) => {
-                    let reply = self.member_reply(request, attempt.head.method(), response, holder);
+                    let reply = self.member_reply(request, &attempt.method, response, holder);
                     return Ok(attempt.finish(reply, is_verbatim));
                 }
                 Err(failure) if zone.origins.is_empty() => {
@@ -233,9 +241,9 @@ impl Upstream {
                 Err(_) => {}
             }
         }
-        let failure = match self.origin.send(request, &attempt.head, None, silence).await {
+        let failure = match self.origin.send(request, attempt.head, None, silence).await {
             Ok(response) => {
-                let reply = self.reply(request, attempt.head.method(), response, None);
+                let reply = self.reply(request, &attempt.method, response, None);
                 return Ok(attempt.finish(reply, is_verbatim));
             }
             Err(failure @ (Failure::Unreachable | Failure::TimedOut | Failure::Silent)) => failure,
@@ -246,7 +254,7 @@ impl Upstream {
             attempt.shorter = Some(self.silence(zone) / SECOND_TRY_DIVISOR);
         }
         for member in usable(after).take(usize::from(tried < MAX_TRIED)) {
-            if let Some(reply) = self.read_from_member(&mut attempt, member).await {
+            if let Some(reply) = Box::pin(self.read_from_member(&mut attempt, member)).await {
                 return Ok(attempt.finish(reply, is_verbatim));
             }
         }
@@ -255,9 +263,9 @@ impl Upstream {
             let body = RequestBody::new(Body::empty());
             let silence = attempt.shorter.unwrap_or(silence);
             if let Ok((holder, response)) =
-                Box::pin(self.ask_holders(request, &attempt.head, &body, silence)).await
+                Box::pin(self.ask_holders(request, attempt.head, &body, silence)).await
             {
-                let reply = self.member_reply(request, attempt.head.method(), response, holder);
+                let reply = self.member_reply(request, &attempt.method, response, holder);
                 return Ok(attempt.finish(reply, is_verbatim));
             }
         }
@@ -267,7 +275,7 @@ impl Upstream {
     /// Returns the response of a member, or `None` if the next source must be asked.
     async fn read_from_member(&self, attempt: &mut Attempt<'_>, member: u32) -> Option<Reply> {
         let request = attempt.request;
-        let asked = self.ask_while_alive(member, &request.zone, attempt.head.clone());
+        let asked = self.ask_while_alive(member, &request.zone, (attempt.head)());
         let response = timeout(attempt.shorter.unwrap_or(Duration::MAX), asked).await.ok()??;
         if response.headers().get(MEMBER_HEADER)? == FAILED {
             // The fault may be that of the member's network.
@@ -277,7 +285,7 @@ impl Upstream {
             }
             return None;
         }
-        Some(self.member_reply(request, attempt.head.method(), response, member))
+        Some(self.member_reply(request, &attempt.method, response, member))
     }
 
     /// Returns the reply for a response that has [`MEMBER_HEADER`].
@@ -305,7 +313,7 @@ impl Upstream {
 
     /// Avoids a member whose origin has failed, if the origin answers this node.
     pub(crate) async fn check_member(&self, request: &ZoneRequest, member: u32) {
-        let head = request.head(Method::HEAD, HeaderMap::new());
+        let head = || request.head(Method::HEAD, &HeaderMap::new());
         let response = self.origin.send(request, &head, None, self.silence(&request.zone)).await;
         if response.is_ok_and(|response| !response.status().is_server_error()) {
             request.zone.pause_member(member);
@@ -324,7 +332,7 @@ impl Upstream {
         }
         let for_holders = shared.as_ref().filter(|_| !zone.holders.is_empty());
         let ask_holder = async |shared| {
-            let (holder, response) = self.pass_to_holder(request, shared).await?;
+            let (holder, response) = Box::pin(self.pass_to_holder(request, shared)).await?;
             Ok::<_, Option<Failure>>(self.member_reply(request, &request.method, response, holder))
         };
         if let Some(shared) = for_holders.filter(|_| zone.is_remote()) {
@@ -348,7 +356,7 @@ impl Upstream {
 
     /// Sends a request to the origins of this node as the client has made it.
     async fn send_own(&self, request: &ZoneRequest, body: Option<Body>) -> Result<Response<Body>, Failure> {
-        self.origin.send(request, &request.own_head(), body, self.silence(&request.zone)).await
+        self.origin.send(request, &|| request.own_head(), body, self.silence(&request.zone)).await
     }
 
     /// Asks the origin for an upgrade. An upgraded connection counts as a connection of the gateway, not as a request.

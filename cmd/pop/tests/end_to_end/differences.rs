@@ -148,13 +148,21 @@ fn a_site_uses_no_file_that_is_withdrawn_or_has_other_readers() {
 }
 
 #[test]
-fn a_site_gives_no_file_a_lifetime_by_itself() {
+fn a_site_gives_a_lifetime_only_to_the_files_of_a_framework() {
     let (node, mut visitor) = start_site();
     fs::remove_file(node.file("site/_headers")).unwrap();
+    fs::create_dir(node.file("site/_astro")).unwrap();
+    fs::write(node.file("site/_astro/page.Bx3a9_kQ.js"), script(1)).unwrap();
     node.call(&["site", "deploy", HOST, "site"]).unwrap();
     let head = visitor.load(&url(2)).unwrap().head;
     let expected = [Some("public, max-age=0, must-revalidate"), Some("Accept-Encoding"), None];
     assert_eq!(["cache-control", "vary", "use-as-dictionary"].map(|name| head.header(name)), expected);
+    let head = visitor.load("/_astro/page.Bx3a9_kQ.js").unwrap().head;
+    assert_eq!(
+        head.header("cache-control"),
+        Some("public, max-age=0, s-maxage=0, stale-while-revalidate=2592000")
+    );
+    assert!(head.header("use-as-dictionary").is_some());
 }
 
 #[test]
@@ -192,11 +200,16 @@ fn a_zone_sends_differences_until_the_old_file_is_purged() {
 
 #[test]
 fn a_zone_uses_no_compressed_copy_of_a_denied_file() {
-    let (node, _origin, _, visitor) = start_zone(&["--compress"], "max-age=3600");
+    let (node, _origin, requests, visitor) = start_zone(&["--compress"], "max-age=3600");
     wait_for_difference(&visitor, 3);
     node.call(&["deny", &pop_dag::Block::of(pop_dag::Codec::Raw, script(2).into()).cid().to_string()])
         .unwrap();
     assert!(!gets_difference(&visitor, 3));
+    let before = requests.load(Ordering::Relaxed);
+    for count in 1..3 {
+        assert!(!gets_difference(&visitor, 2));
+        assert_eq!(requests.load(Ordering::Relaxed), before + count);
+    }
 }
 
 #[test]

@@ -55,9 +55,13 @@ pub struct PlainHashes {
 impl PlainHashes {
     fn of(plain: Vec<u8>) -> Self {
         let plain = Bytes::from(plain);
-        let first = Block::of(Codec::Raw, plain.slice(..plain.len().min(ByteCount::MIB.as_usize())));
-        Self { whole: sha256(&plain), first_leaf: *first.cid() }
+        Self { whole: sha256(&plain), first_leaf: first_leaf(&plain) }
     }
+}
+
+/// Returns the first block of a file with the default chunking.
+pub fn first_leaf(plain: &Bytes) -> Cid {
+    *Block::of(Codec::Raw, plain.slice(..plain.len().min(ByteCount::MIB.as_usize()))).cid()
 }
 
 /// A stored file that a browser may have as its dictionary.

@@ -43,8 +43,9 @@ pub(crate) async fn compress(cache: &Cache, request: &ZoneRequest, reply: &mut R
     let plain = if permit.is_some() { read_in_time(&mut reply.body, deadline).await? } else { None };
     match plain {
         Some(plain) if SIZES.contains(&ByteCount::of(&plain).get()) => {
-            let packed = cache.pool.run(move || encoding.compress(&plain, false)).await?;
-            compression::mark_done(&mut reply.headers, encoding, packed.len());
+            let pack = move || (encoding.compress(&plain, false), dictionary::first_leaf(&plain));
+            let (packed, block) = cache.pool.run(pack).await?;
+            compression::mark_done(&mut reply.headers, encoding, packed.len(), &block);
             reply.body.replace(packed.into());
         }
         Some(plain) => reply.body.unread(plain),

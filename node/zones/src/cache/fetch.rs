@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use http::{HeaderMap, Method, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use pop_dag::hash::sha256;
 use pop_server::Sender;
 use pop_store::{BodyKind, ObjectBody};
@@ -131,7 +131,7 @@ impl Fetch {
                 validated = validation::update(stale.headers(), &reply.headers)
                     .map(|headers| self.refresh(stale, headers, &reply));
                 if validated.is_none() {
-                    reply = self.send(None).await?;
+                    reply = Box::pin(self.send(None)).await?;
                 }
             }
         }
@@ -184,7 +184,7 @@ impl Fetch {
         if may_compress {
             Box::pin(compress(&self.cache, request, &mut reply)).await?;
         }
-        self.store(reply).await
+        Box::pin(self.store(reply)).await
     }
 
     /// Sends the request with the conditions of an entry, and with a range whose response can be stored.
@@ -392,7 +392,9 @@ impl Fetch {
             Err(Refusal::TooLarge)
         } else if reply.has_doubtful_end() {
             Err(Refusal::UnconfirmedEnd)
-        } else if refused == Some(Refusal::Withheld) {
+        } else if refused == Some(Refusal::Withheld)
+            || self.cache.is_denied(reply.headers.get(compression::PLAIN_HEADER).map(HeaderValue::as_bytes))
+        {
             Err(Refusal::Withheld)
         } else {
             Ok(())

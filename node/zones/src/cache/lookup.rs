@@ -86,11 +86,11 @@ impl<'a> Lookup<'a> {
             let found = self.find();
             let reuse = found.entry.as_ref().map(|entry| (entry, self.reuse(entry, found.at)));
             let result = match reuse {
-                Some((entry, Reuse::Fresh)) => self.hit(entry).await.map(Some),
+                Some((entry, Reuse::Fresh)) => Box::pin(self.hit(entry)).await.map(Some),
                 Some((entry, Reuse::WhileRevalidating)) => {
                     self.fetch_in_background(&found);
                     self.trace.staleness = Staleness::Stale;
-                    self.hit(entry).await.map(Some)
+                    Box::pin(self.hit(entry)).await.map(Some)
                 }
                 Some((_, Reuse::Demanded)) => {
                     Box::pin(self.miss(&Found { reason: ForwardReason::Request, ..found }, false)).await
@@ -274,7 +274,7 @@ impl<'a> Lookup<'a> {
     ) -> Result<Option<Response<Body>>, Failure> {
         let is_own = self.is_own(found);
         if self.is_passed(found) {
-            return self.pass_unless_replaced(is_own).await.map(Some);
+            return Box::pin(self.pass_unless_replaced(is_own)).await.map(Some);
         }
         if is_own {
             self.spend_budget().await?;
@@ -379,7 +379,7 @@ impl<'a> Lookup<'a> {
                 if status == StatusCode::NOT_MODIFIED && entry.parts.needs_relay(planned.range.start) {
                     return Box::pin(self.pass(false)).await;
                 }
-                return planned.open(self.cache, self.request, &entry, is_saving).await;
+                return Box::pin(planned.open(self.cache, self.request, &entry, is_saving)).await;
             }
             FetchOutcome::Passed(reply) => reply,
             FetchOutcome::NeedsRefetch(reply) => {
@@ -391,7 +391,7 @@ impl<'a> Lookup<'a> {
         };
         match response::from_reply(self.request, *reply) {
             Some(response) => Ok(response),
-            None => self.pass(self.is_own(found)).await,
+            None => Box::pin(self.pass(self.is_own(found))).await,
         }
     }
 

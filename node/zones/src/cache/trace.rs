@@ -118,7 +118,7 @@ impl Default for Supplier {
 /// Returns the path of a rule for the first folder of `path` below that of its zone, or else for this file.
 pub(crate) fn rule_path(zone: &str, path: &str) -> String {
     match path.strip_prefix(zone).and_then(|rest| rest.split_once('/')) {
-        Some((folder, _)) => format!("{zone}{folder}/*"),
+        Some((folder, _)) => [zone, folder, "/*"].concat(),
         None => path.to_owned(),
     }
 }

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use http::uri::PathAndQuery;
-use http::{HeaderValue, Method, Response, StatusCode, header};
+use http::{Method, Response, StatusCode, header};
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use pop_server::hosts::Body;
 use pop_server::{HostCounters, MissCause, Visit};
@@ -15,18 +14,9 @@ use pop_server::{HostCounters, MissCause, Visit};
 use crate::cache::trace::{Trace, rule_path};
 use crate::request::ZoneRequest;
 use crate::rules::range::content_length;
-use crate::zone::ActiveZone;
 
 /// The number of bytes of a body that are hashed: more than a page has. Of the rest, only the length counts.
 const MAX_HASHED: u64 = 4 << 20;
-
-/// What the comparison needs of a request.
-pub(crate) struct ComparedRequest {
-    method: Method,
-    target: PathAndQuery,
-    /// The host, the address, the browser and the cookies.
-    headers: [Option<HeaderValue>; 4],
-}
 
 /// A body that reports its digest when it is complete.
 struct DigestedBody {
@@ -41,64 +31,45 @@ struct DigestedBody {
     visit: Option<Visit>,
 }
 
-impl ComparedRequest {
-    pub(crate) fn new(request: &ZoneRequest) -> Self {
-        let names = const {
-            [
-                http::HeaderName::from_static("x-forwarded-host"),
-                http::HeaderName::from_static("x-forwarded-for"),
-                header::USER_AGENT,
-                header::COOKIE,
-            ]
-        };
-        let headers = names.map(|name| request.headers.get(name).cloned());
-        Self { method: request.method.clone(), target: request.target.clone(), headers }
+/// Returns the response to a request, whose body is compared if it is a miss that a rule could cache.
+pub(super) fn observe(request: &ZoneRequest, trace: &Trace, response: Response<Body>) -> Response<Body> {
+    if trace.has_spared_origin() {
+        return response;
     }
-
-    /// Returns the response, whose body is compared if it is a miss that a rule could cache.
-    pub(crate) fn observe(
-        &self,
-        zone: &ActiveZone,
-        trace: &Trace,
-        response: Response<Body>,
-    ) -> Response<Body> {
-        if trace.has_spared_origin() {
-            return response;
-        }
-        let ([host, visitor @ ..], [.., cookie]) = (&self.headers, &self.headers);
-        let (status, has_cookie) = (response.status(), cookie.is_some());
-        let path = rule_path(zone.config.path(), self.target.path());
-        let cause = trace.cause(status, self.target.query().is_some(), has_cookie);
-        let is_personal = matches!(
-            cause,
-            MissCause::SetCookie | MissCause::Private | MissCause::Authorization | MissCause::Bypass
-        ) || (cause == MissCause::Method && has_cookie)
-            || matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
-            || response.headers().contains_key(header::SET_COOKIE)
-            || varies_by_cookie(&response);
-        if is_personal {
-            zone.counters.mark_personal(&path);
-            return response;
-        }
-        let is_whole = self.method == Method::GET
-            && !matches!(status, StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED);
-        if !is_whole || !matches!(cause, MissCause::Cookie | MissCause::Lifetime | MissCause::Expired) {
-            return response;
-        }
-        let url = (host, self.target.as_str(), response.headers().get(header::CONTENT_ENCODING));
-        let visit = Visit { url: hash(url).finish(), visitor: hash(visitor).finish(), has_cookie };
-        if !zone.counters.begin_comparison(&path, visit) {
-            return response;
-        }
-        let hasher = hash((status, response.headers().get(header::LOCATION)));
-        let (expected, counters) = (content_length(response.headers()), Arc::clone(&zone.counters));
-        response.map(|body| {
-            let mut body =
-                DigestedBody { body, hasher, length: 0, expected, counters, path, visit: Some(visit) };
-            body.finish_if_complete();
-            Body::new(body)
-        })
+    let ZoneRequest { zone, target, headers, .. } = request;
+    let (status, has_cookie) = (response.status(), request.traits.has_cookie);
+    let path = rule_path(zone.config.path(), target.path());
+    let cause = trace.cause(status, target.query().is_some(), has_cookie);
+    let is_personal = matches!(
+        cause,
+        MissCause::SetCookie | MissCause::Private | MissCause::Authorization | MissCause::Bypass
+    ) || (cause == MissCause::Method && has_cookie)
+        || matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
+        || response.headers().contains_key(header::SET_COOKIE)
+        || varies_by_cookie(&response);
+    if is_personal {
+        zone.counters.mark_personal(&path);
+        return response;
     }
+    let is_whole = request.method == Method::GET
+        && !matches!(status, StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED);
+    if !is_whole || !matches!(cause, MissCause::Cookie | MissCause::Lifetime | MissCause::Expired) {
+        return response;
+    }
+    let visitor = ["x-forwarded-for", "user-agent", "cookie"].map(|name| headers.get(name));
+    let url =
+        (headers.get("x-forwarded-host"), target.as_str(), response.headers().get(header::CONTENT_ENCODING));
+    let visit = Visit { url: hash(url).finish(), visitor: hash(visitor).finish(), has_cookie };
+    if !zone.counters.begin_comparison(&path, visit) {
+        return response;
+    }
+    let hasher = hash((status, response.headers().get(header::LOCATION)));
+    let (expected, counters) = (content_length(response.headers()), Arc::clone(&zone.counters));
+    response.map(|body| {
+        let mut body = DigestedBody { body, hasher, length: 0, expected, counters, path, visit: Some(visit) };
+        body.finish_if_complete();
+        Body::new(body)
+    })
 }
 
 impl DigestedBody {

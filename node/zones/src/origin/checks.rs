@@ -118,7 +118,7 @@ async fn check(
     let health_path = zone.policy.health_path.as_deref();
     let url = check_url(origin, health_path)
         .ok_or_else(|| NoResponse::new(OriginCause::Other, "the health path is invalid"))?;
-    let head = for_origin(zone, head, origin, url);
+    let head = for_origin(zone, head.clone(), origin, url);
     // A healthy gRPC server rejects every `GET`, with a status or with a reset of the stream.
     let may_reject = zone.policy.http2 && health_path.is_none();
     let status = match send_check(client, &head, TIMEOUT).await {

@@ -236,7 +236,7 @@ fn without_ending(line: &[u8]) -> &[u8] {
 
 /// Returns whether a line begins with the name of a header and a colon.
 fn has_name(line: &[u8]) -> bool {
-    let is_in_token = |byte: &&u8| byte.is_ascii_alphanumeric() || b"-!#$%&'*+.^_`|~".contains(byte);
+    let is_in_token = |byte: &&u8| matches!(byte, b'^'..=b'z' | b'A'..=b'Z' | b'-' | b'0'..=b'9' | b'!' | b'#'..=b'\'' | b'*' | b'+' | b'.' | b'|' | b'~');
     let (name, rest) = line.split_at(line.iter().take_while(is_in_token).count());
     !name.is_empty() && rest.iter().find(|byte| !matches!(byte, b' ' | b'\t')) == Some(&b':')
 }

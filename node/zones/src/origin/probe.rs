@@ -155,7 +155,7 @@ async fn probe(
 ) -> Probed {
     let url = zone.url_at(origin, zone.config.path()).ok().or_else(|| web_url(origin).parse().ok());
     let Some(url) = url else { return Ok(None) };
-    let mut head = for_origin(zone, head, origin, url);
+    let mut head = for_origin(zone, head.clone(), origin, url);
     if !sends_request {
         return match tokio::time::timeout(TIMEOUT, client.test_connection(&head)).await {
             Ok(result) => result.map(|()| None).map_err(|error| to_no_response(&error)),
@@ -204,7 +204,7 @@ async fn start_page_stalls(
     head: &Request<()>,
 ) -> bool {
     let Ok(url) = zone.url_at(origin, zone.config.path()) else { return false };
-    let head = for_origin(zone, head, origin, url);
+    let head = for_origin(zone, head.clone(), origin, url);
     let Ok(response) = send_check(client, &head, TIMEOUT).await else { return false };
     if is_open_stream(response.headers()) {
         return false;

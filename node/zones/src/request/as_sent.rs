@@ -32,7 +32,8 @@ impl AsSent {
     /// Undoes the changes of the cache.
     pub(crate) fn restore(&self, request: &mut HeaderMap) {
         let Some(lines) = &self.0 else { return };
-        for name in CHANGED.into_iter().chain(lines.iter().map(|(name, _)| name.clone())) {
+        // The cache adds none of the others.
+        for name in lines.iter().map(|(name, _)| name).chain([&header::ACCEPT_ENCODING]) {
             request.remove(name);
         }
         for (name, line) in lines {

@@ -65,6 +65,15 @@ pub(crate) fn reduced_encodings(zone: &ActiveZone, headers: &HeaderMap, query: O
     vary::reduced_encodings(headers)
 }
 
+/// Like [`is_replaced`]. Many servers read an underscore as a hyphen.
+pub(super) fn is_replaced_in_any_spelling(name: &str) -> bool {
+    if name.bytes().any(|byte| byte == b'_') {
+        is_replaced(&name.replace('_', "-"))
+    } else {
+        is_replaced(name)
+    }
+}
+
 /// Returns whether a header of clients is not forwarded. Most could change a response, but not its key.
 pub(crate) fn is_replaced(name: &str) -> bool {
     name.starts_with("x-forwarded-")

@@ -6,12 +6,15 @@
 use std::ops::RangeInclusive;
 
 use http::{HeaderMap, HeaderName, HeaderValue, header};
+use pop_dag::Cid;
 use pop_server::{Encoding, is_event_stream};
 
 use super::{entity_tags, fields};
 
 /// The mark of a stored response that this cache has compressed, or has had no time for. Clients never get it.
 pub(crate) const COMPRESSED_HEADER: HeaderName = HeaderName::from_static("pop-compressed");
+/// The first block of the plain body of such a response, which a denial of the file names. Clients never get it.
+pub(crate) const PLAIN_HEADER: HeaderName = HeaderName::from_static("pop-plain");
 /// The sizes of bodies that are compressed. A smaller one fits into a packet, and a body is in memory meanwhile.
 pub(crate) const SIZES: RangeInclusive<u64> = 256..=8 << 20;
 const DONE: HeaderValue = HeaderValue::from_static("yes");
@@ -47,8 +50,9 @@ pub(crate) fn add_vary(response: &mut HeaderMap) {
 }
 
 /// Changes the headers of a response to those of its compressed body.
-pub(crate) fn mark_done(response: &mut HeaderMap, encoding: Encoding, size: usize) {
+pub(crate) fn mark_done(response: &mut HeaderMap, encoding: Encoding, size: usize, plain: &Cid) {
     mark_encoded(response, encoding);
+    response.insert(PLAIN_HEADER, fields::value(plain.to_string()));
     response.insert(header::CONTENT_LENGTH, size.into());
 }
 
@@ -84,6 +88,7 @@ pub(crate) fn is_postponed(response: &HeaderMap) -> bool {
 /// Removes the mark, and weakens the entity tag of a compressed body.
 pub(crate) fn for_client(response: &mut HeaderMap) {
     if response.remove(COMPRESSED_HEADER) == Some(DONE) {
+        response.remove(PLAIN_HEADER);
         entity_tags::weaken(response);
     }
 }

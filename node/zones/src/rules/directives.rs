@@ -30,7 +30,9 @@ impl Directives {
     /// Parses `Cache-Control`. Of repeated directives the first counts, and an invalid number counts as zero (§4.2.1).
     pub(crate) fn parse(headers: &HeaderMap) -> Self {
         let mut directives = Self::default();
+        let mut is_plain = true;
         for item in fields::items(headers, header::CACHE_CONTROL) {
+            is_plain &= item.iter().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'='));
             let mut words = item.splitn(2, |byte| *byte == b'=');
             let name = words.next().unwrap_or_default().trim_ascii().to_ascii_lowercase();
             let value = words.next().unwrap_or_default();
@@ -41,7 +43,7 @@ impl Directives {
                 *flag = true;
             }
         }
-        directives.with_restrictions(headers, header::CACHE_CONTROL)
+        if is_plain { directives } else { directives.with_restrictions(headers, header::CACHE_CONTROL) }
     }
 
     /// Adds the restrictions in a field with wrong separators, such as `private; max-age=60`. Such a field permits nothing more.

@@ -93,9 +93,18 @@ pub(crate) fn remove_hop_by_hop_except(
     kept: &[HeaderName],
     is_unwanted: impl Fn(&str) -> bool,
 ) {
-    let named = items(headers, header::CONNECTION).filter_map(|name| HeaderName::from_bytes(name).ok());
-    let known = headers.keys().filter(|name| is_hop_by_hop(name.as_str()) || is_unwanted(name.as_str()));
-    for name in Vec::from_iter(named.chain(known.cloned()).filter(|name| !kept.contains(name))) {
+    let mut removed = Vec::new();
+    for (name, line) in &*headers {
+        if name == header::CONNECTION {
+            // The usual value names a field that is removed anyway.
+            let named = items_in(line.as_bytes()).filter(|name| *name != b"keep-alive");
+            removed.extend(named.filter_map(|name| HeaderName::from_bytes(name).ok()));
+        }
+        if is_hop_by_hop(name.as_str()) || is_unwanted(name.as_str()) {
+            removed.push(name.clone());
+        }
+    }
+    for name in removed.iter().filter(|name| !kept.contains(name)) {
         headers.remove(name);
     }
 }

@@ -27,7 +27,7 @@ const REQUEST_STATUSES: [u16; 4] = [206, 304, 412, 416];
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RequestTraits {
     has_authorization: bool,
-    has_cookie: bool,
+    pub(crate) has_cookie: bool,
     /// Whether it has one of these, or another header that may identify the client.
     pub(crate) has_credential: bool,
     /// Whether `Vary` names all of them. See [`Self::varying_by`].

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use http::{Request, Response, StatusCode, header};
+use http::{Response, StatusCode, header};
 use pop_server::hosts::Body;
 
 use super::{FAILED, Upstream};
 use crate::failure::Failure;
 use crate::origin::RequestBody;
-use crate::request::{MEMBER_HEADER, ZoneRequest};
+use crate::request::{MEMBER_HEADER, MakeHead, ZoneRequest};
 use crate::upstream::holders::{PASS_HEADER, PassKind, Rewound};
 
 impl Upstream {
@@ -19,19 +19,18 @@ impl Upstream {
     pub(crate) async fn ask_holders(
         &self,
         request: &ZoneRequest,
-        head: &Request<()>,
+        head: MakeHead<'_>,
         body: &RequestBody,
         silence: Duration,
     ) -> Result<(u32, Response<Body>), Option<Failure>> {
         let zone = &request.zone;
         let mut failure = None;
         let mut was_asked = false;
-        let is_repeatable = !request.sends_body() && head.method().is_safe();
+        let is_repeatable = !request.sends_body();
         loop {
             let mut may_repeat = true;
             for holder in self.holders.find_ways(zone).await {
-                let sent =
-                    self.holders.send(holder, zone, head.clone(), body, silence, self.limits.member).await;
+                let sent = self.holders.send(holder, zone, head(), body, silence, self.limits.member).await;
                 if sent.is_ok() {
                     *zone.state.holders_missing.lock() = None;
                 }
@@ -87,9 +86,12 @@ impl Upstream {
         request: &ZoneRequest,
         body: &RequestBody,
     ) -> Result<(u32, Response<Body>), Option<Failure>> {
-        let mut head = request.own_head();
         let kind = if request.is_read_with_body { PassKind::ReadWithBody } else { PassKind::Plain };
-        head.headers_mut().insert(PASS_HEADER, kind.to_value());
+        let head = || {
+            let mut head = request.own_head();
+            head.headers_mut().insert(PASS_HEADER, kind.to_value());
+            head
+        };
         self.ask_holders(request, &head, body, self.silence(&request.zone)).await
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::stream;
+use futures::{FutureExt, stream};
 use http::HeaderMap;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Body as _, Frame};
@@ -172,13 +172,23 @@ impl Download {
     }
 
     /// Returns the rest as the body for a client, with its trailers.
-    pub(crate) fn into_body(self) -> Body {
+    pub(crate) fn into_body(mut self) -> Body {
         self.release_permit();
         // A gRPC client takes the status from the head only if the response ends with it.
         let has_ended =
             self.expected.map_or(self.body.is_end_stream() && self.trailers.is_none(), |rest| rest == 0);
         if has_ended && self.unread.is_empty() {
             return Body::empty();
+        }
+        // Most bodies arrive with their head. Such a one needs no deadline, and ends with its only frame.
+        if self.expected.is_some_and(|rest| rest > 0) {
+            match self.next(u64::MAX).now_or_never() {
+                Some(Ok(Some(data))) if self.is_drained() => return data.into(),
+                Some(Ok(Some(data))) => self.unread(data),
+                Some(Err(failure)) => return Body::from_stream(stream::iter([Err::<Bytes, _>(failure)])),
+                Some(Ok(None)) => self.wanted = 0,
+                None => {}
+            }
         }
         let frames = stream::try_unfold(Some(self), |download| async move {
             let Some(mut download) = download else { return Ok::<_, Failure>(None) };
@@ -188,6 +198,14 @@ impl Download {
             })
         });
         Body::new(StreamBody::new(frames))
+    }
+
+    /// Returns whether the declared bytes were returned, and no trailers can follow.
+    fn is_drained(&self) -> bool {
+        self.expected == Some(0)
+            && self.unread.is_empty()
+            && self.trailers.is_none()
+            && self.body.is_end_stream()
     }
 
     async fn receive(&mut self) -> Result<Option<Bytes>, Failure> {

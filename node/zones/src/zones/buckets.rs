@@ -81,6 +81,7 @@ async fn send_test(zones: &Zones, zone: &Arc<ActiveZone>) {
     head.headers_mut().insert(header::RANGE, HeaderValue::from_static("bytes=0-0"));
     let origin = &zones.cache.upstream.origin;
     // The origin gets its usual time, so that a slow test does not mark it as silent for visitors.
+    let head = || head.clone();
     let send = origin.send(&request, &head, None, zones.cache.upstream.silence(zone));
     if timeout(TIMEOUT, send).await.is_err() {
         origin.buckets().record_stall(zone);

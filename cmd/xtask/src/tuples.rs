@@ -7,7 +7,7 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 use crate::finding::Finding;
 
 /// The number of such statements in all Rust files, with tests. It may only be lowered.
-const LIMIT: usize = 2488;
+const LIMIT: usize = 2482;
 /// The file with the limit.
 const LOCATION: &str = "cmd/xtask/src/tuples.rs";
 

@@ -68,7 +68,8 @@ impl NodeState {
 
     /// Returns what a deploy needs for differences, unless they are off.
     fn update_options(&self, site: &str) -> Option<pop_sites::UpdateOptions> {
-        let (node, site) = (self.clone(), site.to_owned());
+        let node = self.clone();
+        let site = site.to_owned();
         let has_same_readers =
             Box::new(move |old: &str, new: &str| node.guards.of_host(&site).treats_alike(old, new));
         let is_on = self.settings.borrow().differences == pop_config::Toggle::On;

@@ -177,7 +177,14 @@ impl PathPattern {
 
     /// Returns whether the pattern matches all paths that `other` matches.
     pub fn covers(&self, other: &Self) -> bool {
-        other.examples().iter().all(|path| self.matches(&RulePath::new(path)))
+        other.find_cover([self]).is_some()
+    }
+
+    /// Returns the index of the first of some patterns that matches all paths of this one.
+    pub fn find_cover<'a>(&self, others: impl IntoIterator<Item = &'a Self>) -> Option<usize> {
+        let examples = self.examples();
+        let paths = examples.each_ref().map(|path| RulePath::new(path));
+        others.into_iter().position(|other| paths.iter().all(|path| other.matches(path)))
     }
 
     /// Returns whether a path can match two patterns from [`Self::parse_for_zone`].

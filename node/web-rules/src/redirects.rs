@@ -82,7 +82,11 @@ impl RedirectRule {
 
     /// Returns the line number and the reason if no request reaches the rule, which follows the `earlier` ones.
     fn unreachable_reason(&self, earlier: &[Self]) -> Option<(usize, String)> {
-        let why = match earlier.iter().find(|rule| rule.from.covers(&self.from)) {
+        let why = match self
+            .from
+            .find_cover(earlier.iter().map(|rule| &rule.from))
+            .and_then(|at| earlier.get(at))
+        {
             Some(rule) => format!("line {} matches all its paths first", rule.line),
             None if self.has_query => {
                 "only paths are matched; write %3F and %23 for ? and # in a name".to_owned()

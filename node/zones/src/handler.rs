@@ -134,7 +134,8 @@ impl Handler {
             Some(passed) => passed,
             None => self.look_up(&request).await,
         };
-        let (target, has_cookie) = (&request.target, request.traits.has_cookie);
+        let target = &request.target;
+        let has_cookie = request.traits.has_cookie;
         if let Ok(response) = &mut result
             && request.login.is_some()
             && login::is_challenge(response)

@@ -52,8 +52,10 @@ struct Measured {
 pub(super) fn run(args: &[&str]) -> Result<bool> {
     let flags = Flags::parse(args, &["--pop", "--dir"], &["--json", "--no-control"])?;
     let has_control = !flags.has_switch("--no-control");
-    let (pop, folder) = (binary::find_or_build(flags.value("--pop"))?, flags.temporary_folder()?);
-    let (mut rows, mut all) = (Vec::new(), Vec::new());
+    let pop = binary::find_or_build(flags.value("--pop"))?;
+    let folder = flags.temporary_folder()?;
+    let mut rows = Vec::new();
+    let mut all = Vec::new();
     for (package, versions) in UPDATES.iter().chain(&FURTHER) {
         let name = format!("{package} {}", versions.join(" to "));
         eprintln!("{name} ...");
@@ -89,9 +91,11 @@ pub(super) fn run(args: &[&str]) -> Result<bool> {
 fn download(folder: &Path, package: &str) -> Result<Files> {
     let archive = program::run(Command::new("npm").args(["pack", "--silent", package]).current_dir(folder))?;
     let archive = fs::File::open(folder.join(archive.trim()))?;
-    let (mut files, mut pages) = (Files::new(), Vec::new());
+    let mut files = Files::new();
+    let mut pages = Vec::new();
     for entry in tar::Archive::new(flate2::read::GzDecoder::new(archive)).entries()? {
-        let (mut entry, mut data) = (entry?, Vec::new());
+        let mut entry = entry?;
+        let mut data = Vec::new();
         entry.read_to_end(&mut data)?;
         let path = entry.path()?.to_string_lossy().into_owned();
         let name = path.rsplit('/').next().unwrap_or_default();
@@ -113,7 +117,9 @@ fn measure(pop: &Path, folder: &Path, versions: [Files; 2], has_control: bool) -
         let flags = ["--gateway-listen", "127.0.0.1:0", "--differences", differences];
         Node::start_in(pop, &folder.join(name), &flags)
     };
-    let (plain, site, zone) = (start("plain", "off")?, start("site", "on")?, start("zone", "on")?);
+    let plain = start("plain", "off")?;
+    let site = start("site", "on")?;
+    let zone = start("zone", "on")?;
     let versions = Arc::new(versions);
     let served = Arc::clone(&versions);
     let origin = HttpServer::start(move |request| {
@@ -167,7 +173,8 @@ fn deploy(node: &Node, files: &Files) -> Result<f64> {
 fn visit(visitor: &mut ReturningVisitor, files: &Files) -> Result<f64> {
     let mut files = Vec::from_iter(files);
     files.sort_by_key(|(_, data)| data.len());
-    let (mut sent, before) = (0, visitor.clone());
+    let mut sent = 0;
+    let before = visitor.clone();
     for (url, data) in files {
         let mut own = if before.dictionaries.is_empty() { None } else { Some(before.clone()) };
         let loaded = own.as_mut().unwrap_or(visitor).load(url).with_context(|| url.clone())?;

@@ -25,7 +25,8 @@ pub(super) fn run(args: &[&str]) -> Result<bool> {
     let flags = Flags::parse(args, &["--pop", "--repeat", "--only", "--dir"], &["--json"])?;
     let only = flags.selected_names(DIMENSIONS.map(|dimension| dimension.name))?;
     let rounds = flags.parse_count("--repeat", "3")?;
-    let (pop, folder) = (binary::find_or_build(flags.value("--pop"))?, flags.temporary_folder()?);
+    let pop = binary::find_or_build(flags.value("--pop"))?;
+    let folder = flags.temporary_folder()?;
     let origin = HttpServer::start(|_| Reply {
         headers: "Cache-Control: public, max-age=3600\r\n".to_owned(),
         ..Reply::ok(b"page".to_vec())

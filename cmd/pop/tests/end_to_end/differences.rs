@@ -52,7 +52,8 @@ fn start_zone(
     flags: &[&str],
     caching: &'static str,
 ) -> (Node, HttpServer, Arc<AtomicUsize>, ReturningVisitor) {
-    let (node, count) = (Node::start(&GATEWAY).unwrap(), Arc::<AtomicUsize>::default());
+    let node = Node::start(&GATEWAY).unwrap();
+    let count = Arc::<AtomicUsize>::default();
     let counted = Arc::clone(&count);
     let origin = HttpServer::start(move |request| {
         counted.fetch_add(1, Ordering::Relaxed);
@@ -183,7 +184,8 @@ fn the_only_user_of_an_application_gets_differences_of_confirmed_files() {
 #[test]
 fn a_zone_sends_differences_until_the_old_file_is_purged() {
     let (node, _origin, requests, visitor) = start_zone(&["--compress"], "max-age=3600");
-    let (mut invented, before) = (visitor.clone(), requests.load(Ordering::Relaxed));
+    let mut invented = visitor.clone();
+    let before = requests.load(Ordering::Relaxed);
     wait_for_difference(&visitor, 3);
     for number in 0..50 {
         invented.dictionaries[0].data = vec![number];

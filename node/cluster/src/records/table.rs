@@ -99,7 +99,8 @@ impl Table {
 
     /// Returns the records whose keys are `folder` and a beginning of `name`. Each step skips all keys that cannot be one.
     pub(crate) fn prefixes_of(&self, folder: &str, name: &str) -> Vec<&Arc<Record>> {
-        let (whole, mut found) = (format!("{folder}{name}"), Vec::new());
+        let whole = format!("{folder}{name}");
+        let mut found = Vec::new();
         let mut rest = whole.as_str();
         while rest.len() > folder.len() {
             let bounds = (Bound::Excluded(folder), Bound::Included(rest));

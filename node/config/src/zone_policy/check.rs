@@ -5,7 +5,7 @@ use std::time::Duration;
 use http::HeaderName;
 use http::header::VARY;
 use http::uri::PathAndQuery;
-use pop_web_rules::is_host_name;
+use pop_web_rules::{PathPattern, is_host_name};
 
 use super::fingerprint::parse_fingerprint;
 use super::rule::{check_header_changes, parse_header};
@@ -71,9 +71,13 @@ impl ZonePolicy {
                 format!("the aliases, headers and rules have more than {MAX_PUBLISHED} bytes; remove some");
             return Err(mistake("cluster", why));
         }
+        let mut patterns = Vec::new();
         for (index, rule) in self.rules.iter().enumerate() {
             rule.check().map_err(|error| error.in_rule(index))?;
-            if let Some(earlier) = self.rules.iter().take(index).find(|earlier| earlier.covers(rule)) {
+            let Ok(pattern) = PathPattern::parse_for_zone(&rule.path) else { continue };
+            let hiding = pattern.find_cover(patterns.iter().map(|(earlier, _)| earlier));
+            patterns.push((pattern, rule));
+            if let Some((_, earlier)) = hiding.and_then(|at| patterns.get(at)) {
                 let why = format!("the rule for {} matches all its paths first; swap them", earlier.path);
                 return Err(mistake("path", why).in_rule(index));
             }

@@ -36,7 +36,8 @@ impl ZoneOffers {
 
     /// Finds out whether a response is a script, a style or WebAssembly for all clients, and offers it if it is the largest.
     pub(crate) fn consider(&self, host: &str, url: &Uri, response: &mut Response<Body>) -> Option<Candidate> {
-        let (fields, extensions) = (response.headers(), response.extensions());
+        let fields = response.headers();
+        let extensions = response.extensions();
         let is_storable =
             extensions.get() == Some(&CacheResult::Hit) || extensions.get::<Storable>().is_some();
         let kind = fields.get(header::CONTENT_TYPE)?.to_str().ok()?.split(';').next()?.trim();

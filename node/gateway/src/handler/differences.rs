@@ -74,7 +74,8 @@ impl DifferenceRequest {
         head: &Parts,
     ) -> Option<Box<Self>> {
         let available = AvailableDictionary::of(head)?;
-        let (old, new) = (available.url.path(), head.uri.path());
+        let old = available.url.path();
+        let new = head.uri.path();
         let is_alike = (matches!(route.target, Target::Site(_)) || route.offers_dictionaries())
             && state.router.route(visitor.host_name(), old)?.has_target_of(route)
             && route.settings.guards().all(|guard| guard.treats_alike(old, new));

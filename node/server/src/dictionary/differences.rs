@@ -143,7 +143,8 @@ impl Differences {
             None => spawn_blocking(move || sha256(&data)).await.ok()?,
         };
         let decode = async {
-            let (file, permit) = (file.clone(), self.memory.reserve(SIZES.end() >> 20).await.ok_or(())?);
+            let file = file.clone();
+            let permit = self.memory.reserve(SIZES.end() >> 20).await.ok_or(())?;
             let hash = move || (coding::decode(file.encoding, &file.data).map(PlainHashes::of), permit).0;
             spawn_blocking(hash).await.map_err(drop)
         };

@@ -73,7 +73,8 @@ impl Sites {
     ) -> Option<PendingUpdate> {
         let UpdateOptions { cache, has_same_readers } = options;
         let previous = self.served(host).filter(|served| served.terms.key.is_none())?.version.root;
-        let (sites, name) = (self.clone(), host.to_owned());
+        let sites = self.clone();
+        let name = host.to_owned();
         let task = tokio::spawn(async move { sites.make_differences(&cache, name, [previous, root]).await });
         Some(PendingUpdate { host: host.to_owned(), previous, has_same_readers, task })
     }
@@ -89,7 +90,8 @@ impl Sites {
         let changed = tokio::time::timeout(WAIT, task).await.ok()?.ok()?.ok()?;
         changed.iter().find_map(|file| file.difference)?;
         let sum = move |store: &Store| {
-            let (mut size, mut whole_size) = (ByteCount::ZERO, ByteCount::ZERO);
+            let mut size = ByteCount::ZERO;
+            let mut whole_size = ByteCount::ZERO;
             for ChangedFile { mut directory, entry, dictionary, difference } in changed {
                 let is_usable = dictionary
                     .is_some_and(|old| has_same_readers(&url(&directory, &old), &url(&directory, &entry)));
@@ -182,7 +184,8 @@ impl Comparison<'_> {
 
     /// Returns whether the rules let the gateway offer an old and a new file, and use the old one.
     fn may_use(&self, urls: [String; 2]) -> bool {
-        let (host, headers) = (self.host, &HeaderMap::new());
+        let host = self.host;
+        let headers = &HeaderMap::new();
         let [old, new] = urls.each_ref().map(|url| RuleRequest {
             host,
             port: None,

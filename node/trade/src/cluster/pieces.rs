@@ -23,7 +23,8 @@ pub(super) fn joined(body: MemberBody) -> MemberBody {
         let data = frames.iter().map_while(|frame| frame.as_ref().ok()?.data_ref().map(|data| &data[..]));
         let small = Vec::from_iter(data.take_while(|data| data.len() <= DEFAULT_PIECE));
         if small.len() > 1 {
-            let (count, data) = (small.len(), small.concat());
+            let count = small.len();
+            let data = small.concat();
             frames.splice(..count, [Ok(Frame::data(data.into()))]);
         }
         stream::iter(frames)

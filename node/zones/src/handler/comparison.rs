@@ -37,7 +37,8 @@ pub(super) fn observe(request: &ZoneRequest, trace: &Trace, response: Response<B
         return response;
     }
     let ZoneRequest { zone, target, headers, .. } = request;
-    let (status, has_cookie) = (response.status(), request.traits.has_cookie);
+    let status = response.status();
+    let has_cookie = request.traits.has_cookie;
     let path = rule_path(zone.config.path(), target.path());
     let cause = trace.cause(status, target.query().is_some(), has_cookie);
     let is_personal = matches!(
@@ -64,7 +65,8 @@ pub(super) fn observe(request: &ZoneRequest, trace: &Trace, response: Response<B
         return response;
     }
     let hasher = hash((status, response.headers().get(header::LOCATION)));
-    let (expected, counters) = (content_length(response.headers()), Arc::clone(&zone.counters));
+    let expected = content_length(response.headers());
+    let counters = Arc::clone(&zone.counters);
     response.map(|body| {
         let mut body = DigestedBody { body, hasher, length: 0, expected, counters, path, visit: Some(visit) };
         body.finish_if_complete();

@@ -185,7 +185,8 @@ impl IdleConnections {
     /// Returns the newest connection to a server that is fit for a request, if possible one of this thread. A request that cannot be repeated gets only
     /// one that the origin is not about to close.
     pub(super) fn take(&self, server: &OriginServer, may_repeat: bool) -> Option<Http1Connection> {
-        let (now, home) = (Instant::now(), Handle::current().id());
+        let now = Instant::now();
+        let home = Handle::current().id();
         let mut state = self.state.lock();
         let idle = state.by_server.get_mut(server)?;
         let is_fit = |(connection, since): &(Http1Connection, Instant)| {

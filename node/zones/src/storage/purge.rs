@@ -101,7 +101,8 @@ pub(crate) fn is_purged(records: &Records, zone: &Zone, entry: &Entry) -> bool {
 /// The same for an entry of a pin. It may be the only copy, so only the purge of its path, a prefix or its zone removes it.
 pub(crate) fn is_purged_from_pin(records: &Records, zone: &Zone, entry: &Entry) -> bool {
     is_purged_by(records, entry, |requested| {
-        let (folder, hash) = (folder(zone.name()), path_hash(&entry.target));
+        let folder = folder(zone.name());
+        let hash = path_hash(&entry.target);
         records.last_arrival(&hashed_key(&folder, PATHS, hash)) >= Some(requested)
             || slots::last_arrival_for_pin(records, &folder, hash) >= Some(requested)
             || has_wide_record(records, &folder, &entry.target, requested)

@@ -32,7 +32,8 @@ impl Backend {
             if request.uri() == "/only-https" && !is_https {
                 response = response.status(301).header("location", "https://a.example/only-https");
             }
-            let response = response.header("cache-control", "no-store").body(Body::from(name)).unwrap();
+            let body = if request.uri() == "/long" { Body::from(vec![0; 8 * MIB]) } else { Body::from(name) };
+            let response = response.header("cache-control", "no-store").body(body).unwrap();
             std::future::ready(Ok::<_, Infallible>(response))
         });
         let listener = Arc::clone(&backend.origin.0);
@@ -125,7 +126,7 @@ async fn balanced_origins_take_turns_but_a_login_stays() {
 #[tokio::test]
 async fn an_origin_counts_as_busy_until_the_end_of_its_body() {
     let (_backends, node) = start("'balance': true").await;
-    let unread = node.send("POST /", "", "").await.unwrap();
+    let unread = node.send("POST /long", "", "").await.unwrap();
     assert_eq!(names(&node, "POST /", "").await, "second second second second");
     drop(unread);
 }

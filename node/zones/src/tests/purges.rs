@@ -129,7 +129,8 @@ async fn any_number_of_purges_removes_exactly_what_they_name() {
 async fn a_fetch_from_before_a_forgotten_purge_is_not_stored() {
     let origin = Origin::new().await;
     let node = Node::new(&origin);
-    let (request, exchange) = (node.begin("/0", ""), origin.next().await);
+    let request = node.begin("/0", "");
+    let exchange = origin.next().await;
     let paths = Vec::from_iter((0..6000).map(|number| PurgeScope::Path(format!("/{number}"))));
     node.zones.purge("a.example", &paths).await.unwrap();
     assert!(node.zones.forget_purges().await);

@@ -109,10 +109,11 @@ fn find_cause<'a>(
     }
     let whole = all_paths(zone)?;
     let own = within_zone(&rule.path, zone).unwrap_or(own);
-    let hiding = earlier.iter().find(|first| {
-        PathPattern::parse_for_zone(&first.path).is_ok_and(|first| first.covers(&own) || first.covers(&whole))
-    });
-    hiding.map(|first| Cause::EarlierRule(&first.path))
+    let parse = |first: &'a ZoneRule| Some((PathPattern::parse_for_zone(&first.path).ok()?, first));
+    let earlier = Vec::from_iter(earlier.iter().filter_map(parse));
+    let find = |paths: &PathPattern| paths.find_cover(earlier.iter().map(|(pattern, _)| pattern));
+    let (_, first) = earlier.get([own, whole].iter().filter_map(find).min()?)?;
+    Some(Cause::EarlierRule(&first.path))
 }
 
 fn find_bypass<'a>(rule: &ZoneRule, later: &'a [ZoneRule]) -> Option<Cause<'a>> {

@@ -40,7 +40,9 @@ impl Zones {
         // The first sweep is for the purges that the last run has left.
         let swept_earlier = UNIX_EPOCH + Duration::from_micros(state_row(cache, SWEPT).await.unwrap_or(0));
         let mut has_failed = false;
-        let (mut version, mut not_before, mut forget_from) = (0, Instant::now(), Instant::now());
+        let mut version = 0;
+        let mut not_before = Instant::now();
+        let mut forget_from = Instant::now();
         loop {
             sleep(CHECK_INTERVAL).await;
             if Instant::now() >= forget_from {

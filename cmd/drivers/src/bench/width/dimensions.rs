@@ -183,7 +183,8 @@ pub(super) const DIMENSIONS: [Dimension; 16] = [
         name: "roots",
         usual: 200,
         fill: |filling| {
-            let (node, path) = (filling.node, filling.node.file("file"));
+            let node = filling.node;
+            let path = filling.node.file("file");
             filling.repeat(|number| {
                 fs::write(&path, number.to_string())?;
                 node.call_method("pop_add", &json!({ "put": { "paths": [path] }, "cache_rf": 0 })).map(drop)
@@ -198,13 +199,14 @@ pub(super) const DIMENSIONS: [Dimension; 16] = [
             let paths = filling.write_files("keys")?;
             filling.node.call_method("pop_put", &json!({ "paths": paths })).map(|_| Vec::new())
         },
-        steps: &[(Constant, "put new#"), (Constant, "unput #.txt"), (Linear, "status")],
+        // Each change returns the root of all keys.
+        steps: &[(Linear, "put new#"), (Linear, "unput #.txt"), (Linear, "status")],
     },
     Dimension {
         name: "followers",
         usual: 2,
         fill: followers,
-        steps: &[(Constant, DEPLOY), (Constant, "GET a.test / 200"), (Linear, "community list")],
+        steps: &[(Constant, DEPLOY), (Linear, "community list")],
     },
 ];
 

@@ -45,7 +45,8 @@ pub(super) async fn find_offer(
 
 /// Returns the offers of the directory of a file.
 async fn directory_offers(state: &GatewayState, file: &SiteFile) -> Option<Arc<DirectoryOffers>> {
-    let (root, path) = (file.root, file.path.split_last()?.1.to_vec());
+    let root = file.root;
+    let path = file.path.split_last()?.1.to_vec();
     let key = sha256(&[root.to_bytes(), path.join("/").into_bytes()].concat());
     let reader = file.reader.stored_only();
     let read = reader.read(move |blocks| {
@@ -63,7 +64,8 @@ pub(in crate::handler) async fn stored_dictionaries(
     visitor: &Visitor,
     head: &Parts,
 ) -> Vec<StoredDictionary> {
-    let (files, url) = (SiteFiles::stored(state, site), rule_request(visitor, &head.uri, &head.headers));
+    let files = SiteFiles::stored(state, site);
+    let url = rule_request(visitor, &head.uri, &head.headers);
     let mut found: Vec<StoredDictionary> = Vec::new();
     let Ok(path) = decode_path(head.uri.path()) else { return found };
     if files.is_withheld(site.version.root, &url).await {
@@ -71,7 +73,8 @@ pub(in crate::handler) async fn stored_dictionaries(
     }
     for root in site.version.with_earlier() {
         let Ok(Some(file)) = files.find(root, path.segments.clone()).await else { continue };
-        let (cid, id) = (file.resolved.cid, sha256(&file.resolved.cid.to_bytes()));
+        let cid = file.resolved.cid;
+        let id = sha256(&file.resolved.cid.to_bytes());
         if let ContentKind::File(size) = file.resolved.kind
             && SIZES.contains(&size.get())
             && found.iter().all(|other| other.id != id)

@@ -91,7 +91,8 @@ impl<'a> SiteFiles<'a> {
 
     /// Returns a reader for a path, which retrieves missing blocks for every client.
     fn reader(&self, root: Cid, path: Vec<String>) -> ContentReader {
-        let (bytes, cdn_loop) = (self.bytes, self.cdn_loop.clone().unwrap_or_default());
+        let bytes = self.bytes;
+        let cdn_loop = self.cdn_loop.clone().unwrap_or_default();
         let request = RetrievalRequest {
             root,
             path,

@@ -30,6 +30,8 @@ const HOLDERS: &str = "records/holders";
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The same for a node that knows none: it is the only member, or its volume is new.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long after its start a node waits at most, while a member is still sending what it has missed.
+const MAX_CATCH_UP: Duration = Duration::from_secs(300);
 /// How long a writer waits for holders that are connected, but do not answer.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -59,6 +61,8 @@ pub(crate) struct SharedRecords {
     /// The last change that is known to be on disk.
     synced: AtomicU64,
     opened: Instant,
+    /// Its start, or the last part of the records that it is catching up with.
+    waiting_since: Mutex<Instant>,
     state: KeyValueStore,
     pool: Pool,
 }
@@ -103,6 +107,7 @@ impl Records {
             unsaved: Mutex::new(unsaved),
             failure: Mutex::default(),
             opened: Instant::now(),
+            waiting_since: Mutex::new(Instant::now()),
             state,
             pool,
         })))
@@ -321,8 +326,8 @@ impl Records {
         self.0.holders.borrow().outcome(name, u64::MAX).is_none()
     }
 
-    /// Waits until this node has learned what was written while it was away, or has found no member for up to ten
-    /// seconds after its start. From then on, it returns at once, and is cheap enough for each request. Cancel safe.
+    /// Waits until this node has learned what was written while it was away, or has heard from no member for up to
+    /// ten seconds. From then on, it returns at once, and is cheap enough for each request. Cancel safe.
     pub async fn caught_up(&self) {
         while let Some(deadline) = self.catch_up_deadline() {
             let mut holders = self.0.holders.subscribe();
@@ -334,7 +339,7 @@ impl Records {
     /// Returns whether [`Self::caught_up`] would return at once.
     pub fn is_caught_up(&self) -> bool {
         self.0.marks.is_caught_up(|| {
-            self.0.holders.borrow().is_current || self.0.opened.elapsed() >= CATCH_UP_TIMEOUT
+            self.0.holders.borrow().is_current || self.0.waiting_since.lock().elapsed() >= CATCH_UP_TIMEOUT
         }) || self.catch_up_deadline().is_none()
     }
 
@@ -450,6 +455,9 @@ impl Records {
         is_complete: bool,
         is_current: bool,
     ) -> Result<(), RecordError> {
+        if !is_complete && self.catch_up_deadline().is_some() && self.0.opened.elapsed() < MAX_CATCH_UP {
+            *self.0.waiting_since.lock() = Instant::now();
+        }
         let (now, mut is_outdated) = (SystemTime::now(), false);
         self.0.holders.send_modify(|holders| is_outdated = holders.on_contact(name, now));
         // Members that are all blank have nothing to tell each other.
@@ -480,7 +488,8 @@ impl Records {
     fn catch_up_deadline(&self) -> Option<Instant> {
         let holders = self.0.holders.borrow();
         let limit = if holders.is_empty() { DISCOVERY_TIMEOUT } else { CATCH_UP_TIMEOUT };
-        Some(self.0.opened + limit).filter(|deadline| !holders.is_current && Instant::now() < *deadline)
+        Some(*self.0.waiting_since.lock() + limit)
+            .filter(|deadline| !holders.is_current && Instant::now() < *deadline)
     }
 
     /// Stores the record that `make` returns as one of this node.

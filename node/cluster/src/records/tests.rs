@@ -180,6 +180,19 @@ async fn a_node_that_is_alone_waits_longer_for_members_that_it_knows() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_node_waits_as_long_as_a_member_is_still_sending() {
+    let (records, _dir) = node(true);
+    for _ in 0..5 {
+        assert!(!records.is_caught_up());
+        records.receive("member 1", Update::default()).await.unwrap();
+        tokio::time::advance(Duration::from_secs(9)).await;
+    }
+    tokio::time::advance(Duration::from_secs(1)).await;
+    records.receive("member 1", Update::default()).await.unwrap();
+    assert!(records.is_caught_up());
+}
+
 #[test]
 fn after_a_restart_of_all_members_each_waits_for_all_others() {
     let (mut holders, now) = (Holders::default(), SystemTime::now());

@@ -63,8 +63,7 @@ async fn run(
         HostCommand::Purge(name) => {
             let zone = hosts::parse_zone_name(name).map_err(HostError::from)?;
             let client = access::authorize(tokens, head, &Grant::Purge(zone.clone())).await?;
-            let form = if query.is_empty() { body.read_form().await? } else { query.into() };
-            let result = state.content.purge(&zone, &parse_purge_scopes(&form)?).await?;
+            let result = state.content.purge(&zone, &read_purge_scopes(head, body).await?).await?;
             tracing::info!(client = client.name(), zone, "zone purged over HTTP");
             return Ok(result);
         }
@@ -209,6 +208,22 @@ fn parse_site_command(action: SiteAction, site: &str, query: &str) -> Result<Sit
         }
     }
     Ok(command)
+}
+
+/// Reads the query and the form of a purge. Beside a query, any other body is ignored, because webhooks send their own.
+async fn read_purge_scopes(head: &Parts, body: &mut UploadBody) -> Result<Vec<PurgeScope>, HttpError> {
+    let Some(query) = head.uri.query().filter(|query| !query.is_empty()) else {
+        return parse_purge_scopes(&body.read_form().await?);
+    };
+    let mut scopes = parse_purge_scopes(query.as_bytes())?;
+    let kind = head.headers.get(header::CONTENT_TYPE);
+    if kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/x-www-form-urlencoded")) {
+        let form = body.read_form().await?;
+        if ["path=", "prefix=", "group="].iter().any(|start| form.starts_with(start.as_bytes())) {
+            scopes.extend(parse_purge_scopes(&form)?);
+        }
+    }
+    Ok(scopes)
 }
 
 /// Parses the query or the form of a purge. There is no default, so that a mistake does not empty the cache.

@@ -33,8 +33,12 @@ impl Setup {
     async fn post(&self, path: &str, word: &str, body: impl Into<Body>) -> u16 {
         let token = format!("Bearer {}", vec![word; if word == "purge" { 4 } else { 3 }].join("-"));
         let host = if path == "/" { "localhost" } else { "www.example" };
-        let request =
-            request("POST", path, &[("host", host), ("authorization", &token)]).map(|_| body.into());
+        let headers = [
+            ("host", host),
+            ("authorization", &token),
+            ("content-type", "application/x-www-form-urlencoded"),
+        ];
+        let request = request("POST", path, &headers).map(|_| body.into());
         handle(Arc::clone(&self.state), request, Peer::at(Ipv4Addr::LOCALHOST)).await.status().as_u16()
     }
 
@@ -94,6 +98,15 @@ async fn a_deploy_has_the_limits_of_an_upload() {
     assert_eq!(setup.post(path, "deploy", "0123456789").await, 200);
     assert_eq!(setup.post(path, "deploy", "0123456789").await, 429);
     assert_eq!(setup.commands(), ["www.example false 0123456789"]);
+}
+
+#[tokio::test]
+async fn a_purge_adds_its_form_to_its_query_and_ignores_the_body_of_a_webhook() {
+    let setup = Setup::new();
+    for (body, status) in [("path=/b", 200), ("{\"event\": 1}", 200), ("path=b", 400)] {
+        assert_eq!(setup.post("/.pop/purge/www.example?path=/a", "purge", body).await, status, "{body}");
+    }
+    assert_eq!(setup.commands(), [r#"www.example [Path("/a"), Path("/b")]"#, r#"www.example [Path("/a")]"#]);
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 pub const REVALIDATE: HeaderValue = HeaderValue::from_static("public, max-age=0, must-revalidate");
 /// The `Cache-Control` with which a browser keeps a file of a site until the next deploy. Shared caches still ask each time.
 pub(crate) const KEPT_AS_DICTIONARY: HeaderValue =
-    HeaderValue::from_static("public, max-age=0, s-maxage=0, stale-while-revalidate=2592000");
+    HeaderValue::from_static("public, max-age=0, proxy-revalidate, stale-while-revalidate=2592000");
 
 /// The response headers that scripts from other origins may read.
 const EXPOSED: &str = "Accept-Ranges, Cache-Status, Content-Disposition, Content-Length, Content-Location, \

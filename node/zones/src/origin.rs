@@ -55,6 +55,7 @@ use crate::request::{MEMBER_HEADER, MakeHead, ZoneRequest};
 use crate::rules::compression::{COMPRESSED_HEADER, PLAIN_HEADER};
 use crate::rules::fields::{self, FORWARDED_HOST};
 use crate::rules::location::{self, Visit};
+use crate::rules::range::content_length;
 use crate::rules::terms::TERMS_HEADER;
 use crate::rules::vary;
 use crate::zone::source::{Source, web_url};
@@ -392,6 +393,12 @@ fn clean(status: StatusCode, mut headers: HeaderMap) -> HeaderMap {
             || name == PLAIN_HEADER
             || (is_chunked && name == "content-length")
     });
+    // HTTP/2 allows only one value. hyper has checked that all are equal.
+    if fields::items(&headers, header::CONTENT_LENGTH).nth(1).is_some()
+        && let Some(length) = content_length(&headers)
+    {
+        headers.insert(header::CONTENT_LENGTH, fields::from_number(length));
+    }
     headers.entry(header::DATE).or_insert_with(|| fields::value(httpdate::fmt_http_date(SystemTime::now())));
     headers
 }
@@ -434,6 +441,15 @@ mod tests {
             assert_eq!(fields::joined(&cleaned, header::TRAILER, b","), b"a,b");
             assert_eq!(cleaned.contains_key(header::UPGRADE), has_upgrade);
             assert!(!cleaned.contains_key(header::CONNECTION));
+        }
+    }
+
+    #[test]
+    fn a_repeated_length_is_sent_once() {
+        for lines in [&["5", "5"][..], &["5, 5"], &["5"]] {
+            let lines = lines.iter().map(|line| (header::CONTENT_LENGTH, HeaderValue::from_static(line)));
+            let cleaned = clean(StatusCode::OK, lines.collect());
+            assert_eq!(fields::joined(&cleaned, header::CONTENT_LENGTH, b","), b"5");
         }
     }
 

@@ -161,7 +161,7 @@ fn a_site_gives_a_lifetime_only_to_the_files_of_a_framework() {
     let head = visitor.load("/_astro/page.Bx3a9_kQ.js").unwrap().head;
     assert_eq!(
         head.header("cache-control"),
-        Some("public, max-age=0, s-maxage=0, stale-while-revalidate=2592000")
+        Some("public, max-age=0, proxy-revalidate, stale-while-revalidate=2592000")
     );
     assert!(head.header("use-as-dictionary").is_some());
 }

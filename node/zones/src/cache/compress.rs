@@ -1,9 +1,9 @@
-//! The bodies that are read whole before a client gets them: for their compression, or for their difference.
+//! The bodies that are read whole before a client gets them: for their compression, or for a comparison.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{StatusCode, header};
+use http::StatusCode;
 use pop_server::dictionary;
 use pop_units::ByteCount;
 use tokio::time::{Instant, timeout_at};
@@ -14,7 +14,7 @@ use crate::request::ZoneRequest;
 use crate::rules::compression;
 use crate::rules::compression::SIZES;
 use crate::rules::range::ContentRange;
-use crate::upstream::download::{BodyEnd, Download};
+use crate::upstream::download::Download;
 use crate::upstream::reply::Reply;
 
 /// How long a client waits for the end of a body that is to be compressed. After that, it gets the plain one.
@@ -23,14 +23,14 @@ const MAX_WAIT: Duration = Duration::from_secs(5);
 const STREAM_WAIT: Duration = Duration::from_millis(300);
 /// The number of bytes of such a body that earn it another millisecond. A file arrives faster than that.
 const BYTES_PER_MILLISECOND: u64 = 256;
+/// How long a client waits for the end of a large body that is compared.
+const COMPARISON_WAIT: Duration = Duration::from_secs(1);
 /// The memory in MiB that an encoder needs besides the body.
 const ENCODER_MIB: u64 = 4;
 
 /// Replaces the body of a reply that will be stored, if that is text and the client accepts a compression.
 pub(crate) async fn compress(cache: &Cache, request: &ZoneRequest, reply: &mut Reply) -> Result<(), Failure> {
-    // A comparison with the response to a user has read a small body already.
-    let rest = reply.body.expected.map(|expected| expected + reply.body.unread_size());
-    let size = ContentRange::parse(&reply.headers).map(|part| part.size).or(rest);
+    let size = ContentRange::parse(&reply.headers).map(|part| part.size).or(reply.body.size());
     if !reply.status.is_success() || !compression::is_compressible(&reply.headers, size) {
         return Ok(());
     }
@@ -55,29 +55,20 @@ pub(crate) async fn compress(cache: &Cache, request: &ZoneRequest, reply: &mut R
     Ok(())
 }
 
-/// States the length of a script that is passed to a user, if it arrives in time. Only then can it be a dictionary or a difference.
-pub(crate) async fn measure_script(
+/// Returns a body for a comparison, if it arrives in time and there is memory for it. Otherwise it stays unread.
+pub(crate) async fn read_for_comparison(
     cache: &Cache,
-    request: &ZoneRequest,
-    reply: &mut Reply,
-) -> Result<(), Failure> {
-    let is_wanted = request.zone.behaviour.compresses
-        && reply.status == StatusCode::OK
-        && reply.body.expected.is_none()
-        && reply.body.end == BodyEnd::Strict
-        && dictionary::pattern(&request.target.clone().into()).is_some();
-    if !is_wanted {
-        return Ok(());
+    body: &mut Download,
+) -> Result<Option<Bytes>, Failure> {
+    let size = body.size().unwrap_or(*SIZES.end());
+    if size > *SIZES.end() {
+        return Ok(None);
     }
-    let deadline = Instant::now() + MAX_WAIT;
-    let permit = timeout_at(Instant::now() + STREAM_WAIT, cache.compression.reserve(SIZES.end() >> 20)).await;
-    if let Ok(Some(_permit)) = permit
-        && let Some(whole) = read_in_time(&mut reply.body, deadline).await?
-    {
-        reply.headers.insert(header::CONTENT_LENGTH, whole.len().into());
-        reply.body.replace(whole);
+    let deadline = Instant::now() + COMPARISON_WAIT;
+    match timeout_at(Instant::now() + STREAM_WAIT, cache.compression.reserve((size >> 20) + 1)).await {
+        Ok(Some(_permit)) => read_in_time(body, deadline).await,
+        Ok(None) | Err(_) => Ok(None),
     }
-    Ok(())
 }
 
 /// Returns a whole body, unless it is too large or too slow. It then stays unread.

@@ -263,7 +263,7 @@ impl Fetch {
 
     /// Stores a response if the rules and the space permit it.
     async fn store(&self, mut reply: Reply) -> Result<FetchOutcome, Failure> {
-        let (mut status, mut headers, mut size) = (reply.status, reply.headers.clone(), reply.body.expected);
+        let (mut status, mut headers, mut size) = (reply.status, reply.headers.clone(), reply.body.size());
         let mut sent = 0..size.unwrap_or(u64::MAX);
         if let Some(part) = ContentRange::parse(&headers).filter(|_| status == StatusCode::PARTIAL_CONTENT) {
             reply.body.expected = Some(part.range.end - part.range.start);

@@ -211,3 +211,33 @@ async fn a_script_of_a_user_gets_its_length_if_the_zone_sends_differences() {
         assert_eq!(answer.headers.get("content-length").map(|value| value.to_str().unwrap()), length);
     }
 }
+
+#[tokio::test]
+async fn large_bodies_are_compared_by_their_bytes_and_stored_whole() {
+    for (strangers, is_shared) in [("a", true), ("b", false)] {
+        let (origin, node) = start(APP).await;
+        let headers = format!("{PUBLIC} | etag: W/\"1\"");
+        let [own, other] = ["a", strangers].map(|letter| letter.repeat(100_000));
+        let user = node.begin("/x", ANNA);
+        origin.answer(200, &headers, &own).await;
+        assert!(finish(user).await.is(200, own.as_bytes()));
+        origin.answer(200, &headers, &other).await;
+        assert!(visit(&node, &[], "").await.is(200, other.as_bytes()));
+        let user = node.begin("/x", BEN);
+        if !is_shared {
+            origin.answer(200, &headers, &own).await;
+        }
+        assert!(finish(user).await.is(200, own.as_bytes()));
+    }
+}
+
+#[tokio::test]
+async fn no_variant_of_a_file_that_differs_for_users_reaches_them() {
+    let (origin, node) = start(APP).await;
+    serve(&origin, &format!("{PUBLIC} | vary: accept-language"), |user| (200, user));
+    for (headers, page) in
+        [(ANNA, "anna"), ("accept-language: de", "nobody"), ("accept-language: de | cookie: user=ben", "ben")]
+    {
+        assert_eq!(visit(&node, &[], headers).await.text(), page);
+    }
+}

@@ -136,3 +136,21 @@ async fn a_response_that_is_reset_without_an_error_fails_and_is_not_stored() {
     assert!(soon(response.into_body().collect()).await.is_err());
     assert!(node.wait_for_bodies(0).await.is_empty());
 }
+
+#[tokio::test]
+async fn trailers_follow_an_empty_body_without_a_length_of_their_own() {
+    let (origin, node) = start("{'http2': true}").await;
+    let request = node.send("POST /x", "", "");
+    let socket = soon(origin.0.accept()).await.unwrap().0;
+    let mut connection = h2::server::handshake(socket).await.unwrap();
+    let (_, mut respond) = soon(connection.accept()).await.unwrap().unwrap();
+    tokio::spawn(async move { while let Some(Ok(_)) = connection.accept().await {} });
+    let head = Response::builder().header("content-length", "0").body(()).unwrap();
+    let mut body = respond.send_response(head, false).unwrap();
+    let sum = http::HeaderMap::from_iter([(http::header::ETAG, 1.into())]);
+    let mut trailers = sum.clone();
+    trailers.insert("content-length", 0.into());
+    body.send_trailers(trailers).unwrap();
+    let body = soon(request.await.unwrap().into_body().collect()).await.unwrap();
+    assert_eq!(body.trailers(), Some(&sum));
+}

@@ -131,3 +131,17 @@ async fn the_conditions_of_a_client_apply_to_a_shared_fetch_that_is_not_stored()
         assert_eq!(finish(request).await.status, status, "{condition}");
     }
 }
+
+#[tokio::test]
+async fn a_text_that_is_too_slow_for_its_compression_arrives_whole() {
+    let (origin, node) = super::policies::start("{'compress': true}").await;
+    let text = "x".repeat(200_000);
+    let request = node.begin("/x", "accept-encoding: gzip");
+    let mut exchange = origin.next().await;
+    exchange.send_head(200, &format!("{FRESH} | content-type: text/plain | content-length: 200000")).await;
+    exchange.send(&text.as_bytes()[..80_000]).await;
+    eventually(|| request.is_finished()).await;
+    exchange.send(&text.as_bytes()[80_000..]).await;
+    let answer = finish(request).await;
+    assert!(answer.is(200, text.as_bytes()), "{:?}", answer.headers);
+}

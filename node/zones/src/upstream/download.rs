@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{FutureExt, stream};
-use http::HeaderMap;
+use http::{HeaderMap, header};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Body as _, Frame};
 use pop_server::hosts::Body;
@@ -133,6 +133,11 @@ impl Download {
         self
     }
 
+    /// Returns the number of bytes that have not been returned, if it is declared.
+    pub(crate) fn size(&self) -> Option<u64> {
+        self.expected.map(|expected| expected + self.unread_size())
+    }
+
     /// Returns the number of bytes that were put back.
     pub(crate) fn unread_size(&self) -> u64 {
         ByteCount::of(&self.unread).get()
@@ -175,8 +180,9 @@ impl Download {
     pub(crate) fn into_body(mut self) -> Body {
         self.release_permit();
         // A gRPC client takes the status from the head only if the response ends with it.
-        let has_ended =
-            self.expected.map_or(self.body.is_end_stream() && self.trailers.is_none(), |rest| rest == 0);
+        let is_over = self.body.is_end_stream() && self.trailers.is_none();
+        let may_have_trailers = !is_over && self.sender.member.is_none() && self.sender.zone.policy.http2;
+        let has_ended = self.expected.map_or(is_over, |rest| rest == 0 && !may_have_trailers);
         if has_ended && self.unread.is_empty() {
             return Body::empty();
         }
@@ -234,6 +240,8 @@ impl Download {
         };
         let data = frame.into_data().unwrap_or_else(|frame| {
             self.trailers = frame.into_trailers().ok();
+            // A client with HTTP/2 would reset the stream.
+            self.trailers.iter_mut().for_each(|trailers| _ = trailers.remove(header::CONTENT_LENGTH));
             Bytes::new()
         });
         if self.sender.member.is_none() {

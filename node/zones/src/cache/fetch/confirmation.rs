@@ -5,10 +5,11 @@
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, StatusCode, header};
+use pop_server::dictionary;
 
 use super::{Fetch, FetchOutcome, FetchPurpose, Fetched};
-use crate::cache::compress::measure_script;
+use crate::cache::compress::read_for_comparison;
 use crate::cache::flights::{Flight, RefusalScope};
 use crate::cache::private_urls::{UrlKeys, Verdict};
 use crate::cache::trace::rule_path;
@@ -20,6 +21,7 @@ use crate::rules::likeness::Likeness;
 use crate::rules::terms::{Terms, set_differs_for_users};
 use crate::rules::vary;
 use crate::storage::parts::SMALL;
+use crate::upstream::download::BodyEnd;
 use crate::upstream::reply::Reply;
 
 /// A confirmation that has not begun.
@@ -50,11 +52,7 @@ impl Fetch {
             return Ok(None);
         }
         let expected = match reply {
-            Some(reply) => {
-                let likeness = self.describe(reply).await?;
-                Box::pin(measure_script(&self.cache, &self.request, reply)).await?;
-                likeness
-            }
+            Some(reply) => Box::pin(self.describe(reply)).await?,
             None => Likeness::of(&headers, None),
         };
         let request = Arc::new(self.request.anonymous(&Vec::from_iter(vary::names(&headers))));
@@ -113,27 +111,45 @@ impl Fetch {
 
     /// Marks a new response if it differs from that to a user.
     pub(super) async fn compare_with_user(&self, reply: &mut Reply) -> Result<(), Failure> {
-        let likeness =
-            if self.confirmed.is_some() { self.describe(reply).await? } else { Likeness::default() };
+        let likeness = if self.confirmed.is_some() {
+            Box::pin(self.describe(reply)).await?
+        } else {
+            Likeness::default()
+        };
         self.mark_difference(&mut reply.headers, &likeness);
         Ok(())
     }
 
-    /// Describes a response, with its bytes if it is small and arrives at once. The body stays unread.
+    /// Describes a response, with its bytes if they arrive in time and are few, or no strong tag stands for them. The body stays unread.
     async fn describe(&self, reply: &mut Reply) -> Result<Likeness, Failure> {
-        let is_small = reply.status != StatusCode::PARTIAL_CONTENT && reply.body.expected <= Some(SMALL);
-        let body = if is_small { self.read_small(reply).await? } else { None };
+        let is_whole = reply.status != StatusCode::PARTIAL_CONTENT;
+        let mut body =
+            if is_whole && reply.body.expected <= Some(SMALL) { self.read_small(reply).await? } else { None };
+        let has_strong_tag =
+            reply.headers.get(header::ETAG).is_some_and(|tag| tag.as_bytes().starts_with(b"\""));
+        let is_script = self.request.zone.behaviour.compresses
+            && dictionary::pattern(&self.request.target.clone().into()).is_some();
+        let needs_length = is_script && reply.body.expected.is_none() && reply.body.end == BodyEnd::Strict;
+        if body.is_none() && is_whole && (needs_length || !has_strong_tag) {
+            let read = read_for_comparison(&self.cache, &mut reply.body).await;
+            body = read.map_err(|failure| if reply.is_from_member() { Failure::Gone } else { failure })?;
+        }
         let likeness = Likeness::of(&reply.headers, body.as_deref());
+        // Only a script with a length can be a dictionary or a difference.
+        if let Some(body) = body.as_ref().filter(|_| needs_length) {
+            reply.headers.insert(header::CONTENT_LENGTH, body.len().into());
+        }
         reply.body.unread(body.unwrap_or_default());
         Ok(likeness)
     }
 
-    /// Keeps a response from users if the last confirmation has shown that they get another one.
+    /// Keeps a response from users if a confirmation for any variant of its URL has shown that they get another one.
     pub(super) fn mark_difference(&self, headers: &mut HeaderMap, likeness: &Likeness) {
         let differed = || {
-            let stale = self.stale.as_ref().filter(|stale| !stale.freshness.is_for_users);
+            let variants = self.cache.entries.get(&self.request.key);
+            let mut others = self.stale.iter().chain(&variants).filter(|other| !other.freshness.is_for_users);
             Terms::of(headers).differs_for_users
-                || stale.is_some_and(|stale| Terms::of(&stale.headers()).differs_for_users)
+                || others.any(|other| Terms::of(&other.headers()).differs_for_users)
         };
         let differs = self.confirmed.as_ref().map_or_else(differed, |user| user.differs_from(likeness));
         set_differs_for_users(headers, differs);

@@ -20,10 +20,6 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::reload;
 use tracing_subscriber::util::SubscriberInitExt;
 
-/// The crates whose messages `log_level` selects, without their prefix.
-const LOGGED_CRATES: &str = "node backup config content interledger money retrieval rpc_server task trade net gateway \
-                             exchange store wallet chain links http_server serving";
-
 /// Maximum number of bytes in the queue. Further lines are dropped and counted.
 const MAX_QUEUED: usize = 4 * 1024 * 1024;
 /// How long [`flush_log`] waits for the remaining lines to be written.
@@ -93,9 +89,8 @@ pub(crate) fn set_level(config: &Config) {
 fn targets(config: &Config) -> Targets {
     let level = config.log_level.as_str();
     let quiet = if level == "trace" { "debug" } else { "warn" };
-    let own: String = LOGGED_CRATES.split_whitespace().map(|name| format!(",pop_{name}={level}")).collect();
     // The caller reports a certificate that it has refused, with the server's name.
-    format!("{quiet},libp2p_kad=error,rustls_platform_verifier=off{own}").parse().unwrap_or_default()
+    format!("{quiet},libp2p_kad=error,rustls_platform_verifier=off,pop_={level}").parse().unwrap_or_default()
 }
 
 /// Writes the message or another field of an event as text.
@@ -246,6 +241,15 @@ mod tests {
     use std::time::Instant;
 
     use super::*;
+
+    #[test]
+    fn the_level_applies_to_all_crates_of_the_project_and_to_no_library() {
+        let targets = targets(&Config::default());
+        for (target, is_logged) in [("pop_node::log", true), ("pop_cluster::records", true), ("hyper", false)]
+        {
+            assert_eq!(targets.would_enable(target, &tracing::Level::INFO), is_logged, "{target}");
+        }
+    }
 
     /// A writer that blocks until the test releases it, and that fails on every second write.
     struct BlockedWriter {

@@ -63,7 +63,7 @@ pub(crate) struct SharedRecords {
     opened: Instant,
     /// Its start, or the last part of the records that it is catching up with.
     waiting_since: Mutex<Instant>,
-    state: KeyValueStore,
+    pub(crate) state: KeyValueStore,
     pool: Pool,
 }
 

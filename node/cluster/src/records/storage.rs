@@ -13,6 +13,13 @@ pub(crate) const RECORDS: &str = "records";
 /// The table of the signed records that have ceased to count. A restore reads only [`RECORDS`] to find the sites of a backup.
 pub(crate) const VOID: &str = "records/void";
 
+/// The number of replaced purges whose rows one write deletes, besides two for each row that it adds. Deleting all rows of a
+/// fold at once would keep other writers and the members waiting for seconds.
+#[cfg(not(test))]
+const DELETED_PURGES: usize = 1000;
+#[cfg(test)]
+pub(crate) const DELETED_PURGES: usize = 100;
+
 /// The changes that are not on disk: by the key of each row, its record, or `None` if it is to be deleted.
 ///
 /// A replaced record leaves it, so the limits of the table bound it.
@@ -70,8 +77,22 @@ impl UnsavedRows {
         self.save(state)
     }
 
-    /// Writes the rows without a sync. Blocks the thread.
+    /// Writes the rows without a sync, and leaves the deletion of many purges to later writes. Blocks the thread.
     pub(crate) fn save(&mut self, state: &KeyValueStore) -> Result<(), KeyValueError> {
+        let allowed = DELETED_PURGES + 2 * self.rows.values().flatten().count();
+        let mut count = 0;
+        let is_late = |key: &String, record: &mut Option<Arc<Record>>| {
+            let is_purge = record.is_none() && key.starts_with(CACHE_FOLDER);
+            count += usize::from(is_purge);
+            is_purge && count > allowed
+        };
+        let mut late: BTreeMap<_, _> = self.rows.extract_if(.., is_late).collect();
+        let written = self.write(state);
+        self.rows.append(&mut late);
+        written
+    }
+
+    fn write(&mut self, state: &KeyValueStore) -> Result<(), KeyValueError> {
         let added = || self.rows.iter().filter_map(|(key, record)| Some((key, record.as_ref()?)));
         if added().next().is_none() {
             return Ok(());

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::*;
 use crate::records::record::FOLD;
 use crate::records::replica::MAX_PURGES;
+use crate::records::storage::{DELETED_PURGES, RECORDS, UnsavedRows};
 
 const KEYS: [&str; 5] = ["cache/a/", "cache/a/1", "cache/a/2", "cache/b/", "cache/b/1"];
 
@@ -141,4 +142,22 @@ async fn the_fullest_zone_is_folded_on_all_members() {
         assert_eq!(keys, ["cache/a/", "cache/b/1", "cache/b/2"]);
         assert!(is_purged(records, requested));
     }
+}
+
+#[tokio::test]
+async fn the_rows_of_many_replaced_purges_are_deleted_over_several_writes() {
+    let (records, _dir) = node(false);
+    let state = &records.0.state;
+    let mut rows = UnsavedRows::default();
+    let write = |rows: &mut UnsavedRows, keys: &[String]| {
+        for key in keys {
+            rows.put(key.clone(), Arc::new(Record::new(key.clone(), Stamp::default(), Some(Vec::new()))));
+        }
+        rows.save(state).unwrap();
+        state.scan(RECORDS, b"cache/a/").unwrap().len()
+    };
+    let old = Vec::from_iter((0..3 * DELETED_PURGES).map(|number| format!("cache/a/{number}")));
+    assert_eq!(write(&mut rows, &old), 300);
+    old.into_iter().for_each(|key| rows.delete(key));
+    assert_eq!([1, 2, 3].map(|number| write(&mut rows, &[format!("cache/b/{number}")])), [198, 96, 0]);
 }

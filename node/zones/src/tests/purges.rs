@@ -134,7 +134,8 @@ async fn a_fetch_from_before_a_forgotten_purge_is_not_stored() {
     let paths = Vec::from_iter((0..6000).map(|number| PurgeScope::Path(format!("/{number}"))));
     node.zones.purge("a.example", &paths).await.unwrap();
     assert!(node.zones.forget_purges().await);
-    assert!(node.zones.cache.records.count_unshared_purges() < Some(3000));
+    // The periodic task may have begun first.
+    eventually(|| node.zones.cache.records.count_unshared_purges() < Some(3000)).await;
     exchange.answer(200, FRESH, "old").await;
     finish(request).await;
     assert_eq!(node.count_stored("/0").await, 0);

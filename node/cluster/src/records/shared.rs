@@ -30,7 +30,7 @@ const HOLDERS: &str = "records/holders";
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The same for a node that knows none: it is the only member, or its volume is new.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long after its start a node waits at most, while a member is still sending what it has missed.
+/// How long after its start a node waits at most, while a member is still sending the missed records.
 const MAX_CATCH_UP: Duration = Duration::from_secs(300);
 /// How long a writer waits for holders that are connected, but do not answer.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
@@ -61,7 +61,7 @@ pub(crate) struct SharedRecords {
     /// The last change that is known to be on disk.
     synced: AtomicU64,
     opened: Instant,
-    /// Its start, or the last part of the records that it is catching up with.
+    /// When the node started, or when a member last sent a part of the records that the node has missed.
     waiting_since: Mutex<Instant>,
     pub(crate) state: KeyValueStore,
     pool: Pool,

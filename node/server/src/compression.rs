@@ -43,6 +43,15 @@ impl Encoding {
         }
     }
 
+    /// Returns a reader of the plain form of a body.
+    pub fn decoder<'a>(self, encoded: &'a [u8]) -> Box<dyn Read + 'a> {
+        match self {
+            Self::Identity => Box::new(encoded),
+            Self::Brotli => Box::new(brotli::Decompressor::new(encoded, 64 << 10)),
+            Self::Gzip => Box::new(flate2::read::MultiGzDecoder::new(encoded)),
+        }
+    }
+
     /// Compresses a body. With `is_best`, brotli saves a tenth more and takes fifty times as long. Blocks the thread.
     pub fn compress(self, plain: &[u8], is_best: bool) -> Vec<u8> {
         let mut packed = Vec::new();

@@ -1,6 +1,7 @@
 //! What all requests and tasks of the cache share.
 
 mod compress;
+mod denied;
 pub(crate) mod explain;
 mod fetch;
 mod fill;
@@ -222,29 +223,16 @@ impl Cache {
         self.pool.run(move || read(&cache.entries)).await.ok()
     }
 
-    /// Returns whether an entry of a zone is neither purged, nor older than the zone.
+    /// Returns whether an entry of a zone is neither purged, denied, nor older than the zone.
     pub(crate) fn is_usable(&self, zone: &ActiveZone, entry: &Entry) -> bool {
         entry.freshness.times.requested >= zone.added
             && !purge::is_purged(&self.records, &zone.config, entry)
-            && !self.is_copy_of_denied(&entry.head)
+            && !self.may_be_denied(zone, &entry.head)
     }
 
     /// Returns whether an entry has a small body that the owner has removed, or that is private.
     pub(crate) fn is_withheld(&self, entry: &Entry) -> bool {
         entry.parts.small.as_ref().is_some_and(|body| self.store.is_withheld(&body.cid()))
-    }
-
-    /// Returns whether a stored head is that of this cache's compressed copy of a denied file.
-    pub(crate) fn is_copy_of_denied(&self, head: &[u8]) -> bool {
-        let mut lines = head.split(|byte| *byte == b'\n');
-        self.entries.objects.withheld_version() > 0
-            && self.is_denied(lines.find_map(|line| line.strip_prefix(b"pop-plain:")))
-    }
-
-    /// Returns whether the text of a CID names a denied block.
-    fn is_denied(&self, block: Option<&[u8]>) -> bool {
-        let block = block.and_then(|text| str::from_utf8(text).ok()?.parse().ok());
-        block.is_some_and(|block| self.store.check_not_denied(&block).is_err())
     }
 
     /// Returns the usable entries of a key that is [loaded](Self::load), the newest first.

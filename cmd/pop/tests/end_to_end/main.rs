@@ -17,6 +17,7 @@ mod connector;
 mod daemon;
 mod damage;
 mod dashboard;
+mod denied_responses;
 mod descriptors;
 mod differences;
 mod doctor;

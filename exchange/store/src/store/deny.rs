@@ -131,6 +131,11 @@ impl Store {
         self.inner.denials().list()
     }
 
+    /// Returns whether the deny list has any entry. Does not access the disk.
+    pub fn has_denials(&self) -> bool {
+        !self.inner.denials().is_empty()
+    }
+
     /// Checks that a block is not denied. Does not access the disk.
     ///
     /// # Errors

@@ -42,11 +42,7 @@ pub(super) fn difference(old: &[u8], new: &[u8], quality: i32) -> Option<Vec<u8>
 
 /// Returns the plain bytes of a file, unless it is invalid or too large.
 pub(super) fn decode(encoding: Encoding, data: &[u8]) -> Option<Vec<u8>> {
-    match encoding {
-        Encoding::Identity => read_file(data),
-        Encoding::Brotli => read_file(brotli::Decompressor::new(data, BUFFER)),
-        Encoding::Gzip => read_file(flate2::read::GzDecoder::new(data)),
-    }
+    read_file(encoding.decoder(data))
 }
 
 fn read_file(reader: impl Read) -> Option<Vec<u8>> {

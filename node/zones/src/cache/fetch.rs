@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use http::{HeaderMap, Method, StatusCode, header};
 use pop_dag::hash::sha256;
 use pop_server::Sender;
 use pop_store::{BodyKind, ObjectBody};
@@ -167,7 +167,7 @@ impl Fetch {
         let is_own = self.purpose == FetchPurpose::Own;
         // What is not stored may be personal, and its compressed size would reveal parts of it.
         let may_compress = request.zone.behaviour.compresses && reply.sender == Sender::Origin;
-        if (is_own || may_compress)
+        if (is_own || may_compress || self.cache.needs_denial_check(&request.zone, &reply))
             && let Err(refusal) = self.admit(status, &reply.headers, &reply)
         {
             return Ok(self.pass(reply, refusal));
@@ -183,6 +183,11 @@ impl Fetch {
         self.compare_with_user(&mut reply).await?;
         if may_compress {
             Box::pin(compress(&self.cache, request, &mut reply)).await?;
+        }
+        if self.cache.needs_denial_check(&request.zone, &reply)
+            && let Some(refusal) = Box::pin(self.cache.check_not_denied(&mut reply)).await?
+        {
+            return Ok(self.pass(reply, refusal));
         }
         Box::pin(self.store(reply)).await
     }
@@ -392,9 +397,7 @@ impl Fetch {
             Err(Refusal::TooLarge)
         } else if reply.has_doubtful_end() {
             Err(Refusal::UnconfirmedEnd)
-        } else if refused == Some(Refusal::Withheld)
-            || self.cache.is_denied(reply.headers.get(compression::PLAIN_HEADER).map(HeaderValue::as_bytes))
-        {
+        } else if refused == Some(Refusal::Withheld) {
             Err(Refusal::Withheld)
         } else {
             Ok(())

@@ -13,7 +13,7 @@ use super::{entity_tags, fields};
 
 /// The mark of a stored response that this cache has compressed, or has had no time for. Clients never get it.
 pub(crate) const COMPRESSED_HEADER: HeaderName = HeaderName::from_static("pop-compressed");
-/// The first block of the plain body of such a response, which a denial of the file names. Clients never get it.
+/// The first block of the plain body of a compressed response, which a denial of the file names. Clients never get it.
 pub(crate) const PLAIN_HEADER: HeaderName = HeaderName::from_static("pop-plain");
 /// The sizes of bodies that are compressed. A smaller one fits into a packet, and a body is in memory meanwhile.
 pub(crate) const SIZES: RangeInclusive<u64> = 256..=8 << 20;
@@ -87,8 +87,8 @@ pub(crate) fn is_postponed(response: &HeaderMap) -> bool {
 
 /// Removes the mark, and weakens the entity tag of a compressed body.
 pub(crate) fn for_client(response: &mut HeaderMap) {
+    response.remove(PLAIN_HEADER);
     if response.remove(COMPRESSED_HEADER) == Some(DONE) {
-        response.remove(PLAIN_HEADER);
         entity_tags::weaken(response);
     }
 }

@@ -93,6 +93,8 @@ pub(crate) enum Refusal {
     TimedOut,
     #[error("the same bytes were removed with `pop rm`, or are private")]
     Withheld,
+    #[error("the body is compressed, and its start could not be checked against the deny list")]
+    Unchecked,
 }
 
 /// What a stored response permits over time.

@@ -1,0 +1,66 @@
+//! A zone keeps no compressed response of a denied file, whoever has compressed it.
+
+use std::fs;
+use std::io::Write;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use pop_testkit::json::string_field;
+use pop_testkit::{HttpServer, Node, Reply, http, random_bytes, wait_for};
+
+use crate::daemon::TIMEOUT;
+
+fn gzip(plain: &[u8]) -> Vec<u8> {
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    encoder.write_all(plain).unwrap();
+    encoder.finish().unwrap()
+}
+
+#[test]
+fn a_file_that_the_origin_has_compressed_is_dropped_and_others_are_cached_again() {
+    for size in [5000, 3 << 20] {
+        let files = [1, 2].map(|seed| random_bytes(size, seed));
+        let bodies = files.each_ref().map(|file| gzip(file));
+        let is_removed = Arc::new(AtomicBool::new(false));
+        let origin = HttpServer::start({
+            let bodies = bodies.clone();
+            let is_removed = Arc::clone(&is_removed);
+            move |request| {
+                let is_denied = request.path() == "/denied";
+                if is_denied && is_removed.load(Ordering::Relaxed) {
+                    return Reply::status(404);
+                }
+                let headers = "Cache-Control: max-age=3600\r\nContent-Encoding: gzip\r\n".to_owned();
+                Reply { headers, ..Reply::ok(bodies[usize::from(!is_denied)].clone()) }
+            }
+        });
+        let origin = origin.unwrap();
+        let node = Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap();
+        node.call(&["zone", "add", "a.test", "--origin", &origin.url()]).unwrap();
+        let get = |path: &str| {
+            let sent =
+                http::send_to_host(node.gateway().unwrap(), "a.test", path, "Accept-Encoding: gzip\r\n");
+            let response = sent.unwrap().read_response().unwrap();
+            assert_eq!(response.head.header("pop-plain"), None);
+            response
+        };
+        let wait_for_hit = |path: &str, body: &[u8]| {
+            let is_hit = || {
+                let response = get(path);
+                assert!(response.body == body, "{path} {size}");
+                Ok((response.head.header("cache-status") == Some("pop; hit")).then_some(()))
+            };
+            wait_for("a hit", TIMEOUT, is_hit).unwrap();
+        };
+        wait_for_hit("/denied", &bodies[0]);
+        wait_for_hit("/other", &bodies[1]);
+
+        fs::write(node.file("file"), &files[0]).unwrap();
+        let root = string_field(&node.call(&["add", "file", "--cache-rf", "0"]).unwrap(), "root").unwrap();
+        node.call(&["deny", &format!("{root}/file")]).unwrap();
+        wait_for_hit("/other", &bodies[1]);
+        assert!(get("/denied").body == bodies[0]);
+        is_removed.store(true, Ordering::Relaxed);
+        assert_eq!(get("/denied").head.status, 404, "{size}");
+    }
+}

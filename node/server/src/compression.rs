@@ -44,7 +44,7 @@ impl Encoding {
     }
 
     /// Returns a reader of the plain form of a body.
-    pub fn decoder<'a>(self, encoded: &'a [u8]) -> Box<dyn Read + 'a> {
+    pub fn decoder<'a>(self, encoded: impl Read + 'a) -> Box<dyn Read + 'a> {
         match self {
             Self::Identity => Box::new(encoded),
             Self::Brotli => Box::new(brotli::Decompressor::new(encoded, 64 << 10)),

@@ -8,17 +8,20 @@ use pop_store::Denial;
 use super::content::run_on_store;
 use crate::node::NodeState;
 
-/// Deletes content with its compressed variants in sites, and refuses it from then on.
+/// Deletes content with its compressed forms in sites and zones, and refuses it from then on.
 pub(super) async fn deny(node: &NodeState, params: DenyParams, _: Reporter) -> Result<DenyResult> {
     let private = node.private.clone();
     let sites = node.sites.clone();
+    let zones = node.zones.clone();
     let mut result = run_on_store(node, move |public| {
         let cid = denying::resolve_target(public, &private, &params.cid)?;
         let mut plan = denying::plan(public, &private, cid)?;
         for variant in sites.find_variants(&|file| plan.contains(file)) {
             plan.add(variant)?;
         }
-        denying::deny(public, &private, plan, params.shared)
+        let result = denying::deny(public, &private, plan, params.shared)?;
+        zones.drop_denied()?;
+        Ok(result)
     })
     .await?;
     tracing::info!(cid = %result.cid, roots = result.partial.len() + result.removed.len(), "denied content");

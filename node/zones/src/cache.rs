@@ -223,11 +223,9 @@ impl Cache {
         self.pool.run(move || read(&cache.entries)).await.ok()
     }
 
-    /// Returns whether an entry of a zone is neither purged, denied, nor older than the zone.
+    /// Returns whether an entry of a zone is neither purged, nor older than the zone.
     pub(crate) fn is_usable(&self, zone: &ActiveZone, entry: &Entry) -> bool {
-        entry.freshness.times.requested >= zone.added
-            && !purge::is_purged(&self.records, &zone.config, entry)
-            && !self.may_be_denied(zone, &entry.head)
+        entry.freshness.times.requested >= zone.added && !purge::is_purged(&self.records, &zone.config, entry)
     }
 
     /// Returns whether an entry has a small body that the owner has removed, or that is private.

@@ -52,7 +52,7 @@ use crate::key::{FastMap, short_hash};
 use crate::limits::fair_limiter::FairLimiter;
 use crate::mirror::origin::{self as mirror, body_hasher, follow, refusal, verify};
 use crate::request::{MEMBER_HEADER, MakeHead, ZoneRequest};
-use crate::rules::compression::{COMPRESSED_HEADER, PLAIN_HEADER};
+use crate::rules::compression::COMPRESSED_HEADER;
 use crate::rules::fields::{self, FORWARDED_HOST};
 use crate::rules::location::{self, Visit};
 use crate::rules::range::content_length;
@@ -390,7 +390,6 @@ fn clean(status: StatusCode, mut headers: HeaderMap) -> HeaderMap {
             || name == "pop-pass"
             || name == TERMS_HEADER
             || name == COMPRESSED_HEADER
-            || name == PLAIN_HEADER
             || (is_chunked && name == "content-length")
     });
     // HTTP/2 allows only one value. hyper has checked that all are equal.

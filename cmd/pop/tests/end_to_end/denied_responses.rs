@@ -1,11 +1,11 @@
 //! A zone keeps no compressed response of a denied file, whoever has compressed it.
 
-use std::fs;
 use std::io::Write;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use pop_testkit::json::string_field;
+use pop_dag::MemoryBlocks;
+use pop_dag::unixfs::{ChunkingOptions, FileInput, add_content};
 use pop_testkit::{HttpServer, Node, Reply, http, random_bytes, wait_for};
 
 use crate::daemon::TIMEOUT;
@@ -17,7 +17,7 @@ fn gzip(plain: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn a_file_that_the_origin_has_compressed_is_dropped_and_others_are_cached_again() {
+fn a_file_that_the_origin_has_compressed_is_dropped_and_others_stay() {
     for size in [5000, 3 << 20] {
         let files = [1, 2].map(|seed| random_bytes(size, seed));
         let bodies = files.each_ref().map(|file| gzip(file));
@@ -26,7 +26,7 @@ fn a_file_that_the_origin_has_compressed_is_dropped_and_others_are_cached_again(
             let bodies = bodies.clone();
             let is_removed = Arc::clone(&is_removed);
             move |request| {
-                let is_denied = request.path() == "/denied";
+                let is_denied = request.path() != "/other";
                 if is_denied && is_removed.load(Ordering::Relaxed) {
                     return Reply::status(404);
                 }
@@ -40,9 +40,7 @@ fn a_file_that_the_origin_has_compressed_is_dropped_and_others_are_cached_again(
         let get = |path: &str| {
             let sent =
                 http::send_to_host(node.gateway().unwrap(), "a.test", path, "Accept-Encoding: gzip\r\n");
-            let response = sent.unwrap().read_response().unwrap();
-            assert_eq!(response.head.header("pop-plain"), None);
-            response
+            sent.unwrap().read_response().unwrap()
         };
         let wait_for_hit = |path: &str, body: &[u8]| {
             let is_hit = || {
@@ -55,12 +53,17 @@ fn a_file_that_the_origin_has_compressed_is_dropped_and_others_are_cached_again(
         wait_for_hit("/denied", &bodies[0]);
         wait_for_hit("/other", &bodies[1]);
 
-        fs::write(node.file("file"), &files[0]).unwrap();
-        let root = string_field(&node.call(&["add", "file", "--cache-rf", "0"]).unwrap(), "root").unwrap();
-        node.call(&["deny", &format!("{root}/file")]).unwrap();
-        wait_for_hit("/other", &bodies[1]);
-        assert!(get("/denied").body == bodies[0]);
+        // The node knows only the CID.
+        let input = FileInput { reader: &mut &files[0][..], name: None, size: None };
+        let file =
+            add_content(input, &ChunkingOptions::default(), &mut MemoryBlocks::new(), &mut |_| {}).unwrap();
+        node.call(&["deny", &file.cid.to_string()]).unwrap();
+        assert_eq!(get("/other").head.header("cache-status"), Some("pop; hit"));
+        assert!(get("/later").body == bodies[0]);
         is_removed.store(true, Ordering::Relaxed);
-        assert_eq!(get("/denied").head.status, 404, "{size}");
+        for path in ["/denied", "/later"] {
+            wait_for("the origin's 404", TIMEOUT, || Ok((get(path).head.status == 404).then_some(())))
+                .unwrap();
+        }
     }
 }

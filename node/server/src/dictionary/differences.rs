@@ -60,7 +60,7 @@ impl PlainHashes {
 }
 
 /// Returns the first block of a file with the default chunking.
-pub fn first_leaf(plain: &Bytes) -> Cid {
+fn first_leaf(plain: &Bytes) -> Cid {
     *Block::of(Codec::Raw, plain.slice(..plain.len().min(ByteCount::MIB.as_usize()))).cid()
 }
 

@@ -1,10 +1,9 @@
-//! The bodies that are read before a client gets them: for their compression, a comparison, or the deny list.
+//! The bodies that are read whole before a client gets them: for their compression, or for a comparison.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::StatusCode;
-use pop_server::{CompressionPermit, dictionary};
 use pop_units::ByteCount;
 use tokio::time::{Instant, timeout_at};
 
@@ -40,13 +39,11 @@ pub(crate) async fn compress(cache: &Cache, request: &ZoneRequest, reply: &mut R
     let deadline = Instant::now() + MAX_WAIT;
     let memory = (size.unwrap_or(*SIZES.end()) >> 20) + ENCODER_MIB;
     let permit = timeout_at(deadline, cache.compression.reserve(memory)).await.ok().flatten();
-    let plain =
-        if permit.is_some() { read_in_time(&mut reply.body, *SIZES.end(), deadline).await? } else { None };
+    let plain = if permit.is_some() { read_in_time(&mut reply.body, deadline).await? } else { None };
     match plain {
         Some(plain) if SIZES.contains(&ByteCount::of(&plain).get()) => {
-            let pack = move || (encoding.compress(&plain, false), dictionary::first_leaf(&plain));
-            let (packed, block) = cache.pool.run(pack).await?;
-            compression::mark_done(&mut reply.headers, encoding, packed.len(), &block);
+            let packed = cache.pool.run(move || encoding.compress(&plain, false)).await?;
+            compression::mark_done(&mut reply.headers, encoding, packed.len());
             reply.body.replace(packed.into());
         }
         Some(plain) => reply.body.unread(plain),
@@ -67,46 +64,24 @@ pub(crate) async fn read_for_comparison(
     }
     let deadline = Instant::now() + COMPARISON_WAIT;
     match timeout_at(Instant::now() + STREAM_WAIT, cache.compression.reserve((size >> 20) + 1)).await {
-        Ok(Some(_permit)) => read_in_time(body, *SIZES.end(), deadline).await,
+        Ok(Some(_permit)) => read_in_time(body, deadline).await,
         Ok(None) | Err(_) => Ok(None),
     }
 }
 
-/// The bytes of a body that have arrived, and the memory to decode them.
-pub(crate) struct BodyStart {
-    pub(crate) data: Bytes,
-    pub(crate) is_whole: bool,
-    _memory: CompressionPermit,
-}
-
-/// Waits for more than `size` bytes of a body or its end, if there is memory for that. The body stays unread.
-pub(crate) async fn read_start(
-    cache: &Cache,
-    body: &mut Download,
-    size: u64,
-) -> Result<Option<BodyStart>, Failure> {
-    let deadline = Instant::now() + MAX_WAIT;
-    let permit = timeout_at(deadline, cache.compression.reserve((size >> 20) + ENCODER_MIB)).await;
-    let Ok(Some(_memory)) = permit else { return Ok(None) };
-    let whole = read_in_time(body, size, deadline).await?;
-    let is_whole = whole.is_some();
-    body.unread(whole.unwrap_or_default());
-    Ok(Some(BodyStart { data: body.peek(), is_whole, _memory }))
-}
-
-/// Returns a whole body, unless it has more than `limit` bytes or is too slow. It then stays unread.
-async fn read_in_time(body: &mut Download, limit: u64, deadline: Instant) -> Result<Option<Bytes>, Failure> {
+/// Returns a whole body, unless it is too large or too slow. It then stays unread.
+async fn read_in_time(body: &mut Download, deadline: Instant) -> Result<Option<Bytes>, Failure> {
     if body.expected.is_some() {
-        return body.read_whole(limit, deadline).await;
+        return body.read_whole(*SIZES.end(), deadline).await;
     }
     let start = Instant::now();
     loop {
         let earned = Duration::from_millis(body.unread_size() / BYTES_PER_MILLISECOND);
         let until = deadline.min(start + STREAM_WAIT + earned);
-        if Instant::now() >= until || body.unread_size() > limit {
+        if Instant::now() >= until || body.unread_size() > *SIZES.end() {
             return Ok(None);
         }
-        if let Some(whole) = body.read_whole(limit, until).await? {
+        if let Some(whole) = body.read_whole(*SIZES.end(), until).await? {
             return Ok(Some(whole));
         }
     }

@@ -1,73 +1,64 @@
-//! The deny list and compressed responses. A denial names the plain bytes of a file, so such a response notes its first plain
-//! block. While the list has entries, one without that note is neither stored nor used.
+//! The deny list and compressed responses. A denial names plain bytes, so the store cannot refuse these itself.
+//!
+//! They are decoded once they are stored, so no client waits for that.
 
-use std::io::Read;
+use std::io::{self, Read};
+use std::sync::atomic::Ordering;
 
-use http::{HeaderValue, StatusCode, header};
-use pop_dag::Cid;
-use pop_server::{Encoding, dictionary};
+use pop_dag::unixfs::{self, ChunkingOptions, FileInput, FileReader};
+use pop_dag::{Block, BlockSink, SinkError};
+use pop_server::Encoding;
+use pop_store::Store;
 use pop_units::ByteCount;
 
 use crate::cache::Cache;
-use crate::cache::compress::read_start;
-use crate::failure::Failure;
-use crate::rules::compression::PLAIN_HEADER;
-use crate::rules::fields;
 use crate::rules::freshness::Refusal;
-use crate::upstream::reply::Reply;
-use crate::zone::ActiveZone;
+use crate::storage::entry::Entry;
 
-/// The size of the first block of a large file.
-const BLOCK: u64 = ByteCount::MIB.get();
-/// The number of compressed bytes that are read for it. Random bytes grow a little.
-const READ: u64 = BLOCK + BLOCK / 4;
+/// The number of plain bytes of a response that are checked. A small body can decode to any size.
+const MAX_CHECKED: ByteCount = ByteCount::MIB.saturating_mul(256);
+
+/// A sink that keeps nothing, and fails at the first denied block.
+struct DenialCheck<'a> {
+    store: &'a Store,
+    is_denied: bool,
+}
 
 impl Cache {
-    /// Returns whether a stored head is that of a compressed response which is denied, or has not been checked.
-    pub(crate) fn may_be_denied(&self, zone: &ActiveZone, head: &[u8]) -> bool {
-        let value = |name: &[u8]| head.split(|byte| *byte == b'\n').find_map(|line| line.strip_prefix(name));
-        self.checks_denials(zone)
-            && value(b"content-encoding:").is_some()
-            && self.check_block(value(b"pop-plain:")).is_err()
-    }
-
-    /// Returns whether a response must pass [`Self::check_not_denied`] before it is stored.
-    pub(crate) fn needs_denial_check(&self, zone: &ActiveZone, reply: &Reply) -> bool {
-        self.checks_denials(zone) && reply.headers.contains_key(header::CONTENT_ENCODING)
-    }
-
-    /// Notes the first plain block of a compressed response, and returns why it must not be stored. The body stays unread.
-    pub(crate) async fn check_not_denied(&self, reply: &mut Reply) -> Result<Option<Refusal>, Failure> {
-        if !reply.headers.contains_key(PLAIN_HEADER)
-            && let Some(block) = self.find_first_block(reply).await?
-        {
-            reply.headers.insert(PLAIN_HEADER, fields::value(block.to_string()));
+    /// Removes a complete response if it is the compressed form of a denied file. Blocks the thread.
+    pub(crate) fn drop_if_denied(&self, entry: &Entry) {
+        if !self.store.has_denials() {
+            return;
         }
-        Ok(self.check_block(reply.headers.get(PLAIN_HEADER).map(HeaderValue::as_bytes)).err())
+        let version = self.entries.objects.withheld_version();
+        let encoding = Encoding::of(&entry.headers()).filter(|encoding| *encoding != Encoding::Identity);
+        let Some((encoding, roots)) = encoding.zip(entry.parts.committed_roots()) else { return };
+        if entry.parts.denials_checked_at.swap(version, Ordering::Relaxed) == version {
+            return;
+        }
+        let small = entry.parts.small.as_ref().map_or(&[][..], |body| &body.data);
+        let mut body: Box<dyn Read> = Box::new(io::Cursor::new(small));
+        for root in &roots {
+            // A response that has lost a part is fetched again.
+            let Ok(part) = FileReader::open(root, &self.store) else { return };
+            body = Box::new(body.chain(part));
+        }
+        let mut plain = encoding.decoder(body).take(MAX_CHECKED.get());
+        let mut check = DenialCheck { store: &self.store, is_denied: false };
+        let input = FileInput { reader: &mut plain, name: None, size: None };
+        // Any other error means that the body is not the encoding of a file.
+        let _ = unixfs::add_content(input, &ChunkingOptions::default(), &mut check, &mut |_| {});
+        if check.is_denied {
+            self.flights.set_refusal(&entry.key, Some(Refusal::Withheld));
+            self.entries.remove_body(entry);
+        }
     }
+}
 
-    /// A mirror is exempt. It asks for plain files, and a pinned response can be the only copy.
-    fn checks_denials(&self, zone: &ActiveZone) -> bool {
-        self.store.has_denials() && zone.source.as_mirror().is_none()
-    }
-
-    fn check_block(&self, text: Option<&[u8]>) -> Result<(), Refusal> {
-        let block =
-            text.and_then(|text| str::from_utf8(text).ok()?.parse().ok()).ok_or(Refusal::Unchecked)?;
-        self.store.check_not_denied(&block).map_err(|_| Refusal::Withheld)
-    }
-
-    async fn find_first_block(&self, reply: &mut Reply) -> Result<Option<Cid>, Failure> {
-        let encoding = Encoding::of(&reply.headers).filter(|_| reply.status != StatusCode::PARTIAL_CONTENT);
-        let Some(encoding) = encoding else { return Ok(None) };
-        let Some(start) = read_start(self, &mut reply.body, READ).await? else { return Ok(None) };
-        let decode = move || {
-            let mut plain = Vec::new();
-            let read = encoding.decoder(&start.data).take(BLOCK).read_to_end(&mut plain);
-            let is_known = (start.is_whole && read.is_ok()) || ByteCount::of(&plain).get() == BLOCK;
-            (is_known || (start.is_whole && start.data.is_empty()))
-                .then(|| dictionary::first_leaf(&plain.into()))
-        };
-        Ok(self.pool.run(decode).await?)
+impl BlockSink for DenialCheck<'_> {
+    fn accept(&mut self, block: Block) -> Result<(), SinkError> {
+        let checked = self.store.check_not_denied(block.cid());
+        self.is_denied |= checked.is_err();
+        checked.map_err(SinkError::new)
     }
 }

@@ -167,7 +167,7 @@ impl Fetch {
         let is_own = self.purpose == FetchPurpose::Own;
         // What is not stored may be personal, and its compressed size would reveal parts of it.
         let may_compress = request.zone.behaviour.compresses && reply.sender == Sender::Origin;
-        if (is_own || may_compress || self.cache.needs_denial_check(&request.zone, &reply))
+        if (is_own || may_compress)
             && let Err(refusal) = self.admit(status, &reply.headers, &reply)
         {
             return Ok(self.pass(reply, refusal));
@@ -183,11 +183,6 @@ impl Fetch {
         self.compare_with_user(&mut reply).await?;
         if may_compress {
             Box::pin(compress(&self.cache, request, &mut reply)).await?;
-        }
-        if self.cache.needs_denial_check(&request.zone, &reply)
-            && let Some(refusal) = Box::pin(self.cache.check_not_denied(&mut reply)).await?
-        {
-            return Ok(self.pass(reply, refusal));
         }
         Box::pin(self.store(reply)).await
     }

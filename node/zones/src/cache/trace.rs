@@ -138,7 +138,6 @@ const fn cause_of_refusal(refusal: Refusal, has_cookie: bool) -> MissCause {
         | Refusal::Status(_)
         | Refusal::UnrequestedPart
         | Refusal::UnconfirmedEnd
-        | Refusal::Unchecked
         | Refusal::TimedOut
         | Refusal::Withheld => MissCause::Other,
     }

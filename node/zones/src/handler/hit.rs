@@ -145,7 +145,6 @@ impl<'a> HitSearch<'a> {
         let version = records.version().wrapping_add(entries.objects.withheld_version());
         if variant.checked_at.load(Relaxed) != version {
             if purge::has_record(records, &zone.config, target, variant.requested, &variant.head)
-                || self.cache.may_be_denied(zone, &variant.head)
                 || small.map_or(matches!(variant.body, VariantBody::Detached(..)), |body| {
                     store.is_withheld(&body.cid())
                 })

@@ -6,15 +6,12 @@
 use std::ops::RangeInclusive;
 
 use http::{HeaderMap, HeaderName, HeaderValue, header};
-use pop_dag::Cid;
 use pop_server::{Encoding, is_event_stream};
 
 use super::{entity_tags, fields};
 
 /// The mark of a stored response that this cache has compressed, or has had no time for. Clients never get it.
 pub(crate) const COMPRESSED_HEADER: HeaderName = HeaderName::from_static("pop-compressed");
-/// The first block of the plain body of a compressed response, which a denial of the file names. Clients never get it.
-pub(crate) const PLAIN_HEADER: HeaderName = HeaderName::from_static("pop-plain");
 /// The sizes of bodies that are compressed. A smaller one fits into a packet, and a body is in memory meanwhile.
 pub(crate) const SIZES: RangeInclusive<u64> = 256..=8 << 20;
 const DONE: HeaderValue = HeaderValue::from_static("yes");
@@ -50,9 +47,8 @@ pub(crate) fn add_vary(response: &mut HeaderMap) {
 }
 
 /// Changes the headers of a response to those of its compressed body.
-pub(crate) fn mark_done(response: &mut HeaderMap, encoding: Encoding, size: usize, plain: &Cid) {
+pub(crate) fn mark_done(response: &mut HeaderMap, encoding: Encoding, size: usize) {
     mark_encoded(response, encoding);
-    response.insert(PLAIN_HEADER, fields::value(plain.to_string()));
     response.insert(header::CONTENT_LENGTH, size.into());
 }
 
@@ -87,7 +83,6 @@ pub(crate) fn is_postponed(response: &HeaderMap) -> bool {
 
 /// Removes the mark, and weakens the entity tag of a compressed body.
 pub(crate) fn for_client(response: &mut HeaderMap) {
-    response.remove(PLAIN_HEADER);
     if response.remove(COMPRESSED_HEADER) == Some(DONE) {
         entity_tags::weaken(response);
     }

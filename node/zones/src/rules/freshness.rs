@@ -91,10 +91,8 @@ pub(crate) enum Refusal {
     NoSpace,
     #[error("the last request for it has timed out")]
     TimedOut,
-    #[error("the same bytes were removed with `pop rm`, or are private")]
+    #[error("the same bytes are denied, private, or were removed with `pop rm`")]
     Withheld,
-    #[error("the body is compressed, and its start could not be checked against the deny list")]
-    Unchecked,
 }
 
 /// What a stored response permits over time.

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use bytes::Bytes;
 use http::HeaderValue;
@@ -39,6 +39,8 @@ pub(crate) struct Parts {
     pub(crate) small: Option<ObjectBody>,
     /// Whether an entry with this body was the last one, and was removed.
     pub(crate) is_dropped: AtomicBool,
+    /// The version of the deny list with which its plain form was last checked.
+    pub(crate) denials_checked_at: AtomicU64,
     pub(crate) state: Mutex<PartsState>,
     /// Notified after each change of the state.
     pub(crate) changed: Notify,
@@ -152,7 +154,15 @@ impl Parts {
             state.insert(0..ByteCount::of(data).get(), PartSource::Memory(data.clone()));
         }
         let (is_dropped, changed) = (AtomicBool::new(false), Notify::new());
-        Arc::new(Self { validator, key, small, is_dropped, state: Mutex::new(state), changed })
+        Arc::new(Self {
+            validator,
+            key,
+            small,
+            is_dropped,
+            denials_checked_at: AtomicU64::new(0),
+            state: Mutex::new(state),
+            changed,
+        })
     }
 
     /// Changes the state, and wakes the readers.

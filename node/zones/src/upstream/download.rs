@@ -138,11 +138,6 @@ impl Download {
         self.expected.map(|expected| expected + self.unread_size())
     }
 
-    /// Returns the bytes that were put back, which stay unread.
-    pub(crate) fn peek(&self) -> Bytes {
-        self.unread.clone()
-    }
-
     /// Returns the number of bytes that were put back.
     pub(crate) fn unread_size(&self) -> u64 {
         ByteCount::of(&self.unread).get()

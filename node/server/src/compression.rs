@@ -19,10 +19,12 @@ pub enum Encoding {
 impl Encoding {
     /// Returns the coding of a response, unless it has another one or several.
     pub fn of(response: &HeaderMap) -> Option<Self> {
-        let lines = response.get_all(header::CONTENT_ENCODING);
-        [Self::Identity, Self::Brotli, Self::Gzip]
-            .into_iter()
-            .find(|known| lines.iter().eq(known.name().iter()))
+        let mut lines = response.get_all(header::CONTENT_ENCODING).iter();
+        let Some(line) = lines.next() else { return Some(Self::Identity) };
+        let names = [("br", Self::Brotli), ("gzip", Self::Gzip), ("x-gzip", Self::Gzip)];
+        let (_, encoding) =
+            names.into_iter().find(|(name, _)| line.as_bytes().eq_ignore_ascii_case(name.as_bytes()))?;
+        lines.next().is_none().then_some(encoding)
     }
 
     /// Returns the value of `Content-Encoding`.

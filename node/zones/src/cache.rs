@@ -1,7 +1,7 @@
 //! What all requests and tasks of the cache share.
 
 mod compress;
-mod denied;
+pub(crate) mod denied;
 pub(crate) mod explain;
 mod fetch;
 mod fill;
@@ -116,6 +116,7 @@ pub(crate) struct Cache {
     pub(crate) commit_backlog: CommitBacklog,
     /// The refs that hits have read since the store was last told.
     pub(crate) uses: Mutex<HashSet<Cid>>,
+    unchecked: Mutex<denied::Unchecked>,
     /// A hash of the zones and their policies, or zero until they are set.
     pub(crate) settings: AtomicU64,
     /// The staging areas that the writer discards.
@@ -190,6 +191,7 @@ impl Cache {
             is_stale_with_s_maxage: AtomicBool::new(false),
             full_at: Mutex::new((!store.has_disk_space()).then(Instant::now)),
             uses: Mutex::default(),
+            unchecked: Mutex::new(denied::Unchecked::All),
             unused: Arc::default(),
             space: AtomicU64::new(store.max_ref_size().get()),
             stop,

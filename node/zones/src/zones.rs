@@ -5,6 +5,7 @@ mod buckets;
 mod checks;
 pub(crate) mod claim;
 pub(crate) mod cluster;
+mod denials;
 mod entries;
 pub(crate) mod guards;
 mod memory;
@@ -392,6 +393,7 @@ impl Zones {
             biased;
             () = self.write_until_closed(&mut commits) => {}
             () = self.check_origins_when_due() => {}
+            () = self.drop_denied_when_due() => {}
         }
     }
 

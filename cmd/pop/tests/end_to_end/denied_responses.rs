@@ -18,9 +18,9 @@ fn gzip(plain: &[u8]) -> Vec<u8> {
 
 #[test]
 fn a_file_that_the_origin_has_compressed_is_dropped_and_others_stay() {
-    for size in [5000, 3 << 20] {
+    for (size, coding, padding) in [(5000, "gzip", 0), (3 << 20, "gzip", 0), (5000, "X-Gzip", 20)] {
         let files = [1, 2].map(|seed| random_bytes(size, seed));
-        let bodies = files.each_ref().map(|file| gzip(file));
+        let bodies = files.each_ref().map(|file| [gzip(file), vec![0; padding]].concat());
         let is_removed = Arc::new(AtomicBool::new(false));
         let origin = HttpServer::start({
             let bodies = bodies.clone();
@@ -30,7 +30,7 @@ fn a_file_that_the_origin_has_compressed_is_dropped_and_others_stay() {
                 if is_denied && is_removed.load(Ordering::Relaxed) {
                     return Reply::status(404);
                 }
-                let headers = "Cache-Control: max-age=3600\r\nContent-Encoding: gzip\r\n".to_owned();
+                let headers = format!("Cache-Control: max-age=3600\r\nContent-Encoding: {coding}\r\n");
                 Reply { headers, ..Reply::ok(bodies[usize::from(!is_denied)].clone()) }
             }
         });

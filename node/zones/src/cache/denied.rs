@@ -2,6 +2,7 @@
 //!
 //! They are decoded once they are stored, so no client waits for that.
 
+use std::collections::HashSet;
 use std::io::{self, Read};
 use std::sync::atomic::Ordering;
 
@@ -12,11 +13,14 @@ use pop_store::Store;
 use pop_units::ByteCount;
 
 use crate::cache::Cache;
+use crate::key::Key;
 use crate::rules::freshness::Refusal;
 use crate::storage::entry::Entry;
 
 /// The number of plain bytes of a response that are checked. A small body can decode to any size.
 const MAX_CHECKED: ByteCount = ByteCount::MIB.saturating_mul(256);
+/// The number of keys that wait for their check. Beyond it, all responses are checked.
+const MAX_UNCHECKED: usize = 100_000;
 
 /// A sink that keeps nothing, and fails at the first denied block.
 struct DenialCheck<'a> {
@@ -24,34 +28,72 @@ struct DenialCheck<'a> {
     is_denied: bool,
 }
 
+/// The responses that have yet to be checked.
+pub(crate) enum Unchecked {
+    All,
+    Keys(HashSet<Key>),
+}
+
+/// A reader that ends at its first error. Clients accept a compressed file with other bytes behind it.
+struct UntilError<R>(R);
+
 impl Cache {
-    /// Removes a complete response if it is the compressed form of a denied file. Blocks the thread.
-    pub(crate) fn drop_if_denied(&self, entry: &Entry) {
+    /// Notes that the responses for a key have changed.
+    pub(crate) fn note_unchecked(&self, key: &Key) {
         if !self.store.has_denials() {
             return;
         }
-        let version = self.entries.objects.withheld_version();
-        let encoding = Encoding::of(&entry.headers()).filter(|encoding| *encoding != Encoding::Identity);
-        let Some((encoding, roots)) = encoding.zip(entry.parts.committed_roots()) else { return };
-        if entry.parts.denials_checked_at.swap(version, Ordering::Relaxed) == version {
-            return;
+        let mut unchecked = self.unchecked.lock();
+        match &mut *unchecked {
+            Unchecked::Keys(keys) if keys.len() < MAX_UNCHECKED => _ = keys.insert(*key),
+            Unchecked::Keys(_) | Unchecked::All => *unchecked = Unchecked::All,
         }
+    }
+
+    pub(crate) fn take_unchecked(&self) -> Unchecked {
+        std::mem::replace(&mut self.unchecked.lock(), Unchecked::Keys(HashSet::new()))
+    }
+
+    /// Removes the complete responses for a key that are the compressed form of a denied file. Blocks the thread.
+    pub(crate) fn drop_if_denied(&self, key: &Key) {
+        let version = self.entries.objects.withheld_version();
+        for entry in self.entries.load(key) {
+            let checked_at = &entry.parts.denials_checked_at;
+            if checked_at.load(Ordering::Relaxed) == version || self.stop.is_cancelled() {
+                continue;
+            }
+            match self.decodes_to_denied(&entry) {
+                Some(true) => {
+                    self.flights.set_refusal(key, Some(Refusal::Withheld));
+                    self.entries.remove_body(&entry);
+                }
+                Some(false) => checked_at.store(version, Ordering::Relaxed),
+                None => {}
+            }
+        }
+    }
+
+    /// Returns `None` for a response that is plain or incomplete.
+    fn decodes_to_denied(&self, entry: &Entry) -> Option<bool> {
+        let encoding = Encoding::of(&entry.headers()).filter(|encoding| *encoding != Encoding::Identity)?;
+        let roots = entry.parts.committed_roots()?;
         let small = entry.parts.small.as_ref().map_or(&[][..], |body| &body.data);
         let mut body: Box<dyn Read> = Box::new(io::Cursor::new(small));
         for root in &roots {
-            // A response that has lost a part is fetched again.
-            let Ok(part) = FileReader::open(root, &self.store) else { return };
-            body = Box::new(body.chain(part));
+            body = Box::new(body.chain(FileReader::open(root, &self.store).ok()?));
         }
-        let mut plain = encoding.decoder(body).take(MAX_CHECKED.get());
+        let mut plain = UntilError(encoding.decoder(body)).take(MAX_CHECKED.get());
         let mut check = DenialCheck { store: &self.store, is_denied: false };
         let input = FileInput { reader: &mut plain, name: None, size: None };
-        // Any other error means that the body is not the encoding of a file.
+        // Only the sink can fail.
         let _ = unixfs::add_content(input, &ChunkingOptions::default(), &mut check, &mut |_| {});
-        if check.is_denied {
-            self.flights.set_refusal(&entry.key, Some(Refusal::Withheld));
-            self.entries.remove_body(entry);
-        }
+        Some(check.is_denied)
+    }
+}
+
+impl<R: Read> Read for UntilError<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        Ok(self.0.read(buffer).unwrap_or(0))
     }
 }
 

@@ -47,7 +47,7 @@ pub(crate) fn commit(cache: &Cache, commits: Vec<Commit>) {
 
 /// Saves the entries, and frees the bodies that they no longer have. Blocks the thread.
 pub(crate) fn save(cache: &Cache) {
-    let (unneeded, saved) = cache.entries.save(|entry| cache.drop_if_denied(entry));
+    let (unneeded, saved) = cache.entries.save(|key| cache.note_unchecked(key));
     let mut roots = Vec::new();
     for parts in unneeded {
         roots.extend(parts.small.as_ref().filter(|body| body.kind == BodyKind::Public).map(ObjectBody::cid));

@@ -233,8 +233,8 @@ impl Entries {
     }
 
     /// Writes the changes to the store, without a sync. Entries that it does not take last as long as they are in memory.
-    /// Returns the bodies that are no longer needed. Blocks the thread.
-    pub(crate) fn save(&self, check: impl Fn(&Entry)) -> (Vec<Arc<Parts>>, Result<(), pop_store::Error>) {
+    /// Calls `on_saved` for each key, and returns the bodies that are no longer needed. Blocks the thread.
+    pub(crate) fn save(&self, on_saved: impl Fn(&Key)) -> (Vec<Arc<Parts>>, Result<(), pop_store::Error>) {
         let (_saving, mut result) = (self.saving.lock(), Ok(()));
         // Only the keys that change later can have these bodies again.
         let (keys, unneeded) = {
@@ -244,11 +244,10 @@ impl Entries {
         };
         for keys in keys.chunks(SAVED_AT_ONCE) {
             let clock = self.table.lock().clock;
-            // The check can remove an entry.
-            keys.iter().flat_map(|key| self.get(key)).for_each(|entry| check(&entry));
             let mut batch = ObjectBatch::default();
             keys.iter().for_each(|key| batch.add(&self.objects, *key, &self.get(key)));
             result = result.and(batch.write(&self.objects));
+            keys.iter().for_each(&on_saved);
             let mut table = self.table.lock();
             table.unsaved.drain(..keys.len());
             for key in keys {

@@ -136,26 +136,6 @@ impl Zones {
             .unwrap_or(false)
     }
 
-    /// Durably removes the compressed responses of denied files. Decodes all compressed responses, and blocks the thread.
-    ///
-    /// # Errors
-    /// The store fails.
-    pub fn drop_denied(&self) -> Result<(), pop_store::Error> {
-        let cache = &self.cache;
-        let check = |entries: Vec<Arc<Entry>>| entries.iter().for_each(|entry| cache.drop_if_denied(entry));
-        check(cache.entries.in_memory());
-        let visit = |found: StoredObject| {
-            check(cache.entries.load(&detached::owner(&found.object)));
-            if cache.entries.has_backlog() {
-                writer::save(cache);
-            }
-            !cache.stop.is_cancelled()
-        };
-        cache.entries.objects.for_each_tagged(|_| true, visit)?;
-        writer::save(cache);
-        cache.entries.objects.sync()
-    }
-
     /// A pin outlasts a zone that is missing or has other terms, because that can be a mistake in the settings. Returns whether
     /// the purges were applied to all pins.
     fn sweep_pins(&self) -> bool {

@@ -1,0 +1,58 @@
+//! The search for compressed responses of denied files. It has a task of its own, so that no write waits for a decoder.
+
+use std::time::Duration;
+
+use pop_store::StoredObject;
+use pop_task::error_chain;
+use tokio::time::sleep;
+
+use crate::Zones;
+use crate::cache::denied::Unchecked;
+use crate::cache::writer;
+use crate::storage::detached;
+
+/// How often new responses are checked.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+impl Zones {
+    /// Checks new responses, and all after a start, because a crash can have cut a search short. Cancel safe.
+    pub(crate) async fn drop_denied_when_due(&self) {
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let unchecked = self.cache.take_unchecked();
+            if !self.cache.store.has_denials() {
+                continue;
+            }
+            let zones = self.clone();
+            let check = move || match unchecked {
+                Unchecked::All => zones.drop_denied(),
+                Unchecked::Keys(keys) => {
+                    keys.iter().for_each(|key| zones.cache.drop_if_denied(key));
+                    Ok(())
+                }
+            };
+            if let Ok(Err(error)) = self.cache.pool.run(check).await {
+                tracing::warn!(error = %error_chain(&error), "cannot check the responses of zones for denied files");
+            }
+        }
+    }
+
+    /// Durably removes the compressed responses of denied files. Decodes all compressed responses, and blocks the thread.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub fn drop_denied(&self) -> Result<(), pop_store::Error> {
+        let cache = &self.cache;
+        cache.entries.in_memory().iter().for_each(|entry| cache.drop_if_denied(&entry.key));
+        let visit = |found: StoredObject| {
+            cache.drop_if_denied(&detached::owner(&found.object));
+            if cache.entries.has_backlog() {
+                writer::save(cache);
+            }
+            !cache.stop.is_cancelled()
+        };
+        cache.entries.objects.for_each_tagged(|_| true, visit)?;
+        writer::save(cache);
+        cache.entries.objects.sync()
+    }
+}
